@@ -122,7 +122,7 @@ fn kind(provider: Provider, origins: &[OriginConfig]) -> Result<Option<Box<dyn K
 /// State of all kinds of origins that their threads share.
 pub(crate) struct Kinds {
     s3: Arc<Core>,
-    web: Arc<Shared>,
+    shared: Arc<Shared>,
     others: BTreeMap<Provider, Box<dyn Kind>>,
 }
 
@@ -139,10 +139,8 @@ impl Kinds {
                 None => s3.extend(origins),
             }
         }
-        let web = config.origins.iter().filter(|origin| others.contains_key(&origin.provider));
-        let web = Shared::new(OriginsConfig { origins: web.cloned().collect(), ..config.clone() });
-        let s3 = Core::new(OriginsConfig { origins: s3, ..config })?;
-        Ok(Self { s3: Arc::new(s3), web: Arc::new(web), others })
+        let shared = Arc::new(Shared::new(config));
+        Ok(Self { s3: Arc::new(Core::new(shared.clone(), &s3)?), shared, others })
     }
 
     /// Checks the configuration of one origin.
@@ -158,15 +156,7 @@ impl Kinds {
     }
 
     pub(crate) fn stats(&self) -> OriginStats {
-        let (a, b) = (self.s3.stats(), self.web.stats());
-        OriginStats {
-            requests: a.requests + b.requests,
-            failures: a.failures + b.failures,
-            retries: a.retries + b.retries,
-            resumes: a.resumes + b.resumes,
-            bytes: a.bytes + b.bytes,
-            streams: a.streams + b.streams,
-        }
+        self.shared.stats()
     }
 }
 
@@ -184,7 +174,7 @@ pub(crate) struct Clients {
 
 impl Clients {
     pub(crate) fn new(kinds: &Kinds) -> Result<Self, OriginError> {
-        let web = Arc::new(Web::new(kinds.web.clone())?);
+        let web = Arc::new(Web::new(kinds.shared.clone())?);
         let others = kinds.others.iter().map(|(provider, kind)| (*provider, kind.client(web.clone())));
         Ok(Self { s3: Arc::new(Client::new(kinds.s3.clone())?), others: others.collect() })
     }

@@ -12,6 +12,7 @@
 mod azure;
 mod backend;
 mod config;
+mod download;
 mod endpoint;
 mod error;
 mod gcs;

@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -14,14 +14,14 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rand::Rng;
-use tokio::sync::Semaphore;
 use weir_types::limits::{IO_BUFFER_BYTES, ORIGIN_XML_BYTES_MAX};
 
+use super::Shared;
 use super::outgoing::{Outgoing, Source};
 use super::refusal::{About, Refusal, Said};
 use super::retry::{Retries, Temporary};
+use crate::OriginError;
 use crate::endpoint::Site;
-use crate::{OriginError, OriginStats, OriginsConfig};
 
 /// Header lines of an answer. 2 KiB of user metadata can be 1,024 pairs. The rest is for the server's own
 /// headers.
@@ -31,44 +31,6 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The part of the time for busy origins that a change without an answer may take. Clients wait a minute for an
 /// answer, so the node must give up before that.
 const PATIENCE: f64 = 5.0 / 6.0;
-
-/// State that all origin threads share.
-#[derive(Debug)]
-pub(crate) struct Shared {
-    pub(super) config: OriginsConfig,
-    pub(super) streams: Arc<Semaphore>,
-    pub(super) counters: Counters,
-}
-
-/// The counters behind [`OriginStats`].
-#[derive(Debug, Default)]
-pub(super) struct Counters {
-    requests: AtomicU64,
-    pub(super) failures: AtomicU64,
-    retries: AtomicU64,
-    pub(super) resumes: AtomicU64,
-    pub(super) bytes: AtomicU64,
-}
-
-impl Shared {
-    pub(crate) fn new(config: OriginsConfig) -> Self {
-        let streams = Arc::new(Semaphore::new(config.streams_max.max(1)));
-        Self { config, streams, counters: Counters::default() }
-    }
-
-    pub(crate) fn stats(&self) -> OriginStats {
-        let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let c = &self.counters;
-        OriginStats {
-            requests: of(&c.requests),
-            failures: of(&c.failures),
-            retries: of(&c.retries),
-            resumes: of(&c.resumes),
-            bytes: of(&c.bytes),
-            streams: (self.config.streams_max.max(1) - self.streams.available_permits()) as u64,
-        }
-    }
-}
 
 /// A request, or why it cannot be sent.
 pub(crate) type Built = Result<Request<Outgoing>, http::Error>;

@@ -8,23 +8,24 @@ mod client;
 mod head;
 mod origins;
 mod outgoing;
-mod pump;
 mod refusal;
 mod retry;
 mod routes;
 mod service;
+mod shared;
 mod words;
 
+pub(crate) use crate::download::Opened;
 pub(crate) use body::Body;
-pub(crate) use client::{Asked, Built, Shared, Web, chain};
+pub(crate) use client::{Asked, Built, Web, chain};
 pub(crate) use head::{Wanted, plain_etag, range_header, size, text, wanted};
 pub(crate) use origins::Client;
 pub(crate) use outgoing::{Outgoing, Source};
-pub(crate) use pump::Opened;
 pub(crate) use refusal::{About, Refusal, Said};
 pub(crate) use retry::{Retries, Temporary};
 pub(crate) use routes::Routes;
 pub(crate) use service::{Bodies, Reads, Writes};
+pub(crate) use shared::Shared;
 pub(crate) use words::{Words, escaped, words};
 
 use futures_util::future::BoxFuture;

@@ -6,8 +6,10 @@ use futures_util::{StreamExt, stream};
 use weir_types::{ChecksumKind, ObjectName, Provider, RangeSpec};
 
 use super::service::{Bodies, Writes};
-use super::{About, Answer, Routes, Web, pump};
+use super::{About, Answer, Opened, Routes, Web};
 use crate::backend::{Accepts, Backend, Object};
+use crate::download::{self, Opens};
+use crate::endpoint::Site;
 use crate::{
     ChangeConditions, ListPage, ListQuery, ObjectHeaders, OriginBucket, OriginError, OriginObject,
     OriginStream, PutCall, RemoteBucket, Written,
@@ -107,6 +109,21 @@ fn absent_is_done(deleted: Result<(), OriginError>) -> Result<(), OriginError> {
     }
 }
 
+impl<S: Writes> Opens for (Arc<Web>, Arc<S>) {
+    fn site(&self) -> &Site {
+        self.1.site()
+    }
+
+    fn open<'a>(
+        &'a self,
+        object: Object<'a>,
+        range: Option<RangeSpec>,
+        accepts: &'a Accepts,
+    ) -> Answer<'a, Opened> {
+        Box::pin(self.1.open(&self.0, object, range, accepts))
+    }
+}
+
 impl<S: Writes> Backend for Client<S> {
     fn list_buckets(&self, _: Provider) -> Answer<'_, Vec<OriginBucket>> {
         Box::pin(self.buckets())
@@ -144,7 +161,8 @@ impl<S: Writes> Backend for Client<S> {
         Box::pin(async move {
             // A request that waits for its bucket's turn holds no stream, so other buckets are not held up.
             let origin = self.route(object.0).await?;
-            let stream = pump::stream(self.web.clone(), origin, object, range, &accepts).await;
+            let origin = Box::new((self.web.clone(), origin));
+            let stream = download::begin(self.web.shared.clone(), origin, object, range, &accepts).await;
             self.origins.note(object.0, stream)
         })
     }

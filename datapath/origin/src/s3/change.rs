@@ -76,7 +76,7 @@ pub(super) struct Tries<'c> {
 
 impl<'c> Tries<'c> {
     pub(super) fn new(client: &'c Client) -> Self {
-        let retries = Retries::new(client.core.config.throttled_max.mul_f64(PATIENCE));
+        let retries = Retries::new(client.core.shared.config.throttled_max.mul_f64(PATIENCE));
         Self { client, retries, unsure: false }
     }
 

@@ -3,7 +3,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -15,18 +15,16 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rand::Rng;
-use tokio::sync::Semaphore;
 use weir_types::limits::{IO_BUFFER_BYTES, ORIGIN_XML_BYTES_MAX};
 use weir_types::{BucketName, ObjectName, Provider};
 
-use super::ahead::Room;
 use super::answer::Refusal;
 use super::route::Routes;
 use super::sign::{self, Signing};
 use super::xml::Element;
 use crate::endpoint::Endpoint;
-use crate::rest::{About, Outgoing, Retries, Temporary, chain};
-use crate::{OriginError, OriginStats, OriginsConfig};
+use crate::rest::{About, Outgoing, Retries, Shared, Temporary, chain};
+use crate::{OriginConfig, OriginError};
 
 /// Header lines of an answer. 2 KiB of user metadata can be 1,024 pairs. The rest is for the server's own
 /// headers.
@@ -34,53 +32,23 @@ const ANSWER_HEADERS_MAX: usize = 1200;
 /// Time after which an idle connection is closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// State that all origin threads share.
+/// The S3 endpoints, which all origin threads share.
 #[derive(Debug)]
 pub(crate) struct Core {
-    pub(super) config: OriginsConfig,
+    pub(super) shared: Arc<Shared>,
     pub(super) endpoints: Vec<Arc<Endpoint>>,
     pub(super) routes: Routes,
-    pub(super) streams: Arc<Semaphore>,
-    /// The memory for ranges of large objects.
-    pub(super) room: Room,
-    pub(super) counters: Counters,
-}
-
-/// The counters behind [`OriginStats`].
-#[derive(Debug, Default)]
-pub(super) struct Counters {
-    pub(super) requests: AtomicU64,
-    pub(super) failures: AtomicU64,
-    pub(super) retries: AtomicU64,
-    pub(super) resumes: AtomicU64,
-    pub(super) bytes: AtomicU64,
 }
 
 impl Core {
-    pub(crate) fn new(config: OriginsConfig) -> Result<Self, OriginError> {
-        let endpoints =
-            config.origins.iter().map(|o| Endpoint::new(o).map(Arc::new)).collect::<Result<_, _>>()?;
-        let streams = Arc::new(Semaphore::new(config.streams_max.max(1)));
-        let (room, routes, counters) = (Room::default(), Routes::default(), Counters::default());
-        Ok(Self { endpoints, streams, room, routes, counters, config })
+    pub(crate) fn new(shared: Arc<Shared>, origins: &[OriginConfig]) -> Result<Self, OriginError> {
+        let endpoints = origins.iter().map(|o| Endpoint::new(o).map(Arc::new)).collect::<Result<_, _>>()?;
+        Ok(Self { shared, endpoints, routes: Routes::default() })
     }
 
     pub(crate) fn serves(&self, provider: Provider) -> bool {
-        self.config.bucket_endpoints && provider == Provider::Aws
+        self.shared.config.bucket_endpoints && provider == Provider::Aws
             || self.endpoints.iter().any(|e| e.provider == provider)
-    }
-
-    pub(crate) fn stats(&self) -> OriginStats {
-        let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let c = &self.counters;
-        OriginStats {
-            requests: of(&c.requests),
-            failures: of(&c.failures),
-            retries: of(&c.retries),
-            resumes: of(&c.resumes),
-            bytes: of(&c.bytes),
-            streams: (self.config.streams_max.max(1) - self.streams.available_permits()) as u64,
-        }
     }
 }
 
@@ -123,11 +91,11 @@ impl Client {
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
         tcp.enforce_http(false);
-        tcp.set_connect_timeout(Some(core.config.connect_max));
+        tcp.set_connect_timeout(Some(core.shared.config.connect_max));
         // Ends requests whose bodies the origin does not take.
-        tcp.set_tcp_user_timeout(Some(core.config.stall_max));
+        tcp.set_tcp_user_timeout(Some(core.shared.config.stall_max));
         let tls = hyper_rustls::HttpsConnectorBuilder::new();
-        let tls = if core.config.bucket_endpoints || core.endpoints.iter().any(|e| e.tls) {
+        let tls = if core.shared.config.bucket_endpoints || core.endpoints.iter().any(|e| e.tls) {
             tls.with_native_roots()
                 .map_err(|e| OriginError::Config { place: "certificates".into(), got: e.to_string() })?
         } else {
@@ -140,7 +108,7 @@ impl Client {
         let http = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
             .pool_idle_timeout(IDLE_MAX)
             .pool_timer(TokioTimer::new())
-            .pool_max_idle_per_host(core.config.streams_max)
+            .pool_max_idle_per_host(core.shared.config.streams_max)
             .http1_max_buf_size(IO_BUFFER_BYTES)
             .http1_max_headers(ANSWER_HEADERS_MAX)
             .build(tls.https_or_http().enable_http1().wrap_connector(tcp));
@@ -155,7 +123,7 @@ impl Client {
         about: About<'_>,
         ask: &Ask<'_>,
     ) -> Result<Response<Incoming>, OriginError> {
-        let mut retries = Retries::new(self.core.config.throttled_max);
+        let mut retries = Retries::new(self.core.shared.config.throttled_max);
         loop {
             match self.ask_once(endpoint, about, ask).await {
                 Ok(response) => return Ok(response),
@@ -172,7 +140,7 @@ impl Client {
         ask: &Ask<'_>,
         root: &'static str,
     ) -> Result<Element, OriginError> {
-        let mut retries = Retries::new(self.core.config.throttled_max);
+        let mut retries = Retries::new(self.core.shared.config.throttled_max);
         loop {
             let came = match self.ask_once(endpoint, about, ask).await {
                 Ok(response) => self.read_document(about, response, root).await,
@@ -188,10 +156,10 @@ impl Client {
     /// Waits before the next try. Returns the error if no try is left.
     pub(super) async fn pause(&self, retries: &mut Retries, refusal: Refusal) -> Result<(), OriginError> {
         let Some(temporary) = refusal.temporary else { return Err(refusal.error) };
-        self.core.counters.failures.fetch_add(1, Ordering::Relaxed);
+        self.core.shared.counters.failures.fetch_add(1, Ordering::Relaxed);
         let chance: f64 = rand::rng().random();
         let Some(pause) = retries.pause(temporary, chance) else { return Err(refusal.error) };
-        self.core.counters.retries.fetch_add(1, Ordering::Relaxed);
+        self.core.shared.counters.retries.fetch_add(1, Ordering::Relaxed);
         tokio::time::sleep(pause).await;
         Ok(())
     }
@@ -231,15 +199,17 @@ impl Client {
                 temporary: None,
             }
         })?;
-        self.core.counters.requests.fetch_add(1, Ordering::Relaxed);
+        self.core.shared.counters.requests.fetch_add(1, Ordering::Relaxed);
         let answer = match select(self.http.request(request), pin!(sent)).await {
             Either::Left((answer, _)) => Ok(answer),
-            Either::Right((_, answer)) => tokio::time::timeout(self.core.config.head_max, answer).await,
+            Either::Right((_, answer)) => {
+                tokio::time::timeout(self.core.shared.config.head_max, answer).await
+            }
         };
         let response = match answer {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(silent(chain(&error))),
-            Err(_) => return Err(silent(format!("no answer within {:?}", self.core.config.head_max))),
+            Err(_) => return Err(silent(format!("no answer within {:?}", self.core.shared.config.head_max))),
         };
         endpoint.note_answer();
         if response.status().is_success() {
@@ -294,7 +264,7 @@ impl Client {
         let mut body = Limited::new(body, ORIGIN_XML_BYTES_MAX);
         let mut bytes = Vec::new();
         loop {
-            match tokio::time::timeout(self.core.config.stall_max, body.frame()).await {
+            match tokio::time::timeout(self.core.shared.config.stall_max, body.frame()).await {
                 Ok(None) => return Ok(bytes),
                 Ok(Some(Ok(frame))) => bytes.extend_from_slice(frame.data_ref().map_or(&[], |d| d)),
                 Ok(Some(Err(error))) => return Err(chain(&*error)),

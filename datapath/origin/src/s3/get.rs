@@ -2,28 +2,31 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_channel::{mpsc, oneshot};
 use http::{Method, Response};
 use hyper::body::Incoming;
-use weir_types::checksum::Hasher;
 use weir_types::{ObjectName, RangeSpec};
 
 use super::client::{Ask, Client};
 use super::facts;
-use super::pump::Pump;
-use super::version::Version;
-use crate::backend::Accepts;
-use crate::endpoint::Endpoint;
-use crate::rest::{About, Body, Wanted, range_header, size, wanted};
-use crate::stream::{Chunks, OriginStream};
-use crate::{OriginError, OriginObject, RemoteBucket};
+use crate::backend::{Accepts, Object};
+use crate::download::{self, Opened, Opens};
+use crate::endpoint::{Endpoint, Site};
+use crate::rest::{About, Answer, range_header, size, wanted};
+use crate::{OriginError, OriginObject, OriginStream, RemoteBucket};
 
-/// The answer to a GET: the object's metadata and the body.
-pub(super) struct Opened {
-    pub(super) facts: OriginObject,
-    pub(super) wanted: Wanted,
-    pub(super) body: Incoming,
+impl Opens for (Arc<Client>, Arc<Endpoint>) {
+    fn site(&self) -> &Site {
+        &self.1
+    }
+
+    fn open<'a>(
+        &'a self,
+        object: Object<'a>,
+        range: Option<RangeSpec>,
+        accepts: &'a Accepts,
+    ) -> Answer<'a, Opened> {
+        Box::pin(self.0.open(&self.1, object.0, object.1, range, accepts))
+    }
 }
 
 impl Client {
@@ -64,27 +67,8 @@ impl Client {
     ) -> Result<OriginStream, OriginError> {
         // A request that waits for its bucket's turn holds no stream, so other buckets are not held up.
         let endpoint = self.route(bucket).await?;
-        // The semaphore is never closed.
-        let permit = self.core.streams.clone().acquire_owned().await.map_err(|_| OriginError::Stopped)?;
-        let opened = self.open(&endpoint, bucket, object, range, &accepts).await;
-        let Opened { facts, wanted, body } = self.note(bucket, opened)?;
-
-        let (sender, receiver) = mpsc::channel(self.core.config.chunks_max.saturating_sub(1));
-        let (alive, gone) = oneshot::channel();
-        let range = wanted.range;
-        let whole = range.start == 0 && range.len == facts.size;
-        let hasher = facts.checksum.as_ref().filter(|_| whole).map(|c| Hasher::new(c.kind));
-        let version = Version {
-            client: self,
-            endpoint,
-            bucket: bucket.clone(),
-            object: object.clone(),
-            facts: facts.clone(),
-            range,
-        };
-        let pump = Pump { version: Arc::new(version), sent: 0, hasher, sender, permit };
-        tokio::spawn(pump.run(Body::new(body, wanted), gone));
-        Ok(OriginStream { facts, range, chunks: Chunks { receiver, left: range.len, alive } })
+        let (shared, origin) = (self.core.shared.clone(), Box::new((self.clone(), endpoint)));
+        self.note(bucket, download::begin(shared, origin, (bucket, object), range, &accepts).await)
     }
 
     /// Sends one GET and checks the response head against the request.
@@ -178,6 +162,3 @@ fn same(about: About<'_>, expected: Option<String>, got: Option<String>) -> Resu
 fn etag(response: &Response<Incoming>) -> Option<String> {
     facts::etag(response.headers())
 }
-
-/// A message from the pump to the reader.
-pub(super) type Piece = Result<Bytes, OriginError>;

@@ -84,7 +84,7 @@ impl Client {
     ) -> Result<Vec<OriginBucket>, OriginError> {
         let ask = Ask { method: Method::GET, bucket: None, key: "", query: &[], headers: vec![] };
         let about = About::site(endpoint);
-        endpoint.ready(None, self.core.config.throttled_max).await?;
+        endpoint.ready(None, self.core.shared.config.throttled_max).await?;
         let root = self.document(endpoint, about, &ask, "ListAllMyBucketsResult").await?;
         let bucket = |b: &Element| {
             Some(OriginBucket {

@@ -1,6 +1,5 @@
 //! The S3 protocol of an origin: requests, answers, and the bodies of GET and PUT.
 
-mod ahead;
 mod answer;
 mod change;
 mod client;
@@ -8,14 +7,12 @@ mod delete;
 mod facts;
 mod get;
 mod list;
-mod pump;
 mod put;
 mod route;
 mod sign;
 mod signed;
 mod tags;
 mod upload;
-mod version;
 mod xml;
 
 pub(crate) use client::{Client, Core};

@@ -78,7 +78,7 @@ impl Client {
     /// is the request's turn there.
     pub(super) async fn route(&self, bucket: &RemoteBucket) -> Result<Arc<Endpoint>, OriginError> {
         let endpoint = self.endpoint_of(bucket).await?;
-        endpoint.ready(Some(&bucket.name), self.core.config.throttled_max).await?;
+        endpoint.ready(Some(&bucket.name), self.core.shared.config.throttled_max).await?;
         Ok(endpoint)
     }
 
@@ -138,7 +138,9 @@ impl Client {
         let of_provider = || core.endpoints.iter().filter(|e| e.provider == bucket.provider);
         let fits = |e: &&Arc<Endpoint>| address.url.as_ref().is_none_or(|url| e.url == *url);
         let mut listed: Vec<_> = of_provider().filter(fits).cloned().collect();
-        if let (true, Some(url), true) = (listed.is_empty(), &address.url, core.config.bucket_endpoints) {
+        if let (true, Some(url), true) =
+            (listed.is_empty(), &address.url, core.shared.config.bucket_endpoints)
+        {
             let first = of_provider().next().map_or_else(|| OriginConfig::s3(""), |e| e.config.clone());
             let profiles = of_provider().flat_map(|e| e.config.profiles.clone()).collect();
             let region = if endpoint::is_aws(url) { String::new() } else { first.region.clone() };
@@ -224,7 +226,7 @@ impl Client {
     /// Asks one endpoint whether it has the bucket. Returns the bucket's region if the endpoint states it.
     async fn look(&self, bucket: &RemoteBucket, endpoint: &Endpoint) -> Result<Option<String>, OriginError> {
         let about = About::bucket(endpoint, bucket);
-        endpoint.ready(Some(&bucket.name), self.core.config.throttled_max).await?;
+        endpoint.ready(Some(&bucket.name), self.core.shared.config.throttled_max).await?;
         let head = Ask { method: Method::HEAD, ..Ask::of_bucket(&bucket.name, &[]) };
         match self.ask(endpoint, about, &head).await {
             Ok(response) => {

@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use weir_types::limits::{ORIGIN_RANGE_BYTES, ORIGIN_RANGES_FROM_BYTES, ORIGIN_RANGES_MAX};
 
-use super::get::Piece;
+use super::Piece;
 use super::version::{Reader, Version};
 use crate::OriginError;
 use crate::rest::Body;
@@ -30,7 +30,7 @@ const SHARE_MIN: usize = 2;
 
 /// The memory for ranges that arrive before their turn, for all objects of the node.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(crate) struct Room {
     free: Arc<Semaphore>,
     /// Objects that are read with several requests.
     objects: AtomicUsize,
@@ -100,8 +100,8 @@ impl Part {
     fn read(version: Arc<Version>, at: u64, end: u64, room: OwnedSemaphorePermit) -> Self {
         let (sender, pieces) = mpsc::unbounded();
         let read = async move {
-            let wait_max = version.client.core.config.throttled_max;
-            if let Err(error) = version.endpoint.ready(Some(&version.bucket.name), wait_max).await {
+            let wait_max = version.shared.config.throttled_max;
+            if let Err(error) = version.origin.site().ready(Some(&version.bucket.name), wait_max).await {
                 drop(sender.unbounded_send(Err(error)));
                 return;
             }
@@ -209,9 +209,9 @@ impl Source {
         {
             return;
         }
-        let core = self.version.client.core.clone();
+        let shared = self.version.shared.clone();
         if !std::mem::replace(&mut self.counted, true) {
-            core.room.objects.fetch_add(1, Ordering::Relaxed);
+            shared.room.objects.fetch_add(1, Ordering::Relaxed);
         }
         if let Now::One(one) = &self.now
             && self.ahead.is_empty()
@@ -219,8 +219,8 @@ impl Source {
             // This request goes on while the others begin.
             self.next = one.at + ORIGIN_RANGE_BYTES;
         }
-        while self.next < self.end && self.ahead.len() < core.room.share() {
-            let Ok(room) = core.room.free.clone().try_acquire_owned() else { break };
+        while self.next < self.end && self.ahead.len() < shared.room.share() {
+            let Ok(room) = shared.room.free.clone().try_acquire_owned() else { break };
             let (at, end) = (self.next, (self.next + ORIGIN_RANGE_BYTES).min(self.end));
             self.ahead.push_back(Part::read(self.version.clone(), at, end, room));
             self.next = end;
@@ -234,7 +234,7 @@ impl Source {
 impl Drop for Source {
     fn drop(&mut self) {
         if self.counted {
-            self.version.client.core.room.objects.fetch_sub(1, Ordering::Relaxed);
+            self.version.shared.room.objects.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }

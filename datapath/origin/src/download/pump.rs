@@ -13,8 +13,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use weir_types::checksum::Hasher;
 use weir_types::limits::ORIGIN_CHUNK_BYTES_MAX;
 
+use super::Piece;
 use super::ahead::Source;
-use super::get::Piece;
 use super::version::Version;
 use crate::OriginError;
 use crate::rest::Body;
@@ -47,7 +47,7 @@ impl Pump {
             _ = gone => Err(End::Unread),
         };
         if let Err(End::Error(error)) = end {
-            self.version.client.core.counters.failures.fetch_add(1, Ordering::Relaxed);
+            self.version.shared.counters.failures.fetch_add(1, Ordering::Relaxed);
             tracing::debug!(%error, "origin stream");
             // If the reader has gone, nobody needs the error.
             drop(self.sender.send(Err(error)).await);
@@ -58,7 +58,7 @@ impl Pump {
     async fn deliver(&mut self, mut body: Body) -> Result<(), End> {
         let version = self.version.clone();
         if version.range.len == 0 {
-            let end = body.end(version.client.core.config.stall_max).await;
+            let end = body.end(version.shared.config.stall_max).await;
             return end.map_err(|why| End::Error(version.broken(version.range.start, why)));
         }
         let mut source = Source::new(version.clone(), body);
@@ -76,7 +76,7 @@ impl Pump {
         if let Some(hasher) = &mut self.hasher {
             hasher.update(&bytes);
         }
-        self.version.client.core.counters.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        self.version.shared.counters.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         while !bytes.is_empty() {
             let piece = bytes.split_to(bytes.len().min(ORIGIN_CHUNK_BYTES_MAX));
             let len = piece.len() as u64;

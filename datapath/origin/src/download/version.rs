@@ -8,17 +8,15 @@ use bytes::Bytes;
 use weir_types::limits::ORIGIN_RESUMES_MAX;
 use weir_types::{ByteRange, ObjectName, RangeSpec};
 
-use super::client::Client;
-use super::facts;
+use super::Opens;
 use crate::backend::Accepts;
-use crate::endpoint::Endpoint;
-use crate::rest::{About, Body};
+use crate::rest::{About, Body, Shared};
 use crate::{OriginError, OriginObject, RemoteBucket};
 
 /// One version of an object, from which several requests may read.
 pub(super) struct Version {
-    pub(super) client: Arc<Client>,
-    pub(super) endpoint: Arc<Endpoint>,
+    pub(super) shared: Arc<Shared>,
+    pub(super) origin: Box<dyn Opens>,
     pub(super) bucket: RemoteBucket,
     pub(super) object: ObjectName,
     pub(super) facts: OriginObject,
@@ -29,11 +27,11 @@ pub(super) struct Version {
 impl Version {
     /// The ETag that distinguishes this version from all others. A weak one does not.
     pub(super) fn identity(&self) -> Option<&str> {
-        self.facts.etag.as_deref().filter(|etag| facts::quoted_etag(etag).is_some())
+        self.facts.etag.as_deref().filter(|etag| !etag.starts_with("W/"))
     }
 
     pub(super) fn place(&self) -> String {
-        About::object(&self.endpoint, &self.bucket, self.object.as_str()).place()
+        About::object(self.origin.site(), &self.bucket, self.object.as_str()).place()
     }
 
     pub(super) fn broken(&self, at: u64, got: String) -> OriginError {
@@ -46,7 +44,7 @@ impl Version {
         let changed = || OriginError::Changed { place: self.place(), expected: etag.to_owned() };
         let range = Some(RangeSpec::From(first, Some(end - 1)));
         let same = Accepts::Only(etag.to_owned());
-        match self.client.open(&self.endpoint, &self.bucket, &self.object, range, &same).await {
+        match self.origin.open((&self.bucket, &self.object), range, &same).await {
             Ok(now) if now.facts.size == self.facts.size && now.wanted.range.start == first => {
                 Ok(Body::new(now.body, now.wanted))
             }
@@ -85,7 +83,7 @@ impl Reader {
     /// The next bytes. They may be empty. Must not be called at the end.
     pub(super) async fn next(&mut self) -> Result<Bytes, OriginError> {
         loop {
-            let stall_max = self.version.client.core.config.stall_max;
+            let stall_max = self.version.shared.config.stall_max;
             let why = match &mut self.body {
                 None => String::new(),
                 Some(body) => match body.next(self.end - self.at, stall_max).await {
@@ -109,7 +107,7 @@ impl Reader {
         };
         if !why.is_empty() {
             self.resumes += 1;
-            version.client.core.counters.resumes.fetch_add(1, Ordering::Relaxed);
+            version.shared.counters.resumes.fetch_add(1, Ordering::Relaxed);
             tracing::debug!(bucket = %version.bucket.name, object = %version.object, at = self.at, why, "resuming a broken origin stream");
         }
         match version.open(self.at, self.end, etag).await {
