@@ -50,9 +50,9 @@ fn full_connection() -> (Fd, TcpStream) {
     let (socket, plain) = connection();
     let filler = vec![0u8; 1 << 16];
     let mut stream = TcpStream::from(std::os::fd::AsFd::as_fd(&socket).try_clone_to_owned().unwrap());
-    // The peer receives data with a delay, which makes new space in the buffer.
+    // The peer receives data with a delay of up to 200 ms, which makes new space in the buffer.
     let mut refused = 0;
-    while refused < 3 {
+    while refused < 50 {
         if stream.write(&filler).is_ok() {
             refused = 0;
         } else {
@@ -131,8 +131,8 @@ fn sends_that_wait() {
         drop(plain);
         let (socket, plain) = full_connection();
         let start = |fds: &[Fd], buf: Option<Buf>| handle.send_zc(&fds[0], buf.unwrap(), 0..BUFFER_BYTES);
-        check(&handle, Drop::Waiting, vec![socket], Some(b"x"), start, || {}).await;
-        drop(plain);
+        // If the socket took some bytes after all, the kernel keeps the buffer until the peer reads or closes.
+        check(&handle, Drop::Waiting, vec![socket], Some(b"x"), start, || drop(plain)).await;
     });
 }
 

@@ -90,7 +90,9 @@ pub fn pattern(len: usize, seed: u8) -> Vec<u8> {
 
 /// Yields to the reactor until `done` is true.
 pub async fn until(handle: &Handle, done: impl Fn() -> bool) {
+    let begun = std::time::Instant::now();
     while !done() {
+        assert!(begun.elapsed().as_secs() < 120, "the test hangs: {:?}", handle.stats());
         handle.yield_now().await;
     }
 }
