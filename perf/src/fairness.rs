@@ -10,7 +10,7 @@ use crate::error::{PerfError, Result};
 use crate::options::{Common, quick};
 use crate::report::Report;
 use crate::report::table::{figure, median, ratio, table};
-use crate::rig::disk::{Backing, Disk};
+use crate::rig::disk::{Backing, Disk, Medium};
 use crate::rig::http;
 use crate::rig::loader::{Latency, Load, Pace, Watch, get_latency};
 use crate::rig::machine::Workers;
@@ -119,7 +119,7 @@ fn measure(common: &Common, args: &FairnessArgs) -> Result<Vec<Row>> {
     let weir = common.weir()?;
     let place = Place::open(&common.base, &["mkfs.xfs", "losetup", "taskset", "fallocate", "dd"])?;
     let _workers = Workers::keep_to(place.base(), common.load_cpu)?;
-    let backing = Backing::make(&place, DISK_BYTES)?;
+    let backing = Backing::make(&place, Medium::Tmpfs, DISK_BYTES)?;
     let disk = Disk::make(&place, &backing, "d0", DISK_BYTES)?;
     let _held = Held::take(&place, 3 << 30)?;
     let rig = Rig { common, args, weir: &weir, place: &place, disk: &disk };

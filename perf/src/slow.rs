@@ -10,7 +10,7 @@ use crate::error::{PerfError, Result};
 use crate::options::{Common, quick};
 use crate::report::Report;
 use crate::report::table::{median, ratio, table};
-use crate::rig::disk::{Backing, Disk};
+use crate::rig::disk::{Backing, Disk, Medium};
 use crate::rig::http;
 use crate::rig::loader::{Latency, Load, Watch, metric};
 use crate::rig::machine::Workers;
@@ -91,7 +91,7 @@ fn measure(common: &Common, args: &SlowArgs) -> Result<Vec<Row>> {
     let weir = common.weir()?;
     let place = Place::open(&common.base, &["mkfs.xfs", "losetup", "taskset", "fallocate"])?;
     let _workers = Workers::keep_to(place.base(), common.load_cpu)?;
-    let backing = Backing::make(&place, 3 * DISK_BYTES)?;
+    let backing = Backing::make(&place, Medium::Tmpfs, 3 * DISK_BYTES)?;
     let healthy = Disk::make(&place, &backing, "healthy", DISK_BYTES)?;
     let slow = SlowDisk::make(&place, &backing, &weir, "slow", DISK_BYTES)?;
     let mountpaths = [healthy.mount().join("mp"), slow.mount().join("mp")];

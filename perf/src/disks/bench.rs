@@ -75,7 +75,7 @@ pub(crate) fn measure(common: &Common, args: &DisksArgs) -> Result<Vec<Point>> {
     let _workers = Workers::keep_to(place.base(), common.load_cpu)?;
     let most = args.disks.iter().chain(&args.targets).copied().max().unwrap_or(1);
     let bytes = (args.mib << 20) + FIO_BYTES + SPARE_BYTES;
-    let backing = Backing::make(&place, bytes * most as u64)?;
+    let backing = Backing::make(&place, args.medium, bytes * most as u64)?;
     let disks: Result<Vec<Disk>> =
         (0..most).map(|i| Disk::make(&place, &backing, &format!("d{i}"), bytes)).collect();
     let disks = disks?;

@@ -18,6 +18,9 @@ use crate::report::table::parse_size;
 /// The flags of `disks`
 #[derive(Args, Debug, Clone)]
 pub(crate) struct DisksArgs {
+    /// Where the images of the disks are
+    #[arg(long, value_enum, default_value = "tmpfs")]
+    pub(crate) medium: crate::rig::disk::Medium,
     /// Numbers of disks in one node
     #[arg(long, value_delimiter = ',', default_value = "1,2,4,8")]
     pub(crate) disks: Vec<usize>,

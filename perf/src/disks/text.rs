@@ -67,8 +67,9 @@ fn ideal(point: &Point) -> f64 {
 
 /// Fills the report with text, tables, plots and data.
 pub(crate) fn fill(report: &mut Report, points: &[Point], args: &DisksArgs) -> Result<()> {
+    let medium = args.medium.words();
     report.text(format!(
-        "The disks are XFS on loop devices with direct I/O over tmpfs. The block cgroup limits each to the given \
+        "The disks are XFS on loop devices with direct I/O over {medium}. The block cgroup limits each to the given \
          bandwidth (MB are 10^6 bytes), for reads and for writes. The object size is {}, and {} requests are in progress \
          for each disk. There are {} interleaved runs of {} s after {} s of warm-up, and the figures are medians. The \
          server with all its threads has one core; the load generator and the loop devices share another. The objects \

@@ -12,7 +12,7 @@ use super::{MovesArgs, Show};
 use crate::error::{PerfError, Result};
 use crate::options::Common;
 use crate::rig::cgroup::Cgroup;
-use crate::rig::disk::{Backing, Disk};
+use crate::rig::disk::{Backing, Disk, Medium};
 use crate::rig::loader::{Load, Watch};
 use crate::rig::machine::Workers;
 use crate::rig::place::Place;
@@ -70,7 +70,7 @@ impl<'a> Rig<'a> {
         // Each disk also has room for the copy of the bucket, and for its part of the objects of a target
         // that left.
         let bytes = 3 * (args.mib << 20) + SPARE;
-        let backing = Backing::make(&place, bytes * args.disks() as u64)?;
+        let backing = Backing::make(&place, Medium::Tmpfs, bytes * args.disks() as u64)?;
         let mut disks = Vec::new();
         for target in 1..=args.targets {
             for mountpath in 1..=args.mountpaths {

@@ -66,7 +66,7 @@ pub(crate) fn measure(common: &Common, args: &PeersArgs) -> Result<Vec<Row>> {
         Place::open(&common.base, &["nginx", "fio", "mkfs.xfs", "losetup", "taskset", "fallocate", "dd"])?;
     let _workers = Workers::keep_to(place.base(), common.load_cpu)?;
     let bytes = DISK_BYTES + PEER_BYTES * args.peers.len() as u64;
-    let backing = Backing::make(&place, bytes)?;
+    let backing = Backing::make(&place, args.medium, bytes)?;
     let disk = Disk::make(&place, &backing, "d0", bytes)?;
     let held = Held::take(&place, (args.leave_gib * f64::from(1 << 30)) as u64)?;
     eprintln!("memory held: {:.1} GiB", held.bytes() as f64 / f64::from(1 << 30));

@@ -21,6 +21,9 @@ pub(crate) use plan::Case;
 /// The flags of `peers`
 #[derive(Args, Debug, Clone)]
 pub(crate) struct PeersArgs {
+    /// Where the images of the disks are
+    #[arg(long, value_enum, default_value = "tmpfs")]
+    pub(crate) medium: crate::rig::disk::Medium,
     /// Object sizes
     #[arg(long, value_delimiter = ',', default_value = "4K,64K,1M,16M", value_parser = parse_size)]
     pub(crate) sizes: Vec<u64>,

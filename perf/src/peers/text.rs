@@ -52,9 +52,10 @@ pub(crate) fn progress(row: &Row) {
 
 /// Fills the report with text, tables, plots and data.
 pub(crate) fn fill(report: &mut Report, rows: &[Row], args: &PeersArgs) -> Result<()> {
+    let medium = args.medium.words();
     report.text(format!(
         "The server with all its threads has one core, and the load generator and the loop device share another. The disk is \
-         XFS on a loop device with direct I/O over tmpfs. Unused memory is occupied. There are {} interleaved runs of {} s \
+         XFS on a loop device with direct I/O over {medium}. Unused memory is occupied. There are {} interleaved runs of {} s \
          after {} s of warm-up, and the figures are medians. A ratio compares Weir with the server of that row in the same \
          round, and its range is over all rounds. Weir is ahead if the ratio is above 1 for requests, or below 1 for CPU \
          time. Judge a loader-bound row by its CPU time per request. nginx serves the files that Weir wrote. For fio, \
