@@ -1,6 +1,6 @@
 //! Block checksums: the crc32c of each block of an object. The block size depends only on the object's size.
 
-use crc_fast::CrcAlgorithm::Crc32Iscsi;
+use weir_types::checksum::Crc32c;
 use weir_types::limits::CHECKSUM_BLOCK_BYTES_MAX;
 
 /// Smallest block in bytes: the alignment of direct I/O.
@@ -11,8 +11,7 @@ const BLOCKS_AIMED: u64 = 8;
 
 /// crc32c of `bytes`.
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
-    // The algorithm is 32 bits wide; the crate returns u64 for all of them.
-    crc_fast::checksum(Crc32Iscsi, bytes) as u32
+    Crc32c::of(bytes)
 }
 
 /// The polynomial of crc32c without its highest term. Polynomials over GF(2) are written like the checksum:
@@ -81,7 +80,7 @@ pub(crate) fn block_count(size: u64, block_bytes: u32) -> u64 {
 pub(crate) struct Summer {
     block_bytes: u32,
     done: Vec<u32>,
-    open: crc_fast::Digest,
+    open: Crc32c,
     open_bytes: u32,
     size: u64,
 }
@@ -99,7 +98,7 @@ impl Summer {
         Self {
             block_bytes: block_bytes(size_hint),
             done: Vec::new(),
-            open: crc_fast::Digest::new(Crc32Iscsi),
+            open: Crc32c::default(),
             open_bytes: 0,
             size: 0,
         }
@@ -125,8 +124,8 @@ impl Summer {
     }
 
     fn close(&mut self) {
-        let open = std::mem::replace(&mut self.open, crc_fast::Digest::new(Crc32Iscsi));
-        self.done.push(open.finalize() as u32);
+        let open = std::mem::take(&mut self.open);
+        self.done.push(open.finish());
         self.open_bytes = 0;
     }
 
@@ -143,7 +142,7 @@ impl Summer {
     pub(crate) fn finish(mut self) -> Sums {
         let (size, open_bytes) = (self.size, self.open_bytes);
         if open_bytes > 0 {
-            self.done.push(self.open.finalize() as u32);
+            self.done.push(self.open.finish());
         }
         let want = block_bytes(size);
         // The hint may have been wrong. If it was too large, the larger block size stays, because blocks
@@ -215,7 +214,12 @@ mod tests {
         }
         // Lengths that do not fit into a test's memory: compare with the library's own function.
         for bytes in [1 << 30, (1 << 40) + 12_345, u64::MAX >> 1] {
-            let expected = crc_fast::checksum_combine(Crc32Iscsi, 0x1234_5678, 0x9ABC_DEF0, bytes) as u32;
+            let expected = crc_fast::checksum_combine(
+                crc_fast::CrcAlgorithm::Crc32Iscsi,
+                0x1234_5678,
+                0x9ABC_DEF0,
+                bytes,
+            ) as u32;
             assert_eq!(combine(0x1234_5678, 0x9ABC_DEF0, bytes), expected, "{bytes}");
         }
     }

@@ -32,8 +32,11 @@ mod adopt;
 mod dirs;
 mod housekeeping;
 mod injected;
+#[cfg(any(test, feature = "sim"))]
+mod injected_round;
 mod journaled;
 mod names;
+mod open_names;
 mod plan;
 mod removal;
 mod replay;
@@ -126,6 +129,8 @@ impl<D: Disk> Committer<D> {
         }
         if journaled > 0 {
             self.file_after_batch(changes).await;
+        } else if self.mountpath().poisoned().is_none() {
+            self.poll_flush().await;
         }
         self.refresh_work_files().await;
     }
@@ -174,32 +179,30 @@ impl<D: Disk> Committer<D> {
         }
         let this = &*self;
         let mut steps: Vec<Step<D::File>> = join_all(requests.into_iter().map(|r| this.plan(r))).await;
+        #[cfg(any(test, feature = "sim"))]
+        if let Some(bug) = self.injected {
+            return self.round_with(bug, steps).await;
+        }
         self.sync_files_and_log(&mut steps).await;
         self.place_sidecars(&mut steps).await;
-        let changing = self.make_visible(&mut steps).await;
-        if self.has_bug(Bug::AnswerBeforeSync) {
-            steps.iter_mut().for_each(Step::answer_early);
-        }
+        let changing = Changing::begin(&self.mountpath().generations, &steps);
+        self.make_visible(&mut steps).await;
         self.sync_names(&mut steps).await;
         self.conclude(steps, changing).await;
     }
 
     /// Step 2: syncs the work files of all durable changes in parallel.
     async fn sync_files(&self, steps: &mut [Step<D::File>]) {
-        let skip = self.has_bug(Bug::NoFileSync);
-        let skip_beside = self.has_bug(Bug::SidecarNotSynced);
         let disk = &self.volume.disk;
         let syncs = steps.iter().map(|step| async move {
-            if step.error.is_some() || !step.durable {
+            if step.error.is_some() || !step.durable || step.bytes_synced {
                 return Ok(());
             }
             let Action::File { work, beside, .. } = &step.action else { return Ok(()) };
-            if !skip {
-                disk.sync(work.file()).await?;
-            }
+            disk.sync(work.file()).await?;
             match beside {
-                Some((beside, _)) if !skip_beside => disk.sync(beside.file()).await,
-                _ => Ok(()),
+                Some((beside, _)) => disk.sync(beside.file()).await,
+                None => Ok(()),
             }
         });
         let done = join_all(syncs).await;
@@ -218,14 +221,12 @@ impl<D: Disk> Committer<D> {
             let (None, Action::File { beside, before, .. }) = (&step.error, &mut step.action) else {
                 continue;
             };
-            if !self.has_bug(Bug::NoSyncBeforeEscape) {
-                before.drain(..).for_each(|dir| dirs.add_if_there(dir));
-            }
+            before.drain(..).for_each(|dir| dirs.add_if_there(dir));
             let Some((file, to)) = beside.take() else { continue };
             let placed = self.rename_making_dirs(&step.name.0, file.path(), &to).await;
             if placed.is_ok() {
                 file.named();
-                if step.durable && !self.has_bug(Bug::SidecarNotSynced) {
+                if step.durable {
                     self.add_parents(&mut dirs, &to);
                 }
                 step.placed_beside = Some(to);
@@ -239,17 +240,12 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Step 4: makes the changes visible. The returned generations stay marked as changing until
-    /// [`conclude`](Self::conclude).
-    async fn make_visible(&mut self, steps: &mut [Step<D::File>]) -> Changing {
-        let mut changing = Changing::default();
+    /// Step 4: makes the changes visible.
+    async fn make_visible(&mut self, steps: &mut [Step<D::File>]) {
         for step in steps.iter_mut() {
             self.refuse_if_poisoned(step);
             if step.error.is_some() || !step.changes_names() {
                 continue;
-            }
-            if !self.has_bug(Bug::BumpAfterRename) {
-                changing.begin(&self.mountpath().generations, step);
             }
             let done = self.make_one_visible(step).await;
             step.visible = done.is_ok();
@@ -264,30 +260,14 @@ impl<D: Disk> Committer<D> {
                 }
             }
         }
-        changing
     }
 
     async fn make_one_visible(&mut self, step: &mut Step<D::File>) -> Result<(), DiskError> {
-        if self.has_bug(Bug::UploadRemovedFirst)
-            && let Some(dir) = step.done_upload.take()
-        {
-            self.remove_later(&dir).await?;
-            self.volume.disk.sync_dir(&dir.parent().unwrap_or_default()).await?;
-        }
-        if self.has_bug(Bug::SidecarRemovedFirst)
-            && let Some(stale) = step.stale_beside.take()
-        {
-            let _ = self.volume.disk.unlink(&stale).await;
-            self.volume.disk.sync_dir(&stale.parent().unwrap_or_default()).await?;
-        }
         match std::mem::replace(&mut step.action, Action::None) {
-            Action::File { work, beside, to, record, .. } => {
+            Action::File { work, beside, to, .. } => {
                 assert!(step.bytes_synced || !step.durable, "{to}: named before its bytes are durable");
                 assert!(beside.is_none(), "{to}: named before the file beside it");
                 self.rename_making_dirs(&step.name.0, work.path(), &to).await?;
-                if self.has_bug(Bug::NameBeforeRecord) {
-                    self.volume.disk.xattr_set(work.file(), crate::record::RECORD_XATTR, &record).await?;
-                }
                 work.named();
                 step.touched = Some(to);
             }
@@ -317,16 +297,11 @@ impl<D: Disk> Committer<D> {
         let mut dirs = dirs::ToSync::default();
         for step in steps.iter().filter(|s| s.visible && s.durable) {
             if let Some(path) = &step.touched {
-                let removal = step.removal;
-                let skip = self.has_bug(if removal { Bug::NoSyncOnDelete } else { Bug::NoDirSync });
-                if !skip {
-                    self.add_parents(&mut dirs, path);
-                }
+                self.add_parents(&mut dirs, path);
             }
         }
         let disk = &self.volume.disk;
-        let skip = self.has_bug(Bug::NoSyncOfCustom);
-        let files = steps.iter().filter(|s| s.durable && !skip).filter_map(|s| s.changed_file.as_ref());
+        let files = steps.iter().filter(|s| s.durable).filter_map(|s| s.changed_file.as_ref());
         let files = join_all(files.map(|file| disk.sync(file))).await;
         // Not `NoSpace`, because that error promises that nothing of the change is kept.
         let files = files.into_iter().collect::<Result<(), _>>().map_err(StoreError::Disk);
@@ -345,7 +320,7 @@ impl<D: Disk> Committer<D> {
     }
 
     /// Step 6: answers the requests, then removes files and directories that are no longer needed.
-    async fn conclude(&mut self, mut steps: Vec<Step<D::File>>, mut changing: Changing) {
+    async fn conclude(&mut self, mut steps: Vec<Step<D::File>>, changing: Changing) {
         for step in &mut steps {
             if let (true, None, Some(dir)) = (step.visible, &step.error, step.done_upload.take()) {
                 // The object is in place. If the upload's directory cannot be removed, housekeeping retries,
@@ -359,9 +334,6 @@ impl<D: Disk> Committer<D> {
                 self.doubt(&step.name).await;
             }
             self.update_index(step);
-        }
-        if self.has_bug(Bug::BumpAfterRename) {
-            steps.iter().filter(|s| s.visible).for_each(|s| changing.begin(&self.mountpath().generations, s));
         }
         changing.end(&self.mountpath().generations);
         let mut leftovers = Vec::new();
@@ -428,9 +400,6 @@ impl<D: Disk> Committer<D> {
     /// Records the failure of a disk operation in its step. After an I/O error, the mountpath also refuses
     /// every later change.
     fn note(&self, step: &mut Step<D::File>, done: Result<(), DiskError>) {
-        if self.has_bug(Bug::SyncErrorIgnored) && done.as_ref().is_err_and(|e| e.operation == "sync") {
-            return;
-        }
         if let Err(error) = done {
             let error = StoreError::from(error);
             if error.is_io() {
@@ -470,7 +439,15 @@ struct Changing {
 }
 
 impl Changing {
-    fn begin<F>(&mut self, generations: &Generations, step: &Step<F>) {
+    fn begin<F>(generations: &Generations, steps: &[Step<F>]) -> Self {
+        let mut changing = Self::default();
+        for step in steps.iter().filter(|step| step.visible || step.error.is_none() && step.changes_names()) {
+            changing.add(generations, step);
+        }
+        changing
+    }
+
+    fn add<F>(&mut self, generations: &Generations, step: &Step<F>) {
         if step.changes_all() && !std::mem::replace(&mut self.all, true) {
             generations.begin_all();
         }

@@ -19,7 +19,9 @@ impl Buffer for Vec<u8> {
         Vec::capacity(self)
     }
     fn set_len(&mut self, len: usize) {
-        self.resize(len, 0);
+        // Simulated disks use these buffers. In a debug build, `resize` makes several calls for each byte.
+        self.truncate(len);
+        self.extend_from_slice(&vec![0; len - self.len()]);
     }
 }
 

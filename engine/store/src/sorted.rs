@@ -4,10 +4,12 @@
 //! in memory first. From time to time the committer writes the table to a new *run*, a sorted file, and merges
 //! older runs. A *manifest* names the runs that count.
 //!
-//! **The journal names every change that the runs lack.** A segment of the journal is emptied only after the
-//! changes in it are in a run. So recovery looks at the names in the journal, and at no other. Relaxed changes
-//! may be missing from the journal after a power loss. The manifest therefore marks their buckets before the
-//! first such change, and recovery has the rows of these buckets built anew.
+//! **The journal names every durable change that the runs lack.** A segment of the journal is emptied only after
+//! the changes in it are in a run. So recovery looks at the names in the journal, and at no other. Relaxed changes
+//! are not in the journal. The manifest marks their buckets before the first such change, and after a power loss
+//! recovery has the rows of these buckets built anew.
+//!
+//! While the host runs, a log in the page cache has the rows of relaxed changes ([`changes`]).
 //!
 //! The committer alone changes the index; listings read it on other threads.
 
@@ -15,7 +17,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use weir_types::limits::{NAME_FILTER_BYTES_MAX, NAME_RUNS_MAX, NAME_TABLE_BYTES_MAX};
+use weir_types::limits::{NAME_FILTER_BYTES_MAX, NAME_LOG_BYTES_MAX, NAME_RUNS_MAX, NAME_TABLE_BYTES_MAX};
 use weir_types::{Bucket, ObjectName};
 
 use crate::Record;
@@ -23,6 +25,7 @@ use crate::list::facts;
 
 mod block;
 mod build;
+mod changes;
 mod filter;
 mod manifest;
 mod merge;
@@ -30,8 +33,9 @@ mod run;
 mod upkeep;
 
 pub(crate) use build::Build;
+pub(crate) use changes::{ChangeLog, Changed, ChangedRow, append};
 use filter::Filter;
-pub(crate) use manifest::{InJournal, discard, load, make_dir, publish};
+pub(crate) use manifest::{InJournal, Loaded, discard, load, make_dir, publish};
 pub(crate) use merge::{MemoryRow, Merge};
 pub(crate) use run::ReadError;
 use run::Run;
@@ -84,6 +88,22 @@ struct State<F> {
     changes: u64,
     flushed: u64,
     manifests: manifest::Numbers,
+    logs: Logs,
+}
+
+/// The logs of changed rows.
+#[derive(Default)]
+struct Logs {
+    /// The number of the log for the table in memory.
+    last: u64,
+    /// Its length in bytes.
+    bytes: usize,
+    /// The first log whose rows the runs lack.
+    first: u64,
+    /// The value that `first` gets when the frozen table is in a run.
+    next_first: u64,
+    /// Logs that exist.
+    files: Vec<u64>,
 }
 
 /// The rows of a bucket from some name on.
@@ -132,6 +152,7 @@ impl<F> Default for NameIndex<F> {
             changes: 0,
             flushed: 0,
             manifests: manifest::Numbers::default(),
+            logs: Logs::default(),
         };
         Self { state: Mutex::new(state) }
     }
@@ -201,6 +222,26 @@ impl<F> NameIndex<F> {
         !std::mem::replace(&mut rows.relaxed, true)
     }
 
+    /// The key of a name for the log. Only buckets that a manifest marks as relaxed have one: other numbers may be
+    /// given to other buckets after a crash.
+    pub(crate) fn key_of(&self, bucket: &Bucket, name: &ObjectName) -> Option<Vec<u8>> {
+        let id = self.state.lock().buckets.get(bucket).filter(|rows| rows.relaxed)?.id;
+        Some(key_from(id.to_be_bytes(), name.as_str().as_bytes(), true))
+    }
+
+    fn log_number(&self) -> u64 {
+        self.state.lock().logs.last
+    }
+
+    /// Notes that rows of this length were appended to the log.
+    fn note_logged(&self, bytes: usize) {
+        let logs = &mut self.state.lock().logs;
+        logs.bytes += bytes;
+        if logs.files.last() != Some(&logs.last) {
+            logs.files.push(logs.last);
+        }
+    }
+
     /// Notes that all relaxed changes are durable. Returns whether a manifest should say so.
     pub(crate) fn clear_relaxed(&self) -> bool {
         let mut state = self.state.lock();
@@ -243,6 +284,7 @@ impl<F> NameIndex<F> {
         let mut state = self.state.lock();
         state.on = true;
         state.changes += 1;
+        state.logs.last += 1;
         for bucket in buckets {
             state.add_bucket(bucket, false);
         }
@@ -327,7 +369,7 @@ impl<F> NameIndex<F> {
     /// Whether the table in memory should be written, whatever the journal needs.
     pub(crate) fn is_crowded(&self) -> bool {
         let state = self.state.lock();
-        state.on && state.table.bytes > NAME_TABLE_BYTES_MAX
+        state.on && (state.table.bytes > NAME_TABLE_BYTES_MAX || state.logs.bytes > NAME_LOG_BYTES_MAX)
     }
 
     /// A bucket whose rows must be built, with the number of its rows.
@@ -361,15 +403,20 @@ impl<F> NameIndex<F> {
         let mut state = self.state.lock();
         let table = Arc::new(std::mem::take(&mut state.table));
         state.frozen = Some(table.clone());
+        let logs = &mut state.logs;
+        (logs.last, logs.bytes) = (logs.last + 1, 0);
+        logs.next_first = logs.last;
         (table, state.changes)
     }
 
     /// Adds the run that was written from the frozen table.
     fn thaw(&self, run: Option<Run<F>>) {
         let mut state = self.state.lock();
-        if state.frozen.take().is_some()
-            && let Some(run) = run
-        {
+        if state.frozen.take().is_none() {
+            return;
+        }
+        state.logs.first = state.logs.next_first;
+        if let Some(run) = run {
             state.runs.insert(0, Arc::new(run));
         }
     }

@@ -180,6 +180,14 @@ proptest! {
     }
 }
 
+#[test]
+fn a_log_of_rows_counts_after_a_start_without_one() {
+    let batch = Op::Batch(vec![Op::Put(7, 0, false), Op::PutNew(4, 0)]);
+    let ops =
+        [Op::Put(7, 0, true), Op::Multipart(0, vec![1]), batch, Op::Kill, Op::Put(1, 0, false), Op::Kill];
+    follow(Node::fresh_journaled(), &ops);
+}
+
 fn follow(node: Node, ops: &[Op]) -> Run {
     let mut run = Run { node, map: BTreeMap::new(), seed: 0, boot: 1 };
     for (i, op) in ops.iter().enumerate() {

@@ -184,7 +184,7 @@ fn a_build_beside_changes_loses_nothing() {
 #[test]
 fn a_disk_that_was_full_gets_its_index_back() {
     let mut lost = 0;
-    for room in [0, 1000, 4000, 20_000, 60_000] {
+    for room in [0, 300, 1000, 2000, 4000, 7000, 10_000, 14_000, 20_000, 30_000, 45_000, 60_000] {
         let (mut node, mut names) = (fresh(), BTreeSet::new());
         fill(&mut node, &mut Random::new(room), &mut names, 100);
         let disk = node.disk.inner().clone();

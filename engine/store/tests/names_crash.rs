@@ -162,6 +162,11 @@ fn finds_a_journal_emptied_before_its_names_are_in_the_index() {
 }
 
 #[test]
+fn finds_rows_missing_in_the_log() {
+    finds(Bug::RowsNotLogged);
+}
+
+#[test]
 fn finds_relaxed_changes_without_a_mark() {
     finds(Bug::RelaxedNotMarked);
 }

@@ -43,7 +43,7 @@ fn a_tree_that_is_deeper_than_what_is_kept_open_goes_as_well() {
     let mut node = Node::fresh();
     for wide in 0..20 {
         let name = format!("{wide}/{}o", "d/".repeat(100));
-        node.put_relaxed("b", &name, b"x").unwrap();
+        node.put("b", &name, b"x").unwrap();
     }
     destroy(&mut node);
     let before = node.disk.inner().entries_read();
@@ -79,7 +79,7 @@ fn going_over_a_bucket_reads_each_entry_once_however_large_it_is() {
     let mut node = Node::start_with(Node::fresh().disk, options).unwrap();
     for n in 0..objects {
         let name = if n % 1000 == 0 { format!("d//{n}") } else { format!("d{}/{n}", n % 3) };
-        node.put_relaxed("b", &name, b"x").unwrap();
+        node.put("b", &name, b"x").unwrap();
     }
     assert!(node.mountpath.stats().pending_write_back > 0, "some are not in their files yet");
     let volume = node.volume();

@@ -187,6 +187,34 @@ pub fn of(kind: ChecksumKind, bytes: &[u8]) -> Checksum {
     h.finish()
 }
 
+/// A crc32c in progress. The library's code is compiled into its callers; behind this type it is optimised in debug builds too.
+#[derive(Clone, Debug)]
+pub struct Crc32c(crc_fast::Digest);
+
+impl Default for Crc32c {
+    fn default() -> Self {
+        Self(crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi))
+    }
+}
+
+impl Crc32c {
+    /// The crc32c of these bytes.
+    pub fn of(bytes: &[u8]) -> u32 {
+        // The algorithm is 32 bits wide; the library returns u64 for all of them.
+        crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
+    }
+
+    /// Adds the next bytes.
+    pub fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    /// The crc32c of all bytes.
+    pub fn finish(&self) -> u32 {
+        self.0.finalize() as u32
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

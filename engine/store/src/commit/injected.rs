@@ -11,6 +11,7 @@ use crate::journal::Bugs;
     allow(unreachable_pub, reason = "public where bugs can be injected")
 )]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(not(any(test, feature = "sim")), expect(dead_code, reason = "only tests inject them"))]
 pub enum InjectedBug {
     /// Work files are not synced before they are named.
     NoFileSync,
@@ -60,6 +61,8 @@ pub enum InjectedBug {
     EmptiedBeforeFlush,
     /// The manifest of the index does not mark buckets with relaxed changes.
     RelaxedNotMarked,
+    /// Relaxed changes do not leave their rows in the log of the index.
+    RowsNotLogged,
     /// After a power loss, batches behind the end of a journal segment stay there.
     BatchesLeftBehind,
 }

@@ -1,5 +1,5 @@
 //! Small changes: the committer makes them durable in the journal and visible in memory, and then answers. It
-//! writes their own files later (write-back, [`super::filing`]).
+//! writes their own files later (write-back, [`super::writeback`]).
 //!
 //! | step | call | afterwards durable | dying here leaves |
 //! |---|---|---|---|
@@ -13,8 +13,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use weir_types::ObjectName;
 use weir_types::limits::JOURNAL_ATTRS_BYTES_MAX;
+use weir_types::{Bucket, ObjectName};
 
 use super::plan::{created_ns, stale_beside};
 use super::writeback::FILED_AT_ONCE;
@@ -70,11 +70,13 @@ struct Before {
 }
 
 impl<D: Disk> Committer<D> {
-    /// Whether a change goes through the journal.
+    /// Whether a change goes through the journal. A relaxed change does only if the journal has its name: files of
+    /// such names may not be durable yet, and to make them durable takes longer.
     pub(super) fn is_journaled(&self, change: &Change<D::File>) -> bool {
-        if self.journal.is_none() {
-            return false;
-        }
+        let Some(journal) = &self.journal else { return false };
+        let is_live = |bucket: &Bucket, name: &ObjectName| {
+            journal.has_live() && journal.is_live(&(bucket.clone(), name.clone()))
+        };
         match change {
             Change::Put(put) => {
                 let in_memory = matches!(put.prepared.body, Body::Memory(_));
@@ -82,8 +84,13 @@ impl<D: Disk> Committer<D> {
                 in_memory
                     && plain
                     && put.name.as_str().len() + attrs_bytes(&put.attrs) <= JOURNAL_ATTRS_BYTES_MAX
+                    && (put.prepared.durability == Durability::Durable || is_live(&put.bucket, &put.name))
             }
-            Change::Delete { .. } | Change::Evict { .. } | Change::Release { .. } => true,
+            Change::Delete { bucket, name, durability, .. } => {
+                *durability == Durability::Durable || is_live(bucket, name)
+            }
+            Change::Evict { bucket, name } => is_live(bucket, name),
+            Change::Release { .. } => true,
             _ => false,
         }
     }

@@ -1,30 +1,26 @@
 //! Keeps the index of names up to date ([`crate::sorted`]).
 //!
-//! The journal must name every change that the runs of the index lack. Changes that go through the journal do
-//! that anyway. Before any other change, the committer appends a void entry for its name: versions without an
-//! index ignore it, and recovery looks at the file.
+//! The journal must name every durable change that the runs of the index lack. Changes that go through the journal
+//! do that anyway. Before any other durable change, the committer appends a void entry for its name: versions
+//! without an index ignore it, and recovery looks at the file. The rows of relaxed changes go to a log in the page
+//! cache instead.
 
-use std::collections::HashSet;
-
-use futures_util::StreamExt as _;
 use futures_util::future::{LocalBoxFuture, join};
 use weir_types::{Bucket, ObjectName};
 
+use super::open_names::row_on_disk;
 use super::step::{Listed, Step};
 use super::{Bug, Committer};
-use crate::journal::{Entry, Found, Key, Kind, entry_bytes};
+use crate::journal::{Entry, Kind, entry_bytes};
 use crate::list::facts;
-use crate::sorted::{self, Build, InJournal, Merging, NO_OBJECT, ReadError};
-use crate::{Access, Change, CommitId, Disk, DiskError, DiskErrorKind, Request, StoreError, Volume};
+use crate::sorted::{self, Build, ChangeLog, Changed, ChangedRow, Merging, ReadError};
+use crate::{Change, CommitId, Disk, DiskError, DiskErrorKind, Request, StoreError};
 
 /// How often the committer begins to build the whole index anew before one build is complete. Each time, a file
 /// of the index was damaged, or the disk was full.
 const REBUILDS_MAX: u32 = 8;
 /// Free part of a disk (1/32) from which on a lost index is built anew.
 const FREE_SHARE_MIN: u64 = 32;
-/// Names of the journal whose files are opened in parallel at a start.
-const OPENS: usize = 32;
-
 type Task = LocalBoxFuture<'static, Result<(), DiskError>>;
 
 /// Work on the index that is in progress.
@@ -37,51 +33,25 @@ pub(super) struct Upkeep<D: Disk> {
     build: Option<Build<D>>,
     /// Makes the result of a merge or a build durable.
     ending: Option<Task>,
+    /// The log of rows that are in memory only.
+    log: Option<ChangeLog<D::File>>,
     /// Whether the index was lost, and must be built anew.
-    lost: bool,
+    pub(super) lost: bool,
     rebuilds: u32,
 }
 
 impl<D: Disk> Default for Upkeep<D> {
     fn default() -> Self {
-        Self { flush: None, needed: None, merging: None, build: None, ending: None, lost: false, rebuilds: 0 }
-    }
-}
-
-/// The names and buckets that the journal mentions at a start.
-#[derive(Default)]
-pub(super) struct Mentioned {
-    /// Names that need a new row.
-    names: HashSet<Key>,
-    /// The buckets of all names.
-    buckets: HashSet<Bucket>,
-    removed: HashSet<Bucket>,
-}
-
-impl Mentioned {
-    pub(super) fn by(entries: &[Found]) -> Self {
-        let mut all = Self::default();
-        for Found { bucket, name, .. } in entries {
-            match name {
-                Some(name) => {
-                    all.names.insert((bucket.clone(), name.clone()));
-                    if !all.buckets.contains(bucket) {
-                        all.buckets.insert(bucket.clone());
-                    }
-                }
-                None => drop(all.removed.insert(bucket.clone())),
-            }
+        Self {
+            flush: None,
+            needed: None,
+            merging: None,
+            build: None,
+            ending: None,
+            log: None,
+            lost: false,
+            rebuilds: 0,
         }
-        all
-    }
-
-    /// Notes that a name waits for write-back, which will set its row.
-    pub(super) fn pass_over(&mut self, key: &Key) {
-        self.names.remove(key);
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.buckets.is_empty() && self.removed.is_empty()
     }
 }
 
@@ -100,42 +70,6 @@ async fn poll_once(task: &mut Option<Task>) -> Option<Result<(), DiskError>> {
 }
 
 impl<D: Disk> Committer<D> {
-    /// Opens the index at a start. Names that the journal mentions get new rows by their files.
-    pub(super) async fn open_names(&mut self, mentioned: Mentioned) -> Result<(), StoreError> {
-        let (disk, mountpath) = (self.volume.disk.clone(), self.mountpath().clone());
-        let buckets = self.volume.buckets().await?;
-        let in_journal = |bucket: &Bucket| match (
-            mentioned.removed.contains(bucket),
-            mentioned.buckets.contains(bucket),
-        ) {
-            (true, _) => InJournal::Removal,
-            (false, true) => InJournal::Names,
-            (false, false) => InJournal::Nothing,
-        };
-        let opened = async {
-            sorted::load(&disk, &mountpath.names, mountpath.options().boot, &buckets, in_journal).await?;
-            let volume = &Volume::new(disk.in_parallel(), mountpath.clone());
-            let rows = mentioned.names.iter().map(|key| async move { (key, row_on_disk(volume, key).await) });
-            let mut rows = futures_util::stream::iter(rows).buffer_unordered(OPENS);
-            while let Some(((bucket, name), facts)) = rows.next().await {
-                mountpath.names.set_facts(bucket, name, facts?.as_deref());
-            }
-            if mountpath.names.changes() > 0 {
-                sorted::flush(disk.clone(), mountpath.clone()).await?;
-            }
-            Ok::<_, StoreError>(())
-        };
-        match opened.await {
-            Err(StoreError::NoSpace(_)) => {
-                self.drop_names().await?;
-                self.upkeep.lost = true;
-            }
-            opened => opened?,
-        }
-        buckets.iter().for_each(|bucket| mountpath.index.forget(bucket));
-        Ok(())
-    }
-
     /// Removes the index from the disk and from memory. The next start builds a new one, if nothing else does.
     pub(super) async fn drop_names(&mut self) -> Result<(), StoreError> {
         // No task may write another manifest after this.
@@ -191,6 +125,17 @@ impl<D: Disk> Committer<D> {
         self.publish_names().await;
     }
 
+    /// Appends rows to the log of the index.
+    pub(super) async fn log_rows(&mut self, rows: &[Changed]) {
+        let (disk, index) = (&self.volume.disk, &self.volume.mountpath.names);
+        if rows.is_empty() || !index.is_on() || self.has_bug(Bug::RowsNotLogged) {
+            return;
+        }
+        if let Err(error) = sorted::append(disk, &mut self.upkeep.log, index, rows).await {
+            self.note_names(error.into()).await;
+        }
+    }
+
     async fn publish_names(&mut self) {
         let (index, boot) = (&self.volume.mountpath.names, self.mountpath().options().boot);
         if let Err(error) = sorted::publish(&self.volume.disk, index, boot).await {
@@ -198,7 +143,7 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Makes room in the journal for the names of these changes.
+    /// Makes room in the journal for the names of these changes. Relaxed changes may take none of it.
     pub(super) async fn make_room_for_names(
         &mut self,
         requests: &[Request<D::File>],
@@ -212,27 +157,32 @@ impl<D: Disk> Committer<D> {
         self.make_room(requests.iter().map(|request| bytes(request.change.key())).sum()).await
     }
 
-    /// Step 2, and in parallel: appends the names of the round to the journal.
+    /// Step 2, and in parallel: appends the names of durable changes to the journal. The rows of relaxed changes go
+    /// to the log of the index first.
     pub(super) async fn sync_files_and_log(&mut self, steps: &mut [Step<D::File>]) {
         let is_named = |step: &&Step<D::File>| {
             step.error.is_none() && step.changes_names() && !matches!(step.listed, Listed::Same)
         };
         let named = || steps.iter().filter(is_named);
-        let names: Vec<(Bucket, Option<ObjectName>)> = named().map(|step| step.name.clone()).collect();
-        let relaxed: Vec<Bucket> =
-            named().filter(|step| !step.durable).map(|step| step.name.0.clone()).collect();
-        let is_durable = relaxed.len() < names.len();
-        if !self.mountpath().names.is_on() || names.is_empty() || self.has_bug(Bug::NamesNotLogged) {
+        if !self.mountpath().names.is_on() || named().next().is_none() {
             return self.sync_files(steps).await;
         }
-        self.mark_relaxed(relaxed.iter()).await;
+        let relaxed = || named().filter(|step| !step.durable);
+        self.mark_relaxed(relaxed().map(|step| &step.name.0)).await;
+        let rows: Vec<Changed> = relaxed().filter_map(|step| self.changed_row(step)).collect();
+        self.log_rows(&rows).await;
+        let is_durable = |step: &&Step<D::File>| step.durable && step.name.1.is_some();
+        let names: Vec<_> =
+            steps.iter().filter(is_named).filter(is_durable).map(|s| s.name.clone()).collect();
+        if names.is_empty() || self.has_bug(Bug::NamesNotLogged) {
+            return self.sync_files(steps).await;
+        }
         let Some(mut journal) = self.journal.take() else { return self.sync_files(steps).await };
         let entries: Vec<Entry<'_>> = names
             .iter()
-            .filter(|(_, name)| name.is_some())
             .map(|(bucket, name)| Entry {
                 kind: Kind::Void,
-                durable: is_durable,
+                durable: true,
                 commit: CommitId::default(),
                 bucket,
                 name: name.as_ref(),
@@ -240,9 +190,7 @@ impl<D: Disk> Committer<D> {
                 content: &[],
             })
             .collect();
-        let append = async {
-            if entries.is_empty() { Ok(()) } else { journal.append_beside(&entries, is_durable).await }
-        };
+        let append = journal.append_beside(&entries, true);
         let ((), appended) = join(self.sync_files(steps), append).await;
         self.journal = Some(journal);
         if let Err(error) = self.note_append(appended) {
@@ -250,6 +198,17 @@ impl<D: Disk> Committer<D> {
                 step.error = Some(error.clone());
             }
         }
+    }
+
+    /// The row that a change will give its name.
+    fn changed_row(&self, step: &Step<D::File>) -> Option<Changed> {
+        let (bucket, name) = &step.name;
+        let row = match &step.listed {
+            Listed::Set(record) => ChangedRow::Facts(facts(record)),
+            Listed::Gone => ChangedRow::Removed,
+            Listed::Same => return None,
+        };
+        Some((self.mountpath().names.key_of(bucket, name.as_ref()?)?, row))
     }
 
     /// Handles a failed change that may have taken effect, or may not survive.
@@ -261,6 +220,8 @@ impl<D: Disk> Committer<D> {
             // The journal may lack the removal of the bucket.
             (None, None) => return self.publish_names().await,
             (None, Some(name)) => {
+                let row = self.mountpath().names.key_of(bucket, name).map(|key| (key, ChangedRow::Unknown));
+                self.log_rows(row.as_slice()).await;
                 let key = (bucket.clone(), name.clone());
                 row_on_disk(&self.volume, &key).await.map(|facts| (name, facts))
             }
@@ -442,24 +403,6 @@ impl<D: Disk> Committer<D> {
         }
         Ok(true)
     }
-}
-
-/// The facts of a name, as a walk over the files would find them. `None`: there is no file.
-async fn row_on_disk<D: Disk>(
-    volume: &Volume<D>,
-    (bucket, name): &Key,
-) -> Result<Option<Vec<u8>>, StoreError> {
-    let dirs = crate::layout::BucketDirs::of(bucket)?;
-    let located = match volume.locate(&dirs, name, Access::Buffered).await {
-        Err(StoreError::Record { .. }) => return Ok(Some(NO_OBJECT.to_vec())),
-        // Somebody put a symbolic link there, or changed the rights. A read of the name reports that.
-        Err(StoreError::Disk(e)) if e.kind == DiskErrorKind::Refused => return Ok(Some(NO_OBJECT.to_vec())),
-        found => found?.located,
-    };
-    Ok(located.map(|found| match found.record {
-        Some(Ok(record)) if found.stat.size == record.size => facts(&record),
-        _ => NO_OBJECT.to_vec(),
-    }))
 }
 
 /// Whether the change removes a whole bucket.

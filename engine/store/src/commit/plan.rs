@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use weir_types::{Bucket, ObjectName};
 
+use super::Committer;
 use super::step::{Action, Listed, Step};
-use super::{Bug, Committer};
 use crate::layout::BucketDirs;
 use crate::record::RECORD_XATTR;
 use crate::volume::{Found, Located};
@@ -262,9 +262,7 @@ impl<D: Disk> Committer<D> {
             Body::File(work) => work,
             Body::Memory(content) => self.work_file_of(&content).await?,
         };
-        if !self.has_bug(Bug::NameBeforeRecord) {
-            self.set_record(&work, &bytes).await?;
-        }
+        self.set_record(&work, &bytes).await?;
         let beside = match beside {
             Some(beside) => {
                 // Use the ID of the change that stored the content here. A moved object's own commit ID comes
@@ -335,6 +333,9 @@ impl<D: Disk> Committer<D> {
         with_copies: bool,
     ) -> Planned<D::File> {
         let absent = || StoreError::NotFound { bucket: bucket.clone(), name: name.clone() };
+        if self.mountpath().names.lacks(&bucket, &name) {
+            return Err(absent());
+        }
         let dirs = BucketDirs::of(&bucket)?;
         let located = self.volume.locate(&dirs, &name, Access::Buffered).await?.located;
         if located.is_none() {

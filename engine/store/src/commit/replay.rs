@@ -8,7 +8,7 @@ use std::sync::Arc;
 use weir_types::limits::JOURNAL_OBJECT_BYTES_MAX;
 
 use super::journaled::waiting_bytes;
-use super::names::Mentioned;
+use super::open_names::Mentioned;
 use super::{Committer, dirs};
 use crate::journal::{self, Earlier, Found, Journal, Key, Kind, OnDisk};
 use crate::layout::BucketDirs;
@@ -57,7 +57,7 @@ impl<D: Disk> Committer<D> {
         }
         journal.begin_write_back(in_full);
         if mountpath.options().keeps_names {
-            self.open_names(mentioned).await?;
+            self.open_names(mentioned, false).await?;
         } else {
             self.drop_names().await?;
         }
@@ -118,7 +118,7 @@ impl<D: Disk> Committer<D> {
         }
         // The index needs the journal. Once the journal is empty, the index must have all its names.
         if bytes > 0 && self.mountpath().options().keeps_names {
-            self.open_names(mentioned).await?;
+            self.open_names(mentioned, true).await?;
         } else {
             self.drop_names().await?;
         }

@@ -20,6 +20,7 @@ pub(super) enum Action<F> {
         /// escaped name beside its plain predecessor.
         before: Vec<DiskPath>,
         /// The record, already set on the work file.
+        #[cfg_attr(not(any(test, feature = "sim")), expect(dead_code, reason = "for injected bugs"))]
         record: Vec<u8>,
     },
     /// A file is removed.
@@ -119,6 +120,7 @@ impl<F> Step<F> {
     }
 
     /// Answers before the directories are synced. Only an injected bug calls this.
+    #[cfg(any(test, feature = "sim"))]
     pub(super) fn answer_early(&mut self) {
         if self.error.is_none()
             && self.visible

@@ -51,11 +51,11 @@ impl Content {
             FileOp::Write(offset, bytes) => {
                 let (start, end) = (*offset as usize, *offset as usize + bytes.len());
                 if self.data.len() < end {
-                    self.data.resize(end, 0);
+                    crate::Buffer::set_len(&mut self.data, end);
                 }
                 self.data[start..end].copy_from_slice(bytes);
             }
-            FileOp::Truncate(size) => self.data.resize(*size as usize, 0),
+            FileOp::Truncate(size) => crate::Buffer::set_len(&mut self.data, *size as usize),
             FileOp::Xattr(name, value) => {
                 self.xattrs.insert(name.clone(), value.clone());
             }

@@ -7,8 +7,9 @@
 use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
-use weir_types::Bucket;
+use weir_types::{Bucket, ObjectName};
 
+use super::changes::{self, Changed, ChangedRow};
 use super::run::Run;
 use super::{BucketRows, NameIndex, State};
 use crate::blocks::crc32c;
@@ -22,6 +23,7 @@ const HEAD_BYTES: usize = 12;
 const DIR: &str = "names";
 const MANIFEST: &str = "manifest-";
 const RUN: &str = "run-";
+const LOG: &str = "changed-";
 
 /// The content of a manifest, as postcard encodes it.
 #[derive(Serialize, Deserialize)]
@@ -35,6 +37,18 @@ struct Manifest {
     runs: Vec<u64>,
     buckets: Vec<Entry>,
 }
+
+/// Follows the manifest. Versions without a log of changes do not read it. They must not trust the rows of buckets
+/// with relaxed changes, so for them the manifest has no valid boot ID.
+#[derive(Serialize, Deserialize)]
+struct LogPart {
+    boot: [u8; 16],
+    /// The first log whose rows the runs lack.
+    first_log: u64,
+}
+
+/// The boot ID for versions without a log of changes.
+const NO_BOOT: [u8; 16] = [0; 16];
 
 #[derive(Serialize, Deserialize)]
 struct Entry {
@@ -97,13 +111,19 @@ pub(super) fn run_path(number: u64) -> DiskPath {
     path(&format!("{RUN}{number}"))
 }
 
+/// The path of a log of changed rows.
+pub(super) fn log_path(number: u64) -> DiskPath {
+    path(&format!("{LOG}{number}"))
+}
+
 /// Makes the names of new runs durable.
 pub(super) async fn sync_names<D: Disk>(disk: &D) -> Result<(), DiskError> {
     disk.sync_dir(&dir()).await
 }
 
 impl<F> State<F> {
-    fn encode(&mut self, boot: BootId) -> (u64, Vec<u8>) {
+    /// The next manifest with its number, and the first log that it needs.
+    fn encode(&mut self, boot: BootId) -> (u64, Vec<u8>, u64) {
         self.manifests.last += 1;
         let entry = |(bucket, rows): (&Bucket, &BucketRows)| Entry {
             bucket: bucket.clone(),
@@ -112,26 +132,30 @@ impl<F> State<F> {
             relaxed: rows.relaxed,
         };
         let manifest = Manifest {
-            boot: boot.0,
+            boot: NO_BOOT,
             last_bucket: self.next_bucket,
             last_run: self.next_run,
             runs: self.runs.iter().map(|run| run.number).collect(),
             buckets: self.buckets.iter().map(entry).collect(),
         };
         // Writing to memory cannot fail.
-        let body = postcard::to_stdvec(&manifest).unwrap_or_default();
+        let mut body = postcard::to_stdvec(&manifest).unwrap_or_default();
+        let log = LogPart { boot: boot.0, first_log: self.logs.first };
+        body.extend(postcard::to_stdvec(&log).unwrap_or_default());
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&crc32c(&body).to_le_bytes());
         bytes.extend_from_slice(&body);
-        (self.manifests.last, bytes)
+        (self.manifests.last, bytes, self.logs.first)
     }
 }
 
-fn decode(bytes: &[u8]) -> Option<Manifest> {
+/// A manifest of a version without a log of changes has no second part.
+fn decode(bytes: &[u8]) -> Option<(Manifest, Option<LogPart>)> {
     let (head, body) = bytes.split_at_checked(HEAD_BYTES)?;
     let sum = head.strip_prefix(&MAGIC)?;
     (sum == crc32c(body).to_le_bytes()).then_some(())?;
-    postcard::from_bytes(body).ok()
+    let (manifest, rest) = postcard::take_from_bytes(body).ok()?;
+    Some((manifest, postcard::from_bytes(rest).ok()))
 }
 
 /// Creates the directory of the index.
@@ -151,7 +175,7 @@ pub(crate) async fn publish<D: Disk>(
     index: &NameIndex<D::File>,
     boot: BootId,
 ) -> Result<(), DiskError> {
-    let (number, bytes) = {
+    let (number, bytes, first_log) = {
         let mut state = index.state.lock();
         if !state.on {
             return Ok(());
@@ -165,7 +189,12 @@ pub(crate) async fn publish<D: Disk>(
     disk.write(&file, 0, buf).await.1?;
     disk.sync(&file).await?;
     sync_names(disk).await?;
-    let unused = index.state.lock().manifests.note_durable(number);
+    let unused = {
+        let mut state = index.state.lock();
+        let logs = state.logs.files.extract_if(.., |log| *log < first_log).map(|log| format!("{LOG}{log}"));
+        let logs: Vec<String> = logs.collect();
+        state.manifests.note_durable(number).into_iter().chain(logs)
+    };
     for name in unused {
         gone_ok(disk.unlink(&path(&name)).await)?;
     }
@@ -196,29 +225,50 @@ async fn files<D: Disk>(disk: &D) -> Result<Vec<String>, DiskError> {
     Ok(names)
 }
 
+/// The result of [`load`].
+#[derive(Default)]
+pub(crate) struct Loaded {
+    /// Names whose rows the log does not tell.
+    pub(crate) unknown: Vec<(Bucket, ObjectName)>,
+    /// Whether the disk has no manifest.
+    pub(crate) is_new: bool,
+}
+
+/// A manifest with the files that it needs.
+struct Opened<F> {
+    number: u64,
+    manifest: Manifest,
+    runs: Vec<Run<F>>,
+    /// Whether the host still runs since then.
+    same_boot: bool,
+    first_log: u64,
+    /// The logs that are needed, with their numbers. `None`: the manifest has none, or the host was restarted.
+    logs: Option<Vec<(u64, Vec<Changed>)>>,
+}
+
 /// Opens the index that an earlier process left. The rows of a bucket are built anew if the index may lack some
-/// of them. The caller still has to set the rows of all names in the journal.
+/// of them. The caller still has to set the rows of names in the journal.
 pub(crate) async fn load<D: Disk>(
     disk: &D,
     index: &NameIndex<D::File>,
     boot: BootId,
     buckets: &[Bucket],
     in_journal: impl Fn(&Bucket) -> InJournal,
-) -> Result<(), StoreError> {
+) -> Result<Loaded, StoreError> {
     make_dir(disk).await?;
     let names = files(disk).await?;
     let number = |name: &String, kind| name.strip_prefix(kind)?.parse::<u64>().ok();
     let mut manifests: Vec<u64> = names.iter().filter_map(|name| number(name, MANIFEST)).collect();
     manifests.sort_unstable_by(|a, b| b.cmp(a));
     let last_run = names.iter().filter_map(|name| number(name, RUN)).max().unwrap_or(0);
-    let mut found = None;
+    let mut logs: Vec<u64> = names.iter().filter_map(|name| number(name, LOG)).collect();
+    logs.sort_unstable();
+    let (mut found, mut loaded) = (None, Loaded::default());
     for number in &manifests {
         match read(disk, *number).await {
             // It was being written when the process died, so nothing depends on it.
             Ok(None) => continue,
-            Ok(Some(manifest)) => {
-                found = open_runs(disk, &manifest).await.map(|runs| (*number, manifest, runs));
-            }
+            Ok(Some((manifest, log))) => found = open(disk, *number, manifest, log, &logs, boot).await,
             // A newer state may be in there, so no earlier manifest counts.
             Err(_) => {}
         }
@@ -229,34 +279,68 @@ pub(crate) async fn load<D: Disk>(
         state.on = true;
         state.manifests.last = manifests.first().copied().unwrap_or(0);
         state.next_run = last_run;
-        let mut used = Vec::new();
+        // The manifest's first log may not exist yet. The next start would ignore a log with a smaller number.
+        let first_log = found.as_ref().map_or(0, |found| found.first_log);
+        state.logs.last = logs.last().map_or(0, |last| last + 1).max(first_log);
+        state.logs.first = state.logs.last;
+        let (mut used, mut changed) = (Vec::new(), Vec::new());
         let known = match found {
             None => {
                 // Have a manifest written, even if there is no bucket yet.
                 state.changes += 1;
+                loaded.is_new = true;
                 None
             }
-            Some((number, manifest, runs)) => {
+            Some(Opened { number, manifest, runs, same_boot, logs, .. }) => {
                 used.push(format!("{MANIFEST}{number}"));
                 used.extend(manifest.runs.iter().map(|run| format!("{RUN}{run}")));
                 state.manifests.old.push(number);
                 state.next_run = last_run.max(manifest.last_run);
                 state.next_bucket = manifest.last_bucket;
                 state.runs = runs.into_iter().map(Into::into).collect();
+                if let Some(logs) = logs {
+                    state.logs.files = logs.iter().map(|(number, _)| *number).collect();
+                    state.logs.first = state.logs.files.first().copied().unwrap_or(state.logs.last);
+                    used.extend(state.logs.files.iter().map(|log| format!("{LOG}{log}")));
+                    changed = logs;
+                }
                 let entries = manifest.buckets.into_iter().map(|entry| (entry.bucket.clone(), entry));
-                Some((manifest.boot == boot.0, entries.collect()))
+                Some((same_boot, entries.collect()))
             }
         };
         state.take_buckets(buckets, known, in_journal);
+        loaded.unknown = state.take_changed(changed.into_iter().flat_map(|(_, rows)| rows));
         names.into_iter().filter(|name| !used.contains(name)).collect::<Vec<_>>()
     };
     for name in unused {
         gone_ok(disk.unlink(&path(&name)).await)?;
     }
-    Ok(())
+    Ok(loaded)
 }
 
 impl<F> State<F> {
+    /// Sets rows from the log. Returns the names whose files must be asked.
+    fn take_changed(&mut self, changed: impl Iterator<Item = Changed>) -> Vec<(Bucket, ObjectName)> {
+        let relaxed = self.buckets.iter().filter(|(_, rows)| rows.relaxed);
+        let buckets: HashMap<u32, Bucket> = relaxed.map(|(bucket, rows)| (rows.id, bucket.clone())).collect();
+        let mut unknown = Vec::new();
+        for (key, row) in changed {
+            let Some((id, name)) = key.split_first_chunk() else { continue };
+            // Rows of other numbers belong to removed buckets, or to buckets whose rows are built anew.
+            let Some(bucket) = buckets.get(&u32::from_be_bytes(*id)) else { continue };
+            self.changes += 1;
+            match row {
+                ChangedRow::Facts(facts) => self.table.set(key.into(), Some(facts.into())),
+                ChangedRow::Removed => self.table.set(key.into(), None),
+                ChangedRow::Unknown => {
+                    let name = std::str::from_utf8(name).ok().and_then(|name| ObjectName::new(name).ok());
+                    unknown.extend(name.map(|name| (bucket.clone(), name)));
+                }
+            }
+        }
+        unknown
+    }
+
     /// Decides which rows count. `known` has the manifest's buckets, and whether the host still runs since then.
     fn take_buckets(
         &mut self,
@@ -286,24 +370,79 @@ impl<F> State<F> {
     }
 }
 
-async fn read<D: Disk>(disk: &D, number: u64) -> Result<Option<Manifest>, DiskError> {
+async fn read<D: Disk>(disk: &D, number: u64) -> Result<Option<(Manifest, Option<LogPart>)>, DiskError> {
     let file = disk.open(&path(&format!("{MANIFEST}{number}")), crate::Access::Buffered).await?;
     let bytes = usize::try_from(disk.stat(&file).await?.size).unwrap_or(0);
     Ok(decode(&read_full(disk, &file, 0, bytes).await?))
 }
 
-/// Opens all runs of a manifest. `None`: one of them cannot be read.
-async fn open_runs<D: Disk>(disk: &D, manifest: &Manifest) -> Option<Vec<Run<D::File>>> {
+/// Opens all files that a manifest needs. `None`: one of them cannot be read.
+async fn open<D: Disk>(
+    disk: &D,
+    number: u64,
+    manifest: Manifest,
+    log: Option<LogPart>,
+    logs: &[u64],
+    boot: BootId,
+) -> Option<Opened<D::File>> {
     let mut runs = Vec::new();
     for number in &manifest.runs {
         runs.push(Run::open(disk, &run_path(*number), *number).await.ok()?);
     }
-    Some(runs)
+    let same_boot = log.as_ref().map_or(manifest.boot, |log| log.boot) == boot.0;
+    let first_log = log.as_ref().map_or(0, |log| log.first_log);
+    let mut opened = Opened { number, manifest, runs, same_boot, first_log, logs: None };
+    // After a power loss, the page cache did not keep the logs.
+    if log.is_none() || !same_boot {
+        return Some(opened);
+    }
+    let (mut all, mut last_batch) = (Vec::new(), None);
+    for number in logs.iter().filter(|log| **log >= first_log) {
+        let mut batches = changes::read(disk, *number).await.ok()?;
+        if let Some(batch) = batches.last() {
+            last_batch = Some(batch.clone());
+        }
+        all.push((*number, batches.drain(..).flatten().collect::<Vec<_>>()));
+    }
+    if let (Some(batch), Some((_, rows))) = (last_batch, all.last_mut()) {
+        // The process may have died before it changed these files.
+        rows.extend(batch.into_iter().map(|(key, _)| (key, ChangedRow::Unknown)));
+    }
+    opened.logs = Some(all);
+    Some(opened)
 }
 
 fn gone_ok(done: Result<(), DiskError>) -> Result<(), DiskError> {
     match done {
         Err(e) if e.kind == DiskErrorKind::NotFound => Ok(()),
         done => done,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_types::{BucketName, Provider};
+
+    use super::*;
+
+    /// Versions without a log of changes read the manifest, and take it for that of another boot. Then they build the
+    /// rows of buckets with relaxed changes anew.
+    #[test]
+    fn earlier_versions_distrust_relaxed_buckets() {
+        let index = NameIndex::<()>::default();
+        let bucket = Bucket::global(Provider::Ais, BucketName::new("b").unwrap());
+        index.start_anew(&[]);
+        assert!(index.mark_relaxed(&bucket));
+        assert!(!index.mark_relaxed(&bucket));
+        let (_, bytes, _) = index.state.lock().encode(BootId([7; 16]));
+        let earlier: Manifest = postcard::from_bytes(&bytes[HEAD_BYTES..]).unwrap();
+        assert_eq!((earlier.boot, earlier.buckets.len()), (NO_BOOT, 1));
+        assert!(earlier.buckets[0].relaxed);
+        let (manifest, log) = decode(&bytes).unwrap();
+        assert_eq!((manifest.buckets.len(), log.unwrap().boot), (1, [7; 16]));
+        // A manifest of such a version has no second part.
+        let body = postcard::to_stdvec(&earlier).unwrap();
+        let bytes = [&MAGIC[..], &crc32c(&body).to_le_bytes(), &body].concat();
+        assert!(decode(&bytes).unwrap().1.is_none());
     }
 }

@@ -10,6 +10,8 @@ pub const NAME_RUNS_MAX: usize = 8;
 /// Rows of one mountpath's index of names that are in memory only, in bytes. With more of them, the committer
 /// writes them to a run.
 pub const NAME_TABLE_BYTES_MAX: usize = 16 << 20;
+/// Length of the log of such rows, in bytes. It grows with every change, also of the same name. A start reads it.
+pub const NAME_LOG_BYTES_MAX: usize = 16 << 20;
 /// Memory of one mountpath for filters that tell which names its index lacks, in bytes. It is enough for 50
 /// million names. With more names, the filters err more often, and the disk is asked.
 pub const NAME_FILTER_BYTES_MAX: usize = 64 << 20;
