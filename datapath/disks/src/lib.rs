@@ -14,6 +14,8 @@ pub mod health;
 pub mod injected;
 pub mod locks;
 pub mod mirror;
+mod promote_dirs;
+mod promotion;
 pub mod relocate;
 pub mod replicas;
 pub mod resilver;
@@ -27,6 +29,8 @@ pub use committer::{CommitError, CommitPort, CommitterConfig, CommitterThread, s
 pub use health::{HealthBounds, check_disk};
 pub use locks::NameLocks;
 pub use mirror::dirty::OutOfSync;
+pub use promote_dirs::{PromotableDir, PromoteDirs, PromoteError};
+pub use promotion::Promotion;
 pub use resilver::Pass;
 pub use set::{Away, Disk, DiskId, DiskSet, Disks, Duty};
 pub use uring::{RingDisk, RingFile, Role};

@@ -6,7 +6,7 @@
 //! | module | answers |
 //! |---|---|
 //! | `ais` | the AIS API, with batches of objects in one archive |
-//! | `s3` | the S3 API |
+//! | `s3` | the S3 API, and the proxy for web servers |
 //! | `archive` | nothing itself: it reads and writes archives, for the AIS API and for jobs |
 //! | `pieces` | jobs that make objects out of pieces of others |
 //!
@@ -14,6 +14,7 @@
 
 mod ais;
 mod archive;
+mod custom;
 mod pieces;
 mod refusal;
 mod s3;
@@ -31,6 +32,9 @@ pub struct Apis;
 
 impl Handlers for Apis {
     async fn answer(request: &Request<'_>, conn: &mut Conn, body: &mut Body) -> Result<Handled, ConnError> {
+        if s3::proxy::claims(request) {
+            return Box::pin(s3::proxy::serve(request, conn, body)).await;
+        }
         match is_ais(request) {
             true if let Some(answer) = ais::announced::redirect(request, conn) => {
                 request.answer(conn, Op::Put, answer).await

@@ -24,9 +24,9 @@ use weir_origin::OriginsHandle;
 use weir_ring::Sender;
 use weir_shard::{ClaimTask, FetchTask, Inbound, PromoteDirs, PromoteError, PromoteTask, ShardMetrics};
 use weir_store::{Change, Counted, Durability, ListQuery, Page, Record, Terms, Watch};
-use weir_types::{Bucket, ObjectName, Provider};
+use weir_types::{Bucket, ObjectName, OriginKind, Provider};
 
-use remote::{refusal, remote_bucket};
+use remote::remote_bucket;
 
 use crate::disk_thread::{DiskManagerPort, Labels};
 use crate::failures::{commit_error, no_room, outcome};
@@ -38,7 +38,7 @@ pub(crate) struct NodeBackend {
     pub(crate) disks: Disks,
     pub(crate) walker: WalkerPort,
     pub(crate) disk_manager: DiskManagerPort,
-    pub(crate) origins: Option<OriginsHandle>,
+    pub(crate) origins: OriginsHandle,
     pub(crate) metrics: Vec<Arc<ShardMetrics>>,
     pub(crate) ready: Arc<AtomicBool>,
     /// Channels to the shards. `turn` decides which shard gets the next task.
@@ -88,7 +88,7 @@ impl NodeBackend {
         if self.walker.moves().has_replicas(bucket)? {
             return Ok(());
         }
-        match self.disks.load().away.first().filter(|_| !bucket.provider.is_remote()) {
+        match self.disks.load().away.first().filter(|_| !bucket.is_remote()) {
             Some(away) => Err(BackendError::Busy(format!(
                 "mountpath {} is out of service: enable it, or detach it to give up what it holds",
                 away.path.display()
@@ -149,9 +149,8 @@ impl NodeBackend {
         shard.send(work).map_err(|_| no_room())
     }
 
-    fn origin(&self, provider: Provider) -> Result<&OriginsHandle, BackendError> {
-        let serving = self.origins.as_ref().filter(|o| o.serves(provider));
-        serving.ok_or(BackendError::NotConfigured(provider))
+    fn origin(&self, kind: OriginKind) -> Result<&OriginsHandle, BackendError> {
+        self.origins.serves(kind).then_some(&self.origins).ok_or(BackendError::NotConfigured(kind))
     }
 }
 
@@ -456,24 +455,23 @@ impl Backend for NodeBackend {
     }
 
     fn remote_head<'a>(&'a self, bucket: &'a Bucket, origin: &'a RemoteOrigin) -> BackendFuture<'a, ()> {
-        Box::pin(async move {
-            let remote = remote_bucket(bucket, origin);
-            let found = self.origin(bucket.provider)?.head_bucket(&remote).await;
-            found.map(drop).map_err(|e| refusal(bucket, e))
-        })
+        Box::pin(remote::look(self, bucket, origin))
     }
 
-    fn remote_buckets(&self, provider: Provider) -> BackendFuture<'_, Vec<Bucket>> {
-        Box::pin(async move {
-            let found = self.origin(provider)?.list_buckets(provider).await;
-            let found = found.map_err(|e| BackendError::Origin(e.to_string()))?;
-            Ok(found.into_iter().map(|b| Bucket::global(provider, b.name)).collect())
-        })
+    fn remote_buckets(&self, kind: OriginKind) -> BackendFuture<'_, Vec<Bucket>> {
+        Box::pin(remote::buckets(self, kind))
     }
 
     fn remote_providers(&self) -> Vec<Provider> {
-        let all = [Provider::Aws, Provider::Gcp, Provider::Azure, Provider::Oci];
-        all.into_iter().filter(|p| self.origin(*p).is_ok()).collect()
+        Provider::CLOUDS.into_iter().filter(|cloud| self.origins.serves(*cloud)).collect()
+    }
+
+    fn cluster_map<'a>(&'a self, url: &'a str) -> BackendFuture<'a, Vec<u8>> {
+        Box::pin(async move { self.origins.cluster_map(url).await.map_err(remote::of_cluster) })
+    }
+
+    fn cluster_buckets<'a>(&'a self, url: &'a str) -> BackendFuture<'a, Vec<Bucket>> {
+        Box::pin(async move { self.origins.cluster_buckets(url).await.map_err(remote::of_cluster) })
     }
 
     fn counters(&self) -> BTreeMap<String, i64> {

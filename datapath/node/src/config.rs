@@ -68,6 +68,8 @@ pub struct NodeConfig {
     /// Base domain of virtual-hosted S3 requests (`bucket.<domain>`). If empty, only path-style requests
     /// work.
     pub s3_domain: String,
+    /// Whether the node is a proxy for plain HTTP (`http_proxy`), which caches the files of the `ht` origins.
+    pub http_proxy: bool,
     /// Certificate and rules of the public listener. Without it, the listener speaks plain HTTP.
     pub tls: Option<TlsConfig>,
     /// Credentials. Without any, the node accepts anonymous requests, and only on loopback.
@@ -118,6 +120,7 @@ impl Default for NodeConfig {
             zero_copy: false,
             drain_seconds: 10,
             s3_domain: String::new(),
+            http_proxy: false,
             tls: None,
             auth: AuthConfig::default(),
             audit: AuditConfig::default(),
@@ -200,7 +203,7 @@ impl NodeConfig {
         }
         self.auth.check()?;
         self.audit.check()?;
-        self.origins.iter().try_for_each(|origin| origin.client().map(drop))
+        origins::check(&self.origins, self.http_proxy)
     }
 }
 

@@ -34,7 +34,9 @@ pub(crate) fn commit_error(error: CommitError) -> BackendError {
 pub(crate) fn origin_error(bucket: &Bucket, error: OriginError) -> BackendError {
     match error {
         OriginError::BucketNotFound { .. } => BackendError::NoBucket(bucket.clone()),
-        OriginError::NotConfigured { .. } => BackendError::NotConfigured(bucket.provider),
+        OriginError::NotConfigured { .. } => {
+            BackendError::NotConfigured(weir_types::OriginKind::of(bucket.provider, &bucket.namespace))
+        }
         OriginError::Denied { got, .. } => BackendError::Denied { bucket: bucket.clone(), what: got },
         OriginError::Busy { .. } => BackendError::Busy(error.to_string()),
         other => BackendError::Origin(other.to_string()),

@@ -27,6 +27,7 @@ mod port;
 mod preflight;
 mod registry;
 mod signals;
+mod starting_shard;
 
 pub use config::{
     AccessKey, Advertise, AuditConfig, AuditLog, AuthConfig, ClientAuth, NetworkAccess, NodeConfig, Open,

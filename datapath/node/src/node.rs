@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use weir_cluster::{NetInfo, NodeId};
 use weir_control::{Control, ControlConfig, ControlHandle, PeersConfig};
-use weir_disks::{Admission, StartError, WalkerThread};
+use weir_disks::{Admission, WalkerThread};
 use weir_etl::Transformers;
 use weir_origin::{Call, Origins, OriginsConfig};
-use weir_ring::{ReactorConfig, RingError, mailbox, sys};
+use weir_ring::{ReactorConfig, mailbox, sys};
 use weir_shard::peers::replicas::ReplicaPort;
 use weir_shard::{Drain, Identity, Loads, PromoteDirs, Reading, ShardConfig, ShardMetrics, Shared};
 use weir_store::BootId;
@@ -29,6 +29,7 @@ use crate::lock::ProcessLocks;
 use crate::memory_bounds::MemoryBounds;
 use crate::port::Port;
 use crate::signals::StopSignals;
+use crate::starting_shard::{StartingShard, shard_error};
 use crate::{NodeConfig, NodeError, OriginConfig, etl, keys, memory, preflight};
 
 /// Number of files that one shard may keep open besides its connections.
@@ -36,10 +37,6 @@ const FILES_PER_SHARD: u64 = 512;
 
 /// The assumed limit of open files if the real one is unknown.
 const FILES_MIN: u64 = 1024;
-
-/// Podman's default seccomp profile rejects io_uring with the same error as a kernel that does not have it.
-const FILTERED: &str = ". This process runs under a seccomp profile, which may be the one that refuses it: allow io_uring_setup, \
-                        io_uring_enter and io_uring_register in the container's profile";
 
 /// The directory with notes of uploads to origins, in the node's own.
 const UPLOADS: &str = "origin-uploads";
@@ -55,9 +52,9 @@ pub struct Node {
     disk_manager: Option<DiskThread>,
     walker: Option<WalkerThread>,
     transformers: Transformers,
-    origins: Option<Origins>,
+    origins: Origins,
     /// Aborts the uploads that an earlier run of the node has left at its origins.
-    _left_uploads: Option<Call<()>>,
+    _left_uploads: Call<()>,
     ready: Arc<AtomicBool>,
     _certificates: Option<Certificates>,
     _issuers: Option<Issuers>,
@@ -102,7 +99,7 @@ impl Node {
         let walker = WalkerThread::start(disks.clone()).map_err(shard_error)?;
         let disk_manager = disk_manager.run(walker.port.clone())?;
         let origins = origins(&config)?;
-        let left_uploads = origins.as_ref().map(|o| o.handle().note_uploads_in(config.dir.join(UPLOADS)));
+        let left_uploads = origins.handle().note_uploads_in(config.dir.join(UPLOADS));
         let promote = PromoteDirs::new(&config.promote_dirs);
         let transformers = etl::transformers(&config);
         let metrics: Vec<_> = (0..config.shard_count()).map(|_| Arc::new(ShardMetrics::default())).collect();
@@ -113,7 +110,7 @@ impl Node {
             disks: disks.clone(),
             walker: walker.port.clone(),
             disk_manager: disk_manager.port.clone(),
-            origins: origins.as_ref().map(Origins::handle),
+            origins: origins.handle(),
             metrics: metrics.clone(),
             ready: ready.clone(),
             shards: senders.clone(),
@@ -148,7 +145,7 @@ impl Node {
             tls: certificates.as_ref().map(|certificates| certificates.settings.clone()),
             audit: audit.as_ref().map(|audit| audit.queue.clone()),
             control: Arc::new(Port(control.clone())),
-            origins: origins.as_ref().map(Origins::handle),
+            origins: origins.handle(),
             disks,
             walker: walker.port.clone(),
             loads: Loads::new(metrics.len()),
@@ -156,6 +153,7 @@ impl Node {
             inbound: senders,
             identity: Identity { gateway: identity.gateway, target: identity.target },
             drain: Drain::default(),
+            http_proxy: config.http_proxy,
             s3_domain: config.s3_domain.clone(),
             promote,
             etl: transformers.clone(),
@@ -361,17 +359,14 @@ fn control_config(config: &NodeConfig, cpus: &Cpus) -> Result<ControlConfig, Nod
     })
 }
 
-fn origins(config: &NodeConfig) -> Result<Option<Origins>, NodeError> {
-    if config.origins.is_empty() && !config.bucket_endpoints {
-        return Ok(None);
-    }
+fn origins(config: &NodeConfig) -> Result<Origins, NodeError> {
     let all = config.origins.iter().map(OriginConfig::client).collect::<Result<_, _>>()?;
     let started = Origins::start(OriginsConfig {
         origins: all,
         bucket_endpoints: config.bucket_endpoints,
         ..OriginsConfig::default()
     });
-    Ok(Some(started.map_err(|e| NodeError::Origin(e.to_string()))?))
+    started.map_err(|e| NodeError::Origin(e.to_string()))
 }
 
 fn reactor(config: &NodeConfig, cpus: &Cpus, index: usize) -> ReactorConfig {
@@ -393,70 +388,6 @@ fn reading(config: &NodeConfig, open_files: u64) -> Reading {
         zero_copy: config.zero_copy,
         page_cache_bytes: memory::bytes_max().unwrap_or(u64::MAX) / shards as u64,
     }
-}
-
-/// A shard that sets up its memory and rings, listens, and then waits for the state that all shards share. It
-/// ends when this value is dropped.
-struct StartingShard {
-    thread: JoinHandle<()>,
-    /// Gets a message when the shard listens.
-    listening: mpsc::Receiver<()>,
-    shared: mpsc::SyncSender<Arc<Shared>>,
-    started: mpsc::Receiver<Result<(), StartError>>,
-}
-
-impl StartingShard {
-    fn spawn(config: ShardConfig) -> Result<Self, NodeError> {
-        let (tell, started) = mpsc::sync_channel(1);
-        let (shared, shares) = mpsc::sync_channel(1);
-        let (listens, listening) = mpsc::sync_channel(1);
-        let name = format!("shard-{}", config.index);
-        let ready = move |result| drop(tell.send(result));
-        let wait = move || {
-            let _ = listens.send(());
-            shares.recv().ok()
-        };
-        let thread = std::thread::Builder::new()
-            .name(name.clone())
-            .spawn(move || weir_shard::run::<weir_handlers::Apis>(config, wait, ready))
-            .map_err(|error| NodeError::Io { what: name, error })?;
-        Ok(Self { thread, listening, shared, started })
-    }
-
-    fn until_it_listens(&self) -> Result<(), NodeError> {
-        match self.listening.recv() {
-            Ok(()) => Ok(()),
-            Err(_) => self.until_it_serves(),
-        }
-    }
-
-    /// Lets the shard serve.
-    fn begin(self, shared: Arc<Shared>) -> Result<JoinHandle<()>, NodeError> {
-        // If the shard has already ended, `started` has the reason.
-        let _ = self.shared.send(shared);
-        self.until_it_serves()?;
-        Ok(self.thread)
-    }
-
-    fn until_it_serves(&self) -> Result<(), NodeError> {
-        match self.started.recv() {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(shard_error(error)),
-            Err(_) => {
-                let name = self.thread.thread().name().unwrap_or("a shard");
-                Err(NodeError::Ring(format!("{name} ended before it was ready")))
-            }
-        }
-    }
-}
-
-fn status_of_process() -> String {
-    std::fs::read_to_string("/proc/self/status").unwrap_or_default()
-}
-
-/// Whether a filter applies to the process's system calls, according to /proc/self/status.
-fn is_filtered(status: &str) -> bool {
-    status.lines().any(|line| line.strip_prefix("Seccomp:").is_some_and(|mode| mode.trim() == "2"))
 }
 
 /// Waits on another thread for a part to end. Returns whether it ended in time.
@@ -488,31 +419,5 @@ fn control_error(error: weir_control::ControlError) -> NodeError {
     match error {
         weir_control::ControlError::NotTaken(_) => NodeError::NotTaken(error.to_string()),
         other => NodeError::Control(other.to_string()),
-    }
-}
-
-pub(crate) fn shard_error(error: weir_disks::StartError) -> NodeError {
-    match error {
-        weir_disks::StartError::Ring(error) => {
-            let is_filtered = matches!(error, RingError::Missing) && is_filtered(&status_of_process());
-            let more = if is_filtered { FILTERED } else { "" };
-            NodeError::Ring(format!("{error}{more}"))
-        }
-        weir_disks::StartError::Io { what, error } => NodeError::Io { what, error },
-        weir_disks::StartError::Mountpath { path, error } => {
-            NodeError::Mountpath { path, why: error.to_string() }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_filter_of_system_calls_is_seen() {
-        assert!(is_filtered("Name:\tweir\nSeccomp:\t2\nSeccomp_filters:\t1\n"));
-        assert!(!is_filtered("Name:\tweir\nSeccomp:\t0\nSeccomp_filters:\t2\n"));
-        assert!(!is_filtered(""));
     }
 }

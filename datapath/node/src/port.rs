@@ -5,6 +5,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use weir_cluster::ClusterError;
 use weir_control::{BackendError, ControlError, ControlHandle, ControlRequest, ControlResponse};
+use weir_shard::object::place::PlaceError;
 use weir_shard::{ControlCall, ControlOp, ControlPort, ControlReply};
 use weir_types::{Bucket, BucketName};
 
@@ -31,13 +32,16 @@ impl ControlPort for Port {
         Some(answer.map(move |answer| answer.ok().map(turn)).boxed())
     }
 
-    fn adopt_bucket(&self, bucket: Bucket) -> BoxFuture<'static, Result<bool, String>> {
+    fn adopt_bucket(&self, bucket: Bucket) -> BoxFuture<'static, Result<bool, PlaceError>> {
         let control = self.0.clone();
         async move {
             match control.add_remote_bucket(bucket).await {
                 Ok(_) => Ok(true),
                 Err(error) if is_absence(&error) => Ok(false),
-                Err(error) => Err(error.to_string()),
+                Err(error @ ControlError::Backend(BackendError::Denied { .. })) => {
+                    Err(PlaceError::Denied(error.to_string()))
+                }
+                Err(error) => Err(PlaceError::Origin(error.to_string())),
             }
         }
         .boxed()

@@ -1,14 +1,18 @@
-//! The kinds of origins. Each implements [`Backend`], and a bucket's provider chooses one.
+//! The kinds of origins. Each implements [`Backend`], and a bucket's name chooses one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use weir_types::{ObjectName, Provider, RangeSpec};
+use weir_types::{ObjectName, OriginKind, Provider, RangeSpec};
 
 use crate::azure::Azure;
+use crate::cluster::Cluster;
 use crate::gcs::Gcs;
-use crate::rest::{self, Answer, Bodies, Routes, Shared, Web, Writes};
+use crate::hdfs::Hdfs;
+use crate::hub::Hub;
+use crate::rest::{self, About, Answer, Bodies, Routes, Shared, Web, Writes};
 use crate::s3::{Client, Core};
+use crate::web::WebServer;
 use crate::{
     ChangeConditions, ListPage, ListQuery, ObjectHeaders, OriginBucket, OriginConfig, OriginError,
     OriginObject, OriginStats, OriginStream, OriginsConfig, PutCall, RemoteBucket, Written,
@@ -33,6 +37,18 @@ impl Accepts {
     /// The ETag that the object must have.
     pub(crate) fn only(&self) -> Option<&str> {
         if let Self::Only(etag) = self { Some(etag) } else { None }
+    }
+
+    /// Checks the condition here, for origins that take none.
+    pub(crate) fn check(&self, about: About<'_>, etag: Option<&str>) -> Result<(), OriginError> {
+        match self {
+            Self::Only(only) if etag != Some(only) => Err(about.changed()),
+            Self::Except(except) if etag == Some(except) => {
+                let (code, got) = (String::new(), "Not Modified".to_owned());
+                Err(OriginError::Denied { place: about.place(), status: 304, code, got })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The ETag that the object must not have.
@@ -107,15 +123,19 @@ impl<S: Writes> Kind for Arc<Routes<S>> {
     }
 }
 
-/// The service behind a provider's buckets. `None` stands for S3.
-fn kind(provider: Provider, origins: &[OriginConfig]) -> Result<Option<Box<dyn Kind>>, OriginError> {
+/// The service for a kind of origin. `None` stands for S3.
+fn service(kind: OriginKind, origins: &[OriginConfig]) -> Result<Option<Box<dyn Kind>>, OriginError> {
     fn of<S: Writes>(routes: Result<Routes<S>, OriginError>) -> Result<Option<Box<dyn Kind>>, OriginError> {
         Ok(Some(Box::new(Arc::new(routes?))))
     }
-    match provider {
-        Provider::Gcp => of(Routes::new(origins, Gcs::new)),
-        Provider::Azure => of(Routes::new(origins, Azure::new)),
-        Provider::Ais | Provider::Aws | Provider::Oci => Ok(None),
+    match kind {
+        OriginKind::Cloud(Provider::Gcp) => of(Routes::new(origins, Gcs::new)),
+        OriginKind::Cloud(Provider::Azure) => of(Routes::new(origins, Azure::new)),
+        OriginKind::Cloud(_) => Ok(None),
+        OriginKind::Cluster => of(Routes::new(origins, Cluster::new)),
+        OriginKind::Web => of(Routes::new(origins, WebServer::new)),
+        OriginKind::Hub => of(Routes::new(origins, Hub::new)),
+        OriginKind::Hdfs => of(Routes::new(origins, Hdfs::new)),
     }
 }
 
@@ -123,19 +143,19 @@ fn kind(provider: Provider, origins: &[OriginConfig]) -> Result<Option<Box<dyn K
 pub(crate) struct Kinds {
     s3: Arc<Core>,
     shared: Arc<Shared>,
-    others: BTreeMap<Provider, Box<dyn Kind>>,
+    others: BTreeMap<OriginKind, Box<dyn Kind>>,
 }
 
 impl Kinds {
     pub(crate) fn new(config: OriginsConfig) -> Result<Self, OriginError> {
-        let mut by_provider = BTreeMap::<Provider, Vec<OriginConfig>>::new();
+        let mut by_kind = BTreeMap::from([(OriginKind::Cluster, Vec::new())]);
         for origin in &config.origins {
-            by_provider.entry(origin.provider).or_default().push(origin.clone());
+            by_kind.entry(origin.kind).or_default().push(origin.clone());
         }
         let (mut s3, mut others) = (Vec::new(), BTreeMap::new());
-        for (provider, origins) in by_provider {
-            match kind(provider, &origins)? {
-                Some(kind) => drop(others.insert(provider, kind)),
+        for (kind, origins) in by_kind {
+            match service(kind, &origins)? {
+                Some(service) => drop(others.insert(kind, service)),
                 None => s3.extend(origins),
             }
         }
@@ -145,14 +165,19 @@ impl Kinds {
 
     /// Checks the configuration of one origin.
     pub(crate) fn check(config: &OriginConfig) -> Result<(), OriginError> {
-        match kind(config.provider, std::slice::from_ref(config))? {
+        match service(config.kind, std::slice::from_ref(config))? {
             Some(_) => Ok(()),
             None => crate::endpoint::Endpoint::new(config).map(drop),
         }
     }
 
-    pub(crate) fn serves(&self, provider: Provider) -> bool {
-        self.others.contains_key(&provider) || self.s3.serves(provider)
+    pub(crate) fn serves(&self, kind: OriginKind) -> bool {
+        self.others.contains_key(&kind) || self.s3.serves(kind.provider())
+    }
+
+    /// The cluster at this URL.
+    pub(crate) fn cluster(&self, url: &str) -> Result<Cluster, OriginError> {
+        Cluster::at(self.shared.config.origins.iter(), url)
     }
 
     pub(crate) fn stats(&self) -> OriginStats {
@@ -169,19 +194,20 @@ impl std::fmt::Debug for Kinds {
 /// The clients of one thread.
 pub(crate) struct Clients {
     s3: Arc<Client>,
-    others: BTreeMap<Provider, Arc<dyn Backend>>,
+    pub(crate) web: Arc<Web>,
+    others: BTreeMap<OriginKind, Arc<dyn Backend>>,
 }
 
 impl Clients {
     pub(crate) fn new(kinds: &Kinds) -> Result<Self, OriginError> {
-        let web = Arc::new(Web::new(kinds.shared.clone())?);
-        let others = kinds.others.iter().map(|(provider, kind)| (*provider, kind.client(web.clone())));
-        Ok(Self { s3: Arc::new(Client::new(kinds.s3.clone())?), others: others.collect() })
+        let web = Arc::new(Web::new(kinds.shared.clone()));
+        let others = kinds.others.iter().map(|(kind, service)| (*kind, service.client(web.clone())));
+        Ok(Self { s3: Arc::new(Client::new(kinds.s3.clone())?), others: others.collect(), web })
     }
 
-    /// The client for buckets of a provider. If none is configured, that of S3 says so.
-    pub(crate) fn of(&self, provider: Provider) -> Arc<dyn Backend> {
-        self.others.get(&provider).cloned().unwrap_or_else(|| self.s3.clone())
+    /// The client for a kind of origin. If none is configured, that of S3 says so.
+    pub(crate) fn of(&self, kind: OriginKind) -> Arc<dyn Backend> {
+        self.others.get(&kind).cloned().unwrap_or_else(|| self.s3.clone())
     }
 }
 

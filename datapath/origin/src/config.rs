@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use weir_types::{Provider, limits};
+use weir_types::{OriginKind, Provider, limits};
 
 use crate::OriginError;
 
@@ -61,8 +61,8 @@ impl Default for OriginsConfig {
 /// One endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OriginConfig {
-    /// Provider of its buckets. `aws` stands for all S3-compatible endpoints.
-    pub provider: Provider,
+    /// Its kind. `aws` stands for all S3-compatible endpoints.
+    pub kind: OriginKind,
     /// URL: `http://host[:port]` or `https://host[:port]`, optionally with a path that precedes the bucket.
     /// Empty means the provider's public endpoint.
     pub endpoint: String,
@@ -89,13 +89,15 @@ pub struct OriginConfig {
     /// Google Cloud project: its buckets are listed, and it pays if `requester_pays` is set. If it is empty, the
     /// environment or the credentials may name one.
     pub project: String,
+    /// For a web server: the name of the bucket with the files below `endpoint`. It may be empty.
+    pub bucket: String,
 }
 
 impl OriginConfig {
     /// An S3 endpoint with the credentials of the environment and plain HTTP allowed.
     pub fn s3(endpoint: impl Into<String>) -> Self {
         Self {
-            provider: Provider::Aws,
+            kind: Provider::Aws.into(),
             endpoint: endpoint.into(),
             region: String::new(),
             credentials: Credentials::from_env(),
@@ -105,17 +107,23 @@ impl OriginConfig {
             http_allowed: true,
             requester_pays: false,
             project: String::new(),
+            bucket: String::new(),
         }
     }
 
     /// Google Cloud Storage at this endpoint, or at the public one.
     pub fn gcs(endpoint: impl Into<String>, credentials: Credentials) -> Self {
-        Self { provider: Provider::Gcp, credentials, ..Self::s3(endpoint) }
+        Self { kind: Provider::Gcp.into(), credentials, ..Self::s3(endpoint) }
     }
 
     /// Azure Blob Storage at this endpoint, or at the public one of the key's account.
     pub fn azure(endpoint: impl Into<String>, credentials: Credentials) -> Self {
-        Self { provider: Provider::Azure, credentials, ..Self::s3(endpoint) }
+        Self { kind: Provider::Azure.into(), credentials, ..Self::s3(endpoint) }
+    }
+
+    /// An origin of this kind without credentials.
+    pub fn anonymous(kind: OriginKind, endpoint: impl Into<String>) -> Self {
+        Self { kind, credentials: Credentials::Anonymous, ..Self::s3(endpoint) }
     }
 
     /// The origin that AWS's environment variables describe: `AWS_ENDPOINT_URL_S3` or `AWS_ENDPOINT_URL`,

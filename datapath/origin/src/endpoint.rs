@@ -17,7 +17,7 @@ use weir_types::limits::BUCKETS_MAX;
 use weir_types::{BucketName, Provider};
 
 pub(crate) use address::Address;
-pub(crate) use site::{Site, canonical};
+pub(crate) use site::{Redirects, Site, canonical};
 
 use crate::{Credentials, OriginConfig, OriginError};
 
@@ -84,10 +84,10 @@ impl Endpoint {
         if !region::is_valid(&region) {
             return bad(format!("region {region:?}; expected letters, digits and hyphens"));
         }
-        if config.provider != Provider::Aws {
+        if !matches!(config.kind.provider(), Provider::Aws | Provider::Oci) {
             return bad(format!(
                 "provider {}; expected s3, also for the S3 interfaces of other clouds",
-                config.provider.as_str()
+                config.kind.as_str()
             ));
         }
         if config.requester_pays && config.credentials == Credentials::Anonymous {
@@ -359,8 +359,8 @@ mod tests {
             ..OriginConfig::s3("http://h")
         };
         assert!(unpaid.check().unwrap_err().to_string().contains("access key"));
-        let oci = OriginConfig { provider: Provider::Oci, ..OriginConfig::s3("http://h") };
-        assert!(oci.check().is_err());
+        let other = OriginConfig { kind: Provider::Gcp.into(), ..OriginConfig::s3("http://h") };
+        assert!(Endpoint::new(&other).is_err());
         let aws =
             Endpoint::new(&OriginConfig { region: "eu-west-2".into(), ..OriginConfig::s3("") }).unwrap();
         assert_eq!(aws.url, "https://s3.eu-west-2.amazonaws.com");

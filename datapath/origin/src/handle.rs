@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use weir_types::limits::ORIGIN_CALLS_MAX;
-use weir_types::{ObjectName, Provider, RangeSpec};
+use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec};
 
 use crate::backend::{Accepts, Backend, Clients, Kinds};
 use crate::latest::Questions;
@@ -112,47 +112,71 @@ impl<T> Future for Call<T> {
 impl<T> Unpin for Call<T> {}
 
 impl OriginsHandle {
-    /// Whether any origin of `provider` is configured.
-    pub fn serves(&self, provider: Provider) -> bool {
-        self.shared.kinds.serves(provider)
+    /// Whether any origin of this kind is configured. Attached clusters need no configuration.
+    pub fn serves(&self, kind: impl Into<OriginKind>) -> bool {
+        self.shared.kinds.serves(kind.into())
     }
 
-    /// Buckets that the origins of `provider` list for this node's credentials. An origin that does not allow
+    /// Whether the origin of any cloud is configured.
+    pub fn serves_clouds(&self) -> bool {
+        Provider::CLOUDS.into_iter().any(|cloud| self.serves(cloud))
+    }
+
+    /// The cluster map, in JSON, of the Weir or AIS cluster at this URL.
+    pub fn cluster_map(&self, url: &str) -> Call<Vec<u8>> {
+        let cluster = self.shared.kinds.cluster(url);
+        self.start(|clients| {
+            let web = clients.web.clone();
+            async move { cluster?.map(&web).await }
+        })
+    }
+
+    /// The `ais://` buckets of the cluster at this URL, under their names there.
+    pub fn cluster_buckets(&self, url: &str) -> Call<Vec<Bucket>> {
+        let cluster = self.shared.kinds.cluster(url);
+        self.start(|clients| {
+            let web = clients.web.clone();
+            async move { cluster?.own_buckets(&web).await }
+        })
+    }
+
+    /// Buckets that the origins of a kind list for this node's credentials. An origin that does not allow
     /// listing (anonymous access, or a policy) counts as empty. The call fails only if no origin answers.
-    pub fn list_buckets(&self, provider: Provider) -> Call<Vec<OriginBucket>> {
-        self.at(provider, move |origin| async move { origin.list_buckets(provider).await })
+    pub fn list_buckets(&self, kind: impl Into<OriginKind>) -> Call<Vec<OriginBucket>> {
+        let kind = kind.into();
+        self.at(kind, move |origin| async move { origin.list_buckets(kind.provider()).await })
     }
 
     /// Finds the bucket and the endpoint that has it. `BucketNotFound` if no origin has it.
     pub fn head_bucket(&self, bucket: &RemoteBucket) -> Call<OriginBucket> {
         let bucket = bucket.clone();
-        self.at(bucket.provider, move |origin| async move { origin.head_bucket(&bucket).await })
+        self.at(bucket.kind(), move |origin| async move { origin.head_bucket(&bucket).await })
     }
 
     /// The same by an object of the bucket, for an access key that may read objects and not look for buckets. Fails if
     /// the object cannot be read; otherwise [`OriginsHandle::head_bucket`] finds the bucket from then on.
     pub fn find_by_object(&self, bucket: &RemoteBucket, object: &ObjectName) -> Call<()> {
         let (bucket, object) = (bucket.clone(), object.clone());
-        self.at(bucket.provider, move |origin| async move { origin.find_by_object((&bucket, &object)).await })
+        self.at(bucket.kind(), move |origin| async move { origin.find_by_object((&bucket, &object)).await })
     }
 
     /// One page of a listing.
     pub fn list_page(&self, bucket: &RemoteBucket, query: ListQuery) -> Call<ListPage> {
         let bucket = bucket.clone();
-        self.at(bucket.provider, move |origin| async move { origin.list_page(&bucket, &query).await })
+        self.at(bucket.kind(), move |origin| async move { origin.list_page(&bucket, &query).await })
     }
 
     /// The metadata of an object.
     pub fn head(&self, bucket: &RemoteBucket, object: &ObjectName) -> Call<OriginObject> {
         let (bucket, object) = (bucket.clone(), object.clone());
-        self.at(bucket.provider, move |origin| async move { origin.head((&bucket, &object)).await })
+        self.at(bucket.kind(), move |origin| async move { origin.head((&bucket, &object)).await })
     }
 
     /// An object's tags, in the origin's order. They can change without a new ETag, so callers must not cache
     /// them.
     pub fn tags(&self, bucket: &RemoteBucket, object: &ObjectName) -> Call<Vec<(String, String)>> {
         let (bucket, object) = (bucket.clone(), object.clone());
-        self.at(bucket.provider, move |origin| async move { origin.tags((&bucket, &object)).await })
+        self.at(bucket.kind(), move |origin| async move { origin.tags((&bucket, &object)).await })
     }
 
     /// An object's bytes: all of them, or one range. With `if_match` (an ETag without quotes) only that
@@ -171,7 +195,7 @@ impl OriginsHandle {
         let (bucket, object) = (bucket.clone(), object.clone());
         let accepts = if_match.map_or(Accepts::All, Accepts::Only);
         self.at(
-            bucket.provider,
+            bucket.kind(),
             move |origin| async move { origin.get((&bucket, &object), range, accepts).await },
         )
     }
@@ -186,13 +210,13 @@ impl OriginsHandle {
         self.shared.kinds.stats()
     }
 
-    /// Starts a call on the client for a provider's buckets.
-    pub(crate) fn at<T, F>(&self, provider: Provider, work: impl FnOnce(Arc<dyn Backend>) -> F) -> Call<T>
+    /// Starts a call on the client for a kind of origin.
+    pub(crate) fn at<T, F>(&self, kind: OriginKind, work: impl FnOnce(Arc<dyn Backend>) -> F) -> Call<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, OriginError>> + Send + 'static,
     {
-        self.start(|clients| work(clients.of(provider)))
+        self.start(|clients| work(clients.of(kind)))
     }
 
     /// The uploads that this node has begun by itself.

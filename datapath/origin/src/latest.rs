@@ -58,7 +58,7 @@ impl OriginsHandle {
         let download = self.guard().download(bucket, object, Arc::default());
         let question = (remote.clone(), object.clone(), etag);
         let handle = self.clone();
-        self.at(remote.provider, move |origin| async move {
+        self.at(remote.kind(), move |origin| async move {
             get_unless(&origin, handle.questions(), &question, download).await
         })
     }

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
-use weir_types::{BucketName, ChecksumKind, ObjectName, Provider, checksum};
+use weir_types::{BucketName, ChecksumKind, Namespace, ObjectName, Provider, checksum};
 
 use crate::endpoint::QUERY;
 use crate::handle::Call;
@@ -43,11 +43,13 @@ impl Notes {
     }
 }
 
-/// The fields of a note: provider, bucket, endpoint, region, object and upload ID, one in each line.
+/// The fields of a note: provider with namespace, bucket, endpoint, region, object and upload ID, one in each line.
 fn encode(bucket: &RemoteBucket, object: &ObjectName, upload: &str) -> String {
     let (endpoint, region) = (bucket.endpoint.as_deref(), bucket.region.as_deref());
+    let provider =
+        format!("{}@{}#{}", bucket.provider.as_str(), bucket.namespace.uuid, bucket.namespace.name);
     let fields = [
-        bucket.provider.as_str(),
+        &provider,
         bucket.name.as_str(),
         endpoint.unwrap_or_default(),
         region.unwrap_or_default(),
@@ -63,7 +65,9 @@ fn decode(text: &str) -> Option<(RemoteBucket, ObjectName, String)> {
     let [provider, name, endpoint, region, object, upload]: [String; 6] =
         fields.collect::<Option<Vec<_>>>()?.try_into().ok()?;
     let name = BucketName::new(name).ok()?;
-    let bucket = RemoteBucket { provider: Provider::parse(&provider)?, name, endpoint: None, region: None };
+    let (provider, namespace) = provider.split_once('@').unwrap_or((&provider, ""));
+    let (provider, namespace) = (Provider::parse(provider)?, Namespace::parse(namespace)?);
+    let bucket = RemoteBucket { provider, namespace, name, endpoint: None, region: None };
     let object = ObjectName::new(object).ok()?;
     (!upload.is_empty()).then(|| (bucket.at(&endpoint).in_region(&region), object, upload))
 }
@@ -99,7 +103,7 @@ impl OriginsHandle {
         headers: ObjectHeaders,
     ) -> Call<String> {
         let (handle, bucket, object) = (self.clone(), bucket.clone(), object.clone());
-        self.at(bucket.provider, move |origin| async move {
+        self.at(bucket.kind(), move |origin| async move {
             let upload = origin.begin_upload((&bucket, &object), &headers).await?;
             if let Some(path) = handle.notes().path(&upload) {
                 let text = encode(&bucket, &object, &upload);
@@ -151,7 +155,7 @@ mod tests {
     #[test]
     fn notes_are_read_as_they_were_written() {
         let name = BucketName::new("b").unwrap();
-        let bucket = RemoteBucket { provider: Provider::Aws, name, endpoint: None, region: None };
+        let bucket = RemoteBucket::of(&weir_types::Bucket::aliased("other", name));
         let object = ObjectName::new("a\n/ü %2F").unwrap();
         for bucket in [bucket.clone(), bucket.at("https://p@h?max-keys=5").in_region("eu-west-2")] {
             let text = encode(&bucket, &object, "id+/=");

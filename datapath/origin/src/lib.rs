@@ -7,10 +7,11 @@
 //!
 //! This crate knows no shards, disks or caches, and not which clients share a stream. It only remembers which
 //! names are being written or read ([`CacheGuard`]), for callers that keep copies. It connects only to
-//! endpoints that its configuration allows.
+//! endpoints that its configuration allows, and to attached clusters.
 
 mod azure;
 mod backend;
+mod cluster;
 mod config;
 mod download;
 mod endpoint;
@@ -18,12 +19,15 @@ mod error;
 mod gcs;
 mod guard;
 mod handle;
+mod hdfs;
+mod hub;
 mod latest;
 mod left;
 mod model;
 mod rest;
 mod s3;
 mod stream;
+mod web;
 mod write;
 mod write_calls;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use weir_types::{Bucket, BucketName, Checksum, ChecksumKind, ObjectName, Provider};
+use weir_types::{Bucket, BucketName, Checksum, ChecksumKind, Namespace, ObjectName, OriginKind, Provider};
 
 use crate::endpoint::Site;
 
@@ -13,13 +13,15 @@ pub type RemoteBucketName = BucketName;
 /// A bucket at an origin. Every call names one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RemoteBucket {
-    /// The kind of origin.
+    /// The provider in the bucket's name.
     pub provider: Provider,
+    /// The namespace of an `ais://` bucket. That of a cloud's bucket never reaches the origin, and is left out.
+    pub namespace: Namespace,
     /// Its name at the origin.
     pub name: RemoteBucketName,
     /// The bucket's own endpoint (a bucket property): one of the configured endpoints, or any other if the
     /// configuration allows that. `None` means the first configured origin of the provider that has the
-    /// bucket.
+    /// bucket. For an attached cluster: its URLs, with commas between them.
     pub endpoint: Option<Arc<str>>,
     /// The bucket's own region (a bucket property). `None` means the region of the endpoint.
     pub region: Option<Arc<str>>,
@@ -28,7 +30,9 @@ pub struct RemoteBucket {
 impl RemoteBucket {
     /// The bucket under its own name, at the first configured origin that has it.
     pub fn of(bucket: &Bucket) -> Self {
-        Self { provider: bucket.provider, name: bucket.name.clone(), endpoint: None, region: None }
+        let namespace = Some(&bucket.namespace).filter(|_| bucket.provider == Provider::Ais);
+        let namespace = namespace.cloned().unwrap_or_default();
+        Self { provider: bucket.provider, namespace, name: bucket.name.clone(), endpoint: None, region: None }
     }
 
     /// The same bucket at one endpoint. An empty text means any endpoint.
@@ -43,7 +47,13 @@ impl RemoteBucket {
 
     /// The canonical form, `s3://bucket`.
     pub fn canonical(&self) -> String {
-        format!("{}://{}", self.provider.scheme(), self.name)
+        Bucket { provider: self.provider, namespace: self.namespace.clone(), name: self.name.clone() }
+            .to_string()
+    }
+
+    /// The kind of its origin.
+    pub fn kind(&self) -> OriginKind {
+        OriginKind::of(self.provider, &self.namespace)
     }
 }
 
@@ -127,6 +137,15 @@ pub struct ListQuery {
     pub limit: usize,
     /// [`ListPage::continuation`] of the previous page. It costs the origin less than `start_after`.
     pub continuation: Option<String>,
+}
+
+impl ListQuery {
+    /// The common prefix that stands for a name, if one does.
+    pub(crate) fn common_prefix<'n>(&self, name: &'n str) -> Option<&'n str> {
+        let delimiter = self.delimiter.as_deref()?;
+        let at = name.strip_prefix(&self.prefix)?.find(delimiter)?;
+        name.get(..self.prefix.len() + at + delimiter.len())
+    }
 }
 
 /// One page of a listing, in the byte order of whole names.

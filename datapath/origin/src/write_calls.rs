@@ -20,7 +20,7 @@ impl OriginsHandle {
     ) -> (BodyTries, Call<Written>) {
         let (bucket, object) = (bucket.clone(), object.clone());
         let (bodies, tries) = mpsc::channel(0);
-        let call = self.at(bucket.provider, move |origin| async move {
+        let call = self.at(bucket.kind(), move |origin| async move {
             origin.put((&bucket, &object), &call, bodies).await
         });
         (BodyTries(tries), call)
@@ -35,7 +35,7 @@ impl OriginsHandle {
     ) -> Call<()> {
         let (bucket, object) = (bucket.clone(), object.clone());
         self.at(
-            bucket.provider,
+            bucket.kind(),
             move |origin| async move { origin.delete((&bucket, &object), &conditions).await },
         )
     }
@@ -47,7 +47,7 @@ impl OriginsHandle {
         objects: Vec<ObjectName>,
     ) -> Call<Vec<Result<(), OriginError>>> {
         let bucket = bucket.clone();
-        self.at(bucket.provider, move |origin| async move { origin.delete_many(&bucket, &objects).await })
+        self.at(bucket.kind(), move |origin| async move { origin.delete_many(&bucket, &objects).await })
     }
 
     /// Begins a multipart upload and returns its ID.
@@ -58,7 +58,7 @@ impl OriginsHandle {
         headers: ObjectHeaders,
     ) -> Call<String> {
         let (bucket, object) = (bucket.clone(), object.clone());
-        self.at(bucket.provider, move |origin| async move {
+        self.at(bucket.kind(), move |origin| async move {
             origin.begin_upload((&bucket, &object), &headers).await
         })
     }
@@ -74,7 +74,7 @@ impl OriginsHandle {
     ) -> Call<Written> {
         let (bucket, object) = (bucket.clone(), object.clone());
         let handle = self.clone();
-        self.at(bucket.provider, move |origin| async move {
+        self.at(bucket.kind(), move |origin| async move {
             let done = origin.complete_upload((&bucket, &object), &upload, &parts, &conditions).await?;
             handle.notes().forget(&upload);
             Ok(done)
@@ -85,7 +85,7 @@ impl OriginsHandle {
     pub fn abort_upload(&self, bucket: &RemoteBucket, object: &ObjectName, upload: String) -> Call<()> {
         let (bucket, object) = (bucket.clone(), object.clone());
         let handle = self.clone();
-        self.at(bucket.provider, move |origin| async move {
+        self.at(bucket.kind(), move |origin| async move {
             origin.abort_upload((&bucket, &object), &upload).await?;
             handle.notes().forget(&upload);
             Ok(())
@@ -102,7 +102,7 @@ impl OriginsHandle {
         headers: Option<ObjectHeaders>,
     ) -> Call<Written> {
         let (from, source, to, object) = (from.clone(), source.clone(), to.clone(), object.clone());
-        self.at(to.provider, move |origin| async move {
+        self.at(to.kind(), move |origin| async move {
             origin.copy((&from, &source), (&to, &object), if_match.as_deref(), headers.as_ref()).await
         })
     }
@@ -115,9 +115,6 @@ impl OriginsHandle {
         tags: Vec<(String, String)>,
     ) -> Call<()> {
         let (bucket, object) = (bucket.clone(), object.clone());
-        self.at(
-            bucket.provider,
-            move |origin| async move { origin.set_tags((&bucket, &object), &tags).await },
-        )
+        self.at(bucket.kind(), move |origin| async move { origin.set_tags((&bucket, &object), &tags).await })
     }
 }

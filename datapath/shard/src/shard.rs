@@ -81,7 +81,10 @@ pub trait ControlPort: Send + Sync {
     /// core has stopped.
     fn submit(&self, call: ControlCall) -> Option<BoxFuture<'static, Option<ControlReply>>>;
     /// Adds a bucket that exists at its origin to the cluster. Yields `false` if the origin does not have it.
-    fn adopt_bucket(&self, bucket: Bucket) -> BoxFuture<'static, Result<bool, String>>;
+    fn adopt_bucket(
+        &self,
+        bucket: Bucket,
+    ) -> BoxFuture<'static, Result<bool, crate::object::place::PlaceError>>;
     /// The bucket that an S3 bucket name stands for. Asks the origins if the cluster does not know it.
     fn find_bucket(&self, name: BucketName) -> BoxFuture<'static, Result<Option<Bucket>, String>>;
 }
@@ -145,7 +148,7 @@ pub struct Shared {
     /// Sends requests to the control core.
     pub control: Arc<dyn ControlPort>,
     /// Reads from origins, if any are configured.
-    pub origins: Option<OriginsHandle>,
+    pub origins: OriginsHandle,
     /// The node's disks.
     pub disks: Disks,
     /// Sends work to the walker, which reads directories.
@@ -163,6 +166,8 @@ pub struct Shared {
     pub drain: Drain,
     /// Base domain of virtual-hosted S3 requests. Empty if there is none.
     pub s3_domain: String,
+    /// Whether requests for whole URLs are requests for the files of web servers.
+    pub http_proxy: bool,
     /// The directories whose files may be turned into objects.
     pub promote: PromoteDirs,
     /// The transformers of this node.

@@ -82,7 +82,7 @@ impl Bmd {
     /// Adds a bucket.
     pub fn create(&mut self, bucket: Bucket, props: BucketProps, now_ns: u64) -> Result<(), ClusterError> {
         // A bucket at an origin has its name already, and clients can reach it below `/s3` and `/v1`.
-        if bucket.provider == Provider::Ais && RESERVED_BUCKET_NAMES.contains(&bucket.name.as_str()) {
+        if !bucket.is_remote() && RESERVED_BUCKET_NAMES.contains(&bucket.name.as_str()) {
             return Err(ClusterError::ReservedName { name: bucket.name.to_string() });
         }
         if self.buckets.contains_key(&bucket) {
@@ -96,7 +96,7 @@ impl Bmd {
         }
         // Every creation increases the version, so the version serves as the ID.
         self.version += 1;
-        let local = if bucket.provider == Provider::Ais { LOCAL_BID } else { 0 };
+        let local = if !bucket.is_remote() { LOCAL_BID } else { 0 };
         self.buckets.insert(bucket, BucketInfo { bid: self.version | local, created_ns: now_ns, props });
         Ok(())
     }
@@ -198,7 +198,7 @@ impl Bmd {
 
     /// The remote bucket that an `ais://` bucket stands for.
     pub fn behind(&self, bucket: &Bucket) -> Option<Bucket> {
-        if bucket.provider != Provider::Ais {
+        if bucket.is_remote() {
             return None;
         }
         let info = self.get(bucket).filter(|info| info.bid & LOCAL_BID == 0)?;

@@ -30,7 +30,7 @@ impl BackendBucket {
         let namespace = Namespace::parse(&format!("@{}#{}", names.namespace.uuid, names.namespace.name));
         let namespace = namespace.ok_or_else(|| refused("namespace is invalid"))?;
         let bucket = Bucket { provider, namespace, name };
-        if !provider.is_remote() && bucket.namespace.uuid.is_empty() {
+        if !bucket.is_remote() {
             return Err(refused(&format!("\"{bucket}\" must be remote")));
         }
         Ok(Some(bucket))
@@ -140,7 +140,7 @@ impl BucketProps {
             ec: config.ec.clone(),
             chunks: config.chunks.clone(),
             mirror: config.mirror.clone(),
-            lru: Lru { enabled: config.lru.enabled && bucket.provider.is_remote(), ..config.lru.clone() },
+            lru: Lru { enabled: config.lru.enabled && bucket.is_remote(), ..config.lru.clone() },
             features: Features(config.features.0 & Features::BUCKET.0),
             versioning: config.versioning.clone(),
             ..Self::default()
@@ -177,7 +177,7 @@ impl BucketProps {
     /// Validates the properties against each other, the bucket and the cluster.
     pub fn validate(&self, bucket: &Bucket, targets: usize) -> Result<(), ClusterError> {
         let backend = self.backend_bck.bucket()?;
-        expect(backend.is_none() || bucket.provider == Provider::Ais, || {
+        expect(backend.is_none() || !bucket.is_remote(), || {
             format!("backend_bck: only ais:// buckets can have one, not \"{bucket}\"")
         })?;
         if self.mirror.enabled {

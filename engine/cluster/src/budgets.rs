@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use weir_types::Bucket;
 use weir_types::limits::{QUOTAS_MAX, RATES_MAX, USER_NAME_BYTES_MAX};
-use weir_types::{Bucket, Provider};
 
 use crate::{Bmd, ClusterError};
 
@@ -79,7 +79,7 @@ impl Budgets {
             }
             BudgetsChange::SetQuota { bucket, quota } => {
                 buckets.expect(&bucket)?;
-                if bucket.provider != Provider::Ais {
+                if bucket.is_remote() {
                     return conflict(format!("quota of {bucket}: only its origin can limit a remote bucket"));
                 }
                 if self.quotas.len() >= QUOTAS_MAX && !self.quotas.contains_key(&bucket) {
@@ -117,7 +117,7 @@ fn conflict(what: String) -> Result<(), ClusterError> {
 
 #[cfg(test)]
 mod tests {
-    use weir_types::BucketName;
+    use weir_types::{BucketName, Provider};
 
     use super::*;
     use crate::{BucketProps, ClusterUuid};

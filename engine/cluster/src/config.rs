@@ -168,8 +168,25 @@ section!(Auth {
 pub struct Backends {
     /// Providers other than AIS.
     pub providers: BTreeSet<Provider>,
-    /// URLs of other clusters by alias.
+    /// URLs of other clusters by alias. The last text is `@UUID` if the cluster answered when it was attached.
     pub clusters: BTreeMap<String, Vec<String>>,
+}
+
+impl Backends {
+    /// The URLs of an attached cluster. There are none for an unknown alias.
+    pub fn urls(&self, alias: &str) -> impl Iterator<Item = &str> + use<'_> {
+        self.clusters.get(alias).into_iter().flatten().map(String::as_str).filter(|url| !url.starts_with('@'))
+    }
+
+    /// The UUID of an attached cluster, if it is known.
+    pub fn uuid(&self, alias: &str) -> Option<&str> {
+        self.clusters.get(alias)?.last()?.strip_prefix('@')
+    }
+
+    /// The alias of the attached cluster with this UUID.
+    pub fn alias(&self, uuid: &str) -> Option<&str> {
+        self.clusters.keys().map(String::as_str).find(|alias| self.uuid(alias) == Some(uuid))
+    }
 }
 
 /// Maximum number of other clusters.
@@ -185,8 +202,8 @@ impl Settings for Backends {
         if !self.clusters.is_empty() {
             visit(&ais, Scalar::Section);
         }
-        for (alias, urls) in &self.clusters {
-            visit(&join(&ais, alias), Scalar::List(urls.clone()));
+        for alias in self.clusters.keys() {
+            visit(&join(&ais, alias), Scalar::List(self.urls(alias).map(Into::into).collect()));
         }
     }
 
@@ -206,7 +223,7 @@ impl Settings for Backends {
                     return Err(format!("at most {CLUSTERS_MAX} clusters"));
                 }
             }
-            (Some(provider), "") if provider.is_remote() => {
+            (Some(provider), "") if provider != Provider::Ais => {
                 self.providers.insert(provider);
             }
             (None, "") if text.is_empty() => {}
@@ -217,7 +234,7 @@ impl Settings for Backends {
 
     fn names(name: &str, visit: &mut dyn FnMut(&str)) {
         visit(&join(name, "ais"));
-        for provider in [Provider::Aws, Provider::Gcp, Provider::Azure, Provider::Oci] {
+        for provider in Provider::CLOUDS {
             visit(&join(name, provider.as_str()));
         }
     }

@@ -74,7 +74,7 @@ impl CopyOrder {
 
     /// Whether the copies must be the versions that the origin of the source has.
     pub fn is_latest(&self) -> bool {
-        matches!(self.as_what, CopyKind::Latest { .. }) && self.from.provider.is_remote()
+        matches!(self.as_what, CopyKind::Latest { .. }) && self.from.is_remote()
     }
 
     /// Whether the destination loses the objects that the source does not have.

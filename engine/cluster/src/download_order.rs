@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use weir_types::Bucket;
+use weir_types::Reach;
 
 /// Describes which files to download, and how.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -40,18 +41,6 @@ pub enum Links {
         /// Directory of the objects in the bucket.
         directory: String,
     },
-}
-
-/// The addresses that a download may contact. Each value includes those before it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-pub enum Reach {
-    /// Addresses of the public internet.
-    #[default]
-    Public,
-    /// Addresses of private networks.
-    Private,
-    /// This host, and its own network segment.
-    Host,
 }
 
 impl DownloadOrder {

@@ -98,7 +98,10 @@ const OF_CLUSTER: &[Rule] = &[
     ("memsys", Nothing("set the limits of memory where the node is started")),
     ("downloader", Nothing("give each download job its own options")),
     ("proxy", Nothing("gateways elect the one that leads; name another with set-primary")),
-    ("backend", Nothing("list the origins in the configuration file of each node")),
+    (
+        "backend",
+        Nothing("list the origins in the configuration file of each node, or run `weir remote attach`"),
+    ),
     ("net", Nothing("set addresses and [tls] in the configuration file of each node")),
     ("auth", Nothing("the credentials that a node is started with decide who has to prove who they are")),
 ];

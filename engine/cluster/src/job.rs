@@ -99,7 +99,7 @@ impl JobOrder {
     /// AIS's name for this kind of job.
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::RemoveObjects { bucket, .. } if bucket.provider.is_remote() => "evict-listrange",
+            Self::RemoveObjects { bucket, .. } if bucket.is_remote() => "evict-listrange",
             Self::RemoveObjects { .. } | Self::DeleteAtOrigin { .. } => "delete-listrange",
             Self::CopyObjects(order) => order.kind(),
             Self::Rebalance { .. } => "rebalance",

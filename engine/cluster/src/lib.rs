@@ -44,7 +44,7 @@ pub use bucket_props::{BackendBucket, BucketProps, BucketPropsPatch, Origin};
 pub use budgets::{Budgets, BudgetsChange, Quota};
 pub use config::{ClusterConfig, ConfigPatch};
 pub use copy_order::{CopyKind, CopyOrder};
-pub use download_order::{DownloadOrder, Links, Reach};
+pub use download_order::{DownloadOrder, Links};
 pub use error::ClusterError;
 pub use etl::{Etl, EtlChange, EtlStage, Etls};
 pub use etl_order::EtlOrder;
@@ -69,3 +69,4 @@ pub use sort_order::{
 pub use units::Size;
 pub use users::{Seal, TokenDigest, User, UserKey, Users, UsersChange};
 pub use view::ClusterView;
+pub use weir_types::Reach;

@@ -74,7 +74,7 @@ impl ClusterView {
     pub fn may_be_elsewhere(&self, bucket: &Bucket, object: &str) -> bool {
         let digest = hrw::object_digest(bucket, object);
         self.moving.is_some()
-            && !bucket.provider.is_remote()
+            && !bucket.is_remote()
             && self.bmd.protected(bucket, digest).is_none()
             && !self.holders_of(digest).is_empty()
     }
@@ -95,7 +95,28 @@ impl ClusterView {
 
     /// The bucket that has the objects of `bucket`: itself, or the remote bucket that it stands for.
     pub fn behind<'b>(&self, bucket: &'b Bucket) -> Cow<'b, Bucket> {
-        self.bmd.behind(bucket).map_or(Cow::Borrowed(bucket), Cow::Owned)
+        let mut behind = self.bmd.behind(bucket).map_or(Cow::Borrowed(bucket), Cow::Owned);
+        if !behind.namespace.uuid.is_empty() {
+            self.use_alias(&mut behind.to_mut().namespace);
+        }
+        behind
+    }
+
+    /// Replaces the UUID of an attached cluster by its alias. Clients may use either, and buckets are kept under the alias.
+    pub fn use_alias(&self, namespace: &mut weir_types::Namespace) {
+        if let Some(alias) = self.config.backend.alias(&namespace.uuid) {
+            alias.clone_into(&mut namespace.uuid);
+        }
+    }
+
+    /// The address of a remote bucket's origin, as `datapath/origin` reads it. Empty if the node's settings apply.
+    pub fn origin_address(&self, bucket: &Bucket, props: &crate::BucketProps) -> String {
+        match bucket.provider {
+            weir_types::Provider::Ais => {
+                Vec::from_iter(self.config.backend.urls(&bucket.namespace.uuid)).join(",")
+            }
+            _ => props.origin().address(),
+        }
     }
 
     /// The metadata of `bucket`. Fails if the bucket does not exist.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use weir_cluster::{FileState, NodeId, Promotable};
 use weir_store::{Counted, ListQuery, ListedObject, Page, Record, Row, Rows, StoreError, Terms, Watch};
-use weir_types::{Bucket, ObjectName, Provider};
+use weir_types::{Bucket, ObjectName, OriginKind, Provider};
 
 use crate::EtlHost;
 use crate::gather::{CountCall, count_by_pages};
@@ -275,10 +275,20 @@ pub trait Backend: Send + Sync + 'static {
     fn remote_head<'a>(&'a self, bucket: &'a Bucket, origin: &'a RemoteOrigin) -> BackendFuture<'a, ()>;
 
     /// All buckets at the origins of `provider` that the node's credentials can see.
-    fn remote_buckets(&self, provider: Provider) -> BackendFuture<'_, Vec<Bucket>>;
+    fn remote_buckets(&self, kind: OriginKind) -> BackendFuture<'_, Vec<Bucket>>;
 
     /// Providers that have an origin configured.
     fn remote_providers(&self) -> Vec<Provider>;
+
+    /// The cluster map, in JSON, of another cluster.
+    fn cluster_map<'a>(&'a self, _url: &'a str) -> BackendFuture<'a, Vec<u8>> {
+        Box::pin(async { Err(BackendError::NotConfigured(OriginKind::Cluster)) })
+    }
+
+    /// The `ais://` buckets of another cluster, under their names there.
+    fn cluster_buckets<'a>(&'a self, _url: &'a str) -> BackendFuture<'a, Vec<Bucket>> {
+        Box::pin(async { Err(BackendError::NotConfigured(OriginKind::Cluster)) })
+    }
 
     /// Counters by AIS's tracker names (`get.n`, `put.size`, ...), for statistics requests.
     fn counters(&self) -> BTreeMap<String, i64>;
@@ -424,7 +434,7 @@ pub enum BackendError {
     },
     /// No origin is configured for the provider.
     #[error("no origin is configured for {}", .0.as_str())]
-    NotConfigured(Provider),
+    NotConfigured(OriginKind),
     /// The origin cannot be reached or has an internal error. The same call may succeed later.
     #[error("origin failed: {0}")]
     Origin(String),

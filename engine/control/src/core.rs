@@ -184,7 +184,7 @@ impl Core {
         if let Some(info) = self.view()?.bmd.get(bucket) {
             return Ok(info.clone());
         }
-        if dont_add || !bucket.provider.is_remote() {
+        if dont_add || !bucket.is_remote() {
             return Err(Refused::BucketNotFound(bucket.clone()).into());
         }
         self.find_remote(bucket).await
@@ -193,17 +193,27 @@ impl Core {
     /// Builds a request to the origin of a remote bucket. If the bucket's properties name an origin, that one
     /// is used.
     pub(crate) fn remote_query(&self, bucket: &Bucket, list: ListQuery) -> Result<RemoteQuery, ControlError> {
-        let origin = self.view()?.bmd.get(bucket).map(|info| RemoteOrigin::of(&info.props));
-        Ok(RemoteQuery { origin: origin.unwrap_or_default(), list, continuation: None })
+        let origin = RemoteOrigin::of(&*self.view()?, bucket);
+        Ok(RemoteQuery { origin, list, ..RemoteQuery::default() })
+    }
+
+    /// Fails unless the origin has the bucket.
+    pub(crate) async fn look_at_origin(&self, bucket: &Bucket) -> Result<(), ControlError> {
+        let origin = RemoteOrigin::of(&*self.view()?, bucket);
+        if bucket.origin_kind() == Some(weir_types::OriginKind::Cluster) && origin.endpoint.is_none() {
+            return Err(BackendError::NoBucket(bucket.clone()).into());
+        }
+        Ok(self.backend.remote_head(bucket, &origin).await?)
     }
 
     /// Looks for an unknown bucket at the origins in the node's settings, and adds it to the cluster.
     pub(crate) async fn find_remote(&self, bucket: &Bucket) -> Result<BucketInfo, ControlError> {
-        if !bucket.namespace.is_global() {
-            return Err(Refused::BucketNotFound(bucket.clone()).into());
+        // The namespace of a cloud bucket stands for another account, which only its properties name.
+        if bucket.provider != Provider::Ais && !bucket.namespace.is_global() {
+            return Err(BackendError::NoBucket(bucket.clone()).into());
         }
         let find = async {
-            self.backend.remote_head(bucket, &RemoteOrigin::default()).await?;
+            self.look_at_origin(bucket).await?;
             self.add_remote(bucket).await
         };
         self.origin_lookups.join(bucket, find).await
@@ -243,7 +253,7 @@ impl Core {
             if provider.is_some_and(|only| only != p) {
                 continue;
             }
-            match self.backend.remote_buckets(p).await {
+            match self.backend.remote_buckets(p.into()).await {
                 Ok(buckets) => found.extend(buckets),
                 Err(e) => tracing::warn!("buckets of {} are not listed: {e}", p.as_str()),
             }

@@ -23,6 +23,9 @@ pub enum Provider {
 }
 
 impl Provider {
+    /// All providers but AIS.
+    pub const CLOUDS: [Self; 4] = [Self::Aws, Self::Gcp, Self::Azure, Self::Oci];
+
     /// The normalized name, as it stands in query strings, unames and on disk.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -55,11 +58,6 @@ impl Provider {
             "oci" | "oc" => Self::Oci,
             _ => return None,
         })
-    }
-
-    /// Whether the data of record is outside this cluster.
-    pub fn is_remote(self) -> bool {
-        self != Self::Ais
     }
 }
 

@@ -10,7 +10,9 @@ mod custom;
 pub mod limits;
 pub mod md5;
 mod object;
+mod origin;
 mod range;
+mod reach;
 mod rule;
 mod template;
 
@@ -20,6 +22,8 @@ pub use checksum::{Checksum, ChecksumKind};
 pub use combine::combine_crc;
 pub use custom::{CustomMeta, CustomMetaError, RESERVED_META_PREFIX};
 pub use object::{ObjectName, ObjectNameError};
+pub use origin::{OriginKind, web_bucket, web_server};
 pub use range::{ByteRange, RangeError, RangeSpec};
+pub use reach::Reach;
 pub use rule::{Rule, Scope};
 pub use template::Template;

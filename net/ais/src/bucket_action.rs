@@ -135,7 +135,7 @@ fn transform(value: &Value, copy: CopyOrder) -> Result<EtlOrder, AisError> {
 /// Reads which objects to download. The thresholds and sizes for blob downloads in the message are hints: a
 /// target chooses its own.
 fn prefetch(value: &Value, bucket: &Bucket) -> Result<PrefetchOrder, AisError> {
-    if !bucket.provider.is_remote() {
+    if !bucket.is_remote() {
         return Err(AisError::NotRemote { action: "prefetch-listrange", bucket: bucket.clone() });
     }
     let fields = Fields::of(value, "prefetch message")?;
@@ -203,14 +203,14 @@ impl BucketDelete {
         let msg = ActionMsg::parse(body)?;
         match msg.action.as_str() {
             "destroy-bck" => Ok(Self::Destroy),
-            "evict-remote-bck" if !bucket.provider.is_remote() && bucket.namespace.uuid.is_empty() => {
+            "evict-remote-bck" if !bucket.is_remote() => {
                 Err(AisError::NotRemote { action: "evict-remote-bck", bucket: bucket.clone() })
             }
             "evict-remote-bck" => Ok(Self::Evict),
-            "evict-listrange" if !bucket.provider.is_remote() => {
+            "evict-listrange" if !bucket.is_remote() => {
                 Err(AisError::NotRemote { action: "evict-listrange", bucket: bucket.clone() })
             }
-            "delete-listrange" if bucket.provider.is_remote() => {
+            "delete-listrange" if bucket.is_remote() => {
                 let value = msg.value()?;
                 let selected = selection(&value)?;
                 // An empty list of names must not delete the whole bucket.

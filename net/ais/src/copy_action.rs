@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use weir_cluster::{CopyKind, CopyOrder, Selection};
-use weir_types::{Bucket, Provider};
+use weir_types::Bucket;
 
 use crate::AisError;
 use crate::bucket_action::selection;
-use crate::error::Unsupported;
 use crate::json_fields::Fields;
 use crate::shapes::bucket_json;
 
@@ -22,7 +21,7 @@ pub(crate) fn bucket_copy(
     let to = to.ok_or_else(|| AisError::Bad("expected the destination in bck_to".into()))?;
     let fields = Fields::of(value, "message of a copy")?;
     let selection = Selection::Prefix(fields.text("prefix")?.to_owned());
-    let outside = outside && from.provider.is_remote();
+    let outside = outside && from.is_remote();
     let order = CopyOrder { outside, ..order(CopyKind::Bucket, &fields, from, to, selection)? };
     if order.from == order.to && !order.dry_run && !is_update(&order) {
         return Err(AisError::Bad(format!("cannot copy bucket \"{from}\" onto itself")));
@@ -54,7 +53,7 @@ fn is_update(order: &CopyOrder) -> bool {
 pub(crate) fn rename(from: &Bucket, to: Option<&Bucket>) -> Result<CopyOrder, AisError> {
     let to = to.ok_or_else(|| AisError::Bad("expected the new name in bck_to".into()))?;
     for bucket in [from, to] {
-        if bucket.provider != Provider::Ais || !bucket.namespace.uuid.is_empty() {
+        if bucket.is_remote() {
             return Err(AisError::Bad(format!(
                 "can only rename an AIS bucket to another (\"{bucket}\" is none)"
             )));
@@ -74,9 +73,6 @@ fn order(
     to: &Bucket,
     selection: Selection,
 ) -> Result<CopyOrder, AisError> {
-    if !to.namespace.uuid.is_empty() {
-        return Err(Unsupported::new("copy", format!("into {to}: it is not of this cluster")).into());
-    }
     let prepend = fields.text("prepend")?.to_owned();
     let extensions = extensions(fields.get("ext"))?;
     let synchronize = fields.flag("synchronize")?.unwrap_or(false);
@@ -87,7 +83,7 @@ fn order(
         return Err(AisError::Bad(text));
     }
     // A local bucket has no origin, so no later version can exist elsewhere.
-    let latest = fields.flag("latest-ver")?.unwrap_or(false) && from.provider.is_remote();
+    let latest = fields.flag("latest-ver")?.unwrap_or(false) && from.is_remote();
     let as_what = match synchronize || latest {
         true if as_what != CopyKind::Rename => {
             CopyKind::Latest { selected: as_what == CopyKind::Objects, synchronize }
@@ -136,7 +132,7 @@ fn destination(value: Option<&Value>) -> Result<Bucket, AisError> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use weir_types::BucketName;
+    use weir_types::{BucketName, Provider};
 
     use super::*;
 

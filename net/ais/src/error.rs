@@ -268,7 +268,7 @@ fn difference(expected: &str, actual: &str) -> String {
 /// and calls a missing bucket of another cluster remote.
 fn cluster_text(error: &ClusterError) -> String {
     match error {
-        ClusterError::BucketNotFound(b) if b.provider.is_remote() => {
+        ClusterError::BucketNotFound(b) if b.provider != weir_types::Provider::Ais => {
             format!("{} bucket \"{b}\" does not exist", b.provider.as_str())
         }
         ClusterError::BucketNotFound(b) if !b.namespace.uuid.is_empty() => {

@@ -144,7 +144,7 @@ impl LsoMsg {
         if self.flags.has(LsoFlags::CACHED) && self.flags.has(LsoFlags::NOT_CACHED) {
             return Err(AisError::Bad("list-objects: flags cached and not-cached exclude each other".into()));
         }
-        if bucket.provider.is_remote() && !self.start_after.is_empty() && !self.flags.has(LsoFlags::CACHED) {
+        if bucket.is_remote() && !self.start_after.is_empty() && !self.flags.has(LsoFlags::CACHED) {
             return Err(crate::Unsupported::new("list with start_after", bucket.to_string()).into());
         }
         let refused = |name| Err(crate::Unsupported::new(name, bucket.to_string()).into());
@@ -152,7 +152,7 @@ impl LsoMsg {
             return refused("list the inventory of");
         }
         // There is nothing to compare with, unless the origin is listed.
-        let has_origin = bucket.provider.is_remote() && !self.flags.has(LsoFlags::CACHED);
+        let has_origin = bucket.is_remote() && !self.flags.has(LsoFlags::CACHED);
         if self.flags.has(LsoFlags::DIFF) && !has_origin { refused("list differences of") } else { Ok(()) }
     }
 

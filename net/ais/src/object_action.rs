@@ -58,7 +58,7 @@ impl PostAction {
     pub fn read(body: &[u8], upload: Option<String>, bucket: &Bucket) -> Result<Self, AisError> {
         let msg = ActionMsg::parse(body)?;
         Ok(match msg.action.as_str() {
-            "rename-obj" if bucket.provider.is_remote() => {
+            "rename-obj" if bucket.is_remote() => {
                 Self::Unsupported(Unsupported::new("rename-obj", bucket.to_string()))
             }
             "rename-obj" => Self::Rename(ObjectName::new(msg.name)?),

@@ -106,6 +106,10 @@ pub enum AisOp {
         /// Do not keep the change across a restart.
         transient: bool,
     },
+    /// PUT `/v1/cluster/attach`: attach the cluster that the headers name.
+    Attach,
+    /// PUT `/v1/cluster/detach`.
+    Detach,
     /// PUT `/v1/cluster/proxy/<id>`: make this gateway the leader.
     SetPrimary {
         /// The gateway's ID as sent.
@@ -291,10 +295,20 @@ pub struct BucketScope {
 }
 
 impl BucketScope {
+    /// The UUID in a filter for the buckets of all attached clusters (`ais://@`).
+    pub const ANY_CLUSTER: &str = "@";
+
     /// Whether the filter matches `bucket`.
     pub fn admits(&self, bucket: &Bucket) -> bool {
-        self.provider.is_none_or(|p| p == bucket.provider)
-            && self.namespace.as_ref().is_none_or(|n| *n == bucket.namespace)
+        let own = &bucket.namespace;
+        let is_inside = match &self.namespace {
+            // As in AIS, `ais://` means the buckets of this cluster.
+            None => self.provider.is_none() || own.uuid.is_empty(),
+            Some(wanted) if wanted.uuid == Self::ANY_CLUSTER => !own.uuid.is_empty(),
+            Some(wanted) if !wanted.uuid.is_empty() && wanted.name.is_empty() => wanted.uuid == own.uuid,
+            Some(wanted) => wanted == own,
+        };
+        is_inside && self.provider.is_none_or(|p| p == bucket.provider)
     }
 }
 

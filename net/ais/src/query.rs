@@ -60,6 +60,15 @@ impl<'q> Query<'q> {
         Ok(BucketScope { provider, namespace })
     }
 
+    /// The filter for a list of buckets. Unlike the name of one bucket, it may stand for all attached clusters.
+    pub fn filter(&self) -> Result<BucketScope, AisError> {
+        if !matches!(self.text("namespace").as_deref(), Some("@@#" | "@@")) {
+            return self.scope();
+        }
+        let namespace = Namespace { uuid: BucketScope::ANY_CLUSTER.into(), name: String::new() };
+        Ok(BucketScope { provider: Some(Provider::Ais), namespace: Some(namespace) })
+    }
+
     /// The bucket `name` with the provider and namespace of the query. The defaults are `ais` and the global
     /// namespace.
     pub fn bucket(&self, name: &str) -> Result<Bucket, AisError> {

@@ -217,7 +217,7 @@ fn buckets(
     }
     Ok(match method {
         Method::Get => {
-            let mut scope = query.scope()?;
+            let mut scope = if name.is_empty() { query.filter()? } else { query.scope()? };
             scope.provider = forced.or(scope.provider);
             let name = (!name.is_empty()).then(|| BucketName::new(name.as_ref())).transpose()?;
             AisOp::BucketGet(BucketQuery { scope, name, presence: query.presence()? })
@@ -331,6 +331,8 @@ fn cluster(method: Method, rest: &str, query: &Query<'_>) -> Result<AisOp, AisEr
             assignments: (rest == "set-config").then(|| assignments(query)),
             transient: query.flag("transient"),
         }),
+        (Method::Put, "attach") => Ok(AisOp::Attach),
+        (Method::Put, "detach") => Ok(AisOp::Detach),
         (Method::Put, action) if action.strip_prefix("proxy/").is_some_and(|id| !id.is_empty()) => {
             let id = action.strip_prefix("proxy/").unwrap_or_default();
             Ok(AisOp::SetPrimary { gateway: percent_decode(id)?.into_owned() })

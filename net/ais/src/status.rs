@@ -63,11 +63,7 @@ impl AisError {
     pub fn tcode(&self) -> &'static str {
         match self {
             Self::Cluster(ClusterError::BucketExists(_)) => "ErrBucketAlreadyExists",
-            Self::Cluster(ClusterError::BucketNotFound(b))
-                if b.provider.is_remote() || !b.namespace.uuid.is_empty() =>
-            {
-                "ErrRemoteBckNotFound"
-            }
+            Self::Cluster(ClusterError::BucketNotFound(b)) if b.is_remote() => "ErrRemoteBckNotFound",
             Self::Cluster(ClusterError::BucketNotFound(_)) => "ErrBckNotFound",
             Self::Cluster(ClusterError::NotEnoughTargets { .. }) => "ErrNotEnoughTargets",
             Self::ObjectNotFound { .. } | Self::UploadNotFound { .. } | Self::NodeNotFound(_) => {

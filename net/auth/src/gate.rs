@@ -290,7 +290,7 @@ fn admit_anonymous(head: &Head<'_>, peer: IpAddr, hosts: &[String]) -> Result<Gr
         return Err(Denied::NotLoopback);
     }
     let host = name_of(head.host().unwrap_or_default());
-    if !is_local(host) && !hosts.iter().any(|listed| fits(host, listed)) {
+    if !head.is_proxied && !is_local(host) && !hosts.iter().any(|listed| fits(host, listed)) {
         return Err(Denied::ForeignHost);
     }
     if head.headers("origin").any(|origin| !is_local_origin(origin)) {

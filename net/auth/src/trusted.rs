@@ -114,7 +114,7 @@ impl Exempt {
         let is_own = host.parse::<IpAddr>().is_ok()
             || host.eq_ignore_ascii_case("localhost")
             || self.hosts.iter().any(|listed| fits(host, listed));
-        if !is_own {
+        if !is_own && !head.is_proxied {
             return Err(Denied::ForeignHost);
         }
         let is_same = |origin: &str| {

@@ -78,6 +78,8 @@ pub struct Head<'b> {
     pub query: &'b str,
     /// Minor version: 0 or 1.
     pub minor: u8,
+    /// Set by a server that answers as a proxy: `Host` names another server then. No request can set it.
+    pub is_proxied: bool,
     text: &'b str,
     spans: &'b [Span],
     line: Line,
@@ -154,6 +156,7 @@ impl<'b> Head<'b> {
             path: line.path.map_or("/", |s| slice(text, s)),
             query: slice(text, line.query),
             minor: line.minor,
+            is_proxied: false,
             text,
             spans,
             line,

@@ -4,8 +4,8 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::commands::{
     self, archive, bucket, budgets, cluster, completion, config, cp, create, download, dsort, etl, evict,
-    get, head, job, jobs, key, load, logs, ls, mountpath, prefetch, promote, put, rm, rmb, scrub, show,
-    summary, token, top, user,
+    get, head, job, jobs, key, load, logs, ls, mountpath, prefetch, promote, put, remote, rm, rmb, scrub,
+    show, summary, token, top, user,
 };
 use crate::error::ToolError;
 use crate::{complete, playground, serve, usage};
@@ -97,6 +97,9 @@ pub(crate) enum Command {
     /// Let another gateway lead; take nodes out and in; stop all
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Attach other clusters, whose buckets this one then caches
+    #[command(subcommand)]
+    Remote(remote::RemoteCommand),
     /// Take disks of targets in and out while they serve
     #[command(subcommand)]
     Mountpath(mountpath::MountpathCommand),
@@ -161,6 +164,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
         Command::Config(command) => config::run(&context()?, command),
         Command::Job(command) => jobs::run(&context()?, command),
         Command::Wait(args) => job::wait(&context()?, &args),
+        Command::Remote(command) => remote::run(&context()?, command),
         Command::Cluster(command) => cluster::run(&context()?, command),
         Command::Mountpath(command) => mountpath::run(&context()?, command),
         Command::Scrub(args) => scrub::run(&context()?, args),

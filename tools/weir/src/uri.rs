@@ -1,10 +1,11 @@
 //! `ais://bucket/object`, `s3://bucket/object`, `ais://@uuid#namespace/bucket/object`: the names that commands take.
+//! `hf://`, `hdfs://`, `ht://` and the URLs of web servers are other spellings of names with an alias.
 
 use std::fmt;
 use std::str::FromStr;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use weir_types::{Bucket, BucketName, Namespace, ObjectName, Provider};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use weir_types::{Bucket, BucketName, Namespace, ObjectName, OriginKind, Provider, web_bucket};
 
 const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -33,6 +34,12 @@ impl FromStr for Uri {
     fn from_str(text: &str) -> Result<Self, String> {
         let form = "expected PROVIDER://BUCKET[/NAME], as in ais://data/x.bin or s3://data";
         let (scheme, rest) = text.split_once("://").ok_or(form)?;
+        if matches!(scheme, "http" | "https") {
+            return Self::of_url(scheme, rest);
+        }
+        if OriginKind::with_alias(scheme).is_some() {
+            return format!("ais://@{scheme}/{rest}").parse();
+        }
         let provider = Provider::parse(scheme).filter(|_| !scheme.is_empty());
         let provider = provider.ok_or_else(|| format!("no provider is called {scheme:?}; {form}"))?;
         let (namespace, rest) = match rest.chars().next() {
@@ -45,6 +52,19 @@ impl FromStr for Uri {
         let (bucket, name) = rest.split_once('/').unwrap_or((rest, ""));
         let bucket = BucketName::new(bucket).map_err(|e| e.to_string())?;
         Ok(Self { bucket: Bucket { provider, namespace, name: bucket }, name: name.to_owned() })
+    }
+}
+
+impl Uri {
+    /// A file of a web server.
+    fn of_url(scheme: &str, rest: &str) -> Result<Self, String> {
+        let (server, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let bucket = web_bucket(scheme, server).filter(|_| !path.contains(['?', '#']));
+        let bucket = bucket.ok_or(
+            "expected a URL with a short host name, no user and no query; `weir download` takes any URL",
+        )?;
+        let name = percent_decode_str(path).decode_utf8().map_err(|_| "expected a path in UTF-8")?;
+        Ok(Self { bucket, name: name.into_owned() })
     }
 }
 

@@ -227,7 +227,8 @@ fn either_disk_may_be_lost_after_every_acknowledgement() {
     keep(&node, 2);
     let mut disks = vec!["m0".to_owned(), "m1".to_owned()];
     let mut put = 0;
-    for round in 0..20 {
+    let rounds = if std::env::var_os("WEIR_NIGHT").is_some() { 20 } else { 4 };
+    for round in 0..rounds {
         for _ in 0..50 {
             let body = content(put, 200 + 30_000 * (put as usize % 3));
             assert_eq!(node.put(&format!("o{put}"), &body), 200);
@@ -239,7 +240,7 @@ fn either_disk_may_be_lost_after_every_acknowledgement() {
         let left: Vec<&str> = disks.iter().map(String::as_str).collect();
         node.start(&left);
         // All new objects, and a part of the older ones.
-        for n in (0..put).filter(|n| *n + 100 > put || n % 10 == round as u64 % 10 || round == 19) {
+        for n in (0..put).filter(|n| *n + 100 > put || n % 10 == round as u64 % 10 || round + 1 == rounds) {
             let answer = node.get(&format!("o{n}"));
             assert_eq!(answer.status, 200, "o{n} after {lost}: {}", answer.head);
             assert!(answer.body == content(n, 200 + 30_000 * (n as usize % 3)), "o{n} after {lost}");

@@ -78,7 +78,7 @@ impl<'p> Facts<'p> {
 /// Whether clients see the versions of a bucket's objects. For remote objects, these are the versions of
 /// their origin.
 fn is_versioned(place: &Place) -> bool {
-    place.bucket.provider.is_remote() || place.info().props.versioning.enabled
+    place.bucket.is_remote() || place.info().props.versioning.enabled
 }
 
 /// Collects header fields for an answer.

@@ -20,7 +20,7 @@ impl Ais<'_, '_> {
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         put::room(place, None).map_err(named)?;
         let (shard, attrs) = (self.request.shard, Attrs::default());
-        let id = match place.bucket.provider.is_remote() {
+        let id = match place.bucket.is_remote() {
             true => Box::pin(through::begin_upload(shard, place, ObjectHeaders::default(), attrs)).await,
             false => uploads::create(shard, place, attrs).await,
         };

@@ -117,7 +117,7 @@ impl Ais<'_, '_> {
             }
             Err(error) => return Err(named(error.into())),
         };
-        if present && args.latest && place.bucket.provider.is_remote() {
+        if present && args.latest && place.bucket.is_remote() {
             self.compare_with_origin(place, &record).await?;
         }
         let mut answer = Answer::new(200);

@@ -12,7 +12,7 @@ use weir_shard::object::copies;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::source::Source;
 use weir_shard::object::through::{self, Through};
-use weir_shard::object::{custom, put, reserved};
+use weir_shard::object::{put, reserved};
 use weir_shard::peers::fields::NEED_HEADER;
 use weir_shard::peers::relay::{Payload, Relay, have_copied};
 use weir_shard::{Failure, Op, Side};
@@ -25,6 +25,7 @@ use super::Ais;
 use super::errors::{Refusal, about};
 use super::facts::{Facts, Fields};
 use super::redirect::Asked;
+use crate::custom;
 
 impl Ais<'_, '_> {
     pub(super) async fn put(
@@ -35,7 +36,7 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
-        if !place.bucket.provider.is_remote() {
+        if !place.bucket.is_remote() {
             put::admit(place, body.announced()).map_err(named)?;
         }
         let head = &self.request.head;
@@ -47,7 +48,7 @@ impl Ais<'_, '_> {
         reserved::refuse(&sent.custom).map_err(reserved_key)?;
         let stated: Vec<Checksum> = sent.checksum.into_iter().chain(self.signed_hash()).collect();
         let size = body.announced();
-        if place.bucket.provider.is_remote() {
+        if place.bucket.is_remote() {
             // Boxed: each connection would hold the state of this future.
             let written = Box::pin(self.put_through(conn, body, place, sent.custom, &stated)).await;
             let record = written.map_err(named)?;
@@ -169,11 +170,11 @@ impl Ais<'_, '_> {
             DeleteAction::Delete if weir_shard::injected::evicts(&self.request.head) => {
                 Change::Evict { bucket, name }
             }
-            DeleteAction::Evict if !bucket.provider.is_remote() => {
+            DeleteAction::Evict if !bucket.is_remote() => {
                 return Err(AisError::NotRemote { action: "evict", bucket }.into());
             }
             DeleteAction::Evict => Change::Evict { bucket, name },
-            DeleteAction::Delete if bucket.provider.is_remote() => {
+            DeleteAction::Delete if bucket.is_remote() => {
                 let deleted = through::delete(self.request.shard, place, ChangeConditions::default());
                 Box::pin(deleted).await.map_err(named)?;
                 return self.answer(conn, Op::Delete, Answer::new(200)).await;
@@ -292,7 +293,7 @@ impl Ais<'_, '_> {
     async fn check_lock(&self, conn: &mut Conn, place: &Place) -> Result<Handled, Refusal> {
         match weir_shard::object::get::head(self.request.shard, place).await {
             Ok(_) => self.answer(conn, Op::Head, Answer::new(200)).await,
-            Err(error) if error.is_not_found() && place.bucket.provider.is_remote() => {
+            Err(error) if error.is_not_found() && place.bucket.is_remote() => {
                 self.answer(conn, Op::Head, Answer::new(200)).await
             }
             Err(error) => Err(about(Failure::from(error), &self.node(), &place.bucket, &place.name)),

@@ -79,7 +79,7 @@ impl ArchiveFile {
                 (records.unwrap_or(Layout::Tar(Dialect::Pax)), format.codec())
             }
         };
-        let kinds = match place.bucket.provider.is_remote() {
+        let kinds = match place.bucket.is_remote() {
             true => through::kinds(place, []),
             false => put::kinds(place, []),
         };
@@ -265,7 +265,7 @@ pub(crate) async fn commit(
     }
     let content = record.map(|record| record.content.clone()).unwrap_or_default();
     let attrs = Attrs { custom, content, etag: prepared.md5_etag(), ..Attrs::default() };
-    if place.bucket.provider.is_remote() {
+    if place.bucket.is_remote() {
         let etag = record.and_then(|record| record.remote.as_ref()?.etag.as_ref());
         let if_match = etag.map(|etag| format!("\"{etag}\""));
         let if_none_match = how.must_be_new.then(|| "*".into());

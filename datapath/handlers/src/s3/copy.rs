@@ -25,7 +25,7 @@ impl S3<'_, '_> {
         op: CopyObject,
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
-        if !place.bucket.provider.is_remote() {
+        if !place.bucket.is_remote() {
             op.encryption.refuse()?;
         }
         put::room(place, None)?;
@@ -36,7 +36,7 @@ impl S3<'_, '_> {
         let all = source.all();
         let kept = facts.checksums.first().map(|sum| sum.kind).or(op.checksum);
         let flexible = op.checksum.or(kept).map(|kind| kind.kind());
-        let kinds = match place.bucket.provider.is_remote() {
+        let kinds = match place.bucket.is_remote() {
             true => through::kinds(place, flexible),
             false => put::kinds(place, etag_kind(place).into_iter().chain(flexible)),
         };
@@ -53,7 +53,7 @@ impl S3<'_, '_> {
         // The copy does not inherit the source's storage class (S3, CopyObject).
         attrs.storage_class = op.storage_class;
         attrs.encryption = op.encryption;
-        let record = if place.bucket.provider.is_remote() {
+        let record = if place.bucket.is_remote() {
             let (stored, write) = self.begin_through(place, &attrs, &op.conditions)?;
             Box::pin(write.finish(prepared, stored)).await?
         } else {

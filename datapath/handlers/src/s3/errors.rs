@@ -73,7 +73,7 @@ fn place(error: &PlaceError) -> S3Error {
     match error {
         PlaceError::Cluster(error) => cluster(error),
         PlaceError::Origin(why) => S3Error::new(S3Code::ServiceUnavailable, why.clone()),
-        PlaceError::Masked => S3Error::new(S3Code::AccessDenied, error.to_string()),
+        PlaceError::Masked | PlaceError::Denied(_) => S3Error::new(S3Code::AccessDenied, error.to_string()),
         PlaceError::NoDisk | PlaceError::NoTarget | PlaceError::MarkedAway | PlaceError::Elsewhere(_) => {
             S3Error::new(S3Code::ServiceUnavailable, error.to_string())
         }

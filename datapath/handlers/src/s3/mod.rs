@@ -5,6 +5,7 @@ mod copy;
 mod errors;
 mod facts;
 mod multipart;
+pub(crate) mod proxy;
 mod read;
 mod through;
 mod write;
@@ -137,10 +138,12 @@ impl<'h> S3<'_, 'h> {
         needed: Access,
     ) -> Result<Located, Refusal> {
         let shard = self.request.shard;
-        let known = match shard.bucket_by_name(bucket).map_err(|e| errors::cluster(&e))? {
-            None => cold::find_bucket(shard, bucket, key).await?,
-            known => known,
-        };
+        let proxied = proxy::bucket(self.request, bucket).map(|bucket| Ok(Some(bucket)));
+        let known =
+            match proxied.unwrap_or_else(|| shard.bucket_by_name(bucket)).map_err(|e| errors::cluster(&e))? {
+                None => cold::find_bucket(shard, bucket, key).await?,
+                known => known,
+            };
         let Some(found) = known else {
             // A caller without this right must not learn whether the bucket exists.
             let unknown = Bucket::global(Provider::Ais, bucket.clone());
@@ -258,10 +261,10 @@ impl<'h> S3<'_, 'h> {
             },
             ObjectOp::Head(get) => self.head(conn, place, &get).await,
             // Boxed: each connection would hold the state of these futures.
-            ObjectOp::Put(put) if place.bucket.provider.is_remote() => {
+            ObjectOp::Put(put) if place.bucket.is_remote() => {
                 Box::pin(self.put_through(conn, body, place, put)).await
             }
-            ObjectOp::Delete(delete) if place.bucket.provider.is_remote() => {
+            ObjectOp::Delete(delete) if place.bucket.is_remote() => {
                 Box::pin(self.delete_through(conn, place, &delete)).await
             }
             ObjectOp::Put(put) => self.put(conn, body, place, put).await,

@@ -34,7 +34,7 @@ impl S3<'_, '_> {
         place: &Place,
         op: CreateUpload,
     ) -> Result<Handled, Refusal> {
-        if !place.bucket.provider.is_remote() {
+        if !place.bucket.is_remote() {
             op.attrs.encryption.refuse()?;
         }
         put::room(place, None)?;
@@ -47,7 +47,7 @@ impl S3<'_, '_> {
             let text = format!("{}:{}", kind.as_str(), form.as_str());
             attrs.custom.set(reserved::UPLOAD_CHECKSUM, text).map_err(StoreError::from)?;
         }
-        let id = match place.bucket.provider.is_remote() {
+        let id = match place.bucket.is_remote() {
             true => Box::pin(self.begin_upload_through(place, &op.attrs, attrs)).await?,
             false => uploads::create(self.request.shard, place, attrs).await?,
         };

@@ -179,7 +179,7 @@ impl S3<'_, '_> {
 
     pub(super) async fn tagging(&self, conn: &mut Conn, place: &Place) -> Result<Handled, Refusal> {
         let mut tags = Facts::of(&self.record(place).await?).tags;
-        if tags.is_empty() && place.bucket.provider.is_remote() {
+        if tags.is_empty() && place.bucket.is_remote() {
             tags = Tags::new(cold::tags(self.request.shard, place).await?, OBJECT_TAGS_MAX)?;
         }
         self.answer(conn, Op::Head, Answer::new(200).body(XML, render::tagging(&tags))).await

@@ -10,7 +10,7 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::Place;
-use weir_shard::object::{cold, custom, put, reserved};
+use weir_shard::object::{cold, put, reserved};
 use weir_shard::{Failure, Op};
 use weir_store::{Change, Expected, Record};
 use weir_types::ChecksumKind;
@@ -18,6 +18,7 @@ use weir_types::ChecksumKind;
 use super::S3;
 use super::errors::Refusal;
 use super::facts::{attrs_in, terms};
+use crate::custom;
 
 /// Maximum number of tags of an object.
 const OBJECT_TAGS_MAX: usize = 10;
@@ -98,7 +99,7 @@ impl S3<'_, '_> {
         status: u16,
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
-        if place.bucket.provider.is_remote() {
+        if place.bucket.is_remote() {
             cold::set_tags(shard, place, &tags.unwrap_or_default()).await?;
             return self.answer(conn, Op::Head, Answer::new(status)).await;
         }

@@ -4,10 +4,10 @@
 use futures_util::{StreamExt, stream};
 use weir_control::{BackendError, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
 use weir_disks::CommitError;
-use weir_origin::{GuardedWrite, OriginError, RemoteBucket};
+use weir_origin::{GuardedWrite, ListEntry, ListPage, OriginError, OriginObject, RemoteBucket};
 use weir_store::{Change, Durability, Terms};
 use weir_types::limits::ORIGIN_DELETES_MAX;
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, ObjectName, OriginKind, Provider};
 
 use super::NodeBackend;
 use crate::failures::{commit_error, origin_error};
@@ -30,9 +30,14 @@ pub(super) async fn page(
         limit: query.list.limit,
         continuation: query.continuation.clone(),
     };
-    let page = node.origin(bucket.provider)?.list_page(&remote_bucket(bucket, &query.origin), list).await;
+    let remote = remote_bucket(bucket, &query.origin);
+    let origins = node.origin(remote.kind())?;
+    let page = match query.only.as_ref().filter(|_| bucket.provider == Provider::Ais) {
+        Some(name) => page_of_one(name, origins.head(&remote, name).await),
+        None => origins.list_page(&remote, list).await,
+    };
     let page = page.map_err(|e| refusal(bucket, e))?;
-    let entry = |e: weir_origin::ListEntry| RemoteEntry {
+    let entry = |e: ListEntry| RemoteEntry {
         name: e.name,
         size: e.size,
         etag: e.etag,
@@ -46,6 +51,41 @@ pub(super) async fn page(
         more: page.more,
         continuation: page.continuation,
     })
+}
+
+/// The page with one object, or an empty one if the object is absent.
+fn page_of_one(name: &ObjectName, found: Result<OriginObject, OriginError>) -> Result<ListPage, OriginError> {
+    let OriginObject { size, etag, last_modified, storage_class, .. } = match found {
+        Err(OriginError::NotFound { .. }) => return Ok(ListPage::default()),
+        found => found?,
+    };
+    let entry = ListEntry { name: name.clone(), size, etag, last_modified, storage_class };
+    Ok(ListPage { entries: vec![entry], ..ListPage::default() })
+}
+
+/// Fails unless the origin has the bucket.
+pub(super) async fn look(
+    node: &NodeBackend,
+    bucket: &Bucket,
+    origin: &RemoteOrigin,
+) -> Result<(), BackendError> {
+    let remote = remote_bucket(bucket, origin);
+    node.origin(remote.kind())?.head_bucket(&remote).await.map(drop).map_err(|e| refusal(bucket, e))
+}
+
+/// The buckets that the origins of a kind list, without a namespace.
+pub(super) async fn buckets(node: &NodeBackend, kind: OriginKind) -> Result<Vec<Bucket>, BackendError> {
+    let found =
+        node.origin(kind)?.list_buckets(kind).await.map_err(|e| BackendError::Origin(e.to_string()))?;
+    Ok(found.into_iter().map(|b| Bucket::global(b.provider, b.name)).collect())
+}
+
+/// The error for a question to another cluster.
+pub(super) fn of_cluster(error: OriginError) -> BackendError {
+    match error {
+        OriginError::Denied { .. } | OriginError::Config { .. } => BackendError::Failed(error.to_string()),
+        _ => BackendError::Origin(error.to_string()),
+    }
 }
 
 /// Deletes the objects. The results are in the same order.
@@ -68,7 +108,7 @@ async fn delete_some(
     remote: &RemoteBucket,
     objects: &[ObjectName],
 ) -> Result<Vec<Deleted>, BackendError> {
-    let origins = node.origin(bucket.provider)?;
+    let origins = node.origin(remote.kind())?;
     let begun = objects.iter().map(|name| {
         let write = origins.guard().write(bucket, name);
         async move { delete_copy(node, bucket, name, write).await }
@@ -119,7 +159,7 @@ async fn delete_copy(
 
 /// The error for an origin's failure. If the origin refused the request, the error names the endpoint and
 /// gives advice.
-pub(super) fn refusal(bucket: &Bucket, error: OriginError) -> BackendError {
+fn refusal(bucket: &Bucket, error: OriginError) -> BackendError {
     match &error {
         OriginError::Denied { .. } => {
             BackendError::Denied { bucket: bucket.clone(), what: error.to_string() }

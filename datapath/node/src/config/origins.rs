@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use weir_origin::{Credentials, OriginError};
-use weir_types::Provider;
+use weir_types::{OriginKind, Provider};
 
 use crate::NodeError;
 
@@ -10,7 +10,8 @@ use crate::NodeError;
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct OriginConfig {
-    /// Provider of its buckets: `s3` (`aws`), `gs` (`gcp`) or `az` (`azure`).
+    /// Provider of its buckets: `s3` (`aws`), `gs` (`gcp`), `az` (`azure`), `oc` (`oci`), `ht`, `hf`, `hdfs`, or `ais` for
+    /// the token of an attached cluster.
     pub provider: String,
     /// URL of the endpoint, `http://` or `https://`. It may be empty for clouds that have one public endpoint.
     pub endpoint: String,
@@ -44,25 +45,38 @@ pub struct OriginConfig {
     pub path_style: Option<bool>,
     /// Whether to pay for requests to buckets whose owners charge the requester. Needs an access key.
     pub requester_pays: bool,
+    /// Bearer token for `ht`, `hf` and `ais`, or a delegation token for `hdfs`. For the public hub, `HF_TOKEN` is the default.
+    pub token: String,
+    /// Name of the user at HDFS, if there is no token.
+    pub user: String,
+    /// For `ht`: the name of the bucket with the files below `endpoint`.
+    pub bucket: String,
 }
 
 impl OriginConfig {
     /// The origin in the form that its client needs. Values with which no request could succeed are an error.
     pub(crate) fn client(&self) -> Result<weir_origin::OriginConfig, NodeError> {
-        let provider = Provider::parse(&self.provider).filter(|_| !self.provider.is_empty());
-        let credentials = match provider {
-            Some(Provider::Aws) => self.aws_credentials()?,
-            Some(Provider::Gcp) => self.google_credentials()?,
-            Some(Provider::Azure) => self.azure_credentials()?,
-            _ => return Err(bad("provider", format!("{:?}; expected s3, gs or az", self.provider))),
+        let expected =
+            || bad("provider", format!("{:?}; expected s3, gs, az, oc, ais, ht, hf or hdfs", self.provider));
+        let kind = self.kind().ok_or_else(expected)?;
+        self.expect_effect(kind)?;
+        let credentials = match kind {
+            OriginKind::Cloud(Provider::Gcp) => self.google_credentials()?,
+            OriginKind::Cloud(Provider::Azure) => self.azure_credentials()?,
+            OriginKind::Cloud(_) => self.aws_credentials()?,
+            _ => self.token_or_user(kind),
         };
-        let has_public = matches!(provider, Some(Provider::Gcp | Provider::Azure));
+        let has_public = matches!(
+            kind,
+            OriginKind::Cloud(Provider::Gcp | Provider::Azure) | OriginKind::Web | OriginKind::Hub
+        );
         let is_public = self.endpoint.is_empty() && has_public;
         if !is_public && !self.endpoint.starts_with("http://") && !self.endpoint.starts_with("https://") {
             return Err(bad("endpoint", format!("{:?}; expected http:// or https://", self.endpoint)));
         }
         let client = weir_origin::OriginConfig {
-            provider: provider.unwrap_or_default(),
+            kind,
+            bucket: self.bucket.clone(),
             region: self.region.clone(),
             credentials,
             profiles: self.profiles.clone(),
@@ -78,6 +92,40 @@ impl OriginConfig {
             other => NodeError::Config { place: "origins".into(), got: other.to_string() },
         })?;
         Ok(client)
+    }
+
+    fn kind(&self) -> Option<OriginKind> {
+        let provider = Provider::parse(&self.provider).filter(|_| !self.provider.is_empty());
+        provider.map(OriginKind::from).or_else(|| OriginKind::with_alias(&self.provider))
+    }
+
+    /// Refuses settings that this kind of origin would ignore.
+    fn expect_effect(&self, kind: OriginKind) -> Result<(), NodeError> {
+        let is_cloud = matches!(kind, OriginKind::Cloud(_));
+        let settings = [
+            ("token", &self.token, !is_cloud),
+            ("user", &self.user, kind == OriginKind::Hdfs),
+            ("bucket", &self.bucket, kind == OriginKind::Web),
+            ("access_key", &self.access_key, is_cloud),
+            ("credentials", &self.credentials, is_cloud),
+            ("key_file", &self.key_file, is_cloud),
+            ("profile", &self.profile, is_cloud),
+            ("sas", &self.sas, is_cloud),
+        ];
+        match settings.into_iter().find(|(_, value, counts)| !value.is_empty() && !counts) {
+            Some((name, ..)) => Err(bad(name, format!("a value; expected none for {}", self.provider))),
+            None => Ok(()),
+        }
+    }
+
+    fn token_or_user(&self, kind: OriginKind) -> Credentials {
+        let of_hub =
+            std::env::var("HF_TOKEN").ok().filter(|_| kind == OriginKind::Hub && self.endpoint.is_empty());
+        match [self.token.clone()].into_iter().chain(of_hub).find(|token| !token.is_empty()) {
+            Some(token) => Credentials::Token(token),
+            None if self.user.is_empty() => Credentials::Anonymous,
+            None => Credentials::User(self.user.clone()),
+        }
     }
 
     fn aws_credentials(&self) -> Result<Credentials, NodeError> {
@@ -114,9 +162,7 @@ impl OriginConfig {
             }
         }
     }
-}
 
-impl OriginConfig {
     fn azure_credentials(&self) -> Result<Credentials, NodeError> {
         match (self.access_key.as_str(), self.sas.as_str(), self.credentials.as_str()) {
             _ if !self.key_file.is_empty() || !self.profile.is_empty() => Err(bad(
@@ -137,6 +183,15 @@ impl OriginConfig {
             )),
         }
     }
+}
+
+/// Checks all origins, and that a proxy has web servers to ask.
+pub(super) fn check(origins: &[OriginConfig], http_proxy: bool) -> Result<(), NodeError> {
+    if http_proxy && origins.iter().all(|origin| origin.kind() != Some(OriginKind::Web)) {
+        let got = "true; expected [[origins]] with provider = \"ht\" as well".into();
+        return Err(NodeError::Config { place: "http_proxy".into(), got });
+    }
+    origins.iter().try_for_each(|origin| origin.client().map(drop))
 }
 
 /// The error for a setting of an origin.

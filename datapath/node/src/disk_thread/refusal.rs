@@ -6,9 +6,9 @@ use weir_disks::StartError;
 use weir_store::{IdentityError, StoreError};
 
 use crate::NodeError;
-use crate::node::shard_error;
 use crate::owner;
 use crate::registry::Registry;
+use crate::starting_shard::shard_error;
 
 /// "Operation not permitted" and "Permission denied" (errno(3)).
 const DENIED: [i32; 2] = [1, 13];

@@ -6,20 +6,12 @@ use http::{HeaderMap, Response, StatusCode};
 use weir_types::{Checksum, ChecksumKind};
 
 use super::names;
-use crate::rest::{Said, plain_etag, text, words};
-use crate::{ContentHeaders, OriginObject, Written};
+use crate::rest::{Said, content, modified, plain_etag, text, words};
+use crate::{OriginObject, Written};
 
 /// The metadata in the head of an answer about an object of `size` bytes.
 pub(super) fn facts<B>(response: &Response<B>, size: u64) -> OriginObject {
     let head = response.headers();
-    let content = ContentHeaders {
-        content_type: text(head, "content-type"),
-        cache_control: text(head, "cache-control"),
-        disposition: text(head, "content-disposition"),
-        encoding: text(head, "content-encoding"),
-        language: text(head, "content-language"),
-        expires: None,
-    };
     // In an answer with a range, Content-MD5 is that of the range.
     let md5 = match response.status() {
         StatusCode::PARTIAL_CONTENT => text(head, "x-ms-blob-content-md5"),
@@ -35,7 +27,7 @@ pub(super) fn facts<B>(response: &Response<B>, size: u64) -> OriginObject {
         etag: text(head, "etag").map(|etag| plain_etag(&etag)),
         version: text(head, "x-ms-version-id"),
         last_modified: modified(head),
-        content,
+        content: content(head),
         user: head.iter().filter_map(user).collect(),
         checksum: md5.map(|value| Checksum { kind: ChecksumKind::Md5, value }),
         stated_checksum: None,
@@ -47,10 +39,6 @@ pub(super) fn facts<B>(response: &Response<B>, size: u64) -> OriginObject {
 /// The storage class for a tier, as Azure names it. None for the usual one.
 pub(super) fn class(tier: &str) -> Option<String> {
     (!matches!(tier, "" | "Hot")).then(|| tier.to_uppercase())
-}
-
-fn modified(head: &HeaderMap) -> Option<std::time::SystemTime> {
-    text(head, "last-modified").and_then(|time| httpdate::parse_http_date(&time).ok())
 }
 
 /// The result of a write.

@@ -53,6 +53,10 @@ pub enum Credentials {
     Azure,
     /// A shared access signature of Azure, the part of a URL after the question mark.
     Sas(String),
+    /// A bearer token, or a delegation token of HDFS.
+    Token(String),
+    /// A user of HDFS, without a proof.
+    User(String),
 }
 
 impl Credentials {
@@ -106,7 +110,11 @@ impl Credentials {
             Self::Key { id, secret, session } => {
                 Some(Keys { id: id.clone(), secret: secret.clone(), session: session.clone(), ends: None })
             }
+            Self::Token(token) => {
+                Some(Keys { id: String::new(), secret: token.clone(), session: None, ends: None })
+            }
             Self::Anonymous
+            | Self::User(_)
             | Self::Chain
             | Self::Profile(_)
             | Self::Google(_)
@@ -154,6 +162,8 @@ impl fmt::Debug for Credentials {
             Self::Google(file) => f.debug_tuple("Google").field(file).finish(),
             Self::Azure => f.write_str("Azure"),
             Self::Sas(_) => f.write_str("Sas"),
+            Self::Token(_) => f.write_str("Token"),
+            Self::User(name) => f.debug_tuple("User").field(name).finish(),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use weir_types::{BucketName, Provider};
+use weir_types::{BucketName, Provider, Reach};
 
 use super::pace;
 use crate::config::{Keys, Renewal};
@@ -20,6 +20,21 @@ const SLOW_DOWN: [&str; 6] = [
     "ServerBusy",
 ];
 
+/// Where an origin may send this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Redirects {
+    /// Nowhere: the service has no redirects.
+    Refused,
+    /// To public addresses. A client has named the origin, so it must have a public address itself.
+    OnlyPublic,
+    /// To itself, and to public addresses.
+    OwnOrPublic,
+    /// To any address.
+    Anywhere,
+    /// To the other servers of its system, wherever they are. They get the credential too.
+    OwnServers,
+}
+
 /// A checked address.
 #[derive(Debug)]
 pub(crate) struct Site {
@@ -27,6 +42,7 @@ pub(crate) struct Site {
     /// `scheme://authority[/base]`, without a trailing slash and without the scheme's default port.
     pub(crate) url: String,
     pub(crate) tls: bool,
+    pub(crate) redirects: Redirects,
     /// The configuration of this origin.
     pub(crate) config: OriginConfig,
     pub(super) authority: String,
@@ -59,7 +75,8 @@ impl Site {
         };
         let renewal = Renewal::new(config.credentials.clone(), config.environment.clone());
         Ok(Self {
-            provider: config.provider,
+            provider: config.kind.provider(),
+            redirects: Redirects::Refused,
             url: format!("{}://{authority}{base}", if tls { "https" } else { "http" }),
             tls,
             config: config.clone(),
@@ -70,6 +87,37 @@ impl Site {
             silent: AtomicBool::new(false),
             refused: AtomicBool::new(false),
         })
+    }
+
+    /// The same origin, whose redirects are followed.
+    pub(crate) fn following(self, redirects: Redirects) -> Self {
+        Self { redirects, ..self }
+    }
+
+    /// Whether a URL has the scheme, host and port of this origin.
+    pub(crate) fn is_own(&self, url: &http::Uri) -> bool {
+        let tls = url.scheme_str() == Some("https");
+        let authority = url.authority().and_then(|authority| authority_of(authority.as_str(), tls));
+        tls == self.tls && authority.is_some_and(|authority| authority.eq_ignore_ascii_case(&self.authority))
+    }
+
+    /// The addresses that a request for this URL may contact.
+    pub(crate) fn reach(&self, url: &http::Uri) -> Reach {
+        match self.redirects {
+            Redirects::OnlyPublic => Reach::Public,
+            Redirects::OwnOrPublic if !self.is_own(url) => Reach::Public,
+            _ => Reach::Host,
+        }
+    }
+
+    /// A request with the origin's bearer token, if it has one. `target` is the encoded text after [`Self::url`].
+    pub(crate) fn request(&self, method: http::Method, target: &str) -> http::request::Builder {
+        let request = http::Request::builder().method(method).uri(format!("{}{target}", self.url));
+        let request = request.header("user-agent", concat!("weir/", env!("CARGO_PKG_VERSION")));
+        match self.credentials() {
+            Some(token) => request.header("authorization", format!("Bearer {}", token.secret)),
+            None => request,
+        }
     }
 
     /// The path of the address, without a trailing slash.

@@ -6,31 +6,27 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use http::{HeaderMap, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rand::Rng;
-use weir_types::limits::{IO_BUFFER_BYTES, ORIGIN_XML_BYTES_MAX};
+use tokio::sync::Notify;
+use weir_types::limits::ORIGIN_XML_BYTES_MAX;
 
 use super::Shared;
+use super::connections::{Pools, Unanswered};
 use super::outgoing::{Outgoing, Source};
-use super::refusal::{About, Refusal, Said};
+use super::redirect::{Hops, is_followed};
+use super::refusal::{About, BARRED, Refusal, Said};
 use super::retry::{Retries, Temporary};
 use crate::OriginError;
-use crate::endpoint::Site;
+use crate::endpoint::{Redirects, Site};
 
-/// Header lines of an answer. 2 KiB of user metadata can be 1,024 pairs. The rest is for the server's own
-/// headers.
-const ANSWER_HEADERS_MAX: usize = 1200;
-/// Time after which an idle connection is closed.
-const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The part of the time for busy origins that a change without an answer may take. Clients wait a minute for an
 /// answer, so the node must give up before that.
 const PATIENCE: f64 = 5.0 / 6.0;
+/// Time after which a body is sent although the origin has not answered `Expect: 100-continue`.
+const CONTINUE_MAX: Duration = Duration::from_secs(1);
 
 /// A request, or why it cannot be sent.
 pub(crate) type Built = Result<Request<Outgoing>, http::Error>;
@@ -47,37 +43,12 @@ pub(crate) struct Asked<'a> {
 #[derive(Debug)]
 pub(crate) struct Web {
     pub(super) shared: Arc<Shared>,
-    http: Client<HttpsConnector<HttpConnector>, Outgoing>,
+    pools: Pools,
 }
 
 impl Web {
-    pub(crate) fn new(shared: Arc<Shared>) -> Result<Self, OriginError> {
-        let config = &shared.config;
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        tcp.enforce_http(false);
-        tcp.set_connect_timeout(Some(config.connect_max));
-        // Ends requests whose bodies the origin does not take.
-        tcp.set_tcp_user_timeout(Some(config.stall_max));
-        let tls = hyper_rustls::HttpsConnectorBuilder::new();
-        // An empty endpoint is the service's public one.
-        let tls = if config.origins.iter().all(|origin| origin.endpoint.starts_with("http://")) {
-            // No endpoint uses TLS, so the system's certificates are not needed and may be missing.
-            let none = rustls::RootCertStore::empty();
-            let plain = rustls::ClientConfig::builder().with_root_certificates(none);
-            tls.with_tls_config(plain.with_no_client_auth())
-        } else {
-            tls.with_native_roots()
-                .map_err(|e| OriginError::Config { place: "certificates".into(), got: e.to_string() })?
-        };
-        let http = Client::builder(TokioExecutor::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .pool_timer(TokioTimer::new())
-            .pool_max_idle_per_host(config.streams_max)
-            .http1_max_buf_size(IO_BUFFER_BYTES)
-            .http1_max_headers(ANSWER_HEADERS_MAX)
-            .build(tls.https_or_http().enable_http1().wrap_connector(tcp));
-        Ok(Self { shared, http })
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared, pools: Pools::default() }
     }
 
     /// Waits until a request for the bucket may leave.
@@ -94,10 +65,19 @@ impl Web {
     ) -> Result<Response<Incoming>, OriginError> {
         let mut retries = Retries::new(self.shared.config.throttled_max);
         loop {
-            match self.exchange(asked, build(), std::future::ready(())).await {
+            match self.follow(asked, &build).await {
                 Ok(response) => return Ok(response),
                 Err(refusal) => self.pause(&mut retries, refusal).await?,
             }
+        }
+    }
+
+    /// Sends a request once. It fails only if the origin gives no answer at all, or must not be contacted.
+    pub(crate) async fn reach(&self, asked: Asked<'_>, request: Built) -> Result<(), OriginError> {
+        match self.exchange(asked, request, std::future::ready(())).await.map_err(|refusal| refusal.error) {
+            Err(error @ OriginError::Unreachable { .. }) => Err(error),
+            Err(error) if matches!(&error, OriginError::Denied { code, .. } if code == BARRED) => Err(error),
+            _ => Ok(()),
         }
     }
 
@@ -109,7 +89,7 @@ impl Web {
     ) -> Result<Response<Vec<u8>>, OriginError> {
         let mut retries = Retries::new(self.shared.config.throttled_max);
         loop {
-            let answer = match self.exchange(asked, build(), std::future::ready(())).await {
+            let answer = match self.follow(asked, &build).await {
                 Ok(response) => self.whole(asked.about, response).await,
                 Err(refusal) => Err(refusal),
             };
@@ -130,16 +110,15 @@ impl Web {
         read: impl Fn(&Response<Vec<u8>>) -> Result<T, Refusal> + Send + Sync,
     ) -> Result<T, OriginError> {
         let mut retries = Retries::new(self.shared.config.throttled_max.mul_f64(PATIENCE));
-        let mut unsure = false;
+        let (mut unsure, mut hops) = (false, Hops::default());
         loop {
-            let mut body = body.next().await?;
-            let (taken, length) = (body.report(), body.left());
-            let request = build(body).map(|mut request| {
-                // Without this, an empty body would have no length.
-                request.headers_mut().insert(http::header::CONTENT_LENGTH, length.into());
-                request
-            });
-            let answer = match self.exchange(asked, request, taken.over).await {
+            let request = |body| build(body).map(|request| hops.direct(asked.site, request));
+            let (answer, whole) = self.send(asked, &mut body, request).await?;
+            let answer = match answer {
+                Ok(response) if is_followed(asked.site, &response) => match hops.add(asked, response) {
+                    Ok(()) => continue,
+                    Err(error) => Err(Refusal::lasting(error)),
+                },
                 Ok(response) => self.whole(asked.about, response).await.and_then(|answer| read(&answer)),
                 Err(refusal) => Err(refusal),
             };
@@ -147,7 +126,7 @@ impl Web {
                 Ok(done) => return Ok(done),
                 Err(refusal) => refusal,
             };
-            let whole = taken.whole.load(Ordering::Acquire);
+            hops = Hops::default();
             unsure |= whole && refusal.temporary.is_some();
             if let Some(temporary) = &mut refusal.temporary {
                 temporary.throttled |= whole;
@@ -156,6 +135,65 @@ impl Web {
                 true => OriginError::Unsure(Box::new(error)),
                 false => error,
             })?;
+        }
+    }
+
+    /// Sends a change with its body once. Also returns whether the origin may have got all of it.
+    async fn send(
+        &self,
+        asked: Asked<'_>,
+        source: &mut Source<'_>,
+        build: impl FnOnce(Outgoing) -> Built,
+    ) -> Result<(Result<Response<Incoming>, Refusal>, bool), OriginError> {
+        let length = source.len();
+        let with_length = |mut request: Request<Outgoing>| {
+            // Without this, an empty body would have no length.
+            request.headers_mut().insert(http::header::CONTENT_LENGTH, length.into());
+            request
+        };
+        if asked.site.redirects == Redirects::Refused || length == 0 || matches!(source, Source::Memory(_)) {
+            let mut body = source.next().await?;
+            let taken = body.report();
+            let answer = self.exchange(asked, build(body).map(with_length), taken.over).await;
+            return Ok((answer, taken.whole.load(Ordering::Acquire)));
+        }
+        // A gateway answers with a redirect. The caller's stream is kept for the server that asks for it.
+        let (deliver, promised) = Outgoing::promised(length);
+        let wanted = Arc::new(Notify::new());
+        let request = build(promised).map(with_length).map(|mut request| {
+            request.headers_mut().insert(http::header::EXPECT, HeaderValue::from_static("100-continue"));
+            let wanted = wanted.clone();
+            hyper::ext::on_informational(&mut request, move |_| wanted.notify_one());
+            request
+        });
+        let mut whole = None;
+        let sent = async {
+            let _ = tokio::time::timeout(CONTINUE_MAX, wanted.notified()).await;
+            let mut body = source.next().await.ok()?;
+            let taken = body.report();
+            whole = Some(taken.whole);
+            deliver.send(body).ok()?;
+            taken.over.await.ok()
+        };
+        let answer = self.exchange(asked, request, sent).await;
+        Ok((answer, whole.is_some_and(|whole| whole.load(Ordering::Acquire))))
+    }
+
+    /// Sends a request that changes nothing, and follows its redirects.
+    async fn follow(
+        &self,
+        asked: Asked<'_>,
+        build: &(impl Fn() -> Built + Send + Sync),
+    ) -> Result<Response<Incoming>, Refusal> {
+        let mut hops = Hops::default();
+        loop {
+            let request = build().map(|request| hops.direct(asked.site, request));
+            let mut response = self.exchange(asked, request, std::future::ready(())).await?;
+            if response.status().is_success() {
+                response.extensions_mut().insert(hops);
+                return Ok(response);
+            }
+            hops.add(asked, response).map_err(Refusal::lasting)?;
         }
     }
 
@@ -189,17 +227,21 @@ impl Web {
             Refusal::lasting(OriginError::Denied { place: about.place(), status, code, got })
         })?;
         self.shared.counters.requests.fetch_add(1, Ordering::Relaxed);
-        let answer = match select(self.http.request(request), pin!(sent)).await {
+        let answer = pin!(self.pools.send(&self.shared.config, site.reach(request.uri()), request));
+        // It outlives the answer: its end may close the connection.
+        let sent = pin!(sent);
+        let answer = match select(answer, sent).await {
             Either::Left((answer, _)) => Ok(answer),
             Either::Right((_, answer)) => tokio::time::timeout(self.shared.config.head_max, answer).await,
         };
         let response = match answer {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => return Err(silent(chain(&error))),
+            Ok(Err(Unanswered::Failed(why))) => return Err(silent(why)),
+            Ok(Err(barred)) => return Err(Refusal::lasting(about.forbidden(barred.to_string()))),
             Err(_) => return Err(silent(format!("no answer within {:?}", self.shared.config.head_max))),
         };
         site.note_answer();
-        if response.status().is_success() {
+        if response.status().is_success() || is_followed(site, &response) {
             return Ok(response);
         }
         let (head, body) = response.into_parts();

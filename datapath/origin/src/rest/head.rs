@@ -4,7 +4,7 @@ use http::{HeaderMap, Response, StatusCode, header};
 use weir_types::{ByteRange, RangeSpec};
 
 use super::refusal::About;
-use crate::OriginError;
+use crate::{ContentHeaders, OriginError};
 
 /// Position of the requested bytes in a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +89,30 @@ fn content_range(head: &HeaderMap) -> Option<(ByteRange, Option<u64>)> {
     };
     let is_sound = first <= last && size.is_none_or(|size| last < size);
     is_sound.then(|| (ByteRange { start: first, len: last - first + 1 }, size))
+}
+
+/// Last-Modified.
+pub(crate) fn modified(head: &HeaderMap) -> Option<std::time::SystemTime> {
+    text(head, "last-modified").and_then(|time| httpdate::parse_http_date(&time).ok())
+}
+
+/// The fields that describe an object's content.
+pub(crate) fn content(head: &HeaderMap) -> ContentHeaders {
+    ContentHeaders {
+        content_type: text(head, "content-type"),
+        cache_control: text(head, "cache-control"),
+        disposition: text(head, "content-disposition"),
+        encoding: text(head, "content-encoding"),
+        language: text(head, "content-language"),
+        expires: None,
+    }
+}
+
+/// Completes a request for the bytes of an object as they are stored: all of them, or a range.
+pub(crate) fn for_bytes(request: http::request::Builder, range: Option<RangeSpec>) -> super::Built {
+    let request =
+        range.into_iter().fold(request, |request, range| request.header("range", range_header(range)));
+    request.header("accept-encoding", "identity").body(super::Outgoing::default())
 }
 
 #[cfg(test)]

@@ -5,27 +5,33 @@
 
 mod body;
 mod client;
+mod connections;
 mod head;
 mod origins;
 mod outgoing;
+mod redirect;
 mod refusal;
 mod retry;
 mod routes;
 mod service;
 mod shared;
+mod tree;
 mod words;
 
 pub(crate) use crate::download::Opened;
 pub(crate) use body::Body;
 pub(crate) use client::{Asked, Built, Web, chain};
-pub(crate) use head::{Wanted, plain_etag, range_header, size, text, wanted};
+pub(crate) use connections::{Pool, pool};
+pub(crate) use head::{Wanted, content, for_bytes, modified, plain_etag, range_header, size, text, wanted};
 pub(crate) use origins::Client;
 pub(crate) use outgoing::{Outgoing, Source};
+pub(crate) use redirect::Hops;
 pub(crate) use refusal::{About, Refusal, Said};
 pub(crate) use retry::{Retries, Temporary};
 pub(crate) use routes::Routes;
-pub(crate) use service::{Bodies, Reads, Writes};
+pub(crate) use service::{Bodies, Reads, Writes, first_byte};
 pub(crate) use shared::Shared;
+pub(crate) use tree::{Entry, Tree};
 pub(crate) use words::{Words, escaped, words};
 
 use futures_util::future::BoxFuture;

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_channel::{mpsc, oneshot};
-use futures_util::{SinkExt, StreamExt};
+use futures_util::{FutureExt, SinkExt, StreamExt};
 use hyper::body::{Body, Frame, SizeHint};
 
 use crate::OriginError;
@@ -19,6 +19,8 @@ const CHUNKS: usize = 2;
 /// A body of known length.
 #[derive(Default)]
 pub(crate) struct Outgoing {
+    /// The body that will take the place of this one, and its length.
+    promised: Option<(oneshot::Receiver<Outgoing>, u64)>,
     before: Bytes,
     /// The stream, and the bytes of it that are still to come.
     stream: Option<(mpsc::Receiver<Bytes>, u64)>,
@@ -38,6 +40,14 @@ impl<'a> Source<'a> {
     /// A stream of `len` bytes with nothing around it.
     pub(crate) fn stream(bodies: &'a mut mpsc::Sender<BodySink>, len: u64) -> Self {
         Self::Caller { bodies, len, before: String::new(), after: String::new() }
+    }
+
+    /// Length of the body in bytes.
+    pub(super) fn len(&self) -> u64 {
+        match self {
+            Self::Memory(bytes) => bytes.len() as u64,
+            Self::Caller { len, before, after, .. } => len + (before.len() + after.len()) as u64,
+        }
     }
 
     /// The body of the next try.
@@ -75,11 +85,20 @@ impl Outgoing {
     /// A stream of `len` bytes between two texts.
     pub(crate) fn stream(chunks: mpsc::Receiver<Bytes>, len: u64, before: String, after: String) -> Self {
         let stream = (len > 0).then_some((chunks, len));
-        Self { before: before.into(), stream, after: after.into(), taken: None }
+        Self { before: before.into(), stream, after: after.into(), ..Self::default() }
+    }
+
+    /// A body of `len` bytes that is delivered later. Dropping the sender breaks the request off.
+    pub(super) fn promised(len: u64) -> (oneshot::Sender<Self>, Self) {
+        let (deliver, promised) = oneshot::channel();
+        (deliver, Self { promised: Some((promised, len)), ..Self::default() })
     }
 
     /// Bytes that are still to come.
     pub(crate) fn left(&self) -> u64 {
+        if let Some((_, len)) = self.promised {
+            return len;
+        }
         let stream = self.stream.as_ref().map_or(0, |(_, left)| *left);
         (self.before.len() + self.after.len()) as u64 + stream
     }
@@ -102,6 +121,9 @@ impl Body for Outgoing {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, WrongLength>>> {
+        if let Some((promised, len)) = &mut self.promised {
+            *self = ready!(promised.poll_unpin(cx)).map_err(|_| WrongLength(*len))?;
+        }
         let bytes = if !self.before.is_empty() {
             std::mem::take(&mut self.before)
         } else if let Some((chunks, left)) = &mut self.stream {

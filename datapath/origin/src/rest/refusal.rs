@@ -3,13 +3,18 @@
 use std::time::SystemTime;
 
 use http::{HeaderMap, StatusCode, header};
+use percent_encoding::utf8_percent_encode;
+use serde::de::DeserializeOwned;
 
 use super::retry::Temporary;
-use crate::endpoint::Site;
+use crate::endpoint::{PATH, Site};
 use crate::{OriginError, RemoteBucket};
 
 /// Longest text that an error repeats from an answer that is no error document, in characters.
 const LINE_CHARS_MAX: usize = 200;
+
+/// Code of a refusal by this node, before the request is sent.
+pub(super) const BARRED: &str = "Barred";
 
 /// The subject of a request, for error messages.
 #[derive(Clone, Copy)]
@@ -53,6 +58,30 @@ impl<'a> About<'a> {
     pub(crate) fn unsupported(&self, why: &str) -> OriginError {
         let (status, code) = (501, "NotImplemented".to_owned());
         OriginError::Denied { place: self.place(), status, code, got: why.to_owned() }
+    }
+
+    /// The error for a request that this node must not send.
+    pub(crate) fn forbidden(&self, why: impl Into<String>) -> OriginError {
+        OriginError::Denied { place: self.place(), status: 403, code: BARRED.into(), got: why.into() }
+    }
+
+    /// The error for a name that the origin does not have.
+    pub(crate) fn absent(&self) -> OriginError {
+        meaning(*self, 404, String::new(), String::new(), None)
+    }
+
+    /// A path for the URL of a server with directories. Such servers resolve `.` and `..`, so a name with them could lead
+    /// out of its bucket. Some of them also take `\` for `/`, or ignore the rest of a part after `;`.
+    pub(crate) fn path(&self, path: &str) -> Result<String, OriginError> {
+        match path.split(['/', '\\', ';']).any(|part| matches!(part, "." | "..")) {
+            true => Err(self.unsupported("this kind of origin has no names with a part . or ..")),
+            false => Ok(utf8_percent_encode(path, PATH).to_string()),
+        }
+    }
+
+    /// Reads an answer in JSON.
+    pub(crate) fn json<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, OriginError> {
+        serde_json::from_slice(body).map_err(|error| self.protocol("its answer in JSON", error.to_string()))
     }
 
     /// The error for an object with another identity than expected.

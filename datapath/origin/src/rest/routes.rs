@@ -4,11 +4,11 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use weir_types::OriginKind;
 use weir_types::limits::BUCKETS_MAX;
 
 use super::service::Reads;
 use super::{About, Web};
-use crate::endpoint::Address;
 use crate::{OriginBucket, OriginConfig, OriginError, RemoteBucket};
 
 /// The origins of one kind, in the order of the configuration, and the buckets that were found.
@@ -37,12 +37,12 @@ impl<O: Reads> Routes<O> {
 
     /// The origin to use for a bucket: the only one, or the one that was found to have it.
     pub(crate) async fn find(&self, web: &Web, bucket: &RemoteBucket) -> Result<Arc<O>, OriginError> {
-        let candidates = self.candidates(bucket)?;
-        if let [one] = candidates.as_slice() {
-            return Ok(one.clone());
-        }
         if let Some(found) = self.found.lock().get(bucket) {
             return Ok(found.clone());
+        }
+        let candidates = self.candidates(bucket)?;
+        if let [one] = candidates.as_slice() {
+            return Ok(self.keep(bucket, one.clone()));
         }
         match self.search(web, bucket, &candidates).await {
             Ok((found, _)) => Ok(found),
@@ -74,13 +74,16 @@ impl<O: Reads> Routes<O> {
         read.insert(bucket.clone());
     }
 
-    /// Forgets where a bucket was, because it is not there any more.
+    /// Forgets where a bucket was, if it is not there any more. Forgets a failed server too, if others of its system
+    /// have the same buckets.
     pub(crate) fn note<T>(
         &self,
         bucket: &RemoteBucket,
         answer: Result<T, OriginError>,
     ) -> Result<T, OriginError> {
-        if matches!(answer, Err(OriginError::BucketNotFound { .. })) {
+        let has_failed = matches!(answer, Err(OriginError::Unreachable { .. } | OriginError::Failed { .. }));
+        let has_others = matches!(bucket.kind(), OriginKind::Cluster | OriginKind::Hdfs);
+        if has_failed && has_others || matches!(answer, Err(OriginError::BucketNotFound { .. })) {
             self.found.lock().remove(bucket);
         }
         answer
@@ -97,14 +100,12 @@ impl<O: Reads> Routes<O> {
 
     /// Origins that may have the bucket. Never empty.
     fn candidates(&self, bucket: &RemoteBucket) -> Result<Vec<Arc<O>>, OriginError> {
-        let wanted = bucket.endpoint.as_deref().and_then(|endpoint| Address::parse(endpoint).url);
-        let fits = |origin: &&Arc<O>| wanted.as_ref().is_none_or(|url| origin.site().url == *url);
-        let fitting: Vec<_> = self.all.iter().filter(fits).cloned().collect();
+        let fitting = O::candidates(&self.all, bucket)?;
         match fitting.is_empty() {
             false => Ok(fitting),
             true => Err(OriginError::NotConfigured {
                 bucket: bucket.canonical(),
-                wanted: wanted.unwrap_or_else(|| bucket.provider.as_str().to_owned()),
+                wanted: bucket.endpoint.as_deref().unwrap_or(bucket.kind().as_str()).to_owned(),
             }),
         }
     }

@@ -5,13 +5,14 @@
 
 use std::fmt::Debug;
 use std::future::{Future, ready};
+use std::sync::Arc;
 
 use futures_channel::mpsc;
 use weir_types::RangeSpec;
 
 use super::{Opened, Web};
 use crate::backend::{Accepts, Object};
-use crate::endpoint::Site;
+use crate::endpoint::{Address, Site};
 use crate::write::BodySink;
 use crate::{
     ChangeConditions, ListPage, ListQuery, ObjectHeaders, OriginBucket, OriginError, OriginObject, PutCall,
@@ -27,6 +28,13 @@ type Done<T> = Result<T, OriginError>;
 pub(crate) trait Reads: Debug + Send + Sync + Sized + 'static {
     /// The address of this origin.
     fn site(&self) -> &Site;
+
+    /// The origins that may have a bucket. By default: those of the configuration that match the bucket's endpoint.
+    fn candidates(configured: &[Arc<Self>], bucket: &RemoteBucket) -> Done<Vec<Arc<Self>>> {
+        let wanted = bucket.endpoint.as_deref().and_then(|endpoint| Address::parse(endpoint).url);
+        let fits = |origin: &&Arc<Self>| wanted.as_ref().is_none_or(|url| origin.site().url == *url);
+        Ok(configured.iter().filter(fits).cloned().collect())
+    }
 
     /// The buckets that the credentials may list.
     fn buckets(&self, web: &Web) -> impl Future<Output = Done<Vec<OriginBucket>>> + Send;
@@ -151,4 +159,14 @@ fn refused<T: Send>(bucket: &RemoteBucket) -> impl Future<Output = Done<T>> + Se
     let (status, code) = (405, "MethodNotAllowed".to_owned());
     let got = "the origin of this bucket can only be read".to_owned();
     ready(Err(OriginError::Denied { place: bucket.canonical(), status, code, got }))
+}
+
+/// The metadata of an object by a GET of its first byte. A signed URL to which an origin redirects allows no HEAD.
+pub(crate) async fn first_byte(origin: &impl Reads, web: &Web, object: Object<'_>) -> Done<OriginObject> {
+    let opened = match origin.open(web, object, Some(RangeSpec::From(0, Some(0))), &Accepts::All).await {
+        // The object is empty.
+        Err(OriginError::Range { .. }) => origin.open(web, object, None, &Accepts::All).await,
+        opened => opened,
+    };
+    Ok(opened?.facts)
 }

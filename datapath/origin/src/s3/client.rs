@@ -4,33 +4,24 @@
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rand::Rng;
-use weir_types::limits::{IO_BUFFER_BYTES, ORIGIN_XML_BYTES_MAX};
-use weir_types::{BucketName, ObjectName, Provider};
+use weir_types::limits::ORIGIN_XML_BYTES_MAX;
+use weir_types::{BucketName, ObjectName, Provider, Reach};
 
 use super::answer::Refusal;
 use super::route::Routes;
 use super::sign::{self, Signing};
 use super::xml::Element;
 use crate::endpoint::Endpoint;
-use crate::rest::{About, Outgoing, Retries, Shared, Temporary, chain};
+use crate::rest::{About, Outgoing, Pool, Retries, Shared, Temporary, chain, pool};
 use crate::{OriginConfig, OriginError};
-
-/// Header lines of an answer. 2 KiB of user metadata can be 1,024 pairs. The rest is for the server's own
-/// headers.
-const ANSWER_HEADERS_MAX: usize = 1200;
-/// Time after which an idle connection is closed.
-const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The S3 endpoints, which all origin threads share.
 #[derive(Debug)]
@@ -56,7 +47,7 @@ impl Core {
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(super) core: Arc<Core>,
-    http: hyper_util::client::legacy::Client<HttpsConnector<HttpConnector>, Outgoing>,
+    http: Pool,
 }
 
 /// One request before it is signed.
@@ -88,30 +79,10 @@ impl<'a> Ask<'a> {
 
 impl Client {
     pub(crate) fn new(core: Arc<Core>) -> Result<Self, OriginError> {
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        tcp.enforce_http(false);
-        tcp.set_connect_timeout(Some(core.shared.config.connect_max));
-        // Ends requests whose bodies the origin does not take.
-        tcp.set_tcp_user_timeout(Some(core.shared.config.stall_max));
-        let tls = hyper_rustls::HttpsConnectorBuilder::new();
-        let tls = if core.shared.config.bucket_endpoints || core.endpoints.iter().any(|e| e.tls) {
-            tls.with_native_roots()
-                .map_err(|e| OriginError::Config { place: "certificates".into(), got: e.to_string() })?
-        } else {
-            // No endpoint uses TLS, so the system's certificates are not needed and may be missing.
-            let none = rustls::RootCertStore::empty();
-            tls.with_tls_config(
-                rustls::ClientConfig::builder().with_root_certificates(none).with_no_client_auth(),
-            )
-        };
-        let http = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .pool_timer(TokioTimer::new())
-            .pool_max_idle_per_host(core.shared.config.streams_max)
-            .http1_max_buf_size(IO_BUFFER_BYTES)
-            .http1_max_headers(ANSWER_HEADERS_MAX)
-            .build(tls.https_or_http().enable_http1().wrap_connector(tcp));
+        let config = &core.shared.config;
+        let tls = config.bucket_endpoints || core.endpoints.iter().any(|e| e.tls);
+        let http = pool(config, Reach::Host, tls)
+            .map_err(|e| OriginError::Config { place: "certificates".into(), got: e.to_string() })?;
         Ok(Self { core, http })
     }
 

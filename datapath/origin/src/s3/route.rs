@@ -145,8 +145,7 @@ impl Client {
             let profiles = of_provider().flat_map(|e| e.config.profiles.clone()).collect();
             let region = if endpoint::is_aws(url) { String::new() } else { first.region.clone() };
             let config = OriginConfig { endpoint: url.clone(), region, path_style: None, profiles, ..first };
-            listed =
-                vec![self.own(&OriginConfig { provider: bucket.provider, ..config }, &Address::default())?];
+            listed = vec![self.own(&OriginConfig { kind: bucket.kind(), ..config }, &Address::default())?];
         }
         if listed.is_empty() {
             let wanted = address.url.unwrap_or_else(|| bucket.provider.as_str().to_owned());

@@ -165,7 +165,7 @@ fn serve(mut stream: &TcpStream, log: &Mutex<Log>, answer: &dyn Fn(&Asked) -> Re
             headers: fields.map(|(name, value)| (name.to_lowercase(), value.to_owned())).collect(),
             body: Vec::new(),
         };
-        asked.body.resize(asked.header("content-length").parse().unwrap_or(0), 0);
+        asked.body = vec![0; asked.header("content-length").parse().unwrap_or(0)];
         reader.read_exact(&mut asked.body)?;
         let line = format!("{} {}", asked.method, asked.path);
         let fault = {

@@ -195,7 +195,7 @@ fn serve(stream: &TcpStream, shared: &(Mutex<State>, Condvar)) -> io::Result<()>
             }
             return stream.shutdown(Shutdown::Both);
         }
-        asked.body.resize(length, 0);
+        asked.body = vec![0; length];
         reader.read_exact(&mut asked.body)?;
         let reply = match fault {
             None | Some(Fault::Serve) => carry_out(&mut shared.0.lock().unwrap(), &asked),

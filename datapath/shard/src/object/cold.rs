@@ -16,8 +16,8 @@ use weir_store::{
     Lead, Outcome, Put, Record, RemoteIdentity, StoreError, Terms, VersionRule, WriteOptions, Writer,
 };
 use weir_types::{
-    Bucket, BucketName, Checksum, ChecksumKind, CustomMeta, ObjectName, Provider, RESERVED_META_PREFIX,
-    RangeSpec, limits,
+    Bucket, BucketName, Checksum, ChecksumKind, CustomMeta, ObjectName, OriginKind, Provider,
+    RESERVED_META_PREFIX, RangeSpec, limits,
 };
 
 use crate::fail::Failure;
@@ -39,22 +39,22 @@ pub(crate) const STORAGE_CLASS: &str = "weir.storage-class";
 /// that it does not exist.
 pub fn may_fetch(place: &Place) -> bool {
     let disabled = place.info().props.features.has(Features::DISABLE_COLD_GET);
-    place.bucket.provider.is_remote() && !disabled
+    place.bucket.is_remote() && !disabled
 }
 
 /// The client for the origins of the object's provider. Without one, this node cannot tell whether the object
 /// exists. Another node of the cluster may still have an origin configured.
 pub(crate) fn origins<'s>(shard: &'s Shard, place: &Place) -> Result<&'s OriginsHandle, Failure> {
     static LOGGED: Once = Once::new();
-    let provider = place.bucket.provider;
-    let found = shard.shared.origins.as_ref().filter(|origins| origins.serves(provider));
+    let kind = OriginKind::of(place.bucket.provider, &place.bucket.namespace);
+    let found = Some(&shard.shared.origins).filter(|origins| origins.serves(kind));
     found.ok_or_else(|| {
         LOGGED.call_once(|| {
             tracing::error!(
                 "{} cannot be reached: this node has no [[origins]] for {}. Add them to its weir.toml as the other nodes have \
                  them, and restart it",
                 place.bucket,
-                provider.as_str()
+                kind.as_str()
             );
         });
         Failure::Overloaded("the node that owns this name has no [[origins]] for the bucket: add them to its weir.toml")
@@ -63,9 +63,9 @@ pub(crate) fn origins<'s>(shard: &'s Shard, place: &Place) -> Result<&'s Origins
 
 /// The bucket as its origin knows it.
 pub(crate) fn remote_bucket(place: &Place) -> RemoteBucket {
-    let origin = place.info().props.origin();
-    let bucket = RemoteBucket::of(&place.bucket).at(&origin.address());
-    bucket.in_region(origin.region.unwrap_or_default())
+    let props = &place.info().props;
+    let bucket = RemoteBucket::of(&place.bucket).at(&place.view.origin_address(&place.bucket, props));
+    bucket.in_region(props.origin().region.unwrap_or_default())
 }
 
 /// Finds the remote bucket that an S3 bucket name stands for, if the cluster does not know it. An access key
@@ -87,10 +87,8 @@ pub async fn find_bucket(
 
 /// Whether an object can be read at its origin, although the cluster does not know its bucket.
 pub(crate) async fn is_readable(shard: &Shard, bucket: &Bucket, object: &ObjectName) -> bool {
-    match shard.shared.origins.as_ref().filter(|origins| origins.serves(bucket.provider)) {
-        Some(origins) => origins.find_by_object(&RemoteBucket::of(bucket), object).await.is_ok(),
-        None => false,
-    }
+    let origins = &shard.shared.origins;
+    origins.serves(bucket.provider) && origins.find_by_object(&RemoteBucket::of(bucket), object).await.is_ok()
 }
 
 /// Reads the object's bytes from its origin, past this node's disks.
@@ -112,8 +110,7 @@ pub async fn head_origin(shard: &Shard, place: &Place) -> Result<Record, Failure
 /// The object's tags, as its origin has them. They can change there without a new ETag, so the cached copy
 /// does not know them.
 pub async fn tags(shard: &Shard, place: &Place) -> Result<Vec<(String, String)>, Failure> {
-    let origins = shard.shared.origins.as_ref().ok_or(Failure::Unsupported("no origin is configured"))?;
-    match origins.tags(&remote_bucket(place), &place.name).await {
+    match origins(shard, place)?.tags(&remote_bucket(place), &place.name).await {
         // This error code means that the server has no tags.
         Err(error) if error.refusal().is_some_and(|(_, code)| code == "NotImplemented") => Ok(Vec::new()),
         tags => Ok(tags?),
@@ -203,7 +200,9 @@ async fn fill(shard: &Shard, place: &Place, lead: Lead<RingFile>, new: Option<Ne
             // After a write that overlapped with the download, these may be the bytes of an older version. The
             // readers get them, because their requests overlapped with the write too.
             let is_current = begun.is_none_or(|begun| begun.keep().is_some());
-            let Some(_permit) = download.keep().filter(|_| is_current) else { return lead.finish() };
+            let Some(_permit) = download.keep().filter(|_| is_current && may_keep(place, &head)) else {
+                return lead.finish();
+            };
             let put = Put {
                 bucket: place.bucket.clone(),
                 name: place.name.clone(),
@@ -218,6 +217,15 @@ async fn fill(shard: &Shard, place: &Place, lead: Lead<RingFile>, new: Option<Ne
             }
         }
     }
+}
+
+/// Whether the origin allows a copy. In a cloud, `Cache-Control` is metadata for the object's readers. Only a web server
+/// addresses caches with it.
+fn may_keep(place: &Place, head: &FlightHead) -> bool {
+    let mut rules = head.attrs.content.cache_control.iter().flat_map(|rules| rules.split(','));
+    let forbids =
+        |rule: &str| ["no-store", "private"].iter().any(|word| rule.trim().eq_ignore_ascii_case(word));
+    place.bucket.origin_kind() != Some(OriginKind::Web) || !rules.any(forbids)
 }
 
 /// The MD5 that the object must have, if the bucket asks for this check (`checksum.validate_cold_get`). A checksum that

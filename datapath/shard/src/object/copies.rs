@@ -108,7 +108,7 @@ pub async fn keep(shard: &Rc<Shard>, source: Source<'_>, to: &Place, if_absent: 
     let attrs =
         Attrs { custom, content: record.content.clone(), etag: record.etag.clone(), ..Attrs::default() };
     let all = source.all();
-    if to.bucket.provider.is_remote() {
+    if to.bucket.is_remote() {
         let prepared = source.copy_in(all, to, &through::kinds(to, None)).await?;
         return Box::pin(through::store(shard, to, prepared, attrs, if_absent)).await;
     }

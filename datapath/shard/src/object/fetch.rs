@@ -56,7 +56,7 @@ async fn fetch(
     shard: &Rc<Shard>,
     FetchTask { bucket, name, .. }: &FetchTask,
 ) -> Result<Option<u64>, Failure> {
-    if !bucket.provider.is_remote() {
+    if !bucket.is_remote() {
         return download::store(shard, bucket, name).await.map(Some);
     }
     let grant = Grant::of_job("prefetch", [(bucket.clone(), Access::GET)]);

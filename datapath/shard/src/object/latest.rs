@@ -17,13 +17,13 @@ use crate::shard::Shard;
 
 /// Whether every read of the bucket's objects asks the origin.
 pub fn is_always_asked(place: &Place) -> bool {
-    place.bucket.provider.is_remote() && place.info().props.versioning.follows_origin()
+    place.bucket.is_remote() && place.info().props.versioning.follows_origin()
 }
 
 /// Evicts the cached copy of a remote object if its origin has another version, and begins to download that. Fails if
 /// the origin does not have the object. The copy then stays, unless the bucket has `versioning.synchronize`.
 pub async fn refresh(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
-    if !place.bucket.provider.is_remote() {
+    if !place.bucket.is_remote() {
         return Ok(());
     }
     // The read that follows asks the origin for an object that is not here.

@@ -2,7 +2,6 @@
 
 pub mod cold;
 pub mod copies;
-pub mod custom;
 pub(crate) mod fetch;
 pub mod get;
 pub(crate) mod idle;

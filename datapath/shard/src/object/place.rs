@@ -29,7 +29,7 @@ const CATCH_UP_TICK: Duration = Duration::from_millis(5);
 #[derive(Clone)]
 pub struct Place {
     _permit: Permit,
-    view: Arc<ClusterView>,
+    pub(super) view: Arc<ClusterView>,
     /// Its bucket.
     pub bucket: Bucket,
     /// Its name.
@@ -135,7 +135,7 @@ impl Place {
 
     /// The other targets that may hold the object. None for remote objects: their origin has them.
     pub fn holders(&self) -> Vec<There> {
-        if self.bucket.provider.is_remote() { Vec::new() } else { self.former_owners() }
+        if self.bucket.is_remote() { Vec::new() } else { self.former_owners() }
     }
 
     /// The other targets that may have something of the name: an object, or the copy of a remote one. None in a
@@ -296,10 +296,8 @@ impl Shard {
             if adopted.is_err() && cold::is_readable(self, bucket, name).await {
                 adopted = self.shared.control.adopt_bucket(bucket.clone()).await;
             }
-            match adopted {
-                Ok(true) => view = self.view(),
-                Ok(false) => {}
-                Err(why) => return Err(PlaceError::Origin(why)),
+            if adopted? {
+                view = self.view();
             }
         }
         let info = view.bucket(bucket)?;
@@ -369,7 +367,7 @@ impl Shard {
 
     /// Like [`Shard::bucket_by_name`], but asks the origins.
     pub(crate) async fn find_bucket(&self, name: &BucketName) -> Result<Option<Bucket>, Failure> {
-        if self.shared.origins.is_none() {
+        if !self.shared.origins.serves_clouds() {
             return Ok(None);
         }
         let found = self.shared.control.find_bucket(name.clone()).await;
@@ -377,8 +375,7 @@ impl Shard {
     }
 
     fn may_adopt(&self, bucket: &Bucket) -> bool {
-        bucket.provider.is_remote()
-            && self.shared.origins.as_ref().is_some_and(|origins| origins.serves(bucket.provider))
+        bucket.origin_kind().is_some_and(|kind| self.shared.origins.serves(kind))
     }
 }
 
@@ -391,6 +388,9 @@ pub enum PlaceError {
     /// The bucket's origin did not answer.
     #[error("{0}")]
     Origin(String),
+    /// The origin refuses to show the bucket, or this node must not contact it.
+    #[error("{0}")]
+    Denied(String),
     /// The bucket's access mask does not allow the operation.
     #[error("the bucket's access mask does not allow this")]
     Masked,

@@ -17,7 +17,7 @@ use crate::shard::Shard;
 
 /// Refuses a write that would fail anyway, before any of its body is read.
 pub fn admit(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
-    if place.bucket.provider.is_remote() {
+    if place.bucket.is_remote() {
         return Err(Failure::Unsupported("this kind of write does not reach the origin of a remote bucket"));
     }
     room(place, announced)

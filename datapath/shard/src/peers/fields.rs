@@ -34,5 +34,7 @@ pub const RECORD_HEADER: &str = "weir-record";
 pub(crate) const FILE_HEADER: &str = "weir-file";
 /// Field in which a node says when the copy that it asks for can be skipped.
 pub const NEED_HEADER: &str = "weir-copy";
+/// In a relayed S3 request: the bucket is that of a web server, which the client has asked for through the proxy.
+pub const PROXIED_HEADER: &str = "weir-proxied";
 /// In a relayed request: the URL with which the client addressed the object.
 pub const REACHED_HEADER: &str = "weir-reached";

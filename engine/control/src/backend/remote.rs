@@ -1,8 +1,8 @@
 //! The origins of remote buckets, and their listings.
 
-use weir_cluster::BucketProps;
+use weir_cluster::{BucketProps, ClusterView};
 use weir_store::ListQuery;
-use weir_types::ObjectName;
+use weir_types::{Bucket, ObjectName};
 
 /// Address of a remote bucket's origin. Values that the bucket's properties leave open come from the node's
 /// settings.
@@ -15,11 +15,18 @@ pub struct RemoteOrigin {
 }
 
 impl RemoteOrigin {
-    /// The origin according to the bucket's properties.
-    pub fn of(props: &BucketProps) -> Self {
-        let origin = props.origin();
-        let address = Some(origin.address()).filter(|address| !address.is_empty());
-        Self { endpoint: address, region: origin.region.map(str::to_owned) }
+    /// The origin of a bucket, which need not be in the cluster yet.
+    pub(crate) fn of(view: &ClusterView, bucket: &Bucket) -> Self {
+        match view.bmd.get(bucket) {
+            Some(info) => Self::with(view, bucket, &info.props),
+            None => Self::with(view, bucket, &BucketProps::default()),
+        }
+    }
+
+    /// The origin of a bucket with these properties.
+    pub(crate) fn with(view: &ClusterView, bucket: &Bucket, props: &BucketProps) -> Self {
+        let endpoint = Some(view.origin_address(bucket, props)).filter(|address| !address.is_empty());
+        Self { endpoint, region: props.origin().region.map(str::to_owned) }
     }
 }
 
@@ -32,6 +39,8 @@ pub struct RemoteQuery {
     pub list: ListQuery,
     /// [`RemotePage::continuation`] of the previous page. It takes precedence over `start_after`.
     pub continuation: Option<String>,
+    /// The one object that the caller needs. Origins whose listings are costly, or that have none, look it up instead.
+    pub only: Option<ObjectName>,
 }
 
 /// One page of an origin's listing.

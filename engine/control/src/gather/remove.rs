@@ -54,7 +54,7 @@ impl Core {
         objects: Vec<Removal>,
     ) -> Vec<Result<bool, ControlError>> {
         if self.raft.peers_state().is_none() {
-            let origin = self.view().map(|view| origin_of(&view, bucket)).unwrap_or_default();
+            let origin = self.view().map(|view| RemoteOrigin::of(&view, bucket)).unwrap_or_default();
             return here(self.backend.as_ref(), None, &origin, bucket, objects).await;
         }
         let views = match self.raft.views() {
@@ -97,7 +97,7 @@ impl Core {
         if view.me.is(owner) {
             return match self.raft.views() {
                 Ok(views) => {
-                    let origin = origin_of(view, bucket);
+                    let origin = RemoteOrigin::of(view, bucket);
                     here(self.backend.as_ref(), Some(views), &origin, bucket, objects).await
                 }
                 Err(error) => objects.iter().map(|_| Err(error.clone())).collect(),
@@ -127,7 +127,7 @@ pub(crate) async fn removed(
     objects: Vec<(ObjectName, WireTerms)>,
 ) -> Vec<Removed> {
     let objects = objects.into_iter().map(|(name, terms)| (name, terms.terms())).collect();
-    let origin = origin_of(&views.load(), bucket);
+    let origin = RemoteOrigin::of(&views.load(), bucket);
     here(backend, Some(views), &origin, bucket, objects).await.into_iter().map(removed_of).collect()
 }
 
@@ -142,7 +142,7 @@ pub(crate) async fn own(
 ) -> Result<(), BackendError> {
     let view = views.load_full();
     let is_own = view.owner(bucket, name.as_str()).is_some_and(|owner| view.me.is(owner));
-    let has_copies = bucket.provider.is_remote() && view.moving.is_some();
+    let has_copies = bucket.is_remote() && view.moving.is_some();
     if is_own && (has_copies || view.may_be_elsewhere(bucket, name.as_str())) {
         backend.own_object(bucket, name).await?;
     }
@@ -162,7 +162,7 @@ async fn here(
     bucket: &Bucket,
     objects: Vec<Removal>,
 ) -> Vec<Result<bool, ControlError>> {
-    if bucket.provider.is_remote() {
+    if bucket.is_remote() {
         return at_origin(backend, views, origin, bucket, objects).await;
     }
     let remove = |(name, terms): Removal| async move {
@@ -172,10 +172,6 @@ async fn here(
         backend.delete_object(bucket, &name, &terms).await.map_err(ControlError::from)
     };
     stream::iter(objects).map(remove).buffered(REMOVALS_TOGETHER_MAX).collect().await
-}
-
-fn origin_of(view: &ClusterView, bucket: &Bucket) -> RemoteOrigin {
-    view.bmd.get(bucket).map(|info| RemoteOrigin::of(&info.props)).unwrap_or_default()
 }
 
 /// Removes remote objects: all of them with one call, so that the origin gets few requests.

@@ -81,7 +81,7 @@ impl<'n> Names<'n> {
             Source::Listed { is_over: true, .. } => return Ok(None),
             Source::Listed { query, continuation, is_over } => (query, continuation, is_over),
         };
-        if !self.bucket.provider.is_remote() {
+        if !self.bucket.is_remote() {
             let page = self.core.list_page(self.bucket, query).await?;
             let (objects, next) = LocalPage::read(page)?;
             match next {

@@ -19,7 +19,7 @@ async fn drop_appends(core: &Core, view: &ClusterView, older: Duration, progress
         return;
     }
     let since_ns = now_ns().saturating_sub(nanos(older));
-    for (bucket, _) in view.bmd.iter().filter(|(bucket, _)| !bucket.provider.is_remote()) {
+    for (bucket, _) in view.bmd.iter().filter(|(bucket, _)| !bucket.is_remote()) {
         if progress.is_over() {
             return;
         }

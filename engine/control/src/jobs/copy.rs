@@ -229,7 +229,7 @@ impl Work<'_> {
                 Ok(None) => return,
                 Err(error) => error,
             };
-            let needs_origin = call.from.provider.is_remote() || call.to.provider.is_remote();
+            let needs_origin = call.from.is_remote() || call.to.is_remote();
             if !needs_origin && passes(&error) {
                 runtime::sleep(AGAIN).await;
                 continue;

@@ -21,7 +21,7 @@ use crate::{BackendError, ColdObject, MountpathFacts, gather, now_ns, runtime};
 /// recently stay.
 pub(super) async fn copies(core: &Core, buckets: &[Bucket], progress: &Progress) {
     let Ok(view) = core.view() else { return };
-    let remote = view.bmd.iter().map(|(bucket, _)| bucket).filter(|bucket| bucket.provider.is_remote());
+    let remote = view.bmd.iter().map(|(bucket, _)| bucket).filter(|bucket| bucket.is_remote());
     let chosen = remote.filter(|bucket| buckets.is_empty() || buckets.contains(bucket));
     evict(core, &view, chosen.cloned().collect(), u64::MAX, progress).await;
 }
@@ -36,7 +36,7 @@ pub(super) async fn make_room(core: &Core, progress: &Progress) {
 /// were last read before the job began. Returns the number of bytes freed.
 pub(super) async fn for_job(core: &Core, began_ns: u64) -> u64 {
     let Ok(view) = core.view() else { return 0 };
-    let remote = view.bmd.iter().map(|(bucket, _)| bucket).filter(|bucket| bucket.provider.is_remote());
+    let remote = view.bmd.iter().map(|(bucket, _)| bucket).filter(|bucket| bucket.is_remote());
     let progress = Progress::default();
     evict(core, &view, remote.cloned().collect(), began_ns, &progress).await;
     let done = progress.done();
@@ -124,7 +124,7 @@ async fn free(
 
 async fn evict_one(core: &Core, object: &ColdObject) -> Result<bool, BackendError> {
     let ColdObject { bucket, name, .. } = object;
-    if bucket.provider.is_remote() {
+    if bucket.is_remote() {
         return core.backend.evict_object(bucket, name).await;
     }
     // No origin can restore this object. So only its owner removes it, after taking it over from any other

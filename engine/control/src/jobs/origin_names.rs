@@ -220,6 +220,7 @@ pub(super) async fn looked_up(
 ) -> Result<Option<Listed>, BackendError> {
     let list = ListQuery { prefix: name.to_string(), limit: 1, ..ListQuery::default() };
     let query = core.remote_query(bucket, list).map_err(|error| BackendError::Busy(error.to_string()))?;
+    let query = crate::RemoteQuery { only: Some(name.clone()), ..query };
     let page = core.backend.remote_page(bucket, &query).await?;
     Ok(page.entries.into_iter().find(|entry| entry.name == *name).map(Listed::from))
 }

@@ -307,7 +307,7 @@ impl Work<'_> {
         name: &ObjectName,
         bytes: u64,
     ) -> Result<(), crate::ControlError> {
-        if bucket.provider.is_remote() {
+        if bucket.is_remote() {
             // This is a cached copy: the new owner fetches the object from its origin.
             self.core.backend.evict_object(bucket, name).await?;
             return Ok(());

@@ -126,7 +126,7 @@ impl Work<'_> {
                 }
                 continue;
             }
-            let removed = if self.bucket.provider.is_remote() {
+            let removed = if self.bucket.is_remote() {
                 self.core.backend.evict_object(self.bucket, name).await
             } else {
                 self.core.backend.delete_object(self.bucket, name, &Terms::default()).await
@@ -148,7 +148,7 @@ impl Work<'_> {
         let digest = hrw::object_digest(self.bucket, name.as_str());
         let owner = hrw::pick(self.job.parts.keys().map(|id| (id.digest(), id)), digest);
         let was_own = owner.is_some_and(|owner| view.me.target.as_ref() == Some(owner));
-        if !was_own || self.bucket.provider.is_remote() {
+        if !was_own || self.bucket.is_remote() {
             return Ok(false);
         }
         let removal = vec![(name.clone(), Terms::default())];

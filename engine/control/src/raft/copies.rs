@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use weir_cluster::{BucketProps, ClusterView, CopyOrder, Job, JobId};
-use weir_types::{Bucket, Provider};
+use weir_types::Bucket;
 
 use super::command::Refused;
 
@@ -24,10 +24,10 @@ const MOVERS: [&str; 2] = ["rebalance", "resilver"];
 pub(super) fn begin(view: &mut ClusterView, copy: &mut CopyOrder, now_ns: u64) -> Result<(), Refused> {
     let from = view.bmd.expect(&copy.from)?;
     copy.from_bid = from.bid;
-    let props = match copy.from.provider {
-        Provider::Ais => from.props.clone(),
+    let props = match copy.from.is_remote() {
+        false => from.props.clone(),
         // The properties of a remote bucket describe its origin. They do not apply to another bucket.
-        _ => BucketProps::inherit(&view.config, &copy.to),
+        true => BucketProps::inherit(&view.config, &copy.to),
     };
     let present = view.bmd.get(&copy.to).map(|to| to.bid);
     if copy.is_rename() {
@@ -122,7 +122,7 @@ mod tests {
         BucketPropsPatch, ClusterConfig, ClusterUuid, CopyKind, Done, JobOrder, NetInfo, Node, NodeFlags,
         NodeId, Role, Selection,
     };
-    use weir_types::BucketName;
+    use weir_types::{BucketName, Provider};
 
     use super::*;
     use crate::raft::command::Command;

@@ -16,7 +16,7 @@ pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
     let asked = |bmd: &Bmd, bucket: &Bucket| {
         let info = bmd.get(bucket)?;
         // The origin of a remote bucket has its objects.
-        let count = if bucket.provider.is_remote() { 1 } else { info.props.replicas() };
+        let count = if bucket.is_remote() { 1 } else { info.props.replicas() };
         Some((info.bid, count))
     };
     // Buckets whose number of replicas was set by this command.

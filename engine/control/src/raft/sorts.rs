@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use weir_cluster::{BucketProps, ClusterView, JobId, JobOrder, SortOrder};
-use weir_types::Provider;
 
 use super::command::Refused;
 
@@ -11,10 +10,10 @@ use super::command::Refused;
 pub(super) fn begin(view: &mut ClusterView, sort: &mut SortOrder, now_ns: u64) -> Result<(), Refused> {
     let from = view.bmd.expect(&sort.from)?;
     sort.from_bid = from.bid;
-    let props = match sort.from.provider {
-        Provider::Ais => from.props.clone(),
+    let props = match sort.from.is_remote() {
+        false => from.props.clone(),
         // The properties of a remote bucket describe its origin.
-        _ => BucketProps::inherit(&view.config, &sort.to),
+        true => BucketProps::inherit(&view.config, &sort.to),
     };
     let present = view.bmd.get(&sort.to).map(|to| to.bid);
     if present.is_some() && !sort.dry_run {

@@ -9,8 +9,8 @@ use weir_cluster::{
     Bmd, BucketInfo, BucketProps, BucketPropsPatch, Budgets, ClusterConfig, ClusterView, Etls, JobId,
     JobOrder, Jobs, Node, NodeFlags, NodeId, PendingMoves, Replicas, Smap, Users,
 };
+use weir_types::Bucket;
 use weir_types::limits::{JOBS_RUNNING_MAX, NODES_MAX};
-use weir_types::{Bucket, Provider};
 
 use super::command::{Applied, Command, Refused};
 use super::{copies, etls, owners, replicas, sorts};
@@ -225,7 +225,9 @@ impl State {
                 None
             }
             (Some(view), Command::ResetConfig { now_ns }) => {
-                set_config(view, ClusterConfig::default(), now_ns);
+                // Clusters stay attached: their buckets would be left without an origin.
+                let backend = view.config.backend.clone();
+                set_config(view, ClusterConfig { backend, ..ClusterConfig::default() }, now_ns);
                 None
             }
             (Some(view), command) => apply_to_bucket(view, command)?,
@@ -320,7 +322,7 @@ fn apply_to_bucket(view: &mut ClusterView, command: Command) -> Result<Option<Bu
         Command::CreateBucket { bucket, props, now_ns } => create(view, bucket, &props, now_ns)?,
         Command::AddRemoteBucket { bucket, now_ns } => match view.bmd.get(&bucket) {
             Some(_) => bucket,
-            None if is_elsewhere(&bucket) => {
+            None if bucket.is_remote() => {
                 let nothing = BucketPropsPatch::new([], false)?;
                 create(view, bucket, &nothing, now_ns)?
             }
@@ -375,11 +377,6 @@ fn apply_to_bucket(view: &mut ClusterView, command: Command) -> Result<Option<Bu
         _ => return Ok(None),
     };
     Ok(view.bmd.get(&bucket).cloned())
-}
-
-/// Whether the original data of the bucket is outside this cluster.
-fn is_elsewhere(bucket: &Bucket) -> bool {
-    bucket.provider != Provider::Ais || !bucket.namespace.uuid.is_empty()
 }
 
 fn create(

@@ -159,8 +159,8 @@ impl Backend for Shard {
         self.memory.remote_head(bucket, origin)
     }
 
-    fn remote_buckets(&self, provider: Provider) -> BackendFuture<'_, Vec<Bucket>> {
-        self.memory.remote_buckets(provider)
+    fn remote_buckets(&self, kind: weir_types::OriginKind) -> BackendFuture<'_, Vec<Bucket>> {
+        self.memory.remote_buckets(kind)
     }
 
     fn remote_providers(&self) -> Vec<Provider> {

@@ -91,7 +91,7 @@ impl StorageBackend for Open {
         let (was, len) = (bytes.now.len(), usize::try_from(len).unwrap());
         let rest = bytes.now.get(len..).unwrap_or_default().to_vec();
         bytes.undo.push(Undo::Length(was, rest));
-        bytes.now.resize(len, 0);
+        weir_store::Buffer::set_len(&mut bytes.now, len);
         Ok(())
     }
 

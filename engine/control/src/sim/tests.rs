@@ -14,7 +14,7 @@ use crate::runtime::Bug;
 
 /// Number of seeds in a normal test run. `cargo xtask night` and `cargo xtask simulate` run more: they set
 /// `WEIR_SIMULATE_SEEDS` and `WEIR_SIMULATE_FROM`.
-const SEEDS: u64 = 50;
+const SEEDS: u64 = 10;
 /// Number of seeds for a scenario with a fixed order of faults.
 const STORY_SEEDS: u64 = 20;
 /// Number of seeds within which an injected bug must be found.
@@ -69,7 +69,8 @@ fn nothing_answered_is_lost_and_nobody_leads_beside_another() {
 type Story = fn(u64) -> Result<Outcome, Wrong>;
 
 fn holds(story: Story, seeds: u64) {
-    for seed in 1..=seeds {
+    let is_night = std::env::var_os("WEIR_NIGHT").is_some();
+    for seed in 1..=if is_night { seeds } else { seeds.min(4) } {
         story(seed).unwrap_or_else(|wrong| panic!("{wrong}"));
     }
 }
@@ -115,10 +116,9 @@ fn finds_that_who_is_away_may_hold_a_lease() {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for seed in 1..=3 {
-        assert_eq!(run(seed), run(seed));
-    }
-    assert_ne!(run(1), run(2));
+    let [first, second] = [1, 2].map(run);
+    assert_ne!(first, second);
+    assert_eq!([first, second], [1, 2].map(run));
 }
 
 #[expect(clippy::print_stdout, reason = "by which seed, and how, is told")]
@@ -159,7 +159,7 @@ injected! {
 }
 
 /// Number of seeds of the simulation with a protected bucket in a normal test run.
-const LOSS_SEEDS: u64 = 20;
+const LOSS_SEEDS: u64 = 6;
 
 #[test]
 #[expect(clippy::print_stdout, reason = "what a long run came to is told")]

@@ -120,7 +120,7 @@ impl Client {
 
     /// Deletes a bucket and all it holds; of a remote bucket only what this node knows and keeps of it.
     pub(crate) fn destroy_bucket(&self, bucket: &Bucket) -> Result<(), ToolError> {
-        let action = if bucket.provider.is_remote() { "evict-remote-bck" } else { "destroy-bck" };
+        let action = if bucket.is_remote() { "evict-remote-bck" } else { "destroy-bck" };
         let body = json!({ "action": action, "name": "", "value": null });
         self.send(Method::DELETE, &bucket_target(bucket), &[], Payload::Json(&body)).map(drop)
     }

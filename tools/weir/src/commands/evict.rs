@@ -47,7 +47,7 @@ pub(crate) fn run(context: &Context, args: EvictArgs) -> Result<(), ToolError> {
 /// An object without an origin could not be fetched again.
 fn remote(text: &str) -> Result<Uri, String> {
     let uri: Uri = text.parse()?;
-    if uri.bucket.provider.is_remote() {
+    if uri.bucket.is_remote() {
         Ok(uri)
     } else {
         Err(format!("{} has no origin to fetch from again; `weir rm` deletes objects", uri.bucket))

@@ -118,7 +118,7 @@ pub(crate) fn run(context: &Context, args: LsArgs) -> Result<(), ToolError> {
     if !props.is_empty() && !context.output.json && io::stdout().is_terminal() {
         return table(entries, &props, lines);
     }
-    let remote = uri.bucket.provider.is_remote();
+    let remote = uri.bucket.is_remote();
     for entry in entries {
         let entry = entry.inspect_err(|_| drop(lines.flush()))?;
         lines.entry(&entry, || line(&entry, remote))?;

@@ -26,6 +26,7 @@ pub(crate) mod parallel;
 pub(crate) mod prefetch;
 pub(crate) mod promote;
 pub(crate) mod put;
+pub(crate) mod remote;
 pub(crate) mod rights;
 pub(crate) mod rm;
 pub(crate) mod rmb;

@@ -35,7 +35,10 @@ pub(crate) fn run(context: &Context, args: PrefetchArgs) -> Result<(), ToolError
     let mut orders: Vec<(String, Value)> = Vec::new();
     for uri in &args.uris {
         let target = bucket_target(&uri.bucket);
-        match (args.recursive || template::is_template(&uri.name), uri.name.as_str()) {
+        match (
+            args.recursive || uri.name.ends_with('/') || template::is_template(&uri.name),
+            uri.name.as_str(),
+        ) {
             (false, "") => {
                 return Err(ToolError::Usage(format!(
                     "{}: expected BUCKET/OBJECT; -r fetches the whole bucket",
@@ -59,7 +62,7 @@ pub(crate) fn run(context: &Context, args: PrefetchArgs) -> Result<(), ToolError
 /// Objects without an origin are here in any case.
 fn remote(text: &str) -> Result<Uri, String> {
     let uri: Uri = text.parse()?;
-    match uri.bucket.provider.is_remote() {
+    match uri.bucket.is_remote() {
         true => Ok(uri),
         false => Err(format!("{} has no origin to fetch from", uri.bucket)),
     }

@@ -27,7 +27,7 @@ pub(crate) fn run(context: &Context, args: RmbArgs) -> Result<(), ToolError> {
     }
     let names: Vec<_> = args.buckets.iter().map(|b| b.0.to_string()).collect();
     context.output.result(&json!({ "deleted": names }), |out| {
-        args.buckets.iter().try_for_each(|BucketUri(bucket)| match bucket.provider.is_remote() {
+        args.buckets.iter().try_for_each(|BucketUri(bucket)| match bucket.is_remote() {
             true => {
                 writeln!(out, "forgot {bucket}: its copies here are removed, the origin keeps its objects")
             }

@@ -13,6 +13,11 @@ pub(super) fn assignment(text: &str) -> Result<(String, Value), String> {
     if name.split('.').any(str::is_empty) {
         return Err(format!("{name:?} is no name of a setting"));
     }
+    if name == "backend_bck" && value.contains("://") {
+        let crate::uri::BucketUri(bucket) = value.parse()?;
+        let named = json!({ "provider": bucket.provider.as_str(), "name": bucket.name, "namespace": bucket.namespace });
+        return Ok((name.to_owned(), named));
+    }
     let json = value.starts_with(['{', '[']).then(|| serde_json::from_str(value).ok()).flatten();
     Ok((name.to_owned(), json.unwrap_or_else(|| value.into())))
 }

@@ -53,7 +53,9 @@ impl World {
     pub(crate) fn start(dir: &Path) -> Self {
         let (port, origin) = (free_ports(1), Origin::start(remote::objects()));
         let mut command = Command::new(WEIR);
-        command.args(["serve", "--no-pin", "--shards", "1", "--log", "error", "--dir"]).arg(dir.join("node"));
+        command
+            .args(["serve", "--no-pin", "--buffers", "128", "--shards", "1", "--log", "error", "--dir"])
+            .arg(dir.join("node"));
         command.args(["--listen", &format!("127.0.0.1:{port}")]);
         command.args(["--origin", &format!("http://127.0.0.1:{}", origin.port)]);
         for mountpath in MOUNTPATHS {

@@ -10,6 +10,11 @@ mod nodes;
 #[path = "../../../../datapath/origin/tests/clouds/server.rs"]
 mod server;
 
+mod attached;
+mod hdfs;
+mod hub;
+mod web;
+
 use std::process::{Child, Command, Stdio};
 
 use blobs::Blobs;
@@ -55,6 +60,17 @@ impl World {
 
     fn ask(&self, line: &str, fields: &[&str], body: &[u8]) -> Answer {
         ask(self.port, line, fields, body).unwrap()
+    }
+
+    /// The names that `weir ls` prints.
+    fn names(&self, arguments: &[&str]) -> Vec<String> {
+        let listed = self.weir(&[&["ls"], arguments].concat());
+        // A line has a size, its unit, for remote objects their place, and the name.
+        let name = |line: &str| {
+            let rest = line.split_once("B ")?.1.trim_start();
+            Some(rest.trim_start_matches("origin ").trim_start_matches("here ").trim().to_owned())
+        };
+        listed.lines().filter_map(name).collect()
     }
 
     /// Runs `weir` with these arguments, and returns its output.

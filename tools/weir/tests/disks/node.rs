@@ -30,7 +30,7 @@ impl Node {
 
     pub(crate) fn start_with_bug(&mut self, mountpaths: &[&str], injected: &str) {
         let mut command = Command::new(WEIR);
-        command.args(["serve", "--no-pin", "--shards", "2", "--log", "error", "--dir"]);
+        command.args(["serve", "--no-pin", "--buffers", "128", "--shards", "2", "--log", "error", "--dir"]);
         command.arg(self.dir.join("node")).args(["--listen", &format!("127.0.0.1:{}", self.port)]);
         for mountpath in mountpaths {
             command.args(["--mountpath", &self.path(mountpath)]);

@@ -83,7 +83,8 @@ impl Answer {
 
 /// The head of a request. `line` is method and target, and each of `fields` is a complete header line.
 pub(crate) fn head(line: &str, fields: &[&str]) -> String {
-    let mut head = format!("{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n");
+    let host = line.split_once(" http://").and_then(|(_, url)| url.split('/').next()).unwrap_or("localhost");
+    let mut head = format!("{line} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n");
     fields.iter().for_each(|field| head.extend([field, "\r\n"]));
     head + "\r\n"
 }
@@ -163,7 +164,7 @@ impl Node {
 
     fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
-        command.args(["serve", "--no-pin", "--shards", "1", "--log", "error", "--dir"]);
+        command.args(["serve", "--no-pin", "--buffers", "128", "--shards", "1", "--log", "error", "--dir"]);
         command.arg(self.dir.join("node")).args(&self.arguments).stdin(Stdio::null());
         command
     }
@@ -384,14 +385,18 @@ fn agreed_part(mut map: Value) -> Value {
 
 /// Bytes that depend on seed and position.
 pub(crate) fn content(seed: u64, len: usize) -> Vec<u8> {
+    /// A block repeats, because single bytes are slow in a debug build. Its length is prime, and beyond the window of gzip and lz4.
+    const BLOCK: usize = 65_539;
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut out = Vec::with_capacity(len + 8);
-    while out.len() < len {
+    let mut out = Vec::new();
+    while out.len() < len.min(BLOCK) {
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
         out.extend_from_slice(&state.to_le_bytes());
     }
+    out.truncate(BLOCK);
+    let mut out = out.repeat(len.div_ceil(BLOCK));
     out.truncate(len);
     out
 }

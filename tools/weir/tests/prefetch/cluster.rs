@@ -18,7 +18,9 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn start(&mut self) {
         let mut command = Command::new(WEIR);
-        command.args(["serve", "--no-pin", "--shards", "1", "--log", "error"]).args(&self.arguments);
+        command
+            .args(["serve", "--no-pin", "--buffers", "128", "--shards", "1", "--log", "error"])
+            .args(&self.arguments);
         // The node must use the origin without credentials.
         command.env_remove("AWS_ACCESS_KEY_ID").env("AWS_EC2_METADATA_DISABLED", "true");
         self.child = Some(command.stdin(Stdio::null()).spawn().unwrap());

@@ -61,7 +61,7 @@ impl Recorded {
         }
     }
 
-    /// What the present answer to the same request lacks, or has otherwise.
+    /// The differences from the present answer to the same request.
     pub(crate) fn differences(&self, world: &World) -> Vec<String> {
         let now = Self::new(world, self.node, &self.line, &self.body);
         let mut found = Vec::new();

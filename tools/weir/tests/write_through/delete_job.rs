@@ -27,7 +27,9 @@ fn a_job_deletes_objects_at_their_origin() {
     (0..2100).for_each(|i| world.origin.put(&format!("d/{i:04}"), b"x"));
     let requests = || ["DELETES", "DELETE"].map(|kind| world.origin.count(kind));
     // The origin refuses one key, and sends all names of the bucket whatever the prefix is.
-    world.origin.fail("DELETES", &[Fault::Refuse(503, "SlowDown"), Fault::RefuseKey("d/0001")]);
+    // The requests arrive in any order, so each of them meets the refusal.
+    let refusal = Fault::RefuseKey("d/0001");
+    world.origin.fail("DELETES", &[Fault::Refuse(503, "SlowDown"), refusal, refusal, refusal]);
     let error = delete(&world, &json!({ "template": "d/" }));
     assert!(error.contains("1 not deleted (d/0001)") && error.contains("AccessDenied"), "{error}");
     assert_eq!(requests(), [4, 0], "three requests, one of them twice");

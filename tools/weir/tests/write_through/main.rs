@@ -2,6 +2,7 @@
 //! it is never an older version.
 
 mod behind;
+mod chaos;
 mod delete_job;
 mod latest;
 #[path = "../nodes/mod.rs"]

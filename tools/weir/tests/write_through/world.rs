@@ -91,7 +91,7 @@ impl Drop for World {
 fn start(dir: &tempfile::TempDir, port: u16, origin: &FaultOrigin) -> Child {
     let mut command = Command::new(WEIR);
     command
-        .args(["serve", "--no-pin", "--shards", "2", "--log", "error", "--dir"])
+        .args(["serve", "--no-pin", "--buffers", "128", "--shards", "2", "--log", "error", "--dir"])
         .arg(dir.path().join("node"));
     command.args(["--listen", &format!("127.0.0.1:{port}"), "--origin", &origin.url()]);
     command.arg("--mountpath").arg(dir.path().join("mp1"));

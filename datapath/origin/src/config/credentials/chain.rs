@@ -15,7 +15,11 @@ pub(super) async fn find(
     environment: &Environment,
 ) -> Result<Option<Keys>, OriginError> {
     match credentials {
-        Credentials::Anonymous | Credentials::Key { .. } | Credentials::Sas(_) => Ok(credentials.fixed()),
+        Credentials::Anonymous
+        | Credentials::Key { .. }
+        | Credentials::Sas(_)
+        | Credentials::Token(_)
+        | Credentials::User(_) => Ok(credentials.fixed()),
         Credentials::Profile(name) => of_profile(environment, name).await.map(Some),
         Credentials::Chain => first(environment).await.map(Some),
         Credentials::Google(file) => google::find(environment, file).await.map(Some),

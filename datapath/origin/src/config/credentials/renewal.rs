@@ -96,7 +96,14 @@ impl Renewal {
     }
 
     fn is_sought(&self) -> bool {
-        !matches!(self.credentials, Credentials::Anonymous | Credentials::Key { .. } | Credentials::Sas(_))
+        !matches!(
+            self.credentials,
+            Credentials::Anonymous
+                | Credentials::Key { .. }
+                | Credentials::Sas(_)
+                | Credentials::Token(_)
+                | Credentials::User(_)
+        )
     }
 
     /// Searches on a task of its own, unless a search is under way.

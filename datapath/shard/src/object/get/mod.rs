@@ -6,7 +6,6 @@ mod flight;
 mod memory;
 mod origin;
 mod out;
-mod promotion;
 mod reading;
 mod sendfile;
 mod whole;
@@ -28,8 +27,8 @@ use crate::object::{cold, latest};
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
 pub use out::Outgoing;
-pub(crate) use promotion::Promotion;
 pub use reading::choose_way;
+pub(crate) use weir_disks::Promotion;
 pub use whole::{Whole, open_whole};
 
 /// An object that is open for reading.

@@ -110,7 +110,7 @@ pub async fn complete(
 
 /// Aborts an upload here and, for a remote bucket, at its origin.
 pub async fn abort(shard: &Shard, place: &Place, id: String) -> Result<(), Failure> {
-    if place.bucket.provider.is_remote()
+    if place.bucket.is_remote()
         && let Some(id) = origin_upload(&uploads::info(shard, place, &id).await?)
     {
         let remote = cold::remote_bucket(place);

@@ -95,7 +95,7 @@ pub async fn store(
 ) -> Result<(), Failure> {
     crate::peers::moves::own(shard, to).await?;
     put::room(to, None)?;
-    if to.bucket.provider.is_remote() {
+    if to.bucket.is_remote() {
         let prepared = write(shard, how, object, source, to, &through::kinds(to, None)).await?;
         return Box::pin(through::store(shard, to, prepared, Attrs::default(), false)).await;
     }

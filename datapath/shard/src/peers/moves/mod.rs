@@ -54,7 +54,7 @@ pub(crate) async fn run(shard: &Rc<Shard>, claim_task: ClaimTask) {
         let permit = grant.require(Access::GET, &bucket).map_err(|denied| denied.to_string())?;
         let place = shard.own_place(shard.view(), &bucket, &name, permit).map_err(|e| e.to_string())?;
         let owned = match &upload {
-            None if bucket.provider.is_remote() => drop_copies(shard, &place).await.map(|()| None),
+            None if bucket.is_remote() => drop_copies(shard, &place).await.map(|()| None),
             None => gather(shard, &place).await,
             Some(id) => own_upload(shard, &place, id).await.map(|()| None),
         };

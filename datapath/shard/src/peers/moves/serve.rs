@@ -52,7 +52,7 @@ async fn held_object(request: &Request<'_>, conn: &Conn, held: &str) -> Result<D
     };
     let Ok(permit) = grant.require(Access::ALL, &bucket) else { return Ok(Done::Is(403)) };
     let place = shard.place_under(shard.view(), &bucket, &object, permit)?;
-    if held == HELD_FORGET && place.bucket.provider.is_remote() {
+    if held == HELD_FORGET && place.bucket.is_remote() {
         through::forget(shard, &place).await?;
         return Ok(Done::Is(200));
     }

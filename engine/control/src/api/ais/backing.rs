@@ -4,7 +4,7 @@
 
 use weir_ais::{AisError, BucketQuery, BucketScope};
 use weir_cluster::BucketPropsPatch;
-use weir_types::Bucket;
+use weir_types::{Bucket, OriginKind};
 
 use super::error;
 use crate::core::Core;
@@ -18,8 +18,12 @@ pub(super) async fn set(core: &Core, bucket: &Bucket, props: &BucketPropsPatch) 
     if after.backend_bck == before.backend_bck {
         return Ok(false);
     }
-    let remote = after.backend_bck.bucket()?;
+    let remote = after.backend_bck.bucket()?.map(|remote| view.behind(&remote).into_owned());
     if let Some(remote) = &remote {
+        if remote.origin_kind() == Some(OriginKind::Cluster) {
+            // The other cluster's bucket may have come to stand for this one.
+            core.look_at_origin(remote).await.map_err(error::of)?;
+        }
         core.bucket(remote, false).await.map_err(error::of)?;
         expect_empty(core, bucket).await?;
     }

@@ -27,9 +27,12 @@ pub(super) async fn list(core: &Core, query: &BucketQuery, name: String, asked: 
                 || view.bmd.iter().any(|(bucket, _)| bucket.provider == *provider)
         };
         if let Some(provider) = query.scope.provider.filter(|provider| !is_served(provider)) {
-            return Err(error::of(BackendError::NotConfigured(provider)));
+            return Err(error::of(BackendError::NotConfigured(provider.into())));
         }
         unknown = core.unknown_remote_buckets(query.scope.provider).await;
+    }
+    if !query.presence.in_cluster_only() {
+        unknown.extend(super::attached::unknown_buckets(core, &view, &query.scope).await?);
     }
     let (query, grant) = (query.clone(), asked.grant.clone());
     on_worker(move || {
@@ -73,13 +76,13 @@ pub(super) async fn seen(
     if let Some(info) = view.bmd.get(bucket) {
         return Ok(info.clone());
     }
-    if !bucket.provider.is_remote() || cluster_only {
+    if !bucket.is_remote() || cluster_only {
         return Err(ClusterError::BucketNotFound(bucket.clone()).into());
     }
     if !dont_add {
         return core.bucket(bucket, false).await.map_err(error::of);
     }
-    core.backend.remote_head(bucket, &RemoteOrigin::default()).await.map_err(error::of)?;
+    core.look_at_origin(bucket).await.map_err(error::of)?;
     Ok(BucketInfo { bid: 0, created_ns: 0, props: BucketProps::inherit(&view.config, bucket) })
 }
 
@@ -93,17 +96,15 @@ pub(super) async fn create(
 ) -> Answer {
     on_cluster(asked, Access::CREATE_BUCKET)?;
     mirror::settable(core, &bucket, &props).await?;
-    if !bucket.namespace.uuid.is_empty() {
-        return Err(Unsupported::new("create", format!("{bucket}: other clusters are not attached")).into());
-    }
-    if bucket.provider == Provider::Ais {
+    if !bucket.is_remote() {
         return create_own(core, bucket, props).await;
     }
     if core.view().map_err(error::of)?.bmd.get(&bucket).is_some() {
         return Err(ClusterError::BucketExists(bucket).into());
     }
     if !dont_head {
-        let origin = RemoteOrigin::of(&BucketProps::default().patched(&props, &bucket, usize::MAX)?);
+        let props = BucketProps::default().patched(&props, &bucket, usize::MAX)?;
+        let origin = RemoteOrigin::with(&*core.view().map_err(error::of)?, &bucket, &props);
         match core.backend.remote_head(&bucket, &origin).await {
             Err(BackendError::NoBucket(_)) => {
                 return Err(Unsupported::new("create", format!("{bucket} at its origin")).into());
@@ -180,7 +181,7 @@ pub(super) async fn delete(core: &Core, bucket: Bucket, keep_md: bool, asked: &A
     let info = core.view().map_err(error::of)?.bmd.expect(&bucket)?.clone();
     on_mask(asked, Access::DESTROY_BUCKET, &bucket, &info, "DESTROY-BUCKET")?;
     match action {
-        BucketDelete::Destroy if bucket.provider.is_remote() => {
+        BucketDelete::Destroy if bucket.is_remote() => {
             return Err(
                 Unsupported::new("destroy", format!("{bucket} at its origin (evict it instead)")).into()
             );

@@ -64,7 +64,7 @@ async fn at_owners(core: &Core) -> Result<(), AisError> {
 
 /// The bucket that gets the copies; `None` if the job must create it. A remote bucket must exist at its origin.
 async fn destination(core: &Core, bucket: &Bucket) -> Result<Option<BucketInfo>, AisError> {
-    match bucket.provider.is_remote() {
+    match bucket.is_remote() {
         true => core.bucket(bucket, false).await.map(Some).map_err(error::of),
         false => Ok(core.view().map_err(error::of)?.bmd.get(bucket).cloned()),
     }

@@ -68,7 +68,7 @@ async fn checked(core: &Core, order: DownloadOrder, asked: &Asked<'_>) -> Result
         jobs::bounded(&Selection::Template(template.clone()))?;
     }
     on_bucket(asked, Access::PUT, &order.bucket)?;
-    if order.bucket.provider.is_remote() || !order.bucket.namespace.uuid.is_empty() {
+    if order.bucket.is_remote() {
         return Err(Unsupported::new("download", format!("to {}", order.bucket)).into());
     }
     let reach = reach(core, asked)?;

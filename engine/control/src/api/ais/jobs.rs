@@ -119,7 +119,7 @@ pub(super) async fn start_kind(core: &Core, mut msg: StartMsg) -> Answer {
     msg.buckets = buckets.map(|bucket| behind(core, bucket)).collect::<Result<_, _>>()?;
     let order = match msg.kind.as_str() {
         "lru" | "lru-eviction" => {
-            if let Some(bucket) = msg.buckets.iter().find(|bucket| !bucket.provider.is_remote()) {
+            if let Some(bucket) = msg.buckets.iter().find(|bucket| !bucket.is_remote()) {
                 return Err(AisError::NotRemote { action: "lru", bucket: bucket.clone() });
             }
             JobOrder::EvictCold { buckets: msg.buckets }

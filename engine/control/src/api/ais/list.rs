@@ -32,7 +32,7 @@ pub(super) async fn objects(core: &Core, query: &BucketQuery, mut msg: LsoMsg, a
     msg.check(&bucket)?;
     check_prefix(&msg.prefix)?;
     let has = |flag| msg.flags.has(flag);
-    if has(LsoFlags::DONT_HEAD_REMOTE) && bucket.provider.is_remote() {
+    if has(LsoFlags::DONT_HEAD_REMOTE) && bucket.is_remote() {
         // No HEAD request: the listing itself shows whether the origin has the bucket.
     } else {
         let cluster_only = has(LsoFlags::CACHED) || has(LsoFlags::BUCKET_PRESENT);
@@ -47,7 +47,7 @@ pub(super) async fn objects(core: &Core, query: &BucketQuery, mut msg: LsoMsg, a
     // The shard that serves the client adds the members of archives to the page, and reads JSON.
     let msgpack =
         !has(LsoFlags::ARCH_DIR) && accepts_msgpack(asked.head.header("accept").unwrap_or_default());
-    let page = if bucket.provider.is_remote() && !has(LsoFlags::CACHED) {
+    let page = if bucket.is_listed_by_origin(&msg.prefix) && !has(LsoFlags::CACHED) {
         remote(core, &bucket, &msg).await.map_err(error::of)?
     } else {
         Raw::Local(directory::page(core, &bucket, &list_query(&bucket, &msg)).await.map_err(error::of)?)
@@ -68,7 +68,7 @@ pub(super) async fn objects(core: &Core, query: &BucketQuery, mut msg: LsoMsg, a
 /// origin.
 fn has_versions(core: &Core, bucket: &Bucket) -> Result<bool, ControlError> {
     let view = core.view()?;
-    let info = view.bmd.get(bucket).filter(|_| !bucket.provider.is_remote());
+    let info = view.bmd.get(bucket).filter(|_| !bucket.is_remote());
     Ok(info.is_none_or(|info| info.props.versioning.enabled))
 }
 

@@ -14,6 +14,9 @@ use crate::raft::command::Command;
 
 /// The property that enables copies.
 const SWITCH: &str = "mirror.enabled";
+/// Tries to start a sync of replicas, and the pause between them. Together they outlast the delay of a view.
+const ENCODE_TRIES: u32 = 40;
+const ENCODE_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// Refuses properties that cannot be satisfied: settings without effect, copies in remote buckets, and more
 /// copies than a target has mountpaths.
@@ -25,13 +28,11 @@ pub(super) async fn settable(core: &Core, bucket: &Bucket, props: &BucketPropsPa
     };
     let after = before.patched(props, bucket, usize::MAX)?;
     before.expect_effect(props)?;
-    if after.ec.enabled && !before.ec.enabled && bucket.provider.is_remote() {
+    if after.ec.enabled && !before.ec.enabled && bucket.is_remote() {
         return Err(Unsupported::new("enable", format!("ec.enabled of {bucket}")).into());
     }
     match after.copies() > before.copies().max(1) {
-        true if bucket.provider.is_remote() => {
-            Err(Unsupported::new("enable", format!("{SWITCH} of {bucket}")).into())
-        }
+        true if bucket.is_remote() => Err(Unsupported::new("enable", format!("{SWITCH} of {bucket}")).into()),
         true => refuse_too_many(core, after.copies()).await,
         false => Ok(()),
     }
@@ -86,6 +87,19 @@ pub(super) async fn make_copies(core: &Core, bucket: Bucket, copies: u8, asked: 
 
 /// Starts a sync of replicas, or returns the ID of the one that runs.
 pub(super) async fn encode(core: &Core, bucket: &Bucket) -> Answer {
+    // The leader starts syncs too. One of them may refuse this one before it shows in the view here, or end before that.
+    for _ in 1..ENCODE_TRIES {
+        match try_encode(core, bucket).await {
+            Err(AisError::Bad(_)) if core.view().is_ok_and(|view| view.bmd.is_protected(bucket)) => {
+                crate::runtime::sleep(ENCODE_PAUSE).await;
+            }
+            done => return done,
+        }
+    }
+    try_encode(core, bucket).await
+}
+
+async fn try_encode(core: &Core, bucket: &Bucket) -> Answer {
     let view = core.view().map_err(error::of)?;
     let replicas = view.bmd.replicas().filter(|_| view.bmd.is_protected(bucket));
     let Some(plan) = replicas.map(|replicas| replicas.plan) else {
@@ -106,7 +120,7 @@ pub(super) async fn start(core: &Core, buckets: &[Bucket], thorough: bool) -> An
     let [bucket] = buckets else {
         return Err(AisError::Bad("expected the one bucket whose copies are meant".into()));
     };
-    if bucket.provider.is_remote() {
+    if bucket.is_remote() {
         return Err(Unsupported::new("mirror", bucket.to_string()).into());
     }
     let bid = core.view().map_err(error::of)?.bmd.expect(bucket)?.bid;

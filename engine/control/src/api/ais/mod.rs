@@ -1,6 +1,7 @@
 //! Answers AIS requests on the cluster, nodes, buckets and listings.
 
 mod archive;
+mod attached;
 mod backing;
 mod bucket;
 mod cluster;
@@ -60,7 +61,7 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
     if is_question(&asked.body) {
         return Err(AisError::Bad("invalid body: expected JSON".into()));
     }
-    match op {
+    match attached::by_alias(core, op) {
         AisOp::Health(query) => cluster::health(core, query).await,
         AisOp::TokenCheck => Ok(ControlResponse::new(200)),
         AisOp::Budgets(op) => {
@@ -110,6 +111,14 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
         AisOp::ClusterPut { assignments, transient } => {
             on_cluster(asked, Access::ADMIN)?;
             cluster::change(core, assignments, transient, asked).await
+        }
+        AisOp::Attach => {
+            on_cluster(asked, Access::ADMIN)?;
+            attached::attach(core, asked).await
+        }
+        AisOp::Detach => {
+            on_cluster(asked, Access::ADMIN)?;
+            attached::detach(core, asked).await
         }
         AisOp::SetPrimary { gateway } => {
             on_cluster(asked, Access::ADMIN)?;

@@ -48,7 +48,7 @@ pub(super) async fn about(core: &Core, id: &NodeId, what: What, body: &[u8]) -> 
             let disks = core.disks.now(core.backend.as_ref()).await;
             json(&CapacityWithDisks { capacity: capacity(core).await?, disks })
         }
-        What::Remote => json(&serde_json::json!({ "a": [], "ver": 1 })),
+        What::Remote => super::attached::show(core, &view).await,
         What::Backends => {
             let providers = core.backend.remote_providers();
             json(&providers.iter().map(|p| p.as_str()).collect::<Vec<_>>())

@@ -68,7 +68,7 @@ pub(super) async fn blob(
 }
 
 fn expect_remote(bucket: &Bucket) -> Result<(), AisError> {
-    match bucket.provider.is_remote() {
+    match bucket.is_remote() {
         true => Ok(()),
         false => Err(AisError::NotRemote { action: "prefetch-listrange", bucket: bucket.clone() }),
     }

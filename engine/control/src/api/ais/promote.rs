@@ -25,7 +25,7 @@ pub(super) async fn begin(core: &Core, bucket: Bucket, msg: PromoteMsg, asked: &
     on_bucket(asked, Access::PROMOTE, &bucket)?;
     let info = core.bucket(&bucket, false).await.map_err(error::of)?;
     on_mask(asked, Access::PROMOTE, &bucket, &info, "PROMOTE")?;
-    if bucket.provider.is_remote() {
+    if bucket.is_remote() {
         return Err(weir_ais::Unsupported::new("promote", bucket.to_string()).into());
     }
     let view = core.view().map_err(error::of)?;

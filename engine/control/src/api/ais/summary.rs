@@ -132,7 +132,7 @@ async fn count(
     (summary.objects.present, summary.total.present) = (held.objects, held.bytes);
     summary.total.on_disk = held.on_disk;
     (summary.sizes.min, summary.sizes.max) = (held.min, held.max);
-    if remote && bucket.provider.is_remote() {
+    if remote && bucket.is_listed_by_origin(prefix) {
         summary = count_remote(core, bucket, prefix, summary).await?;
     }
     let objects = summary.objects.present + summary.objects.remote;

@@ -63,7 +63,7 @@ pub(super) async fn create(core: &Core, name: BucketName, asked: &Asked<'_>) -> 
 
 /// Deletes an empty bucket.
 pub(super) async fn delete(core: &Core, bucket: Bucket, info: &BucketInfo) -> Answer {
-    if bucket.provider.is_remote() {
+    if bucket.is_remote() {
         return Err(S3Error::not_implemented("deleting a bucket of an origin"));
     }
     let name = bucket.name.clone();

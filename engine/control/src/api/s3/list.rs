@@ -95,7 +95,7 @@ async fn find(
         delimiter: scope.delimiter.clone().unwrap_or_default(),
         limit: scope.max_keys,
     };
-    if bucket.provider.is_remote() {
+    if bucket.is_listed_by_origin(&query.prefix) {
         return at_origin(core, bucket, query).await;
     }
     let page = core.list_page(bucket, &query).await?;

@@ -104,7 +104,8 @@ async fn find(
         let _permit = permit(op, &here, asked).map_err(error::denied)?;
     }
     let (mut bucket, mut info) = core.bucket_by_name(name).await.map_err(error::of)?.ok_or_else(missing)?;
-    let behind = core.view().map_err(error::of)?.bmd.behind(&bucket);
+    let behind =
+        Some(core.view().map_err(error::of)?.behind(&bucket).into_owned()).filter(|behind| *behind != bucket);
     // The name can be deleted. The remote bucket stays at its origin.
     if let Some(behind) = behind.filter(|_| !matches!(op, BucketOp::Delete)) {
         info = core.bucket(&behind, false).await.map_err(error::of)?;

@@ -335,7 +335,7 @@ impl Backend for Memory {
 
     fn remote_head<'a>(&'a self, bucket: &'a Bucket, _origin: &'a RemoteOrigin) -> BackendFuture<'a, ()> {
         if bucket.provider != Provider::Aws {
-            return ready(Err(BackendError::NotConfigured(bucket.provider)));
+            return ready(Err(BackendError::NotConfigured(bucket.provider.into())));
         }
         let found = self.origin_up().and_then(|()| match self.origin.lock().contains_key(bucket) {
             true => Ok(()),
@@ -344,7 +344,10 @@ impl Backend for Memory {
         ready(found)
     }
 
-    fn remote_buckets(&self, _provider: Provider) -> BackendFuture<'_, Vec<Bucket>> {
+    fn remote_buckets(&self, kind: weir_types::OriginKind) -> BackendFuture<'_, Vec<Bucket>> {
+        if kind.provider() == Provider::Ais {
+            return ready(Err(BackendError::NotConfigured(kind)));
+        }
         ready(self.origin_up().map(|()| self.origin.lock().keys().cloned().collect()))
     }
 

@@ -22,7 +22,7 @@ impl Work<'_> {
     /// Each part of the destination is listed before the same part of the source. So an object that is created and
     /// copied meanwhile is never removed.
     pub(super) async fn remove_gone(&self, prefix: &str) {
-        if self.order.to.provider.is_remote() {
+        if self.order.to.is_remote() {
             return;
         }
         let mut after = String::new();
@@ -92,7 +92,7 @@ impl Work<'_> {
     }
 
     async fn page(&self, bucket: &Bucket, query: &ListQuery) -> Result<Names, ControlError> {
-        if !bucket.provider.is_remote() {
+        if !bucket.is_remote() {
             let (objects, next) = self.core.list_page(bucket, query).await?.read()?;
             return Ok((objects.into_iter().map(|(name, _)| name).collect(), next));
         }

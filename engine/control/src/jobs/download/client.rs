@@ -24,7 +24,6 @@ use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 use weir_cluster::Reach;
 
-use super::egress;
 use super::url::{host_and_port, joined};
 
 /// Redirects of one request.
@@ -140,7 +139,7 @@ impl Client {
         let found = timeout(CONNECT_MAX, lookup_host((host.as_str(), port))).await;
         let found = found.map_err(|_| passing("the name is not resolved".into()))?;
         let found: Vec<_> = found.map_err(|error| passing(error.to_string()))?.collect();
-        let allowed = found.iter().filter(|address| egress::allows(reach, address.ip()));
+        let allowed = found.iter().filter(|address| reach.allows(address.ip()));
         let mut last = match found.first() {
             Some(address) => lasting(format!(
                 "{} is an address of this host or of a private network: downloads from there are not allowed",

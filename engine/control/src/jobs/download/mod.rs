@@ -7,14 +7,12 @@
 //! | file | its part |
 //! |---|---|
 //! | `client` | connections and requests |
-//! | `egress` | the addresses that may be contacted |
 //! | `url` | parts of URLs |
 //! | `small_file` | a file in memory, for other jobs |
 //! | `transfer` | one file, and its pieces |
 //! | `tasks` | the state of each job's files, for users |
 
 mod client;
-mod egress;
 mod small_file;
 mod tasks;
 mod transfer;

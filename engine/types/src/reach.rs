@@ -1,9 +1,21 @@
 //! Decides which addresses a download may contact. A URL comes from a user, and must not open the way to
 //! services that trust this host or its network.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use weir_cluster::Reach;
+use serde::{Deserialize, Serialize};
+
+/// The addresses that a download may contact. Each value includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub enum Reach {
+    /// Addresses of the public internet.
+    #[default]
+    Public,
+    /// Addresses of private networks.
+    Private,
+    /// This host, and its own network segment.
+    Host,
+}
 
 /// Addresses at which clouds give credentials to their machines. No URL may lead there.
 const CREDENTIALS: [IpAddr; 6] = [
@@ -15,10 +27,12 @@ const CREDENTIALS: [IpAddr; 6] = [
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23)),
 ];
 
-/// Whether a download with this reach may contact the address.
-pub(super) fn allows(reach: Reach, address: IpAddr) -> bool {
-    let address = plain(address);
-    !CREDENTIALS.contains(&address) && needed(address).is_some_and(|needed| needed <= reach)
+impl Reach {
+    /// Whether a download with this reach may contact the address.
+    pub fn allows(self, address: IpAddr) -> bool {
+        let address = plain(address);
+        !CREDENTIALS.contains(&address) && needed(address).is_some_and(|needed| needed <= self)
+    }
 }
 
 /// The IPv4 address inside an IPv6 address that stands for one: mapped, translated (NAT64) or tunnelled
@@ -73,7 +87,7 @@ mod tests {
         let check = |text: &str, expected: Option<Reach>| {
             let address = text.parse().unwrap();
             let all = [Reach::Public, Reach::Private, Reach::Host];
-            let least = all.into_iter().find(|reach| allows(*reach, address));
+            let least = all.into_iter().find(|reach| reach.allows(address));
             assert_eq!(least, expected, "{text}");
         };
         for public in

@@ -3,17 +3,17 @@
 use weir_store::{Change, CustomChange, Record, StoreError, Terms};
 use weir_types::CustomMeta;
 
-use crate::fail::Failure;
-use crate::object::get;
-use crate::object::place::Place;
-use crate::shard::Shard;
+use weir_shard::Failure;
+use weir_shard::Shard;
+use weir_shard::object::get;
+use weir_shard::object::place::Place;
 
 /// How often to retry if the object changes between reading its metadata and replacing it.
 const TRIES: u32 = 8;
 
 /// Replaces an object's metadata by the result of `make`. If the object was replaced since its record was
 /// read, `make` is called again with the new record.
-pub async fn replace(
+pub(crate) async fn replace(
     shard: &Shard,
     place: &Place,
     make: impl Fn(&Record) -> Result<CustomMeta, StoreError>,

@@ -17,7 +17,7 @@ const PROBE: u32 = 64;
 
 /// One shard's record of how well the page cache works.
 #[derive(Debug)]
-pub(crate) struct Promotion {
+pub struct Promotion {
     room: u64,
     pays: Cell<bool>,
     /// Since the last judgement: objects and bytes brought in, whether some of them had been evicted before,
@@ -31,7 +31,7 @@ pub(crate) struct Promotion {
 
 impl Promotion {
     /// Assumes at first that it pays. `room` is the number of bytes that fit into the page cache at most.
-    pub(crate) fn new(room: u64) -> Self {
+    pub fn new(room: u64) -> Self {
         Self {
             room,
             pays: Cell::new(true),
@@ -44,13 +44,13 @@ impl Promotion {
     }
 
     /// Counts an object that was found in the page cache.
-    pub(crate) fn found(&self) {
+    pub fn found(&self) {
         self.found.set(self.found.get().saturating_add(1));
     }
 
     /// Whether to bring in an object that is read again and is not in the page cache. If so, counts it.
     /// `evicted` says that the object had been there before, which shows that not everything fits.
-    pub(crate) fn admits(&self, bytes: u64, evicted: bool) -> bool {
+    pub fn admits(&self, bytes: u64, evicted: bool) -> bool {
         self.passed.set(self.passed.get().wrapping_add(1));
         if !self.pays.get() && !self.passed.get().is_multiple_of(PROBE) {
             return false;

@@ -1,8 +1,6 @@
 //! Turns files of this host into objects. The owner of the name reads the file, from its own host or from the
 //! target that has it, and commits it like a PUT. So the bytes go from shard to shard, as those of copies do.
 
-mod dirs;
-
 use std::rc::Rc;
 
 use futures_channel::oneshot;
@@ -25,7 +23,7 @@ use crate::peers::moves;
 use crate::peers::relay::Taking;
 use crate::shard::Shard;
 
-pub use dirs::{PromotableDir, PromoteDirs, PromoteError};
+pub use weir_disks::{PromotableDir, PromoteDirs, PromoteError};
 
 /// A file to turn into an object of this target.
 pub struct PromoteTask {

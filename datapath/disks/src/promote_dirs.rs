@@ -129,7 +129,7 @@ impl PromoteDirs {
     }
 
     /// Opens a regular file: the descriptor and its size.
-    pub(super) fn open(&self, path: &str) -> Result<(Fd, u64), PromoteError> {
+    pub fn open(&self, path: &str) -> Result<(Fd, u64), PromoteError> {
         // O_NONBLOCK: if the path is a pipe, the open must not wait for a writer.
         let file = self.open_as(path, libc::O_RDONLY | libc::O_NONBLOCK)?;
         let stat = sys::fstat(&file).map_err(|error| io_error(path, error))?;

@@ -1,0 +1,241 @@
+//! The Hugging Face hub. It has the buckets `datasets`, `models` and `spaces`, which can only be read. An object's name is
+//! `OWNER/NAME[@REVISION]/PATH`, as in the hub's own `hf://` URLs.
+//!
+//! The identity of a file is the hash of its content: SHA-256 for large files, and git's for the others. The hub
+//! redirects requests for large files to a signed URL at another host.
+
+use std::collections::HashMap;
+
+use http::{HeaderMap, Method, Response, Uri};
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
+use serde::Deserialize;
+use weir_types::{BucketName, Checksum, ChecksumKind, RangeSpec};
+
+use crate::backend::{Accepts, Object};
+use crate::endpoint::{QUERY, Redirects, Site};
+use crate::rest::{self, About, Asked, Entry, Hops, Opened, Reads, Said, Tree, Web, Writes};
+use crate::{ListPage, ListQuery, OriginBucket, OriginConfig, OriginError, OriginObject, RemoteBucket};
+
+const BUCKETS: [&str; 3] = ["datasets", "models", "spaces"];
+/// Signed URLs that are kept. Only downloads in progress need them.
+const LINKS_MAX: usize = 1024;
+
+/// The hub, or a mirror of it, with one token.
+#[derive(Debug)]
+pub(crate) struct Hub {
+    site: Site,
+    tree: Tree,
+    /// Signed URLs by the path and identity of their files. The hub allows few requests, so further ranges go there directly.
+    links: Mutex<HashMap<(String, String), Uri>>,
+}
+
+/// The parts of a name, encoded for a URL.
+struct Name<'n> {
+    /// `OWNER/NAME[@REVISION]`, not encoded.
+    top: &'n str,
+    repository: String,
+    revision: String,
+    path: String,
+}
+
+impl<'n> Name<'n> {
+    fn of(about: About<'n>) -> Result<Self, OriginError> {
+        let (at, _) = about.object.match_indices('/').nth(1).ok_or_else(|| about.absent())?;
+        let (top, path) = about.object.split_at(at);
+        let (repository, revision) = top.split_once('@').unwrap_or((top, "main"));
+        // A revision has its slashes as %2F.
+        let revision = percent_decode_str(revision).decode_utf8_lossy();
+        about.path(&revision)?;
+        let revision = utf8_percent_encode(&revision, QUERY).to_string();
+        Ok(Self { top, repository: about.path(repository)?, revision, path: about.path(path)? })
+    }
+}
+
+/// A row of a repository's tree.
+#[derive(Deserialize)]
+struct Row {
+    r#type: String,
+    path: String,
+    #[serde(default)]
+    size: u64,
+    oid: String,
+    lfs: Option<Large>,
+}
+
+#[derive(Deserialize)]
+struct Large {
+    oid: String,
+}
+
+impl Hub {
+    pub(crate) fn new(config: &OriginConfig) -> Result<Self, OriginError> {
+        let url = Some(config.endpoint.trim_end_matches('/')).filter(|url| !url.is_empty());
+        // The files of a mirror may be in a private network.
+        let redirects = if url.is_some() { Redirects::Anywhere } else { Redirects::OwnOrPublic };
+        let site = Site::new(config, url.unwrap_or("https://huggingface.co"))?.following(redirects);
+        Ok(Self { site, tree: Tree::default(), links: Mutex::default() })
+    }
+
+    fn asked<'a>(&'a self, about: About<'a>) -> Asked<'a> {
+        Asked { site: &self.site, about, said }
+    }
+
+    /// Some entries of a directory, and the query for the next ones. With `recursive`: the files at any depth.
+    async fn entries(
+        &self,
+        web: &Web,
+        (bucket, directory): (&RemoteBucket, String),
+        recursive: bool,
+        next: Option<String>,
+    ) -> Result<(Vec<Entry>, Option<String>), OriginError> {
+        let about = About::object(&self.site, bucket, &directory);
+        let Name { top, repository, revision, path } = Name::of(about)?;
+        let query = next.unwrap_or_else(|| format!("recursive={recursive}"));
+        let target = format!(
+            "/api/{}/{repository}/tree/{revision}{}?{query}",
+            bucket.name,
+            path.trim_end_matches('/')
+        );
+        let build = || rest::for_bytes(self.site.request(Method::GET, &target), None);
+        let answer = web.document(self.asked(about), build).await?;
+        let entry = |row: Row| {
+            let slash = if row.r#type == "directory" { "/" } else { "" };
+            let etag = Some(row.lfs.map_or(row.oid, |large| large.oid));
+            let entry =
+                Entry { name: format!("{top}/{}{slash}", row.path), size: row.size, etag, modified: None };
+            (slash.is_empty() || !recursive).then_some(entry)
+        };
+        let rows: Vec<Row> = about.json(answer.body())?;
+        Ok((rows.into_iter().filter_map(entry).collect(), next_query(answer.headers())))
+    }
+
+    /// The answer of the signed URL for the demanded version. `None` if there is no such URL, or if it has expired.
+    async fn by_link(
+        &self,
+        web: &Web,
+        about: About<'_>,
+        target: &str,
+        range: Option<RangeSpec>,
+    ) -> Option<Response<Incoming>> {
+        let link = self.links.lock().get(&(target.to_owned(), about.if_match?.to_owned()))?.clone();
+        web.ask(self.asked(about), || rest::for_bytes(http::Request::get(&link), range)).await.ok()
+    }
+
+    /// The identity of the file in an answer. Keeps the signed URL, if the answer came from one.
+    fn identify(&self, target: String, response: &Response<Incoming>) -> Option<String> {
+        let hops = response.extensions().get::<Hops>()?;
+        let mut heads = hops.heads.iter().chain([response.headers()]);
+        let linked = heads.find_map(|head| rest::text(head, "x-linked-etag"));
+        let etag = linked.or_else(|| rest::text(response.headers(), "etag"))?;
+        let etag = rest::plain_etag(etag.trim_start_matches("W/"));
+        if let Some(link) = hops.url.as_ref().filter(|url| !self.site.is_own(url)) {
+            let mut links = self.links.lock();
+            if links.len() >= LINKS_MAX {
+                links.clear();
+            }
+            links.insert((target, etag.clone()), link.clone());
+        }
+        Some(etag)
+    }
+}
+
+impl Writes for Hub {}
+
+impl Reads for Hub {
+    fn site(&self) -> &Site {
+        &self.site
+    }
+
+    async fn buckets(&self, _: &Web) -> Result<Vec<OriginBucket>, OriginError> {
+        Ok(BUCKETS
+            .into_iter()
+            .flat_map(BucketName::new)
+            .map(|name| OriginBucket::at(&self.site, name))
+            .collect())
+    }
+
+    async fn look(&self, _: &Web, bucket: &RemoteBucket) -> Result<OriginBucket, OriginError> {
+        match BUCKETS.contains(&bucket.name.as_str()) {
+            true => Ok(OriginBucket::at(&self.site, bucket.name.clone())),
+            false => Err(About::bucket(&self.site, bucket).absent()),
+        }
+    }
+
+    async fn page(
+        &self,
+        web: &Web,
+        bucket: &RemoteBucket,
+        query: &ListQuery,
+        token: Option<&str>,
+    ) -> Result<ListPage, OriginError> {
+        let about = About::bucket(&self.site, bucket);
+        let root = match query.prefix.split('/').collect::<Vec<_>>()[..] {
+            [_] | [_, ""] => {
+                return Err(about.unsupported("the hub lists one repository: expected OWNER/NAME"));
+            }
+            [_, _] => format!("{}/", query.prefix),
+            _ => query.prefix.trim_end_matches(|c| c != '/').to_owned(),
+        };
+        let recursive = query.delimiter.as_deref() != Some("/");
+        let read = |directory, next| self.entries(web, (bucket, directory), recursive, next);
+        self.tree.page(about, &root, (query, token), read).await
+    }
+
+    async fn head(&self, web: &Web, object: Object<'_>) -> Result<OriginObject, OriginError> {
+        rest::first_byte(self, web, object).await
+    }
+
+    async fn open(
+        &self,
+        web: &Web,
+        object: Object<'_>,
+        range: Option<RangeSpec>,
+        accepts: &Accepts,
+    ) -> Result<Opened, OriginError> {
+        let about =
+            About { if_match: accepts.only(), ..About::object(&self.site, object.0, object.1.as_str()) };
+        let Name { repository, revision, path, .. } = Name::of(about)?;
+        let target = match object.0.name.as_str() {
+            "models" => format!("/{repository}/resolve/{revision}{path}"),
+            kind => format!("/{kind}/{repository}/resolve/{revision}{path}"),
+        };
+        let (etag, response) = match self.by_link(web, about, &target, range).await {
+            Some(response) => (about.if_match.map(str::to_owned), response),
+            None => {
+                let build = || rest::for_bytes(self.site.request(Method::GET, &target), range);
+                let response = web.ask(self.asked(about), build).await?;
+                (self.identify(target, &response), response)
+            }
+        };
+        let facts = OriginObject {
+            size: rest::size(&response).ok_or_else(|| about.protocol("the size of the file", "none"))?,
+            checksum: etag.as_deref().and_then(|etag| Checksum::from_hex(ChecksumKind::Sha256, etag)),
+            etag,
+            content: rest::content(response.headers()),
+            ..OriginObject::default()
+        };
+        Opened::new(about, range, facts, response)
+    }
+}
+
+fn said(head: &HeaderMap, _: &[u8]) -> Said {
+    let [code, message] =
+        ["x-error-code", "x-error-message"].map(|name| rest::text(head, name).unwrap_or_default());
+    // The hub gives one answer for absent and for private repositories.
+    match message.starts_with("Invalid username or password") {
+        true => {
+            Said::new("RepoNotFound", "the repository does not exist, or this origin's token may not read it")
+        }
+        false => Said::new(code, message),
+    }
+}
+
+/// The query of the link to the next page. Its host is ignored: a mirror may pass on the hub's own.
+fn next_query(head: &HeaderMap) -> Option<String> {
+    let links = rest::text(head, "link")?;
+    let mut links = links.split('<').filter_map(|link| link.split_once('>'));
+    let (url, _) = links.find(|(_, relation)| relation.contains("next"))?;
+    Some(url.split_once('?')?.1.to_owned())
+}

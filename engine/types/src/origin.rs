@@ -1,0 +1,143 @@
+//! The kinds of origins, and how the name of a bucket tells its kind.
+//!
+//! AIS's clients fail on providers that they do not know. So web servers, Hugging Face and HDFS appear to them as
+//! attached clusters with fixed aliases: `hf://datasets` is `ais://@hf/datasets`.
+
+use crate::{Bucket, BucketName, Namespace, Provider};
+
+/// The kind of system that has the objects of a remote bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+pub enum OriginKind {
+    /// The object store of a cloud. The provider is never [`Provider::Ais`].
+    Cloud(Provider),
+    /// An attached cluster of Weir or AIS.
+    Cluster,
+    /// A web server.
+    Web,
+    /// The Hugging Face hub.
+    Hub,
+    /// HDFS, by its HTTP interface.
+    Hdfs,
+}
+
+impl OriginKind {
+    /// The kinds whose buckets are in a namespace with a fixed alias, which is [`Self::as_str`].
+    pub const ALIASED: [Self; 3] = [Self::Web, Self::Hub, Self::Hdfs];
+
+    /// The kind of the remote buckets with this provider and namespace.
+    pub fn of(provider: Provider, namespace: &Namespace) -> Self {
+        match provider {
+            Provider::Ais => Self::with_alias(&namespace.uuid).unwrap_or(Self::Cluster),
+            cloud => Self::Cloud(cloud),
+        }
+    }
+
+    /// The kind with this fixed alias.
+    pub fn with_alias(alias: &str) -> Option<Self> {
+        Self::ALIASED.into_iter().find(|kind| kind.as_str() == alias)
+    }
+
+    /// The name in the configuration and in messages.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Cloud(provider) => provider.as_str(),
+            Self::Cluster => "ais",
+            Self::Web => "ht",
+            Self::Hub => "hf",
+            Self::Hdfs => "hdfs",
+        }
+    }
+
+    /// The provider of its buckets.
+    pub fn provider(self) -> Provider {
+        if let Self::Cloud(provider) = self { provider } else { Provider::Ais }
+    }
+}
+
+impl From<Provider> for OriginKind {
+    fn from(provider: Provider) -> Self {
+        Self::of(provider, &Namespace::default())
+    }
+}
+
+impl Bucket {
+    /// The bucket `ais://@alias/name`.
+    pub fn aliased(alias: &str, name: BucketName) -> Self {
+        Self {
+            provider: Provider::Ais,
+            namespace: Namespace { uuid: alias.into(), name: String::new() },
+            name,
+        }
+    }
+
+    /// Whether the data of record is outside this cluster.
+    pub fn is_remote(&self) -> bool {
+        self.provider != Provider::Ais || !self.namespace.uuid.is_empty()
+    }
+
+    /// The kind of the bucket's origin. `None` for a bucket of this cluster.
+    pub fn origin_kind(&self) -> Option<OriginKind> {
+        self.is_remote().then(|| OriginKind::of(self.provider, &self.namespace))
+    }
+
+    /// Whether an origin can list the names with this prefix. Web servers have no listings, and the hub lists one
+    /// repository (`OWNER/NAME`) at a time.
+    pub fn is_listed_by_origin(&self, prefix: &str) -> bool {
+        match self.origin_kind() {
+            None | Some(OriginKind::Web) => false,
+            Some(OriginKind::Hub) => prefix.split('/').nth(1).is_some_and(|name| !name.is_empty()),
+            Some(_) => true,
+        }
+    }
+}
+
+/// The bucket with the files of a web server: `example.com` for HTTPS on its usual port, otherwise
+/// `SCHEME_HOST_PORT`. `None` if no bucket can have that name.
+pub fn web_bucket(scheme: &str, authority: &str) -> Option<Bucket> {
+    let (scheme, authority) = (scheme.to_ascii_lowercase(), authority.to_ascii_lowercase());
+    let usual = [("https", "443"), ("http", "80")].into_iter().find(|(known, _)| *known == scheme)?.1;
+    let (host, port) = authority.split_once(':').unwrap_or((&authority, usual));
+    let name = match (scheme.as_str(), port.parse::<u16>().ok()?) {
+        _ if host.is_empty() => return None,
+        ("https", 443) if !host.contains('_') => host.to_owned(),
+        (scheme, port) => format!("{scheme}_{host}_{port}"),
+    };
+    Some(Bucket::aliased(OriginKind::Web.as_str(), BucketName::new(name).ok()?))
+}
+
+/// The URL of the server that a name of [`web_bucket`] stands for.
+pub fn web_server(name: &BucketName) -> Option<String> {
+    let (scheme, authority) = match name.as_str().split_once('_') {
+        None => ("https", name.to_string()),
+        Some((scheme, rest)) => (scheme, rest.rsplit_once('_').map(|(host, port)| format!("{host}:{port}"))?),
+    };
+    // Each server has one name, so its files are cached once.
+    (web_bucket(scheme, &authority)?.name == *name).then(|| format!("{scheme}://{authority}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_web_server_has_one_bucket() {
+        for (scheme, authority, name, url) in [
+            ("https", "Example.com", "example.com", "https://example.com"),
+            ("HTTPS", "example.com:443", "example.com", "https://example.com"),
+            ("http", "example.com", "http_example.com_80", "http://example.com:80"),
+            ("https", "a_b:8443", "https_a_b_8443", "https://a_b:8443"),
+            ("https", "http_a_80", "https_http_a_80_443", "https://http_a_80:443"),
+        ] {
+            let bucket = web_bucket(scheme, authority).unwrap();
+            assert_eq!((bucket.name.as_str(), web_server(&bucket.name).as_deref()), (name, Some(url)));
+        }
+        for (scheme, authority) in
+            [("ftp", "a"), ("http", ""), ("http", "u@a"), ("http", "a:x"), ("http", "[::1]")]
+        {
+            assert_eq!(web_bucket(scheme, authority), None, "{authority}");
+        }
+        for name in ["Example.com", "https_a_443", "http_a_080", "ftp_a_21", "a_b"] {
+            assert_eq!(web_server(&BucketName::new(name).unwrap()), None, "{name}");
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The Hugging Face hub, played by two servers: the hub itself, and the one with its large files.
+
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use crate::World;
+use crate::nodes::content;
+use crate::server::{Fault, Reply, Server};
+
+#[test]
+fn a_repository_is_listed_and_fetched_and_the_token_stays_at_the_hub() {
+    let large = content(1, 500_000);
+    let (hash, bytes) = (hex::encode(Sha256::digest(&large)), large.clone());
+    let files = Server::start(move |asked| match (asked.method.as_str(), asked.header("authorization")) {
+        ("GET", "") => Reply::new(200, bytes.clone()).with("ETag", "\"of-the-store\"").in_range(asked),
+        _ => Reply::new(400, "the URL is signed for a GET without a token"),
+    });
+    let link = format!("{}/blob?signature=1", files.url());
+    let hub = Server::start(move |asked| match asked.path.as_str() {
+        _ if asked.header("authorization") != "Bearer hf_1" => Reply::new(401, ""),
+        "/api/datasets/me/set/tree/main" if asked.param("cursor").is_empty() => {
+            let large = json!({ "type": "file", "path": "data/0.bin", "size": 500_000, "oid": "2", "lfs": { "oid": hash } });
+            Reply::new(200, json!([{ "type": "directory", "path": "data", "oid": "1" }, large]).to_string())
+                .with(
+                    "Link",
+                    format!(
+                        "<http://{}{}?recursive=true&cursor=c>; rel=\"next\"",
+                        asked.header("host"),
+                        asked.path
+                    ),
+                )
+        }
+        "/api/datasets/me/set/tree/main" => {
+            Reply::new(200, r#"[{"type":"file","path":"README.md","size":2,"oid":"3"}]"#)
+        }
+        "/datasets/me/set/resolve/main/README.md" | "/me/net/resolve/refs%2Fpr%2F1/config.json" => {
+            Reply::new(307, "").with("Location", "/api/resolve-cache/x").with("X-Linked-ETag", "\"3\"")
+        }
+        "/api/resolve-cache/x" => Reply::new(200, "hi").in_range(asked),
+        "/datasets/me/set/resolve/main/data/0.bin" => {
+            Reply::new(302, "").with("Location", &link).with("X-Linked-ETag", format!("\"{hash}\""))
+        }
+        path if path.starts_with("/datasets/me/set/") => {
+            Reply::new(404, "").with("X-Error-Code", "EntryNotFound")
+        }
+        _ => Reply::new(401, "").with("X-Error-Message", "Invalid username or password."),
+    });
+    let world =
+        World::start(&format!("[[origins]]\nprovider = 'hf'\nendpoint = '{}'\ntoken = 'hf_1'", hub.url()));
+    let ask = |method: &str, name: &str| {
+        world.ask(&format!("{method} /v1/objects/datasets/{name}?namespace=@hf"), &[], b"")
+    };
+    let all = ["me/set/README.md", "me/set/data/0.bin"];
+    assert_eq!(world.names(&["hf://datasets/me/set"]), all);
+    assert_eq!(ask("HEAD", all[1]).field("content-length"), Some("500000"));
+
+    files.fail("GET", Fault::Answer(Reply::new(200, content(2, 500_000))));
+    let damaged = ask("GET", all[1]);
+    assert!(damaged.status != 200 || !damaged.is_whole(), "the hash of the hub is checked");
+
+    hub.asked();
+    files.fail("GET", Fault::Cut(100_000));
+    world.weir(&["prefetch", "hf://datasets/me/set/"]);
+    assert_eq!(
+        hub.asked().iter().filter(|line| line.ends_with("0.bin")).count(),
+        1,
+        "the link is used again"
+    );
+    assert_eq!(world.names(&["hf://datasets"]), all);
+    assert!(ask("GET", all[1]).body == large && hub.asked().is_empty());
+    assert_eq!(world.weir(&["ls", "--diff", "hf://datasets/me/set/"]), "");
+
+    assert_eq!(world.weir(&["get", "hf://models/me/net@refs%2Fpr%2F1/config.json", "-"]), "hi");
+    assert_eq!([ask("GET", "me/set/none").status, ask("GET", "me").status], [404, 404]);
+    assert!(ask("GET", "me/other/x").text().contains("does not exist, or"));
+}

@@ -1,0 +1,83 @@
+//! Clients write, delete and read the same names through all nodes, while the origin fails and targets are killed.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+
+use super::nodes::{Cluster, ask, content, until};
+use super::origin::Fault::{self, *};
+use super::origin::FaultOrigin;
+
+const NAMES: u64 = 12;
+const FAULTS: [Fault; 8] = [
+    Refuse(403, "AccessDenied"),
+    Refuse(412, "PreconditionFailed"),
+    Refuse(500, "InternalError"),
+    RefuseEarly(503, "ServiceUnavailable"),
+    RefuseAndReset(400, "RequestTimeout"),
+    Lose,
+    Drop,
+    Serve,
+];
+
+/// Sends one request by chance. Returns whether it succeeded.
+fn act(ports: &[u16], round: u64, chance: &mut StdRng) -> bool {
+    let (port, name) = (*ports.choose(chance).unwrap(), chance.random_range(0..NAMES));
+    let (method, size) =
+        *[("PUT", 100), ("PUT", 300_000), ("DELETE", 0), ("GET", 0), ("GET", 0)].choose(chance).unwrap();
+    let answer =
+        ask(port, &format!("{method} /s3/remote/{round}-{name}"), &[], &content(chance.random(), size));
+    answer.is_some_and(|answer| answer.status < 300)
+}
+
+#[test]
+fn no_copy_differs_from_the_origin_after_chaos() {
+    let (origin, dir) = (FaultOrigin::start(), tempfile::tempdir().unwrap());
+    let origins =
+        format!("[[origins]]\nprovider = 's3'\ncredentials = 'anonymous'\nendpoint = '{}'", origin.url());
+    std::fs::write(dir.path().join("weir.toml"), origins).unwrap();
+    let mut cluster = Cluster::start(dir.path(), 1, 2, false);
+    let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
+    let mut from_copies = 0;
+    for round in 0..if std::env::var_os("WEIR_NIGHT").is_some() { 60 } else { 4 } {
+        let (over, done) = (AtomicBool::new(false), AtomicU64::new(0));
+        let mut chance = StdRng::seed_from_u64(round);
+        for kind in ["PUT", "DELETE"] {
+            let faults = (0..40).flat_map(|_| [Serve, Serve, *FAULTS.choose(&mut chance).unwrap()]);
+            origin.fail(kind, &faults.collect::<Vec<_>>());
+        }
+        let victim = 1 + round as usize % 2;
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                let (ports, over, done, mut chance) = (&ports, &over, &done, StdRng::from_rng(&mut chance));
+                scope.spawn(move || {
+                    for _ in (0..1000).take_while(|_| !over.load(Relaxed)) {
+                        done.fetch_add(act(ports, round, &mut chance).into(), Relaxed);
+                    }
+                });
+            }
+            until("clients make progress", || (done.load(Relaxed) > 60).then_some(()));
+            // No later write hides a copy that the death leaves.
+            over.store(true, Relaxed);
+            cluster.nodes[victim].kill();
+            cluster.nodes[victim].start();
+        });
+        origin.heal();
+        cluster.agreed(None);
+        for name in (0..NAMES).map(|name| format!("{round}-{name}")) {
+            let reads = origin.count("GET");
+            let read = || {
+                cluster.ask(0, &format!("GET /s3/remote/{name}"), &[], b"").filter(|read| read.status != 503)
+            };
+            let read = until("the owner answers", read);
+            assert!(
+                (read.status != 404).then_some(read.body) == origin.object(&name).map(|object| object.body),
+                "{name}"
+            );
+            from_copies += usize::from(origin.count("GET") == reads);
+        }
+    }
+    assert!(from_copies > 0, "the test has compared no copy");
+}
