@@ -53,6 +53,8 @@ pub struct ImageConfig {
     /// Whether the command is run for each object, which it reads from standard input. Otherwise it is an
     /// HTTP server that runs all the time.
     pub stdio: bool,
+    /// The program `podman` or `docker`. If it is set, the files and the default command are those of the image itself.
+    pub engine: PathBuf,
 }
 
 impl Default for EtlConfig {
@@ -76,7 +78,14 @@ impl Default for EtlConfig {
 
 impl Default for ImageConfig {
     fn default() -> Self {
-        Self { name: String::new(), command: Vec::new(), dir: "/tmp".into(), path: Vec::new(), stdio: false }
+        Self {
+            name: String::new(),
+            command: Vec::new(),
+            dir: "/tmp".into(),
+            path: Vec::new(),
+            stdio: false,
+            engine: PathBuf::new(),
+        }
     }
 }
 

@@ -12,6 +12,8 @@ pub(crate) struct Launch {
     /// Directory of the host for the socket and for the place where the private root is mounted.
     pub(crate) state_dir: PathBuf,
     pub(crate) program: Program,
+    /// The image whose files the sandbox shows instead of the host's.
+    pub(crate) container: Option<crate::container::Container>,
     /// Variables of the program.
     pub(crate) env: Vec<(String, String)>,
     /// Working directory of the program.

@@ -15,6 +15,7 @@
 //! transformers should run.
 
 mod config;
+mod container;
 mod error;
 mod errors_list;
 mod exchange;

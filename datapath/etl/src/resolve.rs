@@ -9,6 +9,7 @@ use nix::unistd::{Uid, User};
 use weir_cluster::{EtlCommunication, EtlSpec};
 use weir_types::limits::ETL_WORKERS_MAX;
 
+use crate::container::Container;
 use crate::launch::{BIN_DIR, CODE_FILE, COMPILED_FILE, Launch, OWN_DIR, Program, TMP_DIR};
 use crate::{EtlConfig, EtlError, ImageConfig};
 
@@ -33,6 +34,7 @@ pub(crate) fn launch(spec: &EtlSpec, config: &EtlConfig, state_dir: &Path) -> Re
     let mut launch = Launch {
         state_dir: state_dir.to_owned(),
         program: Program::Stdio(Vec::new()),
+        container: None,
         env: standard_env(),
         dir: TMP_DIR.into(),
         paths: config.paths.clone(),
@@ -167,22 +169,19 @@ impl Launch {
 
     fn run_image(&mut self, spec: &EtlSpec, image: &ImageConfig) -> Result<(), EtlError> {
         let command = if spec.command.is_empty() { &image.command } else { &spec.command };
-        if command.is_empty() {
-            let text = format!("image {:?}: neither its definition nor etl.images has a command", spec.image);
-            return Err(EtlError::Refused(text));
-        }
         self.dir = if spec.dir.is_empty() { image.dir.clone() } else { PathBuf::from(&spec.dir) };
-        if image.dir != Path::new(TMP_DIR) {
-            self.paths.push(image.dir.clone());
-        }
-        for dir in &image.path {
-            // A directory of programs of a Python environment needs the rest of it.
-            match dir.join("python3") {
-                python if python.exists() => self.show_python(&python),
-                _ => self.paths.push(dir.clone()),
+        if image.engine.as_os_str().is_empty() {
+            if command.is_empty() {
+                let text =
+                    format!("image {:?}: neither its definition nor etl.images has a command", spec.image);
+                return Err(EtlError::Refused(text));
             }
+            self.show_local_image(spec, image);
+        } else {
+            let (engine, files) = (image.engine.clone(), self.state_dir.with_added_extension("image"));
+            self.container = Some(Container { engine, image: spec.image.clone(), files });
+            self.env.extend(spec.env.iter().cloned());
         }
-        self.env_of_host(spec, &image.path);
         self.program = match image.stdio {
             true => Program::Stdio(command.clone()),
             false => Program::Server {
@@ -194,6 +193,21 @@ impl Launch {
             },
         };
         Ok(())
+    }
+
+    /// Shows the files of the host that stand for an image.
+    fn show_local_image(&mut self, spec: &EtlSpec, image: &ImageConfig) {
+        if image.dir != Path::new(TMP_DIR) {
+            self.paths.push(image.dir.clone());
+        }
+        for dir in &image.path {
+            // A directory of programs of a Python environment needs the rest of it.
+            match dir.join("python3") {
+                python if python.exists() => self.show_python(&python),
+                _ => self.paths.push(dir.clone()),
+            }
+        }
+        self.env_of_host(spec, &image.path);
     }
 
     fn run_command(&mut self, spec: &EtlSpec, config: &EtlConfig) -> Result<(), EtlError> {

@@ -166,10 +166,45 @@ impl Runner {
     }
 
     fn run(self: &Arc<Self>) {
+        let Some(container) = &self.launch.container else { return self.supervise(&self.launch) };
+        let mut launch = self.launch.clone();
+        match container.unpack(&mut launch, |command, read| self.call(command, read)) {
+            Ok(()) => self.supervise(&launch),
+            Err(error) => {
+                let why = format!("image {:?} from {}: {error}", container.image, container.engine.display());
+                self.set(EtlState::Failed(self.with_log(&why)));
+            }
+        }
+        let _ = fs::remove_dir_all(&container.files);
+    }
+
+    /// Runs a command of the host, which [`Runner::stop`] can end. Its errors go to the log.
+    fn call(&self, command: &mut Command, read: crate::container::Reader<'_>) -> std::io::Result<()> {
+        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let (output, log) = (child.stdout.take(), child.stderr.take());
+        self.process.lock().child = Some(child);
+        if self.is_stopping() {
+            self.stop();
+        }
+        let was_read = thread::scope(|scope| {
+            scope.spawn(|| log.map(|log| self.keep_log(log)));
+            output.map_or(Ok(()), |mut output| read(&mut output))
+        });
+        let child = self.process.lock().child.take();
+        match child.map(|mut child| child.wait()).transpose()? {
+            Some(status) if was_read.is_ok() && !status.success() => {
+                Err(std::io::Error::other(status.to_string()))
+            }
+            _ => was_read,
+        }
+    }
+
+    /// Runs the sandbox, and starts it again after a crash.
+    fn supervise(self: &Arc<Self>, launch: &Launch) {
         let mut crashes: Vec<Instant> = Vec::new();
         let mut was_ready = false;
         loop {
-            let end = self.once(&mut was_ready).unwrap_or_else(|error| End::Final(error.to_string()));
+            let end = self.once(launch, &mut was_ready).unwrap_or_else(|error| End::Final(error.to_string()));
             let _ = fs::remove_dir_all(&self.launch.state_dir);
             if self.is_stopping() {
                 return self.set(EtlState::Failed("it was stopped".into()));
@@ -201,7 +236,7 @@ impl Runner {
     }
 
     /// Starts the sandbox, and returns when it has ended.
-    fn once(self: &Arc<Self>, was_ready: &mut bool) -> Result<End, EtlError> {
+    fn once(self: &Arc<Self>, launch: &Launch, was_ready: &mut bool) -> Result<End, EtlError> {
         let failed = |what: &str| {
             let what = what.to_owned();
             move |error: std::io::Error| EtlError::system(what, error)
@@ -224,7 +259,7 @@ impl Runner {
         });
         if let Some(mut control) = control {
             // One for each stage. If it fails, the log has the reason.
-            let _ = self.launch.send(&mut control).and_then(|()| self.launch.send(&mut control));
+            let _ = launch.send(&mut control).and_then(|()| launch.send(&mut control));
             self.process.lock().control = Some(control);
         }
         if self.is_stopping() {

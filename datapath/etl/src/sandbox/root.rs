@@ -42,20 +42,25 @@ pub(super) fn enter(launch: &Launch) -> Step<()> {
     memory(&root.join("tmp"), launch.tmp_bytes, 0o1777)?;
     memory(&root.join("dev"), ROOT_BYTES, 0o755)?;
     memory(&root.join("dev/shm"), launch.tmp_bytes, 0o1777)?;
-    for path in SYSTEM.map(Path::new).into_iter().filter(|path| path.exists()) {
-        show(&root, path)?;
-    }
     for path in DEVICES {
         show(&root, Path::new(path))?;
     }
-    for path in outermost(&launch.paths) {
-        show(&root, path)?;
+    if launch.container.is_none() {
+        let system = SYSTEM.map(Path::new).into_iter().filter(|path| path.exists());
+        system.chain(outermost(&launch.paths)).try_for_each(|path| show(&root, path))?;
     }
     own_files(&root, launch)?;
     let proc = root.join("proc");
     step("its /proc", create_dir_all(&proc))?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     step("its /proc", mount(Some("proc"), &proc, Some("proc"), flags, NOTHING))?;
+    if let Some(container) = &launch.container {
+        // Last, so that nothing is created through a link of the image, which could lead to a file of the host.
+        show_image(&container.files, &root)?;
+        if container.files.join("etc").symlink_metadata().is_ok_and(|etc| etc.is_dir()) {
+            show_image(&container.files.join("etc"), &root.join("etc"))?;
+        }
+    }
     step("its root", std::env::set_current_dir(&root))?;
     // The old root is mounted over the new one for a moment, so it needs no directory.
     step("a change of the root", pivot_root(".", "."))?;
@@ -103,13 +108,35 @@ fn show(root: &Path, path: &Path) -> Step<()> {
         let real = step(&what, fs::canonicalize(path))?;
         return if below(root, &real).exists() { Ok(()) } else { show(root, &real) };
     }
-    let made = if kind.is_dir() { create_dir_all(&at) } else { File::create(&at).map(drop) };
+    bind(path, &at, kind.is_dir())
+}
+
+/// Shows the entries of an image's directory, except those that the sandbox has itself.
+fn show_image(from: &Path, to: &Path) -> Step<()> {
+    for entry in step("its image", fs::read_dir(from))? {
+        let entry = step("its image", entry)?;
+        let (path, at) = (entry.path(), to.join(entry.file_name()));
+        match step("its image", entry.file_type())? {
+            _ if at.symlink_metadata().is_ok() => {}
+            kind if kind.is_symlink() => {
+                step("its image", fs::read_link(path).and_then(|link| symlink(link, at)))?
+            }
+            kind => bind(&path, &at, kind.is_dir())?,
+        }
+    }
+    Ok(())
+}
+
+/// Mounts a file or a directory at another place, read-only.
+fn bind(path: &Path, at: &Path, is_dir: bool) -> Step<()> {
+    let what = path.display().to_string();
+    let made = if is_dir { create_dir_all(at) } else { File::create(at).map(drop) };
     step(&what, made)?;
-    step(&what, mount(Some(path), &at, NOTHING, MsFlags::MS_BIND | MsFlags::MS_REC, NOTHING))?;
+    step(&what, mount(Some(path), at, NOTHING, MsFlags::MS_BIND | MsFlags::MS_REC, NOTHING))?;
     // Mounts below the directory came along.
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let points = mounts.lines().filter_map(|line| line.split(' ').nth(4)).map(Path::new);
-    points.filter(|point| point.starts_with(&at)).try_for_each(read_only)
+    points.filter(|point| point.starts_with(at)).try_for_each(read_only)
 }
 
 /// Makes a mount read-only. Its other flags must stay, because a user namespace may not clear them.

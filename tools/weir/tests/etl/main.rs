@@ -3,6 +3,7 @@
 
 mod access;
 mod code;
+mod container;
 #[path = "../../../../datapath/origin/tests/clouds/google.rs"]
 mod google;
 mod jobs;
