@@ -20,6 +20,8 @@ from harness.wire import Closed, Wire, once
 
 CANARY = b"canary-5c1e77f0"
 NAMES = names.hostile()
+# Each name takes some fifty requests in the other places of a request. The short run tries a part of them there.
+SOME = NAMES[::7] if os.environ.get("WEIR_SHORT") else NAMES
 
 
 def test_there_are_enough():
@@ -124,7 +126,7 @@ def object_names(node):
 def other_entries_s3(node):
     say = Speaker(node.port)
     say("PUT", "/kill/kept", b"o")
-    for n in NAMES:
+    for n in SOME:
         raw = names.as_bytes(n).decode("latin-1")
         q = quote(raw, safe="%")
         say("PUT", "/two/copied", b"", [("x-amz-copy-source", f"/kill/{raw}")])
@@ -152,7 +154,7 @@ def other_entries_s3(node):
 def other_entries_ais(node):
     say = Speaker(node.port)
     say("PUT", "/v1/objects/kill/kept?provider=ais", b"o")
-    for n in NAMES:
+    for n in SOME:
         raw = names.as_bytes(n).decode("latin-1")
         q, text = quote(raw, safe="%"), unquote_to_bytes(raw).decode("utf-8", "replace")
         say("PUT", "/v1/objects/kill/from?provider=ais", b"moving")

@@ -48,6 +48,7 @@ fn run_suites(steps: &mut Steps, sdk: &str, shards: &str, suites: &[&str], argum
     let Some(pytest) = pytest(steps, sdk) else { return };
     let mut command = program(&pytest, suites);
     command.args(arguments).env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_SHARDS", shards);
+    command.envs(steps.collected.is_some().then_some(("WEIR_SHORT", "1")));
     let suites = suites.join(" ");
     steps.test(&format!("{suites} with aistore {sdk}, {shards} shards"), command);
 }

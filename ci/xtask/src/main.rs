@@ -181,7 +181,7 @@ fn linearize(steps: &mut Steps, operations: u64) {
     steps.command(&format!("linearizable: {operations} operations"), command);
 }
 
-/// Runs the simulation. Above 1000 seeds it uses a release build. The ordinary tests run 50 seeds.
+/// Runs the simulation. Above 1000 seeds it uses a release build. The ordinary tests run 10 seeds.
 fn simulate(steps: &mut Steps, seeds: u64, from: u64) {
     let speed: &[&str] = if seeds > 1000 { &["--release"] } else { &[] };
     let test = ["--lib", "--", "sim::tests::nothing", "sim::tests::losing", "--nocapture"];

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::steps::{Steps, program, root, target};
 
 /// Installs packages in up to three attempts, because the package index may be unreachable for a moment.
-const INSTALL: &str = "for pause in 10 30 0; do \"$0\" install --quiet --disable-pip-version-check -r \"$1\" 2>&1 && \
+const INSTALL: &str = "for pause in 10 30 0; do \"$0\" install --quiet --no-compile --disable-pip-version-check -r \"$1\" 2>&1 && \
                        exit 0; sleep $pause; done; exit 1";
 
 /// The pytest program of an environment with the packages of a requirements file. Creates the environment if it is

@@ -256,6 +256,8 @@ fn run_and_count(
 ) -> std::io::Result<(Count, bool)> {
     /// Exit status of pytest if it ran no test.
     const NOTHING_RAN: i32 = 5;
+    // Without bytecode, each start of Python compiles its libraries again, which takes seconds.
+    command.env_remove("PYTHONDONTWRITEBYTECODE");
     let mut child = command.stdout(Stdio::piped()).stdin(Stdio::null()).spawn()?;
     let mut count = Count::default();
     if let Some(out) = child.stdout.take() {

@@ -95,6 +95,8 @@ fn program_with_tests(message: &str) -> Option<(String, Command)> {
     let mut command = Command::new(program);
     // As cargo does.
     command.current_dir(package).env("CARGO_MANIFEST_DIR", package);
+    // Every run tests the same cases. `cargo test` and `cargo xtask night` draw new ones.
+    command.env("PROPTEST_RNG_SEED", "1");
     let package = package.strip_prefix(root()).unwrap_or(package).display();
     Some((format!("{package}: {}", message["target"]["name"].as_str()?), command))
 }

@@ -24,7 +24,8 @@ pub(crate) fn check(steps: &mut Steps) {
         let mut command = isolated();
         command.arg(pytest).args(["-p", "no:cacheprovider", SUITE]);
         command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_HELM", helm);
-        command.env("WEIR_XTASK", std::env::current_exe().unwrap_or_default());
+        // Not the path of this process: the build of the workspace has replaced its file.
+        command.env("WEIR_XTASK", Build::Debug.binary("xtask"));
         steps.test("packages", command);
     }
 }

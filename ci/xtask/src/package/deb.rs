@@ -76,7 +76,7 @@ pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
     let control = format!(
         "Package: weir\nVersion: {}\nArchitecture: {}\nMaintainer: The Weir project <weir@localhost.invalid>\n\
          Installed-Size: {}\nDepends: passwd{}\nRecommends: ca-certificates\nSection: net\nPriority: optional\n\
-         Homepage: https://github.com/weir-store/weir\nDescription: object store for AI datasets\n \
+         Description: object store for AI datasets\n \
          A node of Weir serves objects over the S3 and AIStore APIs from local disks, and keeps copies of remote ones.\n",
         parts.version,
         parts.debian,
