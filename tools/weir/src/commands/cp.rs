@@ -32,7 +32,7 @@ pub(crate) struct CpArgs {
     #[arg(long, short)]
     recursive: bool,
     /// Of a remote bucket copy the objects that only its origin has, too
-    #[arg(long)]
+    #[arg(long, visible_alias = "all")]
     origin: bool,
     #[command(flatten)]
     follow: Follow,
