@@ -10,8 +10,12 @@ use std::path::PathBuf;
 const SDKS: [&str; 2] = ["2.0.0", "1.26.0"];
 
 /// The suites that use the SDK alone.
-const SDK_SUITES: [&str; 3] =
-    ["ci/clients/test_aistore.py", "ci/clients/test_aistore_remote.py", "ci/clients/test_etl.py"];
+const SDK_SUITES: [&str; 4] = [
+    "ci/clients/test_aistore.py",
+    "ci/clients/test_aistore_remote.py",
+    "ci/clients/test_etl.py",
+    "ci/clients/test_etl_guide.py",
+];
 
 /// Builds the programs that the suites start.
 pub(crate) fn build(steps: &mut Steps) {

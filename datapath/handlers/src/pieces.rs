@@ -77,6 +77,8 @@ pub enum ReadPart {
     Size,
     /// The members of an archive: see [`weir_archive::listed`].
     Members,
+    /// The number of files in the index of an archive, as 8 bytes, little-endian. Empty if it lacks its index.
+    Indexed,
 }
 
 /// Why a piece was not read.
@@ -134,6 +136,7 @@ async fn read_all(
         ReadPart::Content => Mode::Content,
         ReadPart::Size => Mode::Sizes,
         ReadPart::Members => Mode::Entries,
+        ReadPart::Indexed => Mode::Indexed,
     };
     let request = Rc::new(request_of(pieces.iter()));
     let grant = grant_of(&request);

@@ -6,10 +6,11 @@
 use std::hash::{BuildHasher, RandomState};
 
 use hashbrown::HashTable;
+use weir_types::limits::MEMBER_NAME_BYTES_MAX;
 
 use crate::ArchiveError;
 
-/// The kind of a member.
+/// The kind of a member. Stored indexes have its number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Kind {
@@ -46,6 +47,11 @@ pub struct Entry<'i> {
 }
 
 impl Entry<'_> {
+    /// Whether it is a regular file that can be read.
+    pub fn is_file(&self) -> bool {
+        matches!(self.kind, Kind::File | Kind::Deflated)
+    }
+
     /// The same member without its name, so that it can be kept.
     pub fn unnamed(self) -> Entry<'static> {
         let Self { name: _, kind, header, data, size, packed, crc32c } = self;
@@ -92,6 +98,9 @@ impl Index {
 
     /// Adds a member behind the others. `crc32c` may follow by [`Index::checked`].
     pub fn add(&mut self, entry: &Entry<'_>) -> Result<(), ArchiveError> {
+        if entry.name.len() > MEMBER_NAME_BYTES_MAX {
+            return Err(ArchiveError::LongName { got: entry.name.len(), at: entry.header });
+        }
         let number = self.rows.len() as u32;
         let gap = u32::try_from(entry.data.saturating_sub(entry.header));
         if self.bytes() + entry.name.len() + size_of::<Row>() > self.bytes_max {
@@ -190,7 +199,7 @@ fn name_at<'n>(rows: &[Row], names: &'n [u8], number: usize) -> &'n [u8] {
 }
 
 /// A name without one leading slash.
-fn plain(name: &[u8]) -> &[u8] {
+pub(crate) fn plain(name: &[u8]) -> &[u8] {
     name.strip_prefix(b"/").unwrap_or(name)
 }
 

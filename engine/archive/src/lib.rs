@@ -9,6 +9,7 @@ mod format;
 mod index;
 mod listing;
 mod pack;
+pub mod pages;
 mod pattern;
 mod pieces;
 pub mod records;

@@ -1,6 +1,6 @@
 //! The files of an archive as one target tells them to another: in the order of the archive, with their places.
 
-use crate::{Format, Index, Kind};
+use crate::{Entry, Format, Index};
 
 /// A file of an archive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,7 +25,7 @@ pub fn list(index: &Index, format: Format, version: &str, first: usize, most: us
     let mut out = Vec::new();
     text(&mut out, version.as_bytes());
     let entries = (first..index.len().min(first.saturating_add(most))).filter_map(|number| index.get(number));
-    for entry in entries.filter(|entry| matches!(entry.kind, Kind::File | Kind::Deflated)) {
+    for entry in entries.filter(Entry::is_file) {
         let is_range = matches!(format, Format::Tar | Format::TfRecord | Format::MsgPack);
         let offset = if is_range { entry.data } else { NO_OFFSET };
         out.extend_from_slice(&offset.to_le_bytes());
@@ -69,7 +69,7 @@ fn take_text<'b>(rest: &mut &'b [u8]) -> Option<&'b [u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Entry;
+    use crate::Kind;
 
     #[test]
     fn lists_round_trip() {

@@ -93,6 +93,15 @@ pub enum JobOrder {
     },
     /// Transform objects into another bucket.
     Transform(Box<EtlOrder>),
+    /// Build the indexes that shards lack.
+    IndexShards {
+        /// The bucket.
+        bucket: Bucket,
+        /// ID of the bucket.
+        bid: u64,
+        /// The prefix of the shards.
+        prefix: String,
+    },
 }
 
 impl JobOrder {
@@ -116,6 +125,7 @@ impl JobOrder {
             Self::SyncReplicas { .. } => "ec-encode",
             Self::Archive(_) => "archive",
             Self::Sort(_) => "dsort",
+            Self::IndexShards { .. } => "index-shard",
         }
     }
 
@@ -175,6 +185,7 @@ impl JobOrder {
         match self {
             Self::RemoveObjects { bucket, .. }
             | Self::DeleteAtOrigin { bucket, .. }
+            | Self::IndexShards { bucket, .. }
             | Self::MakeCopies { bucket, .. } => Some(bucket),
             Self::CopyObjects(order) => Some(&order.from),
             Self::Promote(order) => Some(&order.bucket),

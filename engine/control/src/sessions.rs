@@ -1,9 +1,13 @@
 //! Results that clients fetch later: bucket summaries, kept for a limited time and in limited number.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
+
+use crate::ControlError;
 
 /// Number of summaries kept. A new one replaces the oldest.
 const SUMMARIES_MAX: usize = 256;
@@ -18,7 +22,7 @@ pub(crate) enum Outcome<T> {
     /// The result.
     Done(T),
     /// The error.
-    Failed(crate::ControlError),
+    Failed(ControlError),
 }
 
 /// Summaries by their job IDs.
@@ -32,9 +36,28 @@ impl<T> Default for Jobs<T> {
     }
 }
 
-impl<T: Clone> Jobs<T> {
+impl<T: Clone + Send + 'static> Jobs<T> {
+    /// Starts a count, and returns its job ID.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        count: impl Future<Output = Result<T, ControlError>> + Send + 'static,
+    ) -> String {
+        let id = job_id();
+        self.begin(&id);
+        let (all, job) = (self.clone(), id.clone());
+        tokio::spawn(async move {
+            let outcome = match std::panic::AssertUnwindSafe(count).catch_unwind().await {
+                Ok(Ok(result)) => Outcome::Done(result),
+                Ok(Err(error)) => Outcome::Failed(error),
+                Err(_) => Outcome::Failed(ControlError::Thread("the summary panicked".into())),
+            };
+            all.end(&job, outcome);
+        });
+        id
+    }
+
     /// Notes a new job.
-    pub(crate) fn begin(&self, id: &str) {
+    fn begin(&self, id: &str) {
         let mut jobs = self.jobs.lock();
         jobs.retain(|_, (since, _)| since.elapsed() < SUMMARY_AGE_MAX);
         if jobs.len() >= SUMMARIES_MAX {
@@ -45,7 +68,7 @@ impl<T: Clone> Jobs<T> {
     }
 
     /// Notes the end of a job.
-    pub(crate) fn end(&self, id: &str, outcome: Outcome<T>) {
+    fn end(&self, id: &str, outcome: Outcome<T>) {
         if let Some(job) = self.jobs.lock().get_mut(id) {
             *job = (Instant::now(), outcome);
         }
@@ -60,7 +83,8 @@ impl<T: Clone> Jobs<T> {
 /// All results that this node keeps for clients.
 #[derive(Default)]
 pub(crate) struct Sessions {
-    pub(crate) summaries: Jobs<Vec<weir_ais::BucketSummary>>,
+    pub(crate) summaries: Arc<Jobs<Vec<weir_ais::BucketSummary>>>,
+    pub(crate) shards: Arc<Jobs<weir_ais::ShardSummary>>,
 }
 
 /// A new ID for a job or a listing: a letter, then letters and digits. A listing keeps no state. Every

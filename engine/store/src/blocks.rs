@@ -104,6 +104,12 @@ impl Summer {
         }
     }
 
+    /// Continues behind full blocks of the largest size, which have these checksums.
+    pub(crate) fn after(done: Vec<u32>) -> Self {
+        let size = done.len() as u64 * u64::from(CHECKSUM_BLOCK_BYTES_MAX);
+        Self { done, size, ..Self::new(u64::MAX) }
+    }
+
     pub(crate) fn size(&self) -> u64 {
         self.size
     }

@@ -32,6 +32,7 @@ mod path;
 mod probe;
 mod record;
 mod recover;
+mod shard_index;
 mod sidecar;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;

@@ -134,6 +134,8 @@ pub struct Mountpath<F> {
     pub(crate) commits: AtomicU64,
     pub(crate) batches: AtomicU64,
     pub(crate) corrupt_blocks: AtomicU64,
+    /// Memory of the indexes of tars that are being written, in bytes.
+    pub(crate) growing_indexes: AtomicUsize,
     pub(crate) read_errors: AtomicU64,
 }
 
@@ -170,6 +172,7 @@ impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
             commits: AtomicU64::new(0),
             batches: AtomicU64::new(0),
             corrupt_blocks: AtomicU64::new(0),
+            growing_indexes: AtomicUsize::new(0),
             read_errors: AtomicU64::new(0),
         };
         Ok(Arc::new(mountpath))

@@ -3,7 +3,7 @@
 //!
 //! The file consists of pages of 4 KiB: a head (magic, counts), then the block checksums, then the part
 //! sizes. Each page ends with a crc32c of its number and content, so that one page can be read and checked
-//! alone.
+//! alone. The index of a shard may follow these pages (`shard_index.rs`).
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ const PAGE_BYTES: usize = 4096;
 const MAGIC: &[u8; 8] = b"WEIRCK01";
 const SUMS_PER_PAGE: u64 = (PAGE_BYTES as u64 - 4) / 4;
 const PARTS_PER_PAGE: u64 = (PAGE_BYTES as u64 - 4) / 8;
-/// Pages written by one operation.
-const PAGES_PER_WRITE: usize = 16;
+/// Pages written or read by one operation.
+pub(crate) const PAGES_PER_CALL: usize = 16;
 
 /// An open sidecar.
 pub(crate) struct Sidecar<F> {
@@ -31,9 +31,9 @@ pub(crate) struct Sidecar<F> {
     page: Mutex<Option<(u64, Arc<[u8]>)>>,
 }
 
-fn seal(number: u64, mut page: Vec<u8>) -> Vec<u8> {
+fn seal(number: u64, stamp: u32, mut page: Vec<u8>) -> Vec<u8> {
     page.resize(PAGE_BYTES - 4, 0);
-    let sum = page_sum(number, &page);
+    let sum = page_sum(number, &page) ^ stamp;
     page.extend_from_slice(&sum.to_le_bytes());
     page
 }
@@ -57,21 +57,29 @@ pub(crate) async fn write<D: Disk>(
         sums.chunks(SUMS_PER_PAGE as usize).map(|p| p.iter().flat_map(|s| s.to_le_bytes()).collect());
     let part_pages =
         parts.chunks(PARTS_PER_PAGE as usize).map(|p| p.iter().flat_map(|s| s.to_le_bytes()).collect());
-    let mut pages = std::iter::once(head).chain(sum_pages).chain(part_pages).enumerate();
-    let mut offset = 0u64;
-    loop {
-        let run: Vec<u8> =
-            pages.by_ref().take(PAGES_PER_WRITE).flat_map(|(n, page)| seal(n as u64, page)).collect();
-        if run.is_empty() {
-            return Ok(());
+    write_pages(disk, file, 0, (0..).zip(std::iter::once(head).chain(sum_pages).chain(part_pages))).await
+}
+
+/// Writes pages by their numbers. `stamp` tells their kind, and is a part of their checksums.
+async fn write_pages<D: Disk>(
+    disk: &D,
+    file: &D::File,
+    stamp: u32,
+    pages: impl Iterator<Item = (u64, Vec<u8>)>,
+) -> Result<(), StoreError> {
+    let mut pages = pages.peekable();
+    while let Some(first) = pages.peek().map(|(number, _)| *number) {
+        let mut run = Vec::new();
+        for expected in (first..).take(PAGES_PER_CALL) {
+            let Some((number, page)) = pages.next_if(|(number, _)| *number == expected) else { break };
+            run.append(&mut seal(number, stamp, page));
         }
         let mut buf = disk.buffer(run.len()).await?;
         buf.set_len(run.len());
         buf.copy_from_slice(&run);
-        let (_, written) = disk.write(file, offset, buf).await;
-        written?;
-        offset += run.len() as u64;
+        disk.write(file, first * PAGE_BYTES as u64, buf).await.1?;
     }
+    Ok(())
 }
 
 impl<F: Clone + Send + Sync + 'static> Sidecar<F> {
@@ -152,14 +160,52 @@ impl<F: Clone + Send + Sync + 'static> Sidecar<F> {
         Ok(page)
     }
 
+    /// The number of the first page behind the part sizes.
+    fn end(&self) -> u64 {
+        1 + self.blocks.div_ceil(SUMS_PER_PAGE) + u64::from(self.parts).div_ceil(PARTS_PER_PAGE)
+    }
+
+    /// Writes pages of an index. They are not synced.
+    pub(crate) async fn write_index<D: Disk<File = F>>(
+        &self,
+        disk: &D,
+        stamp: u32,
+        pages: impl Iterator<Item = (u64, Vec<u8>)>,
+    ) -> Result<(), StoreError> {
+        let file = disk.reopen(&self.path, false).await?;
+        write_pages(disk, &file, stamp, pages.map(|(number, page)| (self.end() + number, page))).await
+    }
+
+    /// Reads `count` pages of an index. `None` if one of them is missing, damaged, or has another stamp.
+    pub(crate) async fn read_index<D: Disk<File = F>>(
+        &self,
+        disk: &D,
+        stamp: u32,
+        first: u64,
+        count: usize,
+    ) -> Option<Vec<Vec<u8>>> {
+        self.read_pages(disk, stamp, self.end() + first, count).await.ok()
+    }
+
     async fn read_page<D: Disk<File = F>>(&self, disk: &D, number: u64) -> Result<Vec<u8>, StoreError> {
-        let offset = number.checked_mul(PAGE_BYTES as u64).ok_or_else(|| self.error("page number"))?;
-        let bytes = object::read_full(disk, &self.file, offset, PAGE_BYTES).await?;
-        let (content, sum) = bytes.split_last_chunk::<4>().ok_or_else(|| self.error("page"))?;
-        if bytes.len() != PAGE_BYTES || page_sum(number, content) != u32::from_le_bytes(*sum) {
-            return Err(self.error("page of the file beside the object"));
-        }
-        Ok(content.to_vec())
+        Ok(self.read_pages(disk, 0, number, 1).await?.pop().unwrap_or_default())
+    }
+
+    async fn read_pages<D: Disk<File = F>>(
+        &self,
+        disk: &D,
+        stamp: u32,
+        first: u64,
+        count: usize,
+    ) -> Result<Vec<Vec<u8>>, StoreError> {
+        let offset = first.checked_mul(PAGE_BYTES as u64).ok_or_else(|| self.error("page number"))?;
+        let bytes = object::read_full(disk, &self.file, offset, count * PAGE_BYTES).await?;
+        let valid = bytes.as_chunks::<PAGE_BYTES>().0.iter().zip(first..).map_while(|(page, number)| {
+            let (content, sum) = page.split_last_chunk::<4>()?;
+            (page_sum(number, content) ^ stamp == u32::from_le_bytes(*sum)).then(|| content.to_vec())
+        });
+        let pages: Vec<_> = valid.collect();
+        if pages.len() == count { Ok(pages) } else { Err(self.error("page of the file beside the object")) }
     }
 
     fn error(&self, field: &'static str) -> StoreError {

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use weir_types::ChecksumKind;
 use weir_types::checksum::{Checksum, Hasher};
-use weir_types::limits::{CHECKSUM_BLOCKS_INLINE_MAX, IO_BUFFER_BYTES};
+use weir_types::limits::{CHECKSUM_BLOCK_BYTES_MAX, CHECKSUM_BLOCKS_INLINE_MAX, IO_BUFFER_BYTES};
 
 use crate::blocks::{Summer, Sums};
 use crate::record::PART_RUNS_INLINE_MAX;
+use crate::shard_index::Indexing;
 use crate::work::WorkFile;
-use crate::{Disk, Etag, Mountpath, StoreError, lanes, record, sidecar};
+use crate::{Disk, Etag, Mountpath, Object, StoreError, lanes, record, sidecar};
 
 /// Objects up to this size in bytes are written through the page cache, which is faster for small ones.
 const BUFFERED_BYTES_MAX: u64 = 64 << 10;
@@ -61,6 +62,7 @@ pub struct Writer<D: Disk> {
     body: Gathering<D::File>,
     summer: Summer,
     hashers: Vec<(ChecksumKind, Hasher)>,
+    indexing: Indexing<D::File>,
     /// Registers this writer for MD5 hashing in parallel lanes.
     _member: Option<lanes::Member>,
     durability: Durability,
@@ -101,6 +103,7 @@ impl<D: Disk> Writer<D> {
                 body,
                 summer,
                 hashers,
+                indexing: Indexing::Nothing,
                 _member: member,
                 durability,
                 allocated: 0,
@@ -122,7 +125,18 @@ impl<D: Disk> Writer<D> {
             mountpath.written(disk.allocate(work.file(), allocated).await.map_err(StoreError::from))?;
         }
         let body = Gathering::File(work);
-        Ok(Self { disk, mountpath, body, summer, hashers, _member: member, durability, allocated, failed })
+        Ok(Self {
+            disk,
+            mountpath,
+            body,
+            summer,
+            hashers,
+            indexing: Indexing::Nothing,
+            _member: member,
+            durability,
+            allocated,
+            failed,
+        })
     }
 
     /// Appends the whole content of `buf`, ideally [`IO_BUFFER_BYTES`] at a time, and returns the buffer.
@@ -140,6 +154,7 @@ impl<D: Disk> Writer<D> {
         }
         let offset = self.summer.size();
         self.summer.update(&buf);
+        self.indexing.feed(&self.mountpath, offset, &buf);
         let mut md5 = None;
         for (kind, hasher) in &mut self.hashers {
             if *kind == ChecksumKind::Md5 && buf.len() >= lanes::BYTES_MIN {
@@ -179,6 +194,27 @@ impl<D: Disk> Writer<D> {
         };
         self.failed = written.clone().err();
         (buf, written)
+    }
+
+    /// Begins with the blocks of a large tar up to `end`, by sharing its extents. Returns the number of bytes that it
+    /// took; 0 if the file system cannot share. The caller must write the rest, and the end mark last.
+    ///
+    /// Shared bytes are not read, so the new object's only checksum is the crc32c that its blocks give.
+    pub async fn continue_tar(&mut self, old: &Object<D>, end: u64) -> Result<u64, StoreError> {
+        let (Gathering::File(work), Some(file)) = (&self.body, old.file()) else { return Ok(0) };
+        let blocks = end.min(old.size()) / u64::from(CHECKSUM_BLOCK_BYTES_MAX);
+        if blocks <= CHECKSUM_BLOCKS_INLINE_MAX as u64 || !Arc::ptr_eq(old.mountpath(), &self.mountpath) {
+            return Ok(0);
+        }
+        let (mut sums, bytes) = (old.sums().await?, blocks * u64::from(CHECKSUM_BLOCK_BYTES_MAX));
+        let shared = self.disk.clone_range(file, 0, bytes, work.file(), 0).await;
+        if !self.mountpath.written(shared.map_err(StoreError::from))? {
+            return Ok(0);
+        }
+        sums.truncate(blocks as usize);
+        (self.summer, self.indexing) = (Summer::after(sums), Indexing::Appended);
+        self.hashers.clear();
+        Ok(bytes)
     }
 
     /// Bytes written so far. If there is a work file, all of them can be read from [`file`](Self::file).
@@ -230,7 +266,16 @@ impl<D: Disk> Writer<D> {
                 Body::File(work)
             }
         };
-        Prepared::new(&self.disk, &self.mountpath, body, sums, checksums, parts, self.durability).await
+        let mut prepared =
+            Prepared::new(&self.disk, &self.mountpath, body, sums, checksums, parts, self.durability).await?;
+        if matches!(self.indexing, Indexing::Appended) {
+            prepared.checksums = prepared.checksum(ChecksumKind::Crc32c).into_iter().collect();
+        }
+        if prepared.beside.is_some() {
+            // Boxed: only large objects come here, and each connection would hold the state of the future.
+            self.mountpath.written(Box::pin(self.indexing.finish(&self.disk, &prepared)).await)?;
+        }
+        Ok(prepared)
     }
 }
 

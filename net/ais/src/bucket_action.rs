@@ -27,6 +27,8 @@ pub enum BucketGet {
     ListObjects(LsoMsg),
     /// Count objects and add up their sizes.
     Summary(SummaryMsg),
+    /// Count the shards that have an index.
+    ShardSummary(SummaryMsg),
     /// Not implemented.
     Unsupported(Unsupported),
 }
@@ -39,7 +41,8 @@ impl BucketGet {
         let (value, named) = (msg.value()?, !path.is_empty());
         Ok(match msg.action.as_str() {
             "summary-bck" => Self::Summary(SummaryMsg::read(&value)?),
-            "summary-shard" | "show-inventory" => Self::Unsupported(Unsupported::new(msg.action, "bucket")),
+            "summary-shard" => Self::ShardSummary(SummaryMsg::read(&value)?),
+            "show-inventory" => Self::Unsupported(Unsupported::new(msg.action, "bucket")),
             "list" if value.is_null() => Self::ListBuckets { name: one_name(path, msg.name)? },
             "list" if named => Self::ListObjects(LsoMsg::read(&value)?),
             "list" => return Err(AisError::Bad("list-objects: expected a bucket name".into())),
@@ -77,6 +80,11 @@ pub enum BucketPost {
     MakeCopies(u8),
     /// Bring the replicas of all objects where they belong.
     Encode,
+    /// Build the indexes that shards lack.
+    IndexShards {
+        /// The prefix of the shards.
+        prefix: String,
+    },
     /// Not implemented.
     Unsupported(Unsupported),
 }
@@ -100,7 +108,10 @@ impl BucketPost {
             "make-n-copies" => Self::MakeCopies(copies(&msg.value()?)?),
             "prefetch-listrange" => Self::Prefetch(Box::new(prefetch(&msg.value()?, bucket)?)),
             "ec-encode" => Self::Encode,
-            "rechunk" | "index-shard" | "create-inventory" => {
+            "index-shard" => Self::IndexShards {
+                prefix: Fields::of(&msg.value()?, "message of index-shard")?.text("prefix")?.to_owned(),
+            },
+            "rechunk" | "create-inventory" => {
                 Self::Unsupported(Unsupported::new(msg.action, bucket.to_string()))
             }
             "etl-bck" => {

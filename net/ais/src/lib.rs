@@ -85,7 +85,7 @@ pub use shapes::{
 };
 pub use sort::{SortOp, SortSpec};
 pub use sort_info::{SortEnd, SortInfo};
-pub use summary::{BucketSummary, ObjectCount, ObjectSize, SummaryMsg, TotalSize};
+pub use summary::{BucketSummary, ObjectCount, ObjectSize, ShardSummary, SummaryMsg, TotalSize};
 pub use times::rfc3339;
 pub use users::{KeyJson, KeyOrder, NewKeyJson, Right, UserJson, UsersOp, UsersOrder, rights, rules};
 

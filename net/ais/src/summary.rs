@@ -33,6 +33,40 @@ impl SummaryMsg {
     }
 }
 
+/// The tars of a bucket, and those with an index, which AIS calls shards. No index of Weir is stale, and an invalid one
+/// counts as missing.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ShardSummary {
+    #[serde(with = "number_text")]
+    tar_objs: u64,
+    #[serde(with = "number_text")]
+    tar_size: u64,
+    #[serde(with = "number_text")]
+    shards: u64,
+    #[serde(with = "number_text")]
+    shard_size: u64,
+    #[serde(with = "number_text")]
+    archived_objs: u64,
+    #[serde(with = "number_text")]
+    stale_indexes: u64,
+    #[serde(with = "number_text")]
+    invalid_indexes: u64,
+}
+
+impl ShardSummary {
+    /// Counts a tar, with the number of files in its index if it has one.
+    pub fn add(&mut self, bytes: u64, files: Option<u64>) {
+        self.tar_objs += 1;
+        self.tar_size += bytes;
+        if let Some(files) = files {
+            self.shards += 1;
+            self.shard_size += bytes;
+            self.archived_objs += files;
+        }
+    }
+}
+
 /// One bucket's summary. The groups keep the names of AIS's embedded structures.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BucketSummary {

@@ -117,7 +117,6 @@ fn calls_are_served_as_documented() {
 #[test]
 fn refusals_are_answered_as_documented() {
     check("Refused AIS calls", Outcome::Refused);
-    check("Refused AIS calls on datasets", Outcome::Refused);
 }
 
 /// The quoted texts before a match arrow, which are patterns of names.

@@ -291,3 +291,78 @@ fn members_are_listed() {
         assert_eq!(got, expected, "pages of {page_size}");
     }
 }
+
+/// The first file below `dir` whose path fits a pattern of find(1).
+fn stored(dir: &Path, pattern: &str) -> std::path::PathBuf {
+    dir.join(run("find", &[".", "-type", "f", "-path", pattern], dir).lines().next().unwrap())
+}
+
+#[test]
+fn the_index_of_a_large_tar_is_stored_and_rebuilt() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    let mut cluster = Cluster::start(dir, 1, 1, false);
+    cluster.create(0, "b");
+    for (name, size) in [("first", 10), ("large", 9 << 20), ("last", 5000)] {
+        fs::write(dir.join(name), content(1, size)).unwrap();
+    }
+    run("tar", &["-cf", "s.tar", "first", "large", "last"], dir);
+    let tar = fs::read(dir.join("s.tar")).unwrap();
+    store(&cluster, "b/s.tar", &tar);
+    let (object, sidecar) = (stored(dir, "*%ob/s.tar"), stored(dir, "*%ck/*"));
+    let indexed = fs::read(&sidecar).unwrap();
+    let restart_with = |cluster: &mut Cluster, file: &Path, bytes: &[u8]| {
+        cluster.nodes[1].kill();
+        fs::write(file, bytes).unwrap();
+        cluster.nodes[1].start();
+        cluster.agreed(None);
+    };
+    let reads = |cluster: &Cluster| {
+        let get =
+            |member: &str| follow(cluster, &format!("GET /v1/objects/b/s.tar?archpath={member}"), &[], b"");
+        assert!(get("last").body == content(1, 5000));
+        assert_eq!(get("none").status, 404);
+    };
+    let files = |cluster: &Cluster| {
+        let ask = |id: &str| {
+            let message = format!(r#"{{"action":"summary-shard","value":{{"uuid":"{id}"}}}}"#);
+            cluster.of(0, "GET /v1/buckets/b?provider=ais", &[], message.as_bytes())
+        };
+        let id = ask("").text();
+        let counted = nodes::until("the summary", || Some(ask(&id)).filter(|answer| answer.status != 202));
+        serde_json::from_slice::<serde_json::Value>(&counted.body).unwrap()["archived-objs"].clone()
+    };
+
+    // No scan could pass this header.
+    restart_with(&mut cluster, &object, &[&[7; 512], &tar[512..]].concat());
+    reads(&cluster);
+    fs::write(&object, &tar).unwrap();
+
+    let mut damaged = indexed.clone();
+    damaged[indexed.len() - 4090] ^= 1;
+    restart_with(&mut cluster, &sidecar, &damaged);
+    reads(&cluster);
+    assert!(fs::read(&sidecar).unwrap() == indexed);
+
+    // Earlier versions wrote only the head and the block checksums.
+    restart_with(&mut cluster, &sidecar, &indexed[..8192]);
+    assert_eq!(files(&cluster), "0");
+    let job = cluster.of(0, "POST /v1/buckets/b?provider=ais", &[], br#"{"action":"index-shard"}"#);
+    assert_eq!(job.status, 200, "{}", job.text());
+    nodes::until("the index", || (files(&cluster) == "3").then_some(()));
+}
+
+#[test]
+fn a_member_is_added_to_a_tar_without_its_last_filling() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), 1, 1, false);
+    cluster.create(0, "b");
+    fs::write(dir.path().join("old"), "abc").unwrap();
+    store(&cluster, "b/s.tar", &run("tar", &["-c", "old"], dir.path()).as_bytes()[..515]);
+    assert_eq!(follow(&cluster, "PUT /v1/objects/b/s.tar?archpath=new", &["Ais-Pine: 1"], b"de").status, 200);
+    let grown = follow(&cluster, "GET /v1/objects/b/s.tar", &[], b"").body;
+    assert_eq!(
+        members(&grown, ".tar", dir.path()),
+        [("old".into(), b"abc".to_vec()), ("new".into(), b"de".to_vec())]
+    );
+}

@@ -45,3 +45,13 @@ pub(super) fn at(operation: &'static str, path: &DiskPath, e: &io::Error) -> Dis
         None => DiskError::at(operation, path, DiskErrorKind::Io),
     }
 }
+
+/// Makes a call that io_uring lacks, and that may take long, on a thread of its own.
+pub(super) async fn on_thread(
+    name: &str,
+    call: impl FnOnce() -> io::Result<()> + Send + 'static,
+) -> io::Result<()> {
+    let (tell, done) = futures_channel::oneshot::channel();
+    std::thread::Builder::new().name(name.into()).spawn(move || drop(tell.send(call())))?;
+    done.await.unwrap_or_else(|_| Err(io::Error::from_raw_os_error(libc::EIO)))
+}

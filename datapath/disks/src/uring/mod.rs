@@ -13,7 +13,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use futures_channel::oneshot;
 use weir_ring::{Buf, DiskRing, Fd, Handle, sys};
 use weir_store::{Access, DirEntry, Disk, DiskError, DiskErrorKind, DiskPath, EntryKind, FileStat, Space};
 use weir_types::limits;
@@ -26,7 +25,7 @@ mod calls;
 mod file;
 mod open;
 
-use calls::{at, c_name, file_stat, write_now};
+use calls::{at, c_name, file_stat, on_thread, write_now};
 pub use file::RingFile;
 pub use file::{Residency, RingBuf};
 
@@ -360,18 +359,10 @@ impl Disk for RingDisk {
     }
 
     async fn sync_all(&self) -> Result<(), DiskError> {
-        // io_uring has no syncfs, and the call may take long: a separate thread makes it.
-        let failed = |e: &io::Error| at("sync_all", &DiskPath::root(), e);
         let root = self.0.root.clone();
-        let (tell, done) = oneshot::channel();
-        let spawned = std::thread::Builder::new()
-            .name("syncfs".into())
-            .spawn(move || drop(tell.send(sys::syncfs(&root))));
-        spawned.map_err(|e| failed(&e))?;
-        match done.await {
-            Ok(done) => done.map_err(|e| failed(&e)),
-            Err(_) => Err(DiskError::at("sync_all", &DiskPath::root(), DiskErrorKind::Io)),
-        }
+        on_thread("syncfs", move || sys::syncfs(&root))
+            .await
+            .map_err(|e| at("sync_all", &DiskPath::root(), &e))
     }
 
     async fn xattr_get(&self, file: &RingFile, name: &str) -> Result<Option<Vec<u8>>, DiskError> {
@@ -401,7 +392,13 @@ impl Disk for RingDisk {
         to: &RingFile,
         to_at: u64,
     ) -> Result<bool, DiskError> {
-        match sys::clone_range(from.fd(), offset, len, to.fd(), to_at) {
+        let (source, target) = (from.fd().clone(), to.fd().clone());
+        let share = move || sys::clone_range(&source, offset, len, &target, to_at);
+        let shared = match self.0.role {
+            Role::Shard { .. } => self.call(|_| on_thread("reflink", share)).await,
+            Role::Background | Role::Committer => share(),
+        };
+        match shared {
             Ok(()) => Ok(true),
             Err(e)
                 if matches!(

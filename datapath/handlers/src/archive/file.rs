@@ -1,6 +1,6 @@
 //! Writes a shard, or the bytes of several objects, to a work file, and commits it.
 //!
-//! An archive that grows is written anew and replaces the old one when it is complete. So readers and crashes meet
+//! An archive that grows is a new file that replaces the old one when it is complete. So readers and crashes meet
 //! either of them whole.
 
 use std::rc::Rc;
@@ -96,13 +96,18 @@ impl ArchiveFile {
         if matches!(self.form, Layout::Zip(_)) {
             let directory = old.archive.directory().await?;
             let (directory, members) = directory.ok_or(StoreError::GivenUp("the zip archive cannot grow"))?;
-            self.copy_bytes(&old.whole, old.end).await?;
+            self.copy_bytes(old, 0).await?;
             self.form = Layout::Zip(Box::new(zip::Writer::resume(old.end, directory, members)));
             return Ok(());
         }
         self.form = Layout::Tar(old.dialect);
         let Some(unpacked) = old.archive.unpacked(old.end) else {
-            return Ok(self.copy_bytes(&old.whole, old.end).await?);
+            // An origin needs the checksums of all bytes.
+            let shared = match old.whole.record().remote {
+                None => self.file.writer.continue_tar(&old.archive.opened.object, old.end).await?,
+                Some(_) => 0,
+            };
+            return Ok(self.copy_bytes(old, shared).await?);
         };
         let mut reader = unpacked.reader(shard)?;
         while let Some(piece) = reader.next().await? {
@@ -111,10 +116,15 @@ impl ArchiveFile {
         Ok(())
     }
 
-    /// Copies the first `len` bytes of an object.
-    async fn copy_bytes(&mut self, from: &Whole<'_>, len: u64) -> Result<(), Failure> {
-        let range = ByteRange { start: 0, len: len.min(from.record().size) };
-        from.read(range, async |piece, bytes| self.write(piece.get(bytes).unwrap_or_default()).await).await
+    /// Copies an archive from `start` to the end of its members.
+    async fn copy_bytes(&mut self, old: &Old<'_>, start: u64) -> Result<(), Failure> {
+        let stop = old.end.min(old.bytes());
+        let range = ByteRange { start, len: stop - start };
+        old.whole
+            .read(range, async |piece, bytes| self.write(piece.get(bytes).unwrap_or_default()).await)
+            .await?;
+        // Some programs leave out the filling behind the last member.
+        self.write(&vec![0; (old.end - stop) as usize]).await
     }
 
     /// The form of the file's records. `None` if it has none.

@@ -1,8 +1,7 @@
 //! Lists the files of an archive by name, as listings show them.
 
 use futures_channel::oneshot;
-use weir_archive::Kind;
-use weir_shard::Shard;
+use weir_archive::Entry;
 use weir_store::StoreError;
 
 use super::{Archive, MemberError, on_thread};
@@ -16,23 +15,18 @@ type File = (Vec<u8>, u64);
 impl Archive {
     /// The files in the order of their names, from number `first` on and at most `most` of them, as
     /// [`encode`] writes them.
-    pub(crate) async fn files(
-        &self,
-        shard: &Shard,
-        first: u64,
-        most: Option<u64>,
-    ) -> Result<Vec<u8>, MemberError> {
-        self.members.all().await?;
+    pub(crate) async fn files(&self, first: u64, most: Option<u64>) -> Result<Vec<u8>, MemberError> {
+        self.all().await?;
         let (mut files, mut at) = (Vec::<File>::new(), 0);
         while at < self.members.index().len() {
             {
                 let index = self.members.index();
                 let entries = (at..at + STEP).filter_map(|number| index.get(number));
-                let of_files = entries.filter(|entry| matches!(entry.kind, Kind::File | Kind::Deflated));
+                let of_files = entries.filter(Entry::is_file);
                 files.extend(of_files.map(|entry| (entry.name.to_vec(), entry.size)));
             }
             at += STEP;
-            shard.handle.yield_now().await;
+            self.shard.handle.yield_now().await;
         }
         let cut = move |mut files: Vec<File>| {
             files.sort();

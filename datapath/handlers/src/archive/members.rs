@@ -1,8 +1,8 @@
 //! Finds the members of an archive once for all who ask.
 //!
-//! One task reads the archive's headers and fills the index. A request gets its member as soon as the task has
-//! come by it. The index stays with the open object, so later requests read no header at all. Small members are
-//! read on the way, so that each gets a checksum; the content of large ones is left out.
+//! A large archive has a stored index, in which one read finds a member. Otherwise one task reads the archive's headers,
+//! fills an index in memory, and stores it. A request gets its member as soon as the task has come by it. The task reads
+//! small members on the way, so that each gets a checksum.
 
 use std::any::Any;
 use std::cell::{Cell, Ref, RefCell};
@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use weir_archive::pages::Head;
 use weir_archive::zip::{Directory, DirectoryReader, TAIL_BYTES_MAX};
 use weir_archive::{ArchiveError, Codec, Entry, Format, Index, Scanner};
 use weir_shard::object::get;
@@ -27,6 +28,9 @@ const TURN_TICK: Duration = Duration::from_millis(5);
 /// The members of one archive, as far as they are known.
 pub(crate) struct Members {
     format: Format,
+    stored: Cell<Option<Head>>,
+    /// Whether a task has begun to fill `index`.
+    has_task: Cell<bool>,
     index: RefCell<Index>,
     /// Set when all members are known, or when no further ones can be.
     ///
@@ -71,28 +75,47 @@ impl From<MemberError> for ScanError {
 }
 
 impl Members {
-    /// The members of an open archive. Begins to find them if nobody has.
-    pub(super) fn of(shard: &Rc<Shard>, opened: &Rc<Opened>, format: Format) -> Result<Rc<Self>, Failure> {
-        let known: Option<Rc<dyn Any>> = opened.derived.borrow().clone().map(|known| known as _);
-        if let Some(known) = known.and_then(|known| known.downcast::<Self>().ok())
-            && known.format == format
-        {
-            return Ok(known);
-        }
-        let members = Rc::new(Self {
-            format,
-            index: RefCell::new(Index::new(limits::SHARD_INDEX_BYTES_MAX)),
-            ended: RefCell::default(),
-            waiting: RefCell::default(),
+    /// The members of an open archive.
+    pub(super) async fn of(shard: &Shard, opened: &Rc<Opened>, format: Format) -> Rc<Self> {
+        let known = || {
+            let known: Rc<dyn Any> = opened.derived.borrow().clone()?;
+            known.downcast::<Self>().ok().filter(|known| known.format == format)
+        };
+        let members = known().unwrap_or_else(|| {
+            let members = Rc::new(Self {
+                format,
+                stored: Cell::new(None),
+                has_task: Cell::new(false),
+                index: RefCell::new(Index::new(limits::SHARD_INDEX_BYTES_MAX)),
+                ended: RefCell::default(),
+                waiting: RefCell::default(),
+            });
+            *opened.derived.borrow_mut() = Some(members.clone());
+            opened::keep_derived(shard, opened);
+            members
         });
-        *opened.derived.borrow_mut() = Some(members.clone());
-        opened::keep_derived(shard, opened);
-        let scan = Scan { shard: shard.clone(), opened: opened.clone(), members: members.clone() };
+        if members.stored.get().is_none() && !members.has_task.get() {
+            members.stored.set(opened.object.index_head(format).await);
+        }
+        members
+    }
+
+    /// The head of the stored index.
+    pub(super) fn stored(&self) -> Option<Head> {
+        self.stored.get()
+    }
+
+    /// Starts the task that fills the index in memory, if nobody has.
+    fn fill(self: &Rc<Self>, shard: &Rc<Shard>, opened: &Rc<Opened>) -> Result<(), Failure> {
+        if self.has_task.replace(true) {
+            return Ok(());
+        }
+        let scan = Scan { shard: shard.clone(), opened: opened.clone(), members: self.clone() };
         if shard.handle.spawn(scan.run()).is_err() {
             opened.derived.take();
             return Err(Failure::Overloaded("no room for another task"));
         }
-        Ok(members)
+        Ok(())
     }
 
     pub(super) fn format(&self) -> Format {
@@ -106,8 +129,20 @@ impl Members {
 
     /// Waits until the member `path` is found, or until it is certain that there is none. A number is the place of a
     /// record.
-    pub(super) async fn find(&self, path: &str) -> Result<Entry<'static>, MemberError> {
+    pub(super) async fn find(
+        self: &Rc<Self>,
+        shard: &Rc<Shard>,
+        opened: &Rc<Opened>,
+        path: &str,
+    ) -> Result<Entry<'static>, MemberError> {
         let place: Option<usize> = self.format.records().and_then(|_| path.parse().ok());
+        if let Some(head) = self.stored.get().filter(|_| place.is_none() && self.ended.borrow().is_none()) {
+            match opened.object.find_member(self.format, head, path.as_bytes()).await {
+                Some(found) => return found.ok_or(MemberError::Missing),
+                None => self.stored.set(None),
+            }
+        }
+        self.fill(shard, opened)?;
         poll_fn(|cx| {
             let index = self.index.borrow();
             let number = place.or_else(|| index.find(path.as_bytes()));
@@ -120,7 +155,12 @@ impl Members {
     }
 
     /// Waits until all members are known. Returns where the end mark of a tar begins.
-    pub(super) async fn all(&self) -> Result<u64, MemberError> {
+    pub(super) async fn all(
+        self: &Rc<Self>,
+        shard: &Rc<Shard>,
+        opened: &Rc<Opened>,
+    ) -> Result<u64, MemberError> {
+        self.fill(shard, opened)?;
         poll_fn(|cx| self.poll_ended(cx.waker())).await
     }
 
@@ -188,10 +228,9 @@ impl Drop for Turn {
 impl Scan {
     async fn run(self) {
         let _turn = Turn::take(&self.shard).await;
-        let ended = match (self.members.format, self.members.format.codec()) {
-            (Format::Zip, _) => self.zip().await,
-            (_, Some(codec)) => self.packed(codec).await,
-            (_, None) => self.plain().await,
+        let ended = match self.load().await {
+            Some(end) => Ok(end),
+            None => self.scan().await,
         };
         self.members.index.borrow_mut().shrink();
         let is_final = !matches!(ended, Err(ScanError::Store(_)));
@@ -202,6 +241,30 @@ impl Scan {
             // The next request tries again.
             self.opened.derived.take();
         }
+    }
+
+    /// Takes the members from the stored index.
+    async fn load(&self) -> Option<u64> {
+        let (object, format) = (&self.opened.object, self.members.format);
+        let head = self.members.stored.get()?;
+        self.members
+            .index
+            .replace(object.load_index(format, head, Index::new(limits::SHARD_INDEX_BYTES_MAX)).await?);
+        Some(head.end)
+    }
+
+    /// Takes the members from the archive, and stores their index.
+    async fn scan(&self) -> Result<u64, ScanError> {
+        let end = match (self.members.format, self.members.format.codec()) {
+            (Format::Zip, _) => self.zip().await?,
+            (_, Some(codec)) => self.packed(codec).await?,
+            (_, None) => self.plain().await?,
+        };
+        let object = &self.opened.object;
+        if let Err(error) = object.store_index(self.members.format, &self.members.index, end).await {
+            tracing::debug!("the index of {} is not stored: {error}", object.name());
+        }
+        Ok(end)
     }
 
     async fn plain(&self) -> Result<u64, ScanError> {

@@ -53,6 +53,7 @@ impl From<StoreError> for MemberError {
 
 /// An open archive.
 pub(crate) struct Archive {
+    shard: Rc<Shard>,
     opened: Rc<Opened>,
     again: bool,
     members: Rc<Members>,
@@ -72,8 +73,8 @@ pub(crate) async fn open(shard: &Rc<Shard>, place: &Place, mime: &str) -> Result
             magic.ok_or_else(|| ArchiveError::Unrecognized { name: name.into() })?
         }
     };
-    let members = Members::of(shard, &opened, format)?;
-    Ok(Archive { opened, again, members })
+    let members = Members::of(shard, &opened, format).await;
+    Ok(Archive { shard: shard.clone(), opened, again, members })
 }
 
 /// Opens an object, or a range of it. `wanted` gets the size of the object and returns the range.
@@ -126,9 +127,24 @@ pub(crate) fn version_of(record: &Record) -> String {
 }
 
 impl Archive {
+    /// Waits until all members are in memory. Returns where the end mark of a tar begins.
+    async fn all(&self) -> Result<u64, MemberError> {
+        self.members.all(&self.shard, &self.opened).await
+    }
+
+    /// The number of its files. `None` if the archive is large and has no stored index.
+    pub(crate) async fn indexed_files(&self) -> Result<Option<u64>, MemberError> {
+        if self.opened.object.may_have_index() {
+            let head = self.opened.object.index_head(self.members.format()).await;
+            return Ok(head.filter(|head| head.has_members()).map(|head| head.files));
+        }
+        self.all().await?;
+        Ok(Some(self.members.index().entries().filter(Entry::is_file).count() as u64))
+    }
+
     /// Finds a member that can be read.
     pub(crate) async fn find(&self, path: &str) -> Result<Entry<'static>, MemberError> {
-        let entry = self.members.find(path).await?;
+        let entry = self.members.find(&self.shard, &self.opened, path).await?;
         match entry.kind {
             Kind::File | Kind::Deflated => Ok(entry),
             Kind::Directory | Kind::Global => Err(MemberError::Missing),
@@ -139,10 +155,12 @@ impl Archive {
         }
     }
 
-    /// Waits until all members are known. Returns where the end mark of a tar begins, and how it stores long
-    /// names.
+    /// Where the end mark of a tar begins, and how it stores long names.
     pub(crate) async fn end(&self) -> Result<(u64, Dialect), MemberError> {
-        let end = self.members.all().await?;
+        let end = match self.members.stored() {
+            Some(head) => head.end,
+            None => self.all().await?,
+        };
         let first = bytes_of(&self.opened, ByteRange { start: 0, len: BLOCK_BYTES }).await?;
         let is_gnu = first.get(257..265) == Some(b"ustar  \0");
         Ok((end, if is_gnu { Dialect::Gnu } else { Dialect::Pax }))
@@ -159,7 +177,7 @@ impl Archive {
     /// The directory of a zip archive: its bytes and the number of its members. `None` if the archive cannot grow,
     /// because something precedes it or its directory is too long.
     pub(crate) async fn directory(&self) -> Result<Option<(Vec<u8>, u64)>, MemberError> {
-        self.members.all().await?;
+        self.all().await?;
         let size = self.opened.object.size();
         let len = size.min(zip::TAIL_BYTES_MAX);
         let tail = bytes_of(&self.opened, ByteRange { start: size - len, len }).await?;
@@ -174,7 +192,7 @@ impl Archive {
     /// The files from number `first` on, in the order of the archive, as [`weir_archive::listed`] reads them. Empty
     /// if there are no more.
     pub(crate) async fn entries(&self, first: u64, most: Option<u64>) -> Result<Vec<u8>, MemberError> {
-        self.members.all().await?;
+        self.all().await?;
         let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
         let (first, most) = (number(first), most.map_or(usize::MAX, number));
         let version = version_of(self.opened.object.record());

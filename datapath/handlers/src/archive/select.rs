@@ -29,7 +29,7 @@ impl Archive {
             let what = "records have no headers for a tar: ask for one record by its number";
             return Err(ArchiveError::Unsupported(what).into());
         }
-        self.members.all().await?;
+        self.all().await?;
         let index = self.members.index();
         let (mut ranges, mut numbers, mut bytes) = (Vec::<ByteRange>::new(), Vec::new(), END_BYTES as u64);
         // Global headers that stand before a chosen member belong to it.
@@ -38,7 +38,7 @@ impl Archive {
             let end = entry.data + entry.size + tar::padding(entry.size);
             let range = ByteRange { start: entry.header, len: end - entry.header };
             if self.members.format() == Format::Zip {
-                if matches!(entry.kind, Kind::File | Kind::Deflated) && pattern.fits(entry.name) {
+                if entry.is_file() && pattern.fits(entry.name) {
                     numbers.push(number);
                     bytes += header_of(entry.name, entry.size).len() as u64;
                     bytes += entry.size + tar::padding(entry.size);

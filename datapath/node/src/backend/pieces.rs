@@ -32,6 +32,7 @@ pub(super) async fn read(
         ReadWhat::Content => ReadPart::Content,
         ReadWhat::Size => ReadPart::Size,
         ReadWhat::Members => ReadPart::Members,
+        ReadWhat::Indexed => ReadPart::Indexed,
     };
     let task = ReadTask { pieces: call.pieces, what, done };
     node.give(Inbound::Work(Box::new(move |shard| weir_handlers::read(shard, task))))?;

@@ -4,7 +4,7 @@
 //! not need: see [`Scanner::skippable`].
 
 use crc_fast::{CrcAlgorithm::Crc32Iscsi, Digest};
-use weir_types::limits::{MEMBER_CHECKED_BYTES_MAX, MEMBER_HEADERS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
+use weir_types::limits::{MEMBER_CHECKED_BYTES_MAX, MEMBER_HEADERS_BYTES_MAX};
 
 use super::BLOCK_BYTES;
 use super::header::{self, Block, Pax};
@@ -186,9 +186,6 @@ impl Scanner {
     fn begin(&mut self, kind: Kind, size: u64, index: &mut Index) -> Result<(), ArchiveError> {
         let Pax { name, .. } = std::mem::take(&mut self.next);
         let (name, header) = (name.unwrap_or_default(), self.first.take().unwrap_or(self.at));
-        if name.len() > MEMBER_NAME_BYTES_MAX {
-            return Err(ArchiveError::LongName { got: name.len(), at: header });
-        }
         let (data, packed) = (self.at, size);
         let expected = data.checked_add(size).ok_or_else(|| self.damaged("a size is too large"))?;
         if let Some(end) = self.total.filter(|total| expected > *total) {

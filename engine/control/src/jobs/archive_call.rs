@@ -58,6 +58,8 @@ pub enum ReadWhat {
     Size,
     /// The members of an archive, in its order: see [`weir_archive::listed`]. The range of the piece counts members.
     Members,
+    /// The number of files in the index of an archive, as 8 bytes, little-endian. Empty if it lacks its index.
+    Indexed,
 }
 
 /// Why a piece was not read.

@@ -17,6 +17,7 @@
 //! | `archive` | puts objects into one archive |
 //! | `archive_call` | the requests of such jobs to the node's shards |
 //! | `archive_names` | the names that a selection stands for |
+//! | `index_shards` | builds the indexes that shards lack |
 //! | `origin_names` | lists a remote bucket once for all targets |
 //! | `shared_listing` | keeps the pages of such a listing |
 //! | `room` | frees space for a job that fills the disks |
@@ -41,6 +42,7 @@ mod cleanup;
 mod copy;
 mod download;
 mod evict;
+mod index_shards;
 mod mirror;
 mod origin_names;
 mod parts;

@@ -17,8 +17,8 @@ use super::download::Downloads;
 use super::protection::Underprotected;
 use super::shared_listing::Listings;
 use super::{
-    archive, cleanup, copy, download, evict, mirror, prefetch, promote, rebalance, remove, resilver,
-    sync_replicas,
+    archive, cleanup, copy, download, evict, index_shards, mirror, prefetch, promote, rebalance, remove,
+    resilver, sync_replicas,
 };
 use crate::ControlError;
 use crate::core::Core;
@@ -237,6 +237,9 @@ impl Core {
                 JobOrder::Rebalance { version } => rebalance::run(self, job, *version, progress).await,
                 JobOrder::EvictCold { buckets } => evict::copies(self, buckets, progress).await,
                 JobOrder::MakeRoom { .. } => evict::make_room(self, progress).await,
+                JobOrder::IndexShards { bucket, bid, prefix } => {
+                    index_shards::run(self, bucket, *bid, prefix, progress).await
+                }
                 JobOrder::CleanUp => cleanup::clean(self, progress).await,
                 JobOrder::Resilver { .. } => resilver::run(self, progress).await,
                 JobOrder::Promote(order) => promote::files(self, order, &target, progress).await,

@@ -9,6 +9,9 @@ pub const MEMBER_HEADERS_BYTES_MAX: u64 = 1 << 20;
 pub const MEMBER_CHECKED_BYTES_MAX: u64 = super::CHECKSUM_BLOCK_BYTES_MAX as u64;
 /// Memory for the index of one shard, in bytes: about two million members.
 pub const SHARD_INDEX_BYTES_MAX: usize = 128 << 20;
+/// Memory for the indexes of all tars that one disk is receiving, in bytes: about 500,000 members. A tar that finds no
+/// room gets its index at the first read.
+pub const GROWING_INDEXES_BYTES_MAX: usize = 32 << 20;
 /// Longest record of a TFRecord or MessagePack file, in bytes. A record is read as a whole: its length or its fields
 /// are known only then.
 pub const RECORD_BYTES_MAX: u64 = 128 << 20;

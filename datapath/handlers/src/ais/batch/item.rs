@@ -27,6 +27,8 @@ pub(crate) enum Mode {
     Entries,
     /// Their bytes when unpacked. They are compressed archives.
     Unpacked,
+    /// The number of files in their indexes, as 8 bytes. Empty for an archive that lacks its index.
+    Indexed,
 }
 
 impl Mode {
@@ -38,11 +40,12 @@ impl Mode {
             Self::Members => "members",
             Self::Entries => "entries",
             Self::Unpacked => "unpacked",
+            Self::Indexed => "indexed",
         }
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let all = [Self::Content, Self::Sizes, Self::Members, Self::Entries, Self::Unpacked];
+        let all = [Self::Content, Self::Sizes, Self::Members, Self::Entries, Self::Unpacked, Self::Indexed];
         all.into_iter().find(|mode| mode.as_str() == text)
     }
 }
@@ -117,7 +120,7 @@ pub(super) async fn read(
     mode: Mode,
 ) -> Result<Found, Unread> {
     let place = place_of(shard, grant, item).await?;
-    if matches!(mode, Mode::Members | Mode::Entries | Mode::Unpacked) {
+    if !matches!(mode, Mode::Content | Mode::Sizes) {
         return of_archive(shard, place, item, mode).await;
     }
     if mode == Mode::Sizes
@@ -163,7 +166,12 @@ async fn of_archive(shard: &Rc<Shard>, place: Place, item: &BatchItem, mode: Mod
     let archive = archive::open(shard, &place, "").await?;
     let (first, most) = item.range.map_or((0, None), |range| (range.start, range.len));
     if mode == Mode::Members {
-        return Ok(Found::Bytes(archive.files(shard, first, most).await?));
+        return Ok(Found::Bytes(archive.files(first, most).await?));
+    }
+    if mode == Mode::Indexed {
+        return Ok(Found::Bytes(
+            archive.indexed_files().await?.into_iter().flat_map(u64::to_le_bytes).collect(),
+        ));
     }
     if mode == Mode::Entries {
         return Ok(Found::Bytes(archive.entries(first, most).await?));

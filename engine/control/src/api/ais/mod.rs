@@ -20,6 +20,7 @@ mod node;
 mod others;
 mod prefetch;
 mod promote;
+mod shards;
 mod sort;
 mod summary;
 
@@ -128,6 +129,9 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
             BucketGet::ListBuckets { name } => bucket::list(core, &query, name, asked).await,
             BucketGet::ListObjects(msg) => list::objects(core, &query_behind(core, query)?, msg, asked).await,
             BucketGet::Summary(msg) => summary::answer(core, &query_behind(core, query)?, msg, asked).await,
+            BucketGet::ShardSummary(msg) => {
+                shards::summarize(core, &query_behind(core, query)?, msg, asked).await
+            }
             BucketGet::Unsupported(what) => Err(what.into()),
         },
         AisOp::BucketHead { bucket, dont_add, presence, summary } => match summary {
@@ -145,6 +149,7 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
                 BucketPost::Transform(order) => etl::begin(core, *order, asked).await,
                 BucketPost::Prefetch(order) => prefetch::begin(core, *order, asked).await,
                 BucketPost::MakeCopies(copies) => mirror::make_copies(core, from, copies, asked).await,
+                BucketPost::IndexShards { prefix } => shards::index(core, from, prefix, asked).await,
                 BucketPost::Encode => {
                     on_bucket(asked, Access::PATCH, &from)?;
                     mirror::encode(core, &from).await

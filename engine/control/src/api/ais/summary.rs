@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use futures_util::FutureExt;
 use weir_ais::headers::names;
 use weir_ais::{AisError, BucketQuery, BucketSummary, HeadSummary, SummaryMsg};
 use weir_store::ListQuery;
@@ -13,7 +12,7 @@ use super::{Answer, below, bucket, error, header_json, json, on_cluster};
 use crate::api::Asked;
 use crate::backend::percent;
 use crate::core::Core;
-use crate::sessions::{Outcome, job_id};
+use crate::sessions::{Jobs, Outcome};
 use crate::{ControlError, ControlResponse};
 
 /// Number of entries on one page of an origin's listing.
@@ -31,7 +30,7 @@ pub(super) async fn answer(
         None => on_cluster(asked, Access::LIST_BUCKETS)?,
     }
     if !msg.uuid.is_empty() {
-        return match result(core, &msg.uuid)? {
+        return match outcome(&core.sessions.summaries, "summary-bck", &msg.uuid)? {
             None => Ok(ControlResponse::new(202)),
             Some(summaries) => Ok(json(&summaries)),
         };
@@ -57,7 +56,7 @@ pub(super) async fn head(core: &Arc<Core>, bucket: &Bucket, query: HeadSummary, 
     let info = bucket::seen(core, bucket, false, false).await?;
     let (status, id, summary) = match query.uuid {
         None => (202, start(core, vec![bucket.clone()], query.prefix, query.remote), None),
-        Some(id) => match result(core, &id)? {
+        Some(id) => match outcome(&core.sessions.summaries, "summary-bck", &id)? {
             None => (202, id, None),
             Some(summaries) => (200, id, summaries.into_iter().next()),
         },
@@ -71,12 +70,15 @@ pub(super) async fn head(core: &Arc<Core>, bucket: &Bucket, query: HeadSummary, 
 }
 
 /// The result of a summary; `None` while the count is in progress.
-fn result(core: &Core, id: &str) -> Result<Option<Vec<BucketSummary>>, AisError> {
-    match core.sessions.summaries.get(id) {
-        None => Err(AisError::JobNotFound(format!(
-            "\"summary-bck[{}]\"",
-            id.chars().take(64).collect::<String>()
-        ))),
+pub(super) fn outcome<T: Clone + Send + 'static>(
+    all: &Jobs<T>,
+    kind: &str,
+    id: &str,
+) -> Result<Option<T>, AisError> {
+    match all.get(id) {
+        None => {
+            Err(AisError::JobNotFound(format!("\"{kind}[{}]\"", id.chars().take(64).collect::<String>())))
+        }
         Some(Outcome::Running) => Ok(None),
         Some(Outcome::Done(summaries)) => Ok(Some(summaries)),
         Some(Outcome::Failed(failed)) => Err(error::of(failed)),
@@ -85,20 +87,8 @@ fn result(core: &Core, id: &str) -> Result<Option<Vec<BucketSummary>>, AisError>
 
 /// Starts a summary, and returns the job's ID.
 fn start(core: &Arc<Core>, buckets: Vec<Bucket>, prefix: String, remote: bool) -> String {
-    let id = job_id();
-    core.sessions.summaries.begin(&id);
-    let (core, job) = (core.clone(), id.clone());
-    tokio::spawn(async move {
-        let counted =
-            std::panic::AssertUnwindSafe(count_all(&core, &buckets, &prefix, remote)).catch_unwind().await;
-        let outcome = match counted {
-            Ok(Ok(summaries)) => Outcome::Done(summaries),
-            Ok(Err(e)) => Outcome::Failed(e),
-            Err(_) => Outcome::Failed(ControlError::Thread("the summary panicked".into())),
-        };
-        core.sessions.summaries.end(&job, outcome);
-    });
-    id
+    let own = core.clone();
+    core.sessions.summaries.start(async move { count_all(&own, &buckets, &prefix, remote).await })
 }
 
 async fn count_all(
