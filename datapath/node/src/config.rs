@@ -63,6 +63,8 @@ pub struct NodeConfig {
     /// Whether to send large bodies without copying (SEND_ZC). This helps with network cards that can gather
     /// data. If the kernel copies the data all the same, the shard returns to plain sends.
     pub zero_copy: bool,
+    /// The rack or zone of this target. Protected buckets spread each object over these failure domains.
+    pub domain: String,
     /// How long a stopping node waits for open requests, in seconds.
     pub drain_seconds: u64,
     /// Base domain of virtual-hosted S3 requests (`bucket.<domain>`). If empty, only path-style requests
@@ -118,6 +120,7 @@ impl Default for NodeConfig {
             spin_us: 50,
             buffers: weir_types::limits::IO_BUFFERS,
             zero_copy: false,
+            domain: String::new(),
             drain_seconds: 10,
             s3_domain: String::new(),
             http_proxy: false,

@@ -347,6 +347,7 @@ fn control_config(config: &NodeConfig, cpus: &Cpus) -> Result<ControlConfig, Nod
         }
     };
     Ok(ControlConfig {
+        domain: config.domain.clone(),
         roles: config.role,
         peers,
         gateway: id("gateway_id", &config.gateway_id)?,

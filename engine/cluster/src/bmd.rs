@@ -148,6 +148,23 @@ impl Bmd {
         self.replicas().is_some_and(|replicas| self.get(bucket).is_some_and(|info| replicas.has(info.bid)))
     }
 
+    /// The map version with which owners last changed, if the job walks over a protected bucket. Such a job begins again
+    /// at each change.
+    pub fn owners_version(&self, order: &crate::JobOrder) -> Option<u64> {
+        order.walks().filter(|bucket| self.is_protected(bucket)).and(self.replicas()).map(Replicas::changed)
+    }
+
+    /// The bucket with the slices of `bucket`, if it may have some.
+    pub fn slices(&self, bucket: &Bucket) -> Option<&Bucket> {
+        Some(self.buckets.get_key_value(&Bucket::of_slices(self.get(bucket)?.bid))?.0)
+    }
+
+    /// The bucket whose slices are in `slices`.
+    pub fn sliced(&self, slices: &Bucket) -> Option<&Bucket> {
+        let bid = slices.slices_of()?;
+        self.iter().find(|(_, info)| info.bid == bid).map(|(bucket, _)| bucket)
+    }
+
     /// Replaces the targets of protected buckets.
     pub fn set_replicas(&mut self, replicas: Option<Replicas>) {
         self.replicas = replicas.map(Arc::new);

@@ -211,11 +211,26 @@ impl BucketProps {
 
     /// Number of targets on which each object is stored whole. 1 if the bucket is not protected.
     ///
-    /// `ec.parity_slices` says how many targets may be lost, in AIS as here. AIS also cuts large objects into
-    /// `ec.data_slices` pieces; here every object is stored whole.
+    /// `ec.parity_slices` says how many targets may be lost, in AIS as here.
     pub fn replicas(&self) -> u8 {
         let others = if self.ec.enabled { self.ec.parity_slices } else { 0 };
         u8::try_from(others.saturating_add(1)).unwrap_or(1)
+    }
+
+    /// The slices of an object of this size. `None` if it has whole replicas: it is small, or slices would save no space.
+    pub fn scheme(&self, size: u64) -> Option<weir_types::Scheme> {
+        let (data, parity) =
+            (u8::try_from(self.ec.data_slices).ok()?, u8::try_from(self.ec.parity_slices).ok()?);
+        let scheme = weir_types::Scheme { data, parity };
+        let least = u64::try_from(self.ec.objsize_limit).ok()?.max(weir_types::limits::SLICED_BYTES_MIN);
+        (self.ec.enabled && size >= least && scheme.slices() < usize::from(data) * usize::from(parity))
+            .then_some(scheme)
+    }
+
+    /// Like [`BucketProps::copies_after`], for replicas on other targets.
+    pub fn replicas_after(&self) -> Option<usize> {
+        (self.write_policy.data == WriteMode::Delayed)
+            .then(|| usize::try_from(self.ec.burst_buffer).unwrap_or(0))
     }
 
     /// Maximum number of objects per target whose copies may be pending after the response. `None` means that

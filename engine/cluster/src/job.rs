@@ -7,219 +7,7 @@ use serde::{Deserialize, Serialize};
 use weir_types::Bucket;
 use weir_types::limits::{JOBS_KEPT_MAX, JOBS_RUNNING_MAX};
 
-use crate::{
-    ArchiveOrder, ClusterError, CopyOrder, DownloadOrder, EtlOrder, JobId, NodeId, PrefetchOrder,
-    PromoteOrder, Smap, SortOrder, SortReport,
-};
-
-/// The work of a job. New variants and fields may only be added at the end.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum JobOrder {
-    /// Remove objects of a bucket. For a remote bucket, remove only the cached copies.
-    RemoveObjects {
-        /// The bucket.
-        bucket: Bucket,
-        /// ID of the bucket. A later bucket with the same name has another ID.
-        bid: u64,
-        /// The objects to remove.
-        selection: Selection,
-    },
-    /// Copy objects to another bucket.
-    CopyObjects(Box<CopyOrder>),
-    /// Move every object to its owner according to one version of the map. The job ends as soon as the owners
-    /// change again.
-    Rebalance {
-        /// The map version.
-        version: u64,
-    },
-    /// Evict copies of remote objects from disks above the high watermark.
-    EvictCold {
-        /// The buckets to evict from. An empty list stands for all.
-        buckets: Vec<Bucket>,
-    },
-    /// Remove the leftovers of failed work.
-    CleanUp,
-    /// Move a target's objects to the mountpaths where they belong.
-    Resilver {
-        /// The target.
-        target: NodeId,
-    },
-    /// Create objects from files on the targets' hosts.
-    Promote(Box<PromoteOrder>),
-    /// Create or remove copies of a bucket's objects, until each has as many as the bucket's properties say.
-    MakeCopies {
-        /// The bucket.
-        bucket: Bucket,
-        /// ID of the bucket.
-        bid: u64,
-        /// Whether to read and verify every byte of every copy as well.
-        thorough: bool,
-    },
-    /// Repair the copies on a target that may be out of sync.
-    EvenCopies {
-        /// The target.
-        target: NodeId,
-    },
-    /// Evict objects from a target's disks above the high watermark. Only buckets with `lru.enabled` lose
-    /// objects.
-    MakeRoom {
-        /// The target.
-        target: NodeId,
-    },
-    /// Download objects of a remote bucket.
-    Prefetch(Box<PrefetchOrder>),
-    /// Create objects from URLs.
-    Download(Box<DownloadOrder>),
-    /// Bring the replicas of protected buckets to the targets where they belong. The job ends as soon as these
-    /// change again.
-    SyncReplicas {
-        /// The number of the change that the job follows ([`Replicas::plan`](crate::Replicas::plan)).
-        plan: u64,
-        /// The map version at which the job began. It is set when the job begins.
-        map_version: u64,
-    },
-    /// Put objects into one archive.
-    Archive(Box<ArchiveOrder>),
-    /// Sort the samples of shards into new shards.
-    Sort(Box<SortOrder>),
-    /// Delete objects of a remote bucket at its origin.
-    DeleteAtOrigin {
-        /// The bucket.
-        bucket: Bucket,
-        /// ID of the bucket.
-        bid: u64,
-        /// The objects to delete.
-        selection: Selection,
-    },
-    /// Transform objects into another bucket.
-    Transform(Box<EtlOrder>),
-    /// Build the indexes that shards lack.
-    IndexShards {
-        /// The bucket.
-        bucket: Bucket,
-        /// ID of the bucket.
-        bid: u64,
-        /// The prefix of the shards.
-        prefix: String,
-    },
-}
-
-impl JobOrder {
-    /// AIS's name for this kind of job.
-    pub fn kind(&self) -> &'static str {
-        match self {
-            Self::RemoveObjects { bucket, .. } if bucket.is_remote() => "evict-listrange",
-            Self::RemoveObjects { .. } | Self::DeleteAtOrigin { .. } => "delete-listrange",
-            Self::CopyObjects(order) => order.kind(),
-            Self::Rebalance { .. } => "rebalance",
-            Self::EvictCold { .. } | Self::MakeRoom { .. } => "lru",
-            Self::CleanUp => "cleanup-store",
-            Self::Resilver { .. } => "resilver",
-            Self::Promote(_) => "promote",
-            Self::MakeCopies { thorough: false, .. } => "make-n-copies",
-            Self::MakeCopies { thorough: true, .. } => "scrub",
-            Self::EvenCopies { .. } => "put-copies",
-            Self::Prefetch(order) => order.kind(),
-            Self::Download(_) => "download",
-            Self::Transform(order) => order.kind(),
-            Self::SyncReplicas { .. } => "ec-encode",
-            Self::Archive(_) => "archive",
-            Self::Sort(_) => "dsort",
-            Self::IndexShards { .. } => "index-shard",
-        }
-    }
-
-    /// The number of the change that the job follows, if it syncs replicas.
-    pub fn syncs(&self) -> Option<u64> {
-        match self {
-            Self::SyncReplicas { plan, .. } => Some(*plan),
-            _ => None,
-        }
-    }
-
-    fn forget_names(&mut self) {
-        let selection = match self {
-            Self::RemoveObjects { selection, .. } | Self::DeleteAtOrigin { selection, .. } => selection,
-            Self::CopyObjects(order) => &mut order.selection,
-            Self::Prefetch(order) => &mut order.selection,
-            Self::Download(order) => return order.forget(),
-            Self::Transform(order) => &mut order.copy.selection,
-            Self::Archive(order) => &mut order.selection,
-            Self::Sort(order) => return order.forget(),
-            _ => return,
-        };
-        if let Selection::Names(names) = selection {
-            *names = Vec::new();
-        }
-    }
-
-    /// The map version, if the job is a rebalance.
-    pub fn rebalances(&self) -> Option<u64> {
-        match self {
-            Self::Rebalance { version } => Some(*version),
-            _ => None,
-        }
-    }
-
-    /// The details, if the job copies or transforms objects.
-    pub fn copies(&self) -> Option<&CopyOrder> {
-        match self {
-            Self::CopyObjects(order) => Some(order),
-            Self::Transform(order) => Some(&order.copy),
-            _ => None,
-        }
-    }
-
-    /// The bucket that the job reads and the one that it writes, if it has both.
-    pub fn from_and_to(&self) -> Option<(&Bucket, &Bucket)> {
-        match self {
-            Self::CopyObjects(order) => Some((&order.from, &order.to)),
-            Self::Archive(order) => Some((&order.from, &order.to)),
-            Self::Sort(order) => Some((&order.from, &order.to)),
-            _ => None,
-        }
-    }
-
-    /// The bucket that the job works on, if it is a single one.
-    pub fn bucket(&self) -> Option<&Bucket> {
-        match self {
-            Self::RemoveObjects { bucket, .. }
-            | Self::DeleteAtOrigin { bucket, .. }
-            | Self::IndexShards { bucket, .. }
-            | Self::MakeCopies { bucket, .. } => Some(bucket),
-            Self::CopyObjects(order) => Some(&order.from),
-            Self::Promote(order) => Some(&order.bucket),
-            Self::Prefetch(order) => Some(&order.bucket),
-            Self::Download(order) => Some(&order.bucket),
-            Self::Transform(order) => Some(&order.copy.from),
-            Self::Archive(order) => Some(&order.from),
-            Self::Sort(order) => Some(&order.from),
-            _ => None,
-        }
-    }
-
-    /// The only target that takes part; `None` if all do.
-    pub fn target(&self) -> Option<&NodeId> {
-        match self {
-            Self::Resilver { target } | Self::EvenCopies { target } | Self::MakeRoom { target } => {
-                Some(target)
-            }
-            Self::Promote(order) => order.target.as_ref(),
-            _ => None,
-        }
-    }
-}
-
-/// A selection of objects.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Selection {
-    /// Objects with these names.
-    Names(Vec<String>),
-    /// A template: names with number ranges in braces.
-    Template(String),
-    /// All objects with this prefix.
-    Prefix(String),
-}
+use crate::{ClusterError, JobId, JobOrder, NodeId, Smap, SortReport};
 
 /// A job that the cluster has started. Each target carries out its own part, and resumes it after a restart.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -388,15 +176,23 @@ impl Jobs {
         job.settle(now_ns);
     }
 
+    /// Has a running job begin again, with a part for each of these targets.
+    pub fn restart(&mut self, id: &JobId, targets: impl IntoIterator<Item = NodeId>) {
+        if let Some(job) = self.jobs.get_mut(id).filter(|job| job.runs()) {
+            Arc::make_mut(job).parts = targets.into_iter().map(|target| (target, Part::default())).collect();
+        }
+    }
+
     /// Ends all parts of a target that has left the cluster. Their end time is just after the last event of
-    /// their jobs.
-    pub fn leave(&mut self, target: &NodeId) {
+    /// their jobs. Parts that other targets take over do not end.
+    pub fn leave(&mut self, target: &NodeId, is_taken_over: impl Fn(&Job) -> bool) {
         let ends = |job: &Arc<Job>| {
             let last = job.parts.values().filter_map(|part| part.ended_ns).max().unwrap_or(job.started_ns);
             let runs = job.parts.get(target).is_some_and(|part| part.ended_ns.is_none());
             runs.then(|| (job.id.clone(), last + 1))
         };
-        let concerned: Vec<(JobId, u64)> = self.iter().filter_map(ends).collect();
+        let concerned: Vec<(JobId, u64)> =
+            self.iter().filter(|job| !is_taken_over(job)).filter_map(ends).collect();
         for (id, now_ns) in concerned {
             let error = Some(format!("t[{target}] left the cluster"));
             self.end_part(&id, target, Done { error, ..Done::default() }, now_ns);
@@ -420,6 +216,7 @@ mod tests {
     use weir_types::{BucketName, Provider};
 
     use super::*;
+    use crate::Selection;
 
     fn order(provider: Provider) -> JobOrder {
         let bucket = Bucket::global(provider, BucketName::new("b").unwrap());
@@ -445,7 +242,7 @@ mod tests {
         jobs.end_part(&job_id(1), &target(1), done(9), 8);
         assert!(jobs.get("job000001").unwrap().runs());
         assert!(jobs.stop(&job_id(1), "user abort") && jobs.stop(&job_id(1), "again"));
-        jobs.leave(&target(3));
+        jobs.leave(&target(3), |_| false);
         jobs.end_part(&job_id(1), &target(2), done(1), 10);
         let job = jobs.get("job000001").unwrap();
         assert_eq!((job.ended_ns, job.stopped.as_deref()), (Some(10), Some("user abort")));

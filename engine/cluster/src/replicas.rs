@@ -17,8 +17,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use weir_types::Scheme;
 
-use crate::{NodeId, hrw};
+use crate::{Domains, NodeId, hrw};
 
 /// The targets of all protected buckets.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -39,6 +40,9 @@ pub struct Replicas {
     synced: u64,
     /// The map version with which owners last changed.
     changed: u64,
+    /// The failure domains at the end of the last sync, and the wanted ones. The snapshot stores them separately.
+    #[serde(skip)]
+    pub domains: (Domains, Domains),
 }
 
 /// The number of replicas of each object of a bucket, the owner's included.
@@ -106,6 +110,23 @@ impl Replicas {
         }
     }
 
+    /// Sets the domains over which replicas are to be spread.
+    pub fn want_domains(&mut self, domains: &Domains) {
+        if self.buckets.is_empty() {
+            self.domains = (domains.clone(), domains.clone());
+        } else if self.domains.1 != *domains {
+            self.domains.1 = domains.clone();
+            self.plan += 1;
+        }
+    }
+
+    /// Whether the first `lost` of the lost members may have been all `count` targets of a name.
+    fn may_be_all(&self, lost: usize, count: u8) -> bool {
+        let spread = self.domains.0.sizes(&self.members).len().min(count.into());
+        lost >= self.members.len().min(count.into())
+            && self.domains.0.sizes(self.lost.iter().take(lost)).len() >= spread
+    }
+
     /// Stops protecting buckets that ask for a single replica, once each object is at its owner by the cluster map.
     /// `active` are the targets that own names by the map.
     pub fn release(&mut self, active: &BTreeSet<NodeId>) {
@@ -156,7 +177,7 @@ impl Replicas {
     pub fn may_own(&self, bid: u64, target: &str) -> bool {
         let Some(count) = self.buckets.get(&bid) else { return true };
         match self.lost.iter().position(|lost| lost.as_str() == target) {
-            Some(at) => at + 1 >= usize::from(count.synced) && !self.gone.contains(target),
+            Some(at) => self.may_be_all(at + 1, count.synced) && !self.gone.contains(target),
             None => self.members.contains(target) || !self.gone.is_empty(),
         }
     }
@@ -185,21 +206,26 @@ impl Replicas {
         self.members == self.wanted
             && self.lost.is_empty()
             && self.synced >= self.changed
+            && self.domains.0 == self.domains.1
             && self.buckets.values().all(|count| count.synced == count.wanted)
     }
 
     /// Whether every name has an owner that can be asked. `is_here` says whether a target can.
     pub fn has_owners(&self, is_here: impl Fn(&NodeId) -> bool) -> bool {
-        let least = self.buckets.values().map(|count| usize::from(count.synced)).min().unwrap_or(1);
+        let least = self.buckets.values().map(|count| count.synced).min().unwrap_or(1);
         // The last of a name's targets to be lost owns it. With `least` replicas, the first ones never do.
-        let may_own = self.lost.iter().skip(least.saturating_sub(1));
-        may_own.into_iter().all(|id| self.gone.contains(id) || is_here(id))
+        let may_own = self.lost.iter().zip(1..).filter(|(_, lost)| self.may_be_all(*lost, least));
+        may_own.into_iter().all(|(id, _)| self.gone.contains(id) || is_here(id))
     }
 
     /// Notes that a sync of this plan ended at all targets. It began at map version `begun`. `map_version` is the
     /// version of the map that is published with this change, if owners change. Returns whether they do.
     pub fn synced(&mut self, begun: u64, map_version: u64) -> bool {
-        let changes = self.members != self.wanted || !self.lost.is_empty();
+        // A former witness keeps its replica during this sync. The next one removes it.
+        let leaves_replicas = self.domains.0 != self.domains.1
+            || self.buckets.values().any(|count| count.wanted < count.synced);
+        let changes = self.members != self.wanted || !self.lost.is_empty() || leaves_replicas;
+        self.domains.0 = self.domains.1.clone();
         self.members = self.wanted.clone();
         self.lost.clear();
         self.gone.clear();
@@ -219,16 +245,12 @@ impl Replicas {
     pub fn changed(&self) -> u64 {
         self.changed
     }
-
-    fn first(targets: &BTreeSet<NodeId>, count: u8, digest: u64) -> Vec<&NodeId> {
-        hrw::pick_many(targets.iter().map(|id| (id.digest(), id)), digest, usize::from(count))
-    }
 }
 
 impl<'r> Protected<'r> {
     /// The targets that know the current state of the name, the owner first. Empty if all of them are lost.
     pub fn witnesses(&self) -> Vec<&'r NodeId> {
-        let mut placed = Replicas::first(&self.replicas.members, self.count.synced, self.digest);
+        let mut placed = self.placed();
         placed.retain(|id| !self.replicas.lost.contains(id));
         placed
     }
@@ -264,6 +286,24 @@ impl<'r> Protected<'r> {
         all
     }
 
+    /// The target that owns the name after the next sync.
+    pub fn next_owner(&self) -> Option<&'r NodeId> {
+        self.wanted().first().copied()
+    }
+
+    /// The targets that are to have a slice each. `None` if there are too few, or if one of several domains would have
+    /// more than may be lost.
+    pub fn slice_holders(&self, scheme: Scheme) -> Option<Vec<&'r NodeId>> {
+        let domains = &self.replicas.domains.1;
+        let owner = self.next_owner()?;
+        let others = self.replicas.wanted.iter().filter(|id| *id != owner);
+        let holders = domains.place(others, scheme.slices(), self.digest);
+        let is_spread =
+            domains.sizes(holders.iter().copied()).iter().all(|size| *size <= scheme.parity.into());
+        let is_safe = is_spread || domains.sizes(&self.replicas.wanted).len() == 1;
+        (is_safe && holders.len() == scheme.slices()).then_some(holders)
+    }
+
     /// Whether the name has fewer replicas than its bucket promises.
     pub fn lacks_replicas(&self) -> bool {
         self.witnesses().len() < usize::from(self.count.wanted)
@@ -289,122 +329,19 @@ impl<'r> Protected<'r> {
     }
 
     fn wanted(&self) -> Vec<&'r NodeId> {
-        Replicas::first(&self.replicas.wanted, self.count.wanted, self.digest)
+        self.replicas.domains.1.place(&self.replicas.wanted, self.count.wanted.into(), self.digest)
+    }
+
+    fn placed(&self) -> Vec<&'r NodeId> {
+        self.replicas.domains.0.place(&self.replicas.members, self.count.synced.into(), self.digest)
     }
 
     fn last_lost(&self) -> Option<&'r NodeId> {
-        let placed = Replicas::first(&self.replicas.members, self.count.synced, self.digest);
+        let placed = self.placed();
         let last = self.replicas.lost.iter().rev().find(|id| placed.contains(id))?;
         (!self.replicas.gone.contains(last)).then_some(last)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn set(targets: &[usize]) -> BTreeSet<NodeId> {
-        targets.iter().map(|n| id(*n)).collect()
-    }
-
-    fn id(n: usize) -> NodeId {
-        NodeId::new(format!("target{n:02}")).unwrap()
-    }
-
-    fn names<'r>(replicas: &'r Replicas, of: impl Fn(Protected<'r>) -> bool + 'r) -> Vec<u64> {
-        (0..200).map(hrw::mix).filter(|digest| of(replicas.of(1, *digest).unwrap())).collect()
-    }
-
-    #[test]
-    fn names_of_a_lost_target_belong_to_the_next_until_a_sync_has_ended() {
-        let mut replicas = Replicas::new(set(&[1, 2, 3, 4]), 5);
-        replicas.protect(1, 2, true);
-        assert!(replicas.is_settled());
-        let before = replicas.clone();
-        let lost = names(&before, |name| name.owner() == Some(&id(1)));
-        assert!(lost.len() > 20);
-        replicas.want(set(&[2, 3, 4]));
-        assert!(replicas.lose(&id(1), 6) && !replicas.lose(&id(1), 7));
-        for digest in &lost {
-            let (was, now) = (before.of(1, *digest).unwrap(), replicas.of(1, *digest).unwrap());
-            assert_eq!(now.owner(), was.others().first().copied(), "the one that has every change");
-            assert_eq!(now.others().len(), 1, "a change still reaches two targets");
-            assert!(!now.others().contains(&&id(1)));
-        }
-        let is_back = |back: bool| move |target: &NodeId| *target == id(1) && !back;
-        assert!(replicas.waits_for_return(is_back(false)) && !replicas.waits_for_return(is_back(true)));
-        // It returns: changes reach it, and it owns nothing before a sync.
-        replicas.want(set(&[1, 2, 3, 4]));
-        assert!(names(&replicas, |name| name.owner() == Some(&id(1))).is_empty());
-        for digest in &lost {
-            assert!(replicas.of(1, *digest).unwrap().others().contains(&&id(1)));
-        }
-        assert!(replicas.synced(7, 8) && !replicas.is_settled(), "changes may have been under way");
-        assert!(!replicas.synced(8, 9) && replicas.is_settled());
-        assert_eq!(names(&replicas, |name| name.owner() == Some(&id(1))), lost);
-    }
-
-    #[test]
-    fn the_last_one_lost_owns_a_name_until_it_is_given_up() {
-        let mut replicas = Replicas::new(set(&[1, 2, 3]), 5);
-        replicas.protect(1, 2, true);
-        let of_both = names(&replicas, |name| !name.witnesses().contains(&&id(3)));
-        for lost in [2, 1] {
-            replicas.lose(&id(lost), 6);
-        }
-        replicas.want(set(&[3]));
-        let is_here = |here: &'static [usize]| move |target: &NodeId| here.iter().any(|n| id(*n) == *target);
-        assert!(!replicas.has_owners(is_here(&[2, 3])) && replicas.has_owners(is_here(&[1, 3])));
-        let name = |replicas: &Replicas| {
-            let name = replicas.of(1, of_both[0]).unwrap();
-            (name.owner().cloned(), name.is_unsure(), name.may_differ(Some(1)))
-        };
-        assert_eq!(name(&replicas), (Some(id(1)), false, false));
-        replicas.give_up(&id(1), 7);
-        assert_eq!(name(&replicas), (Some(id(3)), true, true));
-    }
-
-    #[test]
-    fn owners_stay_while_targets_join_and_leave_in_order() {
-        let mut replicas = Replicas::new(set(&[1, 2, 3]), 5);
-        replicas.protect(1, 2, true);
-        let owners = |replicas: &Replicas| -> Vec<NodeId> {
-            (0..200).map(|d| replicas.of(1, hrw::mix(d)).unwrap().owner().unwrap().clone()).collect()
-        };
-        let before = owners(&replicas);
-        replicas.want(set(&[2, 3, 4]));
-        assert_eq!(owners(&replicas), before);
-        assert!(replicas.needs("target01") && !replicas.needs("target04"));
-        replicas.synced(6, 7);
-        assert!(!replicas.needs("target01") && !owners(&replicas).contains(&id(1)));
-    }
-
-    #[test]
-    fn an_existing_bucket_has_one_replica_of_each_object_at_first() {
-        let mut replicas = Replicas::new(set(&[1, 2, 3]), 5);
-        replicas.protect(1, 3, false);
-        assert!(!replicas.is_settled());
-        let name = replicas.of(1, 7).unwrap();
-        assert_eq!((name.witnesses().len(), name.others().len()), (1, 2));
-        replicas.synced(5, 6);
-        assert_eq!(replicas.of(1, 7).unwrap().witnesses().len(), 3);
-        replicas.protect(1, 1, false);
-        replicas.release(&set(&[1, 2, 3]));
-        assert!(replicas.has(1), "its replicas are not removed yet");
-        replicas.synced(6, 7);
-        replicas.release(&set(&[1, 2, 3]));
-        assert!(replicas.is_empty());
-    }
-
-    #[test]
-    fn a_state_of_a_former_owner_is_compared_before_it_is_shown() {
-        let mut replicas = Replicas::new(set(&[1, 2, 3]), 5);
-        replicas.protect(1, 3, true);
-        assert!(!replicas.of(1, 7).unwrap().may_differ(None));
-        let owner = replicas.of(1, 7).unwrap().owner().unwrap().clone();
-        replicas.lose(&owner, 8);
-        let name = replicas.of(1, 7).unwrap();
-        let differs = [Some(4), Some(5), Some(7), Some(8), None].map(|version| name.may_differ(version));
-        assert_eq!(differs, [false, true, true, false, true]);
-    }
-}
+mod tests;

@@ -174,6 +174,9 @@ pub struct Smap {
     pub gateways: BTreeMap<NodeId, Node>,
     /// Targets by ID.
     pub targets: BTreeMap<NodeId, Node>,
+    /// Their failure domains. The snapshot stores them separately, so that older snapshots can still be read.
+    #[serde(skip)]
+    pub domains: crate::Domains,
 }
 
 impl Smap {
@@ -181,7 +184,15 @@ impl Smap {
     pub fn new(uuid: ClusterUuid, created_ns: u64, primary: Node) -> Self {
         let id = primary.id.clone();
         let gateways = BTreeMap::from([(id.clone(), primary)]);
-        Self { version: 1, uuid, created_ns, primary: id, gateways, targets: BTreeMap::new() }
+        Self {
+            version: 1,
+            uuid,
+            created_ns,
+            primary: id,
+            gateways,
+            targets: BTreeMap::new(),
+            domains: crate::Domains::default(),
+        }
     }
 
     /// Adds a node, or replaces the node with the same ID and role. The version increases if this changes

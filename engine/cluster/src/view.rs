@@ -52,6 +52,8 @@ impl ClusterView {
     pub fn owner_of(&self, bucket: &Bucket, digest: u64) -> Option<&Node> {
         match self.bmd.protected(bucket, digest) {
             Some(name) => name.owner().and_then(|id| self.smap.targets.get(id)),
+            // A slice has no owner, so no client reaches it and no rebalance moves it.
+            None if bucket.slices_of().is_some() => None,
             None => self.smap.owner(digest),
         }
     }

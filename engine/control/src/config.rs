@@ -30,6 +30,8 @@ pub struct ControlConfig {
     pub intra_control: NetInfo,
     /// Address for data of other nodes.
     pub intra_data: NetInfo,
+    /// The failure domain of this target; empty for none.
+    pub domain: String,
     /// CPU to which the control thread is pinned.
     pub cpu: Option<usize>,
     /// Configuration for a new cluster. An existing cluster keeps its own.
@@ -56,6 +58,7 @@ impl ControlConfig {
             public: net.clone(),
             intra_control: net.clone(),
             intra_data: net,
+            domain: String::new(),
             cpu: None,
             cluster: ClusterConfig::default(),
             s3: S3Config::default(),

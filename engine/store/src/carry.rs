@@ -2,7 +2,7 @@
 
 use crate::sidecar::Sidecar;
 use crate::writer::Body;
-use crate::{Chunks, Disk, Durability, Expected, Object, Prepared, StoreError, Volume, WriteOptions};
+use crate::{Chunks, Disk, Durability, Expected, Object, Prepared, Record, StoreError, Volume, WriteOptions};
 
 impl<D: Disk> Volume<D> {
     /// Copies an object of another mountpath to a work file of this one, for
@@ -10,6 +10,9 @@ impl<D: Disk> Volume<D> {
     /// The part sizes are copied too.
     pub async fn carry(&self, object: &Object<D>) -> Result<Prepared<D::File>, StoreError> {
         let parts = object.parts().await?;
+        if object.record().slices().is_some() {
+            return self.stub(object.record(), parts).await;
+        }
         let options = WriteOptions {
             size_hint: Some(object.size()),
             durability: Durability::Durable,
@@ -53,6 +56,10 @@ impl<D: Disk> Volume<D> {
             ..WriteOptions::default()
         };
         let parts = parts_of(disk, prepared).await?;
+        if !prepared.spans.is_empty() {
+            let (checksums, spans) = (prepared.checksums.clone(), prepared.spans.clone());
+            return self.stub(&Record { size, checksums, spans, ..Record::default() }, parts).await;
+        }
         let mut writer = self.writer(&options).await?;
         let all = weir_types::ByteRange { start: 0, len: size };
         for chunk in Chunks::new(size, block_bytes, all) {

@@ -36,6 +36,7 @@ mod shard_index;
 mod sidecar;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
+mod slices;
 mod sorted;
 mod volume;
 mod watch;
@@ -69,6 +70,7 @@ pub use record::{
     RemoteIdentity, Span,
 };
 pub use recover::Recovered;
+pub use slices::Cutter;
 pub use volume::Volume;
 pub use watch::Watch;
 pub use writer::{Durability, Expected, Prepared, WriteOptions, Writer};

@@ -159,6 +159,12 @@ impl<D: Disk> Object<D> {
     /// error without any bytes.
     pub async fn read(&self, chunk: Chunk) -> Result<Piece<D::Buf>, StoreError> {
         self.mountpath.refuse_closed()?;
+        if !self.record.spans.is_empty() {
+            return Err(StoreError::Replicas(format!(
+                "{} is in slices at other targets: try again",
+                self.name
+            )));
+        }
         let buf = match &self.source {
             Source::File(file) => self.read_file(file, chunk).await?,
             Source::Memory(content) => {
@@ -185,9 +191,9 @@ impl<D: Disk> Object<D> {
         })
     }
 
-    /// Reads and checks the whole object.
+    /// Reads and checks the whole object. A stub has no bytes to check.
     pub async fn verify(&self) -> Result<(), StoreError> {
-        for chunk in self.chunks(self.all()) {
+        for chunk in self.chunks(self.all()).filter(|_| self.record.spans.is_empty()) {
             self.read(chunk).await?;
         }
         Ok(())

@@ -110,7 +110,8 @@ pub struct RemoteIdentity {
 /// A contiguous range of the object's bytes in some file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Span {
-    /// Another file, relative to the bucket's directory. Empty for the object's own file.
+    /// Another file, relative to the bucket's directory. Empty for the object's own file. In a stub: the ID of
+    /// the slices.
     pub file: String,
     /// First byte in that file.
     pub offset: u64,

@@ -11,7 +11,7 @@ use crate::blocks::{Summer, Sums};
 use crate::record::PART_RUNS_INLINE_MAX;
 use crate::shard_index::Indexing;
 use crate::work::WorkFile;
-use crate::{Disk, Etag, Mountpath, Object, StoreError, lanes, record, sidecar};
+use crate::{Disk, Etag, Mountpath, Object, Span, StoreError, lanes, record, sidecar};
 
 /// Objects up to this size in bytes are written through the page cache, which is faster for small ones.
 const BUFFERED_BYTES_MAX: u64 = 64 << 10;
@@ -309,6 +309,8 @@ pub struct Prepared<F> {
     pub(crate) sums: Vec<u32>,
     pub(crate) part_runs: Vec<(u32, u64)>,
     pub(crate) parts_beside: bool,
+    /// Set for a stub.
+    pub(crate) spans: Vec<Span>,
     /// Size in bytes.
     pub size: u64,
     /// The computed checksums, the bucket's kind first.
@@ -352,6 +354,7 @@ impl<F: Clone + Send + Sync + 'static> Prepared<F> {
             beside,
             part_runs: if parts_beside { Vec::new() } else { runs },
             parts_beside,
+            spans: Vec::new(),
             size: sums.size,
             checksums,
             crc32c,
@@ -380,6 +383,7 @@ impl<F> Prepared<F> {
             sums: self.sums.clone(),
             part_runs: self.part_runs.clone(),
             parts_beside: self.parts_beside,
+            spans: Vec::new(),
             size: self.size,
             checksums: self.checksums.clone(),
             crc32c: self.crc32c,

@@ -1,6 +1,8 @@
 //! Multipart uploads and downloads of remote objects, without faults.
 
 mod common;
+#[path = "multipart/slices.rs"]
+mod slices;
 
 use std::sync::Arc;
 

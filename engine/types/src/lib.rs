@@ -13,7 +13,9 @@ mod object;
 mod origin;
 mod range;
 mod reach;
+pub mod reserved;
 mod rule;
+mod slices;
 mod template;
 
 pub use access::Access;
@@ -26,4 +28,5 @@ pub use origin::{OriginKind, web_bucket, web_server};
 pub use range::{ByteRange, RangeError, RangeSpec};
 pub use reach::Reach;
 pub use rule::{Rule, Scope};
+pub use slices::{Scheme, SlicesId};
 pub use template::Template;

@@ -1,7 +1,7 @@
 //! Keys of custom metadata that only the server uses. They hold S3 attributes of an object for which the
 //! record has no field. Clients can neither see nor set them.
 
-use weir_types::{CustomMeta, RESERVED_META_PREFIX};
+use crate::{CustomMeta, RESERVED_META_PREFIX};
 
 /// Tags, form-encoded.
 pub const TAGS: &str = "weir.tags";
@@ -13,7 +13,7 @@ pub const PART_CHECKSUMS: &str = "weir.part-checksums";
 /// The checksum that the creation of an upload asked for, as `KIND:TYPE`.
 pub const UPLOAD_CHECKSUM: &str = "weir.upload-checksum";
 /// ID of the upload at the origin, for an upload to a remote bucket.
-pub(crate) const ORIGIN_UPLOAD: &str = "weir.origin-upload";
+pub const ORIGIN_UPLOAD: &str = "weir.origin-upload";
 /// Marks an upload that appends to an object. Its value is the number of parts that hold the object's old
 /// content.
 pub const APPEND: &str = "weir.append";
@@ -39,7 +39,7 @@ pub fn refuse(custom: &CustomMeta) -> Result<(), &str> {
 }
 
 /// Copies the reserved keys when a client replaces all of its metadata.
-pub fn carry_over(from: &CustomMeta, to: &mut CustomMeta) -> Result<(), weir_types::CustomMetaError> {
+pub fn carry_over(from: &CustomMeta, to: &mut CustomMeta) -> Result<(), crate::CustomMetaError> {
     let own: Vec<&str> = keys(from).collect();
     own.into_iter().try_for_each(|key| to.set(key, from.get(key).unwrap_or_default()))
 }

@@ -1,4 +1,4 @@
-//! Delayed copies: copies that are made after the PUT was answered.
+//! Delayed copies: copies and replicas that are made after the PUT was answered.
 //!
 //! An object whose first copy is durable waits in a bounded queue until the walker copies it. A PUT reserves
 //! its place in the queue before it is committed. If the queue is full, the PUT makes all copies before it is
@@ -17,9 +17,9 @@ use weir_types::{Bucket, ObjectName, limits};
 use crate::committer::CommitError;
 use crate::handles::Volumes;
 use crate::locks::NameLocks;
-use crate::mirror;
 use crate::mirror::dirty::Changing;
 use crate::resilver::{AGAIN, TRIES};
+use crate::{mirror, replicas};
 
 /// The sending end of the queue. Clones share it.
 #[derive(Clone)]
@@ -88,7 +88,11 @@ async fn copy(object: Waiting, volumes: &Volumes, moves: &NameLocks) {
     let Waiting { bucket, name, changing, _room } = object;
     let mut tries = 0;
     loop {
-        match mirror::mend(volumes, moves, (&bucket, &name), false).await {
+        let copied = async {
+            mirror::mend(volumes, moves, (&bucket, &name), false).await?;
+            replicas::sync(volumes, moves, (&bucket, &name), None).await
+        };
+        match copied.await {
             Err(CommitError::Overloaded | CommitError::Store(StoreError::NoLease)) if tries < TRIES => {
                 tries += 1;
                 volumes.handle().sleep(AGAIN).await;

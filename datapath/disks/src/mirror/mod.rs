@@ -21,7 +21,7 @@ use crate::handles::Volumes;
 use crate::locks::NameLocks;
 use crate::mirror::dirty::{Changing, OutOfSync};
 use crate::relocate::{End, absent, end};
-use crate::replicas::{Arrival, Beyond, Others};
+use crate::replicas::{Arrival, Beyond, Others, Slices};
 use crate::set::DiskSet;
 use crate::uring::{RingDisk, RingFile};
 
@@ -140,14 +140,18 @@ pub async fn change(
         None => Others::of(volumes, moves, named)?,
         Some(arrival) => arrival.begin(moves).map(|()| None)?,
     };
+    let mut old_slices = None;
     if let Some(others) = &others {
         others.settle_doubt(set, copies).await?;
+        old_slices = others.present_slices(set, copies).await;
     }
     let targets = others.as_ref().map(Others::part).or(arrival.map(Arrival::part));
     let beyond = Beyond { targets, others: others.as_ref() };
     let changing = moves.out_of_sync().change();
     let room = match &change {
         Change::Put(put) if targets.is_none() => moves.room_after(put, wanted(set, copies)),
+        // Old slices can go only when the other targets have the change.
+        Change::Put(_) if old_slices.is_none() => others.as_ref().and_then(Others::room_after),
         _ => None,
     };
     let first_alone = room.is_some();
@@ -167,10 +171,17 @@ pub async fn change(
     let done = done.await;
     if let Some(others) = others.as_ref().filter(|others| others.were_told())
         && !matches!(done, Ok(Outcome::Committed(_) | Outcome::Deleted(_)))
-        && let Err(error) = others.bring_in_sync(set, copies, None).await
+        && let Err(error) = others.bring_in_sync(set, copies).await
     {
         // The next change of the name, or the next sync, does this.
         tracing::debug!(%bucket, %name, "other targets may have a change that was given up: {error}");
+    }
+    let is_replaced = |old: &Slices<'_>| match &done {
+        Ok(Outcome::Committed(new)) => !old.are_of(&new.record),
+        done => matches!(done, Ok(Outcome::Deleted(_))),
+    };
+    if let Some((old, others)) = old_slices.filter(is_replaced).zip(others.as_ref()) {
+        old.discard(others.next_turn(set)?).await;
     }
     drop(turn);
     match (&done, room) {

@@ -7,12 +7,16 @@
 //! |---|---|
 //! | `owner` | gives a change to the other targets |
 //! | `sync` | brings the other targets in line with the owner |
+//! | `restore` | gives the owner the bytes of an object that is damaged there, or only a stub |
+//! | `slices` | places, joins and removes the slices of large objects |
 //! | `arrivals` | carries out the owner's changes at the other targets, in the owner's order |
 //! | `port` | the messages between them; the shards send these |
 
 mod arrivals;
 mod owner;
 mod port;
+mod restore;
+mod slices;
 mod sync;
 
 use std::sync::{Arc, OnceLock};
@@ -26,7 +30,9 @@ use crate::mirror::dirty::OutOfSync;
 pub use arrivals::{Arrival, Arrivals};
 pub(crate) use owner::Others;
 pub use port::{Answer, Delivery, Letter, Order, TargetPort, Undelivered};
-pub use sync::sync;
+pub use restore::restore;
+pub(crate) use slices::Slices;
+pub use sync::{settle_doubt, sync};
 
 /// The state of this node that all changes of protected objects share. Clones share it.
 #[derive(Clone, Default)]
@@ -77,7 +83,10 @@ impl NameLocks {
     pub(crate) fn ignores_away(&self, bucket: &Bucket) -> bool {
         let Some(view) = self.view() else { return false };
         let me = view.me.target.as_ref().map_or("", |id| id.as_str());
-        view.bmd.is_protected(bucket) && view.bmd.replicas().is_some_and(|replicas| replicas.has_all(me))
+        // A missing slice is made again.
+        bucket.slices_of().is_some()
+            || view.bmd.is_protected(bucket)
+                && view.bmd.replicas().is_some_and(|replicas| replicas.has_all(me))
     }
 }
 

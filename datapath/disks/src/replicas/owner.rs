@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use weir_cluster::{ClusterView, NodeId, Protected};
-use weir_store::{AmongTargets, CommitId, Record, Replicate, StoreError, Volume};
+use weir_store::{AmongTargets, CommitId, Prepared, Record, Replicate, StoreError, Volume};
 use weir_types::limits;
 
 use super::plan_of;
@@ -18,6 +18,7 @@ use crate::committer::CommitError;
 use crate::handles::Volumes;
 use crate::locks::NameLocks;
 use crate::mirror::Named;
+use crate::mirror::delayed::QueueSlot;
 use crate::uring::{RingDisk, RingFile};
 
 /// Pause before a message is sent again.
@@ -54,6 +55,27 @@ impl<'o> Others<'o> {
         Ok(Some(Self { volumes, moves, named, view, plan, ids, were_told: Cell::new(false) }))
     }
 
+    /// The sender of messages about another name, under the same view.
+    pub(super) fn about<'n>(&'n self, named: Named<'n>) -> Others<'n> {
+        let Self { volumes, moves, plan, .. } = *self;
+        Others {
+            volumes,
+            moves,
+            named,
+            view: self.view.clone(),
+            plan,
+            ids: Vec::new(),
+            were_told: Cell::new(false),
+        }
+    }
+
+    /// Reserves a place in the queue, if the bucket answers a PUT before the other targets have it. A sync must find
+    /// every acknowledged change, so no PUT is delayed while one is due.
+    pub(crate) fn room_after(&self) -> Option<QueueSlot> {
+        let most = self.view.bmd.get(self.named.bucket)?.props.replicas_after()?;
+        self.view.bmd.replicas()?.is_settled().then(|| self.moves.later.room(most))?
+    }
+
     /// This node's part in a change.
     pub(crate) fn part(&self) -> AmongTargets {
         AmongTargets { plan: self.plan, given: None }
@@ -77,6 +99,12 @@ impl<'o> Others<'o> {
         record: Record,
     ) -> Result<bool, CommitError> {
         let (turn, record) = (record.commit, Arc::new(record));
+        let slices = self.slices_for(&record);
+        if let (Replicate::Put(object), Some(slices)) = (&change, &slices)
+            && !Box::pin(slices.store(volume, object, turn)).await?
+        {
+            return Ok(false);
+        }
         let order = match change {
             Replicate::Put(prepared) => Order::Put {
                 parts: volume.part_sizes(prepared).await?,
@@ -87,13 +115,36 @@ impl<'o> Others<'o> {
             Replicate::SetCustom(over) => Order::SetCustom { over, record },
             Replicate::Remove => Order::Remove,
         };
+        let order_for = |to| {
+            let mut order = order.clone();
+            if let (Order::Put { record, .. }, Some(slices)) = (&mut order, &slices) {
+                *record = Arc::new(record.with_slices(slices.stub_at(to)));
+            }
+            order
+        };
         self.were_told.set(true);
-        let told = join_all(self.ids.iter().map(|to| self.tell(to, turn, order.clone()))).await;
-        if told.iter().any(|told| matches!(told, Ok(false))) {
-            return Ok(false);
+        Ok(all_told(join_all(self.ids.iter().map(|to| self.tell(to, turn, order_for(to)))).await)?)
+    }
+
+    /// The record of the object at another target.
+    pub(super) async fn look<'t>(
+        &self,
+        to: &'t NodeId,
+    ) -> Result<(&'t NodeId, Option<Box<Record>>), StoreError> {
+        match self.send(to, CommitId::default(), Order::Look).await {
+            Ok(Answer::Record(found)) => Ok((to, found)),
+            Ok(_) => Err(failed(to, "it answers something else than it was asked")),
+            Err(Undelivered::Later(why) | Undelivered::Never(why)) => Err(failed(to, &why)),
         }
-        let all: Result<Vec<bool>, StoreError> = told.into_iter().collect();
-        Ok(all.map(|_| true)?)
+    }
+
+    /// Copies the object of another target to a work file.
+    pub(super) async fn fetch(&self, from: &NodeId) -> Result<(Prepared<RingFile>, Record), StoreError> {
+        match self.send(from, CommitId::default(), Order::Fetch).await {
+            Ok(Answer::Fetched(Some(fetched))) => Ok(*fetched),
+            Ok(_) => Err(failed(from, "it lacks the object")),
+            Err(Undelivered::Later(why) | Undelivered::Never(why)) => Err(failed(from, &why)),
+        }
     }
 
     /// Has one target make a change, and tries again while the target does not answer. Returns `false` if the plan of
@@ -151,6 +202,14 @@ impl<'o> Others<'o> {
     }
 }
 
-pub(super) fn failed(to: &NodeId, why: &str) -> StoreError {
+/// Whether all targets have made a change. A new plan of targets counts before any error.
+pub(super) fn all_told(told: Vec<Result<bool, StoreError>>) -> Result<bool, StoreError> {
+    if told.iter().any(|told| matches!(told, Ok(false))) {
+        return Ok(false);
+    }
+    told.into_iter().find(Result::is_err).unwrap_or(Ok(true))
+}
+
+fn failed(to: &NodeId, why: &str) -> StoreError {
     StoreError::Replicas(format!("t[{to}] did not make the change: {why}"))
 }

@@ -41,7 +41,7 @@ pub struct Letter {
 pub enum Order {
     /// Tell the object's record.
     Look,
-    /// Store a new object.
+    /// Store a new object. If the record is that of a stub, the bytes are not sent, here and in the next order.
     Put {
         /// Its record.
         record: Arc<Record>,

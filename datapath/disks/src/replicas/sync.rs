@@ -9,14 +9,13 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use weir_cluster::NodeId;
-use weir_store::{
-    Attrs, CommitId, CustomChange, Durability, Outcome, Prepared, Put, Record, StoreError, Terms,
-};
-use weir_types::{Bucket, CustomMeta, ObjectName};
+use weir_store::{CommitId, CustomChange, Durability, Outcome, Record, StoreError, Terms};
+use weir_types::{Bucket, CustomMeta, ObjectName, SlicesId};
 
 use super::Beyond;
-use super::owner::{Others, failed};
-use super::port::{Answer, Order, Undelivered};
+use super::owner::Others;
+use super::port::Order;
+use super::slices::Slices;
 use crate::change::Home;
 use crate::committer::{CommitError, now_ns};
 use crate::handles::Volumes;
@@ -24,16 +23,48 @@ use crate::locks::NameLocks;
 use crate::mirror::Named;
 use crate::relocate::What;
 use crate::set::DiskSet;
-use crate::uring::RingFile;
 
-/// Brings the other targets of a name in line with this one, which must own the name. `at` is another target that may
-/// have the object, although it should not. Returns the number of bytes sent.
+/// Other targets with their records of a name.
+type There<'t> = Vec<(&'t NodeId, Option<Box<Record>>)>;
+
+/// Gives a name that this target owns all its replicas and slices. `at` is another target that may have the object,
+/// although it should not. Returns the number of bytes sent.
+///
+/// The name may be that of a slice at `at`. The slice is then removed unless it is needed there.
 pub async fn sync(
     volumes: &Volumes,
     moves: &NameLocks,
     (bucket, name): (&Bucket, &ObjectName),
     at: Option<&NodeId>,
 ) -> Result<u64, CommitError> {
+    let view = moves.view();
+    let sliced =
+        view.as_ref().and_then(|view| Some((view.bmd.sliced(bucket)?, SlicesId::of_name(name)?, at?)));
+    let object = sliced.as_ref().map_or((bucket, name), |(bucket, (name, _), _)| (*bucket, name));
+    as_owner(volumes, moves, object, async |others, set, copies| match &sliced {
+        Some((_, (_, id), at)) => others.check_slice(set, copies, *id, at).await,
+        None => others.repair(set, copies, at).await,
+    })
+    .await
+}
+
+/// Gives the other targets the state of a name, if a former owner may have told them another one.
+pub async fn settle_doubt(
+    volumes: &Volumes,
+    moves: &NameLocks,
+    object: (&Bucket, &ObjectName),
+) -> Result<(), CommitError> {
+    as_owner(volumes, moves, object, async |others, set, copies| others.settle_doubt(set, copies).await).await
+}
+
+/// Runs `work` with the lock of a name, the disk set and the number of copies. Does nothing in a bucket that is not
+/// protected.
+pub(super) async fn as_owner<T: Default>(
+    volumes: &Volumes,
+    moves: &NameLocks,
+    (bucket, name): (&Bucket, &ObjectName),
+    work: impl AsyncFnOnce(&Others<'_>, &DiskSet, usize) -> Result<T, CommitError>,
+) -> Result<T, CommitError> {
     let named = Named::new(bucket, name);
     loop {
         let home = Home::reached(volumes, moves, named, What::Object).await?;
@@ -41,9 +72,9 @@ pub async fn sync(
         if volumes.disks().load().version != home.set().version {
             continue;
         }
-        let Some(others) = Others::of(volumes, moves, named)? else { return Ok(0) };
+        let Some(others) = Others::of(volumes, moves, named)? else { return Ok(T::default()) };
         home.volume().mountpath().set_map_version(others.view.smap.version);
-        return others.bring_in_sync(home.set(), moves.copies(bucket), at).await;
+        return Box::pin(work(&others, home.set(), moves.copies(bucket))).await;
     }
 }
 
@@ -56,18 +87,100 @@ impl Others<'_> {
         }
         let here = self.present(set, copies).await?;
         if self.name()?.may_differ(here.map(|record| record.commit.map_version)) {
-            self.bring_in_sync(set, copies, None).await?;
+            self.bring_in_sync(set, copies).await?;
         }
         Ok(())
     }
 
-    /// Gives the other targets this node's state of the name. Returns the number of bytes sent.
-    pub(crate) async fn bring_in_sync(
+    /// Gives the other targets this node's state of the name: the object as it is here, whole or as a stub.
+    pub(crate) async fn bring_in_sync(&self, set: &DiskSet, copies: usize) -> Result<(), CommitError> {
+        let (here, there) = self.compare(set, copies, None).await?;
+        self.give(set, here.as_deref(), there, |_| here.as_ref()?.slices()).await.map(drop)
+    }
+
+    /// The slices of the present object, which a change may leave without use.
+    pub(crate) async fn present_slices(&self, set: &DiskSet, copies: usize) -> Option<Slices<'_>> {
+        self.view.bmd.slices(self.named.bucket)?;
+        self.slices_for(self.present(set, copies).await.ok()?.as_deref()?)
+    }
+
+    /// Gives each target the state of the name, in the form that the target is to have. Returns the number of bytes sent.
+    async fn repair(&self, set: &DiskSet, copies: usize, at: Option<&NodeId>) -> Result<u64, CommitError> {
+        let (here, there) = self.compare(set, copies, at).await?;
+        let Some(mut here) = here else { return self.give(set, None, there, |_| None).await };
+        let (name, slices) = (self.name()?, self.slices_for(&here));
+        let form = |target: &NodeId| slices.as_ref()?.stub_at(target);
+        let lacking = match &slices {
+            Some(slices) => {
+                Some((slices, slices.lacking().await?)).filter(|(_, lacking)| !lacking.0.is_empty())
+            }
+            None => None,
+        };
+        let replicas = || there.iter().filter(|(to, _)| name.is_wanted_at(to.as_str()));
+        let is_current = |record: &Record| record.commit == here.commit;
+        let has_other_form = replicas()
+            .any(|(to, had)| had.as_ref().is_some_and(|had| is_current(had) && had.slices() != form(to)));
+        let sends_whole = replicas().any(|(to, had)| {
+            form(to).is_none() && (has_other_form || !had.as_deref().is_some_and(is_current))
+        });
+        // A stand-in keeps its stub if it can. So a short absence of the owner moves no bytes.
+        let needs_bytes = sends_whole || lacking.is_some();
+        let lacks_bytes = match here.slices() {
+            Some(id) => needs_bytes || name.owner().and_then(form) != Some(id),
+            None => needs_bytes && self.open(set).await?.verify().await.is_err_and(|error| error.is_damage()),
+        };
+        if lacks_bytes {
+            here = self.restore(set, copies, &here).await?;
+        } else if has_other_form {
+            // A target replaces its replica only by a later commit.
+            here = self.renew(set, copies).await?;
+        }
+        let mut bytes = 0;
+        if let Some((slices, lacking)) = lacking {
+            let object = self.open(set).await?;
+            let mut cutter = self.volume(set)?.cutter(slices.id.scheme, &lacking.1).await?;
+            for chunk in object.chunks(object.all()) {
+                let bytes = object.read(chunk).await?.bytes().to_vec();
+                cutter.feed(&bytes).await?;
+            }
+            slices.send(cutter, &lacking, self.next_turn(set)?).await?.then_some(()).ok_or_else(changed)?;
+            bytes = lacking.1.len() as u64 * here.size.div_ceil(slices.id.scheme.data.into());
+        }
+        Ok(bytes + self.give(set, Some(&here), there, form).await?)
+    }
+
+    /// Removes a slice at a target, unless the present object needs it there.
+    async fn check_slice(
         &self,
         set: &DiskSet,
         copies: usize,
-        at: Option<&NodeId>,
+        id: SlicesId,
+        at: &NodeId,
     ) -> Result<u64, CommitError> {
+        let is_needed = async || {
+            let wanted = self.present(set, copies).await?.and_then(|here| self.slices_for(&here));
+            Ok::<_, CommitError>(wanted.is_some_and(|wanted| wanted.id == id && wanted.holders.contains(&at)))
+        };
+        if is_needed().await? {
+            return Ok(0);
+        }
+        // After the repair, no witness depends on other slices than the wanted ones.
+        let bytes = self.repair(set, copies, None).await?;
+        if !is_needed().await?
+            && let Some(slices) = self.slices(id)
+        {
+            slices.remove_at(at, self.next_turn(set)?).await?.then_some(()).ok_or_else(changed)?;
+        }
+        Ok(bytes)
+    }
+
+    /// Looks at the name here and at the other targets. Afterwards no target has a greater commit ID than the object here.
+    async fn compare<'t>(
+        &'t self,
+        set: &DiskSet,
+        copies: usize,
+        at: Option<&'t NodeId>,
+    ) -> Result<(Option<Arc<Record>>, There<'t>), CommitError> {
         let name = self.name()?;
         let mut asked: BTreeSet<&NodeId> = match name.is_unsure() {
             true => self.view.smap.targets.keys().collect(),
@@ -75,53 +188,61 @@ impl Others<'_> {
         };
         asked.retain(|id| self.view.me.target.as_ref() != Some(*id));
         let looks = join_all(asked.into_iter().map(|to| self.look(to))).await;
-        let mut there: Vec<(&NodeId, Option<CommitId>)> = looks.into_iter().collect::<Result<_, _>>()?;
+        let there: There<'_> = looks.into_iter().collect::<Result<_, _>>()?;
         let mut here = self.present(set, copies).await?;
-        let greatest = there.iter().max_by_key(|(_, commit)| *commit).copied();
-        if let Some((from, Some(greatest))) = greatest
-            && Some(greatest) > here.as_ref().map(|record| record.commit)
+        let objects = there.iter().filter_map(|(target, record)| Some((*target, record.as_deref()?)));
+        if let Some((from, greatest)) =
+            objects.max_by_key(|(_, record)| (record.commit, record.slices().is_none()))
+            && Some(greatest.commit) > here.as_ref().map(|record| record.commit)
         {
             here = match here {
-                _ if name.is_unsure() => self.take(set, copies, from).await?,
+                _ if name.is_unsure() => Some(self.take(set, copies, from, greatest).await?),
                 Some(_) => Some(self.renew(set, copies).await?),
                 None => None,
             };
         }
+        Ok((here, there))
+    }
+
+    /// Sends the object to the targets that have another commit. `form` tells the slices, if a target gets a stub.
+    async fn give(
+        &self,
+        set: &DiskSet,
+        here: Option<&Record>,
+        mut there: There<'_>,
+        form: impl Fn(&NodeId) -> Option<SlicesId>,
+    ) -> Result<u64, CommitError> {
+        let name = self.name()?;
         // Targets that should not have the object lose it last, when the others have it.
         there.sort_by_key(|(to, _)| !name.is_wanted_at(to.as_str()));
         let mut bytes = 0;
-        for (to, commit) in there {
-            let wanted = here.as_ref().filter(|_| name.is_wanted_at(to.as_str()));
-            if commit == wanted.map(|record| record.commit) {
+        for (to, had) in there {
+            let wanted = here.filter(|_| name.is_wanted_at(to.as_str()));
+            if had.map(|record| record.commit) == wanted.map(|record| record.commit) {
                 continue;
             }
             let order = match wanted {
-                Some(record) => Order::Own { commit: record.commit, record: record.clone() },
+                Some(record) => {
+                    Order::Own { commit: record.commit, record: Arc::new(record.with_slices(form(to))) }
+                }
                 None => Order::Remove,
             };
-            bytes += wanted.map_or(0, |record| record.size);
-            if !self.tell(to, self.next_turn(set)?, order).await? {
-                return Err(changed());
-            }
+            bytes += wanted.filter(|_| form(to).is_none()).map_or(0, |record| record.size);
+            self.tell(to, self.next_turn(set)?, order).await?.then_some(()).ok_or_else(changed)?;
         }
         Ok(bytes)
     }
 
-    fn next_turn(&self, set: &DiskSet) -> Result<CommitId, StoreError> {
+    pub(crate) fn next_turn(&self, set: &DiskSet) -> Result<CommitId, StoreError> {
         let disk = set.disks.first().ok_or(StoreError::Unavailable("no disk is in service"))?;
         Ok(disk.mountpath.next_commit())
     }
 
-    /// The commit ID of the object at another target.
-    async fn look<'t>(&self, to: &'t NodeId) -> Result<(&'t NodeId, Option<CommitId>), StoreError> {
-        match self.send(to, CommitId::default(), Order::Look).await {
-            Ok(Answer::Record(found)) => Ok((to, found.map(|record| record.commit))),
-            Ok(_) => Err(failed(to, "it answers something else than it was asked")),
-            Err(Undelivered::Later(why) | Undelivered::Never(why)) => Err(failed(to, &why)),
-        }
-    }
-
-    async fn present(&self, set: &DiskSet, copies: usize) -> Result<Option<Arc<Record>>, CommitError> {
+    pub(super) async fn present(
+        &self,
+        set: &DiskSet,
+        copies: usize,
+    ) -> Result<Option<Arc<Record>>, CommitError> {
         let alone = Beyond::default();
         self.named.with(self.volumes, set, copies, alone, async |all| all.present().await).await
     }
@@ -138,44 +259,8 @@ impl Others<'_> {
             _ => Err(changed()),
         }
     }
-
-    /// Takes the object from a target that has a newer one. Only for a name whose targets were all lost.
-    async fn take(
-        &self,
-        set: &DiskSet,
-        copies: usize,
-        from: &NodeId,
-    ) -> Result<Option<Arc<Record>>, CommitError> {
-        let fetched = match self.send(from, CommitId::default(), Order::Fetch).await {
-            Ok(Answer::Fetched(fetched)) => fetched,
-            Ok(_) => return Err(failed(from, "it answers something else than it was asked").into()),
-            Err(Undelivered::Later(why) | Undelivered::Never(why)) => return Err(failed(from, &why).into()),
-        };
-        let Some(fetched) = fetched else { return Err(changed()) };
-        let (prepared, record) = *fetched;
-        let put = self.put_of(prepared, &record);
-        let part = Beyond { targets: Some(self.part()), others: None };
-        let stored =
-            self.named.with(self.volumes, set, copies, part, async |all| all.put(put, now_ns()).await);
-        match stored.await? {
-            Outcome::Committed(committed) => Ok(Some(committed.record)),
-            _ => Err(changed()),
-        }
-    }
-
-    fn put_of(&self, prepared: Prepared<RingFile>, record: &Record) -> Put<RingFile> {
-        Put {
-            bucket: self.named.bucket.clone(),
-            name: self.named.name.clone(),
-            prepared,
-            terms: Terms::default(),
-            attrs: Attrs::moved(record),
-            flight: None,
-            upload: None,
-        }
-    }
 }
 
-fn changed() -> CommitError {
+pub(super) fn changed() -> CommitError {
     StoreError::Replicas("the targets of the object changed meanwhile: try again".into()).into()
 }

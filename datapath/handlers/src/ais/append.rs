@@ -19,12 +19,12 @@ use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::uploads::Seams;
-use weir_shard::object::{get, put, reserved, uploads};
+use weir_shard::object::{get, put, uploads};
 use weir_shard::{Failure, Op};
 use weir_store::{Attrs, Change, Expected, PartChoice, PartInfo, Prepared, StoreError, Terms, UploadInfo};
 use weir_types::checksum::Hasher;
 use weir_types::limits::PARTS_MAX;
-use weir_types::{ByteRange, Checksum, ChecksumKind};
+use weir_types::{ByteRange, Checksum, ChecksumKind, reserved};
 
 use super::Ais;
 use super::errors::{Refusal, about};

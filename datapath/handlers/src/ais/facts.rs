@@ -3,13 +3,12 @@
 use std::fmt;
 
 use weir_ais::headers::HeaderSink;
-use weir_ais::{ChunkFacts, Location, ObjectFacts};
+use weir_ais::{ChunkFacts, EcFacts, Location, ObjectFacts};
 use weir_http::FieldLines;
 use weir_shard::Shard;
 use weir_shard::object::place::Place;
-use weir_shard::object::reserved;
 use weir_store::Record;
-use weir_types::{Checksum, CustomMeta};
+use weir_types::{Checksum, CustomMeta, reserved};
 
 /// A record as the AIS API shows it. It owns the data that [`ObjectFacts`] borrows.
 pub(crate) struct Facts<'p> {
@@ -22,6 +21,7 @@ pub(crate) struct Facts<'p> {
     version: String,
     custom: CustomMeta,
     present: bool,
+    ec: Option<EcFacts>,
     chunks: Option<ChunkFacts>,
     modified_ns: u64,
     etag: String,
@@ -50,6 +50,12 @@ impl<'p> Facts<'p> {
             version: if is_versioned(place) { record.version_text() } else { String::new() },
             custom,
             present,
+            ec: Some(&place.info().props.ec).filter(|ec| ec.enabled).map(|ec| EcFacts {
+                generation: record.commit.sequence.cast_signed(),
+                data: ec.data_slices as u32,
+                parity: ec.parity_slices as u32,
+                replicated: !place.has_slices(record.size),
+            }),
             chunks: largest.map(|max_bytes| ChunkFacts { count: record.part_count(), max_bytes }),
             modified_ns: record.last_modified_ns(),
             etag: record.etag_text(),
@@ -67,7 +73,7 @@ impl<'p> Facts<'p> {
             present: self.present,
             location: self.present.then_some(Location { node: &self.node, mountpath: &self.mountpath }),
             copies: &self.copies,
-            ec: None,
+            ec: self.ec,
             chunks: self.chunks,
             modified_ns: self.modified_ns,
             etag: &self.etag,

@@ -10,16 +10,16 @@ use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::copies;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
+use weir_shard::object::put;
 use weir_shard::object::source::Source;
 use weir_shard::object::through::{self, Through};
-use weir_shard::object::{put, reserved};
 use weir_shard::peers::fields::NEED_HEADER;
 use weir_shard::peers::relay::{Payload, Relay, have_copied};
 use weir_shard::{Failure, Op, Side};
 use weir_store::{
     Attrs, Change, CommitId, ContentHeaders, CustomChange, Expected, Record, StoreError, Terms,
 };
-use weir_types::{Access, Bucket, Checksum, CustomMeta, ObjectName};
+use weir_types::{Access, Bucket, Checksum, CustomMeta, ObjectName, reserved};
 
 use super::Ais;
 use super::errors::{Refusal, about};

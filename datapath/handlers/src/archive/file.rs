@@ -13,11 +13,11 @@ use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_origin::ChangeConditions;
 use weir_shard::object::get::{Whole, open_whole};
 use weir_shard::object::place::Place;
+use weir_shard::object::put;
 use weir_shard::object::through::{self, Through};
-use weir_shard::object::{put, reserved};
 use weir_shard::{Failure, Shard};
 use weir_store::{Attrs, Buffer as _, Condition, Expected, Prepared, Record, StoreError, Terms, Writer};
-use weir_types::{ByteRange, limits};
+use weir_types::{ByteRange, limits, reserved};
 
 use super::{Archive, MemberError, Packing, open};
 

@@ -96,7 +96,9 @@ impl Part {
     ) -> Result<(), Failure> {
         let mut out = Outgoing::headless(conn);
         let done = match (self.send_within(shard, &mut out).await, self.content) {
-            (Err(Failure::Store(error)), Content::Range(start)) if self.opened.object.record().copies > 1 => {
+            (Err(Failure::Store(error)), Content::Range(start))
+                if place.has_spare(self.opened.object.record()) =>
+            {
                 let range = ByteRange { start, len: self.size };
                 Box::pin(get::rest_of_copy(shard, &mut out, place, &self.opened, range, error)).await
             }

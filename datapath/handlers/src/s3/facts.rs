@@ -6,9 +6,8 @@ use weir_s3::flexible::{ChecksumType, FlexibleKind, StoredChecksum, parts_from_t
 use weir_s3::tags::Tags;
 use weir_s3::uploads::PartView;
 use weir_s3::{STORAGE_CLASS_KEY, StorageClass};
-use weir_shard::object::reserved;
 use weir_store::{Attrs, Condition, Etag, PartInfo, Record, Terms};
-use weir_types::CustomMeta;
+use weir_types::{CustomMeta, reserved};
 
 use super::errors::Refusal;
 

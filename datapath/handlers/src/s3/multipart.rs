@@ -12,13 +12,13 @@ use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::uploads::Seams;
-use weir_shard::object::{put, reserved, through, uploads};
+use weir_shard::object::{put, through, uploads};
 use weir_shard::{Failure, Op};
 use weir_store::{
     Change, Etag, Expected, Outcome, PartChoice, PartInfo, Prepared, Record, StoreError, UploadInfo,
 };
-use weir_types::ChecksumKind;
 use weir_types::limits::PART_CHECKSUMS_BYTES_MAX;
+use weir_types::{ChecksumKind, reserved};
 
 use super::S3;
 use super::errors::Refusal;

@@ -10,10 +10,10 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::Place;
-use weir_shard::object::{cold, put, reserved};
+use weir_shard::object::{cold, put};
 use weir_shard::{Failure, Op};
 use weir_store::{Change, Expected, Record};
-use weir_types::ChecksumKind;
+use weir_types::{ChecksumKind, reserved};
 
 use super::S3;
 use super::errors::Refusal;

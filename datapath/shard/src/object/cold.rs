@@ -22,8 +22,9 @@ use weir_types::{
 
 use crate::fail::Failure;
 use crate::object::place::Place;
-use crate::object::{put, reserved};
+use crate::object::put;
 use crate::shard::Shard;
+use weir_types::reserved;
 
 /// Unit of writes to a growing work file, in bytes, so that they stay aligned. Left-over bytes wait for more.
 const ALIGN: usize = 4096;

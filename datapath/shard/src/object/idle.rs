@@ -2,9 +2,7 @@
 
 use weir_disks::RingDisk;
 use weir_store::{StoreError, UploadInfo, Volume};
-use weir_types::{Bucket, ObjectName};
-
-use crate::object::reserved;
+use weir_types::{Bucket, ObjectName, reserved};
 
 /// Data that was appended to an object, but not flushed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,6 @@ pub mod opened;
 pub mod place;
 pub(crate) mod promote;
 pub mod put;
-pub mod reserved;
 pub mod source;
 pub mod through;
 pub mod transform;

@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use weir_cluster::Protected;
 use weir_disks::{CommitError, DiskId, DiskSet, RingDisk, relocate, replicas};
 use weir_http::FieldLines;
-use weir_store::{Object, Slot, StoreError, Volume};
+use weir_store::{CommitId, Object, Record, Slot, StoreError, Volume};
 use weir_types::limits;
 
 use crate::clock::{Clock, Costs, Seen};
@@ -129,6 +129,34 @@ impl Opened {
 /// Opens an object: from the cache, or from its disk. Also returns whether it was read before, as far as is
 /// remembered.
 pub async fn open(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
+    let opened = open_record(shard, place).await?;
+    match opened.0.object.record().slices() {
+        None => Ok(opened),
+        Some(_) => Box::pin(restored(shard, place, opened.0.object.record().commit)).await,
+    }
+}
+
+/// Gets the bytes of a stub or of a damaged object from other targets, and opens the name again.
+pub(crate) async fn restored(
+    shard: &Shard,
+    place: &Place,
+    bad: CommitId,
+) -> Result<(Rc<Opened>, bool), StoreError> {
+    replicas::restore(&shard.volumes, shard.shared.walker.moves(), (&place.bucket, &place.name), bad)
+        .await
+        .map_err(of_replicas)?;
+    open_here(shard, place).await
+}
+
+fn of_replicas(error: CommitError) -> StoreError {
+    match error {
+        CommitError::Store(error) => error,
+        error => StoreError::Replicas(error.to_string()),
+    }
+}
+
+/// Like [`open`], for a caller that reads no bytes. The object may be a stub.
+pub(crate) async fn open_record(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
     let opened = open_here(shard, place).await;
     match place.protected() {
         None => opened,
@@ -158,11 +186,8 @@ async fn without_doubt(
     if !name.may_differ(version) {
         return opened;
     }
-    match replicas::sync(&shard.volumes, moves, (&place.bucket, &place.name), None).await {
-        Ok(_) => open_here(shard, place).await,
-        Err(CommitError::Store(error)) => Err(error),
-        Err(error) => Err(StoreError::Replicas(error.to_string())),
-    }
+    replicas::settle_doubt(&shard.volumes, moves, (&place.bucket, &place.name)).await.map_err(of_replicas)?;
+    open_here(shard, place).await
 }
 
 async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
@@ -252,6 +277,20 @@ async fn copy_at(shard: &Shard, place: &Place, at: usize, like: &Opened) -> Opti
 
 /// Opens another copy of an object after one copy turned out to be damaged. The damaged copy is repaired.
 pub async fn another(shard: &Shard, place: &Place, bad: &Opened) -> Option<Rc<Opened>> {
+    match on_another_disk(shard, place, bad).await {
+        None => from_replicas(shard, place, bad.object.record()).await,
+        copy => copy,
+    }
+}
+
+/// Restores a damaged object of a protected bucket. `None` if that fails, or if the name has another content by then.
+pub(crate) async fn from_replicas(shard: &Shard, place: &Place, bad: &Record) -> Option<Rc<Opened>> {
+    place.protected()?;
+    let (opened, _) = restored(shard, place, bad.commit).await.ok()?;
+    (opened.object.record().content_id() == bad.content_id()).then_some(opened)
+}
+
+async fn on_another_disk(shard: &Shard, place: &Place, bad: &Opened) -> Option<Rc<Opened>> {
     if bad.object.record().copies < 2 {
         return None;
     }

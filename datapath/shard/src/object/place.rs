@@ -133,6 +133,18 @@ impl Place {
         self.view.bmd.protected(&self.bucket, self.digest)
     }
 
+    /// Whether another disk or target has the bytes of this object too.
+    pub fn has_spare(&self, record: &weir_store::Record) -> bool {
+        record.copies > 1 || self.protected().is_some()
+    }
+
+    /// Whether the other targets are to have slices of an object of this size.
+    pub fn has_slices(&self, size: u64) -> bool {
+        self.protected()
+            .zip(self.info().props.scheme(size))
+            .is_some_and(|(name, scheme)| name.slice_holders(scheme).is_some())
+    }
+
     /// The other targets that may hold the object. None for remote objects: their origin has them.
     pub fn holders(&self) -> Vec<There> {
         if self.bucket.is_remote() { Vec::new() } else { self.former_owners() }

@@ -8,9 +8,9 @@ use weir_store::{
 
 use crate::fail::Failure;
 use crate::object::place::Place;
-use crate::object::reserved;
 use crate::peers::moves;
 use crate::shard::Shard;
+use weir_types::reserved;
 
 /// Whether an object remembers the sizes of the parts from which it was made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -46,7 +46,8 @@ pub(super) async fn transformed(core: &Core, job: &Job, etl: &EtlOrder, own: &No
 /// Fails the part if the owners changed while it ran, because an object may have been missed. It may have
 /// moved before its old owner copied it. Its new owner may have passed its name by then, or may have no part.
 pub(super) fn expect_same_owners(view: &ClusterView, job: &Job, progress: &Progress) {
-    if progress.is_over() || (job.has_owners_of(&view.smap) && !moved_since(view, job)) {
+    let follows_owners = view.bmd.owners_version(&job.order).is_some();
+    if progress.is_over() || follows_owners || (job.has_owners_of(&view.smap) && !moved_since(view, job)) {
         return;
     }
     let joined = view.smap.active_targets().find(|target| !job.parts.contains_key(&target.id));

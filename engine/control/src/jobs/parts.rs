@@ -113,8 +113,8 @@ struct OwnJobs {
     resilvers: AutoJob,
     evenings: AutoJob,
     room: Capacity,
-    /// Whether replicas were compared after a crash of this process, or need not be.
-    has_compared: bool,
+    /// The mark of the last crash or unfinished change after which replicas were compared.
+    compared: Option<u64>,
 }
 
 /// Starts a job of this target, and returns its ID.
@@ -163,22 +163,31 @@ impl Core {
 
     /// Begins the jobs that this target's disks need.
     async fn begin_own(&self, view: &ClusterView, own: &NodeId, jobs: &mut OwnJobs) {
-        let OwnJobs { resilvers, evenings, room, has_compared } = jobs;
+        let OwnJobs { resilvers, evenings, room, compared } = jobs;
         self.report_loss(view, own).await;
-        if !*has_compared && self.raft.lease().holds(runtime::now()) {
+        if view.smap.targets.contains_key(own) && view.smap.domains.stated(own.as_str()) != self.config.domain
+        {
+            // If this fails, the next call tries again.
+            let _ = self
+                .raft
+                .propose(Command::SetDomain { node: own.clone(), domain: self.config.domain.clone() })
+                .await;
+        }
+        let mark = self.backend.out_of_sync();
+        if *compared != mark && self.raft.lease().holds(runtime::now()) {
             // Other targets may have changes that this one was making when it died. Anybody may have begun the sync.
-            let replicas = view.bmd.replicas().filter(|_| self.backend.out_of_sync().is_some());
+            let replicas = view.bmd.replicas().filter(|_| mark.is_some());
             if let Some(plan) = replicas.map(|replicas| replicas.plan) {
                 let _ = start(self, JobOrder::SyncReplicas { plan, map_version: 0 }).await;
             }
-            *has_compared = true;
+            *compared = mark;
         }
         // This setting does not affect a resilver that a user begins.
         if let Some(set) = self.backend.wants_resilver().filter(|_| view.config.resilver.enabled) {
             let order = JobOrder::Resilver { target: own.clone() };
             resilvers.tend(self, view, set, set, order).await;
         }
-        if let Some(mark) = self.backend.out_of_sync().filter(|_| self.raft.lease().holds(runtime::now())) {
+        if let Some(mark) = mark.filter(|_| self.raft.lease().holds(runtime::now())) {
             match view.bmd.iter().any(|(_, info)| info.props.copies() > 1) {
                 true => {
                     evenings.tend(self, view, 0, mark, JobOrder::EvenCopies { target: own.clone() }).await
@@ -250,15 +259,16 @@ impl Core {
                 JobOrder::SyncReplicas { plan, .. } => sync_replicas::run(self, *plan, progress).await,
             }
         };
+        let owners = self.view().ok().and_then(|view| view.bmd.owners_version(&job.order));
         if AssertUnwindSafe(work).catch_unwind().await.is_err() {
             progress.fail("it panicked".into());
         }
         loop {
-            let end = Command::EndPart {
-                job: job.id.clone(),
-                target: target.clone(),
-                done: progress.done(),
-                now_ns: crate::now_ns(),
+            let (id, target, done, now_ns) =
+                (job.id.clone(), target.clone(), progress.done(), crate::now_ns());
+            let end = match owners {
+                Some(owners) => Command::EndWalk { owners, job: id, target, done, now_ns },
+                None => Command::EndPart { job: id, target, done, now_ns },
             };
             match self.raft.propose(end).await {
                 Ok(_) => break,

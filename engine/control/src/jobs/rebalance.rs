@@ -115,7 +115,9 @@ async fn objects(core: &Core, version: u64, progress: &Progress) {
         work.round.lock().begin();
         // A sync moves the objects of protected buckets.
         let is_protected = |bid| view.bmd.replicas().is_some_and(|replicas| replicas.has(bid));
-        for (bucket, _) in view.bmd.iter().filter(|(_, info)| !is_protected(info.bid)) {
+        for (bucket, _) in
+            view.bmd.iter().filter(|(bucket, info)| !is_protected(info.bid) && bucket.slices_of().is_none())
+        {
             work.bucket(bucket).await;
         }
         let Round { left, damaged, why, .. } = work.round.lock().clone();

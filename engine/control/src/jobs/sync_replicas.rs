@@ -9,6 +9,7 @@
 //! |---|---|
 //! | owns | brings the replicas in sync, wherever they differ |
 //! | does not own | asks the owner to do so, if the owner has another version or none, or no replica is wanted here |
+//! | has a slice of | asks the owner to remove the slice if it is not needed |
 //!
 //! The owner decides while no change of the name is under way. So an object that was deleted while a target was away
 //! is deleted there too, and the last good copy is never removed.
@@ -23,8 +24,8 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use weir_cluster::{ClusterView, Node, NodeId, hrw};
 use weir_store::{CommitId, ListQuery, ListedObject};
-use weir_types::limits::{MOVE_SECONDS_MAX, MOVES_TOGETHER_MAX};
-use weir_types::{Bucket, ObjectName};
+use weir_types::limits::{MOVE_SECONDS_MAX, MOVES_TOGETHER_MAX, SLICED_BYTES_MIN};
+use weir_types::{Bucket, ObjectName, SlicesId};
 
 use super::Progress;
 use crate::core::Core;
@@ -76,7 +77,7 @@ struct Item<'v> {
     /// The targets that must have the same object.
     others: Vec<&'v Node>,
     /// Whether it must be brought in sync without a comparison.
-    is_unwanted: bool,
+    is_due: bool,
 }
 
 impl Work<'_> {
@@ -113,6 +114,9 @@ impl Work<'_> {
         }
         for bucket in &protected {
             self.bucket(bucket, None).await;
+        }
+        for slices in protected.iter().filter_map(|bucket| view.bmd.slices(bucket)) {
+            self.bucket(slices, None).await;
         }
     }
 
@@ -157,7 +161,7 @@ impl Work<'_> {
         items: Vec<Item<'v>>,
     ) -> Vec<Item<'v>> {
         let mut questions: BTreeMap<&NodeId, (&Node, Vec<usize>)> = BTreeMap::new();
-        for (at, item) in items.iter().enumerate().filter(|(_, item)| !item.is_unwanted) {
+        for (at, item) in items.iter().enumerate().filter(|(_, item)| !item.is_due) {
             for other in &item.others {
                 questions.entry(&other.id).or_insert_with(|| (*other, Vec::new())).1.push(at);
             }
@@ -187,7 +191,7 @@ impl Work<'_> {
             }
         }
         let all = items.into_iter().zip(differs);
-        all.filter(|(item, differs)| *differs || item.is_unwanted).map(|(item, _)| item).collect()
+        all.filter(|(item, differs)| *differs || item.is_due).map(|(item, _)| item).collect()
     }
 
     /// Brings the replicas of one object in sync.
@@ -224,6 +228,10 @@ fn item<'v>(
     name: ObjectName,
     object: ListedObject,
 ) -> Option<Item<'v>> {
+    if let Some(sliced) = view.bmd.sliced(bucket) {
+        let owner = view.owner(sliced, SlicesId::of_name(&name)?.0.as_str())?;
+        return Some(Item { name, object, owner: Some(owner), others: Vec::new(), is_due: true });
+    }
     let placed = view.bmd.protected(bucket, hrw::object_digest(bucket, name.as_str()))?;
     let node = |id: &NodeId| view.smap.targets.get(id);
     let owner = placed.owner().and_then(node)?;
@@ -231,11 +239,13 @@ fn item<'v>(
     Some(match owner.id == *me {
         true => {
             let others = placed.others().into_iter().filter_map(node).collect();
-            Item { name, object, owner: None, others, is_unwanted: placed.is_unsure() }
+            // Listings do not show whether an object has all its slices.
+            let may_have_slices = object.size >= SLICED_BYTES_MIN && view.bmd.slices(bucket).is_some();
+            Item { name, object, owner: None, others, is_due: placed.is_unsure() || may_have_slices }
         }
         false => {
-            let is_unwanted = !placed.is_wanted_at(me.as_str()) || placed.is_unsure();
-            Item { name, object, owner: Some(owner), others: vec![owner], is_unwanted }
+            let is_due = !placed.is_wanted_at(me.as_str()) || placed.is_unsure();
+            Item { name, object, owner: Some(owner), others: vec![owner], is_due }
         }
     })
 }

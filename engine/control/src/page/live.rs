@@ -40,6 +40,8 @@ pub(super) struct ClusterRow {
     pub(super) buckets: usize,
     /// Whether a majority of the gateways stands behind this node, so that things can be changed.
     pub(super) has_leader: bool,
+    /// The share of the disks that a rebuild may fill, in percent. `None` without protected buckets.
+    pub(super) rebuild_percent_max: Option<i64>,
 }
 
 #[derive(Serialize, Default, Clone, Debug)]
@@ -47,6 +49,8 @@ pub(super) struct NodeRow {
     pub(super) id: String,
     pub(super) role: &'static str,
     pub(super) address: String,
+    /// The failure domain of a target; empty for none.
+    pub(super) domain: String,
     /// `ok`, `away`, `silent` (did not answer this time), `maintenance` or `leaving`.
     pub(super) state: &'static str,
     /// RFC 3339: since when the node is away.
@@ -124,7 +128,8 @@ pub(super) async fn gather(core: &Core) -> Live {
         uuid: view.smap.uuid.to_string(),
         version: env!("CARGO_PKG_VERSION"),
         time: rfc3339(crate::now_ns()),
-        buckets: view.bmd.iter().count(),
+        buckets: view.bmd.iter().filter(|(bucket, _)| bucket.slices_of().is_none()).count(),
+        rebuild_percent_max: view.bmd.replicas().map(|_| view.config.space.highwm),
         has_leader: core.raft.lease().holds(Instant::now()),
     };
     let disks = disks.into_iter().flatten().collect();
@@ -153,6 +158,7 @@ async fn node_row(core: &Core, view: &ClusterView, node: &Node) -> NodeRow {
         id: node.id.to_string(),
         // AIS calls a gateway a proxy; people who read this have Weir's documents.
         role: if node.role == Role::Gateway { "gateway" } else { "target" },
+        domain: view.smap.domains.stated(node.id.as_str()).to_owned(),
         address: node.public.to_string(),
         state,
         away_since: since.map(str::to_owned),

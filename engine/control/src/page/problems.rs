@@ -42,6 +42,7 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
     }
     nodes(live, &mut found);
     disks(live, &mut found);
+    found.extend(room_for_loss(live));
     jobs(live, &mut found);
     errors(live, &mut found);
     found.sort_by_key(|problem| problem.severity);
@@ -53,7 +54,9 @@ fn nodes(live: &Live, found: &mut Vec<Problem>) {
         let (id, since) = (&node.id, node.away_since.as_deref().unwrap_or("a moment ago"));
         match (node.state, node.role) {
             ("away", "target") => found.push(critical(
-                format!("Target {id} is away since {since}: its objects answer 503"),
+                format!(
+                    "Target {id} is away since {since}: its objects answer 503, except in protected buckets"
+                ),
                 format!("Start its process. If the host is lost: weir cluster remove --lost {id}"),
             )),
             ("away", _) => found.push(warning(
@@ -99,6 +102,21 @@ fn disks(live: &Live, found: &mut Vec<Problem>) {
             _ => {}
         }
     }
+}
+
+/// Warns if the other targets could not take the data of the largest one.
+fn room_for_loss(live: &Live) -> Option<Problem> {
+    let percent = u64::try_from(live.cluster.rebuild_percent_max?).ok()?;
+    let (mut used, mut sizes) = (0, std::collections::BTreeMap::<&str, u64>::new());
+    for disk in live.disks.iter().filter(|disk| disk.state != "out") {
+        used += disk.used_bytes;
+        *sizes.entry(&disk.node).or_default() += disk.total_bytes;
+    }
+    let (largest, size) = sizes.iter().max_by_key(|(_, size)| **size)?;
+    let problem =
+        format!("If target {largest} is lost, the others have no room to protect its objects again");
+    (used > (sizes.values().sum::<u64>() - size) / 100 * percent)
+        .then(|| warning(problem, "Add a target or disks, or delete objects"))
 }
 
 fn jobs(live: &Live, found: &mut Vec<Problem>) {
@@ -172,5 +190,25 @@ mod tests {
         };
         check(job("failed", "no disk"), "warning", "no disk", "weir job ls j1");
         check(job("runs", "2 left"), "warning", "2 left", "weir job ls j1");
+    }
+
+    #[test]
+    fn too_little_room_for_a_loss_is_a_problem() {
+        let has_problem = |used_bytes, rebuild_percent_max| {
+            let disk = |(node, total_bytes): (&str, u64)| DiskRow {
+                node: node.into(),
+                used_bytes,
+                total_bytes,
+                ..DiskRow::default()
+            };
+            let mut live =
+                Live { disks: [("a", 1000), ("b", 1000), ("c", 5000)].map(disk).into(), ..Live::default() };
+            live.cluster.rebuild_percent_max = rebuild_percent_max;
+            room_for_loss(&live).is_some()
+        };
+        assert_eq!(
+            [has_problem(600, Some(90)), has_problem(601, Some(90)), has_problem(601, None)],
+            [false, true, false]
+        );
     }
 }

@@ -176,6 +176,26 @@ pub enum Command {
     Users(Box<UsersChange>),
     /// Changes the quota of a bucket or the rate of a user.
     Budgets(BudgetsChange),
+    /// Sets the failure domain of a target.
+    SetDomain {
+        /// The target.
+        node: NodeId,
+        /// Its domain; empty for none.
+        domain: String,
+    },
+    /// Ends a part of a job that walks over a protected bucket, unless the owners have changed since the part began.
+    EndWalk {
+        /// The version of the owners at which the part began ([`weir_cluster::Bmd::owners_version`]).
+        owners: u64,
+        /// The job.
+        job: JobId,
+        /// The target.
+        target: NodeId,
+        /// The result.
+        done: Done,
+        /// The time, in nanoseconds since 1970.
+        now_ns: u64,
+    },
 }
 
 /// The result of applying a log entry. It is public because openraft's types must be; nothing outside the

@@ -13,6 +13,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 mod owners;
 mod replicas;
+mod slices;
 mod sorts;
 pub(crate) mod state;
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use weir_cluster::{Bmd, ClusterView, Job, JobId, JobOrder, NodeId, Replicas, Smap};
+use weir_cluster::{Bmd, BucketInfo, ClusterView, Job, JobId, JobOrder, NodeId, Replicas, Smap};
 use weir_types::Bucket;
 
 use super::command::Refused;
@@ -34,6 +34,7 @@ pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
     let active = owners(&view.smap);
     let (version, present) = (view.smap.version, view.bmd.replicas().cloned());
     let mut replicas = present.clone().unwrap_or_else(|| Replicas::new(active.clone(), version));
+    replicas.want_domains(&view.smap.domains);
     for gone in smap.targets.keys().filter(|id| !view.smap.targets.contains_key(*id)) {
         replicas.give_up(gone, version);
     }
@@ -43,6 +44,15 @@ pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
         if count > 1 || replicas.has(bid) {
             replicas.protect(bid, count, is_new);
         }
+    }
+    let scheme =
+        |info: &BucketInfo| info.props.scheme(u64::MAX).map(|scheme| (scheme, info.props.ec.objsize_limit));
+    if view
+        .bmd
+        .iter()
+        .any(|(bucket, now)| bmd.get(bucket).is_some_and(|before| scheme(before) != scheme(now)))
+    {
+        replicas.sync_again();
     }
     let is_here = |id: &NodeId| view.smap.targets.get(id).is_some_and(|target| target.is_here());
     replicas.want(active.iter().filter(|id| is_here(id)).cloned().collect());
@@ -55,6 +65,31 @@ pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
     }
     replicas.release(&active);
     put(view, Some(replicas).filter(|replicas| !replicas.is_empty()), present);
+}
+
+/// Has the jobs that walk over protected buckets begin again if their owners have changed. A new owner may have passed
+/// its new names already. Call this after each command, with the buckets as they were before it.
+pub(super) fn restart_walks(view: &mut ClusterView, before: &Bmd) {
+    let Some(replicas) = view.bmd.replicas() else { return };
+    for job in view.jobs.clone().iter().filter(|job| job.runs()) {
+        let walked = job.order.walks().and_then(|bucket| view.bmd.get(bucket));
+        let Some(info) = walked.filter(|info| replicas.has(info.bid)) else { continue };
+        let targets = view
+            .smap
+            .targets
+            .values()
+            .filter(|target| target.is_here() || replicas.needs(target.id.as_str()));
+        let owners: Vec<NodeId> = targets
+            .map(|target| &target.id)
+            .filter(|id| replicas.may_own(info.bid, id.as_str()))
+            .cloned()
+            .collect();
+        let is_same =
+            before.owners_version(&job.order) == Some(replicas.changed()) && job.parts.keys().eq(&owners);
+        if !is_same && !owners.is_empty() {
+            Arc::make_mut(&mut view.jobs).restart(&job.id, owners);
+        }
+    }
 }
 
 /// Publishes the targets, if they changed, and stops a sync that is out of date.

@@ -13,7 +13,7 @@ use weir_types::Bucket;
 use weir_types::limits::{JOBS_RUNNING_MAX, NODES_MAX};
 
 use super::command::{Applied, Command, Refused};
-use super::{copies, etls, owners, replicas, sorts};
+use super::{copies, etls, owners, replicas, slices, sorts};
 
 /// The state that all nodes agree on. It is empty until the cluster exists.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -54,6 +54,10 @@ impl State {
         if let Some(view) = &self.view {
             let (removing, moving, replicas) =
                 (view.bmd.removing(), view.moving.as_deref(), view.bmd.replicas());
+            let domains = (
+                view.smap.domains.clone(),
+                replicas.map(|replicas| replicas.domains.clone()).unwrap_or_default(),
+            );
             let parts = [
                 (removing.is_empty(), postcard::to_stdvec(removing)?),
                 (view.jobs.is_empty(), postcard::to_stdvec(view.jobs.as_ref())?),
@@ -62,6 +66,7 @@ impl State {
                 (view.etls.is_empty(), postcard::to_stdvec(view.etls.as_ref())?),
                 (view.users.is_empty(), postcard::to_stdvec(view.users.as_ref())?),
                 (view.budgets.is_empty(), postcard::to_stdvec(view.budgets.as_ref())?),
+                (domains == Default::default(), postcard::to_stdvec(&domains)?),
             ];
             let written = parts.iter().rposition(|(is_empty, _)| !is_empty).map_or(0, |last| last + 1);
             bytes.extend(parts.into_iter().take(written).flat_map(|(_, part)| part));
@@ -75,11 +80,13 @@ impl State {
         let removing: BTreeSet<Bucket> = part(&mut rest)?;
         let jobs: Jobs = part(&mut rest)?;
         let moving: PendingMoves = part(&mut rest)?;
-        let replicas: Replicas = part(&mut rest)?;
-        let replicas = Some(replicas).filter(|replicas| *replicas != Replicas::default());
+        let mut replicas: Replicas = part(&mut rest)?;
         let etls: Etls = part(&mut rest)?;
         let users: Users = part(&mut rest)?;
         let budgets: Budgets = part(&mut rest)?;
+        let domains;
+        (domains, replicas.domains) = part(&mut rest)?;
+        let replicas = Some(replicas).filter(|replicas| *replicas != Replicas::default());
         let bmd = |bmd: Bmd| {
             let mut bmd = bmd.with_removing(removing);
             bmd.set_replicas(replicas);
@@ -87,7 +94,7 @@ impl State {
         };
         let view = image.map(|i| ClusterView {
             index: i.index,
-            smap: Arc::new(i.smap),
+            smap: Arc::new(Smap { domains, ..i.smap }),
             bmd: bmd(i.bmd),
             config: Arc::new(i.config),
             config_version: i.config_version,
@@ -116,6 +123,7 @@ impl State {
         let before = self.view.as_ref().map(|view| (view.smap.clone(), view.bmd.clone()));
         let renames = self.view.as_ref().map(copies::renames).unwrap_or_default();
         let running = self.view.as_ref().map(sorts::running).unwrap_or_default();
+        slices::guard(&command)?;
         let bucket = self.carry_out(index, command)?;
         if let Some(view) = self.view.as_mut().filter(|_| !running.is_empty()) {
             sorts::follow(view, &running);
@@ -126,6 +134,10 @@ impl State {
         if let (Some((smap, bmd)), Some(view)) = (before, &mut self.view) {
             owners::settle(view, &smap);
             replicas::settle(view, &smap, &bmd);
+            if !Arc::ptr_eq(&view.bmd, &bmd) {
+                slices::follow(view);
+            }
+            replicas::restart_walks(view, &bmd);
             etls::settle(view);
             if !view.budgets.is_empty() && !Arc::ptr_eq(&view.bmd, &bmd) {
                 Arc::make_mut(&mut view.budgets).follow(&view.bmd);
@@ -168,12 +180,19 @@ impl State {
                 let of_node = |smap: &mut Smap| smap.set_flags(node.as_str(), set, clear);
                 change_map(view, &node, of_node)?
             }
+            (Some(view), Command::SetDomain { node, domain }) => change_map(view, &node, |smap| {
+                smap.domains.set(&node, domain);
+                true
+            })?,
             (Some(view), Command::SetPrimary { gateway }) => {
                 change_map(view, &gateway, |smap| smap.set_primary(gateway.as_str()))?
             }
             (Some(view), Command::RemoveNode { node }) => {
                 let changed = change_map(view, &node, |smap| smap.remove(node.as_str()))?;
-                Arc::make_mut(&mut view.jobs).leave(&node);
+                let has_targets = !view.smap.targets.is_empty();
+                Arc::make_mut(&mut view.jobs)
+                    .leave(&node, |job| has_targets && view.bmd.owners_version(&job.order).is_some());
+                Arc::make_mut(&mut view.smap).domains.set(&node, String::new());
                 changed
             }
             (Some(view), Command::StartJob { id, order, now_ns }) => {
@@ -196,6 +215,14 @@ impl State {
                 owners::note_end(view, &job, &target, &done);
                 Arc::make_mut(&mut view.jobs).end_part(&job, &target, done, now_ns);
                 replicas::note_end(view, &job);
+                None
+            }
+            (Some(view), Command::EndWalk { owners, job, target, done, now_ns }) => {
+                if view.jobs.get(job.as_str()).and_then(|job| view.bmd.owners_version(&job.order))
+                    == Some(owners)
+                {
+                    Arc::make_mut(&mut view.jobs).end_part(&job, &target, done, now_ns);
+                }
                 None
             }
             (Some(view), Command::LoseReplicas { node, has_lost_data }) => {

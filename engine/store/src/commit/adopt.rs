@@ -47,7 +47,7 @@ impl<D: Disk> Committer<D> {
                 }
                 None => Blocks::Inline { block_bytes: prepared.block_bytes, sums: prepared.sums.clone() },
             },
-            spans: Vec::new(),
+            spans: prepared.spans.clone(),
             part_runs: prepared.part_runs.clone(),
             parts_beside: prepared.parts_beside,
             // The bytes are synced before the rename, even if the source was relaxed.

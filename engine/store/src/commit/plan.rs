@@ -233,7 +233,7 @@ impl<D: Disk> Committer<D> {
             remote: attrs.remote.clone(),
             copies: 1,
             commit: attrs.moved.map_or(commit, |moved| moved.commit),
-            spans: Vec::new(),
+            spans: prepared.spans.clone(),
             blocks: match prepared.beside {
                 Some(_) => Blocks::Beside { block_bytes, file: commit },
                 None => Blocks::Inline { block_bytes, sums: prepared.sums.clone() },

@@ -35,3 +35,7 @@ pub const DOWNLOAD_PIECE_BYTES: usize = 4 * super::IO_BUFFER_BYTES;
 pub const DOWNLOAD_TRIES_MAX: u32 = 10;
 /// Finished files, and errors, that a target remembers of one download job.
 pub const DOWNLOAD_TASKS_KEPT_MAX: usize = 1000;
+/// Smallest object that is cut into slices, in bytes. The files of smaller slices cost more than they save.
+pub const SLICED_BYTES_MIN: u64 = 256 << 10;
+/// Longest name of such an object, in bytes. The names of its slices and the records of its stubs need the rest.
+pub const SLICED_NAME_BYTES_MAX: usize = 896;

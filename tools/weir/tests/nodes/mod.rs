@@ -154,12 +154,17 @@ impl Node {
 
     /// Makes the node demand a token, and write an audit log. All nodes have the same token key.
     fn guard(&mut self) {
-        let config = self.dir.join("weir.toml");
-        fs::write(&config, "[auth]\ntokens = true\n[audit]\nlog = \"changes\"\n").unwrap();
-        self.arguments.extend(["--config".into(), config.display().to_string()]);
+        self.configure("[auth]\ntokens = true\n[audit]\nlog = \"changes\"\n");
         let mut key = fs::File::options();
         let key = key.create_new(true).write(true).mode(0o600).open(self.dir.join("node/token.key"));
         key.unwrap().write_all(b"the key of tokens, known to every node").unwrap();
+    }
+
+    /// Gives the node a configuration of its own.
+    pub(crate) fn configure(&mut self, text: &str) {
+        let config = self.dir.join("weir.toml");
+        fs::write(&config, text).unwrap();
+        self.arguments.extend(["--config".into(), config.display().to_string()]);
     }
 
     fn command(&self) -> Command {

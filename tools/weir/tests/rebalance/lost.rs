@@ -18,7 +18,7 @@ fn protect(cluster: &Cluster) {
 }
 
 /// Waits until every object has its replicas where they belong.
-fn settled(cluster: &Cluster) {
+pub(super) fn settled(cluster: &Cluster) {
     until("every replica is where it belongs", || {
         let figures = cluster.ask(0, "GET /metrics", &[], b"").filter(Answer::is_whole)?;
         figures.text().lines().any(|line| line == "weir_replicas_settled 1").then_some(())
@@ -66,6 +66,20 @@ fn no_acknowledged_change_is_lost_with_its_owner() {
     settled(&world.cluster);
     erase(&mut world, 2);
     all_there(&world, &versions);
+}
+
+#[test]
+fn others_take_over_the_part_of_a_lost_target_in_a_copy() {
+    let mut world = World::with(3, 60, &[], protect);
+    erase(&mut world, 1);
+    let copy = "POST /v1/buckets/b?provider=ais&bck_to=ais%2F%40%23%2Fc%2F";
+    let job = world.cluster.of(0, copy, &[], br#"{"action":"copy-bck","value":{}}"#).text();
+    let status = || world.json("GET /v1/cluster?what=status", format!(r#"{{"id":"{job}"}}"#).as_bytes());
+    assert_eq!(until("the copy ends", || status().filter(|status| status["end_time"] != 0))["err"], "");
+    for object in 0..world.objects {
+        let copied = world.cluster.of(0, &format!("GET /s3/c/{}", super::name(object)), &[], b"");
+        assert!(copied.body == super::body(object, 1), "{object}");
+    }
 }
 
 #[test]

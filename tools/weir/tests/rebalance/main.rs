@@ -8,6 +8,7 @@ mod damaged;
 mod lost;
 #[path = "../nodes/mod.rs"]
 mod nodes;
+mod schemes;
 mod uploads;
 mod world;
 

@@ -109,7 +109,7 @@ pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) ->
 
 /// The metadata of an object on this node.
 pub async fn head(shard: &Shard, place: &Place) -> Result<Arc<Record>, StoreError> {
-    Ok(opened::open(shard, place).await?.0.object.record().clone())
+    Ok(opened::open_record(shard, place).await?.0.object.record().clone())
 }
 
 /// Makes an open object readable. A small one that is read again is loaded into memory first.
@@ -120,7 +120,7 @@ pub async fn local(
 ) -> Result<Readable, Failure> {
     let opened = match again && memory::is_for_memory(&opened) {
         true => match memory::bring(shard, place, opened.clone()).await {
-            Err(Failure::Store(error)) if opened.object.record().copies > 1 => {
+            Err(Failure::Store(error)) if place.has_spare(opened.object.record()) => {
                 let other = Box::pin(opened::another(shard, place, &opened)).await;
                 other.ok_or(Failure::Store(error))?
             }
@@ -156,7 +156,7 @@ pub async fn send(
     let mut out = Outgoing::new(conn, head);
     let done = match readable.source {
         Source::Local { opened, again } => match body(shard, &mut out, &opened, again, range).await {
-            Err(Failure::Store(error)) if opened.object.record().copies > 1 => {
+            Err(Failure::Store(error)) if place.has_spare(opened.object.record()) => {
                 Box::pin(rest_of_copy(shard, &mut out, place, &opened, range, error)).await
             }
             done => done,

@@ -9,7 +9,7 @@ use weir_types::ByteRange;
 
 use crate::fail::Failure;
 use crate::object::place::Place;
-use crate::object::{cold, latest};
+use crate::object::{cold, latest, opened};
 use crate::shard::Shard;
 
 /// An open object on this node.
@@ -35,6 +35,10 @@ pub async fn open_whole<'s>(shard: &'s Rc<Shard>, place: &Place) -> Result<Whole
             }
             open().await?
         }
+        Ok(stub) if stub.record().slices().is_some() => {
+            Box::pin(opened::restored(shard, place, stub.record().commit)).await?;
+            open().await?
+        }
         opened => opened?,
     };
     Ok(Whole { shard, place: place.clone(), object })
@@ -55,7 +59,7 @@ impl Whole<'_> {
         for chunk in self.object.chunks(range) {
             let piece = match self.object.read(chunk).await {
                 // Boxed: this path is rare, and each copy in progress would hold the state of its future.
-                Err(error) if self.record().copies > 1 => {
+                Err(error) if self.place.has_spare(self.record()) => {
                     Box::pin(self.of_another(chunk)).await.ok_or(error)?
                 }
                 piece => piece?,
@@ -73,7 +77,7 @@ impl Whole<'_> {
                 return Some(piece);
             }
         }
-        None
+        opened::from_replicas(self.shard, &self.place, self.record()).await?.object.read(chunk).await.ok()
     }
 
     async fn piece_at(&self, at: usize, chunk: Chunk) -> Option<Piece<RingBuf>> {

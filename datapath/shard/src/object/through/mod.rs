@@ -28,12 +28,12 @@ use weir_store::{
     Access, Attrs, Buffer as _, Change, ContentHeaders, Durability, Etag, Expected, Object, Prepared, Record,
     RemoteIdentity, Terms, VersionRule, WriteOptions, Writer,
 };
-use weir_types::{Checksum, ChecksumKind, CustomMeta, limits};
+use weir_types::{Checksum, ChecksumKind, CustomMeta, limits, reserved};
 
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
-use crate::object::{cold, put, reserved};
+use crate::object::{cold, put};
 use crate::peers::moves;
 use crate::shard::Shard;
 pub use pass::{Passing, is_passed};

@@ -8,15 +8,15 @@ use weir_conn::Conn;
 use weir_disks::{RingDisk, RingFile};
 use weir_origin::{ChangeConditions, ObjectHeaders, OriginError};
 use weir_store::{Attrs, Etag, PartChoice, Prepared, Record, StoreError, UploadInfo, Writer};
-use weir_types::ChecksumKind;
+use weir_types::{ChecksumKind, reserved};
 
 use super::send::{self, Outgoing, PartOf, Target};
 use super::{Changing, receive};
 use crate::fail::Failure;
 use crate::http::body::Body;
+use crate::object::cold;
 use crate::object::place::Place;
 use crate::object::uploads::{self, Seams};
-use crate::object::{cold, reserved};
 use crate::shard::Shard;
 
 /// The ID of the upload at the origin. `None` if the bucket has no origin.

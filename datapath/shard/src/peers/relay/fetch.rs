@@ -246,7 +246,6 @@ async fn reason(link: &mut Link, reply: &Reply) -> Option<String> {
 pub fn record_text(record: &Record) -> String {
     let own = Record {
         name: None,
-        spans: Vec::new(),
         blocks: Blocks::Inline { block_bytes: record.blocks.block_bytes(), sums: Vec::new() },
         part_runs: Vec::new(),
         parts_beside: false,
@@ -358,7 +357,7 @@ mod tests {
             ..Record::default()
         };
         let got = record_of(&record_text(&sent)).unwrap();
-        assert_eq!(got, Record { spans: Vec::new(), ..sent });
+        assert_eq!(got, sent);
         for bad in ["", "00", "zz", "0"] {
             assert_eq!(record_of(bad), None, "{bad}");
         }

@@ -108,6 +108,9 @@ async fn receive(
     let number = |name: &str| request.head.header(name).and_then(|text| text.parse::<u32>().ok());
     let count = number(PARTS_HEADER).unwrap_or(0).min(limits::PARTS_MAX) as usize;
     let parts = if count > 0 { sizes(conn, body, count).await? } else { Vec::new() };
+    if record.slices().is_some() {
+        return Ok(place.volume().stub(record, parts).await?);
+    }
     let crc32c = number(CRC_HEADER);
     // The owner has computed the checksums. One is enough to compare the bytes.
     let kinds: Vec<ChecksumKind> = match crc32c {

@@ -38,7 +38,8 @@ pub(super) async fn list(core: &Core, query: &BucketQuery, name: String, asked: 
     on_worker(move || {
         let known = view.bmd.iter().map(|(b, _)| b).filter(|_| query.presence != Presence::ExistsOutside);
         let is_named = |b: &Bucket| name.is_empty() || b.name.as_str() == name;
-        let admits = |b: &&Bucket| query.scope.admits(b) && is_named(b) && grant.may_see(b);
+        let admits =
+            |b: &&Bucket| query.scope.admits(b) && is_named(b) && grant.may_see(b) && b.slices_of().is_none();
         json(&known.chain(&unknown).filter(admits).map(BckJson::from).collect::<Vec<_>>())
     })
     .await

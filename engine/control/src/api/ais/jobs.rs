@@ -403,7 +403,7 @@ mod tests {
         }
         let done = Done { objects: 5, bytes: 50, error: None };
         jobs.end_part(&job, &target("left0001"), done, 2);
-        jobs.leave(&target("left0002"));
+        jobs.leave(&target("left0002"), |_| false);
         let query = JobQuery { id: "g7".into(), ..JobQuery::default() };
         let gone = of_the_gone(&jobs, &smap, &query);
         let sent = |id: &str| (gone[id].len(), gone[id][0].stats.out_objs, gone[id][0].stats.out_bytes);

@@ -56,12 +56,16 @@ async fn refuse_too_many(core: &Core, copies: usize) -> Result<(), AisError> {
 pub(super) async fn follow(core: &Core, bucket: &Bucket, command: Command) -> Answer {
     let counts = || {
         let view = core.view().map_err(error::of)?;
-        Ok::<_, AisError>(view.bmd.get(bucket).map(|info| (info.props.copies(), info.props.replicas())))
+        Ok::<_, AisError>(
+            view.bmd
+                .get(bucket)
+                .map(|info| (info.props.copies(), Some(info.props.ec.clone()).filter(|ec| ec.enabled))),
+        )
     };
     let before = counts()?;
     core.raft.propose(command).await.map_err(error::of)?;
     let after = counts()?;
-    if after.map(|(_, replicas)| replicas) != before.map(|(_, replicas)| replicas) {
+    if after.as_ref().map(|(_, ec)| ec) != before.as_ref().map(|(_, ec)| ec) {
         return encode(core, bucket).await;
     }
     if after == before {

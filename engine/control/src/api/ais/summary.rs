@@ -42,7 +42,8 @@ pub(super) async fn answer(
         }
         None => {
             let view = core.view().map_err(error::of)?;
-            let admitted = view.bmd.iter().map(|(b, _)| b).filter(|b| query.scope.admits(b));
+            let admitted =
+                view.bmd.iter().map(|(b, _)| b).filter(|b| query.scope.admits(b) && b.slices_of().is_none());
             admitted.filter(|b| asked.grant.access_to(b).allows(Access::LIST_OBJECTS)).cloned().collect()
         }
     };

@@ -1,0 +1,115 @@
+//! Gives the owner of a name the bytes of its object, from another replica or out of slices.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use weir_cluster::NodeId;
+use weir_store::{
+    Access, Attrs, CommitId, Object, Outcome, Prepared, Put, Record, StoreError, Terms, Volume,
+};
+use weir_types::{Bucket, ObjectName};
+
+use super::Beyond;
+use super::owner::Others;
+use super::sync::{as_owner, changed};
+use crate::committer::{CommitError, now_ns};
+use crate::handles::Volumes;
+use crate::locks::NameLocks;
+use crate::set::DiskSet;
+use crate::uring::{RingDisk, RingFile};
+
+/// Replaces the object with the commit ID `bad`, which is damaged or a stub. Of several readers, the first does the work.
+pub async fn restore(
+    volumes: &Volumes,
+    moves: &NameLocks,
+    object: (&Bucket, &ObjectName),
+    bad: CommitId,
+) -> Result<(), CommitError> {
+    as_owner(volumes, moves, object, async |others, set, copies| {
+        others.settle_doubt(set, copies).await?;
+        let here = others.present(set, copies).await?;
+        match here.filter(|here| here.commit == bad || here.slices().is_some()) {
+            Some(here) => others.restore(set, copies, &here).await.map(drop),
+            None => Ok(()),
+        }
+    })
+    .await
+}
+
+impl Others<'_> {
+    /// Stores the content of `here` anew, under a later commit ID.
+    pub(super) async fn restore(
+        &self,
+        set: &DiskSet,
+        copies: usize,
+        here: &Record,
+    ) -> Result<Arc<Record>, CommitError> {
+        let content = Box::pin(self.content_of(set, here)).await?;
+        self.store(set, copies, content, &Record { commit: self.next_turn(set)?, ..here.clone() }).await
+    }
+
+    async fn content_of(&self, set: &DiskSet, here: &Record) -> Result<Prepared<RingFile>, StoreError> {
+        let is_same = |other: &Record| other.content_id() == here.content_id();
+        let mut slices = here.slices();
+        for (from, there) in join_all(self.ids.iter().map(|to| self.look(to))).await.into_iter().flatten() {
+            let Some(there) = there.filter(|there| is_same(there)) else { continue };
+            slices = slices.or(there.slices());
+            if there.slices().is_none()
+                && let Ok((content, record)) = self.fetch(from).await
+                && is_same(&record)
+            {
+                return Ok(content);
+            }
+        }
+        let nowhere = || StoreError::Replicas(format!("no other target can give {}", self.named.name));
+        let slices = slices.and_then(|id| self.slices(id)).ok_or_else(nowhere)?;
+        let parts = self.open(set).await?.parts().await?;
+        slices.join(&self.volume(set)?, here, parts).await
+    }
+
+    /// Takes the object from a target that has a newer one. Only for a name whose targets were all lost. A stub comes
+    /// without the sizes of its parts.
+    pub(super) async fn take(
+        &self,
+        set: &DiskSet,
+        copies: usize,
+        from: &NodeId,
+        there: &Record,
+    ) -> Result<Arc<Record>, CommitError> {
+        let (content, record) = match there.slices() {
+            Some(_) => (self.volume(set)?.stub(there, Vec::new()).await?, there.clone()),
+            None => self.fetch(from).await?,
+        };
+        self.store(set, copies, content, &record).await
+    }
+
+    /// Stores an object at this target alone.
+    async fn store(
+        &self,
+        set: &DiskSet,
+        copies: usize,
+        prepared: Prepared<RingFile>,
+        record: &Record,
+    ) -> Result<Arc<Record>, CommitError> {
+        let (bucket, name, attrs) =
+            (self.named.bucket.clone(), self.named.name.clone(), Attrs::moved(record));
+        let put = Put { bucket, name, prepared, terms: Terms::default(), attrs, flight: None, upload: None };
+        let part = Beyond { targets: Some(self.part()), others: None };
+        let stored =
+            self.named.with(self.volumes, set, copies, part, async |all| all.put(put, now_ns()).await);
+        match Box::pin(stored).await? {
+            Outcome::Committed(committed) => Ok(committed.record),
+            _ => Err(changed()),
+        }
+    }
+
+    /// The disk of the name.
+    pub(super) fn volume(&self, set: &DiskSet) -> Result<Volume<RingDisk>, StoreError> {
+        let volume = set.placed(self.named.digest).and_then(|at| self.volumes.at(set, at));
+        volume.ok_or(StoreError::Unavailable("no disk is in service"))
+    }
+
+    pub(super) async fn open(&self, set: &DiskSet) -> Result<Object<RingDisk>, StoreError> {
+        self.volume(set)?.open_as(self.named.bucket, self.named.name, Access::Buffered).await
+    }
+}

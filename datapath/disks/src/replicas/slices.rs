@@ -1,0 +1,166 @@
+//! The owner's work on the slices of an object: it places, finds, joins and removes them (docs/decisions/0054-slices.md).
+//!
+//! Slices never change, and their name tells their content. Two rules keep them safe. All slices are durable before a
+//! stub names them. And they are removed only when no witness has such a stub.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use weir_cluster::NodeId;
+use weir_store::{CommitId, Cutter, Prepared, Record, StoreError, Volume};
+use weir_types::{Bucket, ChecksumKind, ObjectName, SlicesId, limits};
+
+use super::owner::{Others, all_told};
+use super::port::Order;
+use crate::mirror::Named;
+use crate::uring::{RingDisk, RingFile};
+
+/// The slices of one content of a name.
+pub(crate) struct Slices<'s> {
+    others: &'s Others<'s>,
+    bucket: &'s Bucket,
+    name: ObjectName,
+    pub(super) id: SlicesId,
+    /// The targets that are to have one each. Empty if there are too few.
+    pub(super) holders: Vec<&'s NodeId>,
+}
+
+/// Slices to make: their targets and their numbers.
+pub(super) type Lacking<'s> = (Vec<&'s NodeId>, Vec<usize>);
+
+impl Others<'_> {
+    /// The slices that an object is to have. `None` if it is to have whole replicas.
+    pub(super) fn slices_for(&self, record: &Record) -> Option<Slices<'_>> {
+        let scheme = self.view.bmd.get(self.named.bucket)?.props.scheme(record.size)?;
+        let slices = self.slices(SlicesId { content: record.content_id(), scheme })?;
+        (!slices.holders.is_empty() && self.named.name.as_str().len() <= limits::SLICED_NAME_BYTES_MAX)
+            .then_some(slices)
+    }
+
+    pub(super) fn slices(&self, id: SlicesId) -> Option<Slices<'_>> {
+        let holders = self.name().ok()?.slice_holders(id.scheme).unwrap_or_default();
+        let (bucket, name) = (self.view.bmd.slices(self.named.bucket)?, id.name(self.named.name)?);
+        Some(Slices { others: self, bucket, name, id, holders })
+    }
+}
+
+impl<'s> Slices<'s> {
+    /// Sends messages about the slices instead of the object.
+    fn port(&self) -> Others<'_> {
+        self.others.about(Named::new(self.bucket, &self.name))
+    }
+
+    /// The ID, if this target of a replica is to have a stub. The next owner needs the whole object.
+    pub(super) fn stub_at(&self, target: &NodeId) -> Option<SlicesId> {
+        (self.others.name().ok()?.next_owner() != Some(target)).then_some(self.id)
+    }
+
+    /// Whether these are the slices of this record's content.
+    pub(crate) fn are_of(&self, record: &Record) -> bool {
+        self.id.content == record.content_id()
+    }
+
+    /// Cuts a new object and stores all its slices. Returns `false` if the plan of targets has changed meanwhile.
+    pub(super) async fn store(
+        &self,
+        volume: &Volume<RingDisk>,
+        object: &Prepared<RingFile>,
+        turn: CommitId,
+    ) -> Result<bool, StoreError> {
+        let all = (self.holders.clone(), Vec::from_iter(0..self.holders.len()));
+        let (mut cutter, content) = (volume.cutter(self.id.scheme, &all.1).await?, object.bytes());
+        let mut sum = weir_types::checksum::Crc32c::default();
+        for chunk in content.chunks() {
+            // Copied, so that no task waits for a buffer while it holds another.
+            let bytes = content.read(volume.disk(), chunk).await?.to_vec();
+            sum.update(&bytes);
+            cutter.feed(&bytes).await?;
+        }
+        if sum.finish() != object.crc32c {
+            return Err(StoreError::Contended("the work file changed while it was cut into slices"));
+        }
+        self.send(cutter, &all, turn).await
+    }
+
+    /// Sends the slices that a cutter has made. Returns `false` if the plan of targets has changed meanwhile.
+    pub(super) async fn send(
+        &self,
+        cutter: Cutter<RingDisk>,
+        (targets, numbers): &Lacking<'_>,
+        turn: CommitId,
+    ) -> Result<bool, StoreError> {
+        let (port, slices) = (self.port(), cutter.finish().await?);
+        let sent = slices.iter().zip(targets).zip(numbers).map(|((slice, to), number)| {
+            let checksums = slice.checksum(ChecksumKind::Crc32c).into_iter().collect();
+            let record = Record {
+                size: slice.size,
+                version: *number as u64 + 1,
+                checksums,
+                commit: turn,
+                ..Record::default()
+            };
+            let (record, content) = (Arc::new(record), slice.bytes());
+            port.tell(to, turn, Order::Put { record, content, crc32c: slice.crc32c, parts: Vec::new() })
+        });
+        all_told(join_all(sent).await)
+    }
+
+    /// Asks the holders for the slices that they lack. Each keeps the number that it has, so a change of one holder
+    /// costs one slice.
+    pub(super) async fn lacking(&self) -> Result<Lacking<'s>, StoreError> {
+        let port = self.port();
+        let (mut targets, mut numbers) = (Vec::new(), Vec::from_iter(0..self.holders.len()));
+        for seen in join_all(self.holders.iter().map(|holder| port.look(holder))).await {
+            let (holder, slice) = seen?;
+            match slice.and_then(|slice| numbers.iter().position(|wanted| *wanted == number_of(&slice))) {
+                Some(at) => _ = numbers.remove(at),
+                None => targets.push(holder),
+            }
+        }
+        Ok((targets, numbers))
+    }
+
+    /// Fetches enough slices, and writes the object. It passes over targets that fail, and over damaged slices.
+    pub(super) async fn join(
+        &self,
+        volume: &Volume<RingDisk>,
+        record: &Record,
+        parts: Vec<u64>,
+    ) -> Result<Prepared<RingFile>, StoreError> {
+        let (port, view) = (self.port(), &self.others.view);
+        // Until a sync has ended, the slices may be at other targets than they should.
+        let mut targets: Vec<_> =
+            view.smap.targets.values().filter(|node| node.is_here()).map(|node| &node.id).collect();
+        targets.sort_by_key(|id| !self.holders.contains(id));
+        let mut targets = targets.into_iter();
+        let mut found = Vec::from_iter((0..self.id.scheme.slices()).map(|_| None));
+        while let needed @ 1.. = usize::from(self.id.scheme.data) - found.iter().flatten().count()
+            && targets.len() > 0
+        {
+            let fetched = join_all(targets.by_ref().take(needed).map(|from| port.fetch(from))).await;
+            for (slice, record) in fetched.into_iter().flatten() {
+                if let Some(place) = found.get_mut(number_of(&record)) {
+                    *place = Some(slice);
+                }
+            }
+        }
+        let contents: Vec<_> = found.iter().map(|slice| slice.as_ref().map(Prepared::bytes)).collect();
+        volume.join_slices(self.id.scheme, &contents, record, parts).await
+    }
+
+    /// Removes the slice of one target. Returns `false` if the plan of targets has changed meanwhile.
+    pub(super) async fn remove_at(&self, target: &NodeId, turn: CommitId) -> Result<bool, StoreError> {
+        self.port().tell(target, turn, Order::Remove).await
+    }
+
+    /// Tries once to remove all slices. The next sync removes those that stay.
+    pub(crate) async fn discard(&self, turn: CommitId) {
+        let port = self.port();
+        join_all(self.holders.iter().map(|holder| port.send(holder, turn, Order::Remove))).await;
+    }
+}
+
+/// The number of a slice, from 0. Its record has it as the version, from 1.
+fn number_of(slice: &Record) -> usize {
+    (slice.version as usize).wrapping_sub(1)
+}

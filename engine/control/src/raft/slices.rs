@@ -1,0 +1,47 @@
+//! The buckets that hold slices. Each exists from the first scheme of a protected bucket to the end of its protection.
+
+use std::sync::Arc;
+
+use weir_cluster::{BucketProps, ClusterView};
+use weir_types::Bucket;
+
+use super::command::{Command, Refused};
+
+/// Refuses commands about such a bucket.
+pub(super) fn guard(command: &Command) -> Result<(), Refused> {
+    let buckets = match command {
+        Command::CreateBucket { bucket, .. }
+        | Command::DestroyBucket { bucket, .. }
+        | Command::BeginRemoval { bucket, .. }
+        | Command::SetBucketProps { bucket, .. }
+        | Command::SetBackend { bucket, .. }
+        | Command::ResetBucketProps { bucket } => [Some(bucket), None],
+        Command::StartJob { order, .. } => [order.bucket(), order.from_and_to().map(|(_, to)| to)],
+        _ => return Ok(()),
+    };
+    match buckets.into_iter().flatten().find(|bucket| bucket.slices_of().is_some()) {
+        Some(bucket) => {
+            Err(Refused::Invalid(format!("\"{bucket}\" is reserved for the slices of a protected bucket")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Creates and removes such buckets. Call this after each change of buckets.
+pub(super) fn follow(view: &mut ClusterView) {
+    let before = view.bmd.clone();
+    let is_protected = |bid| before.replicas().is_some_and(|replicas| replicas.has(bid));
+    // Either change fails at the limit of buckets. Objects then keep whole replicas, and the next command tries again.
+    for (bucket, info) in before.iter() {
+        if bucket.slices_of().is_some_and(|bid| !is_protected(bid)) {
+            let bmd = Arc::make_mut(&mut view.bmd);
+            let _ = bmd.begin_removal(bucket).and_then(|()| bmd.destroy(bucket));
+        } else if is_protected(info.bid)
+            && info.props.scheme(u64::MAX).is_some()
+            && before.slices(bucket).is_none()
+        {
+            let slices = Bucket::of_slices(info.bid);
+            let _ = Arc::make_mut(&mut view.bmd).create(slices, BucketProps::default(), info.created_ns);
+        }
+    }
+}

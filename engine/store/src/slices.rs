@@ -1,0 +1,181 @@
+//! Cuts an object into slices with Reed-Solomon parity, and joins them again. Also makes *stubs*: files with the record
+//! and the size of such an object, but without its bytes. docs/FORMAT.md describes both.
+
+use rusty_erasure::{Coder, Matrix};
+use sha2::{Digest as _, Sha256};
+use weir_types::limits::IO_BUFFER_BYTES;
+use weir_types::{ChecksumKind, Scheme, SlicesId};
+
+use crate::blocks::{Sums, block_bytes, block_count};
+use crate::work::WorkFile;
+use crate::writer::Body;
+use crate::{
+    Buffer as _, Chunk, Content, Disk, Durability, Expected, Prepared, Record, Span, StoreError, Volume,
+    WriteOptions, Writer,
+};
+
+/// Bytes that each slice has of a full row.
+const CELL_BYTES: usize = 128 << 10;
+
+impl Record {
+    /// The slices that have the bytes, if this is the record of a stub.
+    pub fn slices(&self) -> Option<SlicesId> {
+        SlicesId::parse(&self.spans.first()?.file)
+    }
+
+    /// The same record for a stub, or without `slices` for the whole object.
+    #[must_use]
+    pub fn with_slices(&self, slices: Option<SlicesId>) -> Self {
+        let span = slices.map(|id| Span { file: id.to_string(), offset: 0, length: self.size });
+        Self { spans: span.into_iter().collect(), ..self.clone() }
+    }
+
+    /// Tells this content of a name from all others. It is the same at every target, and stays when only the metadata or
+    /// the commit ID changes.
+    pub fn content_id(&self) -> u128 {
+        let mut hash = Sha256::new();
+        hash.update([self.size, self.version, self.modified_ns].map(u64::to_le_bytes).as_flattened());
+        hash.update(self.etag_text());
+        hash.finalize().iter().take(16).fold(0, |id, byte| id << 8 | u128::from(*byte))
+    }
+}
+
+fn coder(scheme: Scheme) -> Result<Coder, StoreError> {
+    let matrix = Matrix::cauchy(scheme.data.into(), scheme.parity.into());
+    matrix.and_then(rusty_erasure::coder).map_err(|_| StoreError::Bug("a scheme has too many slices"))
+}
+
+/// Writes some slices of an object to work files, while its bytes pass by.
+pub struct Cutter<D: Disk> {
+    disk: D,
+    coder: Coder,
+    /// The bytes of the next row.
+    row: Vec<u8>,
+    /// The wanted slices, with their numbers.
+    slices: Vec<(usize, Writer<D>)>,
+}
+
+impl<D: Disk> Cutter<D> {
+    /// Takes the next bytes of the object.
+    pub async fn feed(&mut self, mut bytes: &[u8]) -> Result<(), StoreError> {
+        let full = self.coder.k() * CELL_BYTES;
+        while let Some(rest_of_row) = bytes.split_off(..full - self.row.len()) {
+            self.row.extend_from_slice(rest_of_row);
+            self.write_row().await?;
+        }
+        self.row.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// The slices, in the order in which they were asked for.
+    pub async fn finish(mut self) -> Result<Vec<Prepared<D::File>>, StoreError> {
+        if !self.row.is_empty() {
+            self.write_row().await?;
+        }
+        let mut all = Vec::new();
+        for (_, writer) in self.slices {
+            all.push(writer.finish(&Expected::default()).await?);
+        }
+        Ok(all)
+    }
+
+    async fn write_row(&mut self) -> Result<(), StoreError> {
+        let cell = self.row.len().div_ceil(self.coder.k());
+        self.row.resize(cell * (self.coder.k() + self.coder.p()), 0);
+        let (data, parity) = self.row.split_at_mut(cell * self.coder.k());
+        let coded = self
+            .coder
+            .encode(&Vec::from_iter(data.chunks(cell)), &mut Vec::from_iter(parity.chunks_mut(cell)));
+        coded.map_err(|_| StoreError::Bug("the cells of a row differ in size"))?;
+        for (number, writer) in &mut self.slices {
+            write(&self.disk, writer, &self.row[*number * cell..][..cell]).await?;
+        }
+        self.row.clear();
+        Ok(())
+    }
+}
+
+impl<D: Disk> Volume<D> {
+    /// Begins to cut the slices with these numbers. They are for other targets, so they need not reach this disk.
+    pub async fn cutter(&self, scheme: Scheme, numbers: &[usize]) -> Result<Cutter<D>, StoreError> {
+        let options =
+            WriteOptions { durability: Durability::Relaxed, cached: true, ..WriteOptions::default() };
+        let mut slices = Vec::new();
+        for number in numbers {
+            slices.push((*number, self.writer(&options).await?));
+        }
+        Ok(Cutter { disk: self.disk.clone(), coder: coder(scheme)?, row: Vec::new(), slices })
+    }
+
+    /// Writes the object of `record` out of its slices, and compares its checksums. `slices` has a place for each number.
+    pub async fn join_slices(
+        &self,
+        scheme: Scheme,
+        slices: &[Option<Content<D::File>>],
+        record: &Record,
+        parts: Vec<u64>,
+    ) -> Result<Prepared<D::File>, StoreError> {
+        let (coder, data) = (coder(scheme)?, usize::from(scheme.data));
+        let present: Vec<bool> = slices.iter().map(Option::is_some).collect();
+        let plan = coder.decode_plan(&present, &Vec::from_iter(0..data)).map_err(|_| {
+            let have = slices.iter().flatten().count();
+            StoreError::Replicas(format!(
+                "expected {data} slices of the object, found {have}: start the targets that are away"
+            ))
+        })?;
+        let kinds: Vec<ChecksumKind> = record.checksums.iter().map(|sum| sum.kind).collect();
+        let options = WriteOptions { size_hint: Some(record.size), kinds: &kinds, ..WriteOptions::default() };
+        let (mut writer, mut row) = (self.writer(&options).await?, Vec::new());
+        while writer.written() < record.size {
+            let bytes = (record.size - writer.written()).min((data * CELL_BYTES) as u64) as usize;
+            let len = bytes.div_ceil(data);
+            let chunk = Chunk { offset: writer.written() / data as u64, len, from: 0, to: len };
+            let mut cells = Vec::new();
+            for slice in slices {
+                // Copied, so that no task waits for a buffer while it holds another.
+                cells.push(match slice {
+                    Some(slice) => Some(slice.read(&self.disk, chunk).await?.to_vec()),
+                    None => None,
+                });
+            }
+            row.resize(len * data, 0);
+            let cells: Vec<_> = cells.iter().map(Option::as_deref).collect();
+            let decoded = coder.recover_with(&plan, &cells, &mut Vec::from_iter(row.chunks_mut(len)));
+            decoded.map_err(|_| StoreError::Bug("the cells of a row differ in size"))?;
+            write(&self.disk, &mut writer, &row[..bytes]).await?;
+        }
+        writer
+            .finish_parts(&Expected { size: Some(record.size), checksums: record.checksums.clone() }, parts)
+            .await
+    }
+
+    /// Makes the file of a stub. It is one hole, which matches none of its block checksums.
+    pub async fn stub(&self, record: &Record, parts: Vec<u64>) -> Result<Prepared<D::File>, StoreError> {
+        self.mountpath.refuse_poisoned()?;
+        let hole = async {
+            let work = WorkFile::take(&self.disk, &self.mountpath, false).await?;
+            self.disk.truncate(work.file(), record.size).await?;
+            Ok(Body::File(work))
+        };
+        let (body, block_bytes) = (self.mountpath.written(hole.await)?, block_bytes(record.size));
+        let sums = Sums {
+            size: record.size,
+            block_bytes,
+            sums: vec![0; block_count(record.size, block_bytes) as usize],
+        };
+        let checksums = record.checksums.clone();
+        let stub =
+            Prepared::new(&self.disk, &self.mountpath, body, sums, checksums, parts, Durability::Durable);
+        Ok(Prepared { spans: record.spans.clone(), ..stub.await? })
+    }
+}
+
+async fn write<D: Disk>(disk: &D, writer: &mut Writer<D>, bytes: &[u8]) -> Result<(), StoreError> {
+    for piece in bytes.chunks(IO_BUFFER_BYTES) {
+        let mut buf = disk.buffer(piece.len()).await?;
+        buf.set_len(piece.len());
+        buf.copy_from_slice(piece);
+        writer.write(buf).await.1?;
+    }
+    Ok(())
+}
