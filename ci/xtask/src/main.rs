@@ -36,7 +36,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
   linearize [--operations N]
                         read and change names over many connections on four shards, and check that the operations could
                         have happened one after the other. Default: 1000000 operations
-  chaos [--rounds N] [--seed S] [--kinds A,B,...] [--operations N] [--overlap]
+  chaos [--rounds N] [--seed S] [--kinds A,B,...] [--operations N] [--overlap] [--protection replicas|slices]
                         faults in a cluster of real processes under load: nodes die, join and leave, disks fail, the
                         network is partitioned. N rounds of each kind in random order. Default: 20. Above 2 it uses a
                         release build
@@ -153,6 +153,9 @@ fn night(steps: &mut Steps) {
     crash::self_test(steps);
     crash::store(steps, 200, 1);
     chaos::short(steps);
+    for scheme in ["replicas", "slices"] {
+        chaos::run(steps, &["--protection".into(), scheme.into()], 1, 0);
+    }
 }
 
 fn injected(steps: &mut Steps) {

@@ -18,8 +18,6 @@ use crate::node::{Common, Node, Ports, Role};
 
 /// Gateways of a cluster.
 pub const GATEWAYS: usize = 3;
-/// Targets of a cluster, including the spare one that joins later.
-pub const TARGETS: usize = 4;
 /// Buckets of a cluster. Objects of the second have copies on two mountpaths.
 pub const BUCKETS: [&str; 2] = ["plain", "mirrored"];
 /// Longest time to wait for a state. A state that is not reached by then counts as never reached.
@@ -73,20 +71,31 @@ pub struct Plan<'a> {
     pub injected: Option<&'a str>,
     /// Whether each node has a network namespace of its own.
     pub namespaces: bool,
+    /// How both buckets are protected against the loss of targets.
+    pub protection: Option<Protection>,
+}
+
+/// A scheme of protected buckets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub enum Protection {
+    /// Two whole replicas, on three or four targets.
+    Replicas,
+    /// Three data and two parity slices, on seven or eight targets.
+    Slices,
 }
 
 impl Cluster {
     /// Starts a cluster, waits until all members know each other, and creates the buckets.
     pub fn start(plan: &Plan<'_>) -> Result<Self, ChaosError> {
-        let network = if plan.namespaces { Some(Network::new(GATEWAYS + TARGETS)?) } else { None };
+        // One of the targets is the spare one, which joins later.
+        let count = GATEWAYS + if plan.protection == Some(Protection::Slices) { 8 } else { 4 };
+        let network = if plan.namespaces { Some(Network::new(count)?) } else { None };
         let ports: Vec<Ports> = match &network {
-            Some(network) => {
-                (0..GATEWAYS + TARGETS).map(|i| Ports::at(network.address(i), PORTS.start)).collect()
-            }
+            Some(network) => (0..count).map(|i| Ports::at(network.address(i), PORTS.start)).collect(),
             None => {
-                let first = free_ports(3 * (GATEWAYS + TARGETS) as u16);
+                let first = free_ports(3 * count as u16);
                 let at = |i: usize| Ports::at(IpAddr::V4(Ipv4Addr::LOCALHOST), first + 3 * i as u16);
-                (0..GATEWAYS + TARGETS).map(at).collect()
+                (0..count).map(at).collect()
             }
         };
         fs::create_dir_all(plan.dir).map_err(ChaosError::io("create", plan.dir))?;
@@ -113,7 +122,7 @@ impl Cluster {
             None => None,
         };
         let mut members = vec![true; nodes.len()];
-        members[GATEWAYS + TARGETS - 1] = false;
+        members[count - 1] = false;
         let starts = nodes.iter().map(|_| AtomicU64::new(0)).collect();
         let members = Mutex::new(members);
         let cluster = Self { common, nodes, ports, members, starts, bearer, network };
@@ -122,17 +131,23 @@ impl Cluster {
         }
         cluster.whole()?;
         for bucket in BUCKETS {
-            cluster.create(bucket)?;
+            cluster.create(bucket, plan.protection)?;
         }
         let mirror = json!({"action": "set-bprops", "value": {"mirror": {"enabled": true, "copies": 2}}});
         cluster.command("PATCH", &format!("/v1/buckets/{}?provider=ais", BUCKETS[1]), &mirror, |_| false)?;
         Ok(cluster)
     }
 
-    fn create(&self, bucket: &str) -> Result<(), ChaosError> {
+    fn create(&self, bucket: &str, protection: Option<Protection>) -> Result<(), ChaosError> {
+        let props = protection.map(|protection| match protection {
+            Protection::Replicas => json!({"ec": {"enabled": true, "objsize_limit": -1, "parity_slices": 1}}),
+            Protection::Slices => json!({"ec": {"enabled": true, "data_slices": 3, "parity_slices": 2}}),
+        });
         let target = format!("/v1/buckets/{bucket}?provider=ais");
-        self.command("POST", &target, &json!({"action": "create-bck"}), |answer| answer.status == 409)
-            .map(drop)
+        self.command("POST", &target, &json!({"action": "create-bck", "value": props}), |answer| {
+            answer.status == 409
+        })
+        .map(drop)
     }
 
     /// Settings that all nodes share.
@@ -340,14 +355,21 @@ impl Cluster {
     /// Waits until no object is being moved, neither between targets nor between the mountpaths of a target.
     pub fn at_rest(&self) -> Result<(), ChaosError> {
         until("no rebalance runs", || self.rebalances()?.values().all(|ended| *ended).then_some(()))?;
-        self.targets().into_iter().try_for_each(|i| self.settled(i))
+        self.targets()
+            .into_iter()
+            .try_for_each(|i| self.settled(i).and_then(|()| self.shows(i, "weir_replicas_settled 1")))
     }
 
     /// Waits until every object of a target is on the mountpath that placement gives.
     pub fn settled(&self, i: usize) -> Result<(), ChaosError> {
-        until(&format!("the disks of n{i} are settled"), || {
+        self.shows(i, "weir_disks_settled 1")
+    }
+
+    /// Waits until the metrics of a node have this line.
+    fn shows(&self, i: usize, figure: &str) -> Result<(), ChaosError> {
+        until(&format!("n{i} shows {figure}"), || {
             let metrics = self.ask(i, "GET", "/metrics", b"")?;
-            metrics.text().lines().any(|line| line == "weir_disks_settled 1").then_some(())
+            metrics.text().lines().any(|line| line == figure).then_some(())
         })
     }
 

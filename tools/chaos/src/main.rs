@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::atomic::AtomicU64;
 
 use clap::Parser;
-use weir_chaos::cluster::{Cluster, Plan};
+use weir_chaos::cluster::{Cluster, Plan, Protection};
 use weir_chaos::error::ChaosError;
 use weir_chaos::events::Kind;
 use weir_chaos::node::remove;
@@ -45,6 +45,9 @@ struct Args {
     /// Also change the targets and mountpaths during each event
     #[arg(long)]
     overlap: bool,
+    /// Protect both buckets against the loss of targets. The kind `erase` needs this
+    #[arg(long, value_enum)]
+    protection: Option<Protection>,
     /// The binary under test [default: `weir` beside this program]
     #[arg(long, value_name = "FILE")]
     weir: Option<PathBuf>,
@@ -78,7 +81,7 @@ fn main() -> ExitCode {
 
 /// Runs all rounds. Returns whether the result is as expected.
 fn run(args: &Args) -> Result<bool, ChaosError> {
-    let (kinds, skipped) = kinds(&args.kinds);
+    let (kinds, skipped) = kinds(&args.kinds, args.protection);
     let here = std::env::current_exe().map_err(ChaosError::io("find", "weir-chaos"))?;
     let run = Run {
         args,
@@ -100,9 +103,13 @@ fn run(args: &Args) -> Result<bool, ChaosError> {
 }
 
 /// The requested kinds that this machine can run, and the number of those that it cannot.
-fn kinds(asked: &[Kind]) -> (Vec<Kind>, usize) {
+fn kinds(asked: &[Kind], protection: Option<Protection>) -> (Vec<Kind>, usize) {
     let asked = if asked.is_empty() { &Kind::ALL } else { asked };
     let possible = |kind: &Kind| match kind.missing() {
+        None if *kind == Kind::Erase && protection.is_none() => {
+            say("skipped: erase needs --protection");
+            false
+        }
         None => true,
         Some(missing) => {
             say(&format!("skipped: {} needs {missing}, which this machine lacks", kind.name()));
@@ -179,7 +186,13 @@ impl Run<'_> {
         let dir = self.dir.join(format!("weir-chaos-{}-{done}", std::process::id()));
         remove(&dir)?;
         let injected = self.args.injected.as_deref();
-        let plan = Plan { weir: &self.weir, dir: &dir, injected, namespaces: self.namespaces };
+        let plan = Plan {
+            weir: &self.weir,
+            dir: &dir,
+            injected,
+            namespaces: self.namespaces,
+            protection: self.args.protection,
+        };
         let cluster = Cluster::start(&plan)?;
         Ok((World { cluster, ledger: Ledger::default(), content: self.args.seed, rounds: 0 }, dir))
     }

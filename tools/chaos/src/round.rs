@@ -252,7 +252,7 @@ impl Round<'_, '_> {
         let beside = match self.kind {
             _ if !self.manner.overlap => None,
             Kind::Mountpath | Kind::Moves => None,
-            Kind::Join | Kind::Leave | Kind::Maintenance | Kind::All => Some(Kind::Mountpath),
+            Kind::Join | Kind::Leave | Kind::Maintenance | Kind::All | Kind::Erase => Some(Kind::Mountpath),
             _ => Some(Kind::Moves),
         };
         let Some(beside) = beside else { return event.run(self.kind, &mut dice) };

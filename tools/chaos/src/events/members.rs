@@ -38,6 +38,19 @@ pub(super) fn maintenance(event: &Event<'_, '_>, dice: &mut Rng) -> Result<(), C
     cluster.rebalanced(&before)
 }
 
+pub(super) fn erase(event: &Event<'_, '_>, dice: &mut Rng) -> Result<(), ChaosError> {
+    let (cluster, target) = (event.cluster(), event.take_target(dice)?);
+    let id = cluster.node(target).id();
+    event.scene.lose(target, true);
+    cluster.node(target).kill();
+    cluster.node(target).renew(cluster.common())?;
+    event.scene.more(event.operations)?;
+    act(cluster, "rm-unsafe", &id, |_| false)?;
+    enter(cluster, target)?;
+    event.scene.lose(target, false);
+    Ok(())
+}
+
 /// Starts the spare target and waits until it has all objects that it owns.
 pub(super) fn enter(cluster: &Cluster, spare: usize) -> Result<(), ChaosError> {
     let before = known_rebalances(cluster)?;

@@ -12,6 +12,7 @@
 //! | `wipe` | the files of the mirrored bucket are deleted from a mountpath, without telling the node |
 //! | `disk` | a disk begins to answer EIO, works again later, and returns to service |
 //! | `moves` | a target joins or leaves, and at the same time another target exchanges a mountpath |
+//! | `erase` | a target is killed, loses all its files, and is replaced by an empty one |
 //! | `cut` | the leader, sometimes with a target, is cut off from the rest of the network |
 
 mod cut;
@@ -61,11 +62,13 @@ pub enum Kind {
     Moves,
     /// The leader is cut off with a minority.
     Cut,
+    /// A target is lost with its disks.
+    Erase,
 }
 
 impl Kind {
     /// All kinds, in the order of a report.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Leader,
         Self::Follower,
         Self::Target,
@@ -79,6 +82,7 @@ impl Kind {
         Self::Disk,
         Self::Moves,
         Self::Cut,
+        Self::Erase,
     ];
 
     /// The name in flags and reports.
@@ -97,6 +101,7 @@ impl Kind {
             Self::Disk => "disk",
             Self::Moves => "moves",
             Self::Cut => "cut",
+            Self::Erase => "erase",
         }
     }
 
@@ -134,6 +139,7 @@ impl<'c> Event<'_, 'c> {
             Kind::Target => kills::target(self, dice),
             Kind::All => kills::all(self),
             Kind::Stop => kills::stop(self, dice),
+            Kind::Erase => members::erase(self, dice),
             Kind::Join => members::join(self),
             Kind::Leave => members::leave(self, dice),
             Kind::Maintenance => members::maintenance(self, dice),
