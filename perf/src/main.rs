@@ -2,6 +2,7 @@
 //! needs and how long it takes.
 
 mod disks;
+mod erase;
 mod error;
 mod fairness;
 mod instructions;
@@ -15,6 +16,7 @@ mod rig;
 mod runtimes;
 mod slow;
 mod stats;
+mod training;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -55,6 +57,10 @@ enum Command {
     Join(join::JoinArgs),
     /// Rate and cost of reads from a healthy disk beside a slow one
     Slow(slow::SlowArgs),
+    /// A target is killed and erased while a protected bucket is copied, again and again
+    Erase(erase::EraseArgs),
+    /// How many accelerators one core feeds without making them wait
+    Training(training::TrainingArgs),
     /// All reports, one after the other
     All,
     /// Remove mounts, devices, cgroups and processes that a killed run left behind
@@ -97,6 +103,8 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
             Command::Listing(args) => args.quicken(given),
             Command::Join(args) => args.quicken(given),
             Command::Slow(args) => args.quicken(given),
+            Command::Erase(args) => args.quicken(given),
+            Command::Training(args) => args.quicken(given),
             Command::All | Command::Clean | Command::RuntimeServer(_) => {}
         }
     }
@@ -114,6 +122,8 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
         Command::Listing(args) => listing::run(common, args)?,
         Command::Join(args) => join::run(common, args)?,
         Command::Slow(args) => slow::run(common, args)?,
+        Command::Erase(args) => erase::run(common, args)?,
+        Command::Training(args) => training::run(common, args)?,
         Command::All => return all(),
         Command::Clean => return rig::place::clean(&common.base).map(|()| Vec::new()),
         Command::RuntimeServer(_) => return Ok(Vec::new()),
@@ -124,8 +134,19 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
 /// Writes all reports, each with the flags of this command line.
 fn all() -> Result<Vec<PathBuf>> {
     let mut written = Vec::new();
-    for name in ["instructions", "runtimes", "fairness", "slow", "listing", "join", "moves", "disks", "peers"]
-    {
+    for name in [
+        "instructions",
+        "runtimes",
+        "fairness",
+        "slow",
+        "listing",
+        "join",
+        "moves",
+        "erase",
+        "training",
+        "disks",
+        "peers",
+    ] {
         let line = std::env::args_os().map(|word| if word == "all" { name.into() } else { word });
         written.append(&mut run(line)?);
     }

@@ -42,7 +42,8 @@ pub(crate) fn post(url: &str, body: &serde_json::Value) -> Result<String> {
     expect(url, agent().post(url).send_json(body), &[200])
 }
 
-fn expect(
+/// The body of an answer that has one of these statuses.
+pub(crate) fn expect(
     url: &str,
     response: std::result::Result<ureq::http::Response<ureq::Body>, ureq::Error>,
     good: &[u16],

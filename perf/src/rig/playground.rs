@@ -108,7 +108,8 @@ impl Playground {
         let serves = |pid: &u32| {
             words(*pid, "cmdline").windows(2).any(|two| two[0] == "--listen" && two[1] == address)
         };
-        let pid = self.server.pids().into_iter().find(serves);
+        // A node that was started again is a child of this process, and not of the playground.
+        let pid = super::process::family(std::process::id()).into_iter().find(serves);
         let pid = pid.ok_or_else(|| PerfError::Refused(format!("no node of the playground serves {url}")))?;
         // Without this flag the node would stop at once, because its input is empty when it starts again.
         let command = words(pid, "cmdline").into_iter().filter(|word| word != "--until-stdin-ends").collect();
@@ -135,6 +136,16 @@ impl Playground {
 }
 
 impl Killed {
+    /// Empties the node's directory and its mountpaths.
+    pub(crate) fn erase(&self) -> Result<()> {
+        for flag in self.command.windows(2).filter(|flag| flag[0] == "--dir" || flag[0] == "--mountpath") {
+            // The dying process may still create a file.
+            super::stop::until(READY_MAX, || Ok(std::fs::remove_dir_all(&flag[1]).ok()))?;
+            std::fs::create_dir(&flag[1]).map_err(PerfError::io(flag[1].to_string_lossy()))?;
+        }
+        Ok(())
+    }
+
     /// Starts the node again and waits until it is ready.
     pub(crate) fn start(&self, run: &Path, cgroup: Option<&Cgroup>) -> Result<Server> {
         let (program, arguments) = self
