@@ -41,6 +41,8 @@ pub struct Ledger {
     callers: Mutex<HashMap<String, Pace>>,
     /// Number of processes that share the rates. 0 stands for one.
     processes: AtomicUsize,
+    /// The requests that clients see as jobs.
+    pub on_demand: crate::OnDemand,
 }
 
 /// The ledger belongs to the process, not to the state. So views with equal states are equal.

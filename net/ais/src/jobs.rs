@@ -83,6 +83,9 @@ impl JobMsg {
     }
 }
 
+/// The flag of `ais storage cleanup --rm-zero-size`.
+const REMOVE_EMPTY: u64 = 1;
+
 /// A request to start a job.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StartMsg {
@@ -98,6 +101,9 @@ impl StartMsg {
     /// Reads the value of `start`.
     pub fn read(value: &Value) -> Result<Self, AisError> {
         let fields = Fields::of(value, "job message")?;
+        if fields.get("flags").and_then(Value::as_u64).is_some_and(|flags| flags & REMOVE_EMPTY != 0) {
+            return Err(crate::Unsupported::new("remove", "objects because they are empty").into());
+        }
         let buckets = one(&fields)?.into_iter().chain(several(&fields)?).collect();
         let text = |name| fields.text(name).map(str::to_owned);
         Ok(Self { kind: text("kind")?, buckets, node: text("node")? })

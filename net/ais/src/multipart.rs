@@ -34,7 +34,9 @@ impl PartRef {
         let mut parts = items.iter().map(Self::read).collect::<Result<Vec<_>, _>>()?;
         parts.sort_by_key(|p| p.number);
         match parts.windows(2).find(|pair| matches!(pair, [a, b] if a.number == b.number)) {
-            Some([twice, ..]) => Err(AisError::Bad(format!("part {} is named twice", twice.number))),
+            Some([twice, ..]) => {
+                Err(AisError::Bad(format!("partial completion: part {} is named twice", twice.number)))
+            }
             _ => Ok(parts),
         }
     }

@@ -284,3 +284,23 @@ fn no_batch_fails_while_targets_join_and_leave() {
         readers.into_iter().for_each(|reader| reader.join().unwrap());
     });
 }
+
+#[test]
+fn batches_show_as_a_job_that_can_be_stopped() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = started(dir.path(), false);
+    let batch = || assert!(whole(&ask(&cluster, &json!({"in": items(0..5), "strm": true}))).is_some());
+    let jobs = || {
+        let all = cluster.of(0, "GET /v1/cluster?what=qryxstats", &[], br#"{"kind":"get-batch"}"#);
+        let all: std::collections::BTreeMap<String, Vec<Value>> = serde_json::from_slice(&all.body).unwrap();
+        Vec::from_iter(all.into_values().flatten())
+    };
+    batch();
+    let [job] = &jobs()[..] else { panic!("{:?}", jobs()) };
+    assert_eq!((&job["stats"]["loc-objs"], &job["aborted"]), (&json!("5"), &json!(false)));
+    let stop = json!({"action": "stop", "value": {"id": job["id"]}}).to_string();
+    assert_eq!(cluster.of(0, "PUT /v1/cluster", &[], stop.as_bytes()).status, 200);
+    batch();
+    assert_eq!(jobs().len(), 2);
+    assert!(jobs().iter().all(|now| now["aborted"] == (now["id"] == job["id"])));
+}

@@ -18,8 +18,9 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::Place;
+use weir_shard::object::through::{self, Through};
 use weir_shard::object::uploads::Seams;
-use weir_shard::object::{get, put, uploads};
+use weir_shard::object::{get, latest, put, uploads};
 use weir_shard::{Failure, Op};
 use weir_store::{Attrs, Change, Expected, PartChoice, PartInfo, Prepared, StoreError, Terms, UploadInfo};
 use weir_types::checksum::Hasher;
@@ -43,7 +44,7 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
-        put::admit(place, body.announced()).map_err(named)?;
+        put::room(place, body.announced()).map_err(named)?;
         if let Some(handle) = &handle {
             self.appending(place, handle).await?;
             if handle.parts >= PARTS_MAX {
@@ -96,7 +97,7 @@ impl Ais<'_, '_> {
                 format!("flush of an append came with {bytes} bytes: expected none, append them before");
             return Err(AisError::Bad(text).into());
         }
-        put::admit(place, None).map_err(named)?;
+        put::room(place, None).map_err(named)?;
         match self.appending(place, &handle).await {
             // The client may have missed the answer to its first try.
             Err(refusal) if !self.is_flushed(place, &handle).await => return Err(refusal),
@@ -114,6 +115,10 @@ impl Ais<'_, '_> {
         let prepared =
             uploads::assemble(shard, place, &handle.upload, choice, Seams::Forgotten).await.map_err(named)?;
         let mut attrs = attrs_now(self, place).await.map_err(named)?;
+        if place.bucket.is_remote() {
+            Box::pin(flush_through(self, place, handle, prepared, attrs)).await.map_err(named)?;
+            return self.answer(conn, Op::Put, Answer::new(200)).await;
+        }
         // If the client's own metadata leaves no room for this, a repeated flush is told that there is no
         // such append.
         let _ = attrs.custom.set(reserved::APPENDED, handle.acknowledged());
@@ -147,7 +152,14 @@ impl Ais<'_, '_> {
     /// Creates the upload. If the object has content, copies it into the first part.
     async fn begin(&self, place: &Place) -> Result<AppendHandle, Failure> {
         let shard = self.request.shard;
-        let present = match get::open_whole(shard, place).await {
+        let open = async {
+            if place.bucket.is_remote() {
+                // The flush replaces the origin's object, so an outdated copy must not be its beginning.
+                Box::pin(latest::refresh(shard, place)).await?;
+            }
+            get::open_whole(shard, place).await
+        };
+        let present = match open.await {
             Err(failure) if failure.is_not_found() => {
                 not_moved(self, place)?;
                 None
@@ -157,7 +169,7 @@ impl Ais<'_, '_> {
         let present = match present {
             Some(object) => {
                 let all = ByteRange { start: 0, len: object.record().size };
-                put::admit(place, Some(all.len))?;
+                put::room(place, Some(all.len))?;
                 Some(put::copy_in(&object, all, place, &[DIGESTED]).await?)
             }
             None => None,
@@ -202,6 +214,22 @@ impl Ais<'_, '_> {
             record.upload.as_ref() == Some(&handle.upload) && flushed == Some(&handle.acknowledged())
         })
     }
+}
+
+/// Writes the whole object to its origin, which knows no appends.
+async fn flush_through(
+    ais: &Ais<'_, '_>,
+    place: &Place,
+    handle: AppendHandle,
+    prepared: Prepared<RingFile>,
+    attrs: Attrs,
+) -> Result<(), Failure> {
+    let shard = ais.request.shard;
+    let headers = through::headers(&reserved::visible(&attrs.custom), &attrs.content, String::new(), None);
+    Through::begin(shard, place, headers, weir_origin::ChangeConditions::default())?
+        .finish(prepared, attrs)
+        .await?;
+    uploads::abort(shard, place, handle.upload).await
 }
 
 /// The number of parts that hold the object's old content. `None` if the upload does not append.
@@ -276,13 +304,14 @@ async fn check_whole(
 
 /// The object's current metadata, which an append does not change.
 async fn attrs_now(ais: &Ais<'_, '_>, place: &Place) -> Result<Attrs, Failure> {
-    match get::head(ais.request.shard, place).await {
+    // A remote object may have been evicted since the first append.
+    match get::open_whole(ais.request.shard, place).await.map(|whole| whole.record().clone()) {
         Ok(record) => Ok(Attrs {
             custom: reserved::without_content(&record.custom),
             content: record.content.clone(),
             ..Attrs::default()
         }),
         Err(error) if error.is_not_found() => not_moved(ais, place).map(|()| Attrs::default()),
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
     }
 }

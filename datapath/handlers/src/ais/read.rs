@@ -51,6 +51,16 @@ impl Ais<'_, '_> {
             if readable.is_local() { Op::Get } else { Op::ColdGet },
             if asked.is_some() { 206 } else { 200 },
         );
+        // Every large object arrives in parallel ranges. A client that asks for that also looks for a job.
+        let is_blob = !readable.is_local() && self.request.head.header("ais-blob-download") == Some("true");
+        let job = is_blob.then(|| {
+            shard.view().ledger.on_demand.begin(
+                "blob-download",
+                &place.bucket,
+                weir_disks::committer::now_ns(),
+            )
+        });
+        job.iter().for_each(|job| job.0.done.add(selected.len));
         let head = self.get_head(place, &readable, status, selected);
         if readable.is_local() && status == 200 && !args.latest {
             hot::note(self.request, Dialect::Ais, place);

@@ -227,7 +227,10 @@ impl Work<'_> {
             }
             let error = match self.copied(&call, &asked).await {
                 Ok(Some(bytes)) => return self.progress.count(bytes),
-                Ok(None) => return,
+                Ok(None) => match self.remove_if_gone(&call).await {
+                    Ok(()) => return,
+                    Err(error) => error,
+                },
                 Err(error) => error,
             };
             let needs_origin = call.from.is_remote() || call.to.is_remote();

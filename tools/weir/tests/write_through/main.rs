@@ -405,9 +405,18 @@ fn the_ais_api_writes_through_too() {
     assert_eq!(world.copy("o"), Copy::Current);
     assert_eq!(ask(world.port, &line("DELETE", ""), &[], b"").unwrap().status, 200);
     assert_eq!((world.origin.object("o"), world.copy("o")), (None, Copy::None));
-    // An append would change the copy alone.
-    let append = ask(world.port, &line("PUT", "&append_type=append"), &[], b"x").unwrap();
-    assert_eq!(append.status, 501, "{append:?}");
+    for expected in ["x", "xx"] {
+        let append = ask(world.port, &line("PUT", "&append_type=append"), &[], b"x").unwrap();
+        let handle = append.field("ais-append-handle").unwrap().replace('|', "%7C");
+        let flush =
+            ask(world.port, &line("PUT", &format!("&append_type=flush&append_handle={handle}")), &[], b"")
+                .unwrap();
+        assert_eq!(flush.status, 200, "{flush:?}");
+        assert_eq!(
+            (world.origin.object("o").unwrap().body, world.copy("o")),
+            (expected.into(), Copy::Current)
+        );
+    }
 }
 
 /// The client goes away after its last byte, and the write goes on.

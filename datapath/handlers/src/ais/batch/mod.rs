@@ -19,12 +19,13 @@ mod sources;
 
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use weir_ais::{
     AisError, BatchOut, BatchRequest, BatchResponse, BatchRoute, CONTENT_JSON, Cname, Query, admit_direct,
 };
 use weir_archive::Format;
-use weir_cluster::NodeId;
+use weir_cluster::{NodeId, OnDemand};
 use weir_conn::Conn;
 use weir_http::BodyLength;
 use weir_shard::http::answer::{add_field, start_head};
@@ -147,6 +148,8 @@ impl Ais<'_, '_> {
             out.write(&parts).await?;
         }
         let sent = self.send_items(out, &request, known, format, &boundary).await;
+        let counts = &self.request.shard.view().ledger.on_demand.batches;
+        sent.as_ref().map_or(&counts.failed, |()| &counts.sent).fetch_add(1, Relaxed);
         match sent {
             Ok(()) => Ok(Handled { op: Op::Get, status: 200, broken: !chunked }),
             Err(failure) => {
@@ -198,12 +201,18 @@ impl Ais<'_, '_> {
         boundary: &str,
     ) -> Result<(), Failure> {
         let shard = self.request.shard;
+        let jobs = &shard.view().ledger.on_demand;
+        let first = request.items.first().ok_or(weir_store::StoreError::Bug("a batch has no items"))?;
+        let job = jobs.begin(OnDemand::BATCH, &first.bucket, weir_disks::committer::now_ns());
         let size_of = |number: usize| known.as_ref().and_then(|known| known.get(number)?.as_ref().ok());
         let is_readable = |number: &usize| known.is_none() || size_of(*number).is_some();
         let readable = (0..request.items.len()).filter(is_readable).collect();
         let mut sources = Sources::plan(shard, &self.grant, request.clone(), readable, Mode::Content).await;
         let mut archive = ArchiveOut::begin(out, format)?;
         for (number, item) in request.items.iter().enumerate() {
+            if job.0.is_stopped() {
+                return Err(weir_store::StoreError::GivenUp("a user stopped the job of the batch").into());
+            }
             if is_readable(&number) {
                 let next = archive.flush_while(sources.next(number)).await?;
                 let expected = size_of(number);
@@ -211,6 +220,10 @@ impl Ais<'_, '_> {
                     // The client was told another size.
                     Ok(found) if expected.is_some_and(|size| *size != found.size()) => return Err(changed()),
                     Ok(found) => {
+                        job.0.done.add(found.size());
+                        item.member()
+                            .map_or(&jobs.batches.objects, |_| &jobs.batches.members)
+                            .add(found.size());
                         let name = item.name(request.bare_names, true);
                         archive.member(shard, &name, found, (&mut sources, number)).await?;
                         continue;
@@ -222,6 +235,7 @@ impl Ais<'_, '_> {
                     Err(_) => {}
                 }
             }
+            jobs.batches.missing.fetch_add(1, Relaxed);
             archive.missing(&item.name(request.bare_names, false)).await?;
         }
         let mut out = archive.finish().await?;

@@ -78,7 +78,7 @@ pub(super) async fn change(
         }
         ClusterPut::ResetConfig => Command::ResetConfig { now_ns },
         ClusterPut::StartJob(msg) => return jobs::start_kind(core, msg).await,
-        ClusterPut::StopJob(msg) => return jobs::stop(core, &msg).await,
+        ClusterPut::StopJob(msg) => return jobs::stop(core, &msg, &asked.body).await,
         ClusterPut::ResetStats { .. } => return Err(Unsupported::new("reset", "statistics").into()),
         ClusterPut::RotateLogs => return others::change_all(core, &asked.body).await,
         ClusterPut::Node(action) => return members::act(core, &action).await,

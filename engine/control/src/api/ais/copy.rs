@@ -20,13 +20,25 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Starts the job, and returns its ID. A missing destination is created.
 pub(super) async fn begin(core: &Core, order: CopyOrder, asked: &Asked<'_>) -> Answer {
     if order.is_rename() {
-        on_cluster(asked, Access::MOVE_BUCKET)?;
-    }
-    allow(core, &order, asked).await?;
-    if order.is_rename() {
+        allow_rename(core, &order, asked).await?;
         at_owners(core).await?;
+    } else {
+        allow(core, &order, asked).await?;
     }
     jobs::start(core, JobOrder::CopyObjects(Box::new(order))).await
+}
+
+/// The right to rename is enough, as in AIS. But a client must not gain the objects by giving them a name that it may read.
+async fn allow_rename(core: &Core, order: &CopyOrder, asked: &Asked<'_>) -> Result<(), AisError> {
+    on_cluster(asked, Access::MOVE_BUCKET)?;
+    let mut uses =
+        [Access::GET, Access::HEAD_OBJECT, Access::LIST_OBJECTS, Access::PUT, Access::DELETE_OBJECT]
+            .into_iter();
+    if uses.any(|right| asked.grant.require_some(right, &order.to).is_ok()) {
+        return allow(core, order, asked).await;
+    }
+    let from = core.bucket(&order.from, false).await.map_err(error::of)?;
+    on_mask(asked, Access::GET | Access::LIST_OBJECTS, &order.from, &from, "COPY-BUCKET")
 }
 
 /// Fails unless the client may read the source and write to the destination.

@@ -11,7 +11,7 @@ use weir_cluster::{ClusterView, Done, Job, JobId, JobOrder, Jobs, NodeId, Part, 
 use weir_types::Template;
 use weir_types::limits::TEMPLATE_NAMES_MAX;
 
-use super::{Answer, behind, download, error, json, mirror, others, prefetch, sort};
+use super::{Answer, behind, download, error, json, mirror, on_demand, others, prefetch, sort};
 use crate::ControlResponse;
 use crate::core::Core;
 use crate::jobs::{rebalance, resilver};
@@ -150,8 +150,11 @@ async fn start_resilvers(core: &Core, node: &str) -> Answer {
 
 /// Stops all running jobs that match. It is no error if none does. If the message names a bucket, only jobs
 /// that work on nothing else are stopped.
-pub(super) async fn stop(core: &Core, msg: &JobMsg) -> Answer {
+pub(super) async fn stop(core: &Core, msg: &JobMsg, body: &[u8]) -> Answer {
     let view = core.view().map_err(error::of)?;
+    if on_demand::may_be_meant(&view, msg) {
+        return others::change_all(core, body).await;
+    }
     let query = JobQuery { id: msg.id.clone(), kind: msg.kind.clone(), ..JobQuery::default() };
     let is_meant = |job: &&Arc<Job>| {
         job.runs() && fits(job, &query) && (!msg.id.is_empty() || is_only_of(&job.order, &msg.buckets))
@@ -184,7 +187,8 @@ pub(super) fn of_node(core: &Core, what: &What, body: &[u8]) -> Answer {
         // A target may have received objects of a rebalance in which it has no part.
         let of_any = JobQuery { node: String::new(), ..query.clone() };
         let parts = view.jobs.iter().filter(|job| fits(job, &of_any));
-        let snaps: Vec<Snap> = parts.filter_map(|job| snap(core, job, &target)).collect();
+        let snaps: Vec<Snap> =
+            parts.filter_map(|job| snap(core, job, &target)).chain(on_demand::snaps(&view, &query)).collect();
         (target.to_string(), snaps)
     });
     let snaps: BTreeMap<String, Vec<Snap>> = snaps.into_iter().collect();

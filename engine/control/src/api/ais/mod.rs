@@ -17,6 +17,7 @@ mod members;
 mod mirror;
 mod mountpaths;
 mod node;
+mod on_demand;
 mod others;
 mod prefetch;
 mod promote;
@@ -99,7 +100,7 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
         }
         AisOp::DaemonPut { assignments } => {
             on_cluster(asked, Access::ADMIN)?;
-            node::change(assignments, &asked.body)
+            node::change(core, assignments, &asked.body)
         }
         AisOp::ReversePut { assignments } => {
             on_cluster(asked, Access::ADMIN)?;

@@ -62,18 +62,22 @@ pub(super) async fn about(core: &Core, id: &NodeId, what: What, body: &[u8]) -> 
         What::JobStatus | What::JobStatusAll | What::JobSnaps | What::JobsRunning => {
             return jobs::of_node(core, &what, body);
         }
-        What::Change => return change(None, body),
+        What::Change => return change(core, None, body),
         What::Etl => return etl::told(core, body),
     })
 }
 
 /// Handles a PUT to one node. It affects the whole process, because both roles share one log and one
 /// configuration.
-pub(super) fn change(assignments: Option<Vec<(String, String)>>, body: &[u8]) -> Answer {
+pub(super) fn change(core: &Core, assignments: Option<Vec<(String, String)>>, body: &[u8]) -> Answer {
     Err(match DaemonPut::read(assignments, body)? {
         DaemonPut::ResetStats { .. } => Unsupported::new("reset", "statistics").into(),
         DaemonPut::RotateLogs => {
             LogTail::of_process().rotate();
+            return Ok(ControlResponse::new(200));
+        }
+        DaemonPut::StopJob(msg) => {
+            super::on_demand::stop(&*core.view().map_err(error::of)?, &msg);
             return Ok(ControlResponse::new(200));
         }
         DaemonPut::Unsupported(what) => what.into(),

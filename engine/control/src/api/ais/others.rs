@@ -52,7 +52,7 @@ pub(super) async fn change(
     body: &[u8],
 ) -> Answer {
     match assignments {
-        Some(_) => node::change(assignments, body),
+        Some(_) => node::change(core, assignments, body),
         None => about(core, id, What::Change, body).await,
     }
 }

@@ -86,6 +86,18 @@ pub(super) fn figures(
         for (name, suffix, help) in OF_TARGETS {
             target.add(suffix, "counter", help, count(name));
         }
+        let batches = &view.ledger.on_demand.batches;
+        for (suffix, help, count) in [
+            ("getbatch_count", "Batches sent.", &batches.sent),
+            ("getbatch_obj_count", "Objects in batches.", &batches.objects.count),
+            ("getbatch_obj_bytes", "Bytes of objects in batches.", &batches.objects.bytes),
+            ("getbatch_file_count", "Members of archives in batches.", &batches.members.count),
+            ("getbatch_file_bytes", "Bytes of members in batches.", &batches.members.bytes),
+            ("err_getbatch_count", "Batches that were cut off.", &batches.failed),
+            ("err_soft_getbatch_count", "Items of batches that were sent as missing.", &batches.missing),
+        ] {
+            target.add(suffix, "counter", help, count.load(std::sync::atomic::Ordering::Relaxed));
+        }
         if !backends.is_empty() {
             // The shards count cold reads over all providers.
             let backend = format!(",backend={}", metric_label(&backends.join("+")));

@@ -111,6 +111,12 @@ fn a_destination_loses_what_the_source_does_not_have() {
     node.memory.at_origin(&aws("far"), &["p/0600", "p/0700"]);
     copied(&node, "far?provider=aws", "b", "copy-bck", r#"{"prefix":"p/","synchronize":true}"#);
     assert_eq!(node.memory.names(&ais("b")), ["other", "p/0600", "p/0700"]);
+    let named = r#"{"tobck":{"name":"b","provider":"ais"},"objnames":["other","p/0600"],"synchronize":true}"#;
+    for from in ["far?provider=aws", "a?provider=ais"] {
+        filled(&node, &ais("b"), &["other"]);
+        copied(&node, from, "", "copy-listrange", named);
+        assert_eq!(node.memory.names(&ais("b")), ["p/0600", "p/0700"], "{from}");
+    }
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn every_request_needs_its_right() {
     node.memory.at_origin(&aws("far"), &["a"]);
     let list = action("list", "{}");
     let promote = r#"{"action":"promote","name":"/p/f","value":{"src":"/p/f"}}"#;
-    let rows: [(&str, &str, Access); 15] = [
+    let rows: [(&str, &str, Access); 16] = [
         ("GET /v1/users", "", Access::ADMIN),
         ("POST /v1/objects/b1?provider=ais", promote, Access::PROMOTE),
         ("GET /v1/daemon?what=smap", "", Access::SHOW_CLUSTER),
@@ -44,6 +44,11 @@ fn every_request_needs_its_right() {
         ("HEAD /far", "", Access::HEAD_BUCKET),
         ("PUT /bkt", "", Access::CREATE_BUCKET),
         ("DELETE /bkt", "", Access::DESTROY_BUCKET),
+        (
+            "POST /v1/buckets/b1?provider=ais&bck_to=ais%2F%40%23%2Fb2%2F",
+            r#"{"action":"move-bck"}"#,
+            Access::MOVE_BUCKET,
+        ),
     ];
     for (request, body, access) in rows {
         let others = Access(Access::ALL.0 & !access.0 & !Access::ADMIN.0);
@@ -51,8 +56,7 @@ fn every_request_needs_its_right() {
         assert_eq!(status, 403, "{request} without {access:?}: {text}");
         assert!(
             node.handle.view().bmd.get(&aws("far")).is_none()
-                || request == "DELETE /bkt"
-                || request == "PUT /bkt"
+                || [Access::CREATE_BUCKET, Access::DESTROY_BUCKET, Access::MOVE_BUCKET].contains(&access)
         );
         let (status, text) = node.get(&with(&node, access, request), body);
         assert!(status < 300, "{request} with {access:?}: {status} {text}");

@@ -9,9 +9,9 @@ use weir_store::{ListQuery, Terms};
 use weir_types::{Bucket, ObjectName};
 
 use super::Work;
-use crate::ControlError;
-use crate::jobs::origin_names::Stretch;
+use crate::jobs::origin_names::{Stretch, looked_up};
 use crate::jobs::walk::{Paged, Patience, may_recover, paged};
+use crate::{BackendError, ControlError, CopyCall};
 
 /// A page of names, and the name after which the next one begins.
 type Names = (BTreeSet<ObjectName>, Option<String>);
@@ -34,14 +34,42 @@ impl Work<'_> {
                 gone.retain(|name| !there.contains(name));
                 at = next.filter(|next| next.as_str() < last.as_str()).map(|next| (next, last));
             }
-            let gone = gone.into_iter().map(|name| (name, Terms::default())).collect();
-            for outcome in self.core.remove_objects(&self.order.to, gone).await {
-                if let Err(error) = outcome {
-                    self.progress.fail(format!("an object that the source does not have stays: {error}"));
-                }
-            }
+            self.remove(gone).await;
             let Some(next) = next else { return };
             after = next;
+        }
+    }
+
+    /// Removes the copy of an object that the job names, if the source does not have it.
+    pub(super) async fn remove_if_gone(&self, call: &CopyCall) -> Result<(), BackendError> {
+        let is_named = !matches!(self.order.selection, weir_cluster::Selection::Prefix(_));
+        if !is_named || !self.order.synchronizes() || self.order.dry_run || call.to.is_remote() {
+            return Ok(());
+        }
+        let is_there = match call.from.is_remote() {
+            true => looked_up(self.core, &call.from, &call.name).await?.is_some(),
+            false => {
+                // The listing asks every target that may have the object.
+                let query = ListQuery { prefix: call.name.to_string(), limit: 1, ..ListQuery::default() };
+                self.page(&call.from, &query)
+                    .await
+                    .map_err(|error| BackendError::Busy(error.to_string()))?
+                    .0
+                    .contains(&call.name)
+            }
+        };
+        if !is_there {
+            self.remove([call.as_name.clone()]).await;
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, gone: impl IntoIterator<Item = ObjectName>) {
+        let gone = gone.into_iter().map(|name| (name, Terms::default())).collect();
+        for outcome in self.core.remove_objects(&self.order.to, gone).await {
+            if let Err(error) = outcome {
+                self.progress.fail(format!("an object that the source does not have stays: {error}"));
+            }
         }
     }
 
