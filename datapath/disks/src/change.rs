@@ -16,6 +16,7 @@ use weir_store::{
     remove_object,
 };
 
+use crate::Rare;
 use crate::committer::{CommitError, now_ns};
 use crate::handles::Volumes;
 use crate::locks::NameLocks;
@@ -109,8 +110,7 @@ pub async fn change(
         }
         let done = match moves.spread(named.bucket) {
             (1, false) if !has_copies && arrival.is_none() => home.disk().commits.change(change).await,
-            // Boxed: this path is rare, and each connection would hold the state of its future.
-            (copies, _) => Box::pin(mirror::change(volumes, moves, &home.set, copies, change, arrival)).await,
+            (copies, _) => mirror::change(volumes, moves, &home.set, copies, change, arrival).await,
         };
         match done {
             Ok(Outcome::HasCopies(back)) => {
@@ -123,8 +123,7 @@ pub async fn change(
             }
             Err(CommitError::Store(error)) if error.is_not_found() => {
                 let may_have_stayed = removes && !has_copies && !home.set.settled;
-                // Boxed for the same reason.
-                if may_have_stayed && Box::pin(remove_stayed(volumes, moves, named)).await? {
+                if may_have_stayed && remove_stayed(volumes, moves, named).await? {
                     return Ok(Outcome::Deleted(None));
                 }
                 return Err(absent(moves, &home.set, named.bucket, named.name, named.digest).into());
@@ -198,42 +197,52 @@ fn refuse_unknown(
 }
 
 /// Copies the bytes of a change to the disk that the name belongs to.
-async fn take_over(
-    volume: &Volume<RingDisk>,
+#[inline(never)]
+fn take_over<'a>(
+    volume: &'a Volume<RingDisk>,
     change: Change<RingFile>,
-) -> Result<Change<RingFile>, StoreError> {
-    Ok(match change {
-        Change::Put(put) => {
-            let Put { bucket, name, prepared, terms, attrs, flight, upload } = *put;
-            let prepared = volume.take_over(prepared).await?;
-            Change::Put(Box::new(Put { bucket, name, prepared, terms, attrs, flight, upload }))
-        }
-        Change::PutPart { bucket, name, upload, number, prepared, etag } => {
-            let prepared = volume.take_over(prepared).await?;
-            Change::PutPart { bucket, name, upload, number, prepared, etag }
-        }
-        other => other,
+) -> Rare<'a, Result<Change<RingFile>, StoreError>> {
+    Box::pin(async move {
+        Ok(match change {
+            Change::Put(put) => {
+                let Put { bucket, name, prepared, terms, attrs, flight, upload } = *put;
+                let prepared = volume.take_over(prepared).await?;
+                Change::Put(Box::new(Put { bucket, name, prepared, terms, attrs, flight, upload }))
+            }
+            Change::PutPart { bucket, name, upload, number, prepared, etag } => {
+                let prepared = volume.take_over(prepared).await?;
+                Change::PutPart { bucket, name, upload, number, prepared, etag }
+            }
+            other => other,
+        })
     })
 }
 
 /// Deletes damaged leftovers of an object from the other disks. They stayed there because a damaged object
 /// cannot be moved. Call this after the disk of the name said `NotFound`. Returns whether there was a
 /// leftover.
-async fn remove_stayed(volumes: &Volumes, moves: &NameLocks, named: Named<'_>) -> Result<bool, CommitError> {
-    let _turn = moves.turn(named.digest).await;
-    let set = volumes.disks().now();
-    let Some(at) = set.placed(named.digest) else { return Ok(false) };
-    let mut any = false;
-    for other in set.others(at) {
-        let from = end(volumes, &set, other).ok_or(CommitError::Stopped)?;
-        any |= match from.volume().head(named.bucket, named.name).await {
-            Ok(record) => remove_object(&from, named.bucket, named.name, record.commit).await?,
-            Err(error) if error.is_not_found() => false,
-            Err(error) if error.is_damage() => remove_unreadable(&from, &set, named).await?,
-            Err(error) => return Err(error.into()),
-        };
-    }
-    Ok(any)
+#[inline(never)]
+fn remove_stayed<'a>(
+    volumes: &'a Volumes,
+    moves: &'a NameLocks,
+    named: Named<'a>,
+) -> Rare<'a, Result<bool, CommitError>> {
+    Box::pin(async move {
+        let _turn = moves.turn(named.digest).await;
+        let set = volumes.disks().now();
+        let Some(at) = set.placed(named.digest) else { return Ok(false) };
+        let mut any = false;
+        for other in set.others(at) {
+            let from = end(volumes, &set, other).ok_or(CommitError::Stopped)?;
+            any |= match from.volume().head(named.bucket, named.name).await {
+                Ok(record) => remove_object(&from, named.bucket, named.name, record.commit).await?,
+                Err(error) if error.is_not_found() => false,
+                Err(error) if error.is_damage() => remove_unreadable(&from, &set, named).await?,
+                Err(error) => return Err(error.into()),
+            };
+        }
+        Ok(any)
+    })
 }
 
 /// Deletes an object whose record or size is damaged. Its commit cannot be read, so the deletion cannot name

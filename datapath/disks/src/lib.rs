@@ -58,3 +58,7 @@ pub enum StartError {
         error: Box<weir_store::StoreError>,
     },
 }
+
+/// The future of a path that most requests do not take. It is boxed, so that connections do not hold its state. Its
+/// function is never inlined, so that its code is compiled here once, and not again in each crate that awaits it.
+type Rare<'a, T> = futures_util::future::LocalBoxFuture<'a, T>;

@@ -12,6 +12,7 @@ use weir_store::{
 };
 use weir_types::{Bucket, ObjectName, limits};
 
+use crate::Rare;
 use crate::committer::{CommitError, CommitPort};
 use crate::handles::Volumes;
 use crate::locks::NameLocks;
@@ -126,44 +127,47 @@ impl NameLocks {
 }
 
 /// Moves a name from all other disks to the disk that it belongs to.
-async fn pull(
-    volumes: &Volumes,
-    set: &DiskSet,
-    (bucket, name, digest): (&Bucket, &ObjectName, u64),
-    what: What<'_>,
+#[inline(never)]
+fn pull<'a>(
+    volumes: &'a Volumes,
+    set: &'a DiskSet,
+    (bucket, name, digest): (&'a Bucket, &'a ObjectName, u64),
+    what: What<'a>,
     copies: usize,
-) -> Result<Moved, CommitError> {
-    let mut moved = Moved::default();
-    let Some(at) = set.placed(digest) else { return Ok(moved) };
-    let Some(to) = end(volumes, set, at) else { return Ok(moved) };
-    // A damaged object cannot be moved. It is older than the change that replaces it.
-    let stays = |error: &CommitError| {
-        matches!(what, What::Discarded) && matches!(error, CommitError::Store(error) if error.is_damage())
-    };
-    if copies > 1 {
-        match mirror::even(volumes, set, Named { bucket, name, digest }, copies).await {
-            Err(error) if stays(&error) => {}
-            repaired => {
-                let repaired = repaired?;
-                moved = Moved { objects: repaired.copied, bytes: repaired.bytes };
+) -> Rare<'a, Result<Moved, CommitError>> {
+    Box::pin(async move {
+        let mut moved = Moved::default();
+        let Some(at) = set.placed(digest) else { return Ok(moved) };
+        let Some(to) = end(volumes, set, at) else { return Ok(moved) };
+        // A damaged object cannot be moved. It is older than the change that replaces it.
+        let stays = |error: &CommitError| {
+            matches!(what, What::Discarded) && matches!(error, CommitError::Store(error) if error.is_damage())
+        };
+        if copies > 1 {
+            match mirror::even(volumes, set, Named { bucket, name, digest }, copies).await {
+                Err(error) if stays(&error) => {}
+                repaired => {
+                    let repaired = repaired?;
+                    moved = Moved { objects: repaired.copied, bytes: repaired.bytes };
+                }
             }
         }
-    }
-    for other in set.others(at) {
-        let from = end(volumes, set, other).ok_or(CommitError::Stopped)?;
-        if copies == 1 {
-            let bytes = match move_object(&from, &to, bucket, name).await {
-                Err(error) if stays(&error) => None,
-                bytes => bytes?,
-            };
-            moved.objects += u64::from(bytes.is_some());
-            moved.bytes += bytes.unwrap_or(0);
+        for other in set.others(at) {
+            let from = end(volumes, set, other).ok_or(CommitError::Stopped)?;
+            if copies == 1 {
+                let bytes = match move_object(&from, &to, bucket, name).await {
+                    Err(error) if stays(&error) => None,
+                    bytes => bytes?,
+                };
+                moved.objects += u64::from(bytes.is_some());
+                moved.bytes += bytes.unwrap_or(0);
+            }
+            if let What::Upload(id) = what {
+                upload(&from, &to, bucket, name, id).await?;
+            }
         }
-        if let What::Upload(id) = what {
-            upload(&from, &to, bucket, name, id).await?;
-        }
-    }
-    Ok(moved)
+        Ok(moved)
+    })
 }
 
 /// One of the two disks of a move.

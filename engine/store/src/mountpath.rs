@@ -136,6 +136,8 @@ pub struct Mountpath<F> {
     pub(crate) corrupt_blocks: AtomicU64,
     /// Memory of the indexes of tars that are being written, in bytes.
     pub(crate) growing_indexes: AtomicUsize,
+    /// Ticks of the committer for which the journal still counts as lagging.
+    pub(crate) lag_ticks: AtomicUsize,
     pub(crate) read_errors: AtomicU64,
 }
 
@@ -173,6 +175,7 @@ impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
             batches: AtomicU64::new(0),
             corrupt_blocks: AtomicU64::new(0),
             growing_indexes: AtomicUsize::new(0),
+            lag_ticks: AtomicUsize::new(0),
             read_errors: AtomicU64::new(0),
         };
         Ok(Arc::new(mountpath))
@@ -219,6 +222,11 @@ impl<F> Mountpath<F> {
     /// Whether an object of this size goes through the journal.
     pub(crate) fn is_small(&self, bytes: u64) -> bool {
         bytes < self.small_below.load(Ordering::Relaxed)
+    }
+
+    /// Whether changes have lately had to wait until a segment of the journal was emptied.
+    pub(crate) fn journal_lags(&self) -> bool {
+        self.lag_ticks.load(Ordering::Relaxed) > 0
     }
 
     /// Sets the size up to which objects go through the journal, in bytes. `None`: no object does.

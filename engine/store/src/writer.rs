@@ -13,10 +13,8 @@ use crate::shard_index::Indexing;
 use crate::work::WorkFile;
 use crate::{Disk, Etag, Mountpath, Object, Span, StoreError, lanes, record, sidecar};
 
-/// Objects up to this size in bytes are written through the page cache, which is faster for small ones.
-const BUFFERED_BYTES_MAX: u64 = 64 << 10;
-/// The same limit for relaxed objects, in bytes. It is higher, because their bytes need not reach the disk.
-const BUFFERED_RELAXED_BYTES_MAX: u64 = 1 << 20;
+/// Durable objects up to this size in bytes are written through the page cache, which is faster for small ones.
+const BUFFERED_BYTES_MAX: u64 = 32 << 10;
 
 /// The failures that an acknowledged change survives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -95,7 +93,11 @@ impl<D: Disk> Writer<D> {
         let member = in_lanes.then(lanes::Member::new);
         let summer = Summer::new(options.size_hint.unwrap_or(0));
         let (durability, failed) = (options.durability, None);
-        if let Some(size) = options.size_hint.filter(|s| options.small_in_memory && mountpath.is_small(*s)) {
+        let is_large_and_durable = durability == Durability::Durable
+            && options.size_hint.is_none_or(|size| size > BUFFERED_BYTES_MAX);
+        // The journal writes each byte twice. If the disk cannot keep up with that, a file of its own is faster.
+        let in_memory = options.small_in_memory && !(is_large_and_durable && mountpath.journal_lags());
+        if let Some(size) = options.size_hint.filter(|s| in_memory && mountpath.is_small(*s)) {
             let body = Gathering::Memory { size, pieces: Vec::new(), whole: None };
             return Ok(Self {
                 disk,
@@ -110,16 +112,11 @@ impl<D: Disk> Writer<D> {
                 failed,
             });
         }
-        let buffered_max = match options.durability {
-            Durability::Durable => BUFFERED_BYTES_MAX,
-            Durability::Relaxed => BUFFERED_RELAXED_BYTES_MAX,
-        };
-        let direct = !options.cached && options.size_hint.is_none_or(|size| size > buffered_max);
+        let direct = is_large_and_durable && !options.cached;
         let work =
             mountpath.written(WorkFile::take(&disk, &mountpath, direct).await.map_err(StoreError::from))?;
         // For a relaxed object, the file system allocates space when it writes out the page cache.
-        let at_once = direct || options.durability == Durability::Durable;
-        let pieces = |size: &u64| at_once && *size > IO_BUFFER_BYTES as u64;
+        let pieces = |size: &u64| durability == Durability::Durable && *size > IO_BUFFER_BYTES as u64;
         let allocated = options.size_hint.filter(pieces).unwrap_or(0);
         if allocated > 0 {
             mountpath.written(disk.allocate(work.file(), allocated).await.map_err(StoreError::from))?;

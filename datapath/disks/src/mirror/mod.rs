@@ -16,6 +16,7 @@ use weir_store::{
 };
 use weir_types::{Bucket, ObjectName, limits};
 
+use crate::Rare;
 use crate::committer::{CommitError, now_ns};
 use crate::handles::Volumes;
 use crate::locks::NameLocks;
@@ -107,90 +108,93 @@ fn wanted(set: &DiskSet, copies: usize) -> usize {
 /// if the disk set or the targets of replicas have changed, or if the disk set is about to change.
 ///
 /// In a protected bucket, the other targets make the change first. `arrival` is set at these targets.
-pub async fn change(
-    volumes: &Volumes,
-    moves: &NameLocks,
-    set: &Arc<DiskSet>,
+#[inline(never)]
+pub fn change<'a>(
+    volumes: &'a Volumes,
+    moves: &'a NameLocks,
+    set: &'a Arc<DiskSet>,
     copies: usize,
     change: Change<RingFile>,
-    arrival: Option<&Arrival>,
-) -> Result<Outcome<RingFile>, CommitError> {
-    let (bucket, name) = match change.key() {
-        (bucket, Some(name)) => (bucket.clone(), name.clone()),
-        (_, None) => return Err(StoreError::Bug("a change names no object").into()),
-    };
-    let named = Named::new(&bucket, &name);
-    let removes = matches!(change, Change::Delete { .. } | Change::Release { .. });
-    let heeds_away = arrival.is_none() && !set.away.is_empty() && !moves.ignores_away(&bucket);
-    if removes && heeds_away && set.away_of_copies(named.digest, copies).is_some() {
-        // The disk that is away may bring its copy back later.
-        let disk = set.away.first().map(|away| away.path.display().to_string()).unwrap_or_default();
-        return Err(StoreError::Away { name, disk }.into());
-    }
-    let turn = moves.turn(named.digest).await;
-    if volumes.disks().load().version != set.version || set.are_about_to_move(named.digest, copies) {
-        return Ok(Outcome::Misplaced(Box::new(change)));
-    }
-    // The commit ID is made here, not by a committer. It needs the current map version, which the committers
-    // may not have yet.
-    if let (Some(version), Some(disk)) = (moves.map_version(), set.disks.first()) {
-        disk.mountpath.set_map_version(version);
-    }
-    let others = match arrival {
-        None => Others::of(volumes, moves, named)?,
-        Some(arrival) => arrival.begin(moves).map(|()| None)?,
-    };
-    let mut old_slices = None;
-    if let Some(others) = &others {
-        others.settle_doubt(set, copies).await?;
-        old_slices = others.present_slices(set, copies).await;
-    }
-    let targets = others.as_ref().map(Others::part).or(arrival.map(Arrival::part));
-    let beyond = Beyond { targets, others: others.as_ref() };
-    let changing = moves.out_of_sync().change();
-    let room = match &change {
-        Change::Put(put) if targets.is_none() => moves.room_after(put, wanted(set, copies)),
-        // Old slices can go only when the other targets have the change.
-        Change::Put(_) if old_slices.is_none() => others.as_ref().and_then(Others::room_after),
-        _ => None,
-    };
-    let first_alone = room.is_some();
-    let done = named.with(volumes, set, copies, beyond, async |all| match change {
-        Change::Put(put) if first_alone => all.put_first(*put, now_ns()).await,
-        Change::Put(put) => all.put(*put, now_ns()).await,
-        Change::Delete { terms, durability, .. } => all.delete(terms, durability, now_ns()).await,
-        Change::Release { commit, map_version, .. } => all.release(commit, map_version, now_ns()).await,
-        Change::SetCustom { change, terms, durability, .. } => {
-            all.set_custom(change, terms, durability, now_ns()).await
+    arrival: Option<&'a Arrival>,
+) -> Rare<'a, Result<Outcome<RingFile>, CommitError>> {
+    Box::pin(async move {
+        let (bucket, name) = match change.key() {
+            (bucket, Some(name)) => (bucket.clone(), name.clone()),
+            (_, None) => return Err(StoreError::Bug("a change names no object").into()),
+        };
+        let named = Named::new(&bucket, &name);
+        let removes = matches!(change, Change::Delete { .. } | Change::Release { .. });
+        let heeds_away = arrival.is_none() && !set.away.is_empty() && !moves.ignores_away(&bucket);
+        if removes && heeds_away && set.away_of_copies(named.digest, copies).is_some() {
+            // The disk that is away may bring its copy back later.
+            let disk = set.away.first().map(|away| away.path.display().to_string()).unwrap_or_default();
+            return Err(StoreError::Away { name, disk }.into());
         }
-        other => match all.holders.first() {
-            Some(first) => first.change(other).await,
-            None => Err(StoreError::Unavailable("no disk is in service").into()),
-        },
-    });
-    let done = done.await;
-    if let Some(others) = others.as_ref().filter(|others| others.were_told())
-        && !matches!(done, Ok(Outcome::Committed(_) | Outcome::Deleted(_)))
-        && let Err(error) = others.bring_in_sync(set, copies).await
-    {
-        // The next change of the name, or the next sync, does this.
-        tracing::debug!(%bucket, %name, "other targets may have a change that was given up: {error}");
-    }
-    let is_replaced = |old: &Slices<'_>| match &done {
-        Ok(Outcome::Committed(new)) => !old.are_of(&new.record),
-        done => matches!(done, Ok(Outcome::Deleted(_))),
-    };
-    if let Some((old, others)) = old_slices.filter(is_replaced).zip(others.as_ref()) {
-        old.discard(others.next_turn(set)?).await;
-    }
-    drop(turn);
-    match (&done, room) {
-        (Ok(Outcome::Committed(_)), Some(room)) => moves.later.follow((bucket, name), room, changing),
-        // The outcome is unknown: the change may have reached some of the disks.
-        (Err(error), _) if !<End<'_> as CopyHolder<RingDisk>>::is_refusal(error) => drop(changing),
-        _ => changing.whole(),
-    }
-    done
+        let turn = moves.turn(named.digest).await;
+        if volumes.disks().load().version != set.version || set.are_about_to_move(named.digest, copies) {
+            return Ok(Outcome::Misplaced(Box::new(change)));
+        }
+        // The commit ID is made here, not by a committer. It needs the current map version, which the committers
+        // may not have yet.
+        if let (Some(version), Some(disk)) = (moves.map_version(), set.disks.first()) {
+            disk.mountpath.set_map_version(version);
+        }
+        let others = match arrival {
+            None => Others::of(volumes, moves, named)?,
+            Some(arrival) => arrival.begin(moves).map(|()| None)?,
+        };
+        let mut old_slices = None;
+        if let Some(others) = &others {
+            others.settle_doubt(set, copies).await?;
+            old_slices = others.present_slices(set, copies).await;
+        }
+        let targets = others.as_ref().map(Others::part).or(arrival.map(Arrival::part));
+        let beyond = Beyond { targets, others: others.as_ref() };
+        let changing = moves.out_of_sync().change();
+        let room = match &change {
+            Change::Put(put) if targets.is_none() => moves.room_after(put, wanted(set, copies)),
+            // Old slices can go only when the other targets have the change.
+            Change::Put(_) if old_slices.is_none() => others.as_ref().and_then(Others::room_after),
+            _ => None,
+        };
+        let first_alone = room.is_some();
+        let done = named.with(volumes, set, copies, beyond, async |all| match change {
+            Change::Put(put) if first_alone => all.put_first(*put, now_ns()).await,
+            Change::Put(put) => all.put(*put, now_ns()).await,
+            Change::Delete { terms, durability, .. } => all.delete(terms, durability, now_ns()).await,
+            Change::Release { commit, map_version, .. } => all.release(commit, map_version, now_ns()).await,
+            Change::SetCustom { change, terms, durability, .. } => {
+                all.set_custom(change, terms, durability, now_ns()).await
+            }
+            other => match all.holders.first() {
+                Some(first) => first.change(other).await,
+                None => Err(StoreError::Unavailable("no disk is in service").into()),
+            },
+        });
+        let done = done.await;
+        if let Some(others) = others.as_ref().filter(|others| others.were_told())
+            && !matches!(done, Ok(Outcome::Committed(_) | Outcome::Deleted(_)))
+            && let Err(error) = others.bring_in_sync(set, copies).await
+        {
+            // The next change of the name, or the next sync, does this.
+            tracing::debug!(%bucket, %name, "other targets may have a change that was given up: {error}");
+        }
+        let is_replaced = |old: &Slices<'_>| match &done {
+            Ok(Outcome::Committed(new)) => !old.are_of(&new.record),
+            done => matches!(done, Ok(Outcome::Deleted(_))),
+        };
+        if let Some((old, others)) = old_slices.filter(is_replaced).zip(others.as_ref()) {
+            old.discard(others.next_turn(set)?).await;
+        }
+        drop(turn);
+        match (&done, room) {
+            (Ok(Outcome::Committed(_)), Some(room)) => moves.later.follow((bucket, name), room, changing),
+            // The outcome is unknown: the change may have reached some of the disks.
+            (Err(error), _) if !<End<'_> as CopyHolder<RingDisk>>::is_refusal(error) => drop(changing),
+            _ => changing.whole(),
+        }
+        done
+    })
 }
 
 /// Brings the copies of a name in sync. The caller holds the name's lock.
@@ -206,45 +210,53 @@ pub async fn even(
 /// Locks the name and brings its copies in sync under the current disk set. If `thorough`, it reads and
 /// checks all bytes. The bytes are copied before the lock is taken, so readers and writers wait only for the
 /// renames.
-pub async fn mend(
-    volumes: &Volumes,
-    moves: &NameLocks,
-    (bucket, name): (&Bucket, &ObjectName),
+#[inline(never)]
+pub fn mend<'a>(
+    volumes: &'a Volumes,
+    moves: &'a NameLocks,
+    (bucket, name): (&'a Bucket, &'a ObjectName),
     thorough: bool,
-) -> Result<Repaired, CommitError> {
-    let named = Named::new(bucket, name);
-    loop {
-        let (set, copies) = (volumes.disks().now(), moves.copies(bucket));
-        let alone = Beyond::default();
-        let ahead = named.with(volumes, &set, copies, alone, async |all| all.carry_ahead(thorough).await);
-        let ahead = ahead.await?;
-        let _turn = moves.turn(named.digest).await;
-        // The disk set or the number of copies changed, so the bytes may be on the wrong disks. That is rare:
-        // start again.
-        if volumes.disks().load().version == set.version && moves.copies(bucket) == copies {
-            return named.with(volumes, &set, copies, alone, async |all| all.even_with(ahead).await).await;
+) -> Rare<'a, Result<Repaired, CommitError>> {
+    Box::pin(async move {
+        let named = Named::new(bucket, name);
+        loop {
+            let (set, copies) = (volumes.disks().now(), moves.copies(bucket));
+            let alone = Beyond::default();
+            let ahead = named.with(volumes, &set, copies, alone, async |all| all.carry_ahead(thorough).await);
+            let ahead = ahead.await?;
+            let _turn = moves.turn(named.digest).await;
+            // The disk set or the number of copies changed, so the bytes may be on the wrong disks. That is rare:
+            // start again.
+            if volumes.disks().load().version == set.version && moves.copies(bucket) == copies {
+                return named
+                    .with(volumes, &set, copies, alone, async |all| all.even_with(ahead).await)
+                    .await;
+            }
         }
-    }
+    })
 }
 
 /// Finds the disk with the current version, for a reader that did not find the object on the first disk.
-pub async fn find(
-    volumes: &Volumes,
-    moves: &NameLocks,
-    set: &Arc<DiskSet>,
-    named: Named<'_>,
+#[inline(never)]
+pub fn find<'a>(
+    volumes: &'a Volumes,
+    moves: &'a NameLocks,
+    set: &'a Arc<DiskSet>,
+    named: Named<'a>,
     copies: usize,
-) -> Result<Option<usize>, StoreError> {
-    // A PUT in progress makes its copies before the object can be read: wait until it is done.
-    let _turn = moves.turn(named.digest).await;
-    let found = named.with(volumes, set, copies, Beyond::default(), async |all| all.holder().await).await;
-    match found {
-        Ok(found) => Ok(found.and_then(|nth| set.ranked(named.digest).get(nth).copied())),
-        Err(CommitError::Store(error)) => Err(error),
-        Err(CommitError::Overloaded | CommitError::Stopped) => {
-            Err(absent(moves, set, named.bucket, named.name, named.digest))
+) -> Rare<'a, Result<Option<usize>, StoreError>> {
+    Box::pin(async move {
+        // A PUT in progress makes its copies before the object can be read: wait until it is done.
+        let _turn = moves.turn(named.digest).await;
+        let found = named.with(volumes, set, copies, Beyond::default(), async |all| all.holder().await).await;
+        match found {
+            Ok(found) => Ok(found.and_then(|nth| set.ranked(named.digest).get(nth).copied())),
+            Err(CommitError::Store(error)) => Err(error),
+            Err(CommitError::Overloaded | CommitError::Stopped) => {
+                Err(absent(moves, set, named.bucket, named.name, named.digest))
+            }
         }
-    }
+    })
 }
 
 /// Names whose copies are being repaired. Each name is in the set once. Clones share it.

@@ -12,6 +12,7 @@ use weir_types::{Bucket, ObjectName};
 use super::Beyond;
 use super::owner::Others;
 use super::sync::{as_owner, changed};
+use crate::Rare;
 use crate::committer::{CommitError, now_ns};
 use crate::handles::Volumes;
 use crate::locks::NameLocks;
@@ -19,21 +20,24 @@ use crate::set::DiskSet;
 use crate::uring::{RingDisk, RingFile};
 
 /// Replaces the object with the commit ID `bad`, which is damaged or a stub. Of several readers, the first does the work.
-pub async fn restore(
-    volumes: &Volumes,
-    moves: &NameLocks,
-    object: (&Bucket, &ObjectName),
+#[inline(never)]
+pub fn restore<'a>(
+    volumes: &'a Volumes,
+    moves: &'a NameLocks,
+    object: (&'a Bucket, &'a ObjectName),
     bad: CommitId,
-) -> Result<(), CommitError> {
-    as_owner(volumes, moves, object, async |others, set, copies| {
-        others.settle_doubt(set, copies).await?;
-        let here = others.present(set, copies).await?;
-        match here.filter(|here| here.commit == bad || here.slices().is_some()) {
-            Some(here) => others.restore(set, copies, &here).await.map(drop),
-            None => Ok(()),
-        }
+) -> Rare<'a, Result<(), CommitError>> {
+    Box::pin(async move {
+        as_owner(volumes, moves, object, async |others, set, copies| {
+            others.settle_doubt(set, copies).await?;
+            let here = others.present(set, copies).await?;
+            match here.filter(|here| here.commit == bad || here.slices().is_some()) {
+                Some(here) => others.restore(set, copies, &here).await.map(drop),
+                None => Ok(()),
+            }
+        })
+        .await
     })
-    .await
 }
 
 impl Others<'_> {

@@ -16,6 +16,7 @@ use super::Beyond;
 use super::owner::Others;
 use super::port::Order;
 use super::slices::Slices;
+use crate::Rare;
 use crate::change::Home;
 use crate::committer::{CommitError, now_ns};
 use crate::handles::Volumes;
@@ -31,30 +32,37 @@ type There<'t> = Vec<(&'t NodeId, Option<Box<Record>>)>;
 /// although it should not. Returns the number of bytes sent.
 ///
 /// The name may be that of a slice at `at`. The slice is then removed unless it is needed there.
-pub async fn sync(
-    volumes: &Volumes,
-    moves: &NameLocks,
-    (bucket, name): (&Bucket, &ObjectName),
-    at: Option<&NodeId>,
-) -> Result<u64, CommitError> {
-    let view = moves.view();
-    let sliced =
-        view.as_ref().and_then(|view| Some((view.bmd.sliced(bucket)?, SlicesId::of_name(name)?, at?)));
-    let object = sliced.as_ref().map_or((bucket, name), |(bucket, (name, _), _)| (*bucket, name));
-    as_owner(volumes, moves, object, async |others, set, copies| match &sliced {
-        Some((_, (_, id), at)) => others.check_slice(set, copies, *id, at).await,
-        None => others.repair(set, copies, at).await,
+#[inline(never)]
+pub fn sync<'a>(
+    volumes: &'a Volumes,
+    moves: &'a NameLocks,
+    (bucket, name): (&'a Bucket, &'a ObjectName),
+    at: Option<&'a NodeId>,
+) -> Rare<'a, Result<u64, CommitError>> {
+    Box::pin(async move {
+        let view = moves.view();
+        let sliced =
+            view.as_ref().and_then(|view| Some((view.bmd.sliced(bucket)?, SlicesId::of_name(name)?, at?)));
+        let object = sliced.as_ref().map_or((bucket, name), |(bucket, (name, _), _)| (*bucket, name));
+        as_owner(volumes, moves, object, async |others, set, copies| match &sliced {
+            Some((_, (_, id), at)) => others.check_slice(set, copies, *id, at).await,
+            None => others.repair(set, copies, at).await,
+        })
+        .await
     })
-    .await
 }
 
 /// Gives the other targets the state of a name, if a former owner may have told them another one.
-pub async fn settle_doubt(
-    volumes: &Volumes,
-    moves: &NameLocks,
-    object: (&Bucket, &ObjectName),
-) -> Result<(), CommitError> {
-    as_owner(volumes, moves, object, async |others, set, copies| others.settle_doubt(set, copies).await).await
+#[inline(never)]
+pub fn settle_doubt<'a>(
+    volumes: &'a Volumes,
+    moves: &'a NameLocks,
+    object: (&'a Bucket, &'a ObjectName),
+) -> Rare<'a, Result<(), CommitError>> {
+    Box::pin(async move {
+        as_owner(volumes, moves, object, async |others, set, copies| others.settle_doubt(set, copies).await)
+            .await
+    })
 }
 
 /// Runs `work` with the lock of a name, the disk set and the number of copies. Does nothing in a bucket that is not

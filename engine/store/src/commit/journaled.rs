@@ -33,6 +33,9 @@ const RECORD_OWN_BYTES_MAX: usize = 512;
 /// Memory that a name takes until write-back, in addition to its name, record and content. In bytes.
 const UNFILED_OVERHEAD_BYTES: usize = 512;
 
+/// Ticks for which larger objects avoid a journal that has made a change wait: about ten seconds.
+const LAG_TICKS: usize = 20;
+
 /// A change on its way through the journal.
 struct Planned<F> {
     key: Arc<Key>,
@@ -409,6 +412,7 @@ impl<D: Disk> Committer<D> {
             if self.write_back_some(FILED_AT_ONCE).await {
                 continue;
             }
+            self.mountpath().lag_ticks.store(LAG_TICKS, Ordering::Relaxed);
             self.flush_for_emptying().await;
             let Some(journal) = &mut self.journal else { return Ok(()) };
             let ended = journal.end_emptying().await;

@@ -6,6 +6,7 @@
 //! that readers may have open is replaced by a rename.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use weir_types::{Bucket, ObjectName};
 
@@ -74,6 +75,8 @@ impl<D: Disk> Committer<D> {
     pub async fn tick(&mut self) -> bool {
         let Some(journal) = &mut self.journal else { return false };
         journal.tick();
+        let lag = &self.mountpath().lag_ticks;
+        lag.store(lag.load(Relaxed).saturating_sub(1), Relaxed);
         self.step_emptying().await;
         self.mountpath().poisoned().is_none() && self.journal.as_ref().is_some_and(|j| !j.is_settled())
     }
