@@ -68,13 +68,14 @@ impl Handshakes {
     /// Makes the handshake. After it `conn` is encrypted, unless its client speaks plain HTTP. The caller
     /// limits the whole time; `within` limits each wait for the client.
     pub async fn shake_hands(&self, conn: &mut Conn, within: Duration) -> Result<Spoken, ConnError> {
+        // Silent clients count too, or they could take all connections of the shard.
+        let _turn = self.begin(&conn.sock);
         // Wait without a buffer, because many clients connect long before they speak, or never do.
         conn.handle.poll_readable(&conn.sock).await?;
         conn.more(within, HELLO_BYTES).await?;
         if conn.pending().first().is_some_and(u8::is_ascii_alphabetic) {
             return Ok(Spoken::Http);
         }
-        let _turn = self.begin(&conn.sock);
         let tls = Tls::new(self.settings.load_full(), self.scratch.clone(), conn.take_inbox())?;
         tls.shake_hands(conn, within).await?;
         conn.encrypt(tls);

@@ -16,6 +16,9 @@ use crate::conn::{BULK_BYTES_MIN, Conn, ConnError, full};
 /// Bytes that are encrypted at a time. A head with a small object fits. The bytes and their records stay in
 /// the processor's caches.
 const SEAL_BYTES_MAX: usize = 5 * RECORD_BYTES_MAX;
+/// Where a file's bytes start in their buffer. rustls copies them behind a header of five bytes, and some
+/// processors copy slowly if source and destination have nearly the same offset within a page.
+const SKEW_BYTES: usize = 2 << 10;
 
 /// Size of the buffer in which a connection waits for records. A request's head is mostly a record that fits.
 const RECEIVE_BYTES_SMALL: usize = 4 << 10;
@@ -172,11 +175,11 @@ impl Tls {
         }
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         let mut plain = std::mem::take(&mut self.scratch.borrow_mut().plain);
-        plain.resize(SEAL_BYTES_MAX, 0);
+        plain.resize(SKEW_BYTES + SEAL_BYTES_MAX, 0);
         let mut send = || {
             let mut sent = 0;
             while sent < len && !self.has_unsent() {
-                let room = plain.get_mut(..(len - sent).min(SEAL_BYTES_MAX)).unwrap_or_default();
+                let room = &mut plain[SKEW_BYTES..][..(len - sent).min(SEAL_BYTES_MAX)];
                 let n = sys::pread(file, room, offset + sent as u64)?;
                 if n == 0 {
                     break;
