@@ -7,12 +7,15 @@ use weir_http::ChunkDecoder;
 /// Longest head of an answer in bytes.
 const HEAD_BYTES_MAX: usize = 32 << 10;
 /// Bytes to read at a time.
-const PIECE_BYTES: usize = 64 << 10;
+const PIECE_BYTES: usize = weir_types::limits::ETL_PIECE_BYTES_MAX;
 
 /// An answer whose head was read.
 pub(super) struct Answer<R> {
     pub(super) status: u16,
     pub(super) body: Length,
+    /// Whether the connection can take another request. Only uvicorn's are trusted: a simple server may leave a body unread,
+    /// and would take it for the next request.
+    is_reusable: bool,
     from: R,
     /// Bytes that came with the head.
     begun: Vec<u8>,
@@ -33,7 +36,7 @@ fn broken(why: impl Into<String>) -> io::Error {
 
 /// Reads the head of an answer.
 pub(super) fn answer<R: Read>(mut from: R) -> io::Result<Answer<R>> {
-    let mut begun = Vec::with_capacity(PIECE_BYTES);
+    let mut begun = Vec::new();
     loop {
         let mut fields = [httparse::EMPTY_HEADER; 64];
         let mut head = httparse::Response::new(&mut fields);
@@ -41,11 +44,16 @@ pub(super) fn answer<R: Read>(mut from: R) -> io::Result<Answer<R>> {
             head.parse(&begun).map_err(|error| broken(format!("answer of the transformer: {error}")))?;
         if let httparse::Status::Complete(end) = parsed {
             let (status, body) = (head.code.unwrap_or(0), length(head.code, head.headers)?);
+            let has = |name: &str, value: &[u8]| {
+                head.headers.iter().any(|field| field.name == name && field.value == value)
+            };
+            let is_reusable =
+                has("server", b"uvicorn") && !has("connection", b"close") && matches!(body, Length::Known(_));
             begun.drain(..end);
             if status == 100 {
                 continue;
             }
-            return Ok(Answer { status, body, from, begun });
+            return Ok(Answer { status, body, is_reusable, from, begun });
         }
         if begun.len() >= HEAD_BYTES_MAX {
             return Err(broken("the head of the transformer's answer is too long"));
@@ -78,8 +86,13 @@ fn length(status: Option<u16>, fields: &[httparse::Header<'_>]) -> io::Result<Le
 }
 
 impl<R: Read> Answer<R> {
+    /// The connection, if it can take another request. Call this after the whole body was read.
+    pub(super) fn reusable(self) -> Option<R> {
+        self.is_reusable.then_some(self.from)
+    }
+
     /// Calls `each` for every piece of the body. Fails if the body is incomplete.
-    pub(super) fn read(mut self, mut each: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+    pub(super) fn read(&mut self, mut each: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let mut piece = std::mem::take(&mut self.begun);
         let mut chunks = ChunkDecoder::default();
         let mut left = match self.body {
@@ -110,7 +123,7 @@ impl<R: Read> Answer<R> {
                     return Ok(());
                 }
             }
-            piece.resize(PIECE_BYTES, 0);
+            piece.resize(left.min(PIECE_BYTES as u64) as usize, 0);
             match self.from.read(&mut piece)? {
                 0 if self.body == Length::Unknown => return Ok(()),
                 0 => return Err(broken("the transformer's answer ended early")),
@@ -125,7 +138,7 @@ mod tests {
     use super::*;
 
     fn read(bytes: &[u8]) -> io::Result<(u16, Vec<u8>)> {
-        let (answer, mut body) = (answer(bytes)?, Vec::new());
+        let (mut answer, mut body) = (answer(bytes)?, Vec::new());
         let status = answer.status;
         answer.read(|piece| {
             body.extend_from_slice(piece);

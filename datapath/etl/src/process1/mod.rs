@@ -7,7 +7,7 @@
 //! | `usage` | measures processor time and memory, and enforces the limit of memory |
 //! | `stdio` | runs a program for each object |
 //! | `scratch` | gives each object a directory of its own |
-//! | `server`, `http` | sends objects to an HTTP server |
+//! | `server`, `small`, `http` | sends objects to an HTTP server |
 //! | `pull` | answers an HTTP server that asks for its objects |
 //!
 //! It reports to the node on its standard output, one line each: `ready`, `usage MILLISECONDS BYTES`, and
@@ -18,6 +18,7 @@ mod http;
 mod pull;
 mod scratch;
 mod server;
+mod small;
 mod stdio;
 mod usage;
 

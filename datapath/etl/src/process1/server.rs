@@ -7,7 +7,7 @@
 //! | asks for objects (`hpull`) | `GET /BUCKET/OBJECT?etl_args=...` |
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpStream};
 use std::os::fd::AsFd as _;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -15,22 +15,26 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use weir_http::{Framing, Method, RequestHead};
 use weir_types::limits::{ETL_ERROR_BYTES_MAX, ETL_PIECE_BYTES_MAX};
 
-use super::http::{self, Length};
+use super::http::{self, Answer, Length};
 use super::pull::Pulls;
 use super::scratch::Scratch;
 use super::stdio::read_order;
-use super::{Children, READY, accept_forever, command_of, report};
+use super::{Children, READY, accept_forever, command_of, report, small};
 use crate::frames::{Frame, Order, read_frame, write_failure, write_frame};
 use crate::launch::{Launch, Program};
 
 /// Pause between two health checks of a server that starts.
 const LOOK: Duration = Duration::from_millis(50);
+
+/// How long an idle connection is used again. uvicorn closes it after 5 s.
+const IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// A server, and how it gets its objects.
 struct Server {
@@ -38,6 +42,8 @@ struct Server {
     health: String,
     pulls: Option<Arc<Pulls>>,
     files: bool,
+    /// Open connections that no worker uses, with the time of their last answer.
+    idle: Mutex<Vec<(TcpStream, Instant)>>,
 }
 
 pub(super) fn serve(launch: &Launch, listener: &UnixListener, children: &Children) -> String {
@@ -62,7 +68,7 @@ pub(super) fn serve(launch: &Launch, listener: &UnixListener, children: &Childre
         Ok((_, id)) => id,
         Err(error) => return format!("{}: {error}", words.join(" ")),
     };
-    let server = Server { port: *port, health: health.clone(), pulls, files: *files };
+    let server = Server { port: *port, health: health.clone(), pulls, files: *files, idle: Mutex::default() };
     let workers = launch.workers;
     match listener.try_clone() {
         Ok(listener) => drop(thread::spawn(move || {
@@ -129,8 +135,28 @@ impl Server {
         let host = format!("127.0.0.1:{}", self.port);
         let mut head = RequestHead::new(&mut out, method, path, query, &host).map_err(io::Error::other)?;
         head.header("Content-Type", "application/octet-stream").map_err(io::Error::other)?;
-        head.finish(body, false);
+        head.finish(body, matches!(body, Framing::Length(1..=small::BYTES_MAX)));
         Ok(out)
+    }
+
+    fn small_object(&self, mut request: Vec<u8>, node: &UnixStream) -> io::Result<()> {
+        let (mut frames, mut content) = (BufReader::new(node), Vec::new());
+        while read_frame(&mut frames, &mut content)? != Frame::End {
+            request.append(&mut content);
+        }
+        let idle = self.idle.lock().pop().filter(|(_, since)| since.elapsed() < IDLE_MAX);
+        let mut answer = match idle.map(|(server, _)| small::ask(server, &request, node)) {
+            // The server may have closed an idle connection. An error of the kind `Other` is the node's.
+            Some(asked) if asked.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::Other) => {
+                asked?
+            }
+            _ => small::ask(self.connect()?, &request, node)?,
+        };
+        pass(&mut answer, node)?;
+        if answer.status == 200 {
+            self.idle.lock().extend(answer.reusable().map(|open| (open.server, Instant::now())));
+        }
+        Ok(())
     }
 
     fn object(&self, node: UnixStream) -> io::Result<()> {
@@ -165,6 +191,9 @@ impl Server {
             Source::Node(size) | Source::File(_, size) => Framing::Length(*size),
         };
         let head = self.head(method, &format!("/{}", encoded(&order.path)), &query, framing)?;
+        if let Source::Node(..=small::BYTES_MAX) = source {
+            return self.small_object(head, &node);
+        }
         let mut server = self.connect()?;
         server.write_all(&head)?;
         thread::scope(|scope| {
@@ -173,7 +202,7 @@ impl Server {
                 // The node has gone, or has its answer.
                 let _ = server.shutdown(Shutdown::Both);
             });
-            let passed = pass(&server, &node);
+            let passed = http::answer(&server).and_then(|mut answer| pass(&mut answer, &node));
             let _ = node.shutdown(Shutdown::Both);
             passed
         })
@@ -194,9 +223,8 @@ fn feed(mut node: UnixStream, mut server: &TcpStream, source: Source) {
 }
 
 /// Sends the server's answer to the node.
-fn pass(server: &TcpStream, node: &UnixStream) -> io::Result<()> {
+fn pass(answer: &mut Answer<impl Read>, node: &UnixStream) -> io::Result<()> {
     let mut node = BufWriter::with_capacity(ETL_PIECE_BYTES_MAX, node);
-    let answer = http::answer(server)?;
     let status = answer.status;
     if !(200..300).contains(&status) {
         let mut text = Vec::new();

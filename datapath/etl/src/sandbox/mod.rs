@@ -34,7 +34,7 @@ pub(crate) const OUTER: &str = "outer";
 const INNER: &str = "inner";
 
 /// How much less processor time transformers get than other processes when both want it, in steps of `nice`.
-const NICE: &str = "10";
+const NICE: i32 = 10;
 
 /// A step that failed. The text names it.
 pub(crate) type Step<T> = Result<T, String>;
@@ -72,10 +72,11 @@ fn close_others() {
 fn outer() -> Step<()> {
     close_others();
     let launch = step("its description", Launch::receive(&mut input()?))?;
-    // A session of its own is also a scheduling group of its own. If the kernel has no such groups, its
-    // processes count one by one.
+    // A session of its own is also a scheduling group of its own. Inside a control group, such as that of a service,
+    // the priority of each process counts instead.
     let _ = setsid();
-    let _ = fs::write("/proc/self/autogroup", NICE);
+    let _ = fs::write("/proc/self/autogroup", NICE.to_string());
+    let _ = rustix::process::nice(NICE);
     let spaces = CloneFlags::CLONE_NEWNS
         | CloneFlags::CLONE_NEWPID
         | CloneFlags::CLONE_NEWNET
