@@ -3,7 +3,7 @@
 //! So the index is replaced and removed with the content, and is never out of date. It only repeats what the content
 //! says. If a page of it is missing or damaged, the reader scans the shard and stores the index again.
 //!
-//! A plain tar gets its index while it is written, whoever writes it. Objects without a sidecar are small enough to scan.
+//! Every plain tar gets its index while it is written. Objects without a sidecar are small enough to scan.
 
 use std::cell::RefCell;
 use std::sync::Arc;
