@@ -127,6 +127,16 @@ fn files_of_a_directory_become_objects_of_their_owners() {
 }
 
 #[test]
+fn targets_that_share_a_directory_delete_its_files_without_errors() {
+    let world = World::new(&["in"]);
+    (0..200).for_each(|n| world.write(&format!("in/set/f{n}"), &[n]));
+    let source = world.path("in/set");
+    assert_eq!(world.promoted(&source, &json!({ "src": source, "ovw": true, "dls": true })).1, "");
+    assert!((0..200).all(|n| world.object(&format!("f{n}")) == Some(vec![n])));
+    assert_eq!(fs::read_dir(source).unwrap().count(), 0);
+}
+
+#[test]
 fn promote_outside_allowed_directories_is_refused() {
     let world = World::new(&[]);
     world.write("in/f", b"f");

@@ -79,6 +79,7 @@ impl Work<'_> {
         while self.goes_on() {
             match self.made(&file, &name).await {
                 Ok((made, was)) => return self.done(&file, made, was).await,
+                Err(_) if self.was_taken(&file).await => return,
                 Err(error) if passes(&error) && tries < TRIES => {
                     tries += 1;
                     runtime::sleep(AGAIN).await;
@@ -128,11 +129,18 @@ impl Work<'_> {
         }
     }
 
+    /// Whether the file has been deleted already. Targets that share a directory all work on each of its files.
+    async fn was_taken(&self, file: &str) -> bool {
+        self.order.delete_source
+            && matches!(self.core.backend.promotable(file).await, Ok(Promotable::Nothing))
+    }
+
     async fn done(&self, file: &str, made: Option<u64>, was: Option<FileState>) {
         let Some(bytes) = made else { return };
         self.progress.count(bytes);
         if let Some(was) = was
             && let Err(error) = self.core.backend.remove_promoted(file, was).await
+            && !self.was_taken(file).await
         {
             self.progress.fail(format!("{file} is an object now, and stays: {error}"));
         }
