@@ -23,6 +23,10 @@ use crate::{
     Backend, ControlConfig, ControlError, ControlHandle, ControlOp, ControlRequest, Identity, api, peers,
 };
 
+/// The thread's stack. Without optimisation each arm of a router has its own room for its future, which together
+/// exceeds the default of 2 MiB. Pages that are never touched cost nothing.
+const STACK_BYTES: usize = 8 << 20;
+
 /// Maximum number of worker threads of the control core, for redb, merges of listings, and encodings.
 const WORKERS_MAX: usize = 8;
 /// How long a shutdown waits for requests in progress, in seconds.
@@ -70,6 +74,7 @@ impl Control {
         };
         let thread = thread::Builder::new()
             .name("control".into())
+            .stack_size(STACK_BYTES)
             .spawn(program)
             .map_err(|e| ControlError::Thread(e.to_string()))?;
         let died = |_| ControlError::Thread("it ended while starting".into());
