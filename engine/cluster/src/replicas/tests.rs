@@ -90,7 +90,10 @@ fn an_existing_bucket_has_one_replica_of_each_object_at_first() {
     replicas.protect(1, 1, false);
     replicas.release(&set(&[1, 2, 3]));
     assert!(replicas.has(1), "its replicas are not removed yet");
-    replicas.synced(6, 7);
+    assert!(replicas.synced(6, 7));
+    replicas.release(&set(&[1, 2, 3]));
+    assert!(replicas.has(1), "former witnesses keep their replicas during the first sync");
+    assert!(!replicas.synced(7, 8));
     replicas.release(&set(&[1, 2, 3]));
     assert!(replicas.is_empty());
 }
