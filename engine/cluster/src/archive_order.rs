@@ -31,7 +31,7 @@ pub struct ArchiveOrder {
 }
 
 impl ArchiveOrder {
-    /// The name of an object's member.
+    /// The name that an object has inside the archive.
     pub fn name_of(&self, object: &str) -> String {
         let base = object.trim_end_matches('/').rsplit('/').next().unwrap_or(object);
         let name = if self.base_names { base } else { object };

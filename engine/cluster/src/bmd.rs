@@ -148,8 +148,8 @@ impl Bmd {
         self.replicas().is_some_and(|replicas| self.get(bucket).is_some_and(|info| replicas.has(info.bid)))
     }
 
-    /// The map version with which owners last changed, if the job walks over a protected bucket. Such a job begins again
-    /// at each change.
+    /// For a job that walks over a protected bucket: the map version at which the owners last changed. The
+    /// job restarts whenever this version changes. `None` for all other jobs.
     pub fn owners_version(&self, order: &crate::JobOrder) -> Option<u64> {
         order.walks().filter(|bucket| self.is_protected(bucket)).and(self.replicas()).map(Replicas::changed)
     }
@@ -195,14 +195,14 @@ impl Bmd {
     }
 }
 
-/// `ais://` buckets that stand for a remote bucket (AIS: `backend_bck`). Everything about their objects is done with the
-/// remote bucket, so each remote object has one cached copy and one order of writes.
+/// `ais://` buckets that stand for a remote bucket (AIS: `backend_bck`). All operations on their objects go
+/// to the remote bucket, so each remote object has one cached copy and one order of writes.
 impl Bmd {
-    /// Replaces the properties of an `ais://` bucket that begins or ceases to stand for a remote one. It gets a new ID, so
-    /// writes and jobs that began before end with an error.
+    /// Replaces the properties of an `ais://` bucket that begins or ceases to stand for a remote one. The
+    /// bucket gets a new ID, so writes and jobs that began earlier fail.
     ///
-    /// The property alone does not suffice. Earlier versions stored it without effect, and such buckets have objects of
-    /// their own. Their IDs say so.
+    /// A bucket stands for a remote one only if its ID lacks `LOCAL_BID`. The property `backend_bck` alone is
+    /// not enough: earlier versions stored it without effect, and such buckets have objects of their own.
     pub fn set_backend(&mut self, bucket: &Bucket, props: BucketProps) -> Result<(), ClusterError> {
         let stands_for_another = props.backend_bck.bucket()?.is_some();
         let info =

@@ -104,8 +104,8 @@ pub struct Origin<'a> {
 }
 
 impl Origin<'_> {
-    /// Everything but the region as one text, `https://PROFILE@HOST?max-keys=PAGE`. `datapath/origin` reads it. Empty
-    /// if the node's settings apply.
+    /// The endpoint, profile and page size as one URL, `https://PROFILE@HOST?max-keys=PAGE`, which
+    /// `datapath/origin` parses. Empty if the node's settings apply.
     pub fn address(&self) -> String {
         let endpoint = self.endpoint.unwrap_or_default();
         if self.profile.is_none() && self.page.is_none() {
@@ -217,7 +217,8 @@ impl BucketProps {
         u8::try_from(others.saturating_add(1)).unwrap_or(1)
     }
 
-    /// The slices of an object of this size. `None` if it has whole replicas: it is small, or slices would save no space.
+    /// The scheme by which an object of this size is cut into slices. `None` if the object is kept as whole
+    /// replicas, because it is small or because slices would save no space.
     pub fn scheme(&self, size: u64) -> Option<weir_types::Scheme> {
         let (data, parity) =
             (u8::try_from(self.ec.data_slices).ok()?, u8::try_from(self.ec.parity_slices).ok()?);
@@ -227,7 +228,8 @@ impl BucketProps {
             .then_some(scheme)
     }
 
-    /// Like [`BucketProps::copies_after`], for replicas on other targets.
+    /// Maximum number of objects per target whose replicas on other targets may be pending after the
+    /// response. `None` means that all replicas exist before the response.
     pub fn replicas_after(&self) -> Option<usize> {
         (self.write_policy.data == WriteMode::Delayed)
             .then(|| usize::try_from(self.ec.burst_buffer).unwrap_or(0))

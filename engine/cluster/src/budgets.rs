@@ -8,7 +8,7 @@ use weir_types::limits::{QUOTAS_MAX, RATES_MAX, USER_NAME_BYTES_MAX};
 
 use crate::{Bmd, ClusterError};
 
-/// The most that a bucket may have. `None`: no limit.
+/// The limits on a bucket's content. `None` means no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Quota {
     /// Sizes of its objects together, in bytes. Copies do not count.

@@ -46,8 +46,8 @@ pub enum CopyKind {
     Objects,
     /// Rename a bucket: the source is removed after everything is copied.
     Rename,
-    /// Copy objects as they are at the origin of a remote source now. A bucket can also be the source and the destination:
-    /// then its cached objects are brought up to date.
+    /// Copy the versions that the origin of a remote source currently has. If the source is also the
+    /// destination, the job brings its cached objects up to date.
     Latest {
         /// Whether the user selected objects, instead of a bucket or a prefix.
         selected: bool,

@@ -28,15 +28,15 @@ impl Domains {
         self.0.get(target).map_or(target.as_str(), String::as_str)
     }
 
-    /// How many of these targets each of their domains has.
+    /// Groups these targets by domain, and returns the size of each group.
     pub fn sizes<'d>(&'d self, targets: impl IntoIterator<Item = &'d NodeId>) -> Vec<usize> {
         let mut sizes = BTreeMap::new();
         targets.into_iter().for_each(|target| *sizes.entry(self.of(target)).or_default() += 1);
         sizes.into_values().collect()
     }
 
-    /// The first `count` targets for a name: the best one of each domain in HRW order, then the second best of each, and
-    /// so on. The first of all is the same as without domains, so clients can compute the owner.
+    /// The first `count` targets for a name: the best one of each domain in HRW order, then the second best of each,
+    /// and so on. The very first target is the same as without domains, so clients can compute the owner.
     pub(crate) fn place<'t>(
         &self,
         targets: impl IntoIterator<Item = &'t NodeId>,

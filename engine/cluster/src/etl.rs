@@ -11,7 +11,7 @@ use weir_types::limits::{ETL_MESSAGE_BYTES_MAX, ETLS_MAX};
 
 use crate::{JobId, NodeId, Smap};
 
-/// Definitions that arrive at a time. The oldest ones were given up.
+/// Maximum number of incomplete definitions (drafts). Beyond that, the oldest one counts as abandoned and is dropped.
 const DRAFTS_MAX: usize = 4;
 
 /// A change of the transformers. New variants may only be added at the end.
@@ -38,7 +38,7 @@ pub enum EtlChange {
         /// ID of its next run.
         run: JobId,
     },
-    /// Notes that it takes objects on a target.
+    /// Notes that a transformer is ready to accept objects on a target.
     Ready {
         /// ID of the run.
         run: JobId,
@@ -205,7 +205,8 @@ impl Etls {
         }
     }
 
-    /// The transformers that now take objects on every target. Targets may have left while they started.
+    /// The starting transformers that are ready on every active target. A target that left during the start
+    /// is not waited for.
     pub fn started(&self, smap: &Smap) -> Vec<String> {
         let is_started = |etl: &Etl| {
             let mut targets = smap.active_targets().peekable();

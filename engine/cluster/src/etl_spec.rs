@@ -15,11 +15,11 @@ pub struct EtlSpec {
     pub object_max: Duration,
     /// The container image that the user named. Each node's configuration says what runs instead.
     pub image: String,
-    /// The command. If empty, the configuration has it.
+    /// The command to run. If empty, the node's configuration supplies it.
     pub command: Vec<String>,
     /// Variables of its environment.
     pub env: Vec<(String, String)>,
-    /// Working directory. If empty, the configuration has it.
+    /// Working directory. If empty, the node's configuration supplies it.
     pub dir: String,
     /// Port of an HTTP server.
     pub port: u16,
@@ -35,7 +35,7 @@ pub enum EtlCommunication {
     /// In the body of a request.
     #[default]
     Push,
-    /// It asks for each object.
+    /// The server requests each object itself.
     Pull,
     /// Over a WebSocket. Servers of the SDK also accept requests, so Weir sends these.
     WebSocket,

@@ -176,7 +176,7 @@ impl Jobs {
         job.settle(now_ns);
     }
 
-    /// Has a running job begin again, with a part for each of these targets.
+    /// Restarts a running job, with a new part for each of these targets.
     pub fn restart(&mut self, id: &JobId, targets: impl IntoIterator<Item = NodeId>) {
         if let Some(job) = self.jobs.get_mut(id).filter(|job| job.runs()) {
             Arc::make_mut(job).parts = targets.into_iter().map(|target| (target, Part::default())).collect();

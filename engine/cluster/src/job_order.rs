@@ -68,7 +68,7 @@ pub enum JobOrder {
     /// Bring the replicas of protected buckets to the targets where they belong. The job ends as soon as these
     /// change again.
     SyncReplicas {
-        /// The number of the change that the job follows ([`Replicas::plan`](crate::Replicas::plan)).
+        /// The plan that the job carries out: the value of [`Replicas::plan`](crate::Replicas::plan) at its start.
         plan: u64,
         /// The map version at which the job began. It is set when the job begins.
         map_version: u64,
@@ -124,7 +124,7 @@ impl JobOrder {
         }
     }
 
-    /// The number of the change that the job follows, if it syncs replicas.
+    /// The number of the plan that the job carries out, if the job syncs replicas.
     pub fn syncs(&self) -> Option<u64> {
         match self {
             Self::SyncReplicas { plan, .. } => Some(*plan),
@@ -193,7 +193,8 @@ impl JobOrder {
         }
     }
 
-    /// The bucket in which each target works on the names that it owns, if any target can repeat that work.
+    /// The bucket that the job walks over, if each target works on the names that it owns and any other
+    /// target could repeat that work. `None` for all other jobs.
     pub fn walks(&self) -> Option<&Bucket> {
         match self {
             Self::RemoveObjects { bucket, .. } | Self::IndexShards { bucket, .. } => Some(bucket),

@@ -1,10 +1,11 @@
-//! The ledger of a process: it counts what buckets have and callers ask for, and says whether a budget allows more.
+//! The ledger of a process: it counts the usage of buckets and the requests of callers, and decides whether a
+//! budget allows more.
 //!
-//! **Buckets.** Each target counts its own objects from time to time, and every change in between. Once a second the
-//! processes tell each other their sums. So a bucket passes its quota by the writes of a second at most.
+//! **Buckets.** Each target counts its own objects from time to time, and tracks every change in between. The processes
+//! exchange their sums once a second. So a bucket exceeds its quota by at most one second of writes.
 //!
-//! **Callers.** Each process gives a caller a part of the caller's rate. The parts follow the requests that the caller sent
-//! to each process in the last second.
+//! **Callers.** Each process serves a share of a caller's rate. The shares follow the number of requests that
+//! the caller sent to each process in the last second.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +16,7 @@ use weir_types::Bucket;
 
 use crate::{Budgets, Quota};
 
-/// Objects and bytes. A change may take away more than it adds.
+/// A number of objects and their size. The values of a change may be negative.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Usage {
     /// Number of objects.
@@ -70,7 +71,8 @@ struct Tally {
 struct Pace {
     /// The part of the caller's rate that this process may serve.
     share: f64,
-    /// Requests that are allowed at once. They grow at the rate, up to those of a second.
+    /// Number of requests that may be served without waiting (a token bucket). It refills at this process's
+    /// share of the rate, and holds at most one second's worth, or one request if that is more.
     credit: f64,
     at_ns: u64,
     /// Requests since the last report.
@@ -91,7 +93,8 @@ impl Ledger {
         self.buckets.lock().entry(bucket.clone()).or_default().added = Usage::default();
     }
 
-    /// Notes the result of that count. Objects that were added meanwhile may be in it twice, until the next count.
+    /// Notes the result of a count of this process's objects. Objects that were added during the count may be
+    /// included twice, until the next count.
     pub fn end_count(&self, bucket: &Bucket, counted: Usage) {
         let mut buckets = self.buckets.lock();
         let tally = buckets.entry(bucket.clone()).or_default();

@@ -1,7 +1,7 @@
 //! Requests that AIS's clients follow and stop like jobs: batches, and GETs that ask for a blob download.
 //!
-//! All such requests of one kind and bucket form one job of this process. It is idle between them, and ends after a minute
-//! without any. Nothing of it is replicated.
+//! All such requests of one kind and bucket form one job of this process. A job of batches is idle between
+//! requests, and ends after a minute without any. These jobs are not replicated.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher as _, RandomState};
@@ -58,7 +58,7 @@ impl Amount {
     }
 }
 
-/// One such job. Times are nanoseconds since 1970.
+/// A job that consists of client requests of one kind on one bucket. Times are nanoseconds since 1970.
 #[derive(Debug)]
 pub struct DemandedJob {
     /// Its ID.
@@ -73,7 +73,7 @@ pub struct DemandedJob {
     pub done: Amount,
     requests: AtomicU64,
     asked_ns: AtomicU64,
-    /// 0 unless a user has stopped it.
+    /// Time at which a user stopped the job; 0 if none has.
     stopped_ns: AtomicU64,
 }
 
@@ -87,7 +87,7 @@ impl Drop for Demand {
 }
 
 impl OnDemand {
-    /// The kind of batches.
+    /// AIS's name for the kind of job that serves batches.
     pub const BATCH: &str = "get-batch";
 
     /// Notes a request, and begins its job if none runs.
@@ -135,12 +135,13 @@ impl DemandedJob {
         self.stopped_ns.load(Relaxed) > 0
     }
 
-    /// Ends it. Its batches break off before their next item.
+    /// Stops the job. Its batches in progress break off before their next item.
     pub fn stop(&self, now_ns: u64) {
         self.stopped_ns.store(now_ns, Relaxed);
     }
 
-    /// When it ended. Only batches wait for further requests.
+    /// The time at which the job ended; `None` while it runs. A job of batches waits a minute for further
+    /// requests before it ends. Other jobs end as soon as they are idle.
     pub fn ended_ns(&self, now_ns: u64) -> Option<u64> {
         let due = self.asked_ns.load(Relaxed) + if self.kind == OnDemand::BATCH { IDLE_NS_MAX } else { 0 };
         self.is_stopped()

@@ -31,7 +31,7 @@ pub enum PrefetchKind {
     Objects,
     /// Download one large object.
     Blob,
-    /// The same as `Objects`, begun through the downloader.
+    /// Download selected objects, as `Objects` does, for a request to the downloader's API.
     Download {
         /// The user's description.
         description: String,

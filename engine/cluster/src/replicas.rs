@@ -7,9 +7,9 @@
 //!
 //! | event | effect |
 //! |---|---|
-//! | a member is lost | the next of its names' targets owns them |
-//! | a target joins, returns or leaves in order | changes reach it too, or others instead; owners stay |
-//! | a sync ends at all targets | the wanted targets are the members, and none is lost |
+//! | a member is lost | each of its names goes to the next target that has a replica |
+//! | a target joins, returns, or leaves as planned | changes also go to the newly wanted targets; the owners stay |
+//! | a sync ends at all targets | the wanted targets become the members, and none counts as lost |
 //!
 //! A target that returns gets its names back when a sync has ended. Until then nobody asks it for anything, so
 //! objects that were deleted while it was away cannot come back.
@@ -24,7 +24,7 @@ use crate::{Domains, NodeId, hrw};
 /// The targets of all protected buckets.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Replicas {
-    /// Number of changes that a sync must follow. A sync that began before the last one proves nothing.
+    /// A counter that grows with each event that requires a sync. A sync that began at a lower value proves nothing.
     pub plan: u64,
     /// The targets at the end of the last sync.
     members: BTreeSet<NodeId>,
@@ -69,7 +69,7 @@ impl Replicas {
         Self { members, wanted, synced: map_version, changed: map_version, ..Self::default() }
     }
 
-    /// A name of the bucket with this ID. `None` if the bucket is not protected.
+    /// The placement of the name with this digest in the bucket with this ID. `None` if the bucket is not protected.
     pub fn of(&self, bid: u64, digest: u64) -> Option<Protected<'_>> {
         let count = *self.buckets.get(&bid)?;
         Some(Protected { replicas: self, count, digest })
@@ -97,7 +97,7 @@ impl Replicas {
         }
     }
 
-    /// Forgets the buckets whose ID is not among these.
+    /// Forgets the buckets whose ID `is_there` rejects.
     pub fn keep_only(&mut self, is_there: impl Fn(u64) -> bool) {
         self.buckets.retain(|bid, _| is_there(*bid));
     }
@@ -120,7 +120,8 @@ impl Replicas {
         }
     }
 
-    /// Whether the first `lost` of the lost members may have been all `count` targets of a name.
+    /// Whether some name with `count` replicas may have had all of them on the first `lost` entries of `self.lost`.
+    /// That takes enough lost members, and they must span as many domains as the replicas of a name do.
     fn may_be_all(&self, lost: usize, count: u8) -> bool {
         let spread = self.domains.0.sizes(&self.members).len().min(count.into());
         lost >= self.members.len().min(count.into())
@@ -168,7 +169,7 @@ impl Replicas {
         has_all
     }
 
-    /// Makes a sync that runs begin again, because one of its targets cannot finish.
+    /// Makes a running sync start over, because its result would be incomplete.
     pub fn sync_again(&mut self) {
         self.plan += 1;
     }
@@ -182,8 +183,8 @@ impl Replicas {
         }
     }
 
-    /// Whether a sync would do no more than make the replicas of absent targets again, on others. `may_return` says
-    /// whether a target is expected back soon, with its objects.
+    /// Whether a sync would only rebuild the replicas of absent targets that are all expected back.
+    /// `may_return` says whether a target is expected back soon, with its objects.
     pub fn waits_for_return(&self, may_return: impl Fn(&NodeId) -> bool) -> bool {
         let mut missing = self.members.difference(&self.wanted).chain(&self.lost).peekable();
         self.wanted.is_subset(&self.members)
@@ -210,10 +211,11 @@ impl Replicas {
             && self.buckets.values().all(|count| count.synced == count.wanted)
     }
 
-    /// Whether every name has an owner that can be asked. `is_here` says whether a target can.
+    /// Whether every name has an owner that can be reached. `is_here` says whether a target can be reached.
     pub fn has_owners(&self, is_here: impl Fn(&NodeId) -> bool) -> bool {
         let least = self.buckets.values().map(|count| count.synced).min().unwrap_or(1);
-        // The last of a name's targets to be lost owns it. With `least` replicas, the first ones never do.
+        // If all targets of a name are lost, the one that was lost last owns it. So a lost member may own
+        // names only if it and the members lost before it may have held all `least` replicas of a name.
         let may_own = self.lost.iter().zip(1..).filter(|(_, lost)| self.may_be_all(*lost, least));
         may_own.into_iter().all(|(id, _)| self.gone.contains(id) || is_here(id))
     }
@@ -248,15 +250,16 @@ impl Replicas {
 }
 
 impl<'r> Protected<'r> {
-    /// The targets that know the current state of the name, the owner first. Empty if all of them are lost.
+    /// The witnesses of the name: the targets that know its current state, the owner first. Empty if all
+    /// targets of the name are lost.
     pub fn witnesses(&self) -> Vec<&'r NodeId> {
         let mut placed = self.placed();
         placed.retain(|id| !self.replicas.lost.contains(id));
         placed
     }
 
-    /// The target that owns the name. If all witnesses are lost, this is the last one of them: only that target
-    /// surely has the last change. `None` if no target is in service.
+    /// The target that owns the name. If all its targets are lost, the owner is the one that was lost last:
+    /// only that target is certain to have the last change. `None` if no target is in service.
     pub fn owner(&self) -> Option<&'r NodeId> {
         if self.replicas.lost.is_empty() {
             return hrw::pick(self.replicas.members.iter().map(|id| (id.digest(), id)), self.digest);
@@ -291,8 +294,8 @@ impl<'r> Protected<'r> {
         self.wanted().first().copied()
     }
 
-    /// The targets that are to have a slice each. `None` if there are too few, or if one of several domains would have
-    /// more than may be lost.
+    /// The targets that should hold one slice each. `None` if there are too few targets. Also `None` if the
+    /// cluster has several domains and one of them would hold more slices than the parity can replace.
     pub fn slice_holders(&self, scheme: Scheme) -> Option<Vec<&'r NodeId>> {
         let domains = &self.replicas.domains.1;
         let owner = self.next_owner()?;

@@ -142,7 +142,7 @@ pub struct SortReactions {
 pub struct SortReport {
     /// Reading the members of the target's shards.
     pub extraction: SortPhase,
-    /// Sorting the samples of all targets. One target does it; the phase of the others lasts as long.
+    /// Sorting the samples of all targets. One target sorts; for the others, this phase is the time that they wait.
     pub sorting: SortPhase,
     /// Creating the new shards that the target owns.
     pub creation: SortPhase,
@@ -156,9 +156,9 @@ pub struct SortReport {
     pub samples: u64,
     /// Number of shards that had to be unpacked.
     pub unpacked: u64,
-    /// Bytes of them when unpacked.
+    /// Size of those shards after unpacking, in bytes.
     pub unpacked_bytes: u64,
-    /// Where the target's sorted samples are in the job's bucket: the beginning of their names.
+    /// The name prefix of the target's sorted runs of samples in the job's bucket.
     pub runs: String,
     /// The plan, if this target has made it.
     pub plan: Option<SortPlan>,
@@ -166,7 +166,7 @@ pub struct SortReport {
     pub to_create: u64,
     /// Number of those that exist.
     pub created: u64,
-    /// The map version under which all of them exist.
+    /// The map version under which the target has created all new shards that it owns.
     pub created_at: Option<u64>,
     /// Warnings, the first of each kind.
     pub warnings: Vec<String>,

@@ -42,10 +42,11 @@ pub struct UserKey {
     pub serial: u64,
 }
 
-/// The key that encrypts all secrets, itself encrypted with a key that nodes have in a file.
+/// The key for secrets, encrypted with a key that nodes read from a file. The key for secrets encrypts the
+/// secrets of all access keys.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Seal {
-    /// Identifies the key that opens it, without revealing that key.
+    /// Identifies the key that decrypts this seal, without revealing that key.
     pub opener: [u8; 16],
     /// The encrypted key.
     pub sealed: Vec<u8>,
@@ -92,8 +93,8 @@ pub enum UsersChange {
         /// The access key ID.
         id: String,
     },
-    /// Sets the encrypted forms of a new key for secrets. Refused if the secrets of existing keys need the old one,
-    /// or if another node was faster.
+    /// Replaces all seals with those of a new key for secrets. Refused if existing access keys still need the
+    /// old key, or if another node has changed the seals first.
     SealAnew {
         /// The present seals, as the sender knows them.
         seen: Vec<Seal>,
@@ -254,7 +255,7 @@ fn conflict(what: impl Into<String>) -> Result<(), ClusterError> {
     Err(ClusterError::Conflict { what: what.into() })
 }
 
-/// Names appear in URLs, logs and tables.
+/// Checks a user's name. Its characters are restricted, because names appear in URLs, logs and tables.
 fn check_name(name: &str) -> Result<(), ClusterError> {
     let is_plain = |c: char| !c.is_control() && !c.is_whitespace() && c != '/';
     if (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_plain) {
@@ -264,7 +265,7 @@ fn check_name(name: &str) -> Result<(), ClusterError> {
     Err(ClusterError::Id { what: "user name", got: name.to_owned(), expected })
 }
 
-/// S3's credentials join the ID with slashes and commas.
+/// Checks an access key ID. Its characters are restricted, because S3 credentials use slashes and commas as separators.
 fn check_key_id(id: &str) -> Result<(), ClusterError> {
     let is_plain = |b: u8| b.is_ascii_graphic() && !matches!(b, b'/' | b',' | b'=');
     if (3..=KEY_TEXT_BYTES_MAX).contains(&id.len()) && id.bytes().all(is_plain) {

@@ -63,8 +63,8 @@ impl ClusterView {
         self.is_own_digest(bucket, hrw::object_digest(bucket, object))
     }
 
-    /// Whether this process owns the name with this digest in a bucket. A target that is marked away does not act
-    /// for its names in protected buckets, because another one may.
+    /// Whether this process owns the name with this digest in a bucket. In a protected bucket, a target that
+    /// is marked away owns nothing, because another target may have taken over its names.
     pub fn is_own_digest(&self, bucket: &Bucket, digest: u64) -> bool {
         let is_me = |owner: &&Node| self.me.target.as_ref() == Some(&owner.id);
         let owner = self.owner_of(bucket, digest).filter(is_me);
@@ -104,7 +104,8 @@ impl ClusterView {
         behind
     }
 
-    /// Replaces the UUID of an attached cluster by its alias. Clients may use either, and buckets are kept under the alias.
+    /// Replaces the UUID of an attached cluster by its alias. Clients may use either, but buckets are stored
+    /// under the alias.
     pub fn use_alias(&self, namespace: &mut weir_types::Namespace) {
         if let Some(alias) = self.config.backend.alias(&namespace.uuid) {
             alias.clone_into(&mut namespace.uuid);

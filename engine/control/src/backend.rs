@@ -141,7 +141,7 @@ pub trait Backend: Send + Sync + 'static {
         Box::pin(async { Err(BackendError::Unsupported("moving objects".into())) })
     }
 
-    /// Does the same for an open upload of the object.
+    /// Moves an open upload of the object here if another target still holds it.
     fn own_upload<'a>(
         &'a self,
         bucket: &'a Bucket,
@@ -165,8 +165,8 @@ pub trait Backend: Send + Sync + 'static {
         Box::pin(async { Err(BackendError::Unsupported("replicas on other targets".into())) })
     }
 
-    /// Returns a mark if this node has lost objects, or has old ones again, and the cluster does not know that yet.
-    /// Until it does, the node does not act for its names in protected buckets.
+    /// Returns a mark (a number that identifies the loss) if this node has lost objects or has outdated ones again, and
+    /// the cluster does not know that yet. Until it does, the node does not serve its names in protected buckets.
     fn lost_data(&self) -> Option<u64> {
         None
     }
@@ -257,7 +257,7 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
-    /// Notes that such a pass has ended.
+    /// Notes that a pass over all copies has ended. `_mark` is the value of [`Backend::out_of_sync`] at its start.
     fn seen_to(&self, _mark: u64) {}
 
     /// The damage of an object of this node, if none of its copies can be read completely. `None` if the

@@ -1,7 +1,8 @@
-//! Budgets: counts what buckets have, and shares the counts and the request rates among the processes.
+//! Budgets: counts the usage of buckets, and shares the counts and the request rates among the processes.
 //!
-//! Every second each process tells the leader its own sums, and gets those of all. The leader keeps the last report
-//! of each process in memory. A process that does not reach the leader goes on with the last answer.
+//! Every second each process sends its own sums to the leader, and gets the totals of all processes back. The
+//! leader keeps the last report of each process in memory. A process that cannot reach the leader continues
+//! with the last answer.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -21,11 +22,11 @@ use crate::{ControlError, runtime};
 
 /// Interval between two reports.
 const REPORT: Duration = Duration::from_secs(1);
-/// A report of requests that is older than this counts for nothing: its process may have ended.
+/// Request counts in a report older than this are ignored, because its process may have ended.
 const ASKED_MAX: Duration = Duration::from_secs(3);
 /// Shortest time between two counts of a bucket's objects.
 const COUNT_AGAIN: Duration = Duration::from_secs(600);
-/// A count takes at most one part in this many of a target's time.
+/// The pause after a count is at least this many times as long as the count took, to limit the load on a target.
 const COUNT_SHARE: u32 = 20;
 
 /// The sums of one process.
@@ -108,7 +109,8 @@ impl Core {
             let own = asked.get(caller).copied().unwrap_or(0);
             ledger.share(caller, rate, own, total.asked.get(caller).copied().unwrap_or(0));
         }
-        // A new leader has not heard of all yet. The sums before it are better until then.
+        // A new leader does not have the reports of all processes yet. Until it does, the previous totals are
+        // more accurate.
         if total.heard < process_count(&view.smap) {
             return;
         }

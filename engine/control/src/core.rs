@@ -208,7 +208,8 @@ impl Core {
 
     /// Looks for an unknown bucket at the origins in the node's settings, and adds it to the cluster.
     pub(crate) async fn find_remote(&self, bucket: &Bucket) -> Result<BucketInfo, ControlError> {
-        // The namespace of a cloud bucket stands for another account, which only its properties name.
+        // A namespace on a cloud bucket stands for another account. Only the bucket's properties can name
+        // that account, so an unknown bucket cannot be looked up.
         if bucket.provider != Provider::Ais && !bucket.namespace.is_global() {
             return Err(BackendError::NoBucket(bucket.clone()).into());
         }

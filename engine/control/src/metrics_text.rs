@@ -18,7 +18,7 @@ pub fn metric_label(value: &str) -> String {
     format!("\"{escaped}\"")
 }
 
-/// Counters of the control thread's answers, and the readings behind figures that are differences.
+/// Counters of the control thread's answers, and the earlier readings from which rates are calculated.
 #[derive(Default)]
 pub(crate) struct Figures {
     answered: Mutex<BTreeMap<(&'static str, u16), Series>>,
@@ -30,7 +30,7 @@ pub(crate) struct Figures {
     pub(crate) latest: Latest,
 }
 
-/// Counters of disks, and the rates that they gave.
+/// One reading of the disks' counters, and the rates that were calculated from it.
 #[derive(Clone)]
 pub(crate) struct DiskReading {
     pub(crate) at: Instant,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 /// Time limit to connect.
 const CONNECT: Duration = Duration::from_secs(2);
-/// Header fields of an answer.
+/// Maximum number of header fields in an answer.
 const FIELDS_MAX: usize = 64;
 
 /// A request.

@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Time limit for an answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The objects to read by their owners, and the longest failure so far.
+/// The objects to read, grouped by owner, and the longest failure so far.
 #[derive(Debug, Default)]
 pub struct Probe {
     by_owner: BTreeMap<usize, Vec<(Key, u64)>>,

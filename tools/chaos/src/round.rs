@@ -234,7 +234,7 @@ impl Round<'_, '_> {
         scene.more(manner.phase)?;
         let done = scene.done.load(Ordering::Relaxed);
         let left = manner.operations.saturating_sub(done);
-        // In steps, because the time for each call is limited.
+        // Wait in several steps, because each call of `more` has a time limit.
         for _ in 0..left.div_ceil(manner.phase.max(1)) {
             scene.more(manner.phase.min(left))?;
         }

@@ -37,14 +37,14 @@ pub trait Model {
     fn step(what: &Self::What, stage: Self::Stage, state: &Self::State)
     -> Option<(Self::Stage, Self::State)>;
 
-    /// Whether an operation never changes the state. The search lets it happen as soon as its answer fits: if
-    /// it happened later, nothing more would be possible.
+    /// Whether an operation never changes the state. The search completes such an operation as soon as its
+    /// answer fits, because delaying it would allow no further orders.
     fn only_looks(_: &Self::What) -> bool {
         false
     }
 
-    /// Maps the state, and the stages of the operations in progress, to one common form for all that no later
-    /// step can tell apart. This reduces the number of states.
+    /// Rewrites the state, and the stages of the operations in progress, into a canonical form. Combinations
+    /// that no later step can tell apart get the same form. This reduces the number of states.
     fn canonical<'g>(_: &mut Self::State, _: impl Iterator<Item = &'g mut Self::Stage>)
     where
         Self::Stage: 'g,

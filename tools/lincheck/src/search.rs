@@ -16,8 +16,8 @@ struct Possible<S, G> {
 
 type Of<M> = Possible<<M as Model>::State, <M as Model>::Stage>;
 
-/// Possible states with the smallest number of `chances` that each needs. A state that is reached with fewer
-/// leaves more for later, so it covers those that need more.
+/// The possible states, each with the smallest number of `chances` (operations of unknown outcome) needed to
+/// reach it. Only the smallest number matters, because it leaves the most of them for later.
 type All<M> = HashMap<Of<M>, usize>;
 
 /// Judges a history that starts with the default state. `chances` has the start times of operations of

@@ -20,7 +20,7 @@ use crate::runtime;
 
 /// Bytes of the plan to read at a time.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// Members that are named to a shard at a time.
+/// Number of members that are sent at a time to the shard thread that writes the archive.
 const PAGE: usize = 4096;
 
 /// Carries out the phase. It ends when all new shards exist at all targets. If the owners change meanwhile, each
@@ -133,7 +133,7 @@ async fn make(
     made.map(|_| watch.bytes.load(Ordering::Relaxed))
 }
 
-/// Names the members of a new shard to the node's shard.
+/// Sends the list of a new shard's members to the shard thread that writes it.
 async fn feed(
     work: &Work<'_>,
     plan: &SortPlan,
@@ -151,7 +151,7 @@ async fn feed(
             let source = source_of(&sample, &from, &own)?;
             add_pieces(&mut page, &sample, &source, has_records);
         }
-        // The shard says why it takes no more.
+        // A failed send means that the writer has failed. The caller gets the error from the writer.
         if (is_end && !page.is_empty() || page.len() >= PAGE)
             && pages.send(std::mem::take(&mut page)).await.is_err()
         {
@@ -198,7 +198,7 @@ fn source_of(sample: &Sample, from: &Arc<Bucket>, own: &Arc<Bucket>) -> Result<P
     Ok(PieceOf { version, ..PieceOf::object(bucket.clone(), object) })
 }
 
-/// A part of one of the job's files, value by value.
+/// Reads a range of one of the job's files, one value at a time.
 struct File<'f, T> {
     name: &'f str,
     at: u64,

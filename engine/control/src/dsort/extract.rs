@@ -18,14 +18,14 @@ use weir_types::{ByteRange, ObjectName};
 use super::{Stop, Work, key_map, on_worker};
 use crate::jobs::{Names, ReadWhat, object_name};
 
-/// Members in one answer about a shard.
+/// Number of a shard's members that are listed with one request.
 const MEMBERS: u64 = 32 << 10;
 /// Shards with more members are processed one at a time, because each takes much memory.
 const MANY: usize = 128 << 10;
 
 /// Carries out the phase.
 pub(super) async fn run(work: &Work<'_>) -> Result<(), Stop> {
-    // An earlier attempt may have left runs. They have other names.
+    // Each attempt names its runs with a random prefix, so that they do not mix with those of an earlier attempt.
     let attempt: [u8; 8] = crate::runtime::random();
     let runs = format!("runs/{}-{:016x}/", work.own, u64::from_le_bytes(attempt));
     work.live.change(|report| {
@@ -102,7 +102,7 @@ impl Extraction<'_> {
                         return Some((name, Some((Ok(names), page))));
                     }
                 }
-                // The names of a template come without a wait.
+                // Expanding a template never waits, so yield the thread to other tasks here.
                 tokio::task::yield_now().await;
                 page = match names.page(progress).await {
                     _ if progress.is_over() => return Some((Err(Stop::Over), None)),
@@ -114,8 +114,8 @@ impl Extraction<'_> {
         })
     }
 
-    /// Whether this target reads a shard. That is the shard's owner, unless the owners have changed since the job
-    /// began: the shares of the targets stay as they were.
+    /// Whether this target reads a shard. Each shard is read by the target that owned it when the job began,
+    /// even if the owners have changed since.
     fn is_own(&self, name: &str) -> bool {
         let targets = self.work.job.parts.keys().map(|id| (hrw::digest(id.as_str().as_bytes()), id));
         hrw::pick(targets, hrw::object_digest(&self.work.order.from, name)) == Some(self.work.own)
@@ -151,7 +151,7 @@ impl Extraction<'_> {
         let grouped = on_worker({
             let (shard, is_archive) = (shard.clone(), format.records().is_none());
             move || {
-                // Records without a name are named by their place.
+                // A record without a name is named after its shard and its position there.
                 for (number, member) in members.iter_mut().enumerate().filter(|(_, m)| m.name.is_empty()) {
                     member.name = format!("{}/{number:08}", stem(&shard.name));
                 }
@@ -177,7 +177,8 @@ impl Extraction<'_> {
         self.with_keys(samples, contents).await
     }
 
-    /// The members of a shard and its version. Shards with many members wait for each other.
+    /// The version of a shard, and its members. For a shard with very many members, also returns the lock
+    /// that lets only one such shard be processed at a time.
     async fn members(
         &self,
         source: &PieceOf,
@@ -222,7 +223,8 @@ impl Extraction<'_> {
     }
 }
 
-/// Sets keys and groups. Returns a message about samples that have none, and removes them.
+/// Sets the key of each sample, and its group if there is a key map. Removes the samples for which the map
+/// has no single group, and returns a message about the first of them.
 fn keyed(
     algorithm: &SortAlgorithm,
     map: Option<&KeyMap>,

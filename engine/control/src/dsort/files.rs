@@ -14,7 +14,7 @@ use super::{Stop, Work};
 use crate::jobs::{MakeCall, Missing, Progress, ReadCall, ReadWhat, Unread, passes};
 use crate::{BackendError, runtime};
 
-/// Names that are tried until one has this target as its owner.
+/// Maximum number of names to try in the search for one that this target owns.
 const SALTS: u32 = 100_000;
 /// Pause before a shard is asked again.
 const AGAIN: std::time::Duration = std::time::Duration::from_millis(200);
@@ -32,11 +32,11 @@ pub(super) struct FileOut<'w> {
 }
 
 impl Work<'_> {
-    /// The path of a file with one more directory. That makes this target the owner, so that it can write the object
-    /// itself.
+    /// Returns a name for the file that this target owns, so that it can write the object itself. The name is
+    /// `path` with a numbered directory inserted before the last component.
     pub(super) fn own_name(&self, path: &str) -> Result<ObjectName, Stop> {
         let view = self.core.view().map_err(|error| Stop::Failed(error.to_string()))?;
-        // On average, one name in as many as there are targets has this owner.
+        // With N targets, this takes N tries on average.
         let (dir, file) = path.rsplit_once('/').unwrap_or(("", path));
         let mut names = (0..SALTS).map(|salt| format!("{dir}/{salt}/{file}"));
         let name = names.find(|name| view.is_own(&self.order.work, name));
@@ -76,7 +76,7 @@ impl Work<'_> {
             let content = content.clone();
             let send = async move {
                 let piece = Piece { name: String::new(), content };
-                // The shard says why it takes no more.
+                // A failed send means that the writer has failed. `make` then returns the error.
                 let _ = pages.send(vec![piece]).await.is_ok() && pages.send(Vec::new()).await.is_ok();
             };
             match join(send, self.core.backend.make(call)).await.1 {
@@ -145,7 +145,7 @@ fn file_is_gone() -> Stop {
     Stop::Failed("a file of the sort is missing: start the job again".into())
 }
 
-/// Lets the writing of a file end with the job. The file does not count as progress.
+/// Stops the writing of a file when the job is over, but does not count the file as progress.
 pub(super) struct Unwatched(pub(super) Arc<Progress>);
 
 impl Watch for Unwatched {

@@ -1,4 +1,4 @@
-//! Reads the contents that are keys: members with a certain extension, or fields of records.
+//! Reads sort keys from the content of samples: from members with a certain extension, or from fields of records.
 
 use weir_archive::{ArchiveError, Content, Format, PieceOf, Records, records};
 use weir_cluster::SortKey;
@@ -32,7 +32,7 @@ impl Work<'_> {
         Ok(contents)
     }
 
-    /// The same for records. They are read as a whole.
+    /// The keys of samples that are records. Each record is read whole to find its field.
     async fn fields(
         &self,
         source: &PieceOf,
@@ -84,7 +84,7 @@ pub(super) fn records_of(source: &PieceOf) -> Option<Records> {
 
 /// The content of a member of a shard.
 pub(super) fn content_of(shard: &PieceOf, member: &Member) -> Content {
-    // No range is empty.
+    // A byte range cannot be empty, so an empty member is not read.
     if member.size == 0 {
         return Content::Bytes(Vec::new());
     }

@@ -2,7 +2,7 @@
 //!
 //! | phase | done by | reads | writes |
 //! |---|---|---|---|
-//! | extraction | each target, for its share of the shards | where the members are, and the contents that are keys | sorted runs of samples |
+//! | extraction | each target, for its shards | member positions, and keys in the content | sorted runs of samples |
 //! | sorting | one target | the runs of all targets | the plan: the samples of each new shard |
 //! | creation | the owner of each new shard | the plan, and the members out of the old shards | the new shards |
 //!
@@ -33,7 +33,7 @@ use crate::runtime;
 use live::Live;
 pub(crate) use live::Sorts;
 
-/// Pause between two looks at the reports of other targets.
+/// Pause between two checks of the other targets' reports.
 const LOOK: Duration = Duration::from_millis(50);
 /// Pause before a report is proposed again.
 const AGAIN: Duration = Duration::from_millis(200);
@@ -91,7 +91,8 @@ impl Work<'_> {
         self.end(|report| &mut report.creation).await
     }
 
-    /// Whether this target merges the samples of all. The job's ID decides, so that each target has its turn.
+    /// Whether this target merges the samples of all targets. The job's ID decides, so that jobs spread over
+    /// the targets.
     fn sorts_for_all(&self) -> bool {
         let targets = self.job.parts.keys().map(|id| (hrw::digest(id.as_str().as_bytes()), id));
         hrw::pick(targets, hrw::digest(self.job.id.as_str().as_bytes())) == Some(self.own)

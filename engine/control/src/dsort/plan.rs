@@ -17,25 +17,25 @@ use crate::jobs::{ReadWhat, object_name, passes};
 
 /// Memory for the pieces of all runs, in bytes.
 const WINDOWS_BYTES: u64 = 64 << 20;
-/// The largest and the smallest piece of one run, in bytes.
+/// The smallest and the largest piece of one run, in bytes.
 const WINDOW_BYTES: (u64, u64) = (64 << 10, 1 << 20);
 /// Bytes of the plan that are written at a time.
 const WRITE_BYTES: usize = 1 << 20;
-/// Samples that a worker merges before it looks whether the job goes on.
+/// Number of samples that a worker merges between two checks whether the job must stop.
 const TURN: usize = 100_000;
 /// Names that are looked up at a time.
 const NAMES: usize = 1000;
 /// New shards that a report shows.
 const SHOWN: usize = 100;
 
-/// A run, as far as it was read.
+/// A sorted run, and the position up to which it has been read.
 struct Run {
     name: String,
     at: u64,
     size: u64,
 }
 
-/// Merge and plan, on their way between the control thread and its workers.
+/// The state of the merge and of the plan. It is passed back and forth between the control thread and a worker.
 struct Sorting {
     merge: Merge,
     planner: Planner,
@@ -67,7 +67,7 @@ pub(super) async fn run(work: &Work<'_>) -> Result<SortPlan, Stop> {
                 (plan.samples, plan.directory) = (name, directory);
                 return Ok(plan);
             }
-            // The files have other names next time.
+            // Try again. The next attempt chooses the names of its files anew.
             Err(error) if passes(&error) => work.goes_on()?,
             Err(error) => return Err(Stop::Failed(error.to_string())),
         }
@@ -161,7 +161,7 @@ async fn merge(
             if !matches!(&piece.content, Content::Bytes(bytes) if bytes.is_empty())
                 && pages.send(vec![piece]).await.is_err()
             {
-                // The caller learns from the shard why it takes no more.
+                // The writer has failed. The caller gets the error from the writer.
                 return Ok(plan);
             }
         }
@@ -170,7 +170,7 @@ async fn merge(
             Turn::Needs(needed) => feed(work, &mut sorting.merge, &mut runs, needed, window).await?,
             Turn::End => {
                 for pages in [&mut pages, &mut entries] {
-                    // As above.
+                    // If this send fails, the caller gets the error from the writer.
                     let _ = pages.send(Vec::new()).await;
                 }
                 return Ok(plan);
@@ -225,7 +225,7 @@ async fn feed(
     Ok(())
 }
 
-/// Refuses new shards that would replace shards that are sorted: their samples are still needed.
+/// Refuses new shards that would replace input shards, because the job still needs the samples in those.
 async fn expect_new_names(work: &Work<'_>, shards: &[Planned]) -> Result<(), Stop> {
     let order = work.order;
     if order.from != order.to {

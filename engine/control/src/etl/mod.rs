@@ -1,4 +1,5 @@
-//! Transformers (ETL): keeps the processes of this target as the replicated state says, and reports to it.
+//! Transformers (ETL): starts and stops this target's processes to match the replicated state, and reports
+//! their status.
 //!
 //! | event | who acts |
 //! |---|---|
@@ -23,7 +24,7 @@ use crate::runtime;
 pub use host::EtlHost;
 pub(crate) use job::Transform;
 
-/// Pause between two looks at the processes.
+/// Pause between two checks of the transformers' processes.
 const LOOK: Duration = Duration::from_millis(50);
 
 impl Core {
@@ -48,7 +49,7 @@ impl Core {
         }
     }
 
-    /// Commits a report. If that fails, the next look makes the same one.
+    /// Commits a report. If that fails, the next check produces the same report again.
     async fn change_etls(&self, change: EtlChange) {
         if let Err(error) = self.raft.propose(Command::Etl(Box::new(change))).await {
             tracing::debug!("a report about an etl is not agreed on yet: {error}");
@@ -71,7 +72,7 @@ fn wanted(etls: &Etls) -> Vec<EtlWanted> {
     wanted.collect()
 }
 
-/// The change that tells the cluster of a process, if the cluster does not know its state.
+/// The change that reports a transformer's process as ready or failed. `None` if there is nothing new to report.
 fn report(view: &ClusterView, own: &NodeId, facts: EtlFacts) -> Option<EtlChange> {
     let etl = view.etls.get(&facts.name).filter(|etl| etl.run.as_str() == facts.run)?;
     let run: JobId = etl.run.clone();

@@ -49,8 +49,8 @@ impl Core {
         self.united(bucket, query).await
     }
 
-    /// The page while objects may move between targets. Asks every target twice, for the reason in the header
-    /// of `union`.
+    /// One page of a listing while objects may move between targets. Asks every target twice; the module
+    /// `union` explains why.
     async fn united(&self, bucket: &Bucket, query: &ListQuery) -> Result<LocalPage, ControlError> {
         let mut pages = Vec::new();
         for _ in 0..2 {

@@ -79,8 +79,8 @@ async fn write(core: &Core, order: &ArchiveOrder, attempt: &Arc<Attempt>) -> Res
     }
 }
 
-/// Names the objects to the shard. Ends early, and without the end of the archive, if the shard has failed or the job
-/// was stopped.
+/// Sends the list of objects to the shard that writes the archive. If the shard has failed or the job was
+/// stopped, returns early and leaves the archive unfinished.
 async fn feed(
     core: &Core,
     order: &ArchiveOrder,

@@ -1,4 +1,4 @@
-//! The calls of jobs on archives to their node: to write an object out of pieces, and to read such pieces.
+//! Requests from jobs on archives to their node: to write an object that is made of pieces, and to read pieces.
 
 use std::sync::Arc;
 
@@ -23,9 +23,9 @@ pub struct MakeCall {
     pub unpack: bool,
     /// The reaction to a piece that does not exist.
     pub missing: Missing,
-    /// ID of the job, if the object must show who made it.
+    /// ID of the job, if the object must record which job created it.
     pub made_by: Option<String>,
-    /// Hears about each piece.
+    /// Receives the progress for each piece.
     pub watch: Arc<dyn Watch>,
 }
 

@@ -19,7 +19,8 @@ const ASK_AGAIN: Duration = Duration::from_secs(5);
 pub(super) struct AutoJob {
     /// The cause of the last job, such as the disk set that it was for.
     of: Option<u64>,
-    /// The last mark that the job covered. A user who stops a job does not stop the work for later marks.
+    /// The last mark (a number that identifies pending work) that the job covered. If a user stops the job, a
+    /// new one still begins for a later mark.
     mark: u64,
     /// When the job was last seen running.
     at: Option<Instant>,

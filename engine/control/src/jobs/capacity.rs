@@ -21,7 +21,7 @@ pub(super) struct Capacity {
     looked: Option<Instant>,
     /// Disks above a watermark, by their paths.
     full: BTreeMap<String, Fill>,
-    /// How often all disks returned below the watermarks.
+    /// Number of times that all disks have dropped back below the watermarks.
     times: u64,
     evictions: AutoJob,
 }

@@ -242,7 +242,8 @@ impl Work<'_> {
                 if patience.again(self.core).await {
                     continue;
                 }
-                // One object may fail alone. If no other object was copied meanwhile either, all would fail.
+                // The retries have run out. If no other object was copied meanwhile, the failure is not
+                // specific to this object, so the part ends.
                 let all_fail = self.progress.done().objects == before;
                 self.is_over.fetch_or(all_fail, Ordering::Relaxed);
             }

@@ -26,14 +26,14 @@ pub(super) async fn copies(core: &Core, buckets: &[Bucket], progress: &Progress)
     evict(core, &view, chosen.cloned().collect(), u64::MAX, progress).await;
 }
 
-/// Does the same for all buckets that allow automatic eviction.
+/// Evicts objects of all buckets that allow automatic eviction, from each mountpath above the high watermark.
 pub(super) async fn make_room(core: &Core, progress: &Progress) {
     let Ok(view) = core.view() else { return };
     evict(core, &view, switched_on(&view), u64::MAX, progress).await;
 }
 
-/// Does the same for a job that fills the disks with remote objects. It evicts copies of remote objects that
-/// were last read before the job began. Returns the number of bytes freed.
+/// Makes room for a job that fills the disks with remote objects. On each mountpath above the high watermark, evicts
+/// copies of remote objects that were last read before the job began. Returns the number of bytes freed.
 pub(super) async fn for_job(core: &Core, began_ns: u64) -> u64 {
     let Ok(view) = core.view() else { return 0 };
     let remote = view.bmd.iter().map(|(bucket, _)| bucket).filter(|bucket| bucket.is_remote());

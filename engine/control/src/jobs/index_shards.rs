@@ -37,7 +37,8 @@ pub(super) async fn run(core: &Core, bucket: &Bucket, bid: u64, prefix: &str, pr
     }
 }
 
-/// Asks for none of a shard's members. The answer comes when all of them are known.
+/// Builds a shard's index by requesting an empty range of its members. The answer comes only after all
+/// members are known.
 async fn index(core: &Core, bucket: &Bucket, name: ObjectName, bytes: u64, progress: &Progress) {
     let range = Some(ByteRange { start: 0, len: 0 });
     let piece = PieceOf { range, ..PieceOf::object(Arc::new(bucket.clone()), name) };

@@ -1,8 +1,8 @@
-//! The names of a remote bucket for the targets of a job. The bucket is listed once for the whole cluster.
+//! Provides the names in a remote bucket to the targets of a job. The bucket is listed once for the whole cluster.
 //!
-//! The first target of the job lists the origin and keeps the pages. Every target takes the names that it
-//! owns from there. A target that cannot get a page lists this page at the origin. So a target that dies, and
-//! one that comes back, cost some requests more and nothing else.
+//! The first target of the job lists the origin and keeps the pages. Every target fetches the names that it
+//! owns from the first target. A target that cannot get a page lists that page at the origin itself. So a
+//! target that dies or returns only causes a few more requests.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,10 +39,10 @@ pub(super) struct Wanted<'w> {
     pub(super) flat: bool,
 }
 
-/// All objects between two names that one target owns.
+/// A range of names in the listing, with the objects in that range that one target owns.
 pub(super) struct Stretch {
     pub(super) names: Vec<Listed>,
-    /// The name before the first one.
+    /// The range begins after this name.
     pub(super) after: String,
     /// The last name; `None` at the end of the listing.
     pub(super) until: Option<String>,
@@ -65,7 +65,7 @@ impl OriginNames<'_> {
         self.stretches().map(|stretch| stretch.names)
     }
 
-    /// The same, with the part of the bucket that each page covers.
+    /// Like [`Self::pages`], but each page comes with the range of names that it covers.
     pub(super) fn stretches(&self) -> impl Stream<Item = Stretch> {
         stream::unfold(Some(Position::default()), move |at| async move {
             let at = at?;
@@ -212,7 +212,8 @@ impl From<RemoteEntry> for Listed {
     }
 }
 
-/// One object as its origin lists it. Its name comes before all longer names that begin with it.
+/// Looks up one object in its origin's listing. A page of one entry is enough, because a name sorts before
+/// all longer names that begin with it.
 pub(super) async fn looked_up(
     core: &Core,
     bucket: &Bucket,

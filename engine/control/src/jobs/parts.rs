@@ -109,11 +109,11 @@ impl Parts {
 /// The jobs that a target begins by itself.
 #[derive(Default)]
 struct OwnJobs {
-    /// The cause of a resilver is the set of mountpaths.
+    /// A resilver's cause (see [`AutoJob`]) is the number of the disk set.
     resilvers: AutoJob,
     evenings: AutoJob,
     room: Capacity,
-    /// The mark of the last crash or unfinished change after which replicas were compared.
+    /// The backend's out-of-sync mark for which this target last requested a sync of replicas.
     compared: Option<u64>,
 }
 
@@ -175,7 +175,8 @@ impl Core {
         }
         let mark = self.backend.out_of_sync();
         if *compared != mark && self.raft.lease().holds(runtime::now()) {
-            // Other targets may have changes that this one was making when it died. Anybody may have begun the sync.
+            // When this target died, a change may have reached only some of the replicas. The result is
+            // ignored, because another node may have begun the sync already.
             let replicas = view.bmd.replicas().filter(|_| mark.is_some());
             if let Some(plan) = replicas.map(|replicas| replicas.plan) {
                 let _ = start(self, JobOrder::SyncReplicas { plan, map_version: 0 }).await;
@@ -278,8 +279,8 @@ impl Core {
         }
         self.parts.running.lock().remove(&job.id);
         self.parts.listings.forget(&job.id);
-        // The end of a rename removes the source bucket, and that of a sort its own one, so delete their data. In a
-        // cluster of several processes the leader does this.
+        // A finished rename removes its source bucket, and a finished sort removes its work bucket. Delete
+        // their data here, unless the cluster has several processes: then the leader does it.
         let removes =
             job.order.copies().is_some_and(CopyOrder::is_rename) || matches!(job.order, JobOrder::Sort(_));
         if removes

@@ -133,7 +133,8 @@ impl Work<'_> {
             if may_recover(&error) && patience.again(self.core).await {
                 continue;
             }
-            // One object may fail alone. If no other object arrived meanwhile either, all would fail.
+            // If the retries have run out and no other object arrived meanwhile, the failure is not specific
+            // to this object, so the part ends.
             let all_fail = may_recover(&error) && self.progress.done().objects == before;
             if all_fail || matches!(error, BackendError::NoRoom(_)) {
                 self.is_over.store(true, Ordering::Relaxed);

@@ -11,13 +11,14 @@ use super::evict;
 use crate::core::Core;
 use crate::{BackendError, runtime};
 
-/// Pause between two looks at the disks.
+/// Pause between two checks of the disks' space.
 const LOOK: Duration = Duration::from_secs(CAPACITY_LOOK_SECONDS_MIN);
-/// The same after an eviction that freed nothing. Each eviction walks over the disks.
+/// Pause before the next check after an eviction that freed nothing. It is longer, because each eviction
+/// walks over the disks.
 const LOOK_IN_VAIN: Duration = Duration::from_secs(10);
-/// How often to look, with a short pause, for the space that an eviction freed.
+/// How many times to check again whether the space that an eviction freed has become available.
 const FREED_LOOKS: usize = 25;
-/// That pause.
+/// Pause between two checks for the freed space.
 const FREED_LOOK: Duration = Duration::from_millis(200);
 
 /// The space of this target's disks, for one job.

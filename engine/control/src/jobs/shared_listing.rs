@@ -83,7 +83,7 @@ pub(crate) fn is_question(body: &[u8]) -> bool {
 pub(crate) struct Listings(Mutex<BTreeMap<JobId, Listing>>);
 
 enum Listing {
-    /// This target lists for all.
+    /// This target lists the origin for all targets of the job.
     Shared(Window),
     /// This target does not list, or does so no longer.
     Closed,
@@ -191,7 +191,7 @@ impl Window {
         self.pages.push_back(Kept { at, page, bytes, taken: BTreeSet::new() });
     }
 
-    /// The page at `at`, or the reason why there is none. A target that asks for a page needs none before it.
+    /// The page at `at`, or the reason why there is none. Also notes that the target `who` needs no earlier page.
     fn take(&mut self, who: &NodeId, at: &Position) -> (Found, Option<&NamesPage>) {
         for kept in self.pages.iter_mut().filter(|kept| kept.at.number <= at.number) {
             kept.taken.insert(who.clone());

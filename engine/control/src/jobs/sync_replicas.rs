@@ -106,7 +106,8 @@ impl Work<'_> {
                 self.leave(bucket, &error);
             }
         }
-        // A pass over the listing is cheap. So the objects that the next loss would hit hardest get one of their own.
+        // Objects with the fewest remaining replicas are most at risk from another loss, so sync them first.
+        // That takes one more pass over the listing for each number of replicas, which is cheap.
         for witnesses in 1..=replicas.lost_count() {
             for bucket in &protected {
                 self.bucket(bucket, Some(witnesses)).await;
@@ -120,7 +121,8 @@ impl Work<'_> {
         }
     }
 
-    /// Walks over a bucket. With `witnesses`, only over own objects that so many targets have.
+    /// Walks over a bucket. If `witnesses` is given, visits only objects that this target owns and whose
+    /// current state exactly that many targets know.
     async fn bucket(&self, bucket: &Bucket, witnesses: Option<usize>) {
         let mut query = ListQuery { limit: PAGE, ..ListQuery::default() };
         while let Some(view) = self.view() {
@@ -221,7 +223,8 @@ impl Work<'_> {
     }
 }
 
-/// The targets concerned by an object of this target. `None` if the bucket is not protected any more.
+/// Finds the owner of a local object, and the targets to compare it with. `None` if the bucket is not
+/// protected any more.
 fn item<'v>(
     view: &'v ClusterView,
     bucket: &Bucket,

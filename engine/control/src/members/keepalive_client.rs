@@ -68,8 +68,8 @@ impl RaftNode {
             peers_state.peers.call(&endpoint, &to, &PeerCall::Keepalive(Box::new(hello)), ANSWER_MAX).await;
         match answer {
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Lease { millis })) => {
-                // Noted before the lease counts: a process that had one may own objects, so it must not be admitted
-                // as a new one after it was removed from the map.
+                // Record the membership before the lease takes effect. A process that has had a lease may own
+                // objects, so it must not be admitted as a new process after it was removed from the map.
                 if !self.note_membership(peers_state).await {
                     return;
                 }
@@ -89,8 +89,8 @@ impl RaftNode {
                     "it was taken off the map: give it an empty state directory to join anew",
                 );
             }
-            // Only a refusal by a seed counts. A node from the map may have left its address to a process of
-            // another cluster, which does not speak for this one.
+            // Only a refusal by a seed counts. An address from the map may have passed to a process of
+            // another cluster, whose refusal says nothing about this cluster.
             Err(PeerError::Refused(why)) if to == NOT_KNOWN => self.refused(peers_state, &why),
             Ok(_) | Err(_) => *at += 1,
         }

@@ -29,9 +29,9 @@ impl RaftNode {
         let mut leading = peers_state.leading.lock();
         let Some(leading) = leading.as_mut() else { return KeepaliveAnswer::NotLeader };
         let (id, endpoint, now) = (main.id.as_str(), main.intra_control.authority(), runtime::now());
-        // Another process has this ID at another address, or another ID at this address, or had it until a
-        // moment ago. In the second case the sender may have been removed from the map. Its delayed messages
-        // must not admit it again beside its successor.
+        // Wait if this ID was heard from another address, or another ID from this address, within the last
+        // lease duration. In the second case the sender may have been removed from the map and replaced. Its
+        // delayed messages must not admit it again beside its successor.
         if leading.is_elsewhere(&view, main, now) || leading.is_taken(id, &endpoint, now) {
             return KeepaliveAnswer::Wait;
         }

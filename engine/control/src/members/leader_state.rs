@@ -229,8 +229,8 @@ impl LeaderState {
         all.iter().filter_map(behind).collect()
     }
 
-    /// Whether the process acts on the log up to `index`, or on nothing: it has no lease that is older, and gets
-    /// none before it has applied `index`.
+    /// Whether the process can no longer act on a state older than `index`: it has applied `index`, or holds
+    /// no lease. If so, this also ensures that it gets no new lease before it has applied `index`.
     pub(super) fn heeds(&mut self, process: &Process, index: u64, now: Instant) -> bool {
         let heeds = self.behind(std::slice::from_ref(process), index, now).is_empty();
         if heeds {

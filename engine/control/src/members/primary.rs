@@ -17,7 +17,7 @@ const VOTE_MAX: Duration = Duration::from_secs(3);
 /// Delay before the first attempt. Until then the voters stay with the leader that fell silent.
 const STAND_AFTER: Duration = Duration::from_millis(1250);
 /// How long the first attempt waits for votes. A new attempt invalidates the votes for the one before, so
-/// each attempt waits half as long again.
+/// each attempt waits 1.5 times as long as the last.
 const STAND_FIRST: Duration = Duration::from_millis(200);
 /// Pause between two checks whether this process leads.
 const STAND_LOOK: Duration = Duration::from_millis(20);

@@ -56,7 +56,7 @@ pub(crate) fn processes(smap: &Smap) -> Vec<Process> {
     found
 }
 
-/// Number of processes that are here.
+/// Number of processes that are not marked away.
 pub(crate) fn process_count(smap: &Smap) -> usize {
     processes(smap).iter().filter(|process| !process.away).count()
 }

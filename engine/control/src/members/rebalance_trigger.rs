@@ -34,11 +34,11 @@ impl RaftNode {
 }
 
 impl RaftNode {
-    /// Gives the protected names of targets that are away to the next targets that have the objects, and begins a
-    /// sync if one is due.
+    /// Gives the names that absent targets own in protected buckets to the next targets that have the
+    /// objects, and begins a sync if one is due.
     ///
-    /// A target on which an older lease may still run keeps its names. When it gets another lease, it knows that it
-    /// is away, and acts for none of its protected names until the map shows it as present.
+    /// A target keeps its names while it may hold a lease from before it was marked away. To get another lease it must
+    /// first apply that mark. It then serves none of these names until the map shows it as present.
     pub(super) async fn tend_replicas(
         &self,
         peers_state: &PeersState,

@@ -16,7 +16,8 @@ use super::live;
 use crate::core::Core;
 use crate::runtime;
 
-/// Time between two looks at the counters, in seconds. With it each target answers a few small questions a minute.
+/// Interval between two readings of the counters, in seconds. At this interval each target answers only a few
+/// small requests a minute.
 const STEP_SECONDS: u64 = 10;
 /// Steps that are kept: one hour.
 const STEPS_MAX: usize = 360;
@@ -60,7 +61,8 @@ impl Work {
         }
     }
 
-    /// The work since an earlier reading. Counters of a target that was restarted began anew.
+    /// The work since an earlier reading. A counter that has decreased belongs to a restarted target, and
+    /// counts from 0.
     fn since(&self, before: &Self) -> Self {
         self.of(before, |now, before| if now < before { now } else { now - before })
     }
@@ -142,7 +144,7 @@ impl History {
         last.extend(readings);
     }
 
-    /// The work of each target in the last step, for one second.
+    /// The work of each target per second, averaged over the last step.
     pub(super) fn rates(&self) -> BTreeMap<NodeId, Work> {
         let per_second = |work: &Work| work.of(work, |sum, _| sum / STEP_SECONDS);
         self.kept.lock().by_target.iter().map(|(id, work)| (id.clone(), per_second(work))).collect()

@@ -20,7 +20,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// Ended jobs that are shown besides the running ones.
 const ENDED_MAX: usize = 20;
 
-/// Everything on the page. Programs read it, too: names stay.
+/// All data that the page shows. Programs read it too, so the field names must not change.
 #[derive(Serialize, Default, Debug)]
 pub(super) struct Live {
     pub(super) cluster: ClusterRow,
@@ -38,7 +38,7 @@ pub(super) struct ClusterRow {
     /// RFC 3339.
     pub(super) time: String,
     pub(super) buckets: usize,
-    /// Whether a majority of the gateways stands behind this node, so that things can be changed.
+    /// Whether a majority of the gateways confirms a leader, so that this node can accept changes.
     pub(super) has_leader: bool,
     /// The share of the disks that a rebuild may fill, in percent. `None` without protected buckets.
     pub(super) rebuild_percent_max: Option<i64>,
@@ -78,7 +78,7 @@ pub(super) struct DiskRow {
     pub(super) total_bytes: u64,
     pub(super) used_percent: i32,
     pub(super) devices: Vec<String>,
-    /// Of the busiest device below it.
+    /// Utilisation of the busiest device below the mountpath, in percent.
     pub(super) busy_percent: i64,
     pub(super) read_bytes_per_second: i64,
     pub(super) written_bytes_per_second: i64,
@@ -99,7 +99,7 @@ pub(super) struct JobRow {
     pub(super) message: Option<String>,
 }
 
-/// Asks a node for something that AIS's clients ask, too. `None` if it does not answer in time.
+/// Sends a node one of the `what=` queries of AIS's clients. `None` if the node does not answer in time.
 pub(super) async fn ask<T: DeserializeOwned>(core: &Core, node: &Node, what: What, body: &[u8]) -> Option<T> {
     let call = PeerCall::About { node: node.id.clone(), what, body: body.to_vec() };
     match core.ask(node, call, ANSWER_MAX).await {
@@ -156,7 +156,7 @@ async fn node_row(core: &Core, view: &ClusterView, node: &Node) -> NodeRow {
     let since = map.get(part).and_then(|nodes| nodes.get(node.id.as_str())?.get("silent_since")?.as_str());
     let mut row = NodeRow {
         id: node.id.to_string(),
-        // AIS calls a gateway a proxy; people who read this have Weir's documents.
+        // Use Weir's term, not AIS's "proxy", so that the page matches Weir's documentation.
         role: if node.role == Role::Gateway { "gateway" } else { "target" },
         domain: view.smap.domains.stated(node.id.as_str()).to_owned(),
         address: node.public.to_string(),

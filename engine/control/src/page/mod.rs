@@ -1,8 +1,9 @@
 //! The live page: the cluster at a glance, for people with a browser and for `weir top`.
 //!
-//! Its path is `/metrics/live`. Paths below `/metrics` belong to the AIS API, so no bucket can have it, and AIS has
-//! nothing there. It needs the same right as `/metrics`. Requests that accept JSON get the state of the cluster, others the
-//! page. The page has no external parts, and it asks for the state under its own URL: so a presigned URL opens both.
+//! Its path is `/metrics/live`. Paths below `/metrics` belong to the AIS API, so no bucket can have this
+//! path, and AIS does not use it. The page needs the same right as `/metrics`. Requests that accept JSON get
+//! the state of the cluster; all others get the page. The page loads no external files and requests the state
+//! from its own URL, so one presigned URL opens both.
 
 mod history;
 mod live;
@@ -34,8 +35,8 @@ const FRESH: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Latest(tokio::sync::Mutex<Option<(Instant, Bytes)>>);
 
-/// Answers a request for the page. `None` for all other requests, and for clients without the right: they get the answer
-/// of `/metrics`. The first request of all begins the history.
+/// Answers a request for the page. Returns `None` for all other requests, and for clients without the right,
+/// which get the answer of `/metrics`. The first request of any kind starts the recording of the history.
 pub(crate) async fn serve(core: &Arc<Core>, op: &ControlOp, asked: &Asked<'_>) -> Option<ControlResponse> {
     core.figures.history.keep(core);
     let is_page = matches!(op, ControlOp::Ais(op) if **op == AisOp::Metrics)
@@ -58,7 +59,7 @@ async fn answer(core: &Arc<Core>, asked: &Asked<'_>) -> ControlResponse {
         return response.body("application/json", state(core).await);
     }
     response
-        // The URL may have a signature.
+        // The page's URL may contain a signature, which must not leak to other sites.
         .with("Referrer-Policy", "no-referrer")
         .with("Content-Security-Policy", policy())
         .body("text/html; charset=utf-8", HTML)

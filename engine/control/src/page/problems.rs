@@ -5,11 +5,11 @@ use serde::Serialize;
 use super::live::Live;
 use crate::BY_COMMAND;
 
-/// Failed requests in a hundred from which on they are a problem.
+/// Percentage of failed requests at which the page reports a problem.
 const ERRORS_PERCENT: u64 = 1;
 /// Steps of the history in which errors are counted: five minutes.
 const ERROR_STEPS: usize = 30;
-/// Requests below which a share says nothing.
+/// With fewer requests than this, the percentage of failures is not meaningful.
 const REQUESTS_MIN: u64 = 100;
 
 /// A problem, in words for people.

@@ -41,7 +41,7 @@ impl Published {
         Self { me: Arc::new(me), ..Self::default() }
     }
 
-    /// The same, giving the users of each view to the gates.
+    /// Makes each published view also update the gates' directory of users, through `users`.
     pub(crate) fn with_users(self, users: Follower) -> Self {
         Self { users: Arc::new(users), ..self }
     }

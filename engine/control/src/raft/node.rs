@@ -61,7 +61,8 @@ pub(crate) async fn identity(db: &Db, config: &ControlConfig) -> Result<Identity
         gateway: config.gateway.clone().unwrap_or_else(|| NodeId::generate(runtime::random())),
         target: config.target.clone().unwrap_or_else(|| NodeId::generate(runtime::random())),
     };
-    // The order matters: without a stored identity the other value is ignored.
+    // Write the identity last. If the process dies in between, the next start finds no identity and ignores
+    // the stored `JOINS`.
     db.put_now(key::JOINS, &joins).map_err(failed)?;
     db.put_now(key::IDENTITY, &made).map_err(failed)?;
     Ok(made)

@@ -74,9 +74,9 @@ pub(super) fn rebalancing(view: &ClusterView, version: u64) -> Result<Vec<NodeId
     Ok(moving.holders().iter().cloned().collect())
 }
 
-/// Begins the rebalance that is due, before a job that works on objects. The leader would begin it next
-/// anyway. The job then waits until that rebalance ends. Otherwise it would count as older than the change of
-/// owners.
+/// Begins the rebalance that is due, before a job that works on objects starts. The leader would begin it
+/// next anyway. The job then waits until that rebalance ends. If the rebalance began later, the job would
+/// seem to have started before the owners changed.
 pub(super) fn begin_due(view: &mut ClusterView, now_ns: u64) -> Result<(), Refused> {
     let Some(version) = view.moving.as_ref().map(|moving| moving.version) else { return Ok(()) };
     if view.jobs.rebalances_to(version).next().is_some() {

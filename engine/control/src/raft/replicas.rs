@@ -67,8 +67,8 @@ pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
     put(view, Some(replicas).filter(|replicas| !replicas.is_empty()), present);
 }
 
-/// Has the jobs that walk over protected buckets begin again if their owners have changed. A new owner may have passed
-/// its new names already. Call this after each command, with the buckets as they were before it.
+/// Restarts the jobs that walk over protected buckets if the owners have changed. A new owner's walk may already be
+/// past the names that it gained. Call this after each command, with the buckets as they were before it.
 pub(super) fn restart_walks(view: &mut ClusterView, before: &Bmd) {
     let Some(replicas) = view.bmd.replicas() else { return };
     for job in view.jobs.clone().iter().filter(|job| job.runs()) {
@@ -130,20 +130,22 @@ pub(super) fn lose(view: &mut ClusterView, node: &NodeId, has_lost_data: bool) {
     let present = view.bmd.replicas().cloned();
     let Some(mut replicas) = present.clone().filter(|_| has_lost_data || !is_here) else { return };
     if replicas.lose(node, view.smap.version + 1) {
-        // The commits of the next owners must be greater.
+        // Commit IDs begin with the map version. Increase it, so that the new owners' commits are greater
+        // than the old owner's.
         Arc::make_mut(&mut view.smap).version += 1;
     } else if has_lost_data {
-        // A sync that runs may have passed the objects already.
+        // A running sync may already be past the objects that were lost.
         replicas.sync_again();
     }
     put(view, Some(replicas), present);
 }
 
-/// The targets that take part in a sync, and the map version at which it begins. Every target does, because any of
-/// them may have replicas that belong elsewhere.
+/// The targets that take part in a sync, and the map version at which it begins. Every present target takes
+/// part, because any of them may have replicas that belong elsewhere.
 pub(super) fn syncing(view: &ClusterView, plan: u64) -> Result<(Vec<NodeId>, u64), Refused> {
     let refused = |why: &str| Err(Refused::Invalid(why.into()));
-    // If every replica is where it belongs, the sync still finds those that an interrupted change has left different.
+    // A sync may start even if every replica is in place, because an interrupted change may have left
+    // replicas that differ.
     if view.bmd.replicas().is_none_or(|replicas| replicas.plan != plan) {
         return refused("the targets of replicas have changed");
     }

@@ -1,4 +1,5 @@
-//! The buckets that hold slices. Each exists from the first scheme of a protected bucket to the end of its protection.
+//! Creates and removes the internal buckets that hold slices. A protected bucket has one from the time its
+//! properties first call for slices until its protection ends.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use weir_types::Bucket;
 
 use super::command::{Command, Refused};
 
-/// Refuses commands about such a bucket.
+/// Refuses commands that would change a bucket of slices or run a job on it.
 pub(super) fn guard(command: &Command) -> Result<(), Refused> {
     let buckets = match command {
         Command::CreateBucket { bucket, .. }
@@ -27,11 +28,12 @@ pub(super) fn guard(command: &Command) -> Result<(), Refused> {
     }
 }
 
-/// Creates and removes such buckets. Call this after each change of buckets.
+/// Creates and removes the buckets of slices. Call this after each change of buckets.
 pub(super) fn follow(view: &mut ClusterView) {
     let before = view.bmd.clone();
     let is_protected = |bid| before.replicas().is_some_and(|replicas| replicas.has(bid));
-    // Either change fails at the limit of buckets. Objects then keep whole replicas, and the next command tries again.
+    // Both the creation and the removal can fail at the limit on the number of buckets. Objects then keep
+    // whole replicas, and the next call tries again.
     for (bucket, info) in before.iter() {
         if bucket.slices_of().is_some_and(|bid| !is_protected(bid)) {
             let bmd = Arc::make_mut(&mut view.bmd);

@@ -67,14 +67,14 @@ impl Name {
                 _ => Ok(Some(*commit)),
             };
         }
-        // Nothing was there, or nothing is there any more. Several deletions may explain that: the first one counts.
+        // The answer shows that there is no object. If several deletions can explain that, take the earliest.
         let since = if op == Op::Delete && found.is_some() { begun } else { 0 };
         let fits =
             |(commit, at): &&(CommitId, u64)| *at >= since && least.is_none_or(|least| *commit >= least);
         let deletion = self.deletions.iter().filter(fits).map(|(commit, _)| *commit).min();
         match (deletion, least) {
             (None, Some(least)) => Err(format!("{op:?} finds nothing, after commit {least} was shown")),
-            // It may never have existed.
+            // The object may never have existed.
             (Some(_), None) if found.is_none() => Ok(None),
             (deletion, _) => Ok(deletion),
         }

@@ -29,7 +29,8 @@ pub(super) fn run_losses(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 5), |cluster| cluster.losses(replicas))
 }
 
-/// An owner dies when only one other target has its last change. That target answers a read, and dies too.
+/// Scenario: an owner dies when its last change has reached only one other target. That target answers a
+/// read, and then dies too.
 pub(super) fn run_half_a_change(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 5), Cluster::half_a_change)
 }
@@ -141,7 +142,7 @@ impl Cluster {
         });
     }
 
-    /// Whether one more target may lose its objects without any being lost.
+    /// Whether one more target can be emptied without destroying the last replica of any object.
     fn may_empty(&self, emptied: &mut BTreeSet<Place>, replicas: usize) -> bool {
         let Some(view) = self.seen.newest() else { return false };
         let Some(targets) = view.bmd.replicas() else { return false };
@@ -188,7 +189,7 @@ impl Cluster {
         }
     }
 
-    /// Has a random process change the membership of a target.
+    /// Asks a random process to change the membership of a target.
     fn order(&self, kind: NodeActionKind, target: &NodeId) {
         let nodes = vec![target.to_string()];
         self.by_any(|core| async move {

@@ -87,7 +87,8 @@ impl Shard {
             Err(later) => Err(later),
         };
         if let Err(later) = done {
-            // The others may have the change already. Whether this succeeds or not, the client must ask again.
+            // Other targets may have the change already, so try to restore this target's state there. The
+            // client must retry in any case.
             let _ = self.bring_in_sync(&view, key, None).await;
             return Err(later);
         }
@@ -100,7 +101,8 @@ impl Shard {
         CommitId { map_version: view.smap.version, sequence: self.life << 40 | *count }
     }
 
-    /// Changes the owner's object. Fails if other targets must already have the change.
+    /// Changes the owner's object. Fails if the object's targets have changed since `view`, or if the lease
+    /// has expired.
     async fn change_here(
         &self,
         view: &ClusterView,

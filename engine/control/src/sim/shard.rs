@@ -93,7 +93,7 @@ enum Change {
     Put(u64),
     Move(Object),
     Delete,
-    /// Also has the version of the map by which another target owns the name.
+    /// Deletes the copy with this commit ID. The number is the map version by which another target owns the name.
     Release(CommitId, u64),
 }
 
@@ -222,7 +222,7 @@ impl Shard {
         }
         runtime::sleep(by_chance(SYNC_MAX)).await;
         match self.disks.object(key) {
-            // An owner from the time in between may have been removing its copy.
+            // This target may have been deleting its copy for a target that owned the name in between.
             None if was_here => Err("it was here".into()),
             found => Ok(found.map(|object| object.write)),
         }
@@ -309,7 +309,7 @@ impl Shard {
         let mut turn = self.committer.lock().await;
         let view = self.view()?;
         if let Change::Release(_, version) = change {
-            // This copy may be the one that must stay.
+            // If the owners have changed, this copy may be the one that must stay.
             if is_own(&view, key) || view.owners_changed_since(version) {
                 return Err(StoreError::NotOwner.into());
             }

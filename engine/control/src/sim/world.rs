@@ -42,8 +42,8 @@ pub(crate) struct World {
     place: Cell<Place>,
     next: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, Task>>,
-    /// Tasks that can run, in the order of their numbers. The order of their wake-ups does not always depend
-    /// on the seed alone, so it must not count.
+    /// Tasks that can run, ordered by their numbers. The order of their wake-ups is not used, because the
+    /// seed alone does not always determine it.
     ready: Arc<Mutex<BTreeSet<u64>>>,
     held: RefCell<BTreeMap<Place, Vec<u64>>>,
     standing: RefCell<BTreeSet<Place>>,
@@ -293,7 +293,7 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        // The world has ended: the wait never does.
+        // The simulation has ended, so this future never resolves.
         let Some(world) = World::here() else { return Poll::Pending };
         if world.now.get() >= self.until {
             return Poll::Ready(());

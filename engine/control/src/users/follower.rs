@@ -24,7 +24,8 @@ impl Follower {
         &self.openers
     }
 
-    /// Makes the gates follow the state. When this returns, they refuse what it does not have any more.
+    /// Updates the gates' directory from the replicated state. When this returns, the gates refuse removed
+    /// keys and withdrawn tokens.
     pub(crate) fn follow(&self, users: &Arc<Users>) {
         let mut last = self.last.lock();
         if Arc::ptr_eq(&last, users) || last.is_empty() && users.is_empty() {

@@ -50,7 +50,7 @@ pub(crate) async fn carry_out(core: &Core, order: UsersOrder) -> Result<Option<V
         UsersOrder::AddKey(order) => return add_key(core, order, None, now_ns).await.map(Some),
         UsersOrder::RotateKey { id, days, kept_days } => {
             let old = users.key(&id)?.clone();
-            // Without another wish, the new key lives as long as the old one should have lived.
+            // Unless the request gives a lifetime, the new key gets the same lifetime as the old one had.
             let created = old.created_ns / 1_000_000_000;
             let lifetime = old.ends.map(|ends| (ends.saturating_sub(created) / DAY_SECONDS).max(1));
             let order = KeyOrder { user: old.user, rules: old.rules, days: days.or(lifetime), known: None };
@@ -62,7 +62,7 @@ pub(crate) async fn carry_out(core: &Core, order: UsersOrder) -> Result<Option<V
             UsersChange::RemoveKey { id }
         }
         UsersOrder::Withdraw { tokens } => {
-            // No gate admits a text without an expiry, so it needs no entry.
+            // The gates refuse every token without a readable expiry, so such a token need not be recorded.
             let read = |token: &String| Some((token_digest(token), token_expiry(token)?));
             let tokens = on_worker(move || tokens.iter().filter_map(read).collect()).await?;
             UsersChange::Withdraw { tokens, now }
@@ -72,9 +72,11 @@ pub(crate) async fn carry_out(core: &Core, order: UsersOrder) -> Result<Option<V
     Ok(None)
 }
 
-/// Adds a seal for each key file of this process, so that any of the files is enough to open the secrets later. An
-/// operator may then replace the join secret. The oldest seals make room, so a seal that came long ago is renewed. That
-/// of the join secret, which every node can open, comes last.
+/// Adds a seal for each key file of this process, so that any one of the files can decrypt the secrets later.
+/// An operator may then replace the join secret.
+///
+/// When the list of seals is full, the oldest one is dropped. So a seal is added again if it is not among the
+/// newest `SEALS_MAX / 2`. The seal of the join secret, which every node can open, is added last.
 pub(crate) async fn share_seals(core: Arc<Core>) {
     let follower = core.raft.published().users();
     let Some(key) = core.view().ok().and_then(|view| follower.secrets_key(&view.users)) else { return };
@@ -98,7 +100,8 @@ async fn propose(core: &Core, change: UsersChange) -> Result<(), ControlError> {
     core.raft.propose(Command::Users(Box::new(change))).await.map(drop)
 }
 
-/// Makes a key. The answer is the only one that has its secret. `replaces` names a key that ends instead, and when.
+/// Creates an access key. Only this answer ever shows its secret. `replaces` names a key that the new one
+/// replaces, and the time at which that key expires.
 async fn add_key(
     core: &Core,
     order: KeyOrder,
@@ -146,7 +149,7 @@ async fn secrets_key(core: &Core) -> Result<SecretsKey, ControlError> {
     };
     let seals = follower.openers().iter().map(seal).collect::<Result<Vec<_>, _>>()?;
     match propose(core, UsersChange::SealAnew { seen: view.users.seals().to_vec(), seals }).await {
-        // Another node may have been faster, with a key of its own.
+        // Another node may have created a key for secrets first. In that case, use that key.
         Ok(()) | Err(ControlError::Refused(_)) => follower.secrets_key(&core.view()?.users).ok_or_else(|| {
             conflict(
                 "the secrets of the present keys were encrypted with a join secret or token.key that this node does not \

@@ -76,7 +76,7 @@ fn each_key_file_opens_the_secrets() {
     assert!(node.knows(id, secret));
     node.handle.join();
 
-    // A start with another file as well lets that one open the secrets from then on.
+    // After one start with both files, the second file alone can decrypt the secrets.
     let node = Running::start(&dir, vec![join, token.clone()]);
     while node.handle.view().users.seals().len() < 2 {
         std::thread::yield_now();

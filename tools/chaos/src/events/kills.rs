@@ -37,7 +37,7 @@ pub(super) fn target(event: &Event<'_, '_>, dice: &mut Rng) -> Result<(), ChaosE
 pub(super) fn all(event: &Event<'_, '_>) -> Result<(), ChaosError> {
     let members = event.cluster().members();
     members.iter().for_each(|node| event.scene.lose(*node, true));
-    // As close together as one thread can.
+    // Kill the nodes in quick succession, as close to simultaneously as one thread can.
     for node in &members {
         kill(event, *node);
     }

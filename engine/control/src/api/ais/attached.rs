@@ -49,7 +49,8 @@ pub(super) async fn attach(core: &Core, asked: &Asked<'_>) -> Answer {
     set(core, alias, urls.join(",")).await
 }
 
-/// Detaches a cluster. Its buckets are evicted: the next cluster with this alias may have other objects under the same names.
+/// Detaches a cluster. Its buckets are evicted, because the next cluster with this alias may have other
+/// objects under the same names.
 pub(super) async fn detach(core: &Core, asked: &Asked<'_>) -> Answer {
     let view = core.view().map_err(error::of)?;
     let named = field(asked, "Ais-Remote-Ais-Alias")?;
@@ -57,7 +58,8 @@ pub(super) async fn detach(core: &Core, asked: &Asked<'_>) -> Answer {
     if view.config.backend.urls(alias).next().is_none() {
         return Err(AisError::Bad(format!("no cluster is attached as {alias:?}")));
     }
-    // If the first eviction fails, the client can ask again. The second one finds buckets that readers added meanwhile.
+    // Evict before and after the detach. If the first eviction fails, the cluster is still attached and the
+    // client can retry. The second eviction removes buckets that readers added in between.
     evict(core, alias).await?;
     let done = set(core, alias, String::new()).await?;
     evict(core, alias).await.map(|()| done)
@@ -85,7 +87,8 @@ pub(super) async fn show(core: &Core, view: &ClusterView) -> ControlResponse {
     super::json(&json!({ "a": join_all(rows).await, "ver": 1 }))
 }
 
-/// The buckets with an alias that this cluster has not used yet. An origin that fails is an error only if the scope names it.
+/// Lists the buckets of the origins that have an alias, including buckets that this cluster has not used yet.
+/// The failure of an origin is an error only if `scope` names that origin.
 pub(super) async fn unknown_buckets(
     core: &Core,
     view: &ClusterView,
@@ -129,7 +132,7 @@ async fn buckets(core: &Core, view: &ClusterView, alias: &str) -> Result<Vec<Buc
     found
 }
 
-/// The same operation on a bucket, with the alias of its cluster instead of the UUID.
+/// Returns the operation with the UUID of an attached cluster replaced by that cluster's alias.
 pub(super) fn by_alias(core: &Core, mut op: AisOp) -> AisOp {
     let namespace = match &mut op {
         AisOp::BucketGet(query) => query.scope.namespace.as_mut(),

@@ -1,6 +1,7 @@
-//! Lets an `ais://` bucket stand for a remote bucket (property `backend_bck`), or end that.
+//! Sets and clears the property `backend_bck`, which makes an `ais://` bucket stand for a remote bucket.
 //!
-//! Requests for objects of the bucket are then requests for objects of the remote bucket, with its rights and properties.
+//! While it is set, requests for objects of the bucket go to the remote bucket, with that bucket's rights and
+//! properties.
 
 use weir_ais::{AisError, BucketQuery, BucketScope};
 use weir_cluster::BucketPropsPatch;
@@ -10,7 +11,7 @@ use super::error;
 use crate::core::Core;
 use crate::raft::command::Command;
 
-/// Changes the properties if `backend_bck` is among the changes. Returns `false` if it is not; then nothing was changed.
+/// Applies `props` if they change `backend_bck`. Otherwise changes nothing and returns `false`.
 pub(super) async fn set(core: &Core, bucket: &Bucket, props: &BucketPropsPatch) -> Result<bool, AisError> {
     let view = core.view().map_err(error::of)?;
     let before = &view.bmd.expect(bucket)?.props;
@@ -21,7 +22,8 @@ pub(super) async fn set(core: &Core, bucket: &Bucket, props: &BucketPropsPatch) 
     let remote = after.backend_bck.bucket()?.map(|remote| view.behind(&remote).into_owned());
     if let Some(remote) = &remote {
         if remote.origin_kind() == Some(OriginKind::Cluster) {
-            // The other cluster's bucket may have come to stand for this one.
+            // Ask even if the remote bucket is known: the other cluster may have made it stand for a bucket
+            // of this cluster meanwhile, which would form a cycle.
             core.look_at_origin(remote).await.map_err(error::of)?;
         }
         core.bucket(remote, false).await.map_err(error::of)?;
@@ -41,7 +43,7 @@ pub(super) async fn set(core: &Core, bucket: &Bucket, props: &BucketPropsPatch) 
     Ok(true)
 }
 
-/// Objects of the bucket itself would be out of reach.
+/// Fails unless the bucket is empty. Its own objects would be unreachable while it stands for a remote bucket.
 async fn expect_empty(core: &Core, bucket: &Bucket) -> Result<(), AisError> {
     if core.is_empty(bucket).await.map_err(error::of)? {
         return Ok(());
@@ -51,12 +53,12 @@ async fn expect_empty(core: &Core, bucket: &Bucket) -> Result<(), AisError> {
     )))
 }
 
-/// The bucket that has the objects.
+/// The remote bucket that `bucket` stands for, or `bucket` itself if it stands for none.
 pub(super) fn behind(core: &Core, bucket: Bucket) -> Result<Bucket, AisError> {
     Ok(core.view().map_err(error::of)?.behind(&bucket).into_owned())
 }
 
-/// The same question about the bucket that has the objects.
+/// If the query names a bucket that stands for a remote one, returns a query for that remote bucket.
 pub(super) fn query_behind(core: &Core, query: BucketQuery) -> Result<BucketQuery, AisError> {
     let Some(bucket) = query.bucket() else { return Ok(query) };
     let Bucket { provider, namespace, name } = behind(core, bucket)?;

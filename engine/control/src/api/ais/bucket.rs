@@ -163,7 +163,7 @@ pub(super) async fn patch(core: &Core, bucket: Bucket, asked: &Asked<'_>) -> Ans
 pub(super) async fn delete(core: &Core, bucket: Bucket, keep_md: bool, asked: &Asked<'_>) -> Answer {
     let behind = backing::behind(core, bucket.clone())?;
     let action = BucketDelete::read(&asked.body, &behind);
-    // The name can be removed. The remote bucket stays at its origin.
+    // A destroy removes the `ais://` bucket itself, not the remote bucket that it may stand for.
     let bucket = if matches!(action, Ok(BucketDelete::Destroy)) { bucket } else { behind };
     if let Ok(BucketDelete::Objects(selection) | BucketDelete::AtOrigin(selection)) = &action {
         on_bucket(asked, Access::DELETE_OBJECT, &bucket)?;

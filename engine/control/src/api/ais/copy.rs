@@ -28,7 +28,8 @@ pub(super) async fn begin(core: &Core, order: CopyOrder, asked: &Asked<'_>) -> A
     jobs::start(core, JobOrder::CopyObjects(Box::new(order))).await
 }
 
-/// The right to rename is enough, as in AIS. But a client must not gain the objects by giving them a name that it may read.
+/// Checks the rights for a rename. The right to rename is enough, as in AIS. But a client with rights on objects of the
+/// destination also needs the rights for a copy, or the rename would give it access to the source's objects.
 async fn allow_rename(core: &Core, order: &CopyOrder, asked: &Asked<'_>) -> Result<(), AisError> {
     on_cluster(asked, Access::MOVE_BUCKET)?;
     let mut uses =

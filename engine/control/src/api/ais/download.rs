@@ -88,7 +88,7 @@ fn bucket(core: &Core, bucket: &Bucket) -> Result<Option<BucketInfo>, AisError> 
     Ok(core.view().map_err(error::of)?.bmd.get(bucket).cloned())
 }
 
-/// The addresses that the request may have contacted. Only an operator may open this host and its networks.
+/// The addresses that the download may contact. Only an administrator may allow this host and its networks by a header.
 fn reach(core: &Core, asked: &Asked<'_>) -> Result<Reach, AisError> {
     match asked.head.header(ALLOW_PRIVATE) {
         Some("true") => on_cluster(asked, Access::ADMIN).map(|()| Reach::Host),
@@ -100,7 +100,7 @@ fn reach(core: &Core, asked: &Asked<'_>) -> Result<Reach, AisError> {
     }
 }
 
-/// The job that a request to abort or remove names. The caller must have the rights of the one who began it.
+/// The job that a request to abort or remove refers to. The caller needs the right to write to the job's bucket.
 fn meant(core: &Core, asked: &Asked<'_>) -> Result<Arc<Job>, AisError> {
     let query = DownloadQuery::read(&asked.body)?;
     let view = core.view().map_err(error::of)?;
@@ -177,7 +177,7 @@ async fn told(core: &Core, target: &NodeId, job: &JobId) -> Option<DownloadPart>
     serde_json::from_slice(&answer.body).ok()
 }
 
-/// Answers that question. `None` if the body is something else.
+/// Answers another node's request for this target's part of a job. `None` if the body is not such a request.
 pub(super) fn part(core: &Core, view: &ClusterView, body: &[u8]) -> Option<Answer> {
     let id = std::str::from_utf8(body.strip_prefix(MARK)?).ok()?;
     let part = view.jobs.get(id).and_then(|job| {
@@ -187,7 +187,7 @@ pub(super) fn part(core: &Core, view: &ClusterView, body: &[u8]) -> Option<Answe
     Some(part.map(|part| json(&part)).ok_or_else(|| not_found(id)))
 }
 
-/// A part of which only the sums are known.
+/// Describes a part from the totals in the job's record, without details about its files.
 fn counted(done: &Done, all_dispatched: bool) -> DownloadPart {
     let errors = u64::from(done.error.is_some());
     let scheduled = done.objects + errors;

@@ -23,7 +23,7 @@ use crate::runtime;
 
 /// Bytes of a definition in one change of the replicated state.
 const PIECE_BYTES: usize = 512 << 10;
-/// Pause between two looks at a transformer that starts.
+/// Pause between two checks whether a transformer has started.
 const LOOK: Duration = Duration::from_millis(20);
 
 pub(super) async fn answer(core: &Core, op: EtlOp, asked: &Asked<'_>) -> Answer {
@@ -146,9 +146,9 @@ struct Told {
     objects: u64,
     in_bytes: u64,
     out_bytes: u64,
-    /// In base64.
+    /// The transformer's log, in base64.
     log: String,
-    /// Object, text and status of each.
+    /// The objects that were not transformed: name, error message and HTTP status.
     errors: Vec<(String, String, u16)>,
 }
 

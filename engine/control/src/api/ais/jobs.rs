@@ -75,7 +75,7 @@ const JOB_KINDS: [&str; 54] = [
     "warm-up-metadata",
 ];
 
-/// How long a finished job of an idling kind is still shown as running, in nanoseconds.
+/// How long a finished job is still shown as running if AIS lets its kind wait for more work, in nanoseconds.
 const IDLE_NS: u64 = 10_000_000_000;
 /// Position of the number of workers in a snapshot's packed number, as in AIS.
 const WORKERS_SHIFT: u32 = 10;

@@ -137,8 +137,8 @@ async fn remote(core: &Core, bucket: &Bucket, msg: &LsoMsg) -> Result<Raw, Contr
     let mut next = last.clone().filter(|_| page.more);
     let mut local = HashMap::new();
     let compares = msg.flags.has(LsoFlags::DIFF);
-    // The last cluster object that belongs to the page. A comparison also shows those that the origin lacks, to the end of
-    // the bucket.
+    // The name up to which the cluster's objects belong on this page. A comparison (`DIFF`) also shows
+    // objects that the origin lacks, so its last page extends to the end of the bucket.
     let until = if compares { next.clone() } else { last_name.map(str::to_owned) };
     if compares || until.is_some() {
         let is_past = |name: &str| until.as_deref().is_some_and(|until| name >= until);
@@ -155,7 +155,7 @@ async fn remote(core: &Core, bucket: &Bucket, msg: &LsoMsg) -> Result<Raw, Contr
                 local.insert(row.name.to_owned(), Held { object, place: found.place(&row) });
             }
             match found.next {
-                // The rest of them comes with the next page.
+                // The limit of local pages is reached. End the page here: the next page continues with the rest.
                 Some(after) if compares && !past && read == LOCAL_PAGES_MAX => {
                     page.entries.retain(|entry| entry.name.as_str() <= after.as_str());
                     next = Some(after);

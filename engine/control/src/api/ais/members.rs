@@ -54,8 +54,7 @@ pub(crate) async fn act(core: &Arc<Core>, action: &NodeAction) -> Answer {
     Ok(ControlResponse::new(200).body("text/plain; charset=utf-8", id))
 }
 
-/// The map version with which the owners last changed, while objects may be away from their owners because of
-/// it.
+/// The map version at which the owners last changed. `None` if every object is at its owner.
 fn owners_changed(core: &Core) -> Result<Option<u64>, AisError> {
     Ok(core.view().map_err(error::of)?.moving.as_ref().map(|moving| moving.version))
 }

@@ -14,7 +14,8 @@ use crate::raft::command::Command;
 
 /// The property that enables copies.
 const SWITCH: &str = "mirror.enabled";
-/// Tries to start a sync of replicas, and the pause between them. Together they outlast the delay of a view.
+/// Number of attempts to start a sync of replicas, and the pause between two attempts. Together they last
+/// longer than this node's view lags behind the leader's.
 const ENCODE_TRIES: u32 = 40;
 const ENCODE_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
@@ -91,7 +92,8 @@ pub(super) async fn make_copies(core: &Core, bucket: Bucket, copies: u8, asked: 
 
 /// Starts a sync of replicas, or returns the ID of the one that runs.
 pub(super) async fn encode(core: &Core, bucket: &Bucket) -> Answer {
-    // The leader starts syncs too. One of them may refuse this one before it shows in the view here, or end before that.
+    // The leader starts syncs too, and a running sync makes the cluster refuse this one. That sync may not be
+    // in this node's view yet, or may have ended before it appears there. So retry after a refusal.
     for _ in 1..ENCODE_TRIES {
         match try_encode(core, bucket).await {
             Err(AisError::Bad(_)) if core.view().is_ok_and(|view| view.bmd.is_protected(bucket)) => {
@@ -111,7 +113,7 @@ async fn try_encode(core: &Core, bucket: &Bucket) -> Answer {
     };
     let started = jobs::start(core, JobOrder::SyncReplicas { plan, map_version: 0 }).await;
     let Err(refused) = started else { return started };
-    // The leader may have started it.
+    // The leader may have started a sync already.
     let view = core.view().map_err(error::of)?;
     let running = view.jobs.iter().find(|job| job.runs() && job.order.syncs().is_some());
     let id = running.map(|job| job.id.to_string()).ok_or(refused)?;

@@ -58,8 +58,8 @@ pub(crate) async fn answer(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Co
 }
 
 async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
-    // Nodes ask each other about jobs in the same way as clients do. Some of the answers are not for every client
-    // that may see jobs.
+    // Nodes send their internal questions about jobs through the same queries as clients. Refuse these
+    // questions here, because the right to see jobs does not cover all of their answers.
     if is_question(&asked.body) {
         return Err(AisError::Bad("invalid body: expected JSON".into()));
     }

@@ -186,7 +186,7 @@ fn key_map(core: &Core, link: &str, asked: &Asked<'_>) -> Result<KeyMapSource, A
     Ok(KeyMapSource::Link(link.to_owned(), reach))
 }
 
-/// Path and query of a URL, if its host is a node of this cluster or the one that the client has asked.
+/// Path and query of a URL, if its host is a node of this cluster or the host to which the client sent its request.
 fn own_path(view: &ClusterView, link: &str, asked: &str) -> Option<(String, String)> {
     let rest = link.strip_prefix("http://").or_else(|| link.strip_prefix("https://"))?;
     let (host, path) = rest.split_once('/')?;
@@ -196,7 +196,7 @@ fn own_path(view: &ClusterView, link: &str, asked: &str) -> Option<(String, Stri
     is_own.then(|| (format!("/{path}"), query.to_owned()))
 }
 
-/// The job that a request to abort or remove names. The caller must have the right to change its bucket.
+/// The job that a request to abort or remove refers to. The caller needs the right to change the job's bucket.
 fn meant(core: &Core, id: &str, asked: &Asked<'_>) -> Result<Arc<Job>, AisError> {
     let view = core.view().map_err(error::of)?;
     let job = view.jobs.get(id).filter(|job| of_sort(job).is_some()).cloned();
@@ -265,7 +265,7 @@ async fn report(
     order.reports.get(target).cloned().unwrap_or_default()
 }
 
-/// Answers that question. `None` if the body is something else.
+/// Answers another node's request for this target's progress in a sort. `None` if the body is not such a request.
 pub(super) fn part(core: &Core, body: &[u8]) -> Option<Answer> {
     let id = std::str::from_utf8(body.strip_prefix(MARK)?).ok()?;
     let report = JobId::new(id).ok().and_then(|id| core.parts.sorts.of(&id));

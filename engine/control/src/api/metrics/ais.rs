@@ -128,7 +128,8 @@ pub(super) fn figures(
     if let Some(id) = &me.gateway {
         let mut gateway = Metrics { out: &mut out, prefix: "ais_proxy", node: metric_label(id.as_str()) };
         for (name, method) in OF_GATEWAYS {
-            // A process that is also a target serves requests itself: those are the target's.
+            // A process that is also a target serves requests itself, so they count for the target, not for
+            // the gateway.
             let passed_on = if me.target.is_none() { count(&format!("{name}.n")) } else { 0 };
             let help = format!("{method} requests sent on to targets.");
             gateway.add(

@@ -9,7 +9,7 @@ use weir_ais::DiskStat;
 use crate::metrics_text::{DiskReading, Figures};
 use crate::{DiskCounters, metric_label};
 
-/// Rates are means over at least this time, also where several programs read the metrics.
+/// Rates are averaged over at least this time, even if several programs read the metrics.
 const WINDOW_MIN: Duration = Duration::from_secs(5);
 
 /// The counters as metrics. The rate of `weir_device_busy_seconds_total` is the utilisation.
@@ -35,7 +35,7 @@ pub(super) fn figures(devices: &BTreeMap<String, DiskCounters>) -> String {
     out
 }
 
-/// The work of each device since an earlier reading. There is none at the first one.
+/// The I/O rates of each device since an earlier reading. The first call has no earlier reading, and returns none.
 pub(super) fn rates(
     figures: &Figures,
     counters: BTreeMap<String, DiskCounters>,

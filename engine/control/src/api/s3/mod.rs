@@ -106,7 +106,7 @@ async fn find(
     let (mut bucket, mut info) = core.bucket_by_name(name).await.map_err(error::of)?.ok_or_else(missing)?;
     let behind =
         Some(core.view().map_err(error::of)?.behind(&bucket).into_owned()).filter(|behind| *behind != bucket);
-    // The name can be deleted. The remote bucket stays at its origin.
+    // DeleteBucket removes the `ais://` bucket itself, not the remote bucket that it may stand for.
     if let Some(behind) = behind.filter(|_| !matches!(op, BucketOp::Delete)) {
         info = core.bucket(&behind, false).await.map_err(error::of)?;
         bucket = behind;

@@ -127,7 +127,7 @@ impl Work<'_> {
         let mut query = self.core.remote_query(bucket, query.clone())?;
         let page = loop {
             let page = self.core.backend.remote_page(bucket, &query).await?;
-            // All names of a page may be invalid here.
+            // A page is empty if none of its names is a valid object name in Weir. In that case, ask for the next page.
             if !page.more || !page.entries.is_empty() || !page.common_prefixes.is_empty() {
                 break page;
             }

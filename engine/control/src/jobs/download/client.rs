@@ -54,7 +54,7 @@ pub(super) struct Ask {
     /// The user's header fields. They go only to the host of the link.
     pub(super) headers: Arc<[(String, String)]>,
     pub(super) reach: Reach,
-    /// The first byte, if the request continues an earlier one.
+    /// The offset at which to resume and the expected version of the file, if the request continues an earlier one.
     pub(super) rest: Option<(u64, Validator)>,
 }
 
@@ -174,7 +174,7 @@ impl Client {
     }
 }
 
-/// Begins HTTP on a connection. Its bytes move as long as somebody reads the answer.
+/// Begins HTTP on a connection. A background task drives the connection while the answer is read.
 async fn speak<T>(stream: T) -> Result<SendRequest<Empty<Bytes>>, String>
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,

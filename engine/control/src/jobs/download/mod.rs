@@ -54,17 +54,17 @@ const PIECES_MAX: usize = 1;
 const TRY_MAX: Duration = Duration::from_secs(3600);
 /// The pause before a further try grows by this factor, as in AIS.
 const PAUSE_FACTOR: f64 = 1.2;
-/// The first such pause.
+/// The pause before the first retry.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The key and the value by which AIS marks objects that came from a URL.
 const SOURCE: (&str, &str) = ("source", "web");
-/// Keys of the server's facts in an object's custom metadata, as AIS names them.
+/// The keys under which an object's custom metadata stores the server's ETag and modification time, as in AIS.
 const ETAG: &str = "ETag";
 const MODIFIED: &str = "LastModified";
 
 /// A file on its way to a shard.
 struct Open {
-    /// Tells this try apart from others. A shard that was given up must not take their pieces.
+    /// Identifies this attempt. A shard that still serves an abandoned attempt must not take the pieces of a later one.
     ticket: u64,
     has_begun: AtomicBool,
     pieces: tokio::sync::Mutex<mpsc::Receiver<Piece>>,
@@ -74,7 +74,7 @@ struct Open {
 #[derive(Default)]
 pub(crate) struct Downloads {
     client: OnceLock<Result<Arc<Client>, String>>,
-    /// Files on their way, by the object that each will be.
+    /// The files in transfer, by the bucket and name of the object that each becomes.
     open: Mutex<BTreeMap<(Bucket, ObjectName), Arc<Open>>>,
     tasks: Mutex<BTreeMap<JobId, Arc<Tasks>>>,
 }
@@ -290,7 +290,7 @@ impl Work<'_> {
         };
         match (stored, transfer.await) {
             (Ok(Some(bytes)), _) => Ok(Some(bytes)),
-            // The client knows best why there were no more pieces.
+            // If the transfer failed, its error explains the failure better than the shard's.
             (_, Ok(Err(why))) => Err(why),
             (Err(error), _) => Err(problem(error)),
             (Ok(None), _) => Err(Problem::Passing("the file was not stored".into())),

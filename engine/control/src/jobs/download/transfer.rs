@@ -23,15 +23,15 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// A part of a file, for the shard that writes it.
 #[derive(Debug)]
 pub(crate) enum Piece {
-    /// The facts that the server gives before the first byte.
+    /// The file's metadata, which the server sends before the first byte.
     Head(FileHead),
-    /// The next bytes. All of them but the last have [`DOWNLOAD_PIECE_BYTES`].
+    /// The next bytes. Every piece but the last has [`DOWNLOAD_PIECE_BYTES`].
     Bytes(Bytes),
     /// The file is complete.
     End,
 }
 
-/// The facts about a file.
+/// The metadata of a file, from the server's response headers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct FileHead {
     /// Size in bytes, if the server states it.

@@ -23,7 +23,7 @@ use crate::jobs::walk::{Patience, is_there, may_recover, turns};
 
 /// Requests to the origin at a time.
 const TOGETHER_MAX: usize = 4;
-/// Refused objects that the job's error names.
+/// Maximum number of refused objects that are named in the job's error.
 const NAMED_MAX: usize = 10;
 
 /// An object and its size in bytes, if that is known.
@@ -48,7 +48,7 @@ pub(in crate::jobs) async fn delete(
         Selection::Prefix(prefix) => {
             let wanted = Wanted { bucket, prefix, flat: false };
             let names = OriginNames { core, job: &job.id, own, wanted, progress };
-            // Servers that ignore the prefix exist.
+            // Some servers ignore the prefix.
             let is_wanted = |listed: &Listed| listed.name.as_str().starts_with(prefix.as_str());
             let objects = |page: Vec<Listed>| page.into_iter().filter(is_wanted).map(|l| (l.name, l.size));
             let pages = names.pages().map(|page| objects(page).collect());
@@ -57,7 +57,8 @@ pub(in crate::jobs) async fn delete(
     }
     work.report();
     if matches!(selection, Selection::Prefix(_)) && work.goes_on() {
-        // The origin did not list copies of objects that were deleted there before.
+        // The cluster may still cache objects that were deleted at the origin earlier. The origin did not
+        // list those, so remove them separately.
         super::objects(core, job, bucket, bid, selection, progress).await;
     }
     if let Ok(view) = core.view() {
