@@ -50,7 +50,7 @@ pub enum ArchiveError {
         /// Members that fit.
         members: usize,
     },
-    /// The format does not have what a client asks for.
+    /// The format does not support the operation that the client requested.
     #[error("{0}")]
     Unsupported(&'static str),
     /// A record is too long to be read as a whole.

@@ -15,7 +15,7 @@ pub enum Format {
     Zip,
     /// TFRecord, the records of TensorFlow.
     TfRecord,
-    /// The same in gzip.
+    /// TFRecord in gzip.
     TfRecordGz,
     /// MessagePack: a map for each record, one after the other.
     MsgPack,
@@ -29,7 +29,7 @@ const EXTENSIONS: [(&str, Format); 5] = [
     (".tgz", Format::TarGz),
     (".zip", Format::Zip),
 ];
-/// Extensions of files of records, longer ones first.
+/// Extensions of record files, longer ones first.
 const OF_RECORDS: [(&str, Format); 3] =
     [(".tfrecord.gz", Format::TfRecordGz), (".tfrecord", Format::TfRecord), (".msgpack", Format::MsgPack)];
 
@@ -37,8 +37,8 @@ impl Format {
     /// Bytes that [`Format::of_magic`] needs.
     pub const MAGIC_BYTES: usize = 512;
 
-    /// The format of an archive named `name`, for which a client stated `mime` or nothing. `None` if the first
-    /// bytes must tell.
+    /// The format of the archive `name`. `mime` is the type that the client stated, and may be empty. Returns `None` if
+    /// the format must be detected from the first bytes.
     pub fn of(mime: &str, name: &str) -> Result<Option<Self>, ArchiveError> {
         if mime.is_empty() { Ok(Self::of_name(name)) } else { Self::of_mime(mime).map(Some) }
     }
@@ -83,7 +83,7 @@ impl Format {
         }
     }
 
-    /// The form of its records. `None` for archives.
+    /// The record format of such a shard. `None` for archives.
     pub fn records(self) -> Option<Records> {
         match self {
             Self::TfRecord | Self::TfRecordGz => Some(Records::TfRecord),
@@ -102,7 +102,7 @@ impl Format {
         }
     }
 
-    /// The type of an answer that is such an archive.
+    /// The `Content-Type` of a response in this format.
     pub fn content_type(self) -> &'static str {
         match self {
             Self::Tar => "application/x-tar",
@@ -135,7 +135,7 @@ mod tests {
         check("application/gzip", "b", Some(Format::TarGz));
         check(".tar.lz4", "b", Some(Format::TarLz4));
         assert_eq!(Format::of("text/plain", "b.tar"), Err(ArchiveError::Mime("text/plain".into())));
-        // Files of records are shards, and no archives.
+        // Record files count as shards, but not as archives.
         for (name, format) in [("a.tfrecord", Format::TfRecord), ("a.tfrecord.gz", Format::TfRecordGz)] {
             assert_eq!((Format::of_name(name), Format::of_shard(name)), (None, Some(format)));
         }

@@ -1,7 +1,7 @@
-//! The index of a shard: where each member is. It is filled while the archive's headers pass by, and can be
-//! asked at any time.
+//! The index of a shard: where each member is. A scanner fills the index as it reads the archive's headers, and lookups
+//! are possible at any time.
 //!
-//! A row takes 32 bytes and its name. A table finds a name among them without a copy of it.
+//! A row takes 32 bytes plus its name. A hash table of row numbers finds a name without storing a second copy of it.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -52,7 +52,7 @@ impl Entry<'_> {
         matches!(self.kind, Kind::File | Kind::Deflated)
     }
 
-    /// The same member without its name, so that it can be kept.
+    /// This entry without its name, so that it does not borrow from the index.
     pub fn unnamed(self) -> Entry<'static> {
         let Self { name: _, kind, header, data, size, packed, crc32c } = self;
         Entry { name: b"", kind, header, data, size, packed, crc32c }
@@ -96,7 +96,7 @@ impl Index {
         }
     }
 
-    /// Adds a member behind the others. `crc32c` may follow by [`Index::checked`].
+    /// Appends a member. The caller may set its `crc32c` later, with [`Index::checked`].
     pub fn add(&mut self, entry: &Entry<'_>) -> Result<(), ArchiveError> {
         if entry.name.len() > MEMBER_NAME_BYTES_MAX {
             return Err(ArchiveError::LongName { got: entry.name.len(), at: entry.header });
@@ -139,7 +139,7 @@ impl Index {
         }
     }
 
-    /// The number of the first member with this name. One leading slash on either side does not count.
+    /// The number of the first member with this name. One leading slash is ignored, in `name` and in the member's name.
     pub fn find(&self, name: &[u8]) -> Option<usize> {
         let name = plain(name);
         let is_it = |number: &u32| plain(name_at(&self.rows, &self.names, *number as usize)) == name;
@@ -180,7 +180,7 @@ impl Index {
         self.rows.capacity() * size_of::<Row>()
             + self.names.capacity()
             + self.packed.capacity() * size_of::<u64>()
-            // One byte of control for each place.
+            // The hash table has one control byte for each slot.
             + self.table.capacity() * (size_of::<u32>() + 1)
     }
 

@@ -1,8 +1,8 @@
-//! Shards of samples: archives (tar, zip and their compressed forms) and files of records (TFRecord, MessagePack).
-//! Where their members are, and how to write them.
+//! Shards of samples: archives (tar, zip and their compressed forms) and record files (TFRecord, MessagePack). This
+//! crate locates the members of shards, and writes new shards.
 //!
-//! No I/O: callers pass the bytes of an archive as they come, in pieces of any size. Archives come from
-//! clients, so nothing is allocated by a number that an archive states, and every parser has limits.
+//! It does no I/O: callers pass the bytes of an archive as they arrive, in pieces of any size. Archives come from
+//! clients, so no allocation is sized by a number in the archive, and every parser has limits.
 
 mod error;
 mod format;

@@ -1,4 +1,4 @@
-//! The files of an archive as one target tells them to another: in the order of the archive, with their places.
+//! The list of an archive's files that one target sends to another: names, offsets and sizes, in archive order.
 
 use crate::{Entry, Format, Index};
 
@@ -13,11 +13,11 @@ pub struct Listed<'b> {
     pub size: u64,
 }
 
-/// Stands for a file that is no plain range of the object.
+/// The offset of a file whose content is not a plain byte range of the object.
 const NO_OFFSET: u64 = u64::MAX;
 
-/// Lists the readable files of an archive: `most` members, from number `first` on. `version` is that of the object.
-/// Returns `None` if there is no member `first`.
+/// Lists the readable files among at most `most` members, starting at member number `first`. `version` is the object's
+/// version. Returns `None` if `first` is greater than 0 and there is no such member.
 pub fn list(index: &Index, format: Format, version: &str, first: usize, most: usize) -> Option<Vec<u8>> {
     if first > 0 && first >= index.len() {
         return None;

@@ -14,7 +14,7 @@ pub enum Codec {
     Gzip,
     /// An lz4 frame.
     Lz4,
-    /// deflate without a head, as in zip archives.
+    /// Raw deflate without a header, as in zip archives.
     Deflate,
 }
 

@@ -46,7 +46,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// The head of an archive of which only the end is known.
+    /// The head of an index that stores only the archive's end offset, and no members.
     pub fn without_members(end: u64) -> Self {
         Self { end, ..Self::default() }
     }
@@ -56,7 +56,7 @@ impl Head {
         self.table_pages > 0
     }
 
-    /// The content of its page.
+    /// Encodes the head as the content of page 0.
     pub fn encode(&self) -> Vec<u8> {
         let numbers = [self.end, self.files, self.list_pages, self.table_pages].map(u64::to_le_bytes);
         [MAGIC, numbers.as_flattened()].concat()
@@ -86,13 +86,13 @@ fn hash(name: &[u8]) -> u128 {
     xxh3_128(plain(name))
 }
 
-/// All pages of a table, from the one to which a hash belongs.
+/// The numbers of all table pages in probing order, starting at the hash's home page.
 fn probes(hash: u128, pages: u64) -> impl Iterator<Item = u64> {
     let home = (hash as u64).checked_rem(pages).unwrap_or(0);
     (home..pages).chain(0..home)
 }
 
-/// Turns an index into pages, one at a time, so that a large index holds no thread up.
+/// Encodes an index one page at a time, so that a large index does not block the thread.
 pub struct Encoder {
     head: Head,
     /// The number of the next member of the list.
@@ -103,7 +103,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Begins with a complete index. `end` is that of [`Head`].
+    /// Starts to encode a complete index. For `end`, see [`Head::end`].
     pub fn new(index: &Index, end: u64) -> Self {
         let table = vec![Vec::new(); index.len() / ROWS_MEAN + 1];
         Self { head: Head::without_members(end), member: 0, table, has_ended: false }
@@ -148,7 +148,7 @@ impl Encoder {
     }
 }
 
-/// The answer of a page of the table.
+/// The result of a lookup in one page of the table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Lookup {
     /// The member, without its name.
@@ -209,7 +209,7 @@ mod tests {
     fn pages_answer_like_the_index() {
         for count in [0, 1, 55, 56, 20_000] {
             let mut index = Index::new(usize::MAX);
-            // Some names come twice, and some are as long as can be.
+            // Some names occur twice, and some have the maximum length.
             let name = |n: u64| format!("/{:0>1$}", n % 19_000, if n % 500 == 7 { 1023 } else { 1 });
             for n in 0..count {
                 let (kind, crc32c) =

@@ -14,13 +14,13 @@ pub enum Pattern {
     All,
     /// Names that a regular expression matches anywhere.
     Expression(Regex),
-    /// Names that begin so.
+    /// Names with this prefix.
     Prefix(Vec<u8>),
-    /// Names that end so.
+    /// Names with this suffix.
     Suffix(Vec<u8>),
-    /// Names that contain this.
+    /// Names that contain this text.
     Part(Vec<u8>),
-    /// Names that are equal without their last extension: the members of one sample.
+    /// Names that equal this key once their last extension is removed: the members of one sample.
     Key(Vec<u8>),
 }
 
@@ -49,7 +49,7 @@ impl Pattern {
         })
     }
 
-    /// Whether it chooses a member of this name.
+    /// Whether the pattern selects a member with this name.
     pub fn fits(&self, name: &[u8]) -> bool {
         match self {
             Self::All => true,
@@ -62,7 +62,7 @@ impl Pattern {
     }
 }
 
-/// A name without its last extension. A dot in a directory's name begins none.
+/// A name without its last extension. A dot in a directory name does not start an extension.
 fn key_of(name: &[u8]) -> &[u8] {
     let base = name.iter().rposition(|b| *b == b'/').map_or(0, |at| at + 1);
     let dot = name.iter().rposition(|b| *b == b'.').filter(|dot| *dot >= base);

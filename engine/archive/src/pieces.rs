@@ -1,4 +1,5 @@
-//! The parts of an object that a job makes, in their order: the job names them, and a shard reads and writes them.
+//! Describes an object that a job creates as a sequence of pieces. The job lists the pieces; a shard thread reads them
+//! and writes the object.
 
 use std::sync::Arc;
 
@@ -34,15 +35,15 @@ pub enum Content {
     Bytes(Vec<u8>),
     /// An object or a part of it.
     Of(PieceOf),
-    /// Nothing: the sample of this name begins, in a file of records. The next pieces are its fields, with these names
-    /// and sizes.
+    /// Starts a sample in a record file; the piece has the sample's name and no bytes. The next pieces are the sample's
+    /// fields, with these names and sizes.
     Sample(Vec<(String, u64)>),
-    /// A record of the sample of this name. In an archive, it becomes a member for each field.
+    /// A whole record; the piece has the name of its sample. In an archive, each field of the record becomes a member.
     Record(Records, PieceOf),
 }
 
 impl Content {
-    /// The object that has it.
+    /// The object from which the content is read, if any.
     pub fn source(&self) -> Option<&PieceOf> {
         match self {
             Self::Of(piece) | Self::Record(_, piece) => Some(piece),

@@ -5,9 +5,9 @@ use crate::{ArchiveError, Format, Index, records, tar};
 /// A scan of a tar or of a file of records. The callers unpack compressed ones. A zip archive has a directory: see
 /// [`crate::zip::DirectoryReader`].
 pub enum Scanner {
-    /// Of a tar.
+    /// Scans a tar.
     Tar(Box<tar::Scanner>),
-    /// Of a file of records.
+    /// Scans a record file.
     Records(records::Scanner),
 }
 

@@ -1,5 +1,5 @@
-//! Archives between this crate, the `tar` crate, GNU tar, Python and the programs `unzip`, `gzip` and `lz4`,
-//! over random names and sizes; and damaged archives.
+//! Exchanges archives with random names and sizes between this crate and other implementations: the `tar` crate, GNU
+//! tar, Python, `unzip`, `gzip` and `lz4`. Also tests damaged archives.
 //!
 //! `WEIR_ARCHIVE_SETS=10000` tries more random sets, and `WEIR_ARCHIVE_ROUNDS=1000000` more damaged archives.
 
@@ -21,7 +21,7 @@ fn from_environment(name: &str, otherwise: usize) -> usize {
     std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
 }
 
-/// Names that file systems accept, each once, with contents whose sizes lie around the borders of blocks.
+/// Members with unique names that file systems accept, and with sizes close to block boundaries.
 fn members() -> impl Strategy<Value = Members> {
     let part =
         "[a-zA-Z0-9 ._+é日-]{1,40}".prop_filter("a real name", |n| !matches!(n.trim(), "" | "." | ".."));
@@ -215,7 +215,7 @@ fn other_programs_read_our_archives() {
         if i % 20 > 0 {
             continue;
         }
-        // Each of these starts a process, so they see some of the sets.
+        // Each of the following checks starts a process, so only every 20th set gets them.
         std::fs::write(dir.path().join("lz4"), packed(Codec::Lz4, &pax)).unwrap();
         assert!(run("lz4", &["-dc", "lz4"], dir.path()) == pax);
         for kind in ["pax.tar", "gnu.tar", "tgz"] {
@@ -295,7 +295,8 @@ fn archives_of_other_programs_are_read() {
     }
 }
 
-/// Changes, cuts and repeats bytes of good archives. The readers must end, and must not find a member outside.
+/// Changes, truncates and repeats bytes of valid archives. The readers must terminate, and must not report a member
+/// outside the archive.
 #[test]
 fn damaged_archives_end_in_errors() {
     let sets = random_sets(20);

@@ -1,5 +1,5 @@
-//! Files of records: those of TensorFlow and Python are read, and records keep their fields in each format. The tests of
-//! real clients read ours with other programs.
+//! Tests of record files: this crate reads files that TensorFlow and Python wrote, and conversions keep all fields. The
+//! tests with real clients check that other programs read this crate's files.
 
 use proptest::prelude::*;
 use weir_archive::records::{KEY, Writer, convert, fields, file_name};
@@ -73,7 +73,7 @@ fn records_of_other_programs_are_read() {
 
 #[test]
 fn a_record_that_is_converted_twice_is_the_same() {
-    // Only the name is added to the second one.
+    // The second record has no sample name, so the conversion adds that field and no other.
     for (place, (name, record)) in
         records(Records::TfRecord, &bytes(OF_TENSORFLOW), 99).unwrap().into_iter().enumerate()
     {
@@ -138,7 +138,7 @@ proptest! {
         }
     }
 
-    /// Readers must end, and must not find a record outside of the file.
+    /// Readers must terminate, and must not report a record outside the file.
     #[test]
     fn damaged_records_end_in_errors(all in samples(), at: prop::sample::Index, byte: u8, cut: bool) {
         for form in [Records::TfRecord, Records::MsgPack] {

@@ -57,12 +57,12 @@ impl<T: Serialize> BlockWriter<T> {
         self.written
     }
 
-    /// Bytes of complete blocks that were not taken.
+    /// Bytes of the complete blocks that wait for [`take`](Self::take).
     pub fn len(&self) -> usize {
         self.blocks.len()
     }
 
-    /// Whether there are none.
+    /// Whether no complete block is waiting.
     pub fn is_empty(&self) -> bool {
         self.blocks.is_empty()
     }
@@ -95,7 +95,7 @@ impl<T: DeserializeOwned> BlockReader<T> {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The next value, or `None` if the file goes on.
+    /// The next value, or `None` if the bytes fed so far hold no further value.
     pub fn read(&mut self) -> Result<Option<T>, SortError> {
         if self.values.is_empty() {
             self.block()?;

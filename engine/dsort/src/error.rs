@@ -1,4 +1,4 @@
-//! Why samples cannot be sorted. Texts that AIS's tests look for are AIS's.
+//! Errors of a sort. Messages that AIS's tests search for use AIS's wording.
 
 /// A sort that cannot go on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -11,7 +11,7 @@ pub enum SortError {
         /// The extension.
         extension: String,
     },
-    /// The content of that member is no value of the stated type.
+    /// The content of the key member is not a value of the stated type.
     #[error("key of {sample:?}: expected {expected}, got {got:?}")]
     BadKey {
         /// Name of the sample.

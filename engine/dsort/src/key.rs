@@ -8,7 +8,7 @@ use crate::{Sample, SortError};
 /// Characters of a key in an error message.
 const SHOWN: usize = 40;
 
-/// The key of a sample. `content` is that of the member with the key, if the algorithm asks for one.
+/// The key of a sample. If the algorithm sorts by content, `content` is the content of the key member.
 pub fn key_of(algorithm: &SortAlgorithm, sample: &Sample, content: &[u8]) -> Result<Vec<u8>, SortError> {
     let name = sample.name();
     Ok(match &algorithm.key {

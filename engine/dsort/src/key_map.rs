@@ -73,7 +73,7 @@ impl KeyMap {
         &self.templates
     }
 
-    /// The first malformed line and the number of all.
+    /// The first malformed line, and the total number of malformed lines.
     pub fn malformed(&self) -> Option<(&str, u64)> {
         self.malformed.as_ref().map(|(line, count)| (line.as_str(), *count))
     }

@@ -5,8 +5,8 @@ use std::collections::BinaryHeap;
 
 use crate::{BlockReader, Sample, SortError};
 
-/// Compares two samples. Equal keys keep the order of the shards' names, then that within the shard, so that a
-/// sort can be repeated.
+/// Compares two samples. Samples with equal keys are ordered by shard name, then by position in the shard, so that a
+/// sort is reproducible.
 fn compare(a: &Sample, b: &Sample, decreasing: bool) -> Ordering {
     let keys = || if decreasing { b.key.cmp(&a.key) } else { a.key.cmp(&b.key) };
     let places = || (&a.shard.name, a.place).cmp(&(&b.shard.name, b.place));
@@ -79,7 +79,7 @@ impl Merge {
         Self { runs, heads: BinaryHeap::new(), headless, decreasing }
     }
 
-    /// Adds the next bytes of a run. No bytes mean its end.
+    /// Adds the next bytes of a run. An empty slice marks the end of the run.
     pub fn feed(&mut self, run: usize, bytes: &[u8]) {
         if let Some(run) = self.runs.get_mut(run) {
             run.is_complete |= bytes.is_empty();

@@ -47,7 +47,7 @@ pub struct Planner {
     /// Number of the group at the front of `names`.
     group: u32,
     shard: Option<(Planned, u64)>,
-    /// Digests of the names. Templates of several groups may give the same.
+    /// Digests of the shard names used so far. The templates of two groups may produce the same name.
     taken: HashSet<u64>,
     plan: BlockWriter<Sample>,
     directory: BlockWriter<Planned>,
@@ -91,7 +91,7 @@ impl Planner {
         shard.bytes += sample.bytes();
         let bytes = shard.bytes;
         self.shard = Some((shard, charged + charge));
-        // Only the merge needs it.
+        // Only the merge needs the key.
         sample.key = Vec::new();
         self.plan.push(&sample)?;
         if matches!(self.cut, Cut::AtLeast(least) if bytes >= least) { self.end_shard() } else { Ok(()) }
@@ -109,7 +109,7 @@ impl Planner {
         (self.plan.take(), self.directory.take())
     }
 
-    /// Bytes of such blocks.
+    /// Total bytes of the complete blocks that [`take`](Self::take) would return.
     pub fn pending(&self) -> usize {
         self.plan.len() + self.directory.len()
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct Member {
     /// Its name, as the shard has it.
     pub name: String,
-    /// Where its content begins in the shard. `None` if only its name finds it.
+    /// Where its content begins in the shard. `None` if the member must be read by name.
     pub offset: Option<u64>,
     /// Size of its content in bytes.
     pub size: u64,
@@ -21,9 +21,9 @@ pub struct Member {
 pub struct InputShard {
     /// Name of the object.
     pub name: String,
-    /// Name of the object in the job's own bucket that has the shard unpacked.
+    /// Name of the shard's unpacked copy in the job's own bucket, if there is one.
     pub unpacked: Option<String>,
-    /// The version of the object whose members are known.
+    /// The version that the object had when its members were listed.
     pub version: String,
 }
 
@@ -32,18 +32,19 @@ pub struct InputShard {
 pub struct Sample {
     /// Number of the template that names its new shard. Samples of one group stay together.
     pub group: u32,
-    /// Its place in the order, as bytes that compare like the key.
+    /// The sort key, encoded so that byte order is the sort order.
     pub key: Vec<u8>,
     /// The shard.
     #[serde(with = "shared")]
     pub shard: Arc<InputShard>,
-    /// Its place in the shard.
+    /// The sample's position within its shard.
     pub place: u32,
     /// Its members, in the order of the shard.
     pub members: Vec<Member>,
 }
 
-/// Samples of one shard share its description in memory. Each has its own in a file, where it is compressed.
+/// Serializes a sample's shard. In memory, the samples of one shard share one description. In a file, each sample has
+/// its own copy, and compression removes the repetition.
 mod shared {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -95,11 +96,11 @@ pub struct Grouped {
     pub samples: Vec<Sample>,
     /// Number of members that were left out because an earlier one has the same name.
     pub duplicates: u64,
-    /// The first of them.
+    /// The name of the first duplicate.
     pub duplicate: Option<String>,
 }
 
-/// Groups the members of a shard. `sample` returns the part of a member's name that its sample has: see [`stem`].
+/// Groups the members of a shard into samples. `sample` maps a member's name to its sample's name: see [`stem`].
 pub fn group(
     shard: &Arc<InputShard>,
     members: impl IntoIterator<Item = Member>,

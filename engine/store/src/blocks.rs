@@ -5,8 +5,8 @@ use weir_types::limits::CHECKSUM_BLOCK_BYTES_MAX;
 
 /// Smallest block in bytes: the alignment of direct I/O.
 pub(crate) const BLOCK_BYTES_MIN: u32 = 4096;
-/// The most blocks of an object below `BLOCKS_AIMED * CHECKSUM_BLOCK_BYTES_MAX` bytes. This keeps its record
-/// small.
+/// Maximum number of blocks of an object smaller than `BLOCKS_AIMED * CHECKSUM_BLOCK_BYTES_MAX` bytes. The limit keeps
+/// the object's record small.
 const BLOCKS_AIMED: u64 = 8;
 
 /// crc32c of `bytes`.
@@ -104,7 +104,7 @@ impl Summer {
         }
     }
 
-    /// Continues behind full blocks of the largest size, which have these checksums.
+    /// Starts after existing data: full blocks of the largest size, whose checksums are `done`.
     pub(crate) fn after(done: Vec<u32>) -> Self {
         let size = done.len() as u64 * u64::from(CHECKSUM_BLOCK_BYTES_MAX);
         Self { done, size, ..Self::new(u64::MAX) }
@@ -135,8 +135,8 @@ impl Summer {
         self.open_bytes = 0;
     }
 
-    /// Doubles the block size when the object outgrows it. At that point there are BLOCKS_AIMED full blocks,
-    /// or more after a small hint.
+    /// Doubles the block size when the object outgrows it. At that point there are BLOCKS_AIMED full blocks, or more if
+    /// the size hint was too small.
     fn coarsen(&mut self) {
         let full = self.open_bytes == 0 && self.size >= u64::from(self.block_bytes) * BLOCKS_AIMED;
         if full && self.block_bytes < CHECKSUM_BLOCK_BYTES_MAX {

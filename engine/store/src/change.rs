@@ -42,7 +42,8 @@ pub struct Terms {
     /// The object still has this commit ID, so nothing has changed it. A removal with this condition is part
     /// of a move inside the node: the bucket keeps the name.
     pub if_commit: Option<CommitId>,
-    /// Like `if_commit`, for a client's change.
+    /// The object still has this commit ID. Unlike `if_commit`, this condition does not mark the change as part of a
+    /// move, so clients' changes use it.
     pub if_unchanged: Option<CommitId>,
 }
 
@@ -177,7 +178,7 @@ impl Attrs {
 /// Metadata of the object that a multipart upload will make. The request that creates the upload gives it.
 pub type UploadAttrs = Attrs;
 
-/// A complete object that needs its name.
+/// A complete object that the committer must store under a name.
 pub struct Put<F> {
     /// Its bucket.
     pub bucket: Bucket,
@@ -436,10 +437,11 @@ pub struct CombinedChange {
     pub targets: Option<AmongTargets>,
 }
 
-/// The part of this node in a change that several targets make, because the bucket is protected.
+/// This node's part in a change of a protected bucket, which several targets make together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AmongTargets {
-    /// The number of the plan that decided which targets make the change. It is out of date under another plan.
+    /// The number of the plan that chose the targets for this change. If another plan is in force, the change is out of
+    /// date.
     pub plan: u64,
     /// The commit ID, if another target owns the name. `None` if this node owns it, and chooses the ID.
     pub given: Option<CommitId>,

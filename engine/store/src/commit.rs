@@ -161,8 +161,9 @@ impl<D: Disk> Committer<D> {
                     Err(error) => (request.reply)(Err(error)),
                 }
             }
-            // A removed bucket appends to the journal in the middle of its round. It must not empty a segment
-            // that has the names of other changes, as long as these are not in the index.
+            // The removal of a bucket appends to the journal in the middle of its round, which may empty a segment.
+            // That segment must not hold names of other changes that the index still lacks, so removals get their own
+            // round.
             let (buckets, named): (Vec<_>, Vec<_>) = ready.into_iter().partition(names::removes_bucket);
             match self.make_room_for_names(&named).await {
                 Ok(()) => self.round(named).await,

@@ -101,7 +101,8 @@ pub trait Disk: Clone + 'static {
     /// An open directory and the position in it.
     type Dir;
 
-    /// The same disk, for many opens at a time. The committer's own opens wait for each other.
+    /// A handle to the same disk that can run many opens in parallel. The committer's own handle runs its opens one
+    /// after the other.
     fn in_parallel(&self) -> Self {
         self.clone()
     }

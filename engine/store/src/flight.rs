@@ -203,7 +203,7 @@ impl<F: Clone + Send + Sync + 'static> Flight<F> {
 }
 
 impl<F> Lead<F> {
-    /// A flight that the committer does not know.
+    /// Starts a flight for an upload to an origin. The committer does not track such flights.
     pub fn of_upload() -> Self {
         Flight::new().lead()
     }
@@ -236,8 +236,8 @@ impl<F> Lead<F> {
         self.end(Err(error));
     }
 
-    /// Ends the flight with success. The committer does so when the object has its name. A leader does so if the
-    /// object is complete and gets none.
+    /// Ends the flight with success. The committer calls this once the object is stored under its name. A leader calls
+    /// this if the object is complete but will not be stored.
     pub fn finish(self) {
         self.end(Ok(()));
     }

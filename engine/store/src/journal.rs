@@ -26,8 +26,8 @@ pub(crate) use format::{Entry, Found, Kind, entry_bytes};
 pub(crate) use segment::AppendError;
 use segment::{fill, path, sync_files, write_header};
 
-/// After this many ticks without an entry, the journal leaves the segment in use. Its files then become
-/// durable, and the segment can be emptied.
+/// After this many ticks without an entry, the journal switches away from the segment in use. That segment's files then
+/// become durable, and the segment can be emptied.
 const QUIET_TICKS: u32 = 4;
 /// The lower bits of a segment's number, which count its uses within an epoch.
 const USE_BITS: u32 = 24;
@@ -43,7 +43,7 @@ pub(crate) struct Bugs {
     pub(crate) torn_accepted: bool,
     /// The reader does not check which use of the segment a batch belongs to.
     pub(crate) stale_accepted: bool,
-    /// Batches behind the end of a segment are not removed.
+    /// Stale batches beyond the end of a segment are not erased.
     pub(crate) left_behind: bool,
 }
 
@@ -76,11 +76,11 @@ pub(crate) struct Journal<D: Disk> {
     segments: [Segment<D::File>; 2],
     /// Which segment is in use.
     active: usize,
-    /// The offset of the next batch in bytes, followed by its number.
+    /// The offset of the next batch in bytes. `batch` is that batch's number.
     at: u64,
     batch: u32,
     other: Other,
-    /// The number of the next use.
+    /// The number that a segment gets when it is next reused.
     uses: u64,
     buf: Option<D::Buf>,
     /// Names that wait for write-back.
@@ -257,8 +257,7 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// The commit of the object that recovery would write back for this name after a crash, whatever the disk
-    /// holds.
+    /// The commit ID of the object that recovery would write back for this name after a crash, whatever the disk holds.
     pub(crate) fn revived(&self, key: &Key) -> Option<CommitId> {
         let [first, second] = &self.segments;
         let (newer, older) = if self.active == 0 { (first, second) } else { (second, first) };
@@ -381,8 +380,8 @@ impl<D: Disk> Journal<D> {
         Ok(true)
     }
 
-    /// Handles a tick. Names that already waited at the last tick become due, and names that did not fit on
-    /// the disk are retried. A segment that took no entries for [`QUIET_TICKS`] ticks is left.
+    /// Handles a tick. Names that already waited at the last tick become due, and names that did not fit on the disk
+    /// are retried. After [`QUIET_TICKS`] ticks without an entry, the journal switches segments.
     pub(crate) fn tick(&mut self) {
         self.due = self.next_due;
         self.next_due = self.backlog.mark();

@@ -12,9 +12,10 @@ use weir_types::md5::{LANES, LANES_MIN, Md5, update_together};
 
 use crate::Buffer;
 
-/// Buffers with fewer bytes are hashed alone, because a turn would cost more than their hash.
+/// Buffers with fewer bytes are hashed alone: yielding to other tasks would cost more than hashing them.
 pub(crate) const BYTES_MIN: usize = 16 << 10;
-/// Turns that streams wait for others, while most of the thread's writers have no data yet.
+/// Maximum number of times that a stream yields to wait for others, while most of the thread's writers have no data
+/// yet.
 const TURNS_MAX: u32 = 4;
 /// Bytes of each stream that one pass hashes. A pass over all lanes then takes well below a millisecond.
 const PASS_BYTES: usize = 64 << 10;
@@ -100,8 +101,8 @@ pub(crate) async fn update<B: Buffer>(md5: &mut Md5, buf: B) -> B {
     }
 }
 
-/// Whether this stream has waited longest, so that it hashes for all. Also removes streams that were given
-/// up.
+/// Whether this stream has waited longest, and must therefore hash for all streams. Also removes abandoned streams from
+/// the queue.
 fn is_first<B: Buffer>(job: &Rc<Job<B>>) -> bool {
     WAITING.with_borrow_mut(|waiting| {
         while waiting.front().is_some_and(|first| Rc::strong_count(first) == 1) {

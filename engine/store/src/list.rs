@@ -62,8 +62,8 @@ impl<D: Disk> Volume<D> {
         if query.limit == 0 {
             return Ok(Page::default());
         }
-        // Read these names before the index. Then a name whose write-back happens in between is found here or
-        // there.
+        // Read the waiting names before the index. A name that is written back in between is then found in at least one
+        // of the two.
         let waiting = self.mountpath.acknowledged().of_bucket(bucket);
         if let Some(page) = self.page_by_names(bucket, query, &waiting).await? {
             return Ok(page);

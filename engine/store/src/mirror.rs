@@ -6,18 +6,20 @@
 //! | step of a PUT, or of a change of metadata | durable afterwards | dying here leaves |
 //! |---|---|---|
 //! | 1. conditions checked against the present object; one commit ID for all copies | - | the old state |
-//! | 2. the other copies written and named, in parallel | the new version at some holders | readers see the old state; if the first holder is lost, the old or the new one |
+//! | 2. the other copies written and named, in parallel | the new version at some holders | the old state (*) |
 //! | 3. the first holder's copy written and named: **visible** | the new version at all holders | the new state |
 //! | 4. answer | | |
+//!
+//! (*) If the first holder is lost as well, readers see the old state or the new one.
 //!
 //! A removal takes the same order: the first holder loses the object last. If another holder has an object
 //! that the first holder lacks, the first holder lost it. Copies that a crash left out of sync are repaired
 //! by commit ID: the greatest one wins.
 //!
-//! A PUT may be answered when only its first copy exists (`put_first`), if the owner of the holders wants
-//! that. Until the other copies are made, they are out of sync, as after a crash.
+//! A PUT may be answered when only its first copy exists (`put_first`), if the caller asks for that.
+//! Until the other copies are made, they are out of sync, as after a crash.
 //!
-//! The owner of the holders must serialise the changes of one name with the repairs of its copies.
+//! The caller must serialise the changes of one name with the repairs of its copies.
 
 mod repair;
 mod replicas;
@@ -49,9 +51,9 @@ pub trait CopyHolder<D: Disk>: Holder<D> {
     /// Whether the error guarantees that nothing was changed.
     fn is_refusal(error: &Self::Error) -> bool;
 
-    /// Has the other targets of a protected object make the change, before the first holder does. `record` is
-    /// the object's new one; for a removal it has only the commit ID. Returns `false` if the targets that must
-    /// have the change are others than before.
+    /// Sends the change to the other targets of a protected object, before the first holder makes it. `record` is the
+    /// object's new record; for a removal it has only the commit ID. Returns `false` if the set of targets that need
+    /// the change is no longer the same.
     async fn replicate(&self, _: Replicate<'_, D::File>, _record: Record) -> Result<bool, Self::Error> {
         Ok(true)
     }
@@ -67,8 +69,8 @@ pub struct Copies<'c, H> {
     pub holders: &'c [H],
     /// How many of the holders should have a copy; at least 1.
     pub wanted: usize,
-    /// Whether any other holder may have a copy too. If not, only as many holders as the object's record
-    /// counts can have one.
+    /// Whether any holder may have a copy. If `false`, the number of copies in the object's record limits the holders
+    /// that can have one.
     pub anywhere: bool,
     /// The version of the disk set.
     pub set: u64,
@@ -76,7 +78,7 @@ pub struct Copies<'c, H> {
     pub targets: Option<AmongTargets>,
 }
 
-/// The result of the step at the other holders.
+/// The result of sending a change to all holders but the first.
 enum Led {
     All,
     /// The disk set or the targets have changed since the request began.

@@ -53,7 +53,7 @@ impl CommitClock {
     }
 }
 
-/// Options that the owner of a mountpath sets.
+/// Options that the node sets when it attaches a mountpath.
 #[derive(Clone, Debug)]
 pub struct MountpathOptions {
     /// ID of the host's current boot (`/proc/sys/kernel/random/boot_id`).
@@ -136,7 +136,7 @@ pub struct Mountpath<F> {
     pub(crate) corrupt_blocks: AtomicU64,
     /// Memory of the indexes of tars that are being written, in bytes.
     pub(crate) growing_indexes: AtomicUsize,
-    /// Ticks of the committer for which the journal still counts as lagging.
+    /// Number of committer ticks for which [`journal_lags`](Self::journal_lags) stays true.
     pub(crate) lag_ticks: AtomicUsize,
     pub(crate) read_errors: AtomicU64,
 }

@@ -3,11 +3,11 @@
 //!
 //! | step | action | durable afterwards | dying here leaves |
 //! |---|---|---|---|
-//! | 1 | the object copied to a work file of its new mountpath, with every block checked | - | the object at its old place |
+//! | 1 | the object copied to a work file of its new mountpath, all blocks checked | - | the object at its old place |
 //! | 2 | the copy adopted there, with the same record and commit ID | the copy | the same object at both places |
-//! | 3 | the object removed from its old place, if its commit ID is still the same | the move | the object at its new place |
+//! | 3 | the original removed, if its commit ID is unchanged | the move | the object at its new place |
 //!
-//! The owner of the holders must ensure two things. A name that another holder may have is moved before any
+//! The caller must ensure two things. A name that another holder may have is moved before any
 //! other change of it. Moves of one name run one after the other. Then two copies of a name always have the
 //! same commit ID. A name that was changed or removed at its new place exists nowhere else.
 

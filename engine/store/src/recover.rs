@@ -1,5 +1,5 @@
-//! Recovery: the committer's first work after a start. It writes back the journal, and removes work files and
-//! finished uploads.
+//! Recovery: the committer's first work after startup. It opens the journal, and removes work files and finished
+//! uploads.
 
 use weir_types::Bucket;
 
@@ -21,7 +21,7 @@ pub struct Recovered {
     pub uploads: usize,
     /// Buckets that have a directory on this mountpath.
     pub buckets: usize,
-    /// Acknowledged names that recovery wrote back, because their files may not have been durable.
+    /// Names whose last acknowledged change recovery found in the journal. Their files may not have been durable.
     pub refiled: usize,
 }
 
@@ -59,12 +59,12 @@ impl<D: Disk> Volume<D> {
 }
 
 impl<D: Disk> Committer<D> {
-    /// Cleans up after the previous process. Call it once, before the first change. It removes work files,
-    /// writes back the changes in the journal, and removes uploads that are complete or never began.
+    /// Cleans up after the previous process. Call it once, before the first change. It removes work files, recovers the
+    /// changes in the journal, and removes uploads that are complete or never began.
     ///
-    /// Apart from objects in the journal and those of uploads, it opens no object. Its time therefore does
-    /// not grow with the number of objects. Sidecars without an object are found later, by
-    /// [`do_housekeeping`](Self::tend).
+    /// It opens only objects that the journal, the end of the index's log, or an upload refers to. Its time therefore
+    /// does not grow with the number of objects. Sidecars without an object are found later, by
+    /// [`do_housekeeping`](Self::do_housekeeping).
     pub async fn recover(&mut self) -> Result<Recovered, StoreError> {
         let mut found = Recovered::default();
         self.sweep_work_dir(&mut found).await?;

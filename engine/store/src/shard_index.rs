@@ -1,7 +1,8 @@
 //! Keeps the index of a shard's members at the end of the shard's sidecar.
 //!
-//! So the index is replaced and removed with the content, and is never out of date. It only repeats what the content
-//! says. If a page of it is missing or damaged, the reader scans the shard and stores the index again.
+//! The index is therefore replaced and removed with the content, and is never out of date. It holds nothing that the
+//! content does not. If a page of the index is missing or damaged, the reader scans the shard and stores the index
+//! again.
 //!
 //! Every plain tar gets its index while it is written. Objects without a sidecar are small enough to scan.
 
@@ -55,7 +56,7 @@ impl<D: Disk> Object<D> {
         head.has_members().then_some(index)
     }
 
-    /// Stores a complete index, if the object may have one. `end` is that of [`Head`].
+    /// Stores a complete index, if the object may have one. For `end`, see [`Head::end`].
     pub async fn store_index(
         &self,
         format: Format,
@@ -75,13 +76,14 @@ impl<D: Disk> Object<D> {
     }
 }
 
-/// The knowledge of a writer about the members of its object.
+/// The state of the member index that a writer builds for its object.
 pub(crate) enum Indexing<F> {
     /// The object is no tar, or has too many members.
     Nothing,
-    /// It is a tar so far.
+    /// The bytes so far are a valid tar.
     Growing(Box<Growing<F>>),
-    /// It continues a tar whose bytes did not pass by, and it ends with the end mark.
+    /// The object extends an existing tar whose bytes the writer did not read. Only the end is known: the object's last
+    /// bytes are the tar's end mark.
     Appended,
 }
 
@@ -90,7 +92,7 @@ pub(crate) struct Growing<F> {
     scanner: tar::Scanner,
     index: Index,
     mountpath: Arc<Mountpath<F>>,
-    /// The bytes of the index that the mountpath has counted.
+    /// The memory of this index that is included in the mountpath's `growing_indexes`, in bytes.
     counted: usize,
 }
 

@@ -60,7 +60,8 @@ pub(crate) async fn write<D: Disk>(
     write_pages(disk, file, 0, (0..).zip(std::iter::once(head).chain(sum_pages).chain(part_pages))).await
 }
 
-/// Writes pages by their numbers. `stamp` tells their kind, and is a part of their checksums.
+/// Writes each page at the position that its number gives. `stamp` identifies the kind of the pages, and is part of
+/// their checksums.
 async fn write_pages<D: Disk>(
     disk: &D,
     file: &D::File,

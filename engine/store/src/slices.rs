@@ -14,24 +14,24 @@ use crate::{
     WriteOptions, Writer,
 };
 
-/// Bytes that each slice has of a full row.
+/// An object is coded in rows. Each slice gets this many bytes of a full row.
 const CELL_BYTES: usize = 128 << 10;
 
 impl Record {
-    /// The slices that have the bytes, if this is the record of a stub.
+    /// The ID of the slices that hold the object's bytes, if this is the record of a stub.
     pub fn slices(&self) -> Option<SlicesId> {
         SlicesId::parse(&self.spans.first()?.file)
     }
 
-    /// The same record for a stub, or without `slices` for the whole object.
+    /// A copy of this record for a stub that refers to `slices`, or for the whole object if `slices` is `None`.
     #[must_use]
     pub fn with_slices(&self, slices: Option<SlicesId>) -> Self {
         let span = slices.map(|id| Span { file: id.to_string(), offset: 0, length: self.size });
         Self { spans: span.into_iter().collect(), ..self.clone() }
     }
 
-    /// Tells this content of a name from all others. It is the same at every target, and stays when only the metadata or
-    /// the commit ID changes.
+    /// An ID that distinguishes this content from every other content of the name. The ID is the same on every target,
+    /// and does not change when only the metadata or the commit ID changes.
     pub fn content_id(&self) -> u128 {
         let mut hash = Sha256::new();
         hash.update([self.size, self.version, self.modified_ns].map(u64::to_le_bytes).as_flattened());
@@ -96,7 +96,8 @@ impl<D: Disk> Cutter<D> {
 }
 
 impl<D: Disk> Volume<D> {
-    /// Begins to cut the slices with these numbers. They are for other targets, so they need not reach this disk.
+    /// Begins to cut the slices with these numbers. The slices are sent to other targets, so they are written to the
+    /// page cache without a sync.
     pub async fn cutter(&self, scheme: Scheme, numbers: &[usize]) -> Result<Cutter<D>, StoreError> {
         let options =
             WriteOptions { durability: Durability::Relaxed, cached: true, ..WriteOptions::default() };
@@ -107,7 +108,8 @@ impl<D: Disk> Volume<D> {
         Ok(Cutter { disk: self.disk.clone(), coder: coder(scheme)?, row: Vec::new(), slices })
     }
 
-    /// Writes the object of `record` out of its slices, and compares its checksums. `slices` has a place for each number.
+    /// Rebuilds the object of `record` from its slices, and verifies its checksums. `slices` is indexed by slice
+    /// number, with `None` for a missing slice.
     pub async fn join_slices(
         &self,
         scheme: Scheme,
@@ -132,7 +134,7 @@ impl<D: Disk> Volume<D> {
             let chunk = Chunk { offset: writer.written() / data as u64, len, from: 0, to: len };
             let mut cells = Vec::new();
             for slice in slices {
-                // Copied, so that no task waits for a buffer while it holds another.
+                // Copy the bytes out of the I/O buffer, so that no task waits for a buffer while it holds another.
                 cells.push(match slice {
                     Some(slice) => Some(slice.read(&self.disk, chunk).await?.to_vec()),
                     None => None,
@@ -149,7 +151,7 @@ impl<D: Disk> Volume<D> {
             .await
     }
 
-    /// Makes the file of a stub. It is one hole, which matches none of its block checksums.
+    /// Creates the file of a stub: a sparse file without data. It matches none of its block checksums.
     pub async fn stub(&self, record: &Record, parts: Vec<u64>) -> Result<Prepared<D::File>, StoreError> {
         self.mountpath.refuse_poisoned()?;
         let hole = async {

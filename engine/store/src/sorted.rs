@@ -46,7 +46,8 @@ const MERGED_MAX: usize = 8;
 /// Memory of a row in the table in addition to its bytes: two counted slices and their place in a tree node.
 const ROW_OVERHEAD_BYTES: usize = 96;
 
-/// The facts of a file that is no valid object. Listings leave it out, but it is not absent.
+/// The facts (listing metadata) of a file that is not a valid object. Listings omit the name, but it does not count as
+/// absent.
 pub(crate) const NO_OBJECT: &[u8] = b"";
 
 /// Rows by key: the bucket's number, most significant byte first, and the object's name.
@@ -59,7 +60,7 @@ pub(crate) struct Table {
 /// The rows of one bucket.
 #[derive(Clone, Debug)]
 struct BucketRows {
-    /// The start of their keys. A number is never used for a second bucket.
+    /// The bucket's number, which is the prefix of its keys. A number is never used for a second bucket.
     id: u32,
     /// Whether all names have a row. Otherwise the rows are being built.
     complete: bool,
@@ -73,7 +74,7 @@ pub(crate) struct NameIndex<F> {
 }
 
 struct State<F> {
-    /// Whether the index is kept. While it is not, listings find the names in another way.
+    /// Whether the index is maintained. If not, listings use an index in memory or walk the directories.
     on: bool,
     damaged: bool,
     buckets: HashMap<Bucket, BucketRows>,
@@ -96,7 +97,7 @@ struct State<F> {
 struct Logs {
     /// The number of the log for the table in memory.
     last: u64,
-    /// Its length in bytes.
+    /// The length of that log in bytes.
     bytes: usize,
     /// The first log whose rows the runs lack.
     first: u64,
@@ -108,7 +109,7 @@ struct Logs {
 
 /// The rows of a bucket from some name on.
 pub(crate) struct View<F> {
-    /// The start of their keys.
+    /// The bucket's number, which is the prefix of its keys.
     pub(crate) id: [u8; 4],
     /// Rows in memory, the newest list first.
     pub(crate) memory: Vec<Vec<MemoryRow>>,
@@ -222,8 +223,8 @@ impl<F> NameIndex<F> {
         !std::mem::replace(&mut rows.relaxed, true)
     }
 
-    /// The key of a name for the log. Only buckets that a manifest marks as relaxed have one: other numbers may be
-    /// given to other buckets after a crash.
+    /// The key of a name in the log. `None` unless the manifest marks the bucket as relaxed: after a crash, the number
+    /// of an unmarked bucket may be given to another bucket.
     pub(crate) fn key_of(&self, bucket: &Bucket, name: &ObjectName) -> Option<Vec<u8>> {
         let id = self.state.lock().buckets.get(bucket).filter(|rows| rows.relaxed)?.id;
         Some(key_from(id.to_be_bytes(), name.as_str().as_bytes(), true))
@@ -248,7 +249,7 @@ impl<F> NameIndex<F> {
         state.buckets.values_mut().fold(false, |any, rows| std::mem::take(&mut rows.relaxed) | any)
     }
 
-    /// Has the rows of a bucket built anew.
+    /// Schedules a rebuild of the bucket's rows.
     pub(crate) fn rebuild(&self, bucket: &Bucket) {
         let mut state = self.state.lock();
         if state.on {
@@ -324,8 +325,8 @@ impl<F> NameIndex<F> {
         Some(View { id, memory, runs: state.runs.clone(), until })
     }
 
-    /// Whether the disk certainly has no file for a name. This needs no disk call. After a change of the name, the
-    /// answer is right from the moment at which the change is answered.
+    /// Whether the disk certainly has no file for a name. This needs no disk call. The result reflects every change
+    /// that has been answered.
     pub(crate) fn lacks(&self, bucket: &Bucket, name: &ObjectName) -> bool {
         let state = self.state.lock();
         if !state.on || state.damaged {
@@ -366,13 +367,13 @@ impl<F> NameIndex<F> {
         !state.on || state.flushed >= changes
     }
 
-    /// Whether the table in memory should be written, whatever the journal needs.
+    /// Whether the in-memory table or its log is so large that the table should be flushed to a run.
     pub(crate) fn is_crowded(&self) -> bool {
         let state = self.state.lock();
         state.on && (state.table.bytes > NAME_TABLE_BYTES_MAX || state.logs.bytes > NAME_LOG_BYTES_MAX)
     }
 
-    /// A bucket whose rows must be built, with the number of its rows.
+    /// A bucket whose rows must be built, and the bucket's number.
     pub(crate) fn next_to_build(&self) -> Option<(Bucket, u32)> {
         let state = self.state.lock();
         let mut missing = state.buckets.iter().filter(|(_, rows)| !rows.complete && state.on);
@@ -398,7 +399,8 @@ impl<F> NameIndex<F> {
         state.next_run
     }
 
-    /// Takes the table in memory to write it. Returns it with the number of changes that are then flushed.
+    /// Freezes the in-memory table so that it can be written to a run. Returns the table, and the number of changes
+    /// that are flushed once the run is written.
     fn freeze(&self) -> (Arc<Table>, u64) {
         let mut state = self.state.lock();
         let table = Arc::new(std::mem::take(&mut state.table));
@@ -426,8 +428,8 @@ impl<F> NameIndex<F> {
         state.flushed = state.flushed.max(changes);
     }
 
-    /// Adds a run that is older than all others: it has rows that a walk found. Every change made since the
-    /// walk began is in a newer place.
+    /// Adds a run with rows that a walk found, as the oldest run. Every change made since the walk began is in a newer
+    /// run or in memory, and so takes precedence.
     fn add_oldest(&self, run: Run<F>) {
         let mut state = self.state.lock();
         if state.on {
@@ -440,9 +442,8 @@ impl<F> NameIndex<F> {
         self.state.lock().runs.len() > MERGED_MAX * NAME_RUNS_MAX
     }
 
-    /// Chooses neighbouring runs to merge, if there are too many runs and the disk has room for the result. The best choice has runs of similar
-    /// size: then a merge that rewrites a row also at least doubles the size of its run, and rows are rewritten
-    /// rarely.
+    /// Chooses neighbouring runs to merge, if there are too many runs and the disk has room for the result. Runs of
+    /// similar size are best: each merge then at least doubles the size of a row's run, so rows are rarely rewritten.
     fn choose_merge(&self, free_bytes: u64) -> Option<Chosen<F>> {
         let state = self.state.lock();
         let runs = &state.runs;
@@ -454,7 +455,7 @@ impl<F> NameIndex<F> {
         let cost = |window: &std::ops::Range<usize>| {
             let sizes = runs.get(window.clone()).unwrap_or_default().iter().map(|run| run.bytes);
             let (all, largest) = (sizes.clone().sum::<u64>(), sizes.max().unwrap_or(0));
-            // Bytes written for each byte that gets into a larger run, in thousandths.
+            // The cost: bytes written per byte that moves into a larger run, in thousandths.
             (all.saturating_mul(1000) / (all - largest).max(1), all)
         };
         let window = windows.min_by_key(cost).filter(|window| 2 * cost(window).1 < free_bytes)?;
@@ -484,10 +485,10 @@ impl<F> NameIndex<F> {
 struct Chosen<F> {
     /// Newest first.
     runs: Vec<Arc<Run<F>>>,
-    /// Whether no run is older.
+    /// Whether these runs include the oldest one.
     has_oldest: bool,
-    /// The numbers of all buckets. Rows of others belong to removed buckets.
+    /// The numbers of all existing buckets. Rows with other numbers belong to removed buckets.
     used: HashSet<u32>,
-    /// The numbers of buckets whose rows are being built, in runs that will be older than these.
+    /// The numbers of buckets whose rows are being built. The builds will add runs that are older than these.
     incomplete: HashSet<u32>,
 }

@@ -90,7 +90,8 @@ impl<D: Disk> Volume<D> {
             }
             None => {}
         }
-        // Ask the index only now: a name leaves the acknowledged changes after its row is set.
+        // Check the index after the acknowledged changes: write-back sets a name's row before it removes the name from
+        // those changes.
         if self.mountpath.names.lacks(bucket, name) {
             return Err(absent());
         }

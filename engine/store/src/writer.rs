@@ -95,7 +95,8 @@ impl<D: Disk> Writer<D> {
         let (durability, failed) = (options.durability, None);
         let is_large_and_durable = durability == Durability::Durable
             && options.size_hint.is_none_or(|size| size > BUFFERED_BYTES_MAX);
-        // The journal writes each byte twice. If the disk cannot keep up with that, a file of its own is faster.
+        // The journal writes each byte twice. If the disk cannot keep up with that, writing the object's own file is
+        // faster.
         let in_memory = options.small_in_memory && !(is_large_and_durable && mountpath.journal_lags());
         if let Some(size) = options.size_hint.filter(|s| in_memory && mountpath.is_small(*s)) {
             let body = Gathering::Memory { size, pieces: Vec::new(), whole: None };
@@ -193,10 +194,10 @@ impl<D: Disk> Writer<D> {
         (buf, written)
     }
 
-    /// Begins with the blocks of a large tar up to `end`, by sharing its extents. Returns the number of bytes that it
-    /// took; 0 if the file system cannot share. The caller must write the rest, and the end mark last.
+    /// Starts the object with the whole blocks of the large tar `old` up to `end`, by sharing its extents. Returns the
+    /// number of shared bytes; 0 if sharing is not possible. The caller must write the rest, and the end mark last.
     ///
-    /// Shared bytes are not read, so the new object's only checksum is the crc32c that its blocks give.
+    /// Shared bytes are not read, so the new object's only checksum is the crc32c computed from its block checksums.
     pub async fn continue_tar(&mut self, old: &Object<D>, end: u64) -> Result<u64, StoreError> {
         let (Gathering::File(work), Some(file)) = (&self.body, old.file()) else { return Ok(0) };
         let blocks = end.min(old.size()) / u64::from(CHECKSUM_BLOCK_BYTES_MAX);
@@ -269,7 +270,8 @@ impl<D: Disk> Writer<D> {
             prepared.checksums = prepared.checksum(ChecksumKind::Crc32c).into_iter().collect();
         }
         if prepared.beside.is_some() {
-            // Boxed: only large objects come here, and each connection would hold the state of the future.
+            // Box the future: only large objects need it, and otherwise every connection's task would reserve room for
+            // it.
             self.mountpath.written(Box::pin(self.indexing.finish(&self.disk, &prepared)).await)?;
         }
         Ok(prepared)

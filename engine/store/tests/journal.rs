@@ -127,7 +127,7 @@ fn a_start_writes_nothing_back() {
                 assert_eq!(n.content("b", "d1/x").as_deref(), Some(&b"new"[..]));
                 assert_eq!(n.content("b", "d2/x"), None);
                 assert_eq!(n.content("b", "d3/x"), Some(bytes(3, 50)));
-                // The same after one more crash.
+                // The state must survive one more crash.
                 let again = n.restart(Crash::Dropped, 3);
                 assert_eq!((again.list_all("b").len(), again.content("b", "d2/x")), (59, None), "{settled}");
                 n.settle();

@@ -153,7 +153,7 @@ fn the_index_follows_changes_and_stays_within_its_bytes() {
 /// waiting state counts.
 #[test]
 fn journaled_names_are_listed_in_order() {
-    // By the index on the disk, the one in memory, and the bounded walk.
+    // List from the index on the disk, from the index in memory, and with the bounded walk.
     for (keeps_names, index_bytes_max) in [(true, 0), (false, 1 << 20), (false, 0)] {
         let options = MountpathOptions { keeps_names, index_bytes_max, ..journaled(1) };
         let mut n = Node::start_with(Faulty::new(SimDisk::new(), 0, Fault::NoSpace), options).unwrap();

@@ -215,7 +215,7 @@ fn a_disk_that_was_full_gets_its_index_back() {
     assert!(lost > 0, "no disk was too full for its index");
 }
 
-/// A count has the objects of the listing, with and without an index, and wherever it pauses.
+/// A count must agree with the listing, with and without an index, and wherever the count pauses.
 #[test]
 fn counts_are_those_of_the_listing() {
     let mut random = Random::new(7);
@@ -264,7 +264,7 @@ fn counts_are_those_of_the_listing() {
     }
 }
 
-/// The index answers for names that do not exist. Few of them ask the disk.
+/// The index answers lookups of names that do not exist. Only a few such lookups may reach the disk.
 #[test]
 fn an_absent_name_needs_no_disk_call() {
     let mut random = Random::new(6);
@@ -285,7 +285,7 @@ fn an_absent_name_needs_no_disk_call() {
         }
         node = node.restart(Crash::Kept, 1);
     }
-    // A file that is no valid object is not absent, even if the index was built when it was damaged already.
+    // A damaged file must not count as absent, even if it was already damaged when the index was built.
     let key = names.iter().find(|(_, name)| name.starts_with("o")).unwrap();
     block_on(node.committer.close(|| true)).unwrap();
     let file = names_file(&node, key);

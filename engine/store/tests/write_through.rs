@@ -17,7 +17,7 @@ fn crash_at(at: u64, size: usize, options: MountpathOptions, bug: Option<Injecte
     let disk = Faulty::new(SimDisk::new(), at, Fault::Die { applied: at.is_multiple_of(2) });
     let (old, new) = (bytes(1, size), bytes(2, size));
     let Ok(mut node) = Node::start_with(disk.clone(), options) else { return (false, 0) };
-    // Copies are relaxed, but this one has been on the disk for long.
+    // Cached copies are normally relaxed. A durable PUT stands for a copy that reached the disk long ago.
     let stored = node.put("b", "o", &old);
     if let Some(bug) = bug {
         node.committer.inject(bug);

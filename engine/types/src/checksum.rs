@@ -187,7 +187,8 @@ pub fn of(kind: ChecksumKind, bytes: &[u8]) -> Checksum {
     h.finish()
 }
 
-/// A crc32c in progress. The library's code is compiled into its callers; behind this type it is optimised in debug builds too.
+/// A crc32c in progress. The library's code is compiled into the crate that calls it. This wrapper keeps that code in
+/// this crate, which is optimised in debug builds too.
 #[derive(Clone, Debug)]
 pub struct Crc32c(crc_fast::Digest);
 

@@ -72,8 +72,8 @@ pub const COMMIT_BATCH_MAX: usize = 64;
 
 /// Largest object whose content goes through the journal of its mountpath, in bytes.
 pub const JOURNAL_OBJECT_BYTES_MAX: u64 = 64 << 10;
-/// Memory of one mountpath for the content of such objects, in bytes: those that wait in the committer's
-/// queue, and those of the batch in progress.
+/// Memory of one mountpath for the content of objects that go through the journal, in bytes. It covers those in the
+/// committer's queue, and those of the batch in progress.
 pub const COMMIT_BODIES_BYTES_MAX: usize =
     (COMMIT_QUEUE_MAX + COMMIT_BATCH_MAX) * JOURNAL_OBJECT_BYTES_MAX as usize;
 /// Name and client metadata of an object that goes through the journal, in bytes. Up to this size its record
@@ -110,7 +110,7 @@ pub const IO_BUFFERS: usize = 512;
 /// Bytes of large reads and writes that the shards of a node have in progress on one disk. That is enough to
 /// keep the disk busy, and few enough that a small read does not wait long behind them.
 pub const DISK_BULK_BYTES: usize = 1 << 20;
-/// The same for each background thread.
+/// Bytes of large reads and writes that one background thread or committer has in progress on one disk.
 pub const DISK_BACKGROUND_BYTES: usize = 256 << 10;
 /// Calls of one shard that may wait for one disk (opens, syncs, allocations). Each occupies a kernel thread,
 /// so a slow disk can hold no more threads than this.
@@ -125,7 +125,7 @@ pub const CHECKSUM_BLOCKS_INLINE_MAX: usize = 32;
 pub const OPEN_OBJECTS_MAX: usize = 16 << 10;
 /// Largest object that is kept in memory once it is read again, in bytes.
 pub const HOT_OBJECT_BYTES_MAX: u64 = 64 << 10;
-/// Memory for such objects, all shards of a node together, in bytes.
+/// Memory for objects that are kept in memory, all shards of a node together, in bytes.
 pub const HOT_BYTES_MAX: usize = 256 << 20;
 /// Objects that one shard remembers as read once, to recognise a second read. Each takes 8 bytes.
 pub const SEEN_OBJECTS: usize = 64 << 10;
@@ -213,7 +213,8 @@ pub const COMMAND_BYTES_MAX: usize = 1 << 20;
 pub const COMMANDS_PER_REQUEST_MAX: u64 = 16;
 /// Requests that one shard relays to other nodes at a time. Further ones get 503.
 pub const RELAYS_MAX: usize = 1024;
-/// The same for one destination, so that a node that hangs does not block requests to the others.
+/// Requests that one shard relays to one node at a time, so that a node that hangs does not block requests to the
+/// others.
 pub const RELAYS_TO_ONE_MAX: usize = 512;
 /// Body buffer of one relayed request, per direction, in bytes.
 pub const RELAY_BUFFER_BYTES: usize = 128 << 10;
@@ -226,16 +227,16 @@ pub const PEER_CONNECT_SECONDS_MAX: u64 = 2;
 /// Seconds that a peer may take to answer a relayed request. It may have to assemble a large multipart
 /// upload.
 pub const PEER_ANSWER_SECONDS_MAX: u64 = 120;
-/// Seconds for which the owner of a protected object tries to reach another target that must have a change. The
-/// cluster needs fewer to give a silent target's names to others.
+/// Seconds for which the owner of a protected object tries to send a change to another target. The cluster needs less
+/// time than this to reassign a silent target's names.
 pub const REPLICA_SECONDS_MAX: u64 = 20;
 /// Connections of one shard for requests that peers relay, in addition to [`CONNECTIONS_MAX`].
 pub const RELAYED_CONNECTIONS_MAX: usize = 1000;
 /// Seconds that a node waits until its cluster view is as new as that of a request.
 pub const CATCH_UP_SECONDS_MAX: u64 = 5;
 
-/// Earlier sets of owners that the cluster remembers while objects move. With more of them, every target is
-/// asked.
+/// Earlier sets of owners that the cluster remembers while objects move. Beyond this limit, a search for an object asks
+/// every target.
 pub const OWNER_SETS_MAX: usize = 8;
 /// Objects that one target moves to their owners at a time.
 pub const MOVES_TOGETHER_MAX: usize = 8;
@@ -254,7 +255,7 @@ pub const COPIES_AFTER_MAX: usize = 1024;
 pub const COPIES_AFTER_TOGETHER_MAX: usize = 8;
 /// Seconds between two checks of a disk's free space while nothing changes on it.
 pub const SPACE_LOOK_SECONDS: u64 = 5;
-/// Files that a health check of a disk reads, and the same number that it writes.
+/// Files that a health check of a disk reads. It writes the same number of files.
 pub const HEALTH_FILES_MAX: usize = 100;
 /// Bytes that a health check reads of each file, and writes to each.
 pub const HEALTH_FILE_BYTES_MAX: usize = 1 << 20;

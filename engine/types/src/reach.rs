@@ -43,27 +43,27 @@ fn plain(address: IpAddr) -> IpAddr {
     let pair = |high: u16, low: u16| IpAddr::V4(Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)));
     match s {
         [0, 0, 0, 0, 0, 0xffff, high, low] | [0x64, 0xff9b, 0, 0, 0, 0, high, low] => pair(high, low),
-        // The first two stand for no IPv4 address.
+        // `::` and `::1` do not stand for IPv4 addresses.
         [0, 0, 0, 0, 0, 0, 0, 0 | 1] => address,
         [0, 0, 0, 0, 0, 0, high, low] | [0x2002, high, low, ..] => pair(high, low),
         _ => address,
     }
 }
 
-/// The smallest reach that includes the address. `None` if no file can be there.
+/// The smallest reach that includes the address. `None` if no download may contact the address.
 fn needed(address: IpAddr) -> Option<Reach> {
     let is_host = match address {
         IpAddr::V4(v4) => v4.is_loopback() || v4.is_link_local() || v4.octets()[0] == 0,
         IpAddr::V6(v6) => v6.is_loopback() || v6.is_unspecified() || v6.is_unicast_link_local(),
     };
     let is_private = match address {
-        // The last two are for the networks of providers, and for tests of networks.
+        // Also private: 100.64/10 (carrier-grade NAT), 198.18/15 (benchmarks), 192.0.0/24 (protocol assignments).
         IpAddr::V4(v4) => match v4.octets() {
             [100, second, ..] => second & 0xc0 == 64,
             [198, 18 | 19, ..] | [192, 0, 0, _] => true,
             _ => v4.is_private(),
         },
-        // The second range is the former one of sites.
+        // fec0::/10 is the deprecated site-local range.
         IpAddr::V6(v6) => v6.is_unique_local() || v6.segments()[0] & 0xffc0 == 0xfec0,
     };
     let is_nowhere = match address {

@@ -7,7 +7,7 @@ use crate::{Bucket, BucketName, Namespace, ObjectName, Provider};
 /// The namespace of the buckets that hold slices.
 const NAMESPACE: &str = "weir-slices";
 
-/// The numbers of slices of an object. Any `data` of them give the object.
+/// The numbers of data and parity slices of an object. Any `data` slices are enough to rebuild the object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Scheme {
     /// Slices with the object's own bytes; at least 1.
@@ -26,7 +26,7 @@ impl Scheme {
 /// Names the slices of one content in one scheme. Slices with different IDs are never combined.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SlicesId {
-    /// Tells one content of a name from all others.
+    /// Distinguishes this content from every other content of the object's name.
     pub content: u128,
     /// The scheme.
     pub scheme: Scheme,

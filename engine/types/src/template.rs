@@ -27,7 +27,7 @@ impl Template {
         self.pieces.iter().fold(1, |count, (_, range)| count.saturating_mul(range.count()))
     }
 
-    /// Whether it stands for this name.
+    /// Whether the template expands to this name.
     pub fn has(&self, name: &str) -> bool {
         fits(&self.pieces, &self.tail, name)
     }
@@ -61,11 +61,11 @@ impl Template {
     }
 }
 
-/// Whether `name` is made of these ranges, with the texts before them, and of what follows them.
+/// Whether `name` matches `pieces` (each a literal text and then a range), followed by `tail`.
 fn fits(pieces: &[(String, Range)], tail: &str, name: &str) -> bool {
     let Some(((before, range), rest)) = pieces.split_first() else { return name == tail };
     let Some(name) = name.strip_prefix(before.as_str()) else { return false };
-    // Digits may also follow the range.
+    // The text after the range may begin with digits too, so try every length of the number.
     let digits = name.bytes().take_while(u8::is_ascii_digit).count().min(20);
     (1..=digits).any(|len| {
         let (number, after) = name.split_at(len);

@@ -137,7 +137,8 @@ impl Run {
     }
 }
 
-/// Checking an image waits for locks and grace periods of the kernel about as long as it computes.
+/// The default number of parallel checks: two per CPU. A check spends about half of its time waiting for the kernel's
+/// locks and grace periods.
 fn jobs() -> usize {
     2 * std::thread::available_parallelism().map_or(1, usize::from)
 }

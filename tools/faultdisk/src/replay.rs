@@ -37,7 +37,7 @@ pub struct Survivor {
     pub len: u32,
 }
 
-/// Of the first `until` records, the index after the last one that a flush has made durable.
+/// The number of records that are durable after the first `until`: all up to and including the last flush.
 pub fn durable(log: &Log, until: u64) -> usize {
     let seen = &log.records()[..log.records().len().min(until as usize)];
     seen.iter().rposition(|r| r.kind == Kind::Flush).map_or(0, |i| i + 1)

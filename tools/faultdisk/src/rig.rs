@@ -131,8 +131,8 @@ pub struct Mounted {
 impl Mounted {
     /// Mounts `device` at the existing directory `at`.
     pub fn new(device: &Path, at: &Path, fs: Fs) -> Result<Self, RigError> {
-        // Its file may have changed. Another program that looks for a free loop device may have it open, and the
-        // kernel then keeps blocks of the image before.
+        // The device's backing file may have changed. If another program has the device open while it looks for a free
+        // one, the kernel keeps cached blocks of the previous image. Drop them.
         run(Command::new("blockdev").arg("--flushbufs").arg(device))?;
         mount(Some(device), at, Some(fs.name()), MsFlags::empty(), Some(fs.mount_options()))
             .map_err(RigError::io("mount", at))?;

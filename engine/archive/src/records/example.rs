@@ -26,7 +26,7 @@ enum Wire<'b> {
     Other,
 }
 
-/// Reads a number of 7 bits a byte.
+/// Reads a varint: an integer with 7 bits in each byte.
 fn varint(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0u64;
     for shift in (0..70).step_by(7) {
@@ -123,7 +123,7 @@ pub(super) fn values<'b>(of: List, mut list: &'b [u8], each: &mut dyn FnMut(Scal
     Some(())
 }
 
-/// Appends a number of 7 bits a byte.
+/// Appends a varint: an integer with 7 bits in each byte.
 pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -132,7 +132,7 @@ pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// The tag of a field with a length.
+/// The tag of a length-delimited field.
 fn tag(number: u8) -> u8 {
     number << 3 | 2
 }
@@ -157,12 +157,12 @@ pub(super) fn list_bytes(len: u64) -> u64 {
     framed(len)
 }
 
-/// Size of the record whose entries have this size together.
+/// Size of a record whose entries take `entries` bytes in total.
 pub(super) fn record_bytes(entries: u64) -> u64 {
     framed(entries)
 }
 
-/// Appends the beginning of a record whose entries have this size together.
+/// Appends the beginning of a record whose entries take `entries` bytes in total.
 pub(super) fn put_record_head(out: &mut Vec<u8>, entries: u64) {
     put_head(out, 1, entries);
 }

@@ -84,7 +84,7 @@ impl<'b> Field<'b> {
         read.ok_or_else(|| ArchiveError::Field(self.name.into()))
     }
 
-    /// The content of a file with this field. Several values stand in lines of their own.
+    /// The field as the content of a file. Multiple values are separated by newlines.
     pub fn text(&self) -> Result<Vec<u8>, ArchiveError> {
         let (mut text, mut first) = (Vec::new(), true);
         self.values(|value| {

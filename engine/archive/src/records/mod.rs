@@ -2,7 +2,7 @@
 //!
 //! | | frame of a record | the record |
 //! |---|---|---|
-//! | TFRecord | length, its checksum, the record, its checksum | `tf.train.Example`: names with bytes, floats or integers |
+//! | TFRecord | length, its checksum, the record, its checksum | `tf.train.Example`: named bytes, floats or integers |
 //! | MessagePack | none | a map |
 //!
 //! The field `__key__` names the sample. A member `d/1.left.jpg` of an archive becomes the field `left.jpg` of the
@@ -30,13 +30,13 @@ pub enum Records {
     MsgPack,
 }
 
-/// The checksum of TFRecord: crc32c, changed so that the checksum of data with checksums stays a good one.
+/// The masked crc32c of TFRecord. Masking keeps the checksum reliable for data that itself contains checksums.
 fn masked(crc32c: u32) -> u32 {
     crc32c.rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
-/// The name of a file with one field of a sample. Readers take all behind the first dot for the kind of a file, so the
-/// sample's own dots and the field's slashes are replaced.
+/// The name of the file that holds one field of a sample. Readers treat everything after the first dot as the
+/// extension. Dots in the sample's base name and slashes in the field's name are therefore replaced.
 pub fn file_name(sample: &str, field: &str) -> String {
     let (directory, base) = sample.split_at(sample.rfind('/').map_or(0, |slash| slash + 1));
     let (base, field) = (base.replace('.', "_"), field.replace('/', "."));

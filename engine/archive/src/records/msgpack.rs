@@ -4,7 +4,7 @@ use rmp::Marker;
 
 use super::Scalar;
 
-/// Maps and lists within each other. Training data is flat.
+/// Maximum nesting depth of maps and lists. Training data is flat.
 const DEPTH_MAX: usize = 32;
 
 /// The beginning of a value.
@@ -15,7 +15,7 @@ struct Token {
     head: u64,
     /// Bytes of the content.
     len: u64,
-    /// Values that follow and belong to this one.
+    /// Number of nested values that follow, if this value is a map or a list.
     inner: u64,
 }
 
@@ -57,20 +57,20 @@ fn token(bytes: &[u8]) -> Option<Result<Token, &'static str>> {
     Some(Ok(Token { marker, head, len, inner }))
 }
 
-/// Finds the end of a value. It goes on where it was when more bytes have come.
+/// Finds the end of a value. When more bytes arrive, the search resumes where it stopped.
 #[derive(Default)]
 pub(super) struct Walk {
-    /// Position behind the tokens that were read. It may be behind the last byte.
+    /// Offset after the tokens read so far. It may lie beyond the bytes that have arrived.
     at: u64,
-    /// Values that are left, in the value itself and in those around it.
+    /// For each open map or list, outermost first: the number of values still to be read.
     left: Vec<u64>,
 }
 
 impl Walk {
-    /// Looks for the end in `bytes`, which begin with the value. Returns its length. If the value goes on, returns the
-    /// least length that it can have.
+    /// Looks for the end of the value that starts `bytes`. The inner result is `Ok` with the value's length, or `Err`
+    /// with its minimum length if more bytes are needed.
     pub(super) fn end(&mut self, bytes: &[u8]) -> Result<Result<u64, u64>, &'static str> {
-        // All tokens were read once something was and nothing is left. Only content may still be missing.
+        // The loop ends after the first token if no map or list is open. Only content bytes can be missing then.
         while self.at == 0 || !self.left.is_empty() {
             let rest = usize::try_from(self.at).ok().and_then(|at| bytes.get(at..));
             let Some(token) = rest.and_then(token) else { return Ok(Err(self.at)) };
@@ -83,7 +83,7 @@ impl Walk {
                 self.left.push(inner);
                 continue;
             }
-            // The value may be the last of those around it.
+            // This value may complete the maps and lists that enclose it.
             while let Some(left) = self.left.last_mut() {
                 *left -= 1;
                 if *left > 0 {
@@ -129,7 +129,7 @@ pub(super) fn fields<'b>(record: &'b [u8], mut each: impl FnMut(&'b str, &'b [u8
     Some(())
 }
 
-/// Calls `each` with the value, or with all values of a list. `None` if it has something else than bytes and numbers.
+/// Calls `each` with the value, or with all values of a list. Returns `None` for values other than bytes and numbers.
 pub(super) fn values<'b>(mut value: &'b [u8], each: &mut dyn FnMut(Scalar<'b>)) -> Option<()> {
     let first = token(value)?.ok()?;
     if matches!(first.marker, Marker::FixArray(_) | Marker::Array16 | Marker::Array32) {

@@ -6,9 +6,9 @@ use super::field::key_of;
 use super::{Records, masked, msgpack};
 use crate::{ArchiveError, Entry, Index, Kind, crc32c};
 
-/// Length and checksum of the length before a TFRecord.
+/// Bytes before a TFRecord: its length, and the checksum of the length.
 const HEAD_BYTES: u64 = 12;
-/// The checksum behind it.
+/// Bytes of the checksum after a TFRecord.
 const SUM_BYTES: u64 = 4;
 
 /// A scan in progress.
@@ -25,11 +25,11 @@ pub struct Scanner {
 
 /// A complete record at the beginning of the pending bytes.
 struct Found {
-    /// Bytes before it.
+    /// Bytes of framing before the record.
     head: u64,
-    /// Its bytes.
+    /// Size of the record in bytes.
     size: u64,
-    /// Bytes behind it.
+    /// Bytes of framing after the record.
     tail: u64,
 }
 

@@ -15,7 +15,7 @@ pub struct Writer {
     form: Records,
     /// Checksum of the record so far.
     sum: Digest,
-    /// Contents that the current record still gets.
+    /// Number of fields that the current record still needs. A copied record counts as one field.
     left: usize,
 }
 
@@ -30,7 +30,8 @@ impl Writer {
         self.form
     }
 
-    /// Appends the beginning of a record that comes as it is: `size` bytes through [`Writer::content`].
+    /// Appends the beginning of a record that is copied unchanged. The caller then passes its `size` bytes to
+    /// [`Writer::content`].
     pub fn record(&mut self, out: &mut Vec<u8>, size: u64) {
         self.left = 1;
         if self.form == Records::TfRecord {
@@ -105,7 +106,7 @@ impl Writer {
         self.content(out.get(from..).unwrap_or_default());
     }
 
-    /// Counts bytes of the current record.
+    /// Adds bytes of the current record to its checksum. The caller writes the bytes themselves.
     pub fn content(&mut self, bytes: &[u8]) {
         if self.form == Records::TfRecord {
             self.sum.update(bytes);
@@ -129,7 +130,7 @@ fn put_bytes(out: &mut Vec<u8>, name: &str, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// A record in another format. `name` is that of its sample, which the record may lack.
+/// Converts a record to another format. `name` is the name of its sample, which the record itself may lack.
 pub fn convert(from: Records, record: &[u8], name: &str, to: Records) -> Result<Vec<u8>, ArchiveError> {
     let fields = fields(from, record)?;
     let has_key = fields.iter().any(|field| field.name == KEY);
@@ -155,7 +156,7 @@ pub fn convert(from: Records, record: &[u8], name: &str, to: Records) -> Result<
     Ok(out)
 }
 
-/// Appends a field as a feature. Integers become floats if they stand beside some.
+/// Appends a field as a feature. If the field has both integers and floats, the integers become floats.
 fn put_feature(out: &mut Vec<u8>, field: &Field<'_>) -> Result<(), ArchiveError> {
     let (mut bytes, mut integers, mut floats) = (0, 0, 0);
     field.values(|value| match value {
@@ -200,7 +201,7 @@ fn put_value(out: &mut Vec<u8>, field: &Field<'_>) -> Result<(), ArchiveError> {
     }
     field.values(|value| {
         let _ = match value {
-            // The name of a sample is text for all readers.
+            // Encode the sample's name as a string, so that all readers see text.
             Scalar::Bytes(bytes) if field.name == KEY => {
                 encode::write_str(out, &String::from_utf8_lossy(bytes)).map(drop)
             }

@@ -12,7 +12,8 @@ const CHECKSUM: Range<usize> = 148..156;
 const TYPE: usize = 156;
 const MAGIC: Range<usize> = 257..263;
 const PREFIX: Range<usize> = 345..500;
-/// Whether further blocks of an old GNU sparse map follow the header, and the same in those blocks.
+/// Offset of the flag that says that another block of an old GNU sparse map follows: in the header, and
+/// (`SPARSE_MORE_AGAIN`) in each block of the map.
 pub(super) const SPARSE_MORE: usize = 482;
 pub(super) const SPARSE_MORE_AGAIN: usize = 504;
 

@@ -24,7 +24,8 @@ pub struct Scanner {
     /// The content of a header that extends the next one.
     extension: Vec<u8>,
     next: Pax,
-    /// Checksum of the current member's content, while all of it has passed by.
+    /// Checksum of the current member's content so far. `None` if some content was skipped, or if the member is too
+    /// large for a checksum of its own.
     sum: Option<Digest>,
 }
 
@@ -32,11 +33,11 @@ pub struct Scanner {
 enum State {
     /// Reading a header block.
     Header,
-    /// Reading the content of an extending header of this type: the bytes that count, and then the filling.
+    /// Reading the content of an extension header of type `of`: `left` bytes of data, then the padding.
     Extension { of: u8, left: u64, filling: u64 },
     /// Reading further blocks of an old GNU sparse map. The member's content has `size` bytes.
     SparseMap { size: u64 },
-    /// Passing a member's content, then its filling.
+    /// Reading a member's content, then its padding.
     Content { left: u64, filling: u64 },
     /// After the block of zeros that ends the archive.
     End { at: u64 },
@@ -118,7 +119,7 @@ impl Scanner {
         match self.state {
             State::End { at } => Ok(at),
             State::Header if self.filled == 0 && self.first.is_none() => Ok(self.at),
-            // Some programs leave out the filling behind the last member.
+            // Some programs omit the padding after the last member.
             State::Content { left: 0, filling } => Ok(self.at + filling),
             State::Content { left, .. } => {
                 Err(ArchiveError::Truncated { end: self.at, expected: self.at + left })
@@ -252,7 +253,7 @@ impl Scanner {
         Ok(used + filled)
     }
 
-    /// Uses a complete extension.
+    /// Applies an extension header whose content is complete.
     fn extended(&mut self, of: u8, index: &mut Index) -> Result<(), ArchiveError> {
         let extension = std::mem::take(&mut self.extension);
         match of {
@@ -279,7 +280,7 @@ impl Scanner {
         Ok(())
     }
 
-    /// Refuses headers that go on for too long. Their content is kept in memory.
+    /// Fails if the headers of one member exceed the limit. The scanner keeps their content in memory.
     fn within_limit(&self) -> Result<(), ArchiveError> {
         let stated = match self.state {
             State::Extension { left, filling, .. } => left.saturating_add(filling),

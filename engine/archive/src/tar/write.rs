@@ -82,7 +82,7 @@ fn block(out: &mut Vec<u8>, of: u8, name: &[u8], size: u64, changed_s: u64, dial
         put(124, &[0x80, 0, 0, 0]);
         put(128, &size.to_be_bytes());
     } else {
-        // The PAX header has it.
+        // The PAX header has the real size.
         put(124, b"00000000000\0");
     }
     put(136, format!("{:011o}\0", changed_s.min(SIZE_MAX)).as_bytes());

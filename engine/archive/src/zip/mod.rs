@@ -14,9 +14,9 @@ const END_64_LOCATOR: u32 = 0x0706_4b50;
 const DESCRIPTOR: u32 = 0x0807_4b50;
 /// ID of the extra field with sizes and positions of 64 bits.
 const EXTRA_64: u16 = 1;
-/// Stands for a number of 32 bits that is in the extra field.
+/// The value of a 32-bit field whose real value is in the extra field.
 const IN_EXTRA: u32 = u32::MAX;
-/// The same for 16 bits.
+/// The value of a 16-bit field whose real value is in a 64-bit (zip64) record.
 const IN_EXTRA_16: u16 = u16::MAX;
 
 const STORED: u16 = 0;

@@ -13,7 +13,7 @@ const CENTRAL_BYTES: usize = 46;
 /// Flag of an encrypted member.
 const ENCRYPTED: u16 = 1;
 
-/// Reads little-endian numbers at positions that may be outside.
+/// Reads little-endian numbers. A position outside the bytes gives `None`.
 #[derive(Clone, Copy)]
 struct Fields<'b>(&'b [u8]);
 

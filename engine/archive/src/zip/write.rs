@@ -62,7 +62,7 @@ impl Writer {
         self.at += (out.len() - before) as u64;
     }
 
-    /// Counts bytes of the current member's content.
+    /// Adds bytes of the current member's content to its checksum. The caller writes the bytes themselves.
     pub fn content(&mut self, bytes: &[u8]) {
         if let Some(member) = &mut self.member {
             member.sum.update(bytes);

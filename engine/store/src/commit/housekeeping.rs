@@ -1,5 +1,5 @@
-//! Housekeeping: work that no request waits for. It runs one disk call at a time while the committer's owner
-//! has time.
+//! Housekeeping: work that no request waits for. It runs one disk call at a time, while the committer's thread has time
+//! to spare.
 
 use std::collections::VecDeque;
 
@@ -48,15 +48,14 @@ impl<D: Disk> Discarded<D> {
 }
 
 impl<D: Disk> Committer<D> {
-    /// Does housekeeping while `goes_on` returns `true`; it is called after every one or two disk calls.
-    /// Returns whether there is more to do.
+    /// Does housekeeping while `goes_on` returns `true`; `goes_on` is called after every one or two disk calls. Returns
+    /// whether there is more to do.
     ///
-    /// It removes abandoned work files and the directories of removed buckets. It keeps work files ready,
-    /// frees the memory of indexes, merges and builds the index of names, and searches for sidecars without an
-    /// object. It also asks the disk for its free space.
+    /// Housekeeping removes abandoned work files and the directories of removed buckets. It keeps work files ready,
+    /// frees the memory of indexes, merges and builds the index of names, and searches for sidecars without an object.
+    /// It also asks the disk for its free space.
     ///
-    /// The owner calls this when there is nothing to commit. Under constant load, the owner calls it from
-    /// time to time.
+    /// The committer's thread calls this when there is nothing to commit, and from time to time under constant load.
     pub async fn do_housekeeping(&mut self, mut goes_on: impl FnMut() -> bool) -> bool {
         if self.mountpath().poisoned().is_some() {
             return false;
@@ -105,7 +104,7 @@ impl<D: Disk> Committer<D> {
         true
     }
 
-    /// Asks the disk for its free space. The owner calls this on an idle disk too: removed files may free
+    /// Asks the disk for its free space. The committer's thread calls this on an idle disk too: removed files may free
     /// their space only later, and other programs may use the file system.
     pub async fn look_at_space(&self) {
         if let Ok(space) = self.volume.disk.space().await {

@@ -63,7 +63,7 @@ pub enum InjectedBug {
     RelaxedNotMarked,
     /// Relaxed changes do not leave their rows in the log of the index.
     RowsNotLogged,
-    /// After a power loss, batches behind the end of a journal segment stay there.
+    /// After a power loss, stale batches beyond the end of a journal segment are not erased.
     BatchesLeftBehind,
 }
 

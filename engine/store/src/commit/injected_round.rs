@@ -1,5 +1,5 @@
-//! A round with an injected bug. It runs the real steps, and interferes between them. So the steps themselves show the
-//! protocol alone.
+//! A round with an injected bug. It runs the real steps and interferes between them, which keeps test code out of the
+//! steps themselves.
 
 use super::step::{Action, Step};
 use super::{Bug, Changing, Committer};
@@ -46,7 +46,7 @@ impl<D: Disk> Committer<D> {
         self.conclude(steps, changing).await;
     }
 
-    /// The bugs before step 2.
+    /// Applies the bugs that take effect before step 2.
     async fn spoil_files(&self, bug: Bug, step: &mut Step<D::File>) -> Result<(), DiskError> {
         let Action::File { work, before, .. } = &mut step.action else { return Ok(()) };
         step.bytes_synced = matches!(bug, Bug::NoFileSync | Bug::SidecarNotSynced | Bug::SyncErrorIgnored);
@@ -60,7 +60,7 @@ impl<D: Disk> Committer<D> {
         Ok(())
     }
 
-    /// The bugs before step 4: they remove what the old state needs.
+    /// Applies the bugs that take effect before step 4: they remove files that the old state still needs.
     async fn remove_early(&mut self, bug: Bug, step: &mut Step<D::File>) -> Result<(), DiskError> {
         let removed = match bug {
             Bug::UploadRemovedFirst if let Some(dir) = step.done_upload.take() => {

@@ -5,7 +5,7 @@
 //! |---|---|---|---|
 //! | 1 | each change planned against the acknowledged state, else the disk | - | old state |
 //! | 2 | one write to the journal for the group | - | old state, or the new one if the whole batch reached the disk |
-//! | 3 | the journal synced, if one of the group is durable | the new state | new state, which recovery finds in the journal |
+//! | 3 | the journal synced, if one of the group is durable | the new state | new state, found in the journal |
 //! | 4 | changes added to the acknowledged state: visible | | new state |
 //! | 5 | answer | | new state |
 
@@ -33,7 +33,8 @@ const RECORD_OWN_BYTES_MAX: usize = 512;
 /// Memory that a name takes until write-back, in addition to its name, record and content. In bytes.
 const UNFILED_OVERHEAD_BYTES: usize = 512;
 
-/// Ticks for which larger objects avoid a journal that has made a change wait: about ten seconds.
+/// After a change had to wait for room in the journal, larger objects bypass the journal for this many ticks: about ten
+/// seconds.
 const LAG_TICKS: usize = 20;
 
 /// A change on its way through the journal.
@@ -73,8 +74,8 @@ struct Before {
 }
 
 impl<D: Disk> Committer<D> {
-    /// Whether a change goes through the journal. A relaxed change does only if the journal has its name: files of
-    /// such names may not be durable yet, and to make them durable takes longer.
+    /// Whether a change goes through the journal. A relaxed change does so only if the journal already has an entry for
+    /// its name. That name's file may not be durable yet, and syncing it would take longer than a journal entry.
     pub(super) fn is_journaled(&self, change: &Change<D::File>) -> bool {
         let Some(journal) = &self.journal else { return false };
         let is_live = |bucket: &Bucket, name: &ObjectName| {
@@ -266,8 +267,8 @@ impl<D: Disk> Committer<D> {
         };
         let mut plan = planned?;
         if let Some(all) = combined.filter(|all| all.targets.is_some()) {
-            // The owner orders the changes of all targets. An ID of this node could be smaller than that of the
-            // object that is removed, and recovery would keep the object.
+            // Use the commit ID from the name's owner, which orders the changes on all targets. An ID of this node
+            // could be smaller than the removed object's, and recovery would then keep the object.
             plan.commit = all.commit;
         }
         Ok(plan)
@@ -360,8 +361,8 @@ impl<D: Disk> Committer<D> {
         Ok(plan)
     }
 
-    /// The state of a name before a change. An earlier change of the group decides, else the acknowledged
-    /// state, else the disk. For `sure`, see [`present`](Self::present).
+    /// The state of a name before a change. It comes from an earlier change of the group if there is one, else from the
+    /// acknowledged changes, else from the disk. For `sure`, see [`present`](Self::present).
     async fn before(
         &self,
         plan: &Planned<D::File>,

@@ -16,10 +16,10 @@ use crate::list::facts;
 use crate::sorted::{self, Build, ChangeLog, Changed, ChangedRow, Merging, ReadError};
 use crate::{Change, CommitId, Disk, DiskError, DiskErrorKind, Request, StoreError};
 
-/// How often the committer begins to build the whole index anew before one build is complete. Each time, a file
-/// of the index was damaged, or the disk was full.
+/// Maximum number of attempts to rebuild the whole index without completing it. An attempt fails if a file of the index
+/// is damaged, or if the disk is full.
 const REBUILDS_MAX: u32 = 8;
-/// Free part of a disk (1/32) from which on a lost index is built anew.
+/// A lost index is rebuilt only if more than this fraction of the disk (1/32) is free.
 const FREE_SHARE_MIN: u64 = 32;
 type Task = LocalBoxFuture<'static, Result<(), DiskError>>;
 
@@ -27,7 +27,7 @@ type Task = LocalBoxFuture<'static, Result<(), DiskError>>;
 pub(super) struct Upkeep<D: Disk> {
     /// Writes the table in memory to a run.
     flush: Option<Task>,
-    /// The changes that must be in runs before the full segment of the journal is emptied.
+    /// The number of changes that must be in runs before the full segment of the journal may be emptied.
     needed: Option<u64>,
     merging: Option<Merging<D>>,
     build: Option<Build<D>>,
@@ -70,13 +70,14 @@ async fn poll_once(task: &mut Option<Task>) -> Option<Result<(), DiskError>> {
 }
 
 impl<D: Disk> Committer<D> {
-    /// Removes the index from the disk and from memory. The next start builds a new one, if nothing else does.
+    /// Removes the index from the disk and from memory. Unless housekeeping rebuilds the index, the next startup does.
     pub(super) async fn drop_names(&mut self) -> Result<(), StoreError> {
         // No task may write another manifest after this.
         self.upkeep = Upkeep { rebuilds: self.upkeep.rebuilds, ..Upkeep::default() };
         let removed = sorted::discard(&self.volume.disk).await;
         if let Err(error) = &removed {
-            // The next start must not trust these files. It does not if the journal stays as it is.
+            // The next startup must not trust the remaining files. Refusing all further changes keeps the journal as it
+            // is, which ensures that.
             self.mountpath().fail(error.to_string());
         }
         self.mountpath().names.stop();
@@ -114,8 +115,8 @@ impl<D: Disk> Committer<D> {
         true
     }
 
-    /// Marks the buckets of relaxed changes, before such a change can reach the disk. After a power loss, the
-    /// journal may lack some of these changes.
+    /// Marks these buckets in the manifest as having relaxed changes, before such a change can reach the disk. After a
+    /// power loss, the journal may lack some of these changes.
     pub(super) async fn mark_relaxed(&mut self, buckets: impl Iterator<Item = &Bucket>) {
         let index = &self.volume.mountpath.names;
         let is_new = |any, bucket| index.mark_relaxed(bucket) | any;
@@ -143,7 +144,8 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Makes room in the journal for the names of these changes. Relaxed changes may take none of it.
+    /// Makes room in the journal for the names of these changes. Relaxed changes are counted too, although they may not
+    /// use the room.
     pub(super) async fn make_room_for_names(
         &mut self,
         requests: &[Request<D::File>],
@@ -157,8 +159,8 @@ impl<D: Disk> Committer<D> {
         self.make_room(requests.iter().map(|request| bytes(request.change.key())).sum()).await
     }
 
-    /// Step 2, and in parallel: appends the names of durable changes to the journal. The rows of relaxed changes go
-    /// to the log of the index first.
+    /// Runs step 2, and in parallel appends the names of durable changes to the journal. Before that, it appends the
+    /// rows of relaxed changes to the log of the index.
     pub(super) async fn sync_files_and_log(&mut self, steps: &mut [Step<D::File>]) {
         let is_named = |step: &&Step<D::File>| {
             step.error.is_none() && step.changes_names() && !matches!(step.listed, Listed::Same)
@@ -211,7 +213,8 @@ impl<D: Disk> Committer<D> {
         Some((self.mountpath().names.key_of(bucket, name.as_ref()?)?, row))
     }
 
-    /// Handles a failed change that may have taken effect, or may not survive.
+    /// Updates the indexes after a failed change whose outcome is unknown: it may have taken effect, and may not
+    /// survive a crash.
     pub(super) async fn doubt(&mut self, (bucket, name): &(Bucket, Option<ObjectName>)) {
         self.mountpath().index.forget(bucket);
         let found = match (self.mountpath().poisoned(), name) {
@@ -232,8 +235,8 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Whether the full segment of the journal may be emptied: all its names are in runs. Otherwise begins to
-    /// write a run.
+    /// Whether all names of the journal's full segment are in runs, so that the segment may be emptied. If not, starts
+    /// writing a run.
     pub(super) async fn has_flushed_names(&mut self) -> bool {
         let index = &self.volume.mountpath.names;
         let needed = *self.upkeep.needed.get_or_insert_with(|| index.changes());
@@ -253,7 +256,8 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Continues to write the table in memory. Begins to if the table is too large.
+    /// Advances the flush of the in-memory table to a run, and starts a flush if the table is too large. If there are
+    /// far too many runs, it does a step of a merge first.
     pub(super) async fn poll_flush(&mut self) {
         if self.mountpath().names.has_many_runs() {
             match self.merge_some().await {
@@ -293,13 +297,14 @@ impl<D: Disk> Committer<D> {
         Ok(())
     }
 
-    /// Whether work on the index waits for the disk. No change has to wait for it.
+    /// Whether a background task of the index (a flush, or the end of a merge or build) waits for the disk. Changes
+    /// need not wait for these tasks.
     pub fn is_saving_names(&self) -> bool {
         self.upkeep.flush.is_some() || self.upkeep.ending.is_some()
     }
 
-    /// Waits until such work ends; there may be more housekeeping then. Without such work, it waits forever. The
-    /// future can be dropped at any time.
+    /// Waits until one background task of the index ends; there may be more housekeeping then. If no task runs, it
+    /// waits forever. The future can be dropped at any time.
     pub async fn save_names(&mut self) {
         let tasks = [&mut self.upkeep.flush, &mut self.upkeep.ending];
         let mut tasks =

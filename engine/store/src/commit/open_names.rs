@@ -1,4 +1,4 @@
-//! Opens the index of names at a start ([`crate::sorted`]).
+//! Opens the index of names at startup ([`crate::sorted`]).
 
 use std::collections::HashSet;
 
@@ -11,7 +11,7 @@ use crate::list::facts;
 use crate::sorted::{self, Changed, ChangedRow, InJournal, Loaded, NO_OBJECT};
 use crate::{Access, Disk, DiskErrorKind, StoreError, Volume};
 
-/// Names of the journal whose files are opened in parallel at a start.
+/// Number of files that are opened in parallel at startup, for names in the journal.
 const OPENS: usize = 32;
 
 /// The names and buckets that the journal mentions at a start.
@@ -52,7 +52,8 @@ impl Mentioned {
 }
 
 impl<D: Disk> Committer<D> {
-    /// Opens the index at a start. Names that the journal mentions get new rows by their files. `ends_journal`: the journal will be emptied, so the index must have all its names.
+    /// Opens the index at startup. The rows of names in the journal are read again from their files. `ends_journal`
+    /// means that the journal will be emptied, so the index must first hold all of the journal's names.
     pub(super) async fn open_names(
         &mut self,
         mentioned: Mentioned,
@@ -91,7 +92,7 @@ impl<D: Disk> Committer<D> {
             } else if *is_new {
                 sorted::publish(&disk, &mountpath.names, boot).await?;
             }
-            // The journal has all other names.
+            // Only the names in `unknown` need a row in the log: the journal has all the others.
             found.retain(|(key, _)| !ends_journal && unknown.contains(key));
             Ok::<_, StoreError>(found)
         };
@@ -106,7 +107,8 @@ impl<D: Disk> Committer<D> {
         Ok(())
     }
 
-    /// Appends rows to the log that it did not tell. The next start would trust its earlier rows.
+    /// Appends to the log the rows that had to be read from the files. Otherwise the next startup would trust the log's
+    /// earlier rows for these names.
     async fn log_found(&mut self, found: Vec<(Key, Option<Vec<u8>>)>) {
         let row = |((bucket, name), facts): &(Key, Option<Vec<u8>>)| {
             let row = facts.clone().map_or(ChangedRow::Removed, ChangedRow::Facts);
@@ -114,12 +116,12 @@ impl<D: Disk> Committer<D> {
         };
         let rows: Vec<Changed> = found.iter().filter_map(row).collect();
         self.log_rows(&rows).await;
-        // Every start looks at the files of the last append, so the last append is a short one.
+        // Every startup checks the files of all rows in the log's last append, so end with an append of one row.
         self.log_rows(rows.get(..1).unwrap_or_default()).await;
     }
 }
 
-/// The facts of a name, as a walk over the files would find them. `None`: there is no file.
+/// The encoded listing metadata (facts) of a name, as a walk over the files would find it. `None`: there is no file.
 pub(super) async fn row_on_disk<D: Disk>(
     volume: &Volume<D>,
     (bucket, name): &Key,
@@ -127,7 +129,7 @@ pub(super) async fn row_on_disk<D: Disk>(
     let dirs = crate::layout::BucketDirs::of(bucket)?;
     let located = match volume.locate(&dirs, name, Access::Buffered).await {
         Err(StoreError::Record { .. }) => return Ok(Some(NO_OBJECT.to_vec())),
-        // Somebody put a symbolic link there, or changed the rights. A read of the name reports that.
+        // The path is a symbolic link, or its permissions were changed. A read of the name reports the error.
         Err(StoreError::Disk(e)) if e.kind == DiskErrorKind::Refused => return Ok(Some(NO_OBJECT.to_vec())),
         found => found?.located,
     };

@@ -48,7 +48,8 @@ impl<D: Disk> Committer<D> {
         for Last { key, commit, same_boot: is_complete, segment, record_bytes, state } in names {
             let (state, commit) = (state?, Some(commit));
             in_full += usize::from(journal.is_full(segment));
-            // The name gets its row when it is written back. Until then, listings find it here.
+            // The name gets its row when it is written back. Until then, listings find it among the acknowledged
+            // changes.
             mentioned.pass_over(&key);
             let content = if let PendingWriteBack::Put { content, .. } = &state { content.len() } else { 0 };
             let bytes = waiting_bytes(&key.1, record_bytes + content);
@@ -65,7 +66,8 @@ impl<D: Disk> Committer<D> {
         Ok(all)
     }
 
-    /// Makes the changes durable that the previous process may not have finished. Readers see them from now on.
+    /// Syncs the changes of the previous process's last round, which that process may not have finished. They must be
+    /// durable, because readers are about to see them.
     async fn end_last_round(&mut self, entries: &[Found]) -> Result<(), StoreError> {
         for Found { kind, bucket, name, .. } in entries {
             match (kind, name) {
@@ -79,7 +81,7 @@ impl<D: Disk> Committer<D> {
                         .for_each(|dir| above.add_if_there(dir));
                     self.sync_dirs(above).await?;
                 }
-                // The journal has these changes.
+                // Puts and deletes need no sync: the journal holds them.
                 _ => {}
             }
         }
@@ -116,7 +118,7 @@ impl<D: Disk> Committer<D> {
         if !mentioned.is_empty() {
             earlier.sync_files(&disk, epoch).await?;
         }
-        // The index needs the journal. Once the journal is empty, the index must have all its names.
+        // The index cannot be kept without a journal. Before the journal is emptied, the index must have all its names.
         if bytes > 0 && self.mountpath().options().keeps_names {
             self.open_names(mentioned, true).await?;
         } else {

@@ -70,8 +70,8 @@ impl<D: Disk> Committer<D> {
         late(self) && self.write_back_some(max).await && late(self)
     }
 
-    /// The owner calls this about every half second. Names that already waited at the last tick become due
-    /// for [`write_back_due`](Self::file_late). Returns whether the journal still needs further ticks.
+    /// The committer's thread calls this about every half second. Names that already waited at the last tick become due
+    /// for [`write_back_due`](Self::write_back_due). Returns whether the journal still needs further ticks.
     pub async fn tick(&mut self) -> bool {
         let Some(journal) = &mut self.journal else { return false };
         journal.tick();
@@ -132,8 +132,8 @@ impl<D: Disk> Committer<D> {
         let _ = self.note_emptied(ended);
     }
 
-    /// Begins to empty the full segment once its names are in the index. Waits for that if the segment has no
-    /// other reason to stay.
+    /// If all changes of the full segment are written back, waits until their names are in the index's runs. Then
+    /// begins to empty the segment.
     pub(super) async fn flush_for_emptying(&mut self) {
         if self.journal.as_ref().is_some_and(|j| j.is_written_back()) {
             let changes = self.mountpath().names.changes();
@@ -209,8 +209,8 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Writes back a state to the path where the disk has the name, unless the object there has a greater
-    /// commit ID. `is_complete`: a file with the same one has all its bytes, though they may not be durable.
+    /// Writes back a state to the path where the disk has the name, unless the object there has a greater commit ID.
+    /// `is_complete` means that a file with the same commit ID has all its bytes, though they may not be durable.
     pub(super) async fn file_located(
         &mut self,
         key: &Key,
@@ -253,8 +253,9 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Writes the same bytes and the same record to a file. A failed write of the kernel may have dropped them from
-    /// its caches, and a sync by this process would not tell. It costs far less than a new file.
+    /// Rewrites the content and record of an existing file in place. After a failed write the kernel may have dropped
+    /// them from its caches, and a sync by this process would not report that. Rewriting costs far less than a new
+    /// file.
     async fn write_again(&self, path: &DiskPath, record: &Record, content: &[u8]) -> Result<(), StoreError> {
         let bytes = self.mountpath().encode(record)?;
         let file = self.volume.disk.reopen(path, false).await?;

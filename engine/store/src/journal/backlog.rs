@@ -15,7 +15,7 @@ pub(crate) type Key = (Bucket, ObjectName);
 /// The files that the disk has for a name that waits for write-back.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum OnDisk {
-    /// Neither under its plain nor under its escaped path.
+    /// The name has no file, under either its plain or its escaped path.
     Absent,
     /// A file at this path, perhaps with a sidecar.
     At {
@@ -24,9 +24,9 @@ pub(crate) enum OnDisk {
         /// The file's sidecar in `%ck`, which is removed with it.
         beside: Option<DiskPath>,
     },
-    /// Nobody has looked since the start.
+    /// The change comes from the previous process's journal, and the disk has not been checked for the name yet.
     Unknown {
-        /// The commit of the waiting change. A file with a greater one stays. `None`: any file is older.
+        /// The commit ID of the waiting change. Write-back keeps a file with a greater ID. `None`: any file is older.
         commit: Option<CommitId>,
         /// Whether a file with the same commit has all its bytes, though they may not be durable.
         is_complete: bool,
@@ -46,14 +46,14 @@ struct Waiting {
 #[derive(Default)]
 pub(crate) struct Backlog {
     names: HashMap<Arc<Key>, Waiting>,
-    /// In the order of the places. An entry counts only if its name still has this place.
+    /// The queue, ordered by position. An entry is stale unless its name still has that position.
     line: VecDeque<(u64, Arc<Key>)>,
     /// Names that did not fit on the disk. Their places come before those of the queue.
     stuck: Vec<(u64, Arc<Key>)>,
     entered: u64,
     bytes: usize,
-    /// Memory that the changes of an earlier process took at the start. Until they are written back, the waiting
-    /// names may take as much.
+    /// Memory that the previous process's changes took at startup. If that exceeds the usual limit, it is the limit
+    /// until write-back has brought the memory below the usual one.
     bytes_at_start: usize,
 }
 
@@ -89,7 +89,7 @@ impl Backlog {
         self.bytes > JOURNAL_UNFILED_BYTES_MAX.max(self.bytes_at_start)
     }
 
-    /// Lets the waiting names take as much memory as they do at this moment.
+    /// Raises the memory limit to the present use. See `bytes_at_start`.
     pub(super) fn allow_present(&mut self) {
         self.bytes_at_start = self.bytes;
     }

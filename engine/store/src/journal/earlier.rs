@@ -27,7 +27,7 @@ pub(super) struct Left<F> {
     pub(super) bytes: u64,
     /// The number of its use. `None`: it has no valid header.
     pub(super) number: Option<u64>,
-    /// Whether the host still runs since this use began.
+    /// Whether this use of the segment began during the host's current boot.
     pub(super) same_boot: bool,
     /// The byte after the last valid batch.
     pub(super) end: u64,
@@ -94,7 +94,7 @@ async fn read_segment<D: Disk>(
                     within += length;
                     (left.batches, left.end) = (place.number, left.end + length as u64);
                 }
-                // The window cuts this batch, so the next window begins here.
+                // This batch extends beyond the window, so the next window begins at the batch.
                 Read::Longer if within > 0 => break,
                 Read::End if within == window.len() && within > 0 => break,
                 Read::Longer | Read::End => return Ok((entries, last_batch)),

@@ -52,7 +52,7 @@ pub(crate) struct Found {
     pub(crate) name: Option<ObjectName>,
     pub(crate) record: Vec<u8>,
     pub(crate) content: Vec<u8>,
-    /// Whether the host still runs since the entry was written. Then a file of this commit is complete.
+    /// Whether the entry was written during the host's current boot. If so, a file with this commit ID is complete.
     pub(crate) same_boot: bool,
     /// Which of the two segments has it.
     pub(crate) segment: usize,
@@ -84,7 +84,7 @@ pub(super) fn header(segment: u64, boot: BootId, out: &mut [u8]) {
     put(out, 36, &sum.to_le_bytes());
 }
 
-/// The boot in a header block. `None` if an earlier version wrote it.
+/// The boot ID in a header block. `None` if an earlier version of Weir wrote the block.
 pub(super) fn read_boot(bytes: &[u8]) -> Option<BootId> {
     let sum = u32::from_le_bytes(array(bytes, 36)?);
     (crc32c(bytes.get(..36)?) == sum).then_some(())?;

@@ -33,8 +33,8 @@ impl<D: Disk> Journal<D> {
                     uses += 1;
                     write_header(&disk, &file, number, boot).await?;
                 }
-                // The process may have died before it synced the header or the last batch. Later batches need the
-                // header, and readers see the changes from now on.
+                // The previous process may have died before it synced the header or the last batch. Later batches
+                // depend on the header, and readers are about to see the changes.
                 (_, true) => disk.sync_data(&file).await?,
                 (_, false) if bugs.left_behind => {}
                 (_, false) => write_zeros(&disk, &file, end, bytes).await?,
@@ -75,7 +75,7 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Has the older segment emptied after the first `names` names of the backlog are written back.
+    /// Schedules the older segment to be emptied once the first `names` names of the backlog are written back.
     pub(crate) fn begin_write_back(&mut self, names: usize) {
         if let Other::Full { until } = &mut self.other {
             *until = names as u64;

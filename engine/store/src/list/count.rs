@@ -11,7 +11,7 @@ use crate::{Disk, DiskErrorKind, PendingWriteBack, RecordError, StoreError, Volu
 
 /// Rows that are copied from each table in memory at a time.
 const MEMORY_ROWS: usize = 8192;
-/// Names of one page, where a count needs a listing.
+/// Page size in names, when a count must fall back to a listing.
 const PAGE_NAMES: usize = 10_000;
 
 /// The names to count, in byte order.
@@ -65,7 +65,7 @@ impl Sizes {
     }
 }
 
-/// A count, and the name after which it must go on. `None`: the count is complete.
+/// A count, and the name after which counting must continue. The name is `None` if the count is complete.
 pub type Counted = (Sizes, Option<String>);
 
 /// The first fields of a row's facts. They borrow from the row, so that nothing is copied.
@@ -136,12 +136,12 @@ impl<D: Disk> Volume<D> {
         query: &CountQuery,
         counts: impl Fn(&str, u8) -> bool,
     ) -> Result<Counted, StoreError> {
-        // Read these names before the index. Then a name whose write-back happens in between is found here or
-        // there.
+        // Read the waiting names before the index. A name that is written back in between is then found in at least one
+        // of the two.
         let waiting = self.mountpath.acknowledged().of_bucket(bucket);
         match self.count_by_names(bucket, query, &waiting, &counts).await {
             Err(ReadError::Disk(error)) if error.kind != DiskErrorKind::Io => return Err(error.into()),
-            // The objects' files may be readable nevertheless.
+            // The index is unreadable, but the objects' files may be intact. Fall back to a listing.
             Err(_) => self.mountpath.names.note_damage(),
             Ok(Some(counted)) => return Ok(counted),
             Ok(None) => {}
@@ -149,7 +149,7 @@ impl<D: Disk> Volume<D> {
         self.count_by_pages(bucket, query, &counts).await
     }
 
-    /// `None`: the index of names cannot answer.
+    /// Counts from the index of names. `None` if the index cannot answer.
     async fn count_by_names(
         &self,
         bucket: &Bucket,

@@ -8,9 +8,11 @@ use super::{ListQuery, Page, Waiting, from, step};
 use crate::sorted::{Merge, NO_OBJECT, ReadError, View, key_from};
 use crate::{Disk, DiskErrorKind, StoreError, Volume};
 
-/// Rows that are copied from each table in memory at first. Each further view of the same page takes more.
+/// Rows that a page first copies from each in-memory table. If the page needs more, each further copy is four times as
+/// large.
 const MEMORY_ROWS: usize = 256;
-/// Rows that are read before the next common prefix is chosen. A few rows more than a small directory has.
+/// Rows that a listing with a delimiter reads at a time, before it skips to the next common prefix. That is a few more
+/// rows than a small directory has.
 const ROWS_PER_PREFIX: usize = 32;
 
 /// Rows in order, and the name at which the search for more rows continues. `None`: there are no more.
@@ -29,7 +31,7 @@ impl<D: Disk> Volume<D> {
     ) -> Result<Option<Page>, StoreError> {
         match self.try_page_by_names(bucket, query, waiting).await {
             Err(ReadError::Disk(error)) if error.kind != DiskErrorKind::Io => Err(error.into()),
-            // The objects' files may be readable nevertheless.
+            // The index is unreadable, but the objects' files may be intact. Fall back to a walk.
             Err(_) => {
                 self.mountpath.names.note_damage();
                 Ok(None)

@@ -56,7 +56,7 @@ impl ListedObject {
     }
 }
 
-/// Encodes the part of a record that rows hold.
+/// Encodes the *facts* of an object: the part of its record that listings show.
 pub(crate) fn facts(record: &Record) -> Vec<u8> {
     let facts = Facts {
         size: record.size,
@@ -87,7 +87,7 @@ pub struct Rows {
 pub struct Row<'r> {
     /// The object's name.
     pub name: &'r str,
-    /// The place of the object. The code that fills the rows defines the meaning of the number.
+    /// A number that says where the object is stored. The code that fills the rows defines its meaning.
     pub place: u16,
     facts: &'r [u8],
 }

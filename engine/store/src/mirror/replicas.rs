@@ -35,7 +35,7 @@ impl<H> Copies<'_, H> {
         }
     }
 
-    /// A new object, for targets that store the same bytes.
+    /// The change that other targets must make for a PUT: store the same bytes, with this record.
     pub(super) fn replica_of<'p, F>(
         &self,
         prepared: &'p Prepared<F>,
@@ -62,7 +62,7 @@ impl<H> Copies<'_, H> {
         Some((Replicate::Put(prepared), record))
     }
 
-    /// The same object with other metadata.
+    /// The change that other targets must make for new custom metadata.
     pub(super) fn replica_with<F>(
         &self,
         present: &Record,
@@ -78,7 +78,7 @@ impl<H> Copies<'_, H> {
         Ok(Some((Replicate::SetCustom(present.commit), record)))
     }
 
-    /// The absence of the object.
+    /// The change that other targets must make for a removal.
     pub(super) fn no_replica<F>(&self, combined: CombinedChange) -> Replica<'static, F> {
         self.targets?;
         Some((Replicate::Remove, Record { commit: combined.commit, ..Record::default() }))

@@ -22,7 +22,7 @@ pub struct SimDisk {
 
 /// Marks files whose reads must be aligned, as with O_DIRECT.
 const DIRECT: u64 = 1 << 63;
-/// Their alignment in bytes.
+/// The alignment of direct reads, in bytes.
 const ALIGN: u64 = 4096;
 
 impl Default for SimDisk {

@@ -13,7 +13,7 @@ const BLOCK_BYTES: usize = 16 << 10;
 /// Lengths before the bytes of a row: the part of the key that it shares with the row before, the rest of its
 /// key, and its facts, 16 bits each.
 const ROW_HEAD_BYTES: usize = 6;
-/// The length of the facts of a removed name.
+/// The value of the facts' length field that marks a removed name.
 const REMOVED: u16 = u16::MAX;
 const SUM_BYTES: usize = 4;
 

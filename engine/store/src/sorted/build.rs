@@ -1,7 +1,7 @@
 //! Builds the rows of a bucket from its files, in steps, while the bucket is in use.
 //!
-//! The walk may read a name before or after a change. The committer notes every change in the table in memory,
-//! and rows that the walk found go to the oldest runs. So the change counts in both cases.
+//! The walk may read a name before or after a change. The committer notes every change in the in-memory table, and the
+//! walk's rows go to the oldest runs. In both cases the change therefore takes precedence.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ pub(crate) struct Build<D: Disk> {
     id: u32,
     /// The directory of escaped names.
     named: DiskPath,
-    /// Each inside the previous one.
+    /// The open directories, each inside the previous one.
     open: Vec<Level<D::Dir>>,
     rows: Vec<(Vec<u8>, Vec<u8>)>,
     bytes: usize,
@@ -129,7 +129,7 @@ impl<D: Disk> Build<D> {
     async fn begin_run(&mut self) -> Result<(), StoreError> {
         let mut rows = std::mem::take(&mut self.rows);
         self.bytes = 0;
-        // A directory that changes while it is read may show a name twice. The row with more facts stays.
+        // A directory that changes while it is read may show a name twice. Keep one row, and prefer one that has facts.
         rows.sort_unstable_by(|a, b| b.cmp(a));
         rows.dedup_by(|a, b| a.0 == b.0);
         rows.reverse();
@@ -149,8 +149,8 @@ impl<D: Disk> Build<D> {
         Ok(())
     }
 
-    /// Makes the rows count. An earlier process may have left names that are not durable yet, so this syncs the
-    /// whole file system first.
+    /// Marks the bucket's rows as complete, in a new manifest. An earlier process may have left names that are not
+    /// durable yet, so this syncs the whole file system first.
     pub(crate) async fn end(self, disk: D, mountpath: Arc<Mountpath<D::File>>) -> Result<(), DiskError> {
         disk.sync_all().await?;
         if mountpath.names.complete(&self.bucket, self.id) {

@@ -16,9 +16,9 @@ use crate::{Access, Buffer as _, Disk, DiskError, DiskErrorKind};
 const ROW_HEAD_BYTES: usize = 4;
 /// Length and checksum of the rows that were appended together.
 const BATCH_HEAD_BYTES: usize = 8;
-/// The length of the facts of a removed name.
+/// The value of the facts' length field that marks a removed name.
 const REMOVED: u16 = u16::MAX;
-/// The same for a name whose file must be asked.
+/// The value of the facts' length field that marks a name whose row must be read from its file.
 const UNKNOWN: u16 = u16::MAX - 1;
 
 /// The row that a name gets.
@@ -26,9 +26,9 @@ const UNKNOWN: u16 = u16::MAX - 1;
 pub(crate) enum ChangedRow {
     /// These facts.
     Facts(Vec<u8>),
-    /// None: the name is removed.
+    /// No row: the name is removed.
     Removed,
-    /// Nobody knows whether the change took effect, so its file decides.
+    /// The change may or may not have taken effect, so the row must be read from the name's file.
     Unknown,
 }
 
@@ -67,7 +67,7 @@ pub(crate) async fn append<D: Disk>(
 async fn create<D: Disk>(disk: &D, number: u64) -> Result<D::File, DiskError> {
     let path = log_path(number);
     match disk.create(&path, false).await {
-        // An index that was given up left it.
+        // The file is left over from an index that was dropped.
         Err(e) if e.kind == DiskErrorKind::AlreadyExists => {
             disk.unlink(&path).await?;
             disk.create(&path, false).await

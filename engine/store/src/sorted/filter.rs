@@ -1,7 +1,7 @@
-//! A filter over the keys of a run. It tells without the disk that the run does not have a key.
+//! A filter over the keys of a run. It shows without a disk read that the run does not have a key.
 //!
-//! It is a Bloom filter in blocks of 32 bytes: a key sets one bit in each word of one block, so a question
-//! touches one cache line. About 1 % of absent keys seem to be present.
+//! It is a Bloom filter in blocks of 32 bytes: a key sets one bit in each word of one block, so a lookup touches one
+//! cache line. About 1 % of absent keys are false positives.
 
 use crc_fast::CrcAlgorithm::Crc64Nvme;
 
@@ -28,7 +28,7 @@ pub(super) fn hash(key: &[u8]) -> u64 {
 pub(super) struct Filter(Vec<[u32; WORDS]>);
 
 impl Filter {
-    /// A filter for up to `keys` keys, with at most `bytes_max` bytes. With less memory it errs more often.
+    /// A filter for up to `keys` keys, with at most `bytes_max` bytes. Less memory means more false positives.
     pub(super) fn new(keys: u64, bytes_max: usize) -> Self {
         let wanted = usize::try_from(keys.saturating_mul(KEY_BITS) / 8).unwrap_or(usize::MAX);
         let bytes = wanted.max(BLOCK_BYTES).min(bytes_max);
@@ -105,7 +105,7 @@ mod tests {
         assert!(small.may_have(hash(b"a")) && small.bytes() == 96);
     }
 
-    /// Filters on disks depend on it.
+    /// Filters that are stored on disks depend on this hash.
     #[test]
     fn the_hash_stays_the_same() {
         assert_eq!(hash(b"123456789"), 0xabb9_b4b6_a59f_0eb1);

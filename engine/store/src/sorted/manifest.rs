@@ -1,8 +1,8 @@
-//! The manifest: it names the runs that count and the buckets whose rows they have.
+//! The manifest: it names the valid runs, and the buckets whose rows they hold.
 //!
-//! Each manifest is a new file with the next number; the greatest valid number counts. Several may be on their
-//! way to the disk at a time, and each is true at any moment from its begin on. Files that an earlier manifest
-//! needs are removed only after a later one is durable.
+//! Each manifest is a new file with the next number; the valid file with the greatest number is the current one.
+//! Several manifests may be written at a time, and each is correct from the moment its write begins. Files that an
+//! earlier manifest needs are removed only after a later one is durable.
 
 use std::collections::HashMap;
 
@@ -30,7 +30,7 @@ const LOG: &str = "changed-";
 struct Manifest {
     /// The boot in which the marked relaxed changes were made.
     boot: [u8; 16],
-    /// The greatest numbers that were used.
+    /// The greatest bucket number used so far. `last_run` is the greatest run number.
     last_bucket: u32,
     last_run: u64,
     /// The numbers of the runs, newest first.
@@ -38,8 +38,8 @@ struct Manifest {
     buckets: Vec<Entry>,
 }
 
-/// Follows the manifest. Versions without a log of changes do not read it. They must not trust the rows of buckets
-/// with relaxed changes, so for them the manifest has no valid boot ID.
+/// The second part of a manifest file. Older versions of Weir, which have no log of changes, do not read it. They must
+/// not trust the rows of buckets with relaxed changes, so only this part has the real boot ID.
 #[derive(Serialize, Deserialize)]
 struct LogPart {
     boot: [u8; 16],
@@ -47,7 +47,7 @@ struct LogPart {
     first_log: u64,
 }
 
-/// The boot ID for versions without a log of changes.
+/// The boot ID in the first part of a manifest, which older versions read. It matches no real boot.
 const NO_BOOT: [u8; 16] = [0; 16];
 
 #[derive(Serialize, Deserialize)]
@@ -61,11 +61,11 @@ struct Entry {
 /// How the journal mentions a bucket at a start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum InJournal {
-    /// It does not mention the bucket.
+    /// The journal does not mention the bucket.
     Nothing,
-    /// It has changes of names.
+    /// The journal has changes of names in the bucket.
     Names,
-    /// It has the removal of the bucket.
+    /// The journal has the removal of the bucket.
     Removal,
 }
 
@@ -74,7 +74,7 @@ pub(crate) enum InJournal {
 pub(super) struct Numbers {
     last: u64,
     durable: u64,
-    /// Runs that no manifest after the given one names.
+    /// Replaced runs, as pairs: the number of the last manifest that may name the run, and the run's number.
     retired: Vec<(u64, u64)>,
     /// Earlier manifests that are complete.
     old: Vec<u64>,
@@ -149,7 +149,7 @@ impl<F> State<F> {
     }
 }
 
-/// A manifest of a version without a log of changes has no second part.
+/// Decodes a manifest. Older versions without a log of changes wrote no second part.
 fn decode(bytes: &[u8]) -> Option<(Manifest, Option<LogPart>)> {
     let (head, body) = bytes.split_at_checked(HEAD_BYTES)?;
     let sum = head.strip_prefix(&MAGIC)?;
@@ -228,7 +228,7 @@ async fn files<D: Disk>(disk: &D) -> Result<Vec<String>, DiskError> {
 /// The result of [`load`].
 #[derive(Default)]
 pub(crate) struct Loaded {
-    /// Names whose rows the log does not tell.
+    /// Names whose rows the log leaves uncertain. The caller must read these rows from the files.
     pub(crate) unknown: Vec<(Bucket, ObjectName)>,
     /// Whether the disk has no manifest.
     pub(crate) is_new: bool,
@@ -239,7 +239,7 @@ struct Opened<F> {
     number: u64,
     manifest: Manifest,
     runs: Vec<Run<F>>,
-    /// Whether the host still runs since then.
+    /// Whether the manifest was written during the host's current boot.
     same_boot: bool,
     first_log: u64,
     /// The logs that are needed, with their numbers. `None`: the manifest has none, or the host was restarted.
@@ -266,10 +266,10 @@ pub(crate) async fn load<D: Disk>(
     let (mut found, mut loaded) = (None, Loaded::default());
     for number in &manifests {
         match read(disk, *number).await {
-            // It was being written when the process died, so nothing depends on it.
+            // The process died while it wrote this manifest, so nothing depends on it.
             Ok(None) => continue,
             Ok(Some((manifest, log))) => found = open(disk, *number, manifest, log, &logs, boot).await,
-            // A newer state may be in there, so no earlier manifest counts.
+            // The unreadable manifest may hold a newer state, so no earlier manifest can be trusted.
             Err(_) => {}
         }
         break;
@@ -286,7 +286,7 @@ pub(crate) async fn load<D: Disk>(
         let (mut used, mut changed) = (Vec::new(), Vec::new());
         let known = match found {
             None => {
-                // Have a manifest written, even if there is no bucket yet.
+                // Count a change, so that a manifest is written even if there is no bucket yet.
                 state.changes += 1;
                 loaded.is_new = true;
                 None
@@ -319,7 +319,7 @@ pub(crate) async fn load<D: Disk>(
 }
 
 impl<F> State<F> {
-    /// Sets rows from the log. Returns the names whose files must be asked.
+    /// Sets rows from the log. Returns the names whose rows must be read from their files.
     fn take_changed(&mut self, changed: impl Iterator<Item = Changed>) -> Vec<(Bucket, ObjectName)> {
         let relaxed = self.buckets.iter().filter(|(_, rows)| rows.relaxed);
         let buckets: HashMap<u32, Bucket> = relaxed.map(|(bucket, rows)| (rows.id, bucket.clone())).collect();
@@ -341,7 +341,8 @@ impl<F> State<F> {
         unknown
     }
 
-    /// Decides which rows count. `known` has the manifest's buckets, and whether the host still runs since then.
+    /// Decides for each bucket whether its rows are complete or must be rebuilt. `known` says whether the manifest was
+    /// written during the current boot, and has the manifest's buckets.
     fn take_buckets(
         &mut self,
         buckets: &[Bucket],
@@ -355,7 +356,7 @@ impl<F> State<F> {
                 (_, InJournal::Removal) | (None, _) => false,
                 // The bucket is newer than the manifest, so the journal has all its names.
                 (Some((_, None)), InJournal::Names) => true,
-                // Nobody knows where this bucket comes from.
+                // Neither the manifest nor the journal knows this bucket, so its rows must be built.
                 (Some((_, None)), InJournal::Nothing) => false,
                 (Some((same_boot, Some(entry))), _) if entry.complete && (same_boot || !entry.relaxed) => {
                     let rows = BucketRows { id: entry.id, complete: true, relaxed: entry.relaxed };
@@ -425,8 +426,8 @@ mod tests {
 
     use super::*;
 
-    /// Versions without a log of changes read the manifest, and take it for that of another boot. Then they build the
-    /// rows of buckets with relaxed changes anew.
+    /// Older versions without a log of changes must take the manifest for one of another boot. They then rebuild the
+    /// rows of buckets with relaxed changes.
     #[test]
     fn earlier_versions_distrust_relaxed_buckets() {
         let index = NameIndex::<()>::default();

@@ -204,7 +204,8 @@ fn footer(rows: u64, kept: &[u8]) -> Vec<u8> {
 pub(crate) struct RunWriter<D: Disk> {
     disk: D,
     file: D::File,
-    /// Set if writes bypass the page cache. Blocks begin anywhere, so their readers need another descriptor.
+    /// The file's path, if writes bypass the page cache. Blocks are not aligned, so readers must open the file again
+    /// without direct I/O.
     direct: Option<DiskPath>,
     number: u64,
     rows: u64,
@@ -217,8 +218,7 @@ pub(crate) struct RunWriter<D: Disk> {
 }
 
 impl<D: Disk> RunWriter<D> {
-    /// Creates the file at `path`. A file of this name is the rest of an attempt before a crash. `filter` has
-    /// room for all rows.
+    /// Creates the file at `path`, and replaces any file that a crash left there. `filter` must have room for all rows.
     pub(super) async fn create(
         disk: &D,
         path: &DiskPath,

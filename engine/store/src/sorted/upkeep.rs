@@ -59,7 +59,8 @@ pub(crate) struct Merging<D: Disk> {
     writer: RunWriter<D>,
     runs: Vec<Arc<Run<D::File>>>,
     used: HashSet<u32>,
-    /// `None`: an older run may have the name, so removed names must be kept.
+    /// The buckets for which the merge must keep the rows of removed names, because an older run may have the name.
+    /// `None`: it must keep them for all buckets.
     keep_removed: Option<HashSet<u32>>,
 }
 
@@ -71,7 +72,7 @@ impl<D: Disk> Merging<D> {
         let mut merge = Merge::new(disk, Vec::new(), &chosen.runs);
         merge.seek(b"").await?;
         let number = index.take_run_number();
-        // Past the page cache: a merge may write gigabytes, and a later sync would have to wait for them.
+        // Bypass the page cache: a merge may write gigabytes, and a later sync would have to wait for them.
         let filter = index.new_filter(chosen.runs.iter().map(|run| run.rows).sum(), &chosen.runs);
         let writer = RunWriter::create(disk, &run_path(number), number, filter, true).await?;
         let keep_removed = chosen.has_oldest.then_some(chosen.incomplete);

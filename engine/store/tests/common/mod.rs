@@ -23,7 +23,7 @@ pub struct Node {
     pub mountpath: Arc<Mountpath<F>>,
     pub committer: Committer<Faulty>,
     pub now_ns: u64,
-    /// The number of names that recovery wrote back from the journal.
+    /// The number of names that recovery found in the journal.
     pub refiled: usize,
 }
 
@@ -142,7 +142,7 @@ impl Node {
         self.execute(vec![change]).remove(0)
     }
 
-    /// Does the work of the committer's owner between batches, after the i-th one.
+    /// Does the background work of the committer's thread between batches, after the i-th batch.
     pub fn pass_time(&mut self, i: usize) {
         match i % 4 {
             1 => drop(block_on(self.committer.write_back_some(2))),

@@ -24,7 +24,7 @@ pub type Key = (String, String);
 /// The allowed states of a name.
 #[derive(Clone, Debug, Default)]
 pub struct Allowed {
-    /// While the host lives.
+    /// The allowed states as long as the host has not lost power.
     pub live: BTreeSet<State>,
     /// After a power loss.
     pub power: BTreeSet<State>,

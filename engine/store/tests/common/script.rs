@@ -49,7 +49,7 @@ pub fn script() -> Vec<Vec<Op>> {
         vec![Delete("c", "w", Relaxed)],
         vec![Put("c", "w/v", 61, Relaxed)],
         vec![Put("c", "w", 62, Durable)],
-        // The same in the opposite order.
+        // The reverse: an escaped name is removed, relaxed, and then stored under its plain path.
         vec![Delete("c", "w/v", Relaxed)],
         vec![Delete("c", "w", Relaxed)],
         vec![Put("c", "w", 63, Durable)],

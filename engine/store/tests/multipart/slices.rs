@@ -1,4 +1,4 @@
-//! Objects that are made of other things than a client's bytes: slices, stubs, and tars that share blocks.
+//! Tests of objects that are not written from a client's bytes: slices, stubs, and tars that share blocks.
 
 use weir_archive::{Format, tar};
 use weir_store::sim::{Crash, block_on};
@@ -32,7 +32,7 @@ fn any_slices_give_the_object_if_they_are_enough() {
     }
 }
 
-/// Stored slices must stay readable, whatever becomes of the library.
+/// Stored slices must stay readable even if the erasure coding library changes.
 #[test]
 fn parity_is_that_of_the_format() {
     let double = |a: u8| a << 1 ^ if a >= 128 { 0x1d } else { 0 };

@@ -1,4 +1,4 @@
-//! Limits of users, their keys, and what is counted for them.
+//! Limits of users, access keys, quotas, request rates and the audit log.
 
 /// Users of one cluster.
 pub const USERS_MAX: usize = 10_000;
@@ -17,20 +17,21 @@ pub const RULES_MAX: usize = 32;
 /// Buckets and prefixes in these rules together, as text in bytes. A redirect carries the rules of the user and of the
 /// key in its URL, and [`super::REQUEST_LINE_BYTES_MAX`] must hold them beside the longest object name.
 pub const RULES_BYTES_MAX: usize = 1 << 10;
-/// Days that a key is kept after its end, so that its user can see why it is refused.
+/// Days that a key is kept after it expires, so that its user can see why it is refused.
 pub const ENDED_KEY_DAYS: u64 = 30;
 /// Withdrawn tokens that the cluster remembers until each has expired.
 pub const WITHDRAWN_TOKENS_MAX: usize = 10_000;
-/// Sealed copies of the key that encrypts the secrets of users' keys: one for each key that opens it.
+/// Encrypted copies (seals) of the key that encrypts users' secrets. There is one copy for each key that can decrypt
+/// it.
 pub const SEALS_MAX: usize = 16;
-/// Buckets with a quota. Every node tells the leader of each of them once a second.
+/// Buckets with a quota. Every node reports its usage of each such bucket to the leader once a second.
 pub const QUOTAS_MAX: usize = 1000;
-/// Users with a limited request rate. The same holds for them.
+/// Users with a limited request rate. Every node reports on each such user to the leader once a second.
 pub const RATES_MAX: usize = 1000;
 /// Lines that wait to be written to the audit log of a node. Beyond that, lines are left out and counted.
 pub const AUDIT_QUEUE_MAX: usize = 4096;
 /// Longest detail of a line, such as the names of a request to delete many objects, in bytes.
 pub const AUDIT_DETAIL_BYTES_MAX: usize = 16 << 10;
-/// Refusals of unknown callers that are written down in one second. Otherwise a stranger could push all other lines out
-/// of the log.
+/// Refused requests of unknown callers that the audit log records in one second. Without the limit, such a caller could
+/// push all other lines out of the log.
 pub const AUDIT_STRANGERS_MAX: u64 = 20;

@@ -4,10 +4,11 @@
 pub const ETLS_MAX: usize = 64;
 /// Stages of one pipeline.
 pub const ETL_STAGES_MAX: usize = 16;
-/// The message that defines a transformer, in bytes. It is in the replicated state, and has a Python class.
+/// The message that defines a transformer, in bytes. It is part of the replicated state, and may contain a Python
+/// class.
 pub const ETL_MESSAGE_BYTES_MAX: usize = 4 << 20;
-/// Seconds that a node waits for another one to transform an object. Every transformer has a limit of its own, of
-/// at most an hour, and the object may wait for a free worker before.
+/// Seconds that a node waits for another node to transform an object. Each transformer has its own timeout of at most
+/// an hour, and the object may first have to wait for a free worker.
 pub const ETL_ANSWER_SECONDS_MAX: u64 = 4 * 3600;
 /// Arguments of one request for a transformer, in bytes.
 pub const ETL_ARGS_BYTES_MAX: usize = 4 << 10;
@@ -29,5 +30,5 @@ pub const ETL_PROCESSES_MAX: u64 = 1024;
 pub const ETL_ERRORS_KEPT_MAX: usize = 128;
 /// Jobs whose failed objects a target remembers for one transformer. The oldest go first.
 pub const ETL_ERROR_LISTS_MAX: usize = 32;
-/// Milliseconds that a transformer may finish an object whose client has gone. Then its worker is stopped.
+/// Milliseconds that a transformer gets to finish an object whose client has disconnected. Then its worker is stopped.
 pub const ETL_LINGER_MILLIS: u64 = 1000;

@@ -13,7 +13,7 @@ pub const EVICTIONS_MAX: usize = 32_768;
 pub const CAPACITY_LOOK_SECONDS_MIN: u64 = 1;
 /// Entries that a promote job reads of one directory, and subdirectories that may wait to be read.
 pub const PROMOTE_ENTRIES_MAX: usize = 100_000;
-/// Directories that a node's configuration may open to promote jobs.
+/// Directories from which a node's configuration may allow promote jobs to read.
 pub const PROMOTE_DIRS_MAX: usize = 64;
 /// Names that one template of a job may expand to.
 pub const TEMPLATE_NAMES_MAX: u64 = 10_000_000;
@@ -21,7 +21,7 @@ pub const TEMPLATE_NAMES_MAX: u64 = 10_000_000;
 /// Objects that a target downloads at a time for one prefetch. More of them would take the connections to the
 /// origin from clients ([`super::ORIGIN_STREAMS_MAX`]).
 pub const PREFETCH_TOGETHER_MAX: usize = 32;
-/// Names of a shared listing that wait for the slowest target of a job, in bytes. Then the listing pauses.
+/// Bytes of names that a job's shared listing buffers for the slowest target. At this limit the listing pauses.
 pub const LISTING_BYTES_MAX: usize = 4 << 20;
 /// Seconds that a job retries a request while the origin cannot be reached or is overloaded.
 pub const ORIGIN_PATIENCE_SECONDS_MAX: u64 = 120;
@@ -37,5 +37,6 @@ pub const DOWNLOAD_TRIES_MAX: u32 = 10;
 pub const DOWNLOAD_TASKS_KEPT_MAX: usize = 1000;
 /// Smallest object that is cut into slices, in bytes. The files of smaller slices cost more than they save.
 pub const SLICED_BYTES_MIN: u64 = 256 << 10;
-/// Longest name of such an object, in bytes. The names of its slices and the records of its stubs need the rest.
+/// Longest name of an object that is cut into slices, in bytes. It leaves room for the slices' ID, both in the names of
+/// slices and in the records of stubs.
 pub const SLICED_NAME_BYTES_MAX: usize = 896;

@@ -13,9 +13,10 @@ pub const ORIGIN_CALLS_MAX: usize = 4096;
 /// Smallest object that is read with several requests at a time, in bytes. Below it, further connections cost more
 /// time than they save.
 pub const ORIGIN_RANGES_FROM_BYTES: u64 = 64 << 20;
-/// Bytes that each of these requests asks for. They wait in memory until the bytes before them have arrived.
+/// Bytes that each of these parallel range requests asks for. A range waits in memory until the bytes before it have
+/// arrived.
 pub const ORIGIN_RANGE_BYTES: u64 = 4 << 20;
-/// Such requests of one node, for all objects together: at most 48 MiB wait in memory.
+/// Parallel range requests of one node, for all objects together: at most 48 MiB wait in memory.
 pub const ORIGIN_RANGES_MAX: usize = 12;
 /// Times that a broken stream from an origin is resumed where it broke.
 pub const ORIGIN_RESUMES_MAX: u32 = 3;
@@ -30,10 +31,11 @@ pub const ORIGIN_HEAD_SECONDS_MAX: u64 = 30;
 /// Seconds that an origin may send no byte of a body, while there is room for it, before the stream counts as
 /// broken.
 pub const ORIGIN_STALL_SECONDS_MAX: u64 = 20;
-/// Seconds after a write without an answer in which the node keeps no copy of its object: the origin may still
-/// carry the write out. S3 clients wait as long for an answer.
+/// Seconds for which the node does not cache an object after the origin left a write of it unanswered. The origin may
+/// still carry the write out. S3 clients wait as long for an answer.
 pub const ORIGIN_DOUBT_SECONDS: u64 = 60;
-/// Names in that state. Beyond it, no object is kept until all of them are over.
+/// Names with an unanswered write that a node tracks. With too many, the node caches no object at all for
+/// [`ORIGIN_DOUBT_SECONDS`].
 pub const ORIGIN_DOUBTS_MAX: usize = 16 << 10;
 /// Largest body that is sent to an origin in one request, in bytes. A larger object is sent in parts.
 pub const ORIGIN_PUT_BYTES_MAX: u64 = 64 << 20;

@@ -3,8 +3,8 @@
 /// Seconds that a TLS handshake may take, the wait for its first byte included. A connection that needs longer
 /// is closed.
 pub const HANDSHAKE_SECONDS_MAX: u64 = 10;
-/// Handshakes that one shard has in progress. Each holds about 20 KiB. One more ends the oldest, because
-/// honest clients need a few milliseconds only.
+/// Handshakes that one shard has in progress. Each holds about 20 KiB. At the limit, a new handshake closes the oldest
+/// one, because honest clients need only a few milliseconds.
 pub const HANDSHAKES_MAX: usize = 2_000;
 /// Memory of an encrypted connection in addition to that of a plain one, in bytes: received records, records
 /// that its socket has not taken yet, and rustls's state.
@@ -26,7 +26,8 @@ pub const KEY_ID_CHARS_MAX: usize = 256;
 pub const TOKENS_REMEMBERED_MAX: usize = 4096;
 /// Seconds between two regular fetches of an issuer's keys.
 pub const ISSUER_FETCH_SECONDS: u64 = 15 * 60;
-/// Seconds between two fetches because a token names an unknown key. Any client can cause them.
+/// Minimum seconds since the last fetch before a token with an unknown key causes another. Any client can send such
+/// tokens.
 pub const ISSUER_WISH_SECONDS: u64 = 30;
 /// Seconds for which the keys of an issuer that does not answer stay valid.
 pub const ISSUER_KEYS_SECONDS: u64 = 3600;
