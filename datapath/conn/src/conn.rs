@@ -9,7 +9,8 @@ use weir_types::limits;
 
 use crate::tls::Tls;
 
-/// Sends of more bytes than this take turns. So a small answer waits for at most one of them.
+/// A send of more bytes than this waits for its turn in the reactor. So a small answer waits for at most one
+/// large send.
 pub const BULK_BYTES_MIN: usize = 64 << 10;
 
 /// Bytes to receive at a time when they are thrown away.
@@ -70,7 +71,7 @@ impl Conn {
         self.tls.is_some()
     }
 
-    /// Whether the connection must end after the present answer, because its key is worn out.
+    /// Whether the connection must end after the present answer, because its TLS key is close to its limit of records.
     pub fn is_worn_out(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_worn_out())
     }
@@ -272,7 +273,8 @@ impl Conn {
         }
     }
 
-    /// Sends a head and its body without copying them first. Copies what the socket does not take at once.
+    /// Sends a head and its body without copying them first. Copies only the bytes that the socket does not
+    /// accept at once.
     pub async fn send_two(&self, head: &[u8], body: &[u8]) -> Result<(), ConnError> {
         let sent = self.send_now(head, body, false)?;
         if sent < head.len() + body.len() {
@@ -302,7 +304,7 @@ impl Conn {
         mut range: std::ops::Range<usize>,
     ) -> Result<bool, ConnError> {
         if self.is_encrypted() {
-            // Encrypting makes the copy that the kernel saves.
+            // Encryption copies the bytes anyway, so a send without copying would save nothing.
             return self.send(buf, range).await.map(|_| false);
         }
         let within = Duration::from_secs(limits::STALL_SECONDS_MAX);

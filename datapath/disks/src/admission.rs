@@ -14,14 +14,14 @@ use weir_store::{Change, CombinedChange, FlightError, Outcome, Request, StoreErr
 
 use crate::set::{DiskId, DiskSet, Disks};
 
-/// The published views and disks, and the node's lease. They are set later than this is created, because the
-/// disks start before the control core. Clones share them.
+/// The published views and disks, and the node's lease. [`Admission::heed`] supplies them after construction,
+/// because the disks start before the control core. Clones share them.
 #[derive(Clone, Default)]
 pub struct Admission {
     heeded: Arc<OnceLock<Heeded>>,
     /// Whether clients' changes are refused until [`Admission::heed`] was called.
     waits: bool,
-    /// The disk whose committer asks.
+    /// The disk whose committer uses these checks.
     disk: Option<DiskId>,
 }
 
@@ -38,13 +38,14 @@ impl Admission {
         Self { waits: true, ..Self::default() }
     }
 
-    /// Checks changes against these from now on. Only the first call counts.
+    /// Supplies the views, the lease and the disks against which changes are checked. Only the first call has
+    /// an effect.
     pub fn heed(&self, views: Arc<ArcSwap<ClusterView>>, lease: Lease, disks: Disks) {
         // A second call would bring the same values.
         let _ = self.heeded.set(Heeded { views, lease, disks });
     }
 
-    /// The same checks for the committer of one disk.
+    /// Returns a clone that checks changes for the committer of `disk`.
     pub fn of(&self, disk: DiskId) -> Self {
         Self { disk: Some(disk), ..self.clone() }
     }
@@ -68,7 +69,7 @@ impl Admission {
         let batch = keep_with_copies(&view, self.keep_placed(&disks.load(), plan, batch));
         version(view.smap.version);
         let refusal = |Request { change, combined, .. }: &Request<F>| match is_clients(change) {
-            // The target that owns the name has checked this.
+            // The target that owns the name has already checked its lease and its ownership.
             _ if is_ordered(combined) => refusal(&view, change),
             true if !has_lease => Some(StoreError::NoLease),
             true if !is_owners(&view, change) => Some(StoreError::NotOwner),
@@ -80,7 +81,7 @@ impl Admission {
         admitted(batch, refusal)
     }
 
-    /// Returns the requests whose names belong to this disk. The others get their changes back.
+    /// Returns the requests whose names belong to this disk. Gives the other changes back to their senders.
     fn keep_placed<F>(&self, set: &DiskSet, plan: Option<u64>, batch: Vec<Request<F>>) -> Vec<Request<F>> {
         let Some(disk) = self.disk else { return batch };
         let is_placed = |request: &Request<F>| is_planned(plan, request) && is_placed(set, disk, request);
@@ -95,13 +96,14 @@ impl Admission {
     }
 }
 
-/// Whether the targets that make a combined change must still make it. `plan` is the current one for replicas.
+/// Whether the targets of a combined change were chosen under `plan`, the current replica plan. Also true for
+/// a change that involves no other targets.
 fn is_planned<F>(plan: Option<u64>, Request { combined, .. }: &Request<F>) -> bool {
     let targets = combined.and_then(|combined| combined.targets);
     targets.is_none_or(|targets| Some(targets.plan) == plan)
 }
 
-/// Whether another target owns the name, and has this one make the change too.
+/// Whether another target owns the name and has sent this change for the replica on this target.
 fn is_ordered(combined: &Option<CombinedChange>) -> bool {
     combined.and_then(|combined| combined.targets).is_some_and(|targets| targets.given.is_some())
 }
@@ -109,7 +111,7 @@ fn is_ordered(combined: &Option<CombinedChange>) -> bool {
 /// Returns a change to its sender: the name does not belong to this disk.
 fn give_back<F>(Request { change, reply, .. }: Request<F>) -> Option<Request<F>> {
     match change {
-        // Its followers read on from the origin by themselves. Nobody waits for the copy that is not kept.
+        // The readers of the download continue directly from the origin. None of them needs the discarded copy.
         Change::Put(put) if put.flight.is_some() => {
             drop(put);
             reply(Err(StoreError::Flight(FlightError::Abandoned)));
@@ -227,8 +229,8 @@ fn is_taken_back<F>(view: &ClusterView, change: &Change<F>) -> bool {
     taken_by.is_some_and(|version| is_owners(view, change) || view.owners_changed_since(version))
 }
 
-/// Why the change must not create anything in its bucket. Cached copies of remote objects are allowed: their
-/// flights end by themselves when the bucket's data is removed.
+/// The error for a change that the state of its bucket forbids, if any. Cached copies of remote objects are
+/// allowed: their flights end by themselves when the bucket's data is removed.
 fn refusal<F>(view: &ClusterView, change: &Change<F>) -> Option<StoreError> {
     let bucket = change.key().0;
     let makes = match change {

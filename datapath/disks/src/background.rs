@@ -85,7 +85,7 @@ impl WalkerPort {
         let digest = hrw::object_digest(bucket, name.as_str());
         if let Some(mended) = self.moves.repairs.begin(digest, self.moves.out_of_sync()) {
             let (moves, bucket, name) = (self.moves.clone(), bucket.clone(), name.clone());
-            // If the job is dropped before it runs, it releases its place.
+            // If the job is dropped before it runs, it releases its reservation in `repairs`.
             let job: Work = Box::new(move |volumes| Box::pin(mended.run(volumes, moves, bucket, name)));
             if self.jobs.send(job).is_err() {
                 tracing::debug!("the walker has too much under way to mend an object");
@@ -111,8 +111,8 @@ impl WalkerPort {
         self.run(move |volumes| repair::pass(volumes, moves, bucket, thorough, watch)).await
     }
 
-    /// Brings the replicas of an object in line with this target's, which must own the name. `at` is another
-    /// target that may have the object, although it should not. Returns the number of bytes sent.
+    /// Brings the replicas of an object in sync with the object on this target, which must own the name. `at`
+    /// is another target that may have the object, although it should not. Returns the number of bytes sent.
     pub async fn sync_replicas(
         &self,
         bucket: &Bucket,

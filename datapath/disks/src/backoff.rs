@@ -22,7 +22,7 @@ const LOOK: Duration = Duration::from_millis(100);
 pub struct Skipped {
     names: Cell<u64>,
     first: RefCell<Option<String>>,
-    /// Whether a retry may succeed for some of them.
+    /// Whether a retry may succeed for some of the skipped names.
     again: Cell<bool>,
 }
 
@@ -44,7 +44,7 @@ impl Skipped {
         self.names.get() == 0
     }
 
-    /// Whether a retry may succeed for some of them. A damaged object always fails again.
+    /// Whether a retry may succeed for some of the skipped names. A damaged object always fails again.
     pub fn may_go_well(&self) -> bool {
         self.again.get()
     }

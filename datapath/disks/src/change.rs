@@ -50,7 +50,7 @@ impl Home {
         Some(Self { has_moved: set.settled, set, at, volume })
     }
 
-    /// Moves the object, and the upload that `what` may name, to the disk of the name. Returns that disk.
+    /// Moves the object, and the upload if `what` names one, to the disk that the name belongs to. Returns that disk.
     pub async fn reached(
         volumes: &Volumes,
         moves: &NameLocks,
@@ -79,9 +79,9 @@ impl Home {
     }
 }
 
-/// Carries out a change of a name. The bytes of the change are on the disk of `home`. If the name belongs to
-/// another disk meanwhile, they are copied there. `arrival` is set if another target owns the name, and has this
-/// one make the change too.
+/// Carries out a change of a name. The bytes of the change are on the disk of `home`. If the name has moved
+/// to another disk meanwhile, the bytes are copied there. `arrival` is set if another target owns the name
+/// and has sent this change for the replica on this target.
 pub async fn change(
     volumes: &Volumes,
     moves: &NameLocks,
@@ -129,7 +129,7 @@ pub async fn change(
                 return Err(absent(moves, &home.set, named.bucket, named.name, named.digest).into());
             }
             done => {
-                // Only the owner of an object counts it, and not the targets with its replicas.
+                // Only the owner counts an object towards the quota. The targets that hold its replicas do not.
                 if let (Ok(outcome), None) = (&done, arrival) {
                     usage::note(moves, named.bucket, outcome);
                 }

@@ -273,12 +273,12 @@ struct Clock {
     tick: Option<Instant>,
 }
 
-/// Half of the age that a change in the journal may have. So a change that one tick finds is due at the next.
+/// Half of the maximum age of a change in the journal. So a change that one tick finds is due at the next tick.
 const TICK: Duration = Duration::from_millis(limits::JOURNAL_AGE_MILLIS_MAX / 2);
 const IDLE: Duration = Duration::from_millis(limits::JOURNAL_IDLE_MILLIS);
 /// Interval between checks of the disk's free space while nothing changes.
 const SPACE_LOOK: Duration = Duration::from_secs(limits::SPACE_LOOK_SECONDS);
-/// Names that are written back between two looks at the queue, while it is empty.
+/// Number of names that the committer writes back before it checks its empty queue again.
 const FILED_PER_TURN: usize = 2;
 
 impl Clock {
@@ -309,9 +309,9 @@ struct Chores {
 /// Longest step of housekeeping while no change waits. It is long enough that the sleep after it costs
 /// little.
 const CHORES_STEP: Duration = Duration::from_millis(10);
-/// Longest step that waiting changes are delayed by, and how long housekeeping waits at most while changes
-/// arrive without a gap.
+/// Longest step of housekeeping while changes are waiting.
 const CHORES_OWED: Duration = Duration::from_millis(1);
+/// Longest time for which a continuous stream of changes may postpone housekeeping.
 const CHORES_STARVE_MAX: Duration = Duration::from_millis(50);
 
 impl Chores {
@@ -319,8 +319,8 @@ impl Chores {
         Self { next: Some(now), last: now }
     }
 
-    /// Call after each batch, because it may have left work. Returns whether a step is overdue because
-    /// changes leave no gap.
+    /// Call after each batch, because a batch may create housekeeping work. Returns whether a step is overdue
+    /// because changes have arrived without a pause.
     fn after_batch(&mut self, now: Instant) -> bool {
         let next = self.resume(now);
         now >= next && now.saturating_duration_since(self.last) >= CHORES_STARVE_MAX

@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub struct HealthBounds {
     /// Number of files to read, and number of files to write.
     pub files: usize,
-    /// Number of failures from which on the disk counts as failed.
+    /// The disk counts as failed once this many operations have failed.
     pub errors: usize,
 }
 

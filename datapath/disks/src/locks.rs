@@ -27,9 +27,9 @@ pub struct NameLocks {
     /// Repairs of copies in progress.
     pub repairs: Repairs,
     out_of_sync: OutOfSync,
-    /// The queue of copies that are made after the answer.
+    /// The queue of delayed copies, which are made after the PUT was answered.
     pub later: DelayedCopies,
-    /// The state of changes that several targets make.
+    /// The state for replicating changes between targets.
     pub replicas: ReplicaState,
 }
 
@@ -37,7 +37,7 @@ pub struct NameLocks {
 pub struct NameGuard<'m> {
     moves: &'m NameLocks,
     name: u64,
-    /// Set while this turn waits in the queue.
+    /// Set while this guard still waits for the lock.
     called: Option<oneshot::Receiver<()>>,
 }
 
@@ -60,8 +60,8 @@ impl NameLocks {
         self.turn(hrw::mix(!digest)).await
     }
 
-    /// Uses these published views: they say how many copies a bucket's objects have. Until this call, every
-    /// object has one.
+    /// Supplies the published views, which say how many copies a bucket's objects have. Until this call,
+    /// every object has one copy.
     pub fn heed(&self, views: Arc<ArcSwap<ClusterView>>) {
         // A second call would bring the same views.
         let _ = self.views.set(views);
@@ -83,7 +83,7 @@ impl NameLocks {
         views.load().bmd.get(bucket).map_or(1, |info| info.props.copies())
     }
 
-    /// The same number, and whether other targets must have the object too.
+    /// Returns [`NameLocks::copies`], and whether the bucket also keeps replicas on other targets.
     pub fn spread(&self, bucket: &Bucket) -> (usize, bool) {
         let Some(views) = self.views.get() else { return (1, false) };
         let view = views.load();
@@ -96,8 +96,8 @@ impl NameLocks {
         Some(self.views.get()?.load().smap.version)
     }
 
-    /// Reserves a place in the queue for delayed copies, if the bucket allows delayed copies and the queue
-    /// has room. An object that another target hands over gets its copies at once: it had them there.
+    /// Reserves a place in the queue for delayed copies, if the bucket allows delayed copies and the queue has room. An
+    /// object that moves here from another target gets its copies at once, because it already had copies there.
     pub fn room_after(&self, put: &Put<RingFile>, copies: usize) -> Option<QueueSlot> {
         if copies < 2 || put.attrs.moved.is_some() {
             return None;

@@ -1,18 +1,18 @@
 //! Decides whether to bring an object into the page cache when it is read again. Pure.
 //!
-//! This costs as much as two or three reads past the page cache. So it pays if the object is then found there
-//! several times before it is evicted, or if it is never evicted.
+//! Loading an object into the page cache costs as much as two or three reads that bypass the cache. So it
+//! pays if the object gets several cache hits before it is evicted, or if it is never evicted.
 //!
-//! If the objects do not fit into the page cache, each is found there less than once. Then only a few are
-//! brought in, and those stay longer. If some of them are in demand, the number of finds shows it.
+//! If the objects do not fit into the page cache, each gets less than one hit on average. Then only a few
+//! objects are loaded, and those stay longer. If some of them are in demand, the number of hits shows it.
 
 use std::cell::Cell;
 
-/// Number of objects to bring in, at least, before judging whether it paid.
+/// Minimum number of objects to load into the page cache between two evaluations of whether loading pays.
 const ROUND: u32 = 64;
-/// How often an object must be found in the page cache on average, so that bringing it in pays.
+/// Average number of cache hits per loaded object at which loading pays.
 const FINDS_MIN: u32 = 4;
-/// While it does not pay, one object in this many is still brought in, to notice a change.
+/// While loading does not pay, one object in this many is still loaded, to detect a change in the workload.
 const PROBE: u32 = 64;
 
 /// One shard's record of how well the page cache works.
@@ -20,17 +20,19 @@ const PROBE: u32 = 64;
 pub struct Promotion {
     room: u64,
     pays: Cell<bool>,
-    /// Since the last judgement: objects and bytes brought in, whether some of them had been evicted before,
-    /// and the number of finds.
+    /// Number of objects loaded into the page cache since the last evaluation.
     brought: Cell<u32>,
+    /// Total size of the loaded objects, in bytes.
     bytes: Cell<u64>,
+    /// Whether one of the loaded objects had been evicted from the page cache before.
     returned: Cell<bool>,
+    /// Number of cache hits since the last evaluation.
     found: Cell<u32>,
     passed: Cell<u32>,
 }
 
 impl Promotion {
-    /// Assumes at first that it pays. `room` is the number of bytes that fit into the page cache at most.
+    /// Assumes at first that loading pays. `room` is the maximum number of bytes that fit into the page cache.
     pub fn new(room: u64) -> Self {
         Self {
             room,

@@ -181,7 +181,7 @@ pub struct End<'s> {
 }
 
 impl<'s> End<'s> {
-    /// The same disk as the `nth` one of the name, counted from 0. `others` are the name's other targets.
+    /// Returns this disk with rank `nth` among the name's disks, counted from 0. `others` are the name's other targets.
     pub(crate) fn of_rank(self, nth: usize, others: Option<&'s Others<'s>>) -> Self {
         Self { nth, others, ..self }
     }
@@ -191,12 +191,12 @@ impl<'s> End<'s> {
         self.others
     }
 
-    /// Whether the name ranks this disk first.
+    /// Whether this is the first disk of the name.
     pub fn is_first(&self) -> bool {
         self.nth == 0
     }
 
-    /// The way to the committer of this disk.
+    /// The port that sends changes to the committer of this disk.
     pub fn commits(&self) -> &CommitPort {
         &self.disk.commits
     }
@@ -356,7 +356,7 @@ pub async fn look<T>(
             let named = Named { bucket, name, digest };
             if let Some(at) = mirror::find(volumes, moves, &set, named, copies).await? {
                 match opened(at).await {
-                    // It was removed after the search.
+                    // The object was removed after the search found it.
                     Err(error) if error.is_not_found() => {}
                     found => return found,
                 }

@@ -24,7 +24,7 @@ use crate::uring::RingDisk;
 
 /// Names that are read from a directory at a time.
 const NAMES_AT_ONCE: usize = 1000;
-/// Pause before a retry of a name for which the disks were too busy, and the number of such retries.
+/// Pause before a retry of a name for which the disks were too busy.
 pub const AGAIN: Duration = Duration::from_millis(50);
 /// Attempts for one object in a pass. Each attempt but the first follows a pause.
 pub const TRIES: u32 = 100;
@@ -158,8 +158,8 @@ impl Walk<'_> {
         let mut tries = 0;
         while self.goes_on() {
             match self.try_one(at, bucket, name, what).await {
-                // Requests go first, so wait and retry. A bucket that is being removed may still be kept: do
-                // not skip its objects.
+                // Clients' requests have priority, so wait and retry. The removal of a bucket may still be
+                // refused, so do not skip its objects.
                 Err(
                     CommitError::Overloaded
                     | CommitError::Store(StoreError::NoLease | StoreError::BucketClosed { removing: true, .. }),
@@ -190,7 +190,7 @@ impl Walk<'_> {
                 self.watch.moved(objects, bytes);
                 Ok(())
             }
-            // The rest of a deleted bucket is removed together with it.
+            // The bucket is deleted, and its remaining objects are removed with it.
             Err(CommitError::Store(StoreError::BucketClosed { removing: false, .. })) => Ok(()),
             Err(error) => Err(error),
         }

@@ -94,12 +94,12 @@ pub struct DiskSet {
     pub away: Vec<Away>,
     /// Whether every name is on the disk that it belongs to.
     pub settled: bool,
-    /// The disks of the next set that will own names. Set while changes in progress finish.
+    /// The serving disks of the next set. Present only while changes in progress finish, before that set is published.
     next: Option<Vec<(u64, DiskId)>>,
 }
 
 impl DiskSet {
-    /// A set that is in force.
+    /// Creates a set that is not being replaced by another.
     pub fn new(version: u64, disks: Vec<Disk>, away: Vec<Away>, settled: bool) -> Self {
         Self { version, disks, away, settled, next: None }
     }
@@ -201,12 +201,12 @@ struct Published {
 }
 
 impl Disks {
-    /// The current set, for a short look.
+    /// The current set, for brief use.
     pub fn load(&self) -> Guard<Arc<DiskSet>> {
         self.0.set.load()
     }
 
-    /// The current set, to keep.
+    /// The current set, for a caller that keeps it.
     pub fn now(&self) -> Arc<DiskSet> {
         self.0.set.load_full()
     }

@@ -45,8 +45,8 @@ impl Handlers for Apis {
     }
 }
 
-/// Whether the AIS API answers the request. A PUT on one of its first path elements alone would create an S3
-/// bucket with that name. S3 answers it, because it has a fitting error.
+/// Whether the AIS API answers the request. A PUT whose path has only one element, such as `/v1`, asks to
+/// create an S3 bucket with that name. The S3 API answers such a PUT, because it has a fitting error.
 fn is_ais(request: &Request<'_>) -> bool {
     let path = request.head.path;
     let makes_bucket = request.head.method == Method::Put && !path.trim_matches('/').contains('/');

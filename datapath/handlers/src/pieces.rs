@@ -1,4 +1,4 @@
-//! Carries out what jobs ask of a shard: to write an object out of pieces of other objects, and to read such pieces.
+//! Tasks that jobs give to a shard: write an object out of pieces of other objects, or read such pieces.
 //!
 //! The pieces come from their owners as the items of a batch do: in order, several at a time, over one stream from
 //! each owner.
@@ -41,7 +41,7 @@ pub struct MakeTask {
     pub missing: OnMissing,
     /// ID of the job, if the object must show who made it.
     pub made_by: Option<String>,
-    /// Hears about each piece.
+    /// Receives the progress and the errors for each piece.
     pub watch: Arc<dyn Watch>,
     /// Receives the size of the object in bytes.
     pub done: oneshot::Sender<Result<u64, CopyFailure>>,
@@ -115,7 +115,7 @@ pub fn make(shard: &Rc<Shard>, task: MakeTask) {
     }
 }
 
-/// Starts to read pieces, as [`make`].
+/// Starts to read pieces. If there is no room for the task, `done` is dropped, which its receiver notices.
 pub fn read(shard: &Rc<Shard>, task: ReadTask) {
     let owner = shard.clone();
     let reading = async move {
@@ -245,7 +245,7 @@ impl Making<'_> {
             let how = Commit { old: old.as_ref(), must_be_new, made_by: made_by.as_deref() };
             match archive::commit(shard, &place, prepared, how).await {
                 Ok(record) => Ok(record.size),
-                // Another writer was faster: its members must stay.
+                // Another writer changed the archive first. Retry, so that its members are not lost.
                 Err(failure) if append && is_changed(&failure) => Err(Problem::Later(failure.to_string())),
                 Err(failure) => Err(failure.into()),
             }
@@ -324,7 +324,7 @@ impl Making<'_> {
         Ok(())
     }
 
-    /// Reacts to a piece that cannot be read. Does not leave out one that another attempt may read.
+    /// Handles a piece that cannot be read. A piece is never skipped if a retry may succeed in reading it.
     fn unread(&self, of: &PieceOf, unread: Unread) -> Result<(), Problem> {
         let what = format!("{}/{}: {}", of.bucket, of.object, unread.text);
         match (ReadFailure::from(unread), self.missing) {
@@ -334,7 +334,7 @@ impl Making<'_> {
                 self.watch.failed(what);
                 Ok(())
             }
-            // A damaged object is no missing one.
+            // Only missing pieces are skipped silently. A damaged one is reported.
             (ReadFailure::Never(_), OnMissing::Skip) => {
                 self.watch.failed(what);
                 Ok(())

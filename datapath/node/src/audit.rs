@@ -15,12 +15,12 @@ use weir_shard::http::audit::{AuditQueue, Audited};
 use crate::config::{AuditConfig, AuditLog};
 use crate::{NodeConfig, NodeError};
 
-/// The newest file. Older ones have a number behind it: the greater, the older.
+/// Name of the newest file. Older files have a number as a suffix, and the oldest has the greatest.
 const NAME: &str = "audit.log";
-/// How often the thread looks whether it must end.
+/// How often the thread checks whether it must end.
 const TICK: Duration = Duration::from_millis(200);
 
-/// The thread that writes the log. It ends when this is dropped, after all lines that wait.
+/// The thread that writes the log. When this value is dropped, the thread writes all queued lines and ends.
 pub(crate) struct AuditWriter {
     pub(crate) queue: AuditQueue,
     stop: Arc<AtomicBool>,

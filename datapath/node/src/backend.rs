@@ -82,8 +82,8 @@ impl NodeBackend {
         }
     }
 
-    /// Refuses a change or a listing of a whole bucket while a disk is out of service, because that disk could
-    /// not take part. In a protected bucket, other targets have its objects.
+    /// Refuses a change or a listing of a whole bucket while a disk is out of service, because that disk
+    /// could not take part. A protected bucket is exempt, because other targets have the disk's objects.
     fn refuse_away(&self, bucket: &Bucket) -> Result<(), BackendError> {
         if self.walker.moves().has_replicas(bucket)? {
             return Ok(());

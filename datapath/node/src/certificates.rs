@@ -25,9 +25,9 @@ use weir_types::limits;
 use crate::config::{ClientAuth, TlsVersion};
 use crate::{NodeError, TlsConfig, owner};
 
-/// A certificate with less time left is reported.
+/// The node warns about a certificate that expires within this time.
 const SOON: Duration = Duration::from_secs(14 * 24 * 3600);
-/// How often it is reported.
+/// How often the node repeats that warning.
 const REMIND: Duration = Duration::from_secs(24 * 3600);
 
 /// The files of the certificate as they were at one time: device, inode, size and change time of each.
@@ -108,7 +108,7 @@ struct Keeper {
 }
 
 impl Keeper {
-    /// Takes new files. Bad ones are refused, and the old ones stay in use.
+    /// Loads the files if they have changed. If the new files are invalid, the old certificate stays in use.
     fn check(&mut self, now: Instant, time: SystemTime) {
         let found = stamps(&self.config);
         if found != self.seen {
@@ -125,7 +125,8 @@ impl Keeper {
                     (self.validity, self.seen, self.failed, self.reminded) = (validity, found, None, None);
                     tracing::info!("TLS: new connections use the new {}", self.config.certificate.display());
                 }
-                // The files may be in the middle of being replaced. So the second look reports them.
+                // The files may be in the middle of being replaced, so report an error only if the next check
+                // finds the same files.
                 Err(error) if self.failed == Some(found) => {
                     (self.seen, self.failed) = (found, None);
                     tracing::error!(
@@ -198,7 +199,7 @@ fn load(config: &TlsConfig) -> Result<(ServerConfig, Validity), NodeError> {
         refused(&config.key, &why)
     })?;
     settings.alpn_protocols = vec![b"http/1.1".to_vec()];
-    // Clients list the ciphers in the order of their strength on paper. The server prefers the fastest.
+    // Clients list the ciphers by their nominal strength. The server prefers the fastest.
     settings.ignore_client_order = true;
     // Any shard can resume a session, because the client keeps its state.
     settings.ticketer = ring::Ticketer::new()

@@ -38,7 +38,7 @@ pub(crate) async fn coldest(
     Ok(kept.into_sorted_vec())
 }
 
-/// The same for one bucket. The scan runs to its end on the walker, which does other work in between.
+/// Like [`coldest`], for one bucket. The whole scan runs on the walker, which does other work in between.
 async fn coldest_of(
     volume: &Volume<RingDisk>,
     bucket: &Bucket,
@@ -52,8 +52,8 @@ async fn coldest_of(
             Err(error) if error.is_not_found() || error.is_damage() => continue,
             Err(error) => return Err(error.into()),
         };
-        // An object without a file of its own was written a moment ago, so it counts as just read. A new object
-        // may have a work file that was made long before; it got its name when its metadata changed last.
+        // An object without a file of its own was written a moment ago, so it counts as just read. A new object may use
+        // a work file that was created long before. So the change time counts too, because the rename sets it.
         let stat = object.file().and_then(|file| weir_ring::sys::fstat(file.fd()).ok());
         let last = |stat: weir_ring::sys::Stat| stat.atime_ns.max(stat.ctime_ns);
         let read = stat.map_or(u64::MAX, |stat| u64::try_from(last(stat)).unwrap_or(0));

@@ -73,12 +73,13 @@ pub(crate) struct DiskManager {
     registry: Registry,
     /// Whether all copies of all objects were in sync when the node last stopped.
     was_even: bool,
-    /// Whether the node may lack objects that it had, or have old ones again.
+    /// Whether the node may have lost objects, or may have outdated objects again.
     has_lost: bool,
     disks: Disks,
     clock: Arc<CommitClock>,
-    /// The share of one disk in the memory for listing indexes, and the memory that no disk has yet.
+    /// Each disk's share of the memory for listing indexes, in bytes.
     index_share: usize,
+    /// The part of that memory that is not assigned to a disk, in bytes.
     index_left: usize,
     threads: BTreeMap<DiskId, Kept>,
     labels: Labels,
@@ -229,7 +230,7 @@ impl DiskManager {
         let path = Path::new(&change.path);
         let keeps_all = match change.action {
             MountpathAction::Disable | MountpathAction::Detach => change.resilver,
-            // The disk may have objects that were deleted since.
+            // The disk may have objects that were deleted while it was out of service.
             MountpathAction::Enable => false,
             _ => true,
         };
@@ -244,7 +245,7 @@ impl DiskManager {
             MountpathAction::Rescan | MountpathAction::Check => Ok(()),
         };
         if !keeps_all {
-            // The cluster may have known of the first mark before the disk left or returned.
+            // Mark the loss again: the cluster may have handled the first mark before the disk left or returned.
             walker.moves().replicas.loss.mark();
         }
         done
@@ -401,7 +402,7 @@ impl DiskManager {
             closed: self.config.closed.clone(),
         })?;
         let recovered = started.recovered;
-        // A node keeps some work files ready. After a clean stop, there are no others to report.
+        // A committer keeps some work files ready. After a clean stop these are the only ones, so log nothing.
         if recovered.work_files > 0 && !self.was_even {
             tracing::info!("{}: {} leftovers removed", path.display(), recovered.work_files);
         }

@@ -50,7 +50,7 @@ pub(crate) fn transformers(config: &NodeConfig) -> Transformers {
 pub struct TryEtl<'t> {
     /// Its definition, in YAML or JSON.
     pub spec: &'t str,
-    /// A node's configuration, whose section `[etl]` counts.
+    /// A node's configuration file. Only its section `[etl]` is used.
     pub config: Option<&'t Path>,
     /// Name of the object that the file stands for.
     pub name: &'t str,
@@ -84,8 +84,8 @@ pub fn try_etl(
     (log, done.map_err(|error| error.to_string()))
 }
 
-/// Settings for a try without a configuration: any command, the first `python3` of the search path for classes
-/// of any version, and a runtime for WebAssembly.
+/// Settings for a trial run without a configuration. They allow any command, use the first `python3` in
+/// `PATH` for every Python version, and use a WebAssembly runtime from `PATH`.
 fn of_shell() -> EtlConfig {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let find = |name: &str| std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.exists());
@@ -96,8 +96,8 @@ fn of_shell() -> EtlConfig {
     EtlConfig { commands: true, python: python.collect(), wasm, ..EtlConfig::default() }
 }
 
-/// The interpreter that a `python3` runs. Managers of versions put scripts in its place, which need files that the
-/// sandbox lacks.
+/// The real interpreter behind a `python3`. Version managers install wrapper scripts under that name, and
+/// these need files that the sandbox lacks.
 fn interpreter(python: &Path) -> Option<PathBuf> {
     let told = Command::new(python).args(["-c", "import sys; print(sys.executable)"]).output().ok()?;
     let path = String::from_utf8(told.stdout).ok()?;

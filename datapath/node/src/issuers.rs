@@ -54,7 +54,7 @@ impl Issuers {
     }
 }
 
-/// The issuers of the configuration. The keys of those that must be asked are missing. `None` if there are none.
+/// The configured issuers; `None` if there are none. Keys that must be fetched from an issuer are not loaded yet.
 pub(crate) fn configured(config: &NodeConfig) -> Result<Option<TokenIssuers>, NodeError> {
     let auth = &config.auth;
     let has_key = !auth.token_public_key.as_os_str().is_empty();
@@ -68,7 +68,7 @@ pub(crate) fn configured(config: &NodeConfig) -> Result<Option<TokenIssuers>, No
         .map_err(|error| NodeError::Config { place: "auth.token_public_key".into(), got: error.to_string() })
 }
 
-/// Adds to the gate what goes beyond the node's own keys: other issuers, trusted networks, and open routes.
+/// Adds the other ways of admission to the gate: other issuers, trusted networks, and open routes.
 pub(crate) fn widen(gate: Gate, config: &NodeConfig, issuers: Option<&Issuers>) -> Result<Gate, NodeError> {
     let domain = &config.s3_domain;
     let own = [config.public_host(), domain.clone(), format!(".{domain}")];

@@ -33,8 +33,8 @@ pub(crate) fn gate(
     Ok(Gate::new(credentials).map_err(bad)?.for_cluster(cluster).with_users(users.clone()))
 }
 
-/// The keys that open the secrets of users' access keys. They come from the join secret, which all nodes share, and
-/// from this node's token key. None on a node that asks nobody for a credential.
+/// The keys that decrypt the secrets of users' access keys. They are derived from the join secret, which all
+/// nodes share, and from this node's token key. Empty on a node that requires no credentials.
 pub(crate) fn openers(config: &NodeConfig) -> Result<Vec<Opener>, NodeError> {
     if !config.has_credentials() {
         return Ok(Vec::new());

@@ -45,7 +45,8 @@ pub(crate) fn text(shards: &[Arc<ShardMetrics>], set: &DiskSet) -> String {
         ("weir_disk_size_bytes", "gauge", "Bytes of the disk, in use and free.", |d| {
             d.mountpath.space().total()
         }),
-        // The name ends like a counter's, but is in use already. Without a type, Prometheus allows it.
+        // `_total` is the suffix of counters, but the name is already released. Prometheus allows it for
+        // untyped metrics.
         ("weir_disk_bytes_total", "untyped", "Old name of weir_disk_size_bytes.", |d| {
             d.mountpath.space().total()
         }),

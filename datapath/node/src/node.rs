@@ -38,7 +38,7 @@ const FILES_PER_SHARD: u64 = 512;
 /// The assumed limit of open files if the real one is unknown.
 const FILES_MIN: u64 = 1024;
 
-/// The directory with notes of uploads to origins, in the node's own.
+/// The subdirectory of the node's directory that records uploads in progress at origins.
 const UPLOADS: &str = "origin-uploads";
 /// The time that a stop may take after open requests have ended or timed out.
 const STOP_MAX: Duration = Duration::from_secs(1);

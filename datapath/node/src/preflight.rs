@@ -11,7 +11,7 @@ use crate::{NodeConfig, NodeError, certificates, issuers, keys, mounts, owner};
 /// The byte-order mark of UTF-8. Some editors write it, and it is invisible.
 const MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// The directory in which the documents place disks. A start creates it.
+/// The directory under which the documentation's examples put the disks. A start creates it if it is missing.
 const DISKS: &str = "/disks";
 
 /// Makes the checks of a start without starting: it creates nothing and takes no address. Returns a sentence

@@ -71,7 +71,8 @@ pub(crate) enum Standing {
     /// Placement assigns names to the disk.
     #[default]
     Attached,
-    /// The disk was out of service and returns. Copies of its names on other disks are removed first.
+    /// The disk was out of service and returns. First its objects are removed if other disks have the same or
+    /// a newer version.
     Returning,
     /// Objects are moved away from the disk. Then it leaves the node.
     Detaching,
@@ -209,8 +210,8 @@ impl Registry {
         self.epoch
     }
 
-    /// For a node in a cluster with several nodes. A node that knows no disks is new to the cluster. Objects
-    /// from an earlier membership may have been deleted or replaced since, so it refuses disks that have any.
+    /// Refuses disks with objects on a node that joins a cluster of several nodes. A node that knows no disks is new to
+    /// the cluster. Objects from an earlier membership may have been deleted or replaced in the meantime.
     pub(crate) fn refuse_earlier_membership(&self, configured: &[PathBuf]) -> Result<(), NodeError> {
         for path in configured.iter().filter(|_| self.mountpaths.is_empty()) {
             if holds_objects(path)? {

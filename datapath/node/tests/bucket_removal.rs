@@ -11,7 +11,7 @@ use support::{Running, start};
 
 const ROUNDS: usize = 60;
 const WRITERS: usize = 4;
-/// Upper limit for the requests that delay a writer.
+/// Upper limit for the number of requests that a writer sends to delay its PUT.
 const LATER: usize = 12;
 
 fn node(dir: &tempfile::TempDir) -> Running {

@@ -28,7 +28,7 @@ fn journaled_objects_without_a_file_are_counted() {
     let node = start(dir.path(), &["mp1"], |_| {}).unwrap();
     assert_eq!(node.ask("PUT /kept", b"").0, 200);
     let begun = Instant::now();
-    // Write-back starts 50 ms after the last change. A single look may come too late, but not every one.
+    // Write-back starts 50 ms after the last change. One reading of the metrics may come too late, so retry.
     let seen = (0u32..).find_map(|n| {
         assert!(begun.elapsed() < WAIT_MAX, "nothing was ever seen");
         assert_eq!(node.ask(&format!("PUT /kept/{n}"), &[7; 1000]).0, 200);

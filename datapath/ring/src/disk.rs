@@ -15,7 +15,7 @@ use crate::op::{Completion, Held, Kind, Memory, Operation};
 use crate::socket::count_and_buf;
 use crate::{Buf, Fd, sys};
 
-/// The operation ends by itself, in the disk's time.
+/// The operation ends by itself when the disk has answered, so it is never cancelled.
 const FINITE: Kind = Kind { cancel: false, fd: false, worker: false };
 const BY_WORKER: Kind = Kind { worker: true, ..FINITE };
 const OPENING: Kind = Kind { fd: true, ..BY_WORKER };
@@ -40,8 +40,8 @@ impl OpenHow {
         OpenHow { flags, mode, resolve }
     }
 
-    /// The same, but only from the kernel's caches of names (EAGAIN if they do not suffice). It never waits
-    /// for a disk.
+    /// Restricts the open to the kernel's caches of names (EAGAIN if they do not suffice). Such an open never
+    /// waits for a disk.
     pub fn cached(self) -> OpenHow {
         OpenHow { resolve: self.resolve | libc::RESOLVE_CACHED, ..self }
     }

@@ -42,7 +42,7 @@ impl Doorbell {
         self.bell.as_raw_fd()
     }
 
-    /// Queues a task of another thread's reactor, and wakes that reactor if it sleeps.
+    /// Queues a task from a thread other than its reactor's, and wakes the reactor if it sleeps.
     pub(crate) fn send(&self, task: Arc<TaskRef>) {
         let mut task = task;
         while !self.closed.load(Ordering::Acquire) {

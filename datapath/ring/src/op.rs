@@ -244,8 +244,8 @@ impl Operations {
     }
 }
 
-/// The memory that is released at once when an operation is parked. It must be none. The injected bugs
-/// release too early, and the tests must notice.
+/// Takes the resources that an injected bug releases too early, when an operation is parked. The tests must
+/// detect such a release. Without an injected bug, the result is empty.
 fn injected_release(held: &mut Held) -> Held {
     let mut early = Held::default();
     if cfg!(injected = "buffer_at_drop") {

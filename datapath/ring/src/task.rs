@@ -38,8 +38,8 @@ impl TaskRef {
 
     /// Marks the task as not queued, just before it is polled. Wake-ups from here on queue it again.
     pub(crate) fn dequeue(&self) {
-        // This must be a swap and not a store. It has to read the last waker's write, to see everything that
-        // this thread did before it.
+        // This must be a swap and not a store. The swap reads the last waker's write, and so sees everything
+        // that the waking thread did before that write.
         self.queued.swap(false, Ordering::AcqRel);
     }
 

@@ -86,7 +86,7 @@ impl From<CommitError> for Failure {
     }
 }
 
-/// An error of the origin stays one, whether the origin was read directly or through a shared download.
+/// An origin's error becomes [`Failure::Origin`], even if it reached this request through a shared download.
 impl From<StoreError> for Failure {
     fn from(error: StoreError) -> Self {
         let origin = match &error {

@@ -44,8 +44,8 @@ pub(crate) fn takes_stale_maps() -> bool {
     is("stale-map")
 }
 
-/// Whether a DELETE with `x-weir-injected: evict` evicts the object. This is not a bug. It makes a change for
-/// the check that all nodes see changes in the same order; otherwise only remote buckets have evictions.
+/// Whether a DELETE has `x-weir-injected: evict`, which evicts the object instead. This is not a bug. It lets
+/// the linearizability test evict objects of any bucket; otherwise only remote buckets have evictions.
 pub fn evicts(head: &Head<'_>) -> bool {
     head.header("x-weir-injected") == Some("evict")
 }

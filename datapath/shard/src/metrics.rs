@@ -60,7 +60,7 @@ struct OpMetrics {
     redirected: AtomicU64,
     /// Time of all requests, in nanoseconds.
     nanos: AtomicU64,
-    /// Time of the served ones.
+    /// Time of the requests that were neither refused nor redirected, in nanoseconds.
     served_nanos: AtomicU64,
     /// Bytes of bodies sent.
     sent: AtomicU64,
@@ -90,7 +90,7 @@ pub struct Served {
 #[derive(Debug)]
 pub struct ShardMetrics {
     ops: [OpMetrics; Op::ALL.len()],
-    /// The part of `bytes_out` that is counted for an operation.
+    /// The part of `bytes_out` that was already added to the `sent` counter of some operation.
     assigned_out: AtomicU64,
     /// Number of open connections.
     pub connections: AtomicU64,

@@ -98,7 +98,7 @@ pub struct Identity {
     pub target: NodeId,
 }
 
-/// Work that a shard begins with its state.
+/// A function that another thread asks a shard to run. It gets the shard's state.
 pub(crate) type Work = Box<dyn FnOnce(&Rc<Shard>) + Send>;
 
 /// A message to a shard.
@@ -115,7 +115,7 @@ pub enum Inbound {
     Fetch(FetchTask),
     /// An object to transform.
     Transform(TransformTask),
-    /// Work of a crate that this one does not know.
+    /// Work from a crate that depends on this one, and so cannot have a variant of its own.
     Work(Work),
 }
 
@@ -224,7 +224,7 @@ pub struct Shard {
     pub(crate) zero_copy: Cell<bool>,
     /// Decides whether to bring objects into the page cache.
     pub(crate) promotion: crate::object::get::Promotion,
-    /// Number of archives whose members are being found.
+    /// Number of archives that this shard is scanning for their members.
     pub scans: Rc<Cell<usize>>,
     /// Buffer for heads that are sent at once.
     pub scratch: RefCell<Vec<u8>>,
@@ -254,12 +254,12 @@ impl Shard {
         self.date.borrow_mut().at(now_ns() / 1_000_000_000).to_owned()
     }
 
-    /// Calls `use_it` with that date, without a copy.
+    /// Like [`Shard::date`], but passes the date to `use_it` instead of copying it.
     pub fn with_date<T>(&self, use_it: impl FnOnce(&str) -> T) -> T {
         use_it(self.date.borrow_mut().at(now_ns() / 1_000_000_000))
     }
 
-    /// Counts a client's request. Fails if the caller has a rate that does not allow it yet.
+    /// Counts a client's request. Fails if the caller has exceeded its rate limit.
     pub(crate) fn pace(&self, grant: &Grant, now_ns: u64) -> Result<(), Denied> {
         let view = self.shared.view.load();
         let caller = grant.principal().name();
@@ -275,7 +275,7 @@ impl Shard {
         self.shared.lease.stale_for(Instant::now()).map(|over| over.as_millis())
     }
 
-    /// Adds that time to an answer, if there is any.
+    /// Adds [`STALE_HEADER`] to an answer if the node has no lease.
     pub fn add_staleness(&self, head: &mut ResponseHead<'_>) {
         if let Some(millis) = self.stale_millis() {
             add_field(head, STALE_HEADER, millis);

@@ -1,4 +1,4 @@
-//! Makes the handshake with new clients. A client that says nothing costs its socket only.
+//! Makes the TLS handshake with new clients. A silent client uses a socket, but no buffer.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -25,11 +25,11 @@ pub enum Spoken {
     Http,
 }
 
-/// A shard's part in TLS.
+/// The TLS state of one shard: its settings, its shared buffers and the handshakes in progress.
 pub struct Handshakes {
     settings: TlsSettings,
     scratch: Rc<RefCell<Scratch>>,
-    /// The sockets of handshakes in progress, the oldest first, by number.
+    /// The number and the socket of each handshake in progress, the oldest first.
     open: RefCell<VecDeque<(u64, Fd)>>,
     begun: Cell<u64>,
 }
@@ -44,7 +44,7 @@ impl Drop for Turn<'_> {
 }
 
 impl Handshakes {
-    /// No handshake yet. Those to come use the settings of their time.
+    /// Starts with no handshakes. Each handshake uses the settings that are current when it begins.
     pub fn new(settings: TlsSettings) -> Self {
         Self { settings, scratch: Rc::default(), open: RefCell::default(), begun: Cell::new(0) }
     }
@@ -56,7 +56,7 @@ impl Handshakes {
         if open.len() >= limits::HANDSHAKES_MAX
             && let Some((_, oldest)) = open.pop_front()
         {
-            // Its task sees the end of the stream. If the system refuses, the client has gone already.
+            // The oldest handshake's task sees the end of the stream. If the call fails, that client has already gone.
             let _ = sys::shutdown(&oldest, Shutdown::Both);
         }
         let number = self.begun.get() + 1;

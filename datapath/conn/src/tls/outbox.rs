@@ -23,8 +23,8 @@ impl Outbox {
         self.end = 0;
     }
 
-    /// Lets `write` add records. It gets the free space and returns the number of bytes it used, or the number
-    /// that it needs. Then it is called again with that much space.
+    /// Calls `write` with the free space, so that it adds records. `write` returns `Ok` with the bytes that it used, or
+    /// `Err` with the bytes that it needs. In the second case, the outbox grows and calls `write` again.
     pub(super) fn add<E>(
         &mut self,
         mut write: impl FnMut(&mut [u8]) -> Result<Result<usize, usize>, E>,

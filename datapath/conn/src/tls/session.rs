@@ -14,11 +14,11 @@ pub(super) const RECORD_BYTES_MAX: usize = 16 << 10;
 
 /// The content that a connection wants to send.
 pub(super) enum Send<'b> {
-    /// Nothing of its own: it only handles what arrived.
+    /// No content: the session only handles the records that have arrived.
     Nothing,
     /// These pieces, each in records of its own.
     Pieces(&'b [&'b [u8]]),
-    /// The word that nothing follows.
+    /// TLS's `close_notify` alert, which tells the client that nothing follows.
     Close,
 }
 
@@ -73,9 +73,9 @@ impl Session {
         }
     }
 
-    /// Handles `received` records and decrypts them into `into`, until it is full or no complete record is
-    /// left. Then encrypts what is to be `sent`. Records to send go to `outbox`, also after an error: the
-    /// client learns the reason from them.
+    /// Handles `received` records and decrypts them into `into`, until `into` is full or no complete record
+    /// is left. Then encrypts the content in `send`. Records to send go to `outbox`, even after an error,
+    /// because they tell the client the reason.
     pub(super) fn run(
         &mut self,
         received: &mut [u8],

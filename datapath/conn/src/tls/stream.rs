@@ -20,10 +20,10 @@ const SEAL_BYTES_MAX: usize = 5 * RECORD_BYTES_MAX;
 /// processors copy slowly if source and destination have nearly the same offset within a page.
 const SKEW_BYTES: usize = 2 << 10;
 
-/// Size of the buffer in which a connection waits for records. A request's head is mostly a record that fits.
+/// Size of the buffer in which a connection waits for records. The record with a request's head usually fits.
 const RECEIVE_BYTES_SMALL: usize = 4 << 10;
 
-/// Size of that buffer for bodies, and for records that are larger than the small one.
+/// Size of the receive buffer for bodies, and for records that do not fit into the small buffer.
 const RECEIVE_BYTES_LARGE: usize = 72 << 10;
 
 /// Bytes of a record's header. The last two have the length of the rest.
@@ -132,8 +132,8 @@ impl Tls {
         Ok(())
     }
 
-    /// Like [`Conn::send_now`]. The socket may take the records of those bytes later: every other call sends
-    /// them first.
+    /// Like [`Conn::send_now`]. Records that the socket does not accept at once are kept, and any later call
+    /// sends them first.
     pub(crate) fn send_now(
         &self,
         conn: &Conn,
@@ -232,7 +232,7 @@ impl Tls {
         self.state.borrow().unsent.is_some()
     }
 
-    /// Runs the session on the records at hand, and sends what it has to say.
+    /// Runs the session on the records received so far, and sends the records that it produces.
     fn run(&self, conn: &Conn, into: &mut [u8], send: &Send<'_>, more: bool) -> Result<Done, ConnError> {
         let (mut state, mut scratch) = (self.state.borrow_mut(), self.scratch.borrow_mut());
         let (state, outbox) = (&mut *state, &mut scratch.outbox);

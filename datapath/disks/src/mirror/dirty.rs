@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The record of a node. Clones share it.
+/// Records for one node whether its copies may be out of sync. Clones share the record.
 #[derive(Clone, Default)]
 pub struct OutOfSync(Arc<Marks>);
 
@@ -25,8 +25,8 @@ impl OutOfSync {
         self.0.made.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// The mark up to which a pass that begins now repairs everything. `None` if all copies are in sync as
-    /// far as is known.
+    /// The number of marks so far. A pass that begins now passes it to [`OutOfSync::seen_to`] when it has
+    /// finished. `None` if all copies are in sync as far as is known.
     pub fn due(&self) -> Option<u64> {
         let made = self.0.made.load(Ordering::Acquire);
         (self.0.seen_to.load(Ordering::Acquire) < made).then_some(made)

@@ -73,7 +73,8 @@ impl<'n> Named<'n> {
         Self { bucket, name, digest: hrw::object_digest(bucket, name.as_str()) }
     }
 
-    /// Runs `work` on the copies of the name under a disk set. `beyond` says what other targets have to do with it.
+    /// Runs `work` on the copies of the name under a disk set. `beyond` describes the replicas on other
+    /// targets, if any.
     pub(crate) async fn with<T>(
         self,
         volumes: &Volumes,
@@ -153,7 +154,8 @@ pub fn change<'a>(
         let changing = moves.out_of_sync().change();
         let room = match &change {
             Change::Put(put) if targets.is_none() => moves.room_after(put, wanted(set, copies)),
-            // Old slices can go only when the other targets have the change.
+            // The old slices may be removed only after the other targets have the change, so a PUT that
+            // replaces slices is never delayed.
             Change::Put(_) if old_slices.is_none() => others.as_ref().and_then(Others::room_after),
             _ => None,
         };
@@ -176,7 +178,7 @@ pub fn change<'a>(
             && !matches!(done, Ok(Outcome::Committed(_) | Outcome::Deleted(_)))
             && let Err(error) = others.bring_in_sync(set, copies).await
         {
-            // The next change of the name, or the next sync, does this.
+            // The next change of the name, or the next sync, brings the other targets in sync.
             tracing::debug!(%bucket, %name, "other targets may have a change that was given up: {error}");
         }
         let is_replaced = |old: &Slices<'_>| match &done {

@@ -54,7 +54,7 @@ pub async fn pass(
         if left.is_nothing() {
             return true;
         }
-        // A thorough pass reads every byte: it is not repeated for a few names.
+        // A thorough pass reads every byte, so repeating it for a few skipped names would cost too much.
         let again = left.may_go_well();
         if again && !thorough && rests.rest(volumes.handle(), || walk.goes_on()).await {
             continue;
@@ -94,8 +94,8 @@ impl Walk<'_> {
         resilver::over(&volume, self.bucket, || self.goes_on(), each).await
     }
 
-    /// Whether this disk is the one whose walk handles the name. That is the disk the name belongs to; if the
-    /// name is missing there, every disk that has it.
+    /// Whether the walk over disk `at` must handle the name. Normally only the disk that the name belongs to
+    /// handles it. If the object is missing there, every disk that has the object handles it.
     async fn is_first(&self, at: usize, name: &ObjectName) -> bool {
         let placed = self.set.placed(hrw::object_digest(self.bucket, name.as_str()));
         let volume =

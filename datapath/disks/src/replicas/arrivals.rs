@@ -1,8 +1,9 @@
-//! The changes that owners of protected names have this target make.
+//! Keeps the changes that this target receives from the owners of protected names in order.
 //!
-//! The owner numbers the changes of a name. If it gets no answer, it goes on with a later change, and the earlier
-//! one may still be in progress here: its body may arrive slowly. So this target remembers the last number of each name
-//! with a change in progress, and refuses earlier ones. A deleted object cannot come back that way.
+//! The owner numbers the changes of a name. If the owner gets no answer, it goes on with a later change. The
+//! earlier change may then still be in progress here, because its body may arrive slowly. So this target
+//! remembers the last number of each name with a change in progress, and refuses earlier ones. This keeps a
+//! deleted object from coming back.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,11 +21,11 @@ pub struct Arrivals(Arc<Mutex<HashMap<u64, InProgress>>>);
 #[derive(Default)]
 struct InProgress {
     count: usize,
-    /// The greatest number that was carried out.
+    /// The number of the latest change that was carried out.
     last: Option<CommitId>,
 }
 
-/// A change of another owner, from its arrival to its answer.
+/// A change that the owner of a name has sent to this target, from its arrival to its answer.
 pub struct Arrival {
     all: Arrivals,
     digest: u64,
@@ -33,8 +34,8 @@ pub struct Arrival {
 }
 
 impl Arrivals {
-    /// Notes that a change has arrived. `turn` is its number, and `plan` that of the plan by which this target has a
-    /// replica.
+    /// Registers a change that has arrived. `turn` is the number of the change. `plan` is the number of the
+    /// replica plan under which the owner chose this target.
     pub fn note(&self, digest: u64, plan: u64, turn: CommitId) -> Arrival {
         self.0.lock().entry(digest).or_default().count += 1;
         Arrival { all: self.clone(), digest, plan, turn }
@@ -42,8 +43,8 @@ impl Arrivals {
 }
 
 impl Arrival {
-    /// Call this before the change is made, with the name's lock. Fails if a later change was made, or if the sender
-    /// may not own the name any more.
+    /// Call this while holding the name's lock, before making the change. Fails if a later change was already
+    /// made, or if the sender may no longer own the name.
     pub(crate) fn begin(&self, moves: &NameLocks) -> Result<(), StoreError> {
         if moves.view().and_then(|view| plan_of(&view)) != Some(self.plan) {
             return Err(StoreError::NotOwner);
@@ -54,7 +55,8 @@ impl Arrival {
         }
     }
 
-    /// Whether no later change of the name was made while this one was in progress. From then on, this is the last.
+    /// Whether no later change of the name was made while this one was in progress. If so, records this
+    /// change as the latest.
     fn is_in_order(&self) -> bool {
         let mut all = self.all.0.lock();
         let name = all.entry(self.digest).or_default();
@@ -65,7 +67,7 @@ impl Arrival {
         is_last
     }
 
-    /// This node's part in the change.
+    /// The replica plan of the change, and the commit ID that the owner has chosen.
     pub(crate) fn part(&self) -> AmongTargets {
         AmongTargets { plan: self.plan, given: Some(self.turn) }
     }

@@ -38,7 +38,7 @@ pub use sync::{settle_doubt, sync};
 #[derive(Clone, Default)]
 pub struct ReplicaState {
     port: Arc<OnceLock<Arc<dyn TargetPort>>>,
-    /// The changes of other owners that are in progress here.
+    /// The changes in progress that the owners of names have sent to this target.
     pub arrivals: Arrivals,
     /// Whether this node has lost objects and the cluster does not know that yet. Until the cluster does, this node
     /// may own names whose objects it has lost.
@@ -63,10 +63,10 @@ impl ReplicaState {
     }
 }
 
-/// The part of other targets in a change of a name.
+/// Describes how a change of a name involves other targets.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Beyond<'b> {
-    /// This node's part among them. `None` if the bucket is not protected.
+    /// The replica plan, and the commit ID if another target chose it. `None` if the bucket is not protected.
     pub(crate) targets: Option<AmongTargets>,
     /// The other targets, if this one owns the name.
     pub(crate) others: Option<&'b Others<'b>>,
@@ -78,12 +78,12 @@ impl NameLocks {
         Some(self.views.get()?.load_full())
     }
 
-    /// Whether a disk that is out of service says nothing about the objects of this bucket. The bucket is protected,
-    /// and this node has had every object of its names since the disk went.
+    /// Whether requests for this bucket may ignore disks that are out of service. They may if the bucket is
+    /// protected and this target counts as in sync: the disks in service then have all its objects.
     pub(crate) fn ignores_away(&self, bucket: &Bucket) -> bool {
         let Some(view) = self.view() else { return false };
         let me = view.me.target.as_ref().map_or("", |id| id.as_str());
-        // A missing slice is made again.
+        // Buckets of slices always qualify, because a missing slice is rebuilt.
         bucket.slices_of().is_some()
             || view.bmd.is_protected(bucket)
                 && view.bmd.replicas().is_some_and(|replicas| replicas.has_all(me))
@@ -91,7 +91,8 @@ impl NameLocks {
 }
 
 impl NameLocks {
-    /// Whether the bucket is protected. Fails if it is, and this node has lost objects without the cluster's knowledge.
+    /// Whether the bucket is protected. Fails for a protected bucket while this node has lost objects and the
+    /// cluster does not know of the loss yet.
     pub fn has_replicas(&self, bucket: &Bucket) -> Result<bool, StoreError> {
         let is_protected = self.spread(bucket).1;
         if is_protected {
@@ -101,7 +102,7 @@ impl NameLocks {
     }
 }
 
-/// The number of the plan that a view has for the targets of replicas.
+/// The number of the view's replica plan. The plan decides which targets hold the replicas of each name.
 fn plan_of(view: &ClusterView) -> Option<u64> {
     view.bmd.replicas().map(|replicas| replicas.plan)
 }

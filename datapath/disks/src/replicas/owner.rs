@@ -24,7 +24,7 @@ use crate::uring::{RingDisk, RingFile};
 /// Pause before a message is sent again.
 const AGAIN: Duration = Duration::from_millis(50);
 
-/// The other targets of a name that this node owns. The task that uses this holds the name's lock.
+/// The other targets of a name that this node owns. A task must hold the name's lock while it uses this value.
 pub(crate) struct Others<'o> {
     pub(super) volumes: &'o Volumes,
     pub(super) moves: &'o NameLocks,
@@ -33,7 +33,7 @@ pub(crate) struct Others<'o> {
     plan: u64,
     /// The targets that must have each change.
     pub(super) ids: Vec<NodeId>,
-    /// Whether one of them may have a change that this node has not committed.
+    /// Whether one of the other targets may have a change that this node has not committed.
     were_told: Cell<bool>,
 }
 
@@ -55,7 +55,7 @@ impl<'o> Others<'o> {
         Ok(Some(Self { volumes, moves, named, view, plan, ids, were_told: Cell::new(false) }))
     }
 
-    /// The sender of messages about another name, under the same view.
+    /// Returns a value that sends messages about another name, under the same view.
     pub(super) fn about<'n>(&'n self, named: Named<'n>) -> Others<'n> {
         let Self { volumes, moves, plan, .. } = *self;
         Others {
@@ -69,14 +69,14 @@ impl<'o> Others<'o> {
         }
     }
 
-    /// Reserves a place in the queue, if the bucket answers a PUT before the other targets have it. A sync must find
-    /// every acknowledged change, so no PUT is delayed while one is due.
+    /// Reserves a place in the queue for delayed copies, if the bucket answers a PUT before the other targets
+    /// have it. A sync must find every acknowledged change, so no PUT is delayed while a sync is due.
     pub(crate) fn room_after(&self) -> Option<QueueSlot> {
         let most = self.view.bmd.get(self.named.bucket)?.props.replicas_after()?;
         self.view.bmd.replicas()?.is_settled().then(|| self.moves.later.room(most))?
     }
 
-    /// This node's part in a change.
+    /// The replica plan of a change. There is no commit ID yet: this node owns the name and chooses the ID.
     pub(crate) fn part(&self) -> AmongTargets {
         AmongTargets { plan: self.plan, given: None }
     }
@@ -160,7 +160,7 @@ impl<'o> Others<'o> {
         loop {
             let answer = self.send(to, turn, order.clone()).await;
             if let (Ok(Answer::Differs), Order::SetCustom { over, record }) = (&answer, &order) {
-                // That target has no replica yet.
+                // The target lacks the version whose metadata changes, so send it the whole replica.
                 order = Order::Own { commit: *over, record: record.clone() };
                 continue;
             }
@@ -202,7 +202,7 @@ impl<'o> Others<'o> {
     }
 }
 
-/// Whether all targets have made a change. A new plan of targets counts before any error.
+/// Whether all targets have made a change. Returns `false` if the replica plan has changed, even if a target failed.
 pub(super) fn all_told(told: Vec<Result<bool, StoreError>>) -> Result<bool, StoreError> {
     if told.iter().any(|told| matches!(told, Ok(false))) {
         return Ok(false);

@@ -20,7 +20,7 @@ pub type Delivery = oneshot::Receiver<Result<Answer, Undelivered>>;
 
 /// A message about a protected name.
 pub struct Letter {
-    /// The view of the sender, which owns the name by it.
+    /// The view under which the sender owns the name.
     pub view: Arc<ClusterView>,
     /// The target that gets the message.
     pub to: NodeId,
@@ -28,7 +28,7 @@ pub struct Letter {
     pub bucket: Bucket,
     /// The name.
     pub name: ObjectName,
-    /// The number of the plan by which that target has a replica.
+    /// The number of the replica plan under which the sender chose the receiver.
     pub plan: u64,
     /// The position of this message in the order of the name's changes.
     pub turn: CommitId,
@@ -39,9 +39,9 @@ pub struct Letter {
 /// The request of an owner.
 #[derive(Clone)]
 pub enum Order {
-    /// Tell the object's record.
+    /// Return the object's record.
     Look,
-    /// Store a new object. If the record is that of a stub, the bytes are not sent, here and in the next order.
+    /// Store a new object. If the record describes a stub, the bytes are not sent. That also applies to [`Order::Own`].
     Put {
         /// Its record.
         record: Arc<Record>,

@@ -1,4 +1,4 @@
-//! Gives the owner of a name the bytes of its object, from another replica or out of slices.
+//! Restores the bytes of an object at its owner, from another replica or from slices.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ use crate::locks::NameLocks;
 use crate::set::DiskSet;
 use crate::uring::{RingDisk, RingFile};
 
-/// Replaces the object with the commit ID `bad`, which is damaged or a stub. Of several readers, the first does the work.
+/// Restores the object if it is a stub, or if it still has the damaged commit `bad`. If several readers call
+/// this, the first one does the work.
 #[inline(never)]
 pub fn restore<'a>(
     volumes: &'a Volumes,
@@ -41,7 +42,7 @@ pub fn restore<'a>(
 }
 
 impl Others<'_> {
-    /// Stores the content of `here` anew, under a later commit ID.
+    /// Fetches the content of the record `here` from other targets, and stores it under a later commit ID.
     pub(super) async fn restore(
         &self,
         set: &DiskSet,
@@ -71,8 +72,8 @@ impl Others<'_> {
         slices.join(&self.volume(set)?, here, parts).await
     }
 
-    /// Takes the object from a target that has a newer one. Only for a name whose targets were all lost. A stub comes
-    /// without the sizes of its parts.
+    /// Takes the object from a target that has a newer version. Used only for a name whose targets were all
+    /// lost. A stub is stored without the sizes of its parts.
     pub(super) async fn take(
         &self,
         set: &DiskSet,

@@ -1,7 +1,8 @@
-//! The owner's work on the slices of an object: it places, finds, joins and removes them (docs/decisions/0054-slices.md).
+//! The owner of an object places, finds, joins and removes its slices (docs/decisions/0054-slices.md).
 //!
-//! Slices never change, and their name tells their content. Two rules keep them safe. All slices are durable before a
-//! stub names them. And they are removed only when no witness has such a stub.
+//! Slices never change, and their name identifies their content. Two rules keep them safe. All slices are
+//! durable before a stub refers to them. And slices are removed only when no witness has a stub that refers
+//! to them. A witness is a target that knows the current state of the name.
 
 use std::sync::Arc;
 
@@ -15,13 +16,13 @@ use super::port::Order;
 use crate::mirror::Named;
 use crate::uring::{RingDisk, RingFile};
 
-/// The slices of one content of a name.
+/// The slices of one version of an object's content.
 pub(crate) struct Slices<'s> {
     others: &'s Others<'s>,
     bucket: &'s Bucket,
     name: ObjectName,
     pub(super) id: SlicesId,
-    /// The targets that are to have one each. Empty if there are too few.
+    /// The targets that must hold one slice each. Empty if the cluster has too few suitable targets.
     pub(super) holders: Vec<&'s NodeId>,
 }
 
@@ -29,7 +30,7 @@ pub(crate) struct Slices<'s> {
 pub(super) type Lacking<'s> = (Vec<&'s NodeId>, Vec<usize>);
 
 impl Others<'_> {
-    /// The slices that an object is to have. `None` if it is to have whole replicas.
+    /// The slices that an object must have. `None` if the object must have whole replicas instead.
     pub(super) fn slices_for(&self, record: &Record) -> Option<Slices<'_>> {
         let scheme = self.view.bmd.get(self.named.bucket)?.props.scheme(record.size)?;
         let slices = self.slices(SlicesId { content: record.content_id(), scheme })?;
@@ -45,12 +46,13 @@ impl Others<'_> {
 }
 
 impl<'s> Slices<'s> {
-    /// Sends messages about the slices instead of the object.
+    /// Returns a value that sends messages about the name of the slices, not about the name of the object.
     fn port(&self) -> Others<'_> {
         self.others.about(Named::new(self.bucket, &self.name))
     }
 
-    /// The ID, if this target of a replica is to have a stub. The next owner needs the whole object.
+    /// The ID of the slices if `target` must keep its replica as a stub. `None` for the target that owns the
+    /// name after the next sync, because that target needs the whole object.
     pub(super) fn stub_at(&self, target: &NodeId) -> Option<SlicesId> {
         (self.others.name().ok()?.next_owner() != Some(target)).then_some(self.id)
     }
@@ -71,7 +73,7 @@ impl<'s> Slices<'s> {
         let (mut cutter, content) = (volume.cutter(self.id.scheme, &all.1).await?, object.bytes());
         let mut sum = weir_types::checksum::Crc32c::default();
         for chunk in content.chunks() {
-            // Copied, so that no task waits for a buffer while it holds another.
+            // Copy the bytes out of the pool buffer, so that no task waits for a buffer while it holds another.
             let bytes = content.read(volume.disk(), chunk).await?.to_vec();
             sum.update(&bytes);
             cutter.feed(&bytes).await?;
@@ -105,8 +107,8 @@ impl<'s> Slices<'s> {
         all_told(join_all(sent).await)
     }
 
-    /// Asks the holders for the slices that they lack. Each keeps the number that it has, so a change of one holder
-    /// costs one slice.
+    /// Finds the holders that lack a slice, and the numbers of the missing slices. Each holder keeps the
+    /// slice that it already has, so replacing one holder moves only one slice.
     pub(super) async fn lacking(&self) -> Result<Lacking<'s>, StoreError> {
         let port = self.port();
         let (mut targets, mut numbers) = (Vec::new(), Vec::from_iter(0..self.holders.len()));
@@ -120,7 +122,7 @@ impl<'s> Slices<'s> {
         Ok((targets, numbers))
     }
 
-    /// Fetches enough slices, and writes the object. It passes over targets that fail, and over damaged slices.
+    /// Fetches enough slices to rebuild the object, and writes it. Skips targets that fail and slices that are damaged.
     pub(super) async fn join(
         &self,
         volume: &Volume<RingDisk>,
@@ -128,7 +130,7 @@ impl<'s> Slices<'s> {
         parts: Vec<u64>,
     ) -> Result<Prepared<RingFile>, StoreError> {
         let (port, view) = (self.port(), &self.others.view);
-        // Until a sync has ended, the slices may be at other targets than they should.
+        // Ask all targets, the holders first: until a sync has ended, slices may still be on other targets.
         let mut targets: Vec<_> =
             view.smap.targets.values().filter(|node| node.is_here()).map(|node| &node.id).collect();
         targets.sort_by_key(|id| !self.holders.contains(id));
@@ -153,14 +155,14 @@ impl<'s> Slices<'s> {
         self.port().tell(target, turn, Order::Remove).await
     }
 
-    /// Tries once to remove all slices. The next sync removes those that stay.
+    /// Tries once to remove all slices. The next sync removes any that remain.
     pub(crate) async fn discard(&self, turn: CommitId) {
         let port = self.port();
         join_all(self.holders.iter().map(|holder| port.send(holder, turn, Order::Remove))).await;
     }
 }
 
-/// The number of a slice, from 0. Its record has it as the version, from 1.
+/// The number of a slice, counted from 0. The slice's record stores it in `version`, counted from 1.
 fn number_of(slice: &Record) -> usize {
     (slice.version as usize).wrapping_sub(1)
 }

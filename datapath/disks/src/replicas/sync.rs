@@ -28,10 +28,10 @@ use crate::set::DiskSet;
 /// Other targets with their records of a name.
 type There<'t> = Vec<(&'t NodeId, Option<Box<Record>>)>;
 
-/// Gives a name that this target owns all its replicas and slices. `at` is another target that may have the object,
-/// although it should not. Returns the number of bytes sent.
+/// Creates the missing replicas and slices of a name that this target owns. `at` is another target that may
+/// have the object, although it should not. Returns the number of bytes sent.
 ///
-/// The name may be that of a slice at `at`. The slice is then removed unless it is needed there.
+/// The name may also be that of a slice on `at`. The slice is then removed, unless the object needs it there.
 #[inline(never)]
 pub fn sync<'a>(
     volumes: &'a Volumes,
@@ -52,7 +52,7 @@ pub fn sync<'a>(
     })
 }
 
-/// Gives the other targets the state of a name, if a former owner may have told them another one.
+/// Brings the other targets in sync with this owner, if a former owner may have left them with a different state.
 #[inline(never)]
 pub fn settle_doubt<'a>(
     volumes: &'a Volumes,
@@ -87,8 +87,8 @@ pub(super) async fn as_owner<T: Default>(
 }
 
 impl Others<'_> {
-    /// Compares the state of the name with the other targets, if a former owner may have told them something else.
-    /// Nobody may see or change the state before.
+    /// Brings the other targets in sync with this owner, if a former owner may have left them with a
+    /// different state. No request may read or change the name before this call has finished.
     pub(crate) async fn settle_doubt(&self, set: &DiskSet, copies: usize) -> Result<(), CommitError> {
         if !self.name()?.may_differ(None) {
             return Ok(());
@@ -106,13 +106,13 @@ impl Others<'_> {
         self.give(set, here.as_deref(), there, |_| here.as_ref()?.slices()).await.map(drop)
     }
 
-    /// The slices of the present object, which a change may leave without use.
+    /// The slices of the current object. A change may make them obsolete.
     pub(crate) async fn present_slices(&self, set: &DiskSet, copies: usize) -> Option<Slices<'_>> {
         self.view.bmd.slices(self.named.bucket)?;
         self.slices_for(self.present(set, copies).await.ok()?.as_deref()?)
     }
 
-    /// Gives each target the state of the name, in the form that the target is to have. Returns the number of bytes sent.
+    /// Brings each target in sync, with a whole replica or a stub as that target requires. Returns the bytes sent.
     async fn repair(&self, set: &DiskSet, copies: usize, at: Option<&NodeId>) -> Result<u64, CommitError> {
         let (here, there) = self.compare(set, copies, at).await?;
         let Some(mut here) = here else { return self.give(set, None, there, |_| None).await };
@@ -131,7 +131,7 @@ impl Others<'_> {
         let sends_whole = replicas().any(|(to, had)| {
             form(to).is_none() && (has_other_form || !had.as_deref().is_some_and(is_current))
         });
-        // A stand-in keeps its stub if it can. So a short absence of the owner moves no bytes.
+        // A temporary owner keeps its stub if it can. So a short absence of the usual owner moves no bytes.
         let needs_bytes = sends_whole || lacking.is_some();
         let lacks_bytes = match here.slices() {
             Some(id) => needs_bytes || name.owner().and_then(form) != Some(id),
@@ -140,7 +140,7 @@ impl Others<'_> {
         if lacks_bytes {
             here = self.restore(set, copies, &here).await?;
         } else if has_other_form {
-            // A target replaces its replica only by a later commit.
+            // A target replaces its replica only with a later commit, so changing its form needs a new commit ID.
             here = self.renew(set, copies).await?;
         }
         let mut bytes = 0;
@@ -157,7 +157,7 @@ impl Others<'_> {
         Ok(bytes + self.give(set, Some(&here), there, form).await?)
     }
 
-    /// Removes a slice at a target, unless the present object needs it there.
+    /// Removes the slice on target `at`, unless the current object needs it there.
     async fn check_slice(
         &self,
         set: &DiskSet,
@@ -172,7 +172,7 @@ impl Others<'_> {
         if is_needed().await? {
             return Ok(0);
         }
-        // After the repair, no witness depends on other slices than the wanted ones.
+        // Repair first: afterwards, the stubs of all witnesses refer only to the wanted slices.
         let bytes = self.repair(set, copies, None).await?;
         if !is_needed().await?
             && let Some(slices) = self.slices(id)
@@ -182,7 +182,8 @@ impl Others<'_> {
         Ok(bytes)
     }
 
-    /// Looks at the name here and at the other targets. Afterwards no target has a greater commit ID than the object here.
+    /// Reads the name's record here and on the other targets. Afterwards no target has a greater commit ID
+    /// than the object here.
     async fn compare<'t>(
         &'t self,
         set: &DiskSet,
@@ -212,7 +213,8 @@ impl Others<'_> {
         Ok((here, there))
     }
 
-    /// Sends the object to the targets that have another commit. `form` tells the slices, if a target gets a stub.
+    /// Sends the object to the targets that have another commit. `form` returns the ID of the slices for a
+    /// target that gets a stub.
     async fn give(
         &self,
         set: &DiskSet,
@@ -221,7 +223,7 @@ impl Others<'_> {
         form: impl Fn(&NodeId) -> Option<SlicesId>,
     ) -> Result<u64, CommitError> {
         let name = self.name()?;
-        // Targets that should not have the object lose it last, when the others have it.
+        // Remove unwanted replicas last, after the wanted targets have the object.
         there.sort_by_key(|(to, _)| !name.is_wanted_at(to.as_str()));
         let mut bytes = 0;
         for (to, had) in there {

@@ -82,7 +82,8 @@ impl RingFile {
         }
     }
 
-    /// The same with a single call, for a range that was in the page cache a moment ago.
+    /// Like [`RingFile::residency`], but with a single system call. For a range that was in the page cache a
+    /// moment ago.
     pub fn residency_of_all(&self, offset: u64, bytes: u64) -> Residency {
         let pages = (offset + bytes).div_ceil(PAGE_BYTES) - offset / PAGE_BYTES;
         match sys::cachestat(&self.0.fd, offset, bytes) {

@@ -133,7 +133,7 @@ impl RingDisk {
         })))
     }
 
-    /// Starts a call that may have to wait for the disk, once the number of such calls allows it.
+    /// Starts a call that may have to wait for the disk. A shard first waits until it is below its limit of such calls.
     async fn call<F: Future>(&self, begin: impl FnOnce(&DiskRing) -> F) -> F::Output {
         let _turn = match self.0.role {
             Role::Shard { .. } => Some(self.0.calls.take(1).await),

@@ -12,15 +12,15 @@ use weir_shard::Side;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::serve::Request;
 
-/// How the SDK names itself.
+/// The beginning of the SDK's `User-Agent`.
 const SDK: &str = "ais/python";
 
-/// The answer to such a request, if this node owns the name. `None` for all other requests.
+/// The redirect for the SDK's first request of an upload, if this node owns the name. `None` for all other requests.
 pub(crate) fn redirect(request: &Request<'_>, conn: &Conn) -> Option<Answer> {
     let head = &request.head;
     let has_body = matches!(head.framing(), Framing::Length(1..)) && conn.pending().is_empty();
     let is_sdk = || head.header("user-agent").is_some_and(|name| name.starts_with(SDK));
-    // The SDK closes the connection after this request, and keeps all others.
+    // The SDK asks to close the connection after this request. All its other requests keep the connection alive.
     if !conn.is_encrypted()
         || request.side != Side::Public
         || head.method != Method::Put

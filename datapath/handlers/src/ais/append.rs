@@ -119,8 +119,8 @@ impl Ais<'_, '_> {
             Box::pin(flush_through(self, place, handle, prepared, attrs)).await.map_err(named)?;
             return self.answer(conn, Op::Put, Answer::new(200)).await;
         }
-        // If the client's own metadata leaves no room for this, a repeated flush is told that there is no
-        // such append.
+        // If the client's own metadata leaves no room for the handle, a repeated flush fails because its
+        // append is unknown.
         let _ = attrs.custom.set(reserved::APPENDED, handle.acknowledged());
         let id = handle.upload;
         put::commit(shard, place, prepared, attrs, Terms::default(), Some(id)).await.map_err(named)?;
@@ -154,7 +154,7 @@ impl Ais<'_, '_> {
         let shard = self.request.shard;
         let open = async {
             if place.bucket.is_remote() {
-                // The flush replaces the origin's object, so an outdated copy must not be its beginning.
+                // The flush replaces the origin's object, so the append must not start from an outdated copy.
                 Box::pin(latest::refresh(shard, place)).await?;
             }
             get::open_whole(shard, place).await

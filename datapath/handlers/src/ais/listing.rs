@@ -73,7 +73,8 @@ impl Ais<'_, '_> {
                 let Ok(name) = ObjectName::new(object.name.as_str()) else { continue };
                 let start = within.as_ref().filter(|(archive, _)| *archive == object.name);
                 let start = start.map_or(0, |(_, members)| *members as u64);
-                // One more than the page has room for shows whether the archive continues on the next page.
+                // Ask for one more member than the page has room for. It shows whether the archive continues
+                // on the next page.
                 let range = Some(ItemRange { start, len: Some(room as u64 + 1) });
                 items.push(BatchItem {
                     bucket: bucket.clone(),

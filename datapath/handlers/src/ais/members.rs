@@ -26,7 +26,7 @@ impl Ais<'_, '_> {
         if members.latest {
             self.refresh(place).await?;
         }
-        // A wrong pattern is told before anything is fetched.
+        // Report an invalid pattern before the archive is opened, which may download it.
         let pattern = match &members.pick {
             Pick::One(_) => None,
             Pick::Fitting { mode, text } => {

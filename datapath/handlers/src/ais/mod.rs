@@ -166,8 +166,8 @@ impl Ais<'_, '_> {
                         around => was_here = matches!(around, Around::Here),
                     }
                 }
-                // The action of a DELETE is in its body, which is not read yet. So it gets no shortcut for
-                // damaged objects.
+                // Only a PUT may ignore a damaged object at a holder. A DELETE may not, because its action is
+                // in the body, which is not read yet.
                 ObjectOp::Put { .. } => {
                     moves::own_for(self.request.shard, &place, moves::Fate::Replaced).await?;
                 }

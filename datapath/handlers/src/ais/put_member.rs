@@ -77,8 +77,8 @@ impl Ais<'_, '_> {
     }
 }
 
-/// Whether a commit failed because of another writer. The committer does not find the archive whose members were
-/// copied, or finds one that should be new. An origin has another object.
+/// Whether a commit failed because another writer came first. Either the archive whose members were copied has changed
+/// or is gone, or an archive that should be new exists. For a remote bucket, the origin reports the conflict.
 pub(crate) fn is_changed(failure: &Failure) -> bool {
     match failure {
         Failure::Store(StoreError::Precondition { .. }) => true,

@@ -51,7 +51,8 @@ impl Ais<'_, '_> {
             if readable.is_local() { Op::Get } else { Op::ColdGet },
             if asked.is_some() { 206 } else { 200 },
         );
-        // Every large object arrives in parallel ranges. A client that asks for that also looks for a job.
+        // Every large object is downloaded in parallel ranges anyway. But a client that asks for a blob
+        // download also expects to find a job for it.
         let is_blob = !readable.is_local() && self.request.head.header("ais-blob-download") == Some("true");
         let job = is_blob.then(|| {
             shard.view().ledger.on_demand.begin(
@@ -162,7 +163,7 @@ impl Ais<'_, '_> {
     /// Makes the read that follows return the version that the origin has now.
     pub(super) async fn refresh(&self, place: &Place) -> Result<(), Refusal> {
         if latest::is_always_asked(place) {
-            // The read itself does so.
+            // In this bucket, every read refreshes the object anyway.
             return Ok(());
         }
         let refreshed = Box::pin(latest::refresh(self.request.shard, place)).await;

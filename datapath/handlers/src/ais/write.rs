@@ -287,9 +287,8 @@ impl Ais<'_, '_> {
         self.answer(conn, Op::Copy, Answer::new(200)).await
     }
 
-    /// Answers that an existing object is not locked, because no object ever is. One owner changes a name,
-    /// and readers keep the version that they have opened. A client could only have to wait for a download
-    /// from the origin.
+    /// Answers that an existing object is not locked, because no object ever is. Only the owner changes a name, and
+    /// readers keep the version that they have opened. A client waits at most for a download from the origin.
     async fn check_lock(&self, conn: &mut Conn, place: &Place) -> Result<Handled, Refusal> {
         match weir_shard::object::get::head(self.request.shard, place).await {
             Ok(_) => self.answer(conn, Op::Head, Answer::new(200)).await,

@@ -1,7 +1,7 @@
-//! Writes a shard, or the bytes of several objects, to a work file, and commits it.
+//! Writes an archive, or the concatenated bytes of several objects, to a work file, and commits it.
 //!
-//! An archive that grows is a new file that replaces the old one when it is complete. So readers and crashes meet
-//! either of them whole.
+//! Appending to an archive writes a new file, which replaces the old one when it is complete. So a reader
+//! sees either the whole old archive or the whole new one, even after a crash.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -58,12 +58,12 @@ pub(crate) struct ArchiveFile {
     now_s: u64,
 }
 
-/// The bytes around the members.
+/// The format of the headers and padding around the members.
 enum Layout {
     Tar(Dialect),
     Zip(Box<zip::Writer>),
     Records(Box<records::Writer>),
-    /// There are none.
+    /// No headers or padding: the members are concatenated.
     Plain,
 }
 
@@ -102,7 +102,7 @@ impl ArchiveFile {
         }
         self.form = Layout::Tar(old.dialect);
         let Some(unpacked) = old.archive.unpacked(old.end) else {
-            // An origin needs the checksums of all bytes.
+            // A remote archive is copied in full, because its origin needs the checksums of all bytes.
             let shared = match old.whole.record().remote {
                 None => self.file.writer.continue_tar(&old.archive.opened.object, old.end).await?,
                 Some(_) => 0,
@@ -123,7 +123,7 @@ impl ArchiveFile {
         old.whole
             .read(range, async |piece, bytes| self.write(piece.get(bytes).unwrap_or_default()).await)
             .await?;
-        // Some programs leave out the filling behind the last member.
+        // Some programs leave out the padding after the last member.
         self.write(&vec![0; (old.end - stop) as usize]).await
     }
 
@@ -251,7 +251,7 @@ impl ArchiveFile {
 /// How the new object is committed.
 #[derive(Default)]
 pub(crate) struct Commit<'c> {
-    /// The archive whose members it has. It must still be there.
+    /// The archive whose members were copied into the new object. The commit fails if that archive has changed.
     pub(crate) old: Option<&'c Old<'c>>,
     /// Fail if another object has the name already.
     pub(crate) must_be_new: bool,
@@ -259,8 +259,8 @@ pub(crate) struct Commit<'c> {
     pub(crate) made_by: Option<&'c str>,
 }
 
-/// Stores the object, unless another writer has changed the archive meanwhile: the members of that one must not be
-/// lost. A remote object also changes at its origin.
+/// Stores the object, unless another writer has changed the archive meanwhile, because that writer's members
+/// must not be lost. A remote object also changes at its origin.
 pub(crate) async fn commit(
     shard: &Rc<Shard>,
     place: &Place,

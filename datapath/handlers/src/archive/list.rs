@@ -37,7 +37,7 @@ impl Archive {
             return Ok(cut(files));
         }
         let (tell, sorted) = oneshot::channel();
-        // The receiver is gone if the client is.
+        // The receiver is gone if the client has disconnected.
         on_thread("sort", move || drop(tell.send(cut(files))))?;
         Ok(sorted.await.map_err(|_| StoreError::GivenUp("a list of members was not sorted"))?)
     }

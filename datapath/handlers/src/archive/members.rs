@@ -1,8 +1,8 @@
-//! Finds the members of an archive once for all who ask.
+//! Finds the members of an archive once, and shares the result among all requests.
 //!
-//! A large archive has a stored index, in which one read finds a member. Otherwise one task reads the archive's headers,
-//! fills an index in memory, and stores it. A request gets its member as soon as the task has come by it. The task reads
-//! small members on the way, so that each gets a checksum.
+//! A large archive has a stored index, in which one read finds a member. Otherwise one task reads the
+//! archive's headers, fills an index in memory, and stores it. A request gets its member as soon as the task
+//! has reached that member. The task reads small members on the way, so that each gets a checksum.
 
 use std::any::Any;
 use std::cell::{Cell, Ref, RefCell};
@@ -22,7 +22,7 @@ use weir_types::{ByteRange, limits};
 
 use super::{MemberError, Unpacked, bytes_of};
 
-/// How often a task that may not begin yet looks again.
+/// How often a scan that waits for the shard's limit of scans checks the limit again.
 const TURN_TICK: Duration = Duration::from_millis(5);
 
 /// The members of one archive, as far as they are known.
@@ -32,9 +32,9 @@ pub(crate) struct Members {
     /// Whether a task has begun to fill `index`.
     has_task: Cell<bool>,
     index: RefCell<Index>,
-    /// Set when all members are known, or when no further ones can be.
+    /// Set when the scan has found all members, or has failed.
     ///
-    /// The value of a tar is where its end mark begins.
+    /// For a tar, the value is the offset of its end mark.
     ended: RefCell<Option<Result<u64, ScanError>>>,
     waiting: RefCell<Vec<Waker>>,
 }
@@ -127,8 +127,8 @@ impl Members {
         self.index.borrow()
     }
 
-    /// Waits until the member `path` is found, or until it is certain that there is none. A number is the place of a
-    /// record.
+    /// Waits until the member `path` is found, or until it is certain that there is none. In a file of
+    /// records, a numeric `path` is the index of a record.
     pub(super) async fn find(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
@@ -177,7 +177,7 @@ impl Members {
         }
     }
 
-    /// Lets all who wait look again.
+    /// Wakes all requests that wait for a member.
     fn wake(&self) {
         self.waiting.take().into_iter().for_each(Waker::wake);
     }
@@ -197,7 +197,7 @@ struct Scan {
 }
 
 impl Drop for Scan {
-    /// Nobody may wait for a task that has ended, whatever ended it.
+    /// Wakes the waiting requests however the task ends, so that none of them waits forever.
     fn drop(&mut self) {
         let gone = || Err(ScanError::Store(StoreError::GivenUp("the archive's members were not all found")));
         self.members.ended.borrow_mut().get_or_insert_with(gone);
@@ -205,7 +205,7 @@ impl Drop for Scan {
     }
 }
 
-/// A place among the archives of this shard that are scanned at a time.
+/// Permission to run one of the shard's limited number of concurrent scans.
 struct Turn(Rc<Cell<usize>>);
 
 impl Turn {

@@ -1,4 +1,4 @@
-//! Packs a tar on a thread of its own, while the shard makes it.
+//! Compresses a tar on a separate thread, while the shard produces the tar.
 
 use std::io::{self, BufWriter, Write};
 
@@ -29,7 +29,7 @@ impl Packing {
         on_thread("pack", move || {
             let output = BufWriter::with_capacity(GATHER_BYTES, ToShard(give));
             let Some(mut packer) = Packer::new(codec, output) else { return };
-            // If the shard wants no more, there is nobody to tell.
+            // If the shard has dropped its receiver, nobody needs to learn of an error.
             let packed = io::copy(&mut Pieces::new(taken), &mut packer).and_then(|_| packer.finish());
             if let Some(ToShard(mut give)) = packed.ok().and_then(|output| output.into_inner().ok()) {
                 let _ = block_on(give.send(Vec::new()));

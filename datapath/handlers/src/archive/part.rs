@@ -122,7 +122,7 @@ impl Part {
             return sent.map_err(|error| SendFailure { error: error.into(), head_left: true });
         }
         if let Content::Range(start) = self.content {
-            // This way also knows other copies of the object.
+            // `get::send` falls back to another copy of the object if this one is damaged.
             let readable = Readable::of(self.opened.clone(), self.again);
             let range = ByteRange { start, len: self.size };
             return get::send(shard, conn, place, readable, range, head).await;
@@ -182,7 +182,7 @@ impl Part {
 pub(crate) enum PartReader {
     /// Verified blocks of an object.
     Range(Rc<Opened>, Chunks),
-    /// Unpacked bytes, of which so many are left.
+    /// Unpacked bytes, and the number of bytes that are left to read.
     Packed(Unpacked, u64),
 }
 

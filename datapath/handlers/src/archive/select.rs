@@ -1,4 +1,4 @@
-//! Several members of an archive as one tar, with the headers that they have there.
+//! Sends several members of an archive as one tar. Members of a tar keep their original headers.
 
 use std::rc::Rc;
 
@@ -15,7 +15,7 @@ use super::{Archive, MemberError};
 /// The members of an archive that fit a pattern.
 pub(crate) struct Selection<'a> {
     archive: &'a Archive,
-    /// Ranges of the unpacked tar, from headers to fillings. Neighbours are joined.
+    /// Ranges of the unpacked tar, each from a member's header to the end of its padding. Adjacent ranges are merged.
     ranges: Vec<ByteRange>,
     /// Numbers of the members of a zip archive, which get new headers.
     numbers: Vec<usize>,
@@ -97,7 +97,7 @@ impl Selection<'_> {
     async fn plain(&self, shard: &Rc<Shard>, out: &mut Outgoing<'_>) -> Result<(), Failure> {
         let Archive { opened, again, .. } = self.archive;
         for range in &self.ranges {
-            // Some programs leave out the filling behind the last member.
+            // Some programs leave out the padding after the last member.
             let here = opened.object.size().saturating_sub(range.start).min(range.len);
             body(shard, out, opened, *again, ByteRange { start: range.start, len: here }).await?;
             fill(out, range.len - here).await?;

@@ -20,7 +20,7 @@ pub(crate) struct Facts {
     pub(crate) tags: Tags,
     pub(crate) checksums: Vec<StoredChecksum>,
     pub(crate) part_sizes: Vec<u64>,
-    /// One for each part, or empty.
+    /// One checksum for each part, or none at all.
     part_checksums: Vec<StoredChecksum>,
     version: Option<String>,
     storage_class: Option<String>,

@@ -1,7 +1,7 @@
 //! The proxy for plain HTTP: `GET http://server/file` reads the object `file` of the server's bucket.
 //!
-//! The request becomes one of the S3 API, which has HTTP's own ranges and conditions, and which any node answers without a
-//! redirect. So clients need no `no_proxy` for the targets.
+//! The proxy turns the request into an S3 request. The S3 API has HTTP's own ranges and conditions, and any
+//! node answers it without a redirect. So clients need no `no_proxy` for the targets.
 
 use weir_conn::{Conn, ConnError};
 use weir_http::Method;
@@ -47,14 +47,14 @@ pub(super) fn bucket(request: &Request<'_>, name: &BucketName) -> Option<Bucket>
     is_proxied.then(|| Bucket::aliased(OriginKind::Web.as_str(), name.clone()))
 }
 
-/// The path of the file in the S3 API. The error names the kind of request that has none.
+/// The path of the requested file in the S3 API. An error describes the kind of request that the proxy refuses.
 fn path(request: &Request<'_>) -> Result<String, &'static str> {
     let head = &request.head;
     let scheme = head.target.split(':').next().unwrap_or_default();
     match web_bucket(scheme, head.host().unwrap_or_default()) {
         _ if !matches!(head.method, Method::Get | Method::Head) => Err("a request other than GET and HEAD"),
         _ if !head.query.is_empty() || head.path == "/" => Err("a URL with a query or without a path"),
-        // The answer would be for this client alone.
+        // The answer would be private to this client, so it must not be cached.
         _ if head.header("authorization").or(head.header("cookie")).is_some() => {
             Err("a request with credentials")
         }

@@ -39,8 +39,8 @@ impl S3<'_, '_> {
         place: &Place,
         get: &GetObject,
     ) -> Result<Handled, Refusal> {
-        // A condition or a part number needs the metadata first. Only without them is a range of an uncached
-        // object read from the origin directly.
+        // A condition or a part number needs the metadata first. Without them, a range of an uncached object
+        // is read directly from the origin.
         let early = get.range.filter(|_| get.conditions == Default::default());
         let readable = get::open(self.request.shard, place, early).await?;
         let op = if readable.is_local() { Op::Get } else { Op::ColdGet };

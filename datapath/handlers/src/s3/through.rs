@@ -80,7 +80,7 @@ impl S3<'_, '_> {
         }
     }
 
-    /// Begins an upload at the origin and here. Returns the ID of the one here.
+    /// Begins an upload at the origin and on this target. Returns the ID of the local upload.
     pub(super) async fn begin_upload_through(
         &self,
         place: &Place,

@@ -32,7 +32,8 @@ pub(super) async fn count(node: &NodeBackend, call: CountCall) -> Result<Counted
                 Ok::<_, BackendError>(counted.await.map_err(commit_error)??)
             }
         };
-        // The first disk decides how far this count goes. Names are spread evenly, so the others have about as many.
+        // The first disk decides at which name this call stops. Names are spread evenly, so the other disks
+        // have about as many names up to there.
         let (mut sizes, next) = at_disk(0, call.query.clone()).await?;
         let last = next.clone().or_else(|| call.query.last.clone());
         let rest = CountQuery { last, names_max: u64::MAX, ..call.query.clone() };

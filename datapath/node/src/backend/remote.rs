@@ -1,5 +1,5 @@
-//! Lists the objects of an origin, and deletes many at once. The steps of a deletion are those of a single one
-//! (`weir_shard`, `object/through`): the copies here go first, so no outdated one is left if the node dies.
+//! Lists the objects of an origin, and deletes many at once. A bulk deletion has the same steps as a single one
+//! (`weir_shard`, `object/through`). The cached copies are deleted first, so no outdated copy is left if the node dies.
 
 use futures_util::{StreamExt, stream};
 use weir_control::{BackendError, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
@@ -80,7 +80,7 @@ pub(super) async fn buckets(node: &NodeBackend, kind: OriginKind) -> Result<Vec<
     Ok(found.into_iter().map(|b| Bucket::global(b.provider, b.name)).collect())
 }
 
-/// The error for a question to another cluster.
+/// Converts the error of a request to another cluster.
 pub(super) fn of_cluster(error: OriginError) -> BackendError {
     match error {
         OriginError::Denied { .. } | OriginError::Config { .. } => BackendError::Failed(error.to_string()),

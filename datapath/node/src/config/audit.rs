@@ -8,15 +8,15 @@ use crate::NodeError;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct AuditConfig {
-    /// The requests that are written down: `off`, `changes` or `all`.
+    /// The requests that are logged: `off`, `changes` or `all`.
     pub log: AuditLog,
     /// Size at which a file is full, in MiB.
     pub file_mib: u64,
-    /// Number of files. The oldest one makes room.
+    /// Number of files to keep. When a new file begins, the oldest one is deleted.
     pub files: u32,
 }
 
-/// The requests that are written down.
+/// The requests that are logged.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AuditLog {

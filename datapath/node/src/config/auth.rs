@@ -21,8 +21,8 @@ pub struct AuthConfig {
     pub token_public_key: PathBuf,
     /// URLs of issuers (OpenID Connect) whose tokens this node accepts. A token's `iss` must be equal to one.
     pub issuers: Vec<String>,
-    /// PEM file with the authorities that sign the certificates of the issuers. Without it, those of the host
-    /// count.
+    /// PEM file with the authorities that sign the certificates of the issuers. Without it, the node trusts
+    /// the host's authorities.
     pub issuer_ca: PathBuf,
     /// If set, tokens of other issuers must have one of these values as `aud`.
     pub audiences: Vec<String>,
@@ -60,7 +60,7 @@ pub struct TrustedNetworkConfig {
     pub network: String,
     /// Name of the user.
     pub user: String,
-    /// Rights of the user. Without them, those that the cluster gives the user with this name.
+    /// Rights of the user. If unset, the user has the rights of the cluster's user with this name.
     #[serde(default)]
     pub access: Option<NetworkAccess>,
 }
@@ -89,7 +89,7 @@ pub enum Open {
 
 impl NetworkAccess {
     fn access(self) -> Access {
-        // All rights below the administrator's, except to read files of the targets' hosts.
+        // All rights below the administrator's, except `PROMOTE`, which reads files on the targets' hosts.
         const WRITE: Access = Access((Access::ADMIN.0 - 1) & !Access::PROMOTE.0);
         match self {
             Self::Read => Access::READ_ONLY,
@@ -100,7 +100,7 @@ impl NetworkAccess {
 }
 
 impl AuthConfig {
-    /// Whether any request can be admitted by something else than its arrival on loopback.
+    /// Whether any credential or trusted network is configured. If not, the node admits requests only on loopback.
     pub(crate) fn is_set(&self) -> bool {
         self.tokens
             || !self.access_keys.is_empty()

@@ -10,8 +10,8 @@ use crate::NodeError;
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct OriginConfig {
-    /// Provider of its buckets: `s3` (`aws`), `gs` (`gcp`), `az` (`azure`), `oc` (`oci`), `ht`, `hf`, `hdfs`, or `ais` for
-    /// the token of an attached cluster.
+    /// Provider of its buckets: `s3` (`aws`), `gs` (`gcp`), `az` (`azure`), `oc` (`oci`), `ht`, `hf`, `hdfs`,
+    /// or `ais` for the token of an attached cluster.
     pub provider: String,
     /// URL of the endpoint, `http://` or `https://`. It may be empty for clouds that have one public endpoint.
     pub endpoint: String,
@@ -26,9 +26,9 @@ pub struct OriginConfig {
     pub secret_key: String,
     /// Profile of AWS's shared files (`~/.aws/config`, `~/.aws/credentials`) that has the credentials.
     pub profile: String,
-    /// `aws` asks all of AWS's sources in AWS's order, the metadata service of the EC2 instance last. `anonymous`
-    /// signs no request. `google` asks Google's sources: the environment, `gcloud`, and the metadata server. `azure` asks
-    /// Azure's: the environment, and the managed identity.
+    /// Where credentials come from. `aws` asks all of AWS's sources in AWS's order, the metadata service of
+    /// the EC2 instance last. `anonymous` signs no request. `google` asks Google's sources: the environment,
+    /// `gcloud`, and the metadata server. `azure` asks Azure's: the environment, and the managed identity.
     pub credentials: String,
     /// Shared access signature for Azure, the part of a URL after the question mark.
     pub sas: String,
@@ -45,7 +45,8 @@ pub struct OriginConfig {
     pub path_style: Option<bool>,
     /// Whether to pay for requests to buckets whose owners charge the requester. Needs an access key.
     pub requester_pays: bool,
-    /// Bearer token for `ht`, `hf` and `ais`, or a delegation token for `hdfs`. For the public hub, `HF_TOKEN` is the default.
+    /// Bearer token for `ht`, `hf` and `ais`, or a delegation token for `hdfs`. For the public hub,
+    /// `HF_TOKEN` is the default.
     pub token: String,
     /// Name of the user at HDFS, if there is no token.
     pub user: String,

@@ -35,7 +35,7 @@ pub(super) fn retry<N: Into<i64> + Copy>(mut call: impl FnMut() -> N) -> io::Res
     }
 }
 
-/// The same for calls that return a count.
+/// Like [`retry`], for calls that return a count.
 pub(super) fn retry_count(call: impl FnMut() -> i64) -> io::Result<usize> {
     retry(call).map(|count| count as usize)
 }

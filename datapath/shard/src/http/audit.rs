@@ -19,11 +19,11 @@ use weir_types::limits::{AUDIT_DETAIL_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_STRANGER
 use crate::http::serve::{Handled, Request};
 use crate::shard::Side;
 
-/// Query parameters that a line repeats. The others may be credentials.
+/// Query parameters that are logged. The others may be credentials.
 const SHOWN: [&str; 7] =
     ["provider", "namespace", "bck_to", "object_to", "uploadId", "partNumber", "append_type"];
 
-/// The requests that are written down.
+/// The requests that are logged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Audited {
     /// Changes, and refusals for lack of a right.
@@ -38,7 +38,7 @@ pub struct AuditQueue {
     audited: Audited,
     lines: SyncSender<String>,
     left_out: Arc<AtomicU64>,
-    /// The second of the last refusal of an unknown caller, in the upper 44 bits, and their number in it.
+    /// Refusals of unknown callers: the second of the latest one (upper 44 bits), and the count in that second.
     strangers: Arc<AtomicU64>,
 }
 
@@ -61,7 +61,7 @@ impl Trail {
         *self.action.borrow_mut() = action.into();
     }
 
-    /// Notes the things that the request is about, if the path does not name them.
+    /// Records the arguments of the request that its path does not show.
     pub fn note_detail(&self, mut detail: String) {
         if detail.len() > AUDIT_DETAIL_BYTES_MAX {
             detail.truncate(detail.floor_char_boundary(AUDIT_DETAIL_BYTES_MAX));
@@ -70,7 +70,7 @@ impl Trail {
         *self.detail.borrow_mut() = detail;
     }
 
-    /// Begins the next request of the connection.
+    /// Clears the facts before the next request of the connection.
     pub(crate) fn clear(&self) {
         *self.caller.borrow_mut() = None;
         *self.action.borrow_mut() = Cow::Borrowed("");
@@ -86,7 +86,7 @@ impl AuditQueue {
         (Self { audited, lines, left_out: left_out.clone(), strangers: Arc::default() }, written, left_out)
     }
 
-    /// Writes down a request that was answered, if it belongs into the log.
+    /// Logs an answered request, if it is of a kind that is audited.
     pub(crate) fn note(&self, request: &Request<'_>, handled: &Handled, took: Duration) {
         let caller = request.trail.caller.borrow();
         if request.side == Side::Peers || !self.wants(request.head.method, handled.status, caller.is_some()) {
@@ -111,7 +111,7 @@ impl AuditQueue {
         }
     }
 
-    /// Counts a refusal of an unknown caller, in this second.
+    /// Counts a refusal of an unknown caller. Returns `false` if this second's limit of logged refusals is reached.
     fn has_room_for_stranger(&self, second: u64) -> bool {
         const BITS: u32 = 20;
         let counted = self.strangers.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| {

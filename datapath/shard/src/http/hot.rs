@@ -1,5 +1,5 @@
-//! A short way for GETs of whole objects that are open and in memory or in the page cache. It does not
-//! allocate, and waits only for the client's socket. All other requests take the normal way.
+//! The fast path for GETs of whole objects that are open, and in memory or in the page cache. It does not
+//! allocate, and waits only for the client's socket. All other requests take the normal path.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ pub(crate) async fn serve(request: &Request<'_>, conn: &Conn) -> Option<Result<H
     Some(send(request, conn, &hit).await)
 }
 
-/// Remembers the object that the target of a plain GET stands for.
+/// Remembers the object that the request target (path and query) of a plain GET stands for.
 pub fn note(request: &Request<'_>, dialect: Dialect, place: &crate::object::place::Place) {
     if is_plain(request)
         && let Some((target, _)) = unmarked(request.head.target)
@@ -74,8 +74,7 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     let route = {
         let view = shard.shared.view.load();
         let (target, index) = unmarked(request.head.target)?;
-        // The sender of the request has a newer view than this node. The normal way waits until the node has
-        // caught up.
+        // If the sender has a newer view than this node, take the normal path: it waits until the node has caught up.
         let is_behind = index.max(peers_index(request)?) > view.index;
         (!is_behind).then(|| shard.routes.borrow().find(target, &view, &shard.shared.disks.load()))??
     };

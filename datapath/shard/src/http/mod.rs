@@ -1,4 +1,4 @@
-//! The HTTP server of a shard: connections, bodies, pace, answers, and the short cut for objects at hand.
+//! The HTTP server of a shard: connections, bodies, minimum rates, answers, and the fast path for cached objects.
 
 pub mod answer;
 pub mod audit;

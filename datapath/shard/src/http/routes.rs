@@ -1,5 +1,5 @@
 //! Remembers which object the target of a plain GET stands for, so that the same text is not parsed and
-//! placed again.
+//! placed again. In this file, "target" means HTTP's request target: the path and query.
 //!
 //! A route is valid only under the view of the cluster and the disk set for which it was made. Its place
 //! holds the permit of the first client that used the target. Other clients must not rely on it: each request
@@ -87,8 +87,8 @@ fn hash_of(target: &str) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(target)
 }
 
-/// Removes the mark of the gateway that redirected the request, because the mark differs each time. Returns
-/// the rest of the target, and the log index in the mark. `None` if the mark is followed by other parameters.
+/// Removes the parameters that a redirecting gateway adds, because they differ in each request. Returns the
+/// rest of the target, and the log index that they carry. `None` if other parameters follow them.
 pub(crate) fn unmarked(target: &str) -> Option<(&str, u64)> {
     let Some((rest, marks)) = target.split_once("&utm=").filter(|_| target.starts_with("/v1/")) else {
         return Some((target, 0));

@@ -1,4 +1,4 @@
-//! The beginning of a connection over HTTPS.
+//! Makes the TLS handshake of a new connection, and answers clients that speak plain HTTP instead.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(super) async fn accept(shard: &Shard, handshakes: &Handshakes, conn: &mut Co
         Ok(Err(error)) => {
             tracing::debug!(shard = shard.index, "TLS handshake: {error}");
             if matches!(error, ConnError::Tls(_)) {
-                // The client may already be sending its request. A reset would take the alert from it.
+                // The client may already be sending its request. After a reset, it could not read the TLS alert.
                 conn.close_after_answer().await;
             }
             false
@@ -34,7 +34,7 @@ pub(super) async fn accept(shard: &Shard, handshakes: &Handshakes, conn: &mut Co
     }
 }
 
-/// Answers a client that speaks plain HTTP. It understands the answer, and no record of TLS.
+/// Answers a client that speaks plain HTTP with a plain error, because it would not understand a TLS alert.
 async fn answer_plain(shard: &Shard, conn: &mut Conn) {
     const WHY: &str = "this address speaks HTTPS: begin its URL with https://\n";
     let answer = Answer::new(400).body("text/plain; charset=utf-8", WHY);

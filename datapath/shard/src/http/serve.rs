@@ -77,7 +77,7 @@ impl Request<'_> {
         self.id_display().to_string()
     }
 
-    /// The same, without an allocation.
+    /// Like [`Request::id_text`], without an allocation.
     pub fn id_display(&self) -> impl fmt::Display + use<> {
         let id = self.id;
         fmt::from_fn(move |f| write!(f, "{id:016X}"))
@@ -123,7 +123,7 @@ impl Request<'_> {
         self.shard.shared.audit.is_some()
     }
 
-    /// The request of an owner whose object may be on this target: the value of [`HELD_HEADER`].
+    /// The value of [`HELD_HEADER`], which an owner sends when its object may be on this target. `None` for clients.
     pub fn held(&self) -> Option<&str> {
         self.head.header(HELD_HEADER).filter(|_| self.side == Side::Peers)
     }
@@ -135,7 +135,7 @@ impl Request<'_> {
         self.held().is_some() && self.asker_map().is_none_or(|version| version < now())
     }
 
-    /// The map version of an owner that asks.
+    /// The map version of the owner that sent the request.
     pub(crate) fn asker_map(&self) -> Option<u64> {
         self.head.header(MAP_HEADER)?.parse().ok()
     }
@@ -236,7 +236,7 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
             Request { shard, head: parsed, peer, side, id: shard.next_request(), keep, trail: &trail };
         let busy = shard.busy();
         let began = Instant::now();
-        // The short way does not mark an answer as stale, so it needs a lease.
+        // The fast path cannot mark an answer as stale, so it runs only while the node has a lease.
         let hot = match shard.shared.lease.holds(began) {
             true => hot::serve(&request, &conn).await,
             false => None,
@@ -246,7 +246,7 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
             // Boxed: otherwise each of ten thousand idle connections would hold the state of a request.
             None => Box::pin(one::<H>(&request, &mut conn, began)).await,
         };
-        // The socket of a slow client may not have taken all records.
+        // A slow client's socket may not have accepted all TLS records yet.
         let more = more && (!conn.is_encrypted() || conn.flush().await.is_ok());
         drop(busy);
         head.clear();

@@ -9,7 +9,7 @@ use crate::http::serve::Request;
 /// sees that the body is incomplete.
 pub(crate) struct Streamed<'c> {
     conn: &'c Conn,
-    /// Bytes that go before the next piece.
+    /// Bytes to send before the next piece: the head, or the framing of chunks.
     before: Vec<u8>,
     is_chunked: bool,
 }
@@ -28,7 +28,7 @@ pub(crate) fn framing(request: &Request<'_>, size: Option<u64>) -> BodyLength {
 }
 
 impl<'c> Streamed<'c> {
-    /// Begins an answer with its head, which says `length`.
+    /// Begins an answer. `length` is the framing that `head` announces.
     pub(crate) fn new(conn: &'c Conn, head: Vec<u8>, length: BodyLength) -> Self {
         Self { conn, before: head, is_chunked: length == BodyLength::Chunked }
     }

@@ -137,7 +137,7 @@ pub async fn join_or_lead(shard: &Rc<Shard>, place: &Place) -> Result<Joined, Fa
     join_or_lead_with(shard, place, None).await
 }
 
-/// The same. A download that starts here takes the bytes of `new`, if another reader has not taken them.
+/// Like [`join_or_lead`]. A download that starts here reads the stream in `new`, unless another reader took it.
 pub(crate) async fn join_or_lead_with(
     shard: &Rc<Shard>,
     place: &Place,
@@ -191,7 +191,7 @@ async fn fill(shard: &Shard, place: &Place, lead: Lead<RingFile>, new: Option<Ne
             let expected = Expected { size: Some(size), checksums };
             let prepared = match writer.finish(&expected).await {
                 Ok(prepared) => prepared,
-                // Another read would get the same bytes.
+                // Report this as the origin's error: reading the object again would return the same damaged bytes.
                 Err(error @ StoreError::ChecksumMismatch { .. }) => {
                     tracing::warn!(bucket = %place.bucket, name = %place.name, "damaged at the origin: {error}");
                     return lead.fail(FlightError::Origin(error.to_string()));
@@ -220,8 +220,8 @@ async fn fill(shard: &Shard, place: &Place, lead: Lead<RingFile>, new: Option<Ne
     }
 }
 
-/// Whether the origin allows a copy. In a cloud, `Cache-Control` is metadata for the object's readers. Only a web server
-/// addresses caches with it.
+/// Whether the origin allows caching the object. Only a web server's `Cache-Control` applies to this node. In
+/// a cloud store, that field is just metadata for the object's readers.
 fn may_keep(place: &Place, head: &FlightHead) -> bool {
     let mut rules = head.attrs.content.cache_control.iter().flat_map(|rules| rules.split(','));
     let forbids =

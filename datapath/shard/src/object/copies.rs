@@ -19,7 +19,7 @@ use crate::object::through;
 use crate::peers::relay::{LinkError, have_copied};
 use crate::shard::Shard;
 
-/// Its value if any existing object is kept.
+/// The value of the `weir-copy` header field that skips the copy if any object has the new name.
 const IF_ABSENT: &str = "absent";
 
 /// An object of this node that a job wants to copy.

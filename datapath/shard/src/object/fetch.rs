@@ -72,8 +72,8 @@ async fn fetch(
         Joined::Present => Ok(None),
         Joined::Flight(flight) => {
             flight.finished().await?;
-            // Evictions choose by the time of the last read. Without this one, the object would be among the next to go.
-            // If it fails, the object is evicted earlier.
+            // Read one byte, because eviction goes by the time of the last read. Otherwise the new object
+            // would be among the first to be evicted. A failure only makes the eviction come earlier.
             let _ = flight.read(place.volume().disk(), 0, 1).await;
             Ok(flight.head().await?.size)
         }

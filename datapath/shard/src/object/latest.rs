@@ -1,8 +1,8 @@
 //! Brings a cached object up to date with its origin before it is read.
 //!
 //! A bucket asks for this with `versioning.validate_warm_get` or `versioning.synchronize`, and a request with
-//! `latest-ver`. One conditional request to the origin answers all readers that wait for the same object. If the object
-//! has changed, the answer brings the new version, and the download that replaces the copy takes it from there.
+//! `latest-ver`. One conditional request to the origin serves all readers that wait for the same object. If the object
+//! has changed, the answer carries the new version, and the download that replaces the copy reads that answer.
 
 use std::rc::Rc;
 
@@ -26,14 +26,14 @@ pub async fn refresh(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
     if !place.bucket.is_remote() {
         return Ok(());
     }
-    // The read that follows asks the origin for an object that is not here.
+    // Without a cached copy there is nothing to refresh: the read that follows goes to the origin.
     let Ok(cached) = get::head(shard, place).await else { return Ok(()) };
     let asked = match etag_of(&cached) {
         Some(etag) => {
             let remote = cold::remote_bucket(place);
             cold::origins(shard, place)?.get_unless(&place.bucket, &remote, &place.name, etag).await
         }
-        // Only the time and the size tell the versions apart.
+        // Without an ETag, only the time and the size tell the versions apart.
         None => match cold::head_origin(shard, place).await {
             Ok(now) if cold::is_same(&cached, &now) => return Ok(()),
             Ok(_) => return evict(shard, place).await,

@@ -39,8 +39,8 @@ pub enum Dialect {
     S3,
 }
 
-/// Knowledge that a handler has derived from the content of an object, such as the members of an archive. It
-/// stays with the open object.
+/// Data that a handler has derived from an object's content, such as an archive's members. It is cached with
+/// the object.
 pub trait Derived: Any {
     /// The memory that it takes, in bytes.
     fn bytes(&self) -> usize;
@@ -62,7 +62,7 @@ pub struct Opened {
     first: Option<(DiskId, Option<u64>)>,
     /// Whether every block was verified while it was in the page cache. It may still be there.
     pub(crate) checked: Cell<bool>,
-    /// The knowledge that a handler has derived from its content.
+    /// The data that a handler has derived from its content.
     pub derived: RefCell<Option<Rc<dyn Derived>>>,
     lines: [OnceCell<FieldLines>; 2],
 }
@@ -102,12 +102,12 @@ impl Opened {
         self.first.unwrap_or((self.disk, self.generation))
     }
 
-    /// The header fields that all whole answers in a dialect share. They are written once.
+    /// The header fields of every answer that sends the whole object in this dialect. `write` formats them only once.
     pub fn lines(&self, dialect: Dialect, write: impl FnOnce() -> FieldLines) -> &FieldLines {
         self.lines[dialect as usize].get_or_init(write)
     }
 
-    /// The same fields, if they have been written.
+    /// The fields of [`Opened::lines`], if they have already been formatted.
     pub(crate) fn lines_written(&self, dialect: Dialect) -> Option<&FieldLines> {
         self.lines[dialect as usize].get()
     }
@@ -165,8 +165,8 @@ pub(crate) async fn open_record(shard: &Shard, place: &Place) -> Result<(Rc<Open
     }
 }
 
-/// Returns the state of a protected name that this target owns. A former owner may have told other targets something
-/// else. Then they are brought in line before anybody sees the state.
+/// Returns the state of a protected name that this target owns. If a former owner may have left the other
+/// targets with a different state, this first brings them in sync.
 async fn without_doubt(
     shard: &Shard,
     place: &Place,
@@ -224,8 +224,7 @@ async fn open_at(place: &Place, disk: DiskId, volume: &Volume<RingDisk>) -> Resu
 /// Looks for an object that is not on the disk of its name.
 async fn search(shard: &Shard, place: &Place) -> Result<Rc<Opened>, StoreError> {
     let name = (&place.bucket, &place.name, place.digest());
-    // Read before the search: a change that reaches the first disk later is not in the object that the search
-    // finds.
+    // Read the generation before the search, so that a later change on the first disk invalidates the result.
     let generation = place.volume().mountpath().generation(place.slot());
     let open = async |disk, volume: &Volume<RingDisk>| open_at(place, disk, volume).await;
     let moves = shard.shared.walker.moves();
@@ -350,12 +349,12 @@ pub(crate) fn keep_content(
     Some(kept)
 }
 
-/// Caches an object with its derived knowledge, which may still grow. Other requests then find this work. If the
-/// cache has no room for the knowledge, it is dropped after its present use.
+/// Caches an object with its derived data, which may still grow, so that other requests can reuse the data.
+/// If the cache has no room for the data, the data is dropped after its present use.
 pub fn keep_derived(shard: &Shard, opened: &Rc<Opened>) {
     let fits = {
         let mut cache = shard.opened.borrow_mut();
-        // The knowledge has grown since the object was cached.
+        // Remove the old entry: the derived data has grown since the entry's costs were computed.
         cache.kept.remove(opened.key.0);
         opened.costs()[1] <= cache.bytes_max / 2
     };

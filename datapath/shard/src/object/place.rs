@@ -150,8 +150,8 @@ impl Place {
         if self.bucket.is_remote() { Vec::new() } else { self.former_owners() }
     }
 
-    /// The other targets that may have something of the name: an object, or the copy of a remote one. None in a
-    /// protected bucket: the owner knows the state of its names.
+    /// The other targets that may hold the object, or a cached copy if it is remote. Empty for a protected
+    /// bucket, because there the owner always knows the state of its names.
     pub(crate) fn former_owners(&self) -> Vec<There> {
         if self.view.moving.is_none() || self.protected().is_some() {
             return Vec::new();
@@ -198,7 +198,7 @@ impl Place {
     ) -> Result<Outcome<RingFile>, CommitError> {
         let is_outdated = shard.shared.view.load().owners_changed_since(self.view.smap.version);
         if is_outdated && self.protected().is_none() && self.is_own() {
-            // The holders were asked under an older map: there may be others.
+            // This target asked the holders under an older map. The current map may have further holders.
             return Err(CommitError::Store(StoreError::NotOwner));
         }
         let moves = shard.shared.walker.moves();
@@ -299,7 +299,8 @@ impl Shard {
     ) -> Result<Place, PlaceError> {
         let mut view = self.view();
         if let Some(behind) = view.bmd.behind(bucket) {
-            // Requests name the remote bucket before this. Otherwise the object would stay in the cluster alone.
+            // Callers must resolve the bucket to its remote one first. Otherwise the object would never reach
+            // the origin.
             let what = format!("{bucket} stands for {behind} (backend_bck): expected that name here");
             return Err(ClusterError::Conflict { what }.into());
         }
@@ -371,7 +372,7 @@ impl Shard {
         true
     }
 
-    /// The bucket with the objects of an S3 bucket name.
+    /// The bucket that stores the objects of an S3 bucket name. If the named bucket has a `backend_bck`, that bucket.
     pub fn bucket_by_name(&self, name: &BucketName) -> Result<Option<Bucket>, ClusterError> {
         let view = self.view();
         Ok(view.bmd.by_name(name)?.map(|(bucket, _)| view.behind(bucket).into_owned()))

@@ -1,6 +1,6 @@
 //! The header fields of the protocol between targets, all in one place. Targets send them on the intra-data listener.
 
-/// Marks a request to a target that may hold an object of another owner. The next three constants are its values.
+/// Marks a request to a target that may hold an object of another owner. The `HELD_*` constants below are its values.
 pub(crate) const HELD_HEADER: &str = "weir-held";
 /// [`HELD_HEADER`] in a client's read that the owner passes on.
 pub(crate) const HELD_READ: &str = "read";
@@ -12,11 +12,12 @@ pub(crate) const HELD_CHECK: &str = "check";
 pub(crate) const HELD_FORGET: &str = "forget";
 /// [`HELD_HEADER`] when the owner of a protected object has this target make a change.
 pub(crate) const HELD_REPLICA: &str = "replica";
-/// In such a request: the number of the plan by which this target has a replica, and the number of the change.
+/// With [`HELD_REPLICA`]: the number of the replica plan under which the owner sent the change, and the
+/// change's number.
 pub(crate) const TURN_HEADER: &str = "weir-turn";
-/// In such a request for new metadata: the commit ID that the object must have.
+/// With [`HELD_REPLICA`], for a change of metadata: the commit ID that the object must have.
 pub(crate) const OVER_HEADER: &str = "weir-over";
-/// In such a request with an object: the crc32c of its bytes. Without this field, the record's checksums are compared.
+/// With [`HELD_REPLICA`]: the crc32c of the object's bytes. Without this field, the record's checksums are compared.
 pub(crate) const CRC_HEADER: &str = "weir-crc32c";
 /// The map version of the node that asks. A target that knows a later map must not say that an object does
 /// not exist.
@@ -25,14 +26,13 @@ pub(crate) const MAP_HEADER: &str = "weir-map";
 pub(crate) const UPLOAD_HEADER: &str = "weir-upload";
 /// Number of the part that an owner asks for. Without this field, the owner asks for the upload itself.
 pub(crate) const PART_HEADER: &str = "weir-part";
-/// Number of parts of a multipart object. Their sizes (u64, little-endian) are sent before the object's
-/// bytes.
+/// Number of parts of a multipart object. Their sizes (u64, little-endian) precede the object's bytes.
 pub(crate) const PARTS_HEADER: &str = "weir-parts";
 /// A node asks for an object's record with this field, and the answer has the record in it.
 pub const RECORD_HEADER: &str = "weir-record";
 /// Path, in hex, of the file that an owner asks another target for.
 pub(crate) const FILE_HEADER: &str = "weir-file";
-/// Field in which a node says when the copy that it asks for can be skipped.
+/// In a request for a copy: the condition under which the receiver may skip the copy.
 pub const NEED_HEADER: &str = "weir-copy";
 /// In a relayed S3 request: the bucket is that of a web server, which the client has asked for through the proxy.
 pub const PROXIED_HEADER: &str = "weir-proxied";

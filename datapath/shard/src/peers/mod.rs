@@ -1,4 +1,4 @@
-//! Requests between the targets of a cluster: requests passed on to the owner of a name, and objects that change owners.
+//! Requests between the targets of a cluster: requests relayed to the owner of a name, and objects that change owners.
 
 pub mod fields;
 pub mod moves;

@@ -20,10 +20,10 @@ use super::item::{self, Found, Mode, Unread};
 /// An item with its number in the request.
 pub(super) type Next = (usize, Result<Found, Unread>);
 
-/// Items that all batches of this process may read ahead, beyond one for each batch.
+/// Number of items that all batches of this process have reserved for reading ahead, beyond one for each batch.
 static AHEAD: AtomicUsize = AtomicUsize::new(0);
 
-/// The share of one batch. At the limit, a batch reads one item at a time.
+/// One batch's reservation in [`AHEAD`]. If the limit of the process is reached, the batch reads one item at a time.
 struct Share(usize);
 
 impl Share {
@@ -71,8 +71,8 @@ pub(super) fn ahead(
             if reads.is_empty() && ready.is_empty() {
                 return;
             }
-            // The reads go on while the receiver waits for another node. A read that stands still may hold what
-            // that node's items need, and then both would wait forever.
+            // Keep polling the reads while the receiver waits for another node. A suspended read may hold a
+            // resource that the other node's items need, which would be a deadlock.
             let room = poll_fn(|context| match ready.is_empty() {
                 true => Poll::Pending,
                 false => give.poll_ready(context),

@@ -113,7 +113,7 @@ impl<'c> ArchiveOut<'c> {
         Ok(Self { out, form, header: Vec::new(), now_s: now_ns() / 1_000_000_000 })
     }
 
-    /// Waits for something. If it is not ready at once, first sends everything that was written.
+    /// Waits for `awaited`. If it is not ready at once, first sends all buffered bytes to the client.
     pub(super) async fn flush_while<T>(&mut self, awaited: impl Future<Output = T>) -> Result<T, Failure> {
         let mut awaited = std::pin::pin!(awaited);
         match awaited.as_mut().now_or_never() {
@@ -125,7 +125,7 @@ impl<'c> ArchiveOut<'c> {
         }
     }
 
-    /// Adds an item. The content of an arriving one comes out of `sources`, as item `number`.
+    /// Adds an item. If the content is still arriving from another node, reads it from `sources` as item `number`.
     pub(super) async fn member(
         &mut self,
         shard: &Rc<Shard>,

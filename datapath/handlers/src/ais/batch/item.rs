@@ -112,7 +112,7 @@ impl From<MemberError> for Unread {
     }
 }
 
-/// Reads what is wanted of an item.
+/// Reads the data that `mode` asks for from an item.
 pub(super) async fn read(
     shard: &Rc<Shard>,
     grant: &Grant,
@@ -128,7 +128,7 @@ pub(super) async fn read(
         && cold::may_fetch(&place)
         && get::head(shard, &place).await.is_err_and(|error| error.is_not_found())
     {
-        // The origin tells the size of an object that need not be fetched for it.
+        // Only the size is wanted, so ask the origin for it instead of downloading the object.
         let size = cold::head_origin(shard, &place).await.map_err(MemberError::from)?.size;
         return Ok(Found::Size(wanted_of(item, size)?.len));
     }
@@ -156,7 +156,7 @@ async fn ready(shard: &Rc<Shard>, place: Place, part: Part) -> Result<Found, Unr
     Ok(Found::Bytes(part.load(shard, &place).await?))
 }
 
-/// Reads what is wanted of a whole archive.
+/// Reads the data that `mode` asks for from a whole archive.
 async fn of_archive(shard: &Rc<Shard>, place: Place, item: &BatchItem, mode: Mode) -> Result<Found, Unread> {
     if !place.holders().is_empty() && get::head(shard, &place).await.is_err_and(|error| error.is_not_found())
     {

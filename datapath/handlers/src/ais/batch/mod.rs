@@ -117,8 +117,8 @@ impl Ais<'_, '_> {
             "" => Format::Tar,
             mime => Format::of_mime(mime).map_err(|error| AisError::Bad(error.to_string()))?,
         };
-        // These need all sizes before the first byte: a description of the items precedes the archive, or the
-        // first missing item refuses the request.
+        // Two kinds of request need all sizes before the first byte is sent. One is not streamed, so a description of
+        // the items precedes the archive. The other does not skip errors, so a missing item must refuse the request.
         let known = match !request.streamed || !request.skips_errors {
             true => Some(self.look(&request).await?),
             false => None,
@@ -137,7 +137,7 @@ impl Ais<'_, '_> {
         let chunked = self.request.head.minor > 0;
         let (length, keep) = match chunked {
             true => (BodyLength::Chunked, self.request.keep.into()),
-            // An old client takes the end of the connection for the end of the answer.
+            // HTTP/1.0 has no chunks, so closing the connection ends the answer.
             false => (BodyLength::Absent, false),
         };
         fields.finish(length, keep);

@@ -49,7 +49,7 @@ pub(crate) struct Sources<'s> {
     sources: Vec<Source>,
     /// The source of each item.
     of: Vec<usize>,
-    /// When the last item arrived, or when the first failure after it happened.
+    /// When the first failure since the last received item happened. `None` if there was no such failure.
     failing_since: Option<Instant>,
 }
 
@@ -186,7 +186,8 @@ impl<'s> Sources<'s> {
         Box::pin(self.add(items)).await;
     }
 
-    /// The next item, all of it in memory. Fails if it has more than `most` bytes. A size becomes 8 bytes.
+    /// Reads the next item into memory. Fails if it has more than `most` bytes. A [`Found::Size`] is returned
+    /// as 8 bytes, little-endian.
     pub(crate) async fn collect(&mut self, number: usize, most: u64) -> Result<Vec<u8>, Unread> {
         let found = self.next(number).await?;
         if let Found::Size(size) = found {
@@ -194,7 +195,7 @@ impl<'s> Sources<'s> {
         }
         let (size, mut all) = (found.size(), Vec::new());
         let read = self.pass_on(number, found, async |bytes| {
-            // The rest must be read, too: the next item follows in the same stream.
+            // An item that is too large is still read to its end, because the next item follows in the same stream.
             if size <= most {
                 all.extend_from_slice(bytes);
             }

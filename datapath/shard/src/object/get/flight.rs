@@ -22,10 +22,9 @@ const FIRST_BYTES: u64 = 16 << 10;
 /// downloads, which ask for 10 parts at once, share one stream. And a client that reads a footer does not
 /// wait for the rest of the object.
 const AHEAD_TIMES_MAX: u64 = 16;
-/// Every range waits for at least this many bytes before it. Another request to the origin would take as
-/// long.
+/// A range always waits if at most this many bytes are missing before it. A separate request would take as long.
 const AHEAD_BYTES_MIN: u64 = 1 << 20;
-/// No range waits for more bytes before it. At 100 MB/s they take more than a second.
+/// A range never waits if more bytes than this are missing before it. At 100 MB/s they take more than a second.
 const AHEAD_BYTES_MAX: u64 = 128 << 20;
 
 /// Sends `range` of an object that is arriving. The bytes come from the work file. They come from the origin

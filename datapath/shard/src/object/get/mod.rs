@@ -89,7 +89,7 @@ pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) ->
         cold::Joined::Present => {
             match opened::open(shard, place).await {
                 Ok(opened) => local(shard, place, opened).await,
-                // Evicted again in between. The client's retry starts from the beginning.
+                // The object was evicted again meanwhile. The client's retry starts from the beginning.
                 Err(error) if error.is_not_found() => Err(absent.into()),
                 Err(error) => Err(error.into()),
             }
@@ -165,7 +165,7 @@ pub async fn send(
             flight::body(shard, &mut out, place, &flight, &readable.record, range).await
         }
         Source::Origin(chunks, given) if given == range => origin::body(&mut out, chunks).await,
-        // The caller chose the range by the metadata that came with the whole object.
+        // The caller chose another range after it saw the metadata, so the open stream is of no use.
         Source::Origin(chunks, _) => {
             drop(chunks);
             flight::rest_from_origin(shard, &mut out, place, &readable.record, range).await
@@ -231,7 +231,7 @@ pub async fn body(
     Ok(())
 }
 
-/// Chooses whether a range that the caller reads, to send it itself, goes through the page cache.
+/// Chooses whether reads of a range go through the page cache. For callers that read and send the range themselves.
 pub fn choose_way_of(shard: &Shard, opened: &Opened, again: bool, range: ByteRange) -> Result<(), Failure> {
     let known = facts(shard, opened, again, range);
     reading::through_cache(opened, known.residency == Residency::Whole || known.promote)

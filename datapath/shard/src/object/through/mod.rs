@@ -5,7 +5,7 @@
 //! | step | if it fails, or the node dies, the origin has | and the copy is |
 //! |---|---|---|
 //! | 1. register the change ([`weir_origin::CacheGuard`]) | the old object | the old object |
-//! | 2. receive the body into a work file, and send it on from there, without its last piece | the old object | the old object |
+//! | 2. receive the body into a work file, and send all but its last piece on | the old object | the old object |
 //! | 3. check length and checksums | the old object | the old object |
 //! | 4. delete all copies in the cluster, durably | the old object | none, or the old object again |
 //! | 5. send the last piece, and wait for the answer | either | none |
@@ -45,7 +45,7 @@ struct Changing {
     shard: Rc<Shard>,
     place: Place,
     write: GuardedWrite,
-    /// The copy that was deleted. It returns if the origin refuses the change.
+    /// The deleted copy. It is stored again if the origin refuses the change.
     old: Option<Object<RingDisk>>,
 }
 
@@ -81,8 +81,8 @@ impl Changing {
         self.write.answered();
         match &answer {
             Ok(_) => self.tell_new_owner().await,
-            // A failed condition says that the origin has another object than its client assumed, and a missing
-            // bucket has none.
+            // Do not restore the copy. After a failed condition, the origin may have a different object. If
+            // the bucket is missing, the origin has no object at all.
             Err(Failure::Origin(OriginError::Changed { .. } | OriginError::BucketNotFound { .. })) => {}
             Err(_) => {
                 if let Some(old) = self.old.take()
@@ -119,7 +119,7 @@ impl Changing {
         put::commit(&self.shard, &self.place, prepared, attrs, Terms::default(), None).await.map(drop)
     }
 
-    /// If another target has become the owner meanwhile, it may have read the old object from the origin.
+    /// Tells a target that has become the owner meanwhile to delete its copy: it may have cached the old object.
     async fn tell_new_owner(&self) {
         if self.place.is_outdated(&self.shard)
             && let Some(there) = self.place.new_owner(&self.shard)

@@ -16,7 +16,7 @@ use crate::http::body::Body;
 use crate::object::place::Place;
 use crate::object::{cold, put};
 
-/// Whether a body of this size must be passed on without a copy. A small one needs no room, because the journal takes it.
+/// Whether a body of this size must be passed on without a copy. A small body needs no room: it fits in the journal.
 pub fn is_passed(place: &Place, size: Option<u64>) -> Result<bool, Failure> {
     match put::room(place, size) {
         Ok(()) => Ok(false),
@@ -81,7 +81,7 @@ impl Through {
     }
 }
 
-/// Why the origin took no more bytes. A request that it wants to have again cannot be repeated.
+/// The reason why the origin stopped accepting bytes. The body is gone, so the request cannot be retried.
 async fn failure_of(tries: BodyTries, answer: Call<Written>) -> Failure {
     drop(tries);
     match answer.await {
@@ -110,14 +110,14 @@ impl Passing {
         let Self { through: Through { mut changing, .. }, tries, mut sink, last, md5, answer, .. } = self;
         changing.delete_copies().await?;
         if let Some(sum) = md5_of(&self.checksums) {
-            // Nobody else sets it.
+            // This cannot fail: no other code sets the MD5.
             let _ = md5.set(sum);
         }
         // If the origin has ended the request, its answer says why.
         sink.send(last).await;
         drop((sink, tries));
         let written = match answer.await {
-            // The origin's client wanted to repeat the request.
+            // The origin client wanted a retry, which is impossible here. The origin may or may not have the object.
             Err(OriginError::Stopped) => Err(OriginError::Unsure(Box::new(OriginError::Stopped))),
             written => written,
         };

@@ -75,15 +75,15 @@ impl Outgoing {
         Ok(Self { lead, md5, sent })
     }
 
-    /// Notes that so many bytes can be sent.
+    /// Records that the first `written` bytes are in the work file and can be sent.
     pub(super) fn advance(&self, written: u64) {
         self.lead.advance(written);
     }
 
-    /// Lets the last piece go, because the whole body is correct. Returns the origin's answer.
+    /// Releases the last piece, once the whole body is known to be correct. Returns the origin's answer.
     pub(crate) async fn finish(self, prepared: &Prepared<RingFile>) -> Result<Written, Failure> {
         if let Some(md5) = super::md5_of(&prepared.checksums) {
-            // Nobody else sets it.
+            // This cannot fail: no other code sets the MD5.
             let _ = self.md5.set(md5);
         }
         self.lead.finish();

@@ -1,5 +1,5 @@
-//! Multipart uploads of clients to remote buckets. The upload exists twice: at the origin, and here, where its parts
-//! become the copy. The record of the one here has the ID of the other.
+//! Multipart uploads of clients to remote buckets. Each upload exists twice: at the origin, and on this target, where
+//! its parts become the cached copy. The record of the local upload has the ID of the origin's upload.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub fn part_of(upload: &UploadInfo, number: u32) -> Option<PartOf> {
     origin_upload(upload).map(|upload| PartOf { upload, number })
 }
 
-/// Begins an upload at the origin and here. Returns the ID of the one here.
+/// Begins an upload at the origin and on this target. Returns the ID of the local upload.
 pub async fn begin_upload(
     shard: &Shard,
     place: &Place,
@@ -119,7 +119,7 @@ pub async fn abort(shard: &Shard, place: &Place, id: String) -> Result<(), Failu
     uploads::abort(shard, place, id).await
 }
 
-/// An upload that the origin does not know is missing, not its object.
+/// Turns the origin's "not found" into `NoSuchUpload`, because the upload is missing and not the object.
 fn of_upload(failure: Failure, id: String) -> Failure {
     match failure {
         Failure::Origin(OriginError::NotFound { .. }) => StoreError::NoSuchUpload { id }.into(),

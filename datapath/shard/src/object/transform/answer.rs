@@ -11,8 +11,8 @@ use crate::http::serve::{Handled, Request};
 use crate::http::streamed::{Streamed, framing};
 use crate::object::place::Place;
 
-/// Sends an object through a pipeline to the client. `fields` are those of the API, besides those of every
-/// answer. If the pipeline fails before the first byte of the result, the caller answers the error. After
+/// Sends an object through a pipeline to the client. `fields` are header fields that the API adds to the
+/// usual ones. If the pipeline fails before the first byte of the result, the caller answers the error. After
 /// that, the client sees that the body is incomplete.
 pub async fn answer(
     request: &Request<'_>,

@@ -73,7 +73,7 @@ impl<'s> Elsewhere<'s> {
 }
 
 async fn received(shard: &Shard, mut fetched: Fetched<'_>) -> Result<Buf, Failure> {
-    // A piece, so it fits.
+    // The range has at most `PIECE_BYTES`, so its length fits into a `usize`.
     let len = fetched.range().len as usize;
     let (mut piece, n) = fetched.fill(full(shard.handle.buffers().heap(len.max(1)))).await?;
     piece.set_len(n);

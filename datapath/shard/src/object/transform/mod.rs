@@ -145,7 +145,7 @@ async fn through(
     let mut budget = Duration::ZERO;
     let (mut inputs, mut results) = (Vec::new(), Vec::new());
     for (stage, exchange) in stages.iter().zip(exchanges) {
-        // A stage also waits for those before it.
+        // A stage also waits for the stages before it, so its time limit includes theirs.
         budget += stage.object_max();
         let socket = |exchange: &weir_etl::Exchange| exchange.socket().map(Fd::from);
         let failed = |error: std::io::Error| Failure::from(EtlError::Busy(error.to_string()));
@@ -206,7 +206,7 @@ async fn feed(mut to: Input, order: Order, object: Object<'_>) -> Result<(), Fai
     to.end().await
 }
 
-/// The way into a stage. A transformer need not read all of an object, so it is no error if it stops.
+/// The input of a stage. A transformer need not read the whole object, so it is no error if it stops reading.
 struct Input {
     handle: Handle,
     socket: Fd,
@@ -256,7 +256,7 @@ impl Input {
         Ok(())
     }
 
-    /// Sends bytes, however long that takes: the time of the transformer is limited where its result is read.
+    /// Sends bytes without a time limit. The code that reads the result enforces the transformer's time limit.
     async fn send(&mut self, mut buf: Buf, mut range: std::ops::Range<usize>) {
         while !range.is_empty() && !self.is_closed {
             let sent;

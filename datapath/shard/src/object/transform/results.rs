@@ -18,7 +18,7 @@ pub(super) struct Results {
     conn: Conn,
     exchange: Option<Exchange>,
     name: String,
-    /// The time that the stage may take, and the rest of it.
+    /// The stage's time limit, and the part of it that is left.
     most: Duration,
     left: Duration,
 }

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | a read of an object that it does not have | passes the read on to the target that may hold the object |
 //! | any change | takes the object from every possible holder: stores it durably, then removes it there |
-//! | a request of a target that goes over its disks | the same |
+//! | a request of a target that scans its disks for objects of other owners | takes the object, as for a change |
 //! | any request about an upload in progress | takes the upload in the same way (`uploads.rs`) |
 //!
 //! So **a name changes only while no other target holds its object**. All copies of a name in the cluster are
@@ -41,12 +41,12 @@ pub struct ClaimTask {
     pub name: ObjectName,
     /// ID of the upload. `None` if the object is meant.
     pub upload: Option<String>,
-    /// Receives the result once no other target holds it: the bytes of the object that was taken, if there
-    /// was one. Or receives why that is not certain.
+    /// Receives the result once no other target holds the object: its size in bytes, if this target took it.
+    /// An error says why another target may still hold it.
     pub tell: oneshot::Sender<Result<Option<u64>, String>>,
 }
 
-/// Carries out an [`ClaimTask`].
+/// Carries out a [`ClaimTask`].
 pub(crate) async fn run(shard: &Rc<Shard>, claim_task: ClaimTask) {
     let ClaimTask { bucket, name, upload, tell } = claim_task;
     let done = async {
@@ -60,7 +60,7 @@ pub(crate) async fn run(shard: &Rc<Shard>, claim_task: ClaimTask) {
         };
         owned.map_err(|e| e.to_string())
     };
-    // The sender of the errand may be gone.
+    // The thread that sent the task may no longer wait for the result.
     let _ = tell.send(done.await);
 }
 
@@ -141,7 +141,7 @@ async fn without_damaged(shard: &Shard, place: &Place, fate: Fate, failure: Fail
 /// Takes the object from all holders. Returns its size in bytes if a holder had it.
 async fn gather(shard: &Shard, place: &Place) -> Result<Option<u64>, Failure> {
     if place.protected().is_some_and(|name| name.may_differ(None)) {
-        // This compares the object with its replicas, if a former owner may have left them different.
+        // This call also brings the replicas in sync, if a former owner may have left them different.
         commit_here(shard, place).await?;
     }
     let holders = place.holders();

@@ -35,7 +35,7 @@ const SETTLED: [&str; 22] = [
 ];
 
 const PAYLOAD: &str = "x-amz-content-sha256";
-/// The value for all kinds of S3 chunks: signatures were checked here, and trailers are passed on.
+/// The value of [`PAYLOAD`] for all kinds of S3 chunks: this node has checked the signatures, and passes trailers on.
 const CHUNKS_WITH_TRAILERS: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
 
 /// How the body is framed towards the peer.

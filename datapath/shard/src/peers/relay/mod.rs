@@ -371,7 +371,7 @@ fn carried(body: &Body, payload: Payload) -> Carried {
 }
 
 fn answer_within(query: &str) -> Duration {
-    // The peer limits the time of its transformers itself, by their definitions.
+    // A transform gets a longer limit, because the peer enforces the time limit of each transformer itself.
     let is_transformed = query.contains("etl_name=");
     let seconds =
         if is_transformed { limits::ETL_ANSWER_SECONDS_MAX } else { limits::PEER_ANSWER_SECONDS_MAX };

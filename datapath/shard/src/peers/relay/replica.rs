@@ -25,7 +25,7 @@ pub(crate) struct Replica<'r> {
     pub(crate) grant: &'r Grant,
     pub(crate) there: &'r There,
     pub(crate) name: &'r ObjectName,
-    /// The number of the plan by which that target has a replica.
+    /// The number of the replica plan under which this owner chose the other target.
     pub(crate) plan: u64,
     /// The number of the change.
     pub(crate) turn: CommitId,
@@ -51,12 +51,12 @@ pub(crate) struct Sending<'s> {
 }
 
 impl<'r> Replica<'r> {
-    /// Has the object removed.
+    /// Asks the other target to remove the object.
     pub(crate) async fn remove(&self) -> Result<Sent, Failure> {
         self.at_once(Method::Delete, Vec::new(), &[]).await
     }
 
-    /// Has the metadata replaced, if the object has the commit ID `over`.
+    /// Asks the other target to replace the metadata, if the object there has the commit ID `over`.
     pub(crate) async fn set_custom(&self, over: CommitId, record: &Record) -> Result<Sent, Failure> {
         let fields = vec![(RECORD_HEADER, record_text(record)), (OVER_HEADER, over.to_string())];
         self.at_once(Method::Put, fields, &[]).await
@@ -143,7 +143,7 @@ impl Putting<'_> {
     /// Sends `buf[range]`.
     pub(crate) async fn send(&mut self, buf: Buf, range: std::ops::Range<usize>) -> Result<(), Failure> {
         let Err(error) = self.link.conn.send(buf, range).await else { return Ok(()) };
-        // The other target may have said why it takes no more.
+        // The other target may have sent an answer that says why it stopped receiving.
         let refused = self.link.reply(LAST_WORDS).await.is_ok_and(|reply| reply.status == 507);
         let full = format!("t[{}] has no room for the object", self.replica.there.owner);
         Err(if refused { Failure::Full(full) } else { self.replica.failed(error.into()) })

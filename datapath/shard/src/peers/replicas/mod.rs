@@ -1,5 +1,5 @@
-//! Replicas of protected objects: sends the changes of this target's names to others ([`ReplicaPort`]), and makes the
-//! changes that other owners send (`serve`). [`weir_disks::replicas`] decides which, and when.
+//! Transport for the replicas of protected objects. [`ReplicaPort`] sends this owner's changes to other targets, and
+//! `serve` applies the changes that other owners send. [`weir_disks::replicas`] decides what to send, and when.
 
 mod serve;
 

@@ -3,9 +3,9 @@
 //! | status | meaning |
 //! |---|---|
 //! | 200 | the change is durable here |
-//! | 409 | the object here has another commit ID than the new metadata is for |
+//! | 409 | a change of metadata expects another commit ID than the object here has |
 //! | 507 | the disk has no room |
-//! | 503 | nothing is certain: the owner asks again |
+//! | 503 | the outcome is unknown: the owner retries |
 
 use weir_ais::AisOp;
 use weir_conn::{Conn, ConnError, full};
