@@ -141,7 +141,7 @@ impl EtlConfig {
         self.python.keys().map(String::as_str).max_by_key(minor)
     }
 
-    /// The entry for an image. The first that fits counts.
+    /// The first entry that matches an image's name.
     pub(crate) fn image(&self, name: &str) -> Option<&ImageConfig> {
         self.images.iter().find(|image| image.fits(name))
     }
@@ -156,7 +156,7 @@ impl ImageConfig {
     }
 }
 
-/// An image's name without its tag. The port of a registry is no tag.
+/// An image's name without its tag. A colon before a registry's port does not start a tag.
 fn untagged(image: &str) -> &str {
     match image.rsplit_once(':') {
         Some((name, tag)) if !tag.contains('/') => name,

@@ -1,5 +1,5 @@
-//! Takes the files and the command of a container image from podman or docker. The program then runs in the same sandbox
-//! as all others, so it has no network and ends with the node. A container of the engine would outlive it.
+//! Takes the files and the command of a container image from podman or docker. The program then runs in the same
+//! sandbox as all others, so it has no network and ends with the node. A container of the engine would outlive it.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Read};
@@ -54,7 +54,7 @@ impl Container {
         let id = ask(&["create", "--network=none", "--", &self.image, "none"])?;
         let exported =
             run(Command::new(&self.engine).args(["export", &id]), &mut |tar| extract(tar, &self.files));
-        // Not by `run`, which ends its commands when the transformer is stopped.
+        // This command bypasses `run`, which would kill it if the transformer is stopped.
         Command::new(&self.engine).args(["rm", "--volumes", &id]).output()?;
         exported?;
         let defaults = ask(&["image", "inspect", "--format={{json .Config}}", "--", &self.image])?;
@@ -66,7 +66,7 @@ impl Defaults {
     fn complete(self, launch: &mut Launch) -> io::Result<()> {
         let pair =
             |text: &String| text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
-        // Of two values for a name, the later one counts.
+        // The image's variables go first, so that variables of the definition override them.
         launch.env.splice(0..0, self.env.iter().flatten().filter_map(pair));
         if launch.dir == Path::new(TMP_DIR) && !self.working_dir.is_empty() {
             launch.dir = self.working_dir.into();
@@ -83,8 +83,8 @@ impl Defaults {
     }
 }
 
-/// Unpacks the files without their owners, devices and set-user-ID bits. The transformer's user may read all of them; other
-/// users of the host cannot enter `to`.
+/// Unpacks the files without their owners, devices and set-user-ID bits. The transformer's user may read all of them;
+/// other users of the host cannot enter `to`.
 fn extract(tar: &mut dyn Read, to: &Path) -> io::Result<()> {
     let _ = fs::remove_dir_all(to);
     fs::DirBuilder::new().recursive(true).mode(0o700).create(to)?;

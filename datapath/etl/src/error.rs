@@ -12,7 +12,7 @@ pub enum EtlError {
     /// The transformer is starting, or too many objects wait for it. The same call may succeed shortly.
     #[error("{0}")]
     Busy(String),
-    /// The transformer refused the object, or died over it.
+    /// The transformer refused the object, or died while it worked on the object.
     #[error("{0}")]
     Failed(String),
     /// The transformer took too long for the object.

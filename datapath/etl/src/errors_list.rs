@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use weir_cluster::EtlObjectError;
 use weir_types::limits::{ETL_ERROR_LISTS_MAX, ETL_ERRORS_KEPT_MAX};
 
-/// The first errors of each job, and of reads by clients. Those have an empty job ID.
+/// The first errors of each job. Errors of reads by clients are kept under an empty job ID.
 #[derive(Default)]
 pub(crate) struct ErrorLists(VecDeque<(String, Vec<EtlObjectError>)>);
 

@@ -53,7 +53,7 @@ pub(crate) enum Program {
         port: u16,
         /// Path that answers 200 when the server is ready.
         health: String,
-        /// Whether the server asks for the object, instead of getting it with the request.
+        /// Whether the server fetches the object itself, instead of getting it with the request.
         pulls: bool,
         /// Whether the server gets the path of a file instead of the object's bytes.
         files: bool,
@@ -66,9 +66,9 @@ pub(crate) const OWN_DIR: &str = "/weir";
 pub(crate) const TMP_DIR: &str = "/tmp";
 /// Directory of the sandbox with the links to programs.
 pub(crate) const BIN_DIR: &str = "/weir/bin";
-/// File with the program that a definition brings along.
+/// File with the program that a transformer's definition contains.
 pub(crate) const CODE_FILE: &str = "/weir/code";
-/// The same after it was compiled.
+/// File with the machine code that was compiled from [`CODE_FILE`].
 pub(crate) const COMPILED_FILE: &str = "/tmp/compiled";
 /// Name of the socket in the state directory.
 pub(crate) const SOCKET: &str = "socket";

@@ -90,7 +90,8 @@ fn standard_env() -> Vec<(String, String)> {
         // The SDK's servers read this under both names. Results always come back to the node.
         ("direct_put", "false"),
         ("DIRECT_PUT", "false"),
-        // They refuse to start without it. A server that asks for objects gets the real one later.
+        // The SDK's servers refuse to start without this variable. A server that fetches its objects gets the real URL
+        // later.
         ("AIS_TARGET_URL", "http://127.0.0.1:9"),
     ];
     pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
@@ -129,8 +130,8 @@ impl Launch {
         Ok(())
     }
 
-    /// A Python class of AIStore's SDK, or functions in a file. Their directory of programs has nothing but Python and the packages
-    /// that they asked for, as in AIS's image.
+    /// A Python class of AIStore's SDK, or functions in a file. Their directory of programs has nothing but Python and
+    /// the packages that they asked for, as in AIS's image.
     fn run_class(&mut self, spec: &EtlSpec, config: &EtlConfig, version: &str) -> Result<(), EtlError> {
         let python = config.python.get(version).ok_or_else(|| {
             let text = format!(
@@ -201,7 +202,7 @@ impl Launch {
             self.paths.push(image.dir.clone());
         }
         for dir in &image.path {
-            // A directory of programs of a Python environment needs the rest of it.
+            // The `bin` directory of a Python environment works only with the rest of the environment.
             match dir.join("python3") {
                 python if python.exists() => self.show_python(&python),
                 _ => self.paths.push(dir.clone()),
@@ -223,7 +224,8 @@ impl Launch {
         Ok(())
     }
 
-    /// A WebAssembly program. It sees no variable of its runtime, so the definition's own ones are options.
+    /// Sets up a WebAssembly program. It does not inherit the runtime's variables, so those of the definition are
+    /// passed as `--env` options.
     fn run_wasm(&mut self, spec: &EtlSpec, config: &EtlConfig) -> Result<(), EtlError> {
         if config.wasm.as_os_str().is_empty() {
             let text = format!("image {WASM_IMAGE:?}: this node's configuration has no runtime in etl.wasm");
@@ -236,7 +238,7 @@ impl Launch {
         let runtime = config.wasm.display().to_string();
         let compile = [&runtime, "compile", "-o", COMPILED_FILE, CODE_FILE].map(str::to_owned).into();
         let mut run = vec![runtime, "run".into()];
-        // Only `wasmer` runs compiled programs without being told.
+        // All runtimes except `wasmer` need an option to run precompiled programs.
         if !config.wasm.ends_with("wasmer") {
             run.push("--allow-precompiled".into());
         }
@@ -249,7 +251,7 @@ impl Launch {
         Ok(())
     }
 
-    /// The variables of programs that may use those of the host.
+    /// Sets the variables of a transformer that may run the host's programs. `dirs` come first in its `PATH`.
     fn env_of_host(&mut self, spec: &EtlSpec, dirs: &[PathBuf]) {
         let dirs = dirs.iter().map(|dir| dir.display().to_string());
         let standard = [BIN_DIR, "/usr/local/bin", "/usr/bin", "/bin"].map(str::to_owned);

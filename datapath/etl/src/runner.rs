@@ -25,7 +25,7 @@ use crate::sandbox::{COMMAND, OUTER};
 /// A transformer that dies this often in [`CRASH_TIME`], and transforms nothing in between, is given up.
 const CRASHES_MAX: usize = 3;
 const CRASH_TIME: Duration = Duration::from_secs(60);
-/// Pause before it is started again: doubled each time.
+/// Base of the backoff before a restart. The pause doubles with each crash.
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// The processes of one transformer.
@@ -43,7 +43,7 @@ pub(crate) struct Runner {
     usage: Mutex<Usage>,
 }
 
-/// The first process of the sandbox, and the pipe for commands to the last one.
+/// The sandbox's outer process, and the pipe for commands to its process 1.
 #[derive(Default)]
 struct Process {
     child: Option<Child>,
@@ -62,7 +62,7 @@ struct Usage {
 
 /// How a sandbox ended.
 enum End {
-    /// It is started again.
+    /// The sandbox crashed, and the runner restarts it.
     Crash(String),
     Final(String),
 }
@@ -87,7 +87,8 @@ impl Runner {
             usage: Mutex::default(),
         });
         let running = runner.clone();
-        // The kernel stops the sandbox when the thread that started it ends. So one thread does both.
+        // The kernel stops the sandbox when the thread that started it ends. So one thread starts the sandbox and waits
+        // for it.
         let thread = thread::Builder::new().name("etl".into()).spawn(move || running.run());
         let thread = thread.map_err(|error| EtlError::system(format!("a thread for etl {name}"), error))?;
         Ok((runner, thread))
@@ -229,7 +230,7 @@ impl Runner {
         }
     }
 
-    /// A reason with the end of the log, as users need it.
+    /// Appends the end of the log to the reason for a failure, because users need the log to find the cause.
     fn with_log(&self, why: &str) -> String {
         let log = self.log.lock().end(ETL_ERROR_BYTES_MAX - 512);
         format!("{}\n{log}", why.get(..500).unwrap_or(why)).trim().to_owned()
@@ -258,7 +259,8 @@ impl Runner {
             thread::spawn(move || runner.keep_log(log))
         });
         if let Some(mut control) = control {
-            // One for each stage. If it fails, the log has the reason.
+            // Each of the sandbox's two stages reads one copy of the description. If sending fails, the log has the
+            // reason.
             let _ = launch.send(&mut control).and_then(|()| launch.send(&mut control));
             self.process.lock().control = Some(control);
         }

@@ -42,7 +42,7 @@ pub struct Running {
 impl Transformers {
     /// Prepares to run transformers. `dir` is for their sockets, and `program` is this node's own program.
     pub fn new(config: EtlConfig, dir: &Path, program: &Path) -> Self {
-        // An earlier run of the node may have left some.
+        // An earlier run of the node may have left sockets behind.
         let _ = std::fs::remove_dir_all(dir);
         let running = Mutex::default();
         Self { shared: Arc::new(Shared { config, dir: dir.into(), program: program.into(), running }) }
@@ -116,7 +116,7 @@ impl Transformers {
 
     /// Waits until each stage of a pipeline has a free worker, and connects to them.
     pub async fn begin(&self, stages: &[Arc<Running>]) -> Result<Vec<Exchange>, EtlError> {
-        // In the order of names, so that no two pipelines wait for each other.
+        // Take workers in the order of the transformers' names, so that two pipelines cannot deadlock.
         let mut counts: BTreeMap<&str, (usize, &Arc<Running>)> = BTreeMap::new();
         stages.iter().for_each(|stage| counts.entry(&stage.name).or_insert((0, stage)).0 += 1);
         let mut turns = BTreeMap::new();

@@ -7,7 +7,7 @@ use futures_channel::oneshot;
 use parking_lot::Mutex;
 use weir_types::limits::ETL_WAITING_MAX;
 
-/// The workers of one transformer, as far as they are free.
+/// Counts the free workers of one transformer, and queues the tasks that wait for them.
 pub(crate) struct Turns {
     workers: usize,
     state: Mutex<State>,
@@ -15,11 +15,11 @@ pub(crate) struct Turns {
 
 struct State {
     free: usize,
-    /// Those who wait, in order, with the number of workers that each needs at once.
+    /// The waiting tasks in order, each with the number of workers that it needs at once.
     waiting: VecDeque<(usize, oneshot::Sender<Turn>)>,
 }
 
-/// Permission to use some workers. Dropping it lets the next one go.
+/// Permission to use some workers. Dropping it passes them to the next waiting task.
 pub(crate) struct Turn {
     /// `None` after the workers were given back.
     turns: Option<Arc<Turns>>,
@@ -55,7 +55,7 @@ impl Turns {
                 return Some(self.turn(count));
             }
             if state.waiting.len() >= ETL_WAITING_MAX {
-                // Some of them may have given up.
+                // Some tasks in the queue may have stopped waiting.
                 state.waiting.retain(|(_, waiting)| !waiting.is_canceled());
             }
             if state.waiting.len() >= ETL_WAITING_MAX {
@@ -83,7 +83,7 @@ impl Turns {
                 next
             };
             if let Err(mut unwanted) = next.send(self.turn(count)) {
-                // It has stopped waiting. Its turn must not come back here by itself.
+                // The task has stopped waiting. Disarm its turn, whose `drop` would call this function recursively.
                 unwanted.turns = None;
                 self.state.lock().free += count;
             }

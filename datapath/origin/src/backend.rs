@@ -39,7 +39,7 @@ impl Accepts {
         if let Self::Only(etag) = self { Some(etag) } else { None }
     }
 
-    /// Checks the condition here, for origins that take none.
+    /// Checks the condition on this node, for origins that have no conditional requests.
     pub(crate) fn check(&self, about: About<'_>, etag: Option<&str>) -> Result<(), OriginError> {
         match self {
             Self::Only(only) if etag != Some(only) => Err(about.changed()),
@@ -205,7 +205,8 @@ impl Clients {
         Ok(Self { s3: Arc::new(Client::new(kinds.s3.clone())?), others: others.collect(), web })
     }
 
-    /// The client for a kind of origin. If none is configured, that of S3 says so.
+    /// The client for a kind of origin. If the kind is not configured, this is the S3 client, which then reports the
+    /// error.
     pub(crate) fn of(&self, kind: OriginKind) -> Arc<dyn Backend> {
         self.others.get(&kind).cloned().unwrap_or_else(|| self.s3.clone())
     }

@@ -24,7 +24,7 @@ use crate::{Credentials, OriginConfig, OriginError};
 /// Percent-encodes all bytes except those that SigV4 calls unreserved (S3 API reference, "Signature
 /// calculations").
 pub(crate) const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-/// The same for keys, which keep their slashes.
+/// Like [`QUERY`], but for keys, which keep their slashes.
 pub(crate) const PATH: &AsciiSet = &QUERY.remove(b'/');
 
 /// A checked S3 endpoint.
@@ -101,7 +101,8 @@ impl Endpoint {
         Ok(Self { site, region, path_style, page: None, moved: Mutex::default() })
     }
 
-    /// An endpoint made from a bucket's properties. It shares the credential of one in `others`, if that has the same.
+    /// An endpoint made from a bucket's properties. If an endpoint in `others` has the same credential, the two share
+    /// it.
     pub(crate) fn of_bucket<'a>(
         config: &OriginConfig,
         page: Option<usize>,

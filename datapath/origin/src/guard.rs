@@ -26,9 +26,9 @@ struct Names {
     names: HashMap<Key, Name>,
     /// Number of the last write that began.
     last: u64,
-    /// Names whose last write may still take effect.
+    /// Number of names in doubt: their last write got no answer and may still take effect.
     doubts: usize,
-    /// Until then no copy is kept, because too many names were in doubt.
+    /// No copy of any object is kept until this time, because too many names were in doubt.
     all_until: Option<Instant>,
 }
 
@@ -39,7 +39,7 @@ struct Name {
     last: u64,
     /// Copies that are being committed.
     keeping: u32,
-    /// One flag for each download in progress. Set: later readers must not share it.
+    /// One flag for each download in progress. Once it is set, new readers must not share the download.
     downloads: Vec<Arc<AtomicBool>>,
     doubt_until: Option<Instant>,
     waiting: Vec<Waker>,
@@ -52,7 +52,8 @@ impl Name {
 }
 
 impl Names {
-    /// Whether a copy may be kept if `seen` was the last write of its name.
+    /// Whether a copy may be kept: `seen` must still be the name's last write, exactly `writes` writes must be in
+    /// progress, and the name must not be in doubt. If so, the copy counts as being committed.
     fn admits(&mut self, key: &Key, seen: u64, writes: u32, now: Instant) -> bool {
         let all = self.all_until.is_none_or(|until| until <= now);
         let Some(name) = self.names.get_mut(key) else { return false };
@@ -121,8 +122,8 @@ impl CacheGuard {
     }
 }
 
-/// A write in progress. Drop it after the origin's answer and before the client's: it then keeps later readers
-/// from downloads that began earlier.
+/// A write in progress. Drop it after the origin has answered and before answering the client. The drop stops later
+/// readers from sharing downloads that began earlier.
 #[derive(Debug)]
 pub struct GuardedWrite {
     guard: CacheGuard,
@@ -133,7 +134,7 @@ pub struct GuardedWrite {
 }
 
 impl GuardedWrite {
-    /// Waits until no older copy of the object is being committed. None begins to be while this write is in
+    /// Waits until no older copy of the object is being committed. No such commit can start while this write is in
     /// progress.
     pub async fn no_copy_is_made(&self) {
         poll_fn(|cx| {
@@ -155,7 +156,7 @@ impl GuardedWrite {
         self.unanswered = true;
     }
 
-    /// Notes that the origin has answered, so that it changes nothing later.
+    /// Notes that the origin has answered, so the write cannot take effect later.
     pub fn answered(&mut self) {
         self.unanswered = false;
     }

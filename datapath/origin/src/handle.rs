@@ -153,8 +153,8 @@ impl OriginsHandle {
         self.at(bucket.kind(), move |origin| async move { origin.head_bucket(&bucket).await })
     }
 
-    /// The same by an object of the bucket, for an access key that may read objects and not look for buckets. Fails if
-    /// the object cannot be read; otherwise [`OriginsHandle::head_bucket`] finds the bucket from then on.
+    /// Finds a bucket through one of its objects, for an access key that may read objects but not look up buckets.
+    /// Fails if the object cannot be read; otherwise [`OriginsHandle::head_bucket`] finds the bucket from then on.
     pub fn find_by_object(&self, bucket: &RemoteBucket, object: &ObjectName) -> Call<()> {
         let (bucket, object) = (bucket.clone(), object.clone());
         self.at(bucket.kind(), move |origin| async move { origin.find_by_object((&bucket, &object)).await })
@@ -224,7 +224,7 @@ impl OriginsHandle {
         &self.shared.notes
     }
 
-    /// The questions about versions that wait for their answers.
+    /// The pending requests that check whether an object has changed.
     pub(crate) fn questions(&self) -> &Questions {
         &self.shared.questions
     }

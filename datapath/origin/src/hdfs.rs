@@ -1,7 +1,7 @@
 //! HDFS by its HTTP interface, WebHDFS. Each directory below the endpoint is a bucket, which can only be read.
 //!
-//! HDFS has no ETags and no conditions. The identity of a file is its ID, time and length, and it is compared before and
-//! after the file is opened.
+//! HDFS has no ETags and no conditions. The identity of a file is its ID, time and length, and it is compared before
+//! and after the file is opened.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -118,7 +118,8 @@ impl Reads for Hdfs {
         &self.site
     }
 
-    /// The directories among the first entries, usually 1000. Other buckets work too, but are not shown before their first use.
+    /// The directories among the first entries, usually 1000. Other buckets work too, but are not shown before their
+    /// first use.
     async fn buckets(&self, web: &Web) -> Result<Vec<OriginBucket>, OriginError> {
         let (entries, _) = self.entries(web, About::site(&self.site), String::new(), None).await?;
         let names = entries.iter().filter_map(|entry| BucketName::new(entry.name.strip_suffix('/')?).ok());
@@ -182,7 +183,7 @@ fn said(_: &HeaderMap, body: &[u8]) -> Said {
     let document: Value = serde_json::from_slice(body).unwrap_or_default();
     let [code, message] =
         ["exception", "message"].map(|name| document["RemoteException"][name].as_str().unwrap_or_default());
-    // These come with status 403.
+    // HDFS sends these exceptions with status 403, although they do not concern access rights.
     let status = match code {
         "StandbyException" | "RetriableException" | "SafeModeException" => Some(502),
         _ if code == "ParentNotDirectoryException" || message.contains("is not a directory") => Some(404),

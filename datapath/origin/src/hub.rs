@@ -1,5 +1,5 @@
-//! The Hugging Face hub. It has the buckets `datasets`, `models` and `spaces`, which can only be read. An object's name is
-//! `OWNER/NAME[@REVISION]/PATH`, as in the hub's own `hf://` URLs.
+//! The Hugging Face hub. It has the buckets `datasets`, `models` and `spaces`, which can only be read. An object's name
+//! is `OWNER/NAME[@REVISION]/PATH`, as in the hub's own `hf://` URLs.
 //!
 //! The identity of a file is the hash of its content: SHA-256 for large files, and git's for the others. The hub
 //! redirects requests for large files to a signed URL at another host.
@@ -27,7 +27,8 @@ const LINKS_MAX: usize = 1024;
 pub(crate) struct Hub {
     site: Site,
     tree: Tree,
-    /// Signed URLs by the path and identity of their files. The hub allows few requests, so further ranges go there directly.
+    /// Signed URLs by the path and identity of their files. The hub allows few requests, so further ranges go there
+    /// directly.
     links: Mutex<HashMap<(String, String), Uri>>,
 }
 

@@ -29,11 +29,11 @@ impl NewVersion {
 type Answer = Result<Option<NewVersion>, OriginError>;
 type Question = (RemoteBucket, ObjectName, String);
 
-/// The questions that wait for their answers. There are at most as many as calls.
+/// The pending requests, by bucket, object and ETag. The limit on calls bounds their number.
 #[derive(Debug, Default)]
 pub(crate) struct Questions(Mutex<HashMap<Question, Shared<oneshot::Receiver<Answer>>>>);
 
-/// The right to ask a question. Dropping it lets another caller ask.
+/// Held by the caller that sends the request. Dropping it lets another caller send one.
 struct Asking<'q> {
     questions: &'q Questions,
     question: &'q Question,
@@ -83,13 +83,13 @@ async fn get_unless(
         let Some(asked) = asked else {
             let asking = Asking { questions, question };
             let answer = ask(origin, question, download).await;
-            // Callers that come from now on ask again.
+            // Callers that arrive after this point send a new request.
             drop(asking);
-            // Nobody else may have asked.
+            // Sending fails if no other caller is waiting.
             let _ = tell.send(answer.clone());
             return answer;
         };
-        // The caller that asked may have gone before the answer came.
+        // If the caller that sent the request went away before the answer came, try again.
         if let Ok(answer) = asked.await {
             return answer;
         }

@@ -34,7 +34,7 @@ impl Notes {
     /// Drops the note of an upload that has ended.
     pub(crate) fn forget(&self, upload: &str) {
         let removed = self.path(upload).map(fs::remove_file);
-        // Client uploads have no note. One that stays costs a request at the next start.
+        // Uploads of clients have no note. A note that cannot be removed costs one request at the next start.
         if let Some(Err(error)) = removed
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -108,7 +108,7 @@ impl OriginsHandle {
             if let Some(path) = handle.notes().path(&upload) {
                 let text = encode(&bucket, &object, &upload);
                 let noted = tokio::task::spawn_blocking(move || write(&path, &text)).await;
-                // Without a note, only a node that dies leaves parts.
+                // Continue without the note: parts then stay at the origin only if the node dies.
                 if let Ok(Err(error)) = noted {
                     tracing::warn!("an upload is not noted: {error}");
                 }
@@ -124,7 +124,7 @@ async fn abort_left(handle: &OriginsHandle, dir: PathBuf) -> Result<(), OriginEr
     let read = dir.clone();
     let notes = tokio::task::spawn_blocking(move || read_all(&read)).await;
     let mut left = notes.map_err(|e| failed(e.to_string()))?.map_err(|e| failed(e.to_string()))?;
-    // Nobody else sets it.
+    // This cannot fail, because no other code sets the directory.
     let _ = handle.notes().0.set(dir.clone());
     while !left.is_empty() {
         let mut again = Vec::new();

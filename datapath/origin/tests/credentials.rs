@@ -1,7 +1,7 @@
 //! Every source of credentials, each with a fake of its service on loopback: the right key must reach the origin.
 //!
-//! All variables come from the tests. They name the address of every service, so nothing here depends on the host, and no
-//! request can reach a real metadata service.
+//! All variables come from the tests. They name the address of every service, so nothing here depends on the host, and
+//! no request can reach a real metadata service.
 
 mod fake;
 

@@ -1,4 +1,4 @@
-//! Tests of the question whether an object has changed.
+//! Tests of the request that checks whether an object has changed.
 
 mod support;
 
@@ -26,7 +26,7 @@ fn one_request_answers_all_callers() {
         origin.fail("GET", &[Fault::HoldBefore]);
         let calls: Vec<_> = (0..20).map(|_| ask(&handle, "o", &old)).collect();
         origin.wait_for_held();
-        // Calls begin in order, so after this one all others have joined the first.
+        // Calls start in order. So when this call returns, all earlier ones have joined the first request.
         run(ask(&handle, "other", "x")).unwrap();
         if changes {
             origin.put("o", b"new");

@@ -10,8 +10,8 @@ use weir_types::limits::ORIGIN_RANGES_MAX;
 
 /// More than the ranges that can be under way at a time.
 const SIZE: usize = 72 << 20;
-/// Each connection brings so many bytes per second. This is far less than a busy machine takes, so that further ones are
-/// worth it.
+/// Bandwidth of each connection in bytes per second. Even a busy machine reads much faster, so the client opens further
+/// connections.
 const SLOW: proxy::Fault = proxy::Fault::Bandwidth(16 << 20);
 
 /// Bytes in which each MiB is different.

@@ -133,7 +133,7 @@ fn a_put_is_repeated_while_that_may_help() {
     let absent = ChangeConditions { if_none_match: Some("*".into()), ..ChangeConditions::default() };
     let check = |faults: &[Fault], conditions: &ChangeConditions, expected: &str, exists: bool| {
         let server = FaultOrigin::start();
-        // A write has five sixths of it. They are long enough for the longest pauses after three failures.
+        // A write may pause for five sixths of `throttled_max`. That covers the longest pauses after three failures.
         let (_running, handle) =
             origins_with(&[&server.url()], |config| config.throttled_max = Duration::from_millis(4500));
         server.fail("PUT", faults);
@@ -158,7 +158,7 @@ fn a_put_is_repeated_while_that_may_help() {
     check(&[Fault::Refuse(404, "NoSuchBucket")], &none, "BucketNotFound", false);
     check(&[Fault::Refuse(503, "SlowDown"); 30], &none, "Unsure(Failed", false);
     check(&[Fault::Lose; 30], &none, "Unsure(Unreachable", true);
-    // The condition fails because of the first try, so the object is this one.
+    // The retry fails its condition because the first try created the object. The client recognises its own object.
     check(&[Fault::Lose], &absent, "", true);
     check(&[Fault::Refuse(409, "ConditionalRequestConflict")], &absent, "", true);
     check(&[Fault::Refuse(412, "PreconditionFailed")], &absent, "Changed", false);

@@ -10,7 +10,7 @@ use crate::json_fields::Fields;
 pub struct ActionMsg {
     /// The action's name; empty where the HTTP method says it.
     pub action: String,
-    /// The name of what the action is applied to.
+    /// The name of the thing that the action applies to.
     pub name: String,
     /// The action's arguments: any JSON value, or a JSON text inside a JSON string.
     pub value: Value,

@@ -9,7 +9,7 @@ use crate::{AisError, Query};
 pub enum Pick {
     /// One member: `archpath`.
     One(String),
-    /// All that fit: `archregx` and `archmode`, as the client sent them.
+    /// All members that match: `archregx` and `archmode`, as the client sent them.
     Fitting {
         /// How to compare.
         mode: String,
@@ -64,10 +64,10 @@ pub(crate) fn member_path<'p>(path: &'p str, object: &ObjectName) -> Result<&'p 
     Ok(within.filter(|rest| !rest.is_empty()).unwrap_or(plain))
 }
 
-/// The fate of the archive to which a member is added (AIS: `Ais-Pine`).
+/// How adding a member treats the existing archive (AIS: `Ais-Pine`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Append {
-    /// Replace it by one with this member alone.
+    /// Replace the archive with one that has only this member.
     Replace,
     /// Add the member. The archive must exist.
     Existing,

@@ -92,7 +92,7 @@ pub struct BatchItem {
 impl BatchItem {
     /// The path of the member within the archive.
     pub fn member(&self) -> Option<&str> {
-        // Reading the request has checked the path.
+        // The path was validated when the request was parsed.
         self.archpath.as_deref().map(|path| member_path(path, &self.object).unwrap_or(path))
     }
 

@@ -127,7 +127,7 @@ impl BucketPost {
     }
 }
 
-/// Reads how to transform the objects of an order to copy some.
+/// Extends an order to copy objects with the transformers that the message names.
 fn transform(value: &Value, copy: CopyOrder) -> Result<EtlOrder, AisError> {
     let fields = Fields::of(value, "message of an etl job")?;
     let more = fields.get("pipeline").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);

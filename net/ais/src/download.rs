@@ -254,10 +254,10 @@ pub struct DownloadCounts {
     /// Files whose download has begun.
     #[serde(rename = "scheduled_cnt")]
     pub scheduled: u64,
-    /// Files that are objects, including those that were before.
+    /// Files that are stored as objects, including the skipped ones.
     #[serde(rename = "finished_cnt")]
     pub finished: u64,
-    /// Files that were objects before.
+    /// Files that were skipped because their objects already existed.
     #[serde(rename = "skipped_cnt")]
     pub skipped: u64,
     /// Files that failed.

@@ -103,7 +103,7 @@ impl LsoMsg {
         };
         msg.normalize_props();
         if msg.flags.has(LsoFlags::ARCH_DIR) {
-            // The members of archives that are elsewhere are not known.
+            // The members of an archive are known only if the archive is in the cluster.
             msg.flags.0 |= LsoFlags::CACHED.0;
             (msg.token, msg.within) = split_token(&msg.token);
         }
@@ -180,8 +180,8 @@ impl LsoMsg {
 /// Separates the parts of a token. Object names have no such byte.
 const TOKEN_SEPARATOR: char = '\0';
 
-/// The token of a page that ends among the members of `archive`, after `members` of them. `before` is the token
-/// after which the archive comes first.
+/// The token of a page that ends inside `archive`, after `members` of its members. A listing that continues from the
+/// token `before` returns the archive first.
 pub fn member_token(before: &str, archive: &str, members: usize) -> String {
     format!("{before}{TOKEN_SEPARATOR}{archive}{TOKEN_SEPARATOR}{members}")
 }

@@ -348,7 +348,7 @@ pub struct CapacityWithDisks {
 /// Answer to `what=node_stats`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStats {
-    /// Answer to `what=disk`: space and disks.
+    /// The node, as the cluster map describes it.
     pub snode: SnodeJson,
     /// Statistics by AIS's name (`get.n`, `put.size`, …).
     pub tracker: BTreeMap<String, u64>,

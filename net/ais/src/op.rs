@@ -243,7 +243,7 @@ pub struct HeadSummary {
     pub uuid: Option<String>,
 }
 
-/// Where an object or bucket may be to be included (AIS: `presence`).
+/// Where an object or bucket must exist for a request to include it (AIS: `presence`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Presence {
     /// Anywhere, and return its properties.
@@ -379,9 +379,9 @@ pub enum What {
     JobStatusAll,
     JobSnaps,
     JobsRunning,
-    /// No query: the request changes the node, and its body is the action message. Requests to other nodes
-    /// take the same way.
+    /// Not a query: the request changes the node, and its body is the action message. Nodes forward it to each other as
+    /// they forward queries.
     Change,
-    /// The transformers of a target: the body is the question. Only nodes ask it.
+    /// A query about the transformers of a target, with its details in the body. Only nodes send it.
     Etl,
 }

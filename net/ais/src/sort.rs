@@ -151,7 +151,7 @@ fn reaction(config: &Fields<'_>, name: &str, default: SortReaction) -> Result<So
     })
 }
 
-/// Reads the order, and whether it has the seed of a shuffle.
+/// Reads the sort algorithm. The flag says whether the client gave a seed for a shuffle.
 fn algorithm(value: &Value) -> Result<(SortAlgorithm, bool), AisError> {
     let fields = Fields::of(value, "algorithm of a sort")?;
     let seed = match fields.text("seed")? {

@@ -33,8 +33,8 @@ impl SummaryMsg {
     }
 }
 
-/// The tars of a bucket, and those with an index, which AIS calls shards. No index of Weir is stale, and an invalid one
-/// counts as missing.
+/// Counts the tar archives of a bucket, and among them those with an index, which AIS calls shards. In Weir an index is
+/// never stale, and an invalid one counts as missing.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ShardSummary {

@@ -224,7 +224,7 @@ fn check_days(days: Option<u64>) -> Result<Option<u64>, AisError> {
     }
 }
 
-/// Each word with its access to objects and buckets, and what it adds on the cluster itself.
+/// The name of each right, the access that it gives within buckets, and the access that it adds on the cluster itself.
 const WORDS: [(&str, Access, Access); 5] = [
     ("read", Access(Access::GET.0 | Access::HEAD_OBJECT.0), Access::SHOW_CLUSTER),
     ("list", Access::LIST_OBJECTS, Access::LIST_BUCKETS),
@@ -233,12 +233,12 @@ const WORDS: [(&str, Access, Access); 5] = [
     ("admin", ADMIN_OF_BUCKET, Access::ADMIN),
 ];
 
-/// Everything in a bucket except to read files of the targets' hosts.
+/// All access within a bucket except promote, which reads files of the targets' hosts.
 const ADMIN_OF_BUCKET: Access = Access((Access::LIST_BUCKETS.0 - 1) & !Access::PROMOTE.0);
-/// To rename is to write and to delete.
+/// The access to rename objects and buckets. A user who may both write and delete gets it.
 const MOVES: [Access; 2] = [Access::MOVE_OBJECT, Access::MOVE_BUCKET];
 
-/// The rules that rights stand for.
+/// Converts rights, as clients write them, into rules.
 pub fn rules(rights: &[Right]) -> Result<Vec<Rule>, AisError> {
     let mut rules: Vec<Rule> = Vec::new();
     let mut add = |rule: Rule| match rules.iter_mut().find(|known| known.scope == rule.scope) {
@@ -276,7 +276,7 @@ pub fn rules(rights: &[Right]) -> Result<Vec<Rule>, AisError> {
     Ok(rules)
 }
 
-/// The rights that rules stand for. Rules that only go with others are left out.
+/// Converts rules back into rights. It omits the auxiliary rules that [`rules`] adds.
 pub fn rights(rules: &[Rule]) -> Vec<Right> {
     let right = |rule: &Rule| {
         let (on, is_everywhere) = match &rule.scope {

@@ -134,8 +134,8 @@ impl Denied {
         }
     }
 
-    /// HTTP status of the AIS API: 429 for too many requests, 403 for a known caller without the right, 401 for everything else
-    /// (AIS `ais/prxauth.go`).
+    /// HTTP status of the AIS API: 429 for too many requests, 403 for a known caller without the right, 401 for
+    /// everything else (AIS `ais/prxauth.go`).
     pub fn ais_status(&self) -> u16 {
         match self {
             Self::Forbidden(_) | Self::NotLoopback | Self::CrossSite | Self::ForeignHost | Self::Peer => 403,

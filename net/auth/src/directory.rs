@@ -32,7 +32,7 @@ pub struct UserKey {
     pub serial: u64,
     /// From this time on the key is refused, in seconds since 1970.
     pub ends: Option<u64>,
-    /// Rules to which the key is limited, if it has less than its user.
+    /// Rules to which the key is limited, if it has fewer rights than its user.
     pub rules: Option<Vec<Rule>>,
 }
 

@@ -87,8 +87,8 @@ impl Gate {
         Self { kind: Kind::Anonymous(Arc::new([])) }
     }
 
-    /// The same gate, serving anonymous requests under these hosts as well. A host that begins with a dot
-    /// matches all names below it.
+    /// Makes the gate serve anonymous requests under these hosts as well. A host that begins with a dot matches all
+    /// names below it.
     #[must_use]
     pub fn for_hosts(mut self, more: impl IntoIterator<Item = String>) -> Self {
         if let Kind::Anonymous(hosts) = &mut self.kind {
@@ -97,8 +97,7 @@ impl Gate {
         self
     }
 
-    /// The same gate for the cluster with this UUID. Tokens name the UUID in their bucket and cluster
-    /// entries.
+    /// Sets the UUID of the gate's cluster. Tokens name the UUID in their bucket and cluster entries.
     #[must_use]
     pub fn for_cluster(mut self, uuid: &str) -> Self {
         if let Kind::Checked { cluster_uuid, .. } = &mut self.kind {
@@ -107,7 +106,7 @@ impl Gate {
         self
     }
 
-    /// The same gate, accepting only signatures for this region. Without this call it accepts any region.
+    /// Makes the gate accept only signatures for this region. Without this call it accepts any region.
     #[must_use]
     pub fn for_region(mut self, region: &str) -> Self {
         if let Kind::Checked { keys, .. } = &mut self.kind {
@@ -116,7 +115,7 @@ impl Gate {
         self
     }
 
-    /// The same gate, accepting tokens of these issuers as well.
+    /// Makes the gate accept tokens of these issuers as well.
     #[must_use]
     pub fn with_issuers(mut self, trusted: TokenIssuers) -> Self {
         if let Kind::Checked { issuers, .. } = &mut self.kind {
@@ -125,7 +124,7 @@ impl Gate {
         self
     }
 
-    /// The same gate, accepting the access keys of these users, and none of their withdrawn tokens.
+    /// Makes the gate accept the access keys of these users, and refuse their withdrawn tokens.
     #[must_use]
     pub fn with_users(mut self, users: SharedDirectory) -> Self {
         if let Kind::Checked { keys, .. } = &mut self.kind {
@@ -134,8 +133,8 @@ impl Gate {
         self
     }
 
-    /// The same gate, which demands no credential from these networks and for these routes. `hosts` are the
-    /// names of this node, as in [`Self::for_hosts`]. Clients of the networks may use them or an address.
+    /// Makes the gate demand no credential from these networks and for these routes. `hosts` are the names of this
+    /// node, as in [`Self::for_hosts`]. Clients in the networks may use these names or an address.
     #[must_use]
     pub fn with_exempt(
         mut self,

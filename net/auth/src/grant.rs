@@ -101,12 +101,12 @@ impl Grant {
         self.require_below(needed, bucket, "")
     }
 
-    /// The same for an operation on all objects whose names begin with `prefix`, such as a listing.
+    /// Like [`Self::require`], for an operation on all objects whose names begin with `prefix`, such as a listing.
     pub fn require_below(&self, needed: Access, bucket: &Bucket, prefix: &str) -> Result<Permit, Denied> {
         permit(self.rights.access(Touched::Names(bucket, prefix)), needed)
     }
 
-    /// The same for an operation on one object.
+    /// Like [`Self::require`], for an operation on one object.
     pub fn require_object(&self, needed: Access, bucket: &Bucket, name: &str) -> Result<Permit, Denied> {
         permit(self.rights.access(Touched::Object(bucket, name)), needed)
     }

@@ -154,7 +154,7 @@ impl TokenIssuers {
         digest: TokenDigest,
         header: &Header,
     ) -> Result<Arc<Claims>, Denied> {
-        // RSA takes a hundred times as long as the digest.
+        // Look the token up by its digest first: verifying an RSA signature takes a hundred times as long as hashing.
         let version = self.shared.keys.read().version;
         if let Some(known) = self.verified.lock().get(&digest).filter(|known| known.version == version) {
             return Ok(known.claims.clone());

@@ -1,11 +1,11 @@
 //! The only gate: it checks a request head and returns a [`Grant`]. Every handler needs a grant, and only
 //! this crate makes grants.
 //!
-//! There are two kinds of credentials. One is an AWS Signature Version 4 for an access key, in a header or a
-//! presigned query. Access keys are in the configuration file or belong to users of the cluster. The other is a bearer token in the form of AIS's AuthN. This node signs tokens
-//! with HS256, and other issuers sign theirs with RSA keys. The grant also decides which decoder reads the
-//! body, so no handler can choose a weaker one. This crate knows no sockets, clocks and bodies: callers pass
-//! time and peer address as values.
+//! There are two kinds of credentials. One is an AWS Signature Version 4 for an access key, in a header or a presigned
+//! query. Access keys are in the configuration file or belong to users of the cluster. The other is a bearer token in
+//! the form of AIS's AuthN. This node signs tokens with HS256, and other issuers sign theirs with RSA keys. The grant
+//! also decides which decoder reads the body, so no handler can choose a weaker one. This crate knows no sockets,
+//! clocks and bodies: callers pass time and peer address as values.
 
 mod body;
 mod date;

@@ -21,7 +21,7 @@ pub(crate) enum Touched<'a> {
 /// The rights of a caller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Rights {
-    /// The same on the cluster and on every bucket. Most callers have these, and copying them costs nothing.
+    /// Equal access on the cluster and on every bucket. Most callers have such rights, and copying them costs nothing.
     Everywhere(Access),
     /// The access that the rules give.
     Ruled(Arc<Ruled>),
@@ -65,7 +65,7 @@ impl Rights {
         }
     }
 
-    /// Everything that the caller may do there.
+    /// The caller's access to the thing that a request touches.
     pub(crate) fn access(&self, touched: Touched<'_>) -> Access {
         match self {
             Self::Everywhere(access) => evaluate(&[Rule::everywhere(*access)], touched),
@@ -212,7 +212,8 @@ mod tests {
             let all = evaluate(&rules, Touched::Names(of, asked));
             for right in [1, 2, 4] {
                 assert_eq!(one.0 & right != 0, on(asked, right), "{asked:?} {right} {rules:?}");
-                // A rule may cover names that are not in the list, so the whole may have less, but never more.
+                // A rule may cover names outside of `NAMES`. So a prefix may have fewer rights than each listed name
+                // below it, but never more.
                 let each = NAMES.iter().filter(|name| name.starts_with(asked)).all(|name| on(name, right));
                 assert!(all.0 & right == 0 || each, "{asked:?} {right} {rules:?}");
             }

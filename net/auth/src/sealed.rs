@@ -13,7 +13,7 @@ use crate::{AuthError, Secret};
 
 /// Length of the key for secrets, in bytes.
 const KEY_BYTES: usize = 32;
-/// Separate the uses of an opener's secret from each other and from all other uses.
+/// Labels that separate the two uses of an opener's secret from each other and from all other uses.
 const OPENS: &[u8] = b"weir seal v1";
 const NAMES: &[u8] = b"weir seal id v1";
 /// Letters of generated key IDs.

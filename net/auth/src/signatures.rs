@@ -11,13 +11,13 @@ use ring::{hmac, rand::SystemRandom};
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |algorithm, key| Ok(Box::new(Signing::new(*algorithm, key)?)),
     verifier_factory: |algorithm, key| Ok(Box::new(Verifying::new(*algorithm, key)?)),
-    // Only for thumbprints and for keys that are made from private ones.
+    // `jsonwebtoken` needs these only for thumbprints and to derive public keys from private ones.
     jwk_utils: JwkUtils::new_unimplemented(),
 };
 
 /// Makes `jsonwebtoken` use this file. Only the first call has an effect, so each user of that crate calls it.
 pub(crate) fn install() {
-    // The error says that a provider is installed.
+    // An error only means that a provider is already installed.
     let _ = PROVIDER.install_default();
 }
 

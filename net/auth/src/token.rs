@@ -148,8 +148,8 @@ impl Verifier {
     }
 }
 
-/// Leaves the claims to this crate. The caller's clock decides about times. An audience is required only where
-/// the configuration says so, as in AIS with `required_claims`.
+/// Turns off the checks of claims in `jsonwebtoken`, because this crate makes them. Times are checked against the
+/// caller's clock. An audience is required only where the configuration says so, as in AIS with `required_claims`.
 pub(crate) fn unchecked(validation: &mut Validation) {
     validation.required_spec_claims.clear();
     validation.validate_exp = false;

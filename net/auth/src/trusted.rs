@@ -36,7 +36,8 @@ pub enum OpenRoute {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Exempt {
     pub(crate) networks: Arc<[TrustedNetwork]>,
-    /// Names of this node, in lower case. A web page whose own name resolves to this node has another one.
+    /// Host names of this node, in lower case. A web page whose own name resolves to this node (DNS rebinding) sends a
+    /// `Host` that is not among them.
     pub(crate) hosts: Arc<[String]>,
     pub(crate) routes: Arc<[OpenRoute]>,
 }

@@ -59,15 +59,16 @@ pub struct ReceivedRequest {
 #[derive(Serialize, Deserialize)]
 struct Wire {
     principal: WirePrincipal,
-    /// Rights on the cluster, and on every bucket that is not in the list. None if there are rules.
+    /// Rights on the cluster, and on every bucket that is not in the list. Empty if [`More`] carries rules instead.
     cluster: Access,
     buckets: Vec<(Bucket, Access)>,
 }
 
-/// Follows a [`Wire`]. Nodes of earlier versions do not read it, and so see fewer rights.
+/// The second part of an encoded grant, after the [`Wire`]. Nodes of earlier versions do not read it, and so see fewer
+/// rights.
 #[derive(Serialize, Deserialize, Default)]
 struct More {
-    /// Rules of the user and of the key, if the fields before cannot express them.
+    /// Rules of the user and of the key, if the fields of [`Wire`] cannot express them.
     rules: Option<(Vec<Rule>, Option<Vec<Rule>>)>,
     /// The access key of a user.
     key: Option<String>,
@@ -88,7 +89,7 @@ impl Vouching {
         Self { verifier, cluster: cluster.into(), from: from.into(), users }
     }
 
-    /// The same, refusing redirected requests whose credential was withdrawn meanwhile.
+    /// Makes the checks refuse a redirected request if `users` has withdrawn its credential in the meantime.
     #[must_use]
     pub fn with_users(self, users: SharedDirectory) -> Self {
         Self { users, ..self }
@@ -140,7 +141,8 @@ impl Vouching {
         let proof = proof.ok_or(Denied::Peer)?;
         self.judge(&proof, head.method.as_str(), target, text, index, now_ms)?;
         let grant = decode(text, unchained(head)?)?;
-        // The client may use the redirect a minute after it got it.
+        // The client may follow the redirect a minute after it got it, so the credential may have been withdrawn
+        // meanwhile.
         let users = self.users.load();
         match grant.principal() {
             _ if grant.token().is_some_and(|token| users.has_withdrawn(token)) => Err(Denied::TokenWithdrawn),

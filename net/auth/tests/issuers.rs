@@ -94,7 +94,7 @@ fn a_token_needs_the_key_of_its_issuer() {
     check("k1", json!({"exp": DAY}), Denied::TokenExpired);
     check("k1", json!({"nbf": DAY + 1}), Denied::Token);
     check("k1", json!({"sub": ""}), Denied::Token);
-    // A replaced key takes its tokens along, although they were verified before.
+    // Replacing a key invalidates its tokens, even those that the gate has already verified.
     let narrow = key("k1", json!({"alg": "RS512"}));
     assert_eq!(issuers.replace_keys(ISSUER, &document(&[narrow])), Ok(1));
     assert_eq!(ask(&gate, &first), Err(Denied::Token));

@@ -115,8 +115,8 @@ impl BodyPlan {
         })
     }
 
-    /// The same plan for a part whose upload stores checksums of `kind`. It is an error if the part declares
-    /// another kind.
+    /// Adapts the plan to a part whose upload stores checksums of `kind`. It is an error if the part declares another
+    /// kind.
     pub fn wanting(mut self, kind: FlexibleKind) -> Result<Self> {
         match self.declared_kind() {
             Some(other) if other != kind => {

@@ -22,8 +22,9 @@ const SOURCE: [&str; 3] = [
 pub struct Encryption(Vec<(&'static str, String)>);
 
 impl Encryption {
-    /// Reads the headers of a write. Fails with `InvalidArgument` if the request contradicts itself, and with
-    /// `NotImplemented` if it has a key of its own: the object could be read here without it.
+    /// Reads the headers of a write. Fails with `InvalidArgument` if the request contradicts itself. Fails with
+    /// `NotImplemented` if the client supplies a key (SSE-C), because this server would serve the object without that
+    /// key.
     pub(crate) fn parse<H: RequestHead + ?Sized>(head: &H) -> Result<Self> {
         let customer = [C_ALGORITHM, C_KEY, C_MD5].map(|name| head.header(name));
         let has_key = customer.iter().any(Option::is_some);
@@ -57,7 +58,7 @@ impl Encryption {
         &self.0
     }
 
-    /// Fails if there are any, for an object that stays in the cluster.
+    /// Fails if the write asks for encryption. Call this for an object that stays in the cluster.
     pub fn refuse(&self) -> Result<()> {
         match self.0.first() {
             None => Ok(()),

@@ -210,7 +210,7 @@ pub struct CopyObject {
     pub checksum: Option<FlexibleKind>,
     /// Storage class of the copy. `None` is STANDARD, even if the source has another class.
     pub storage_class: Option<StorageClass>,
-    /// Encryption of the copy at the origin of a remote bucket. It does not follow from the source's either.
+    /// Encryption of the copy at the origin of a remote bucket. The copy does not inherit the source's encryption.
     pub encryption: crate::Encryption,
 }
 

@@ -9,7 +9,7 @@ use crate::error::{Result, S3Code, S3Error};
 /// Characters that `encoding-type=url` and tags escape: all except the unreserved ones.
 pub(crate) const URL_ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-/// The same without `/`, which S3 does not escape in keys.
+/// Like [`URL_ENCODED`], but without `/`, which S3 does not escape in keys.
 pub(crate) const KEY_ENCODED: &AsciiSet = &URL_ENCODED.remove(b'/');
 /// The namespace of S3's documents.
 pub(crate) const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";

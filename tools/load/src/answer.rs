@@ -1,4 +1,4 @@
-//! Heads of answers: the few fields that a loader acts on.
+//! Parses the head of an answer, and keeps the few fields that the load generator needs.
 
 use weir_types::limits::{HEAD_BYTES_MAX, HEADERS_MAX};
 
@@ -7,7 +7,7 @@ use weir_types::limits::{HEAD_BYTES_MAX, HEADERS_MAX};
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) body: Body,
-    /// The server closes the connection after it.
+    /// Whether the server closes the connection after this answer.
     pub(crate) close: bool,
     /// Where a redirect points to.
     pub(crate) location: Option<String>,
@@ -15,14 +15,14 @@ pub(crate) struct Answer {
     pub(crate) head_bytes: usize,
 }
 
-/// Where the body ends.
+/// How the end of a body is found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Body {
-    /// After so many bytes.
+    /// The body has this many bytes.
     Length(u64),
-    /// Where its chunks say.
+    /// The body is chunked.
     Chunked,
-    /// With the connection.
+    /// The body ends when the server closes the connection.
     UntilClose,
 }
 
@@ -36,7 +36,8 @@ impl Answer {
     }
 }
 
-/// Reads the head at the front of `bytes`; `None` while it is not whole. The error says what was expected and what came.
+/// Parses the head at the front of `bytes`; `None` while it is incomplete. The error says what was expected and what
+/// came.
 pub(crate) fn read(bytes: &[u8]) -> Result<Option<Answer>, String> {
     let mut slots = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Response::new(&mut slots);

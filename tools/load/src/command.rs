@@ -1,4 +1,4 @@
-//! One call of `weir load`: from flags to reports.
+//! Runs one `weir load` command: turns its flags into a plan, runs the plan, and writes the report.
 
 use std::io::{IsTerminal, Write};
 use std::path::Path;
@@ -18,19 +18,18 @@ use crate::run::run;
 use crate::text;
 use crate::view::View;
 
-/// Exit statuses of `weir load`: all went well; requests failed or nothing was done; objects came that were not what was
-/// written.
+/// The overall result of `weir load`, which decides its exit status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Requests were answered as they should be, though single ones may have failed.
+    /// Some requests succeeded, and none returned wrong content. Others may have failed.
     Good,
     /// Not one request succeeded.
     Nothing,
-    /// Content came that was not what was written.
+    /// A read returned content that differs from the content that was written.
     WrongContent,
 }
 
-/// Carries out a call. The report goes to standard output, or to files.
+/// Runs the command. The report goes to standard output, or to files.
 pub fn execute(cli: LoadCli) -> Result<Verdict, LoadError> {
     let (plan, output) = match &cli.command {
         LoadCommand::Get(args) => (args.plan(Mode::Get)?, &args.common.output),
@@ -80,7 +79,7 @@ fn verdict<'r>(reports: impl Iterator<Item = &'r Report> + Clone) -> Verdict {
 fn stopped_by_signals() -> Result<Arc<AtomicBool>, LoadError> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
-        // In this order: the second signal finds the flag set by the first.
+        // The order matters: the handler that exits runs first, so it finds the flag set only at the second signal.
         signal_hook::flag::register_conditional_shutdown(signal, 1, stop.clone())
             .and_then(|_| signal_hook::flag::register(signal, stop.clone()))
             .map_err(|error| LoadError::Usage(format!("signals: {error}")))?;
@@ -88,7 +87,8 @@ fn stopped_by_signals() -> Result<Arc<AtomicBool>, LoadError> {
     Ok(stop)
 }
 
-/// Writes a report to where it is wanted: as JSON, as a page, and for people unless standard output has the JSON.
+/// Writes a report in the requested forms, JSON and HTML. Also prints it as text, unless the JSON goes to standard
+/// output.
 fn write(
     output: &OutputArgs,
     report: &impl Serialize,
@@ -113,7 +113,7 @@ fn write_file(path: &Path, bytes: &[u8]) -> Result<(), LoadError> {
 
 fn print(bytes: &[u8]) -> Result<(), LoadError> {
     match std::io::stdout().write_all(bytes) {
-        // The reader has seen enough.
+        // The reader has closed the pipe, which is not an error.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
         outcome => outcome.map_err(|error| LoadError::File { path: "standard output".into(), error }),
     }

@@ -1,5 +1,6 @@
-//! One connection: the ring says when the socket is ready, and plain calls that never wait move the bytes, so that the kernel
-//! can throw away what nobody looks at (`MSG_TRUNC`) and no buffer ever belongs to an operation under way.
+//! One connection to a server. The ring only reports when the socket is ready, and non-blocking system calls move the
+//! bytes. So the kernel can discard bodies that nobody checks (`MSG_TRUNC`), and no pending operation ever owns a
+//! buffer.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -19,20 +20,20 @@ use crate::answer::{self, Answer, Body};
 use crate::content::{Content, ContentKey};
 use crate::error::{Failure, FailureKind};
 
-/// Bytes that are thrown away by one call.
+/// Most bytes that one system call discards.
 const DISCARD_BYTES: usize = 4 << 20;
-/// Bytes that must have come before a thread is woken for them, at most: fewer wake-ups, on both sides.
+/// Upper limit of a socket's low-water mark, in bytes. A high mark saves wake-ups in both client and server.
 const LOW_WATER_MAX: usize = 512 << 10;
-/// A request older than this is woken by any byte: its answer may be shorter than expected.
+/// After this time a request's low-water mark drops to one byte, because its answer may be shorter than expected.
 const PATIENCE: Duration = Duration::from_millis(20);
-/// Turns in a second in which a connection with a limit takes its bytes.
+/// Reads per second of a connection with a limited stream rate.
 const PACE_TURNS: u64 = 100;
-/// Bytes read with a head, so that a small body comes along.
+/// Size of the buffer for heads, in bytes. A small body fits in with its head.
 const READ_BYTES: usize = 16 << 10;
 
-/// Buffers that the connections of a thread share: no call that uses them waits.
+/// Buffers that the connections of a thread share. This is safe because no call that uses them waits.
 pub(crate) struct Scratch {
-    /// Only its length counts: the kernel writes nothing to it, so its pages never exist.
+    /// The buffer for discarding reads. The kernel uses only its length and never writes to it, so it takes no memory.
     nowhere: Vec<u8>,
     data: Vec<u8>,
 }
@@ -43,19 +44,20 @@ impl Scratch {
     }
 }
 
-/// The time limit of one connection's request: somebody else looks at it, and ends the socket when it has passed.
+/// The deadline of one connection's request. The thread's clock checks it, and shuts the socket down when it has
+/// passed.
 #[derive(Default)]
 pub(crate) struct Watch {
     begun: Cell<Option<Instant>>,
     deadline: Cell<Option<Instant>>,
-    /// The socket that is waited for, and its low-water mark.
+    /// The socket that the request waits on, and its low-water mark.
     socket: RefCell<Option<(i32, LowWater)>>,
     expired: Cell<bool>,
     /// Bytes of bodies that came and were not counted yet.
     arrived: Cell<u64>,
 }
 
-/// Bytes that must have come before a socket counts as readable, as the kernel has it.
+/// A socket's current low-water mark: the number of bytes that must arrive before the kernel reports it as readable.
 type LowWater = Rc<Cell<usize>>;
 
 impl Watch {
@@ -70,12 +72,13 @@ impl Watch {
         self.deadline.set(None);
     }
 
-    /// Bytes of bodies that came since this was last asked.
+    /// Bytes of bodies that arrived since the last call.
     pub(crate) fn arrived(&self) -> u64 {
         self.arrived.take()
     }
 
-    /// Lets any byte wake a request that takes long, and ends the socket of one that takes too long: the task that waits for it gets an error.
+    /// Lowers the low-water mark of a slow request to one byte. If the deadline has passed, shuts the socket down, so
+    /// that the waiting task gets an error.
     pub(crate) fn look(&self, now: Instant) {
         let socket = self.socket.borrow();
         if self.begun.get().is_some_and(|begun| now >= begun + PATIENCE)
@@ -87,7 +90,7 @@ impl Watch {
             self.deadline.set(None);
             self.expired.set(true);
             if let Some((socket, _)) = &*socket {
-                // A socket that is no more is one that nobody waits for.
+                // This fails only if the socket is already disconnected, and then no task waits on it.
                 let _ = shutdown(*socket, Shutdown::Both);
             }
         }
@@ -96,19 +99,19 @@ impl Watch {
 
 fn set_low_water(socket: i32, now: &LowWater, bytes: usize) {
     let bytes = bytes.clamp(1, LOW_WATER_MAX);
-    // A mark that cannot be set stays what it was: any byte wakes, or the next look does.
+    // If this fails, the old mark stays. Either it is one byte, or `Watch::look` lowers it later.
     if now.get() != bytes && receive_low_water(socket, bytes).is_ok() {
         now.set(bytes);
     }
 }
 
-/// The use that is made of a body.
+/// Where the bytes of a body go.
 pub(crate) enum Sink<'s> {
-    /// Nobody looks at it.
+    /// The body is discarded.
     Nowhere,
-    /// It must be the content of that object from that offset on.
+    /// The body must equal the content of this object, starting at this offset.
     Check(&'s Content, ContentKey, u64),
-    /// Its front is kept, up to a bound.
+    /// The start of the body is kept, up to this many bytes.
     Front(&'s mut Vec<u8>, usize),
 }
 
@@ -144,9 +147,9 @@ pub(crate) struct Conn {
     buffer: Vec<u8>,
     start: usize,
     end: usize,
-    /// Answers that came over it.
+    /// Number of answers received on this connection.
     pub(crate) answers: u64,
-    /// Bytes of a body with a length that it takes in a second at most.
+    /// Rate limit in bytes per second. It applies to bodies of known length.
     pub(crate) stream_rate: Option<u64>,
 }
 
@@ -175,8 +178,8 @@ impl Conn {
         })
     }
 
-    /// Says that this connection is the one that the watch may end, and that its next answer has so many bytes at least,
-    /// unless it is a failure.
+    /// Registers this connection with the watch, which may shut it down. `expected` is the least size of the next
+    /// answer if it succeeds, and becomes the low-water mark.
     pub(crate) fn watched(&self, expected: u64) {
         let socket = self.stream.as_raw_fd();
         self.watch.socket.replace(Some((socket, self.low_water.clone())));
@@ -204,7 +207,8 @@ impl Conn {
         Ok(())
     }
 
-    /// Sends `head` and the whole content of an object of `size` bytes, made in `chunk` as it goes.
+    /// Sends `head` and the whole content of an object of `size` bytes. The content is generated piece by piece in
+    /// `chunk`.
     pub(crate) async fn send_object(
         &mut self,
         head: &[u8],
@@ -234,7 +238,7 @@ impl Conn {
     pub(crate) async fn answer(&mut self) -> Result<Answer, Failure> {
         loop {
             let unread = self.buffer.get(self.start..self.end).unwrap_or_default();
-            // Parsed only once something came: the first turn begins with nothing.
+            // The buffer is usually empty in the first iteration, so there is nothing to parse.
             let parsed = if unread.is_empty() { Ok(None) } else { answer::read(unread) };
             if let Some(answer) = parsed.map_err(|message| FailureKind::Protocol.with(message))? {
                 self.start += answer.head_bytes;
@@ -250,12 +254,12 @@ impl Conn {
         }
     }
 
-    /// Whether something of an answer came within `time`.
+    /// Whether the socket becomes readable within `time`.
     pub(crate) async fn answers_within(&mut self, time: Duration) -> bool {
         monoio::time::timeout(time, self.stream.readable(false)).await.is_ok()
     }
 
-    /// Reads a body to its end; its length.
+    /// Reads a body to its end, and returns its length.
     pub(crate) async fn body(&mut self, body: Body, mut sink: Sink<'_>) -> Result<u64, Failure> {
         if body == Body::Chunked || body == Body::UntilClose {
             self.await_bytes(1);
@@ -300,7 +304,7 @@ impl Conn {
         Ok(length)
     }
 
-    /// Takes up to `left` bytes of a body that wait in the kernel; `None` if there were none after all.
+    /// Receives up to `left` bytes of a body without waiting. `None` if no bytes are available.
     fn take_from_kernel(&mut self, left: u64, sink: &mut Sink<'_>) -> Result<Option<u64>, Failure> {
         let mut scratch = self.scratch.borrow_mut();
         let discard = matches!(sink, Sink::Nowhere);
@@ -346,7 +350,7 @@ impl Conn {
         }
     }
 
-    /// Hands up to `max` bytes that were read already to the sink.
+    /// Passes up to `max` buffered bytes to the sink.
     fn take_buffered(&mut self, max: u64, sink: &mut Sink<'_>) -> Result<u64, Failure> {
         let len = (self.end - self.start).min(usize::try_from(max).unwrap_or(usize::MAX));
         sink.take(self.buffer.get(self.start..self.start + len).unwrap_or_default())?;
@@ -355,7 +359,7 @@ impl Conn {
         Ok(len as u64)
     }
 
-    /// Reads what is there behind what was read before; 0 at the end of the stream.
+    /// Appends newly received bytes to the buffer. Returns their number, which is 0 at the end of the stream.
     async fn read_more(&mut self) -> Result<usize, Failure> {
         if self.start == self.end {
             (self.start, self.end) = (0, 0);
@@ -363,7 +367,7 @@ impl Conn {
             self.buffer.copy_within(self.start..self.end, 0);
             (self.start, self.end) = (0, self.end - self.start);
             if self.end == self.buffer.len() {
-                // A head longer than the buffer; the reader of heads refuses one that is longer than this.
+                // The head does not fit, so the buffer grows. The parser refuses heads beyond `HEAD_BYTES_MAX`.
                 self.buffer.resize(HEAD_BYTES_MAX.max(self.end), 0);
             }
         }

@@ -1,15 +1,16 @@
-//! The content of objects: for a seed and a name always the same bytes, made at the speed of a copy and checked as fast.
+//! Generates and checks the content of objects, both at the speed of a memory copy. A seed and a name always give the
+//! same bytes.
 //!
-//! A pool of random words, small enough to stay in a core's cache, is the raw material. Each block of [`BLOCK_BYTES`] takes
-//! words from a place of the pool that its key says and combines them with the key; the key depends on seed, name and the
-//! block's number. So no two blocks are alike, nothing repeats that a compressor could find, and every word of a misplaced
-//! block is wrong.
+//! The source is a pool of random words, small enough to stay in a core's cache. Each block of [`BLOCK_BYTES`] has a
+//! key, which depends on the seed, the name and the block's number. The key selects a run of words in the pool and is
+//! XORed into them. So no two blocks are alike, a compressor finds no repetition, and every word of a misplaced block
+//! is wrong.
 
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Bytes made from one key.
+/// Size of a block in bytes. Each block has its own key.
 pub const BLOCK_BYTES: usize = 4096;
 const BLOCK_WORDS: usize = BLOCK_BYTES / 8;
 /// Words of the pool: 256 KiB.
@@ -35,17 +36,17 @@ impl Content {
         let mut rng = SmallRng::seed_from_u64(seed);
         let pool = (0..POOL_WORDS).map(|_| rng.next_u64()).collect();
         let ratio = compressible.clamp(1.0, COMPRESSIBLE_MAX);
-        // Rounded up: compressible to at most the ratio.
+        // Round up, so that the content compresses by at most the ratio.
         let random_words = ((BLOCK_WORDS as f64 / ratio).ceil() as usize).min(BLOCK_WORDS);
         Self { pool, seed, random_words }
     }
 
-    /// The content of the object of that name.
+    /// The key that identifies the content of the object with this name.
     pub fn key(&self, name: &[u8]) -> ContentKey {
         ContentKey(xxh3_64_with_seed(name, self.seed))
     }
 
-    /// Writes what stands at `offset` of an object into all of `out`.
+    /// Fills `out` with an object's content, starting at `offset`.
     pub fn fill(&self, key: ContentKey, offset: u64, out: &mut [u8]) {
         let mut block = offset / BLOCK_BYTES as u64;
         let mut skip = (offset % BLOCK_BYTES as u64) as usize;
@@ -75,8 +76,7 @@ impl Content {
         zero.fill(0);
     }
 
-    /// Where `bytes`, which came from `offset` of an object, first differ from its content: the place in the object, the
-    /// byte expected there and the byte that came.
+    /// Compares `bytes` with an object's content at `offset`. Returns the first wrong byte, if there is one.
     pub fn check(&self, key: ContentKey, offset: u64, bytes: &[u8]) -> Option<Wrong> {
         let mut at = offset;
         let mut rest = bytes;
@@ -107,7 +107,7 @@ pub struct Wrong {
     pub got: u8,
 }
 
-/// Finalizer of splitmix64: every bit of the input moves half of the output's.
+/// The finalizer of splitmix64: each input bit flips about half of the output bits.
 fn mix(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

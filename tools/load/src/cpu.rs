@@ -1,4 +1,4 @@
-//! CPU time: of the loader's own threads, of servers' processes, and of the kernel's softirqs, as /proc tells them.
+//! Measures the CPU time of the load generator's threads, of server processes, and of the kernel's softirqs.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(crate) struct Sample {
 }
 
 impl Sample {
-    /// Of these processes, all their threads.
+    /// Takes a sample for these processes, including all their threads.
     pub(crate) fn take(pids: &[i32]) -> Result<Self, LoadError> {
         let tick = 1.0 / ticks_per_second();
         let one = |pid: &i32| {
@@ -49,7 +49,7 @@ impl Sample {
     }
 }
 
-/// A process's text in /proc, and the path of it.
+/// Reads a file in `/proc/PID`. Returns its path and its text.
 fn process_file(pid: i32, name: &str) -> Result<(PathBuf, String), LoadError> {
     let path = PathBuf::from(format!("/proc/{pid}/{name}"));
     match std::fs::read_to_string(&path) {
@@ -58,7 +58,7 @@ fn process_file(pid: i32, name: &str) -> Result<(PathBuf, String), LoadError> {
     }
 }
 
-/// The figure that `find` reads in a file about the whole machine.
+/// Reads a system-wide file, and extracts one number from it with `find`.
 fn machine_figure(
     path: &str,
     expected: &'static str,
@@ -84,25 +84,26 @@ fn ticks_per_second() -> f64 {
     sysconf(SysconfVar::CLK_TCK).ok().flatten().map_or(100.0, |t| t as f64)
 }
 
-/// utime and stime of a process, fields 14 and 15 of its stat (proc(5)); its name, in parentheses, may hold anything.
+/// The sum of utime and stime, fields 14 and 15 of a process's `stat` (proc(5)). The process's name, in parentheses,
+/// may contain any character.
 fn process_ticks(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
     let mut field = || fields.next()?.parse::<u64>().ok();
     Some(field()? + field()?)
 }
 
-/// The seventh figure of the line `cpu`.
+/// The softirq time in `/proc/stat`: the seventh number of the line `cpu`.
 fn softirq_ticks(stat: &str) -> Option<u64> {
     stat.lines().find_map(|line| line.strip_prefix("cpu "))?.split_ascii_whitespace().nth(6)?.parse().ok()
 }
 
-/// RAM of the node that a process is: its cgroup's limit, or the machine's memory where it has none; in bytes.
+/// The memory available to a process, in bytes: its cgroup's limit, or the machine's memory if that is less.
 pub fn memory_of(pid: i32) -> Result<u64, LoadError> {
     let (_, text) = process_file(pid, "cgroup")?;
     let group = text.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/");
     let mut dir = PathBuf::from("/sys/fs/cgroup").join(group.trim_start_matches('/'));
     let mut least = machine_figure("/proc/meminfo", "MemTotal in kB", memory_total)?;
-    // A limit of any group above holds as well.
+    // The limits of all parent groups apply as well.
     loop {
         let limit = std::fs::read_to_string(dir.join("memory.max")).ok();
         if let Some(limit) = limit.and_then(|text| text.trim().parse().ok()) {

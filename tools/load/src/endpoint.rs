@@ -1,4 +1,4 @@
-//! Where requests go: a URL's parts, resolved once.
+//! Parses the URL of a server, and resolves its host once.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
@@ -11,7 +11,7 @@ pub struct Endpoint {
     pub authority: String,
     /// The address of the host.
     pub address: SocketAddr,
-    /// The path before all paths: empty, or with a slash in front and none at the end.
+    /// The prefix of all request paths. It is empty, or begins with a slash and does not end with one.
     pub base: String,
 }
 
@@ -27,7 +27,7 @@ impl Endpoint {
     }
 }
 
-/// Authority and path, with the query where there is one.
+/// Splits a URL into authority and path. The path includes the query.
 pub(crate) fn split(url: &str) -> Result<(&str, &str), String> {
     let rest = url
         .strip_prefix("http://")
@@ -37,7 +37,7 @@ pub(crate) fn split(url: &str) -> Result<(&str, &str), String> {
         None => (rest, ""),
     };
     let plain = |c: char| c.is_ascii_graphic() && c != '@' && c != '?' && c != '#';
-    // Behind the brackets of an IPv6 address, if it is one.
+    // An IPv6 address contains colons, so look for the port after its closing bracket.
     let port = authority.rsplit(']').next().and_then(|rest| rest.split_once(':')).map(|(_, port)| port);
     if port.is_some_and(|port| port.parse::<u16>().is_err()) {
         return Err(format!("an endpoint: expected a number as port, got {url:?}"));

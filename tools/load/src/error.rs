@@ -1,7 +1,9 @@
+//! Errors that end a run, and failures of single requests.
+
 use std::io;
 use std::path::PathBuf;
 
-/// Why no load was run, or no report came of it. A single request that fails is a [`Failure`], and counted.
+/// Why a run could not start or produced no report. A single failed request is a [`Failure`], and is only counted.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// Flags that cannot work together.
@@ -10,12 +12,12 @@ pub enum LoadError {
     /// An endpoint does not answer at all.
     #[error("{endpoint}: expected a server there, got {error}")]
     Unreachable {
-        /// As it was given.
+        /// The endpoint as the user gave it.
         endpoint: String,
         /// The connection's error.
         error: io::Error,
     },
-    /// A thread of the loader did not start or did not end well.
+    /// A thread of the load generator did not start, or failed.
     #[error("thread {thread} of the loader: {got}")]
     Thread {
         /// Its number.
@@ -23,7 +25,7 @@ pub enum LoadError {
         /// The error.
         got: String,
     },
-    /// The set could not be written before the measurement.
+    /// The working set could not be written before the measurement.
     #[error(
         "writing the set of {names} objects before the measurement: {failed} requests failed; the first: {first}"
     )]
@@ -35,17 +37,17 @@ pub enum LoadError {
         /// The first failure.
         first: String,
     },
-    /// A server's process is not there, or its figures are not what the kernel writes.
+    /// A server's process does not exist, or its statistics have an unexpected format.
     #[error("{path}: expected {expected}, got {got}")]
     Proc {
         /// The file below /proc or /sys.
         path: PathBuf,
-        /// The text that should stand there.
+        /// The expected content.
         expected: &'static str,
-        /// The text that stands there.
+        /// The actual content.
         got: String,
     },
-    /// A report's file.
+    /// A file could not be read or written.
     #[error("{path}: {error}", path = path.display())]
     File {
         /// The file.
@@ -67,7 +69,7 @@ pub struct Failure {
     pub message: String,
 }
 
-/// Kinds of failures, each counted by itself.
+/// Kinds of failures. Each kind has its own counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailureKind {
     /// No connection.
@@ -76,18 +78,18 @@ pub enum FailureKind {
     Broken,
     /// No answer within the time for a request.
     Timeout,
-    /// Not HTTP, or not what the API says.
+    /// The answer is not HTTP, or does not follow the API.
     Protocol,
-    /// More redirects than are followed, or one to nowhere.
+    /// Too many redirects, or a redirect without a usable destination.
     Redirect,
-    /// An object that is not what was written.
+    /// An object's content differs from the content that was written.
     Content,
-    /// Another status than success.
+    /// A status other than success.
     Status(u16),
 }
 
 impl FailureKind {
-    /// As it stands in reports.
+    /// The name of the kind in reports.
     pub fn label(self) -> String {
         match self {
             Self::Connect => "connect".into(),

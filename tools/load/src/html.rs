@@ -1,4 +1,4 @@
-//! Reports as pages that need nothing else: tables, and plots as SVG in the page itself.
+//! Writes reports as self-contained HTML pages, with tables and inline SVG plots.
 
 use std::fmt::Write;
 
@@ -18,7 +18,7 @@ pub(crate) fn page(report: &Report) -> Result<String, LoadError> {
     Ok(frame(&title, &section(&title, report)?))
 }
 
-/// A page around a body.
+/// Wraps a body in a complete HTML document.
 pub(crate) fn frame(title: &str, body: &str) -> String {
     let title = escaped(title);
     format!(
@@ -49,7 +49,7 @@ pub(crate) fn section(heading: &str, report: &Report) -> Result<String, LoadErro
     Ok(out)
 }
 
-/// The plan in a sentence.
+/// Describes the run's parameters in one sentence.
 fn setting(r: &Report) -> String {
     let endpoints: Vec<String> = r.endpoints.iter().map(|e| format!("<code>{}</code>", escaped(e))).collect();
     let pace = r.rate.map_or("closed loop".to_owned(), |rate| format!("open loop of {rate} requests/s"));
@@ -68,7 +68,7 @@ fn setting(r: &Report) -> String {
     )
 }
 
-/// The table of the figures, heads first.
+/// The rows of the table of results. The first row has the headings.
 fn figures(r: &Report) -> Vec<Vec<String>> {
     let heads = ["", "requests", "requests/s", "GiB/s", "p50", "p90", "p99", "p99.9", "max"];
     let mut rows = vec![heads.map(str::to_owned).to_vec()];
@@ -108,7 +108,7 @@ fn figures(r: &Report) -> Vec<Vec<String>> {
     rows
 }
 
-/// The plots of a run; those over time only where there is time to show.
+/// The plots of a run. Plots over time are left out unless there are at least two seconds to show.
 fn plots(r: &Report) -> Vec<Plot<'_>> {
     let over = |value: &dyn Fn(&crate::report::Row) -> f64| -> Vec<(f64, f64)> {
         r.per_second.iter().map(|row| (row.second as f64, value(row))).collect()
@@ -135,7 +135,7 @@ fn plots(r: &Report) -> Vec<Plot<'_>> {
             ],
         });
     }
-    // One request in so many took longer: 10 is the 90th percentile, 1000 the 99.9th.
+    // At x, one request in x took longer: 10 is the 90th percentile, and 1000 the 99.9th.
     let tail = r.distribution.iter().filter(|(quantile, _)| *quantile < 1.0);
     plots.push(Plot {
         title: "Latency distribution",
@@ -146,7 +146,7 @@ fn plots(r: &Report) -> Vec<Plot<'_>> {
     plots
 }
 
-/// Rows as a table; the first is its head.
+/// Formats rows as a table. The first row has the headings.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
     let mut out = String::from("<table>\n");
     for (i, row) in rows.iter().enumerate() {
@@ -162,7 +162,7 @@ pub(crate) fn table(rows: &[Vec<String>]) -> String {
     out
 }
 
-/// Text that means itself in a page: servers' messages stand in it.
+/// Escapes text for HTML, because pages quote messages from servers.
 pub(crate) fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

@@ -1,8 +1,9 @@
-//! The load generator: requests to AIS, S3 and plain HTTP servers as fast as one core can make them, and what became of them.
+//! The load generator. It sends requests to AIS, S3 and plain HTTP servers as fast as one core can make them, and
+//! reports the results.
 //!
-//! One thread is one io_uring runtime with its share of the connections. A connection is one loop that asks, reads the answer's
-//! head and lets the kernel throw the body away, or compares it. This crate refuses to know what a Weir node is made of: it
-//! speaks to servers over sockets alone.
+//! Each thread runs one io_uring runtime with its share of the connections. Each connection is a loop: it sends a
+//! request, reads the answer's head, and then has the kernel discard the body or compares it. This crate knows nothing
+//! of a Weir node's internals, and talks to servers only over sockets.
 
 mod answer;
 pub mod cli;

@@ -1,8 +1,8 @@
-//! Lines of a text file that a person has saved, on whatever system.
+//! Reads the lines of a text file in the encodings and line endings of common operating systems.
 
 use std::borrow::Cow;
 
-/// The text of a file in UTF-8, or in UTF-16 where the file says so by its first two bytes.
+/// Decodes a file as UTF-8, or as UTF-16 if it begins with that byte order mark.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, odd) = rest.as_chunks::<2>();
@@ -27,7 +27,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
     }
 }
 
-/// Lines that end as on Unix or on Windows, or, where there is no such end, with a carriage return alone.
+/// Splits a text at LF or CR LF. A text without any LF is split at CR.
 pub(crate) fn split(text: &str) -> impl Iterator<Item = &str> {
     let end = if text.contains('\n') { '\n' } else { '\r' };
     text.split_terminator(end).map(|line| line.strip_suffix('\r').unwrap_or(line))

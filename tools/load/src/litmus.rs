@@ -1,8 +1,9 @@
-//! The litmus profile: small objects, a working set that no memory holds, writes and reads mixed, on clusters of two sizes.
+//! The litmus profile: small objects, a working set that no memory holds, writes and reads mixed, on clusters of two
+//! sizes.
 //!
-//! The working set of a node is the greater of 60 % of its capacity and five times its memory. Each group of endpoints is one
-//! cluster, or nodes that stand side by side: names are spread over them by hash, and redirects are followed. The first phase
-//! writes the set, the others mix writes and reads of it.
+//! The working set of a node is the greater of 60 % of its capacity and five times its memory. Each group of endpoints
+//! is one cluster, or nodes that stand side by side: names are spread over them by hash, and redirects are followed.
+//! The first phase writes the set, the others mix writes and reads of it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,11 +21,11 @@ use crate::plot::{Axis, Plot};
 use crate::report::Report;
 use crate::run::{Progress, run};
 
-/// Share of a node's capacity that the working set fills at least.
+/// The working set fills at least this fraction of a node's capacity.
 const CAPACITY_SHARE: f64 = 0.6;
-/// Times a node's memory that the working set is at least.
+/// The working set is at least this many times a node's memory.
 const MEMORY_TIMES: f64 = 5.0;
-/// Shares of writes after the first phase, which writes alone.
+/// The share of writes in each mixed phase. These phases follow the first one, which only writes.
 const WRITE_SHARES: [f64; 2] = [0.8, 0.5];
 
 /// A profile to be run.
@@ -34,9 +35,9 @@ pub struct Litmus {
     pub clusters: Vec<Plan>,
     /// Capacity of one node in bytes, where it is known.
     pub capacity: Option<u64>,
-    /// Memory of one node in bytes, where it is given; else that of the first server process.
+    /// Memory of one node in bytes. `None` uses the memory of the first server process.
     pub memory: Option<u64>,
-    /// The part of the working set that is really used; 1 is the profile.
+    /// The fraction of the profile's working set that is used; 1 is all of it.
     pub scale: f64,
 }
 
@@ -57,22 +58,22 @@ pub struct LitmusReport {
     pub scale: f64,
     /// The clusters.
     pub clusters: Vec<Cluster>,
-    /// Each phase of the last cluster against that of the first.
+    /// Each phase of the last cluster, compared with the same phase of the first.
     pub scaling: Vec<Scaling>,
     /// Remarks that readers of the figures need.
     pub notes: Vec<String>,
 }
 
-/// A cluster's part.
+/// The results of one cluster.
 #[derive(Debug, Clone, Serialize)]
 pub struct Cluster {
-    /// Its endpoints.
+    /// Number of its endpoints.
     pub nodes: usize,
     /// Bytes that the profile asks for.
     pub required_bytes: u64,
     /// Bytes of the working set.
     pub working_set_bytes: u64,
-    /// Its objects.
+    /// Number of objects in the working set.
     pub names: u64,
     /// Its phases.
     pub phases: Vec<Phase>,
@@ -87,16 +88,16 @@ pub struct Phase {
     pub report: Report,
 }
 
-/// How a phase grew with the cluster.
+/// How the throughput of a phase scaled from the first cluster to the last.
 #[derive(Debug, Clone, Serialize)]
 pub struct Scaling {
     /// The phase.
     pub mix: String,
-    /// Times as many nodes.
+    /// The last cluster's number of nodes, divided by the first one's.
     pub nodes_ratio: f64,
-    /// Times as many requests per second.
+    /// The last cluster's requests per second, divided by the first one's.
     pub throughput_ratio: f64,
-    /// The second by the first: 1 is linear.
+    /// `throughput_ratio` divided by `nodes_ratio`. 1 is linear scaling.
     pub efficiency: f64,
 }
 
@@ -240,7 +241,7 @@ fn scaling(clusters: &[Cluster]) -> Vec<Scaling> {
 }
 
 impl LitmusReport {
-    /// As a page: the table and the plot that compare, then every phase.
+    /// The report as an HTML page: a table and a plot that compare the clusters, and then every phase.
     pub(crate) fn page(&self) -> Result<String, LoadError> {
         let mut body = String::from("<h1>Litmus profile</h1>\n");
         for note in &self.notes {
@@ -264,7 +265,7 @@ impl LitmusReport {
         Ok(html::frame("Litmus profile", &body))
     }
 
-    /// All phases as rows of a table, heads first.
+    /// All phases as rows of a table. The first row has the headings.
     pub(crate) fn rows(&self) -> Vec<Vec<String>> {
         let heads = [
             "nodes",

@@ -1,4 +1,4 @@
-//! The working set: names by number, and in which order they are asked for.
+//! The working set: the name of each object by its number, and the order in which objects are requested.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,22 +13,22 @@ use weir_types::ObjectName;
 use crate::error::LoadError;
 use crate::lines;
 
-/// Digits of an object's number in its name, at least.
+/// Fewest digits of an object's number in its name.
 const DIGITS: usize = 8;
-/// Digits at most.
+/// Most digits of an object's number.
 const DIGITS_MAX: usize = 12;
-/// Names of one working set.
+/// Most names in one working set.
 pub const NAMES_MAX: u64 = 10_u64.pow(DIGITS_MAX as u32);
-/// Exponent of the zipf order: the popular few, as caches see them.
+/// Exponent of the Zipf distribution. A few objects get most requests, as is typical for caches.
 const ZIPF_EXPONENT: f64 = 0.99;
 
-/// Appends the name of object `number`: the prefix and the number, in eight digits or as many as it has.
+/// Appends the name of object `number`: the prefix, then the number padded with zeros to eight digits.
 pub fn push_name(out: &mut Vec<u8>, prefix: &[u8], number: u64) {
     out.extend_from_slice(prefix);
     push_number(out, number);
 }
 
-/// The number in eight digits or as many as it has.
+/// Appends the number, padded with zeros to eight digits.
 pub(crate) fn push_number(out: &mut Vec<u8>, number: u64) {
     let mut digits = [b'0'; DIGITS_MAX];
     let mut rest = number % NAMES_MAX;
@@ -76,7 +76,7 @@ pub(crate) struct Picker {
 }
 
 impl Picker {
-    /// `stream` tells connections apart.
+    /// Each connection passes its own `stream`, so that it draws its own random sequence.
     pub(crate) fn new(names: u64, order: Order, seed: u64, stream: u64) -> Self {
         let names = names.max(1);
         let zipf = (order == Order::Zipf).then(|| Zipf::new(names as f64, ZIPF_EXPONENT).ok()).flatten();
@@ -84,7 +84,7 @@ impl Picker {
         Self { names, order, rng, zipf }
     }
 
-    /// The next number; `shared` counts for all connections where the order needs it.
+    /// The next object number. `shared` is the counter that all connections use for the sequential order.
     pub(crate) fn next(&mut self, shared: &AtomicU64) -> u64 {
         match (self.order, &self.zipf) {
             (Order::Sequential, _) => shared.fetch_add(1, Ordering::Relaxed) % self.names,
@@ -93,12 +93,12 @@ impl Picker {
         }
     }
 
-    /// A number below `below`.
+    /// A random number less than `below`.
     pub(crate) fn below(&mut self, below: u64) -> u64 {
         self.rng.random_range(0..below.max(1))
     }
 
-    /// True with that probability.
+    /// Returns true with the probability `share`.
     pub(crate) fn chance(&mut self, share: f64) -> bool {
         self.rng.random_bool(share.clamp(0.0, 1.0))
     }

@@ -1,5 +1,5 @@
-//! Hands due requests to idle connections: a timer of the kernel wakes the thread, since the runtime's own has steps of a
-//! millisecond.
+//! Hands due requests to idle connections. A timerfd wakes the thread, because the runtime's own timer has a resolution
+//! of one millisecond.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -18,12 +18,13 @@ use rustix::time::{
 
 use crate::schedule::Schedule;
 
-/// Longest sleep, so that the end of a run is seen.
+/// Longest sleep, so that the pacer notices the end of a run.
 const SLEEP_MAX: Duration = Duration::from_millis(50);
-/// Shortest sleep, so that high rates do not make a timer of every request. The report's lateness shows what it costs.
+/// Shortest sleep, so that a high rate does not set a timer for every request. The resulting delay shows in the report
+/// as lateness.
 const SLEEP_MIN: Duration = Duration::from_micros(20);
 
-/// The open loop of one thread.
+/// Paces the open loop of one thread: requests start on schedule, whether or not earlier ones were answered.
 pub(crate) struct Pacer {
     begin: Instant,
     state: RefCell<State>,
@@ -32,7 +33,7 @@ pub(crate) struct Pacer {
 struct State {
     schedule: Schedule,
     idle: VecDeque<Waker>,
-    /// Requests due from here on are not handed out, in nanoseconds since the begin.
+    /// End of the run, in nanoseconds since its start. Requests that are due from then on are not handed out.
     end: u64,
 }
 
@@ -42,7 +43,7 @@ impl Pacer {
         Rc::new(Self { begin, state: RefCell::new(state) })
     }
 
-    /// Waits for a request to be due: when it was. `None` once all due before the end were handed out.
+    /// Waits until a request is due, and returns its due time. `None` once all requests before the end were handed out.
     pub(crate) async fn due(&self) -> Option<Instant> {
         poll_fn(|context| {
             let mut state = self.state.borrow_mut();
@@ -63,7 +64,7 @@ impl Pacer {
     /// Wakes idle connections as requests come due, until the end.
     pub(crate) async fn run(&self) -> io::Result<()> {
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?;
-        // The runtime waits for descriptors only as the sockets they usually are; nothing is sent or received here.
+        // The runtime can wait only on sockets, so the timer is wrapped as one. Nothing is sent or received on it.
         let ready = UnixStream::from_std(StdStream::from(timer.try_clone()?))?;
         loop {
             let sleep = {
@@ -94,7 +95,7 @@ impl Pacer {
         }
     }
 
-    /// Requests left out, and those due by `until` that still wait.
+    /// The number of requests that were skipped, and the number that were due before `until` and still wait.
     pub(crate) fn behind(&self, until: Instant) -> (u64, u64) {
         let state = self.state.borrow();
         let until = nanoseconds(until.saturating_duration_since(self.begin));
@@ -116,7 +117,7 @@ fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Lets the timer fire once, after `sleep`; setting it forgets that it has fired before.
+/// Sets the timer to fire once, after `sleep`. This also clears an earlier expiry.
 fn arm(timer: &OwnedFd, sleep: Duration) -> io::Result<()> {
     let value = Timespec { tv_sec: sleep.as_secs() as i64, tv_nsec: i64::from(sleep.subsec_nanos()) };
     let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value: value };

@@ -24,16 +24,16 @@ pub enum Mode {
     Get,
     /// Store objects.
     Put,
-    /// Store with that share of the requests, 0 to 1, read with the others.
+    /// Write and read. The value is the share of writes, from 0 to 1.
     Mixed(f64),
-    /// Read so many bytes from anywhere in an object.
+    /// Read this many bytes at a random offset of an object.
     Range(u64),
-    /// List a page of the names after any.
+    /// List one page of names, starting after an object of the working set.
     List,
 }
 
 impl Mode {
-    /// As it stands in reports.
+    /// The name of the mode in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -57,7 +57,7 @@ pub enum Api {
 }
 
 impl Api {
-    /// As it stands in reports.
+    /// The name of the API in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ais => "ais",
@@ -67,10 +67,10 @@ impl Api {
     }
 }
 
-/// A bucket as a loader names it.
+/// A bucket as the command line names it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BucketArg {
-    /// For the AIS API alone.
+    /// The provider. Only the AIS API uses it.
     pub provider: String,
     /// Its name; empty where the API has no buckets.
     pub name: String,
@@ -100,30 +100,30 @@ impl fmt::Display for BucketArg {
 pub struct Plan {
     /// The kind of requests.
     pub mode: Mode,
-    /// How servers are spoken to.
+    /// The API that requests use.
     pub api: Api,
-    /// Servers; an object's name says which of them keeps it.
+    /// The servers. A hash of an object's name selects one of them.
     pub endpoints: Vec<Endpoint>,
     /// The bucket; unused by plain HTTP.
     pub bucket: BucketArg,
-    /// Lengths of objects; where it is not given, answers of any length are taken.
+    /// Sizes of objects. `None` accepts answers of any length.
     pub sizes: Option<Sizes>,
     /// Connections, all threads together.
     pub connections: usize,
     /// Threads.
     pub threads: usize,
-    /// CPUs that the threads are pinned to, in turn; empty: none is.
+    /// CPUs that the threads are pinned to, in turn. If it is empty, no thread is pinned.
     pub cpus: Vec<usize>,
-    /// Requests per second, all threads together, sent whether earlier ones are answered or not; `None`: each connection
-    /// sends when it has its answer.
+    /// Requests per second of all threads together, sent whether or not earlier ones were answered (open loop). With
+    /// `None`, each connection sends a request when the previous one is answered (closed loop).
     pub rate: Option<f64>,
-    /// Bytes of an answer's content that a connection takes in a second at most.
+    /// Most bytes of content that one connection receives per second.
     pub stream_rate: Option<u64>,
     /// Time before the measurement.
     pub warmup: Duration,
-    /// Time of the measurement, where the number of requests does not say it.
+    /// Duration of the measurement, unless `operations` ends it earlier.
     pub duration: Duration,
-    /// Requests of the measurement.
+    /// Number of requests to measure.
     pub operations: Option<u64>,
     /// Objects written before the measurement.
     pub prefill: Option<u64>,
@@ -131,13 +131,13 @@ pub struct Plan {
     pub names: u64,
     /// Text before the number in names.
     pub prefix: String,
-    /// The names themselves, where they are not a prefix and a number each.
+    /// An explicit list of names, which replaces those made of prefix and number.
     pub listed: Option<Arc<[ObjectName]>>,
     /// The order of names.
     pub order: Order,
-    /// Of names' order, sizes and content.
+    /// Seed for the order of names, the sizes and the content.
     pub seed: u64,
-    /// Content that comes is compared byte for byte.
+    /// Whether received content is compared byte for byte.
     pub verify: bool,
     /// Compressibility of content.
     pub compressible: f64,
@@ -149,14 +149,14 @@ pub struct Plan {
     pub token: Option<String>,
     /// Key that signs S3 requests.
     pub access_key: Option<AccessKey>,
-    /// Gateway whose mark AIS requests carry, so that targets take writes directly.
+    /// ID of a gateway. AIS requests claim that it redirected them, so that targets accept writes directly.
     pub gateway: Option<String>,
-    /// Processes whose CPU time is taken.
+    /// Processes whose CPU time is measured.
     pub server_pids: Vec<i32>,
 }
 
 impl Plan {
-    /// Refuses what cannot work.
+    /// Refuses a plan that cannot work.
     pub fn checked(self) -> Result<Self, LoadError> {
         let usage = |text: String| Err(LoadError::Usage(text));
         let bounded = [
@@ -219,13 +219,13 @@ impl Plan {
         }
     }
 
-    /// The name of object `number`, where it is not made of prefix and number.
+    /// The name of object `number`, if the plan has an explicit list of names.
     pub(crate) fn listed_name(&self, number: u64) -> Option<&str> {
         let listed = self.listed.as_ref()?;
         listed.get(usize::try_from(number).ok()?).map(ObjectName::as_str)
     }
 
-    /// The run that writes the first `names` objects of this one's set, before it.
+    /// The plan that writes the first `names` objects of the working set before this plan runs.
     pub(crate) fn fill(&self, names: u64) -> Self {
         Self {
             mode: Mode::Put,

@@ -1,4 +1,4 @@
-//! Plots as SVG text that stands in a page.
+//! Draws plots as SVG, for embedding in an HTML page.
 
 use plotters::prelude::*;
 
@@ -15,12 +15,12 @@ const COLOURS: [RGBColor; 5] = [
     RGBColor(86, 86, 86),
 ];
 
-/// How an axis counts.
+/// The scale of an axis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Axis {
-    /// Evenly, from 0 on.
+    /// Linear, starting at 0.
     Even,
-    /// By decades.
+    /// Logarithmic, in powers of ten.
     Decades,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Plot<'p> {
 }
 
 impl Axis {
-    /// Where a value stands; a value that no decade holds stands nowhere.
+    /// The position of a value on the axis. A logarithmic axis has none for zero and negative values.
     fn place(self, value: f64) -> Option<f64> {
         match self {
             Self::Even => Some(value),
@@ -51,7 +51,7 @@ impl Axis {
         }
     }
 
-    /// The places from which to which an axis goes.
+    /// The lowest and the highest position that the axis shows.
     fn span(self, places: impl Iterator<Item = f64> + Clone) -> (f64, f64) {
         let max = places.clone().fold(f64::NEG_INFINITY, f64::max);
         let min = places.fold(f64::INFINITY, f64::min);
@@ -64,7 +64,7 @@ impl Axis {
 }
 
 impl Plot<'_> {
-    /// Draws it.
+    /// Draws the plot.
     pub(crate) fn svg(&self) -> Result<String, LoadError> {
         let mut svg = String::new();
         self.draw(&mut svg).map_err(|e| LoadError::Plot(format!("{}: {e}", self.title)))?;

@@ -7,11 +7,11 @@ use weir_types::limits::LOAD_FAILURES_MAX;
 
 use crate::error::{Failure, FailureKind};
 
-/// Latencies are told apart from 100 ns up.
+/// Resolution of latencies: 100 ns.
 const LATENCY_NS_MIN: u64 = 100;
 /// A latency longer than an hour counts as an hour.
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
-/// Three digits: within 0.1 %.
+/// Significant digits of a histogram. Three keep the error within 0.1 %.
 const DIGITS: u8 = 3;
 
 /// A histogram of nanoseconds.
@@ -21,7 +21,7 @@ pub(crate) fn histogram() -> Histogram<u64> {
 }
 
 fn combine(sum: &mut Histogram<u64>, more: &Histogram<u64>) {
-    // Both come from `histogram`: one shape, and nothing to refuse.
+    // Both come from `histogram` and have the same bounds, so adding them cannot fail.
     let added = sum.add(more);
     debug_assert!(added.is_ok(), "{added:?}");
 }
@@ -29,9 +29,9 @@ fn combine(sum: &mut Histogram<u64>, more: &Histogram<u64>) {
 /// Reads or writes; listings count as reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
-    /// Bytes came.
+    /// The client received content.
     Read,
-    /// Bytes went.
+    /// The client sent content.
     Write,
 }
 
@@ -55,7 +55,7 @@ impl Tally {
     }
 }
 
-/// Requests of some time.
+/// The results of the requests in one interval.
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
     pub(crate) reads: Tally,
@@ -63,7 +63,7 @@ pub(crate) struct Record {
     /// How late requests of an open loop were sent.
     pub(crate) late: Histogram<u64>,
     pub(crate) failures: Failures,
-    /// Bytes of content that came, also with answers that did not end in this time.
+    /// Bytes of content received, including those of answers that did not end in this interval.
     pub(crate) arrived: u64,
 }
 
@@ -105,7 +105,7 @@ impl Record {
         self.arrived += other.arrived;
     }
 
-    /// Begins anew.
+    /// Clears all counters and histograms.
     pub(crate) fn reset(&mut self) {
         for tally in [&mut self.reads, &mut self.writes] {
             (tally.requests, tally.bytes) = (0, 0);
@@ -124,7 +124,7 @@ impl Record {
         self.reads.bytes + self.writes.bytes
     }
 
-    /// Both directions together.
+    /// The latencies of reads and writes together.
     pub(crate) fn latency(&self) -> Histogram<u64> {
         let mut all = self.reads.latency.clone();
         combine(&mut all, &self.writes.latency);
@@ -142,7 +142,7 @@ impl Failures {
     }
 
     fn merge(&mut self, kind: FailureKind, count: u64, message: impl FnOnce() -> String) {
-        // Statuses come from servers: past the bound, those not seen yet count as one kind.
+        // Servers choose the statuses, so the number of kinds is limited. Further kinds count as `Protocol`.
         let full = self.0.len() >= LOAD_FAILURES_MAX && !self.0.contains_key(&kind);
         let kind = if full { FailureKind::Protocol } else { kind };
         self.0.entry(kind).or_insert_with(|| (0, message())).0 += count;

@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::plan::Plan;
 use crate::record::{Failures, Record, Tally};
 
-/// A thread that was busy for a greater share of the time made the measurement its own.
+/// If a thread is busy for more than this share of the time, the load generator limits the result, not the server.
 pub const BOUND_SHARE: f64 = 0.9;
 /// Points of the distribution that a report keeps.
 const DISTRIBUTION_POINTS: usize = 200;
@@ -37,7 +37,7 @@ pub struct Report {
     pub name_prefix: String,
     /// `uniform`, `sequential` or `zipf`.
     pub order: String,
-    /// Of names' order, sizes and content.
+    /// Seed for the order of names, the sizes and the content.
     pub seed: u64,
     /// Content was compared.
     pub verify: bool,
@@ -49,23 +49,23 @@ pub struct Report {
     pub requests: u64,
     /// Requests that failed.
     pub errors: u64,
-    /// Content that went or came with those that succeeded.
+    /// Bytes of content that successful requests sent or received.
     pub bytes: u64,
-    /// Content that came within the measurement, also with requests that did not end in it.
+    /// Bytes of content received during the measurement, including those of requests that did not end in it.
     pub arrived_bytes: u64,
-    /// Of those that succeeded.
+    /// Successful requests per second.
     pub requests_per_second: f64,
-    /// Of content.
+    /// Throughput of content.
     pub gib_per_second: f64,
-    /// Of requests that succeeded.
+    /// Latency of successful requests.
     pub latency_us: Latency,
-    /// Reads of a mixed run by themselves.
+    /// Only the reads of a mixed run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reads: Option<Part>,
-    /// Writes of a mixed run by themselves.
+    /// Only the writes of a mixed run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes: Option<Part>,
-    /// An open loop's queue.
+    /// How well an open loop kept its schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub open_loop: Option<OpenLoop>,
     /// Failures by kind.
@@ -107,11 +107,11 @@ pub struct Latency {
 pub struct Part {
     /// Requests that succeeded.
     pub requests: u64,
-    /// Their content.
+    /// Bytes of their content.
     pub bytes: u64,
-    /// Per second of the measurement.
+    /// Successful requests per second.
     pub requests_per_second: f64,
-    /// Of content.
+    /// Throughput of content.
     pub gib_per_second: f64,
     /// Their latency.
     pub latency_us: Latency,
@@ -122,9 +122,9 @@ pub struct Part {
 pub struct OpenLoop {
     /// How late requests were sent.
     pub lateness_us: Latency,
-    /// Requests that were due and waited at the end.
+    /// Requests that were due and still waiting when the measurement ended.
     pub waiting: u64,
-    /// Requests that were due and left out since too many waited.
+    /// Requests that were skipped because too many were waiting.
     pub left_out: u64,
 }
 
@@ -148,46 +148,46 @@ pub struct Loader {
     pub busiest_thread: f64,
     /// A thread was busier than [`BOUND_SHARE`]: the servers could have done more.
     pub loader_bound: bool,
-    /// User and system of each.
+    /// User and system time of each thread.
     pub thread_cpu_seconds: Vec<f64>,
 }
 
 /// A server process's CPU time over the measurement.
 #[derive(Debug, Clone, Serialize)]
 pub struct Server {
-    /// Its process.
+    /// The process ID.
     pub pid: i32,
     /// User and system, all its threads.
     pub cpu_seconds: f64,
-    /// Microseconds for each request of the whole run; `None` without any.
+    /// CPU microseconds per successful request; `None` if no request succeeded.
     pub cpu_us_per_request: Option<f64>,
-    /// Seconds for each GiB of content of the whole run; `None` without any.
+    /// CPU seconds per GiB of content; `None` if no content was transferred.
     pub cpu_seconds_per_gib: Option<f64>,
 }
 
-/// One second.
+/// The results of one second.
 #[derive(Debug, Clone, Serialize)]
 pub struct Row {
-    /// From 1 on.
+    /// Number of the second, starting at 1.
     pub second: u64,
     /// Requests that succeeded.
     pub requests: u64,
     /// Requests that failed.
     pub errors: u64,
-    /// Content.
+    /// Bytes of content of the successful requests.
     pub bytes: u64,
-    /// Content that came, also with requests that did not end in this second.
+    /// Bytes of content received, including those of requests that did not end in this second.
     pub arrived_bytes: u64,
-    /// Per second.
+    /// Successful requests per second.
     pub requests_per_second: f64,
-    /// Of content.
+    /// Throughput of content.
     pub gib_per_second: f64,
     /// Latency.
     pub latency_us: Latency,
 }
 
 impl Latency {
-    /// Of a histogram of nanoseconds.
+    /// Computes the percentiles from a histogram of nanoseconds.
     pub(crate) fn of(histogram: &Histogram<u64>) -> Self {
         if histogram.is_empty() {
             return Self::default();
@@ -205,7 +205,7 @@ impl Latency {
 }
 
 impl Row {
-    /// `width` seconds of a run.
+    /// The row for one second of a run. `width` is its actual length in seconds.
     pub(crate) fn of(second: u64, record: &Record, width: f64) -> Self {
         Self {
             second,
@@ -255,7 +255,7 @@ impl Server {
 }
 
 impl Report {
-    /// The plan, without figures.
+    /// A report with the plan's parameters and no results yet.
     pub(crate) fn of(plan: &Plan) -> Self {
         let write_share = match plan.mode {
             crate::plan::Mode::Mixed(share) => Some(share),
@@ -300,10 +300,10 @@ impl Report {
         }
     }
 
-    /// Enters the books of a measurement of so many seconds.
+    /// Fills in the results of a measurement that took `seconds`.
     pub(crate) fn enter(&mut self, record: &Record, seconds: f64) {
         let all = record.latency();
-        // A run that was stopped before its measurement began has no seconds.
+        // If the run was stopped before its measurement began, `seconds` is 0.
         let divisor = if seconds > 0.0 { seconds } else { f64::INFINITY };
         self.seconds = rounded(seconds);
         self.requests = record.requests();
@@ -321,7 +321,7 @@ impl Report {
         self.distribution = distribution(&all);
     }
 
-    /// Whether objects came that were not what was written.
+    /// Whether any read returned wrong content.
     pub fn wrong_content(&self) -> bool {
         self.errors_by_kind.iter().chain(&self.errors_outside).any(|e| e.kind == "content")
     }
@@ -342,7 +342,7 @@ fn microseconds(ns: f64) -> f64 {
     rounded(ns / 1e3)
 }
 
-/// With three digits behind the point.
+/// Rounds to three decimal places.
 fn rounded(value: f64) -> f64 {
     (value * 1e3).round() / 1e3
 }

@@ -1,4 +1,4 @@
-//! Heads of requests as bytes: the common part is written once, at the start.
+//! Writes request heads. The parts that all requests share are formatted once, at the start.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -11,23 +11,24 @@ use crate::names::push_number;
 use crate::plan::{Api, Plan};
 use crate::sign::Signer;
 
-/// Characters that are not encoded in a path: the unreserved ones and the slash, as signatures define it.
+/// Percent-encodes a path as signatures define it: all characters except the unreserved ones and the slash.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
-/// The same in a query, where the slash is encoded too.
+/// Like [`PATH`], but for a query, where the slash is encoded too.
 const QUERY: &AsciiSet = &PATH.add(b'/');
 
-/// The parts of a request beyond its path.
+/// The kind of a request for an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ask {
-    /// The whole object.
+    /// Read the whole object.
     Get,
-    /// Its bytes from the first to the second, both included.
+    /// Read the bytes from the first offset to the second, both included.
     Range(u64, u64),
-    /// To store so many bytes; the body follows at once.
+    /// Write this many bytes. The body follows the head at once.
     Put(u64),
-    /// The same, but the body waits for the server's word.
+    /// Write this many bytes. The body waits for `100 Continue`.
     PutExpecting(u64),
-    /// To be told where to store; no body, and refused by who would store it himself.
+    /// A PUT without a body, sent only to get the redirect. With the AIS API it has a wrong checksum, so a server that
+    /// would store the object refuses it.
     PutNowhere,
 }
 
@@ -36,13 +37,13 @@ pub(crate) enum Ask {
 pub(crate) struct Target {
     pub(crate) authority: String,
     pub(crate) path: Vec<u8>,
-    /// Without the question mark.
+    /// The query, without the question mark.
     pub(crate) query: Vec<u8>,
 }
 
 /// Writes the heads of one thread's requests.
 pub(crate) struct Requests {
-    /// Paths of all objects of an endpoint, up to the number.
+    /// For each endpoint, the part of an object's path that precedes its number.
     before: Vec<Vec<u8>>,
     endpoints: Vec<Endpoint>,
     query: Vec<u8>,
@@ -81,7 +82,7 @@ impl Requests {
         }
     }
 
-    /// Where object `number` is asked for at endpoint `at`.
+    /// Sets `target` to the URL of object `number` at endpoint `at`.
     pub(crate) fn object(&self, target: &mut Target, at: usize, number: u64) {
         let (Some(endpoint), Some(before)) = (self.endpoints.get(at), self.before.get(at)) else { return };
         target.authority.clone_from(&endpoint.authority);
@@ -110,7 +111,7 @@ impl Requests {
             Ask::PutNowhere => {
                 push(out, "Content-Length: 0\r\n");
                 if self.api == Api::Ais {
-                    // That of no body is 00000000.
+                    // This checksum is wrong on purpose: the CRC-32C of an empty body is 00000000.
                     push(out, "ais-checksum-type: crc32c\r\nais-checksum-value: ffffffff\r\n");
                 }
             }
@@ -118,7 +119,7 @@ impl Requests {
         push(out, "\r\n");
     }
 
-    /// A whole request for one page of a listing at endpoint `at`, of the names after that of object `number`.
+    /// Writes a whole request to endpoint `at` for one page of a listing. The page starts after object `number`.
     pub(crate) fn list(&self, out: &mut Vec<u8>, target: &mut Target, at: usize, number: u64) {
         let Some(endpoint) = self.endpoints.get(at) else { return };
         let mut after = Vec::new();
@@ -165,7 +166,7 @@ impl Requests {
     }
 }
 
-/// The query of every object: the provider, and the mark of a gateway where requests go to targets directly.
+/// The query of every object request: the provider, and a gateway's redirect mark if requests go directly to targets.
 fn object_query(plan: &Plan, now: SystemTime) -> String {
     if plan.api != Api::Ais {
         return String::new();

@@ -1,5 +1,5 @@
-//! A run from its plan to its report: the set written first, threads started, servers' CPU time taken at both ends of the
-//! measurement, the books put together.
+//! Carries out a plan. It writes the working set, starts the threads, and samples the servers' CPU time at both ends of
+//! the measurement. Then it merges the threads' results into a report.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -19,23 +19,24 @@ use crate::worker::{Common, Outcome, Second, Worker};
 
 /// Time to find out whether a server is there at all.
 const PROBE_WAIT: Duration = Duration::from_secs(5);
-/// Seconds' books of each thread on their way to the one that adds them up.
+/// Per-second results that each thread may queue for the thread that adds them up.
 const SECONDS_QUEUED: usize = 4;
-/// Time that threads get to start before the clock does.
+/// Time that the threads get to start up before the run begins.
 const START: Duration = Duration::from_millis(5);
 
-/// Figures of a run under way.
+/// Events of a run in progress.
 #[derive(Debug, Clone, Copy)]
 pub enum Progress<'r> {
-    /// The set of so many objects is being written.
+    /// The working set, with this many objects, is being written.
     Prefill(u64),
-    /// The measurement begins, after this time of warm-up; it will take about so long, unless operations are counted.
+    /// The run begins. The values are the warm-up time and the duration, which is `None` if a number of operations ends
+    /// the run.
     Begin(Duration, Option<Duration>),
     /// Another second is over.
     Second(&'r Row),
 }
 
-/// Carries out a plan. Setting `stop` ends it early; the report then tells of what ran.
+/// Carries out a plan. Setting `stop` ends it early; the report then covers the part that ran.
 pub fn run(
     plan: &Plan,
     stop: &Arc<AtomicBool>,
@@ -72,7 +73,7 @@ struct Run {
     outside: Failures,
     seconds: f64,
     outcomes: Vec<Outcome>,
-    /// Servers' processes and softirqs over the measurement, or why that is not known.
+    /// CPU seconds of each server process and of softirqs during the measurement, or why they are not known.
     usage: Result<(Vec<(i32, f64)>, f64), LoadError>,
 }
 
@@ -120,7 +121,8 @@ fn joined(thread: usize, handle: JoinHandle<Result<Outcome, String>>) -> Result<
     ended.map_err(|got| LoadError::Thread { thread, got })
 }
 
-/// Adds up seconds' books as they come, until all threads have ended, and takes the samples at both ends of the measurement.
+/// Adds up the threads' per-second results until all threads have ended. Also samples CPU time at both ends of the
+/// measurement.
 fn watch(
     plan: &Plan,
     begin: Instant,
@@ -162,7 +164,7 @@ fn watch(
         row(Row::of(number, &part, width(number, from, until)));
     }
     let last = last.unwrap_or_else(|| Sample::take(&plan.server_pids))?;
-    // Stopped before the measurement began: nothing was used in it.
+    // If the run was stopped before the measurement began, the CPU time is zero.
     first.unwrap_or_else(|| Ok(last.clone())).map(|first| last.since(&first))
 }
 

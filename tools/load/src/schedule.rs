@@ -1,21 +1,21 @@
-//! The open loop's arithmetic: when requests are due, which is nobody's choice but the clock's.
+//! Computes when the requests of an open loop are due. Due times depend only on the clock, never on answers.
 //!
-//! Requests are due at equal distances from the begin on. One that finds no idle connection waits, and its latency counts from
-//! when it was due: a server that stands still for a second shows a second in the report, not one slow request.
-//! Time comes in as nanoseconds since the begin.
+//! Requests are due at equal intervals. A request that finds no idle connection waits, and its latency counts from its
+//! due time. So if a server stalls for a second, all requests of that second show the delay, not only one. All times
+//! are nanoseconds since the start of the run.
 
 use weir_types::limits::LOAD_QUEUE_MAX;
 
-/// The requests that one thread sends: every `threads`-th of them all.
+/// The schedule of one thread, which sends every `threads`-th request of the run.
 #[derive(Debug, Clone)]
 pub(crate) struct Schedule {
     /// Nanoseconds between two requests of this thread.
     interval: f64,
-    /// When its first one is due.
+    /// When this thread's first request is due.
     first: f64,
-    /// Requests handed out or left out.
+    /// Number of requests that were handed out or skipped.
     taken: u64,
-    /// Requests left out because too many waited.
+    /// Number of requests that were skipped because too many were waiting.
     left_out: u64,
 }
 
@@ -36,8 +36,8 @@ impl Schedule {
         (self.first + self.interval * (self.taken + self.waiting(now)) as f64) as u64
     }
 
-    /// Hands out the next request if it is due at `now`: when it was due. Those for which no room was in the queue are left
-    /// out, the oldest first.
+    /// Hands out the next request if it is due at `now`, and returns its due time. If more than [`LOAD_QUEUE_MAX`]
+    /// requests are waiting, the oldest are skipped.
     pub(crate) fn take(&mut self, now: u64) -> Option<u64> {
         let waiting = self.waiting(now);
         let too_many = waiting.saturating_sub(LOAD_QUEUE_MAX);
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn waiting_counts_as_latency() {
-        // 1000 requests a second, one connection, and a server that answers each at once but stands still from 10 ms to 30 ms.
+        // 1000 requests a second on one connection. The server answers at once, but stalls from 10 ms to 30 ms.
         let mut schedule = Schedule::new(1000.0, 0, 1);
         let mut latencies = Vec::new();
         let mut now = 0;
@@ -96,7 +96,7 @@ mod tests {
                 break;
             }
         }
-        // The requests due while it stood still waited 20 ms, 19 ms, and so on: no single slow one hides the others.
+        // The requests that were due during the stall waited 20 ms, 19 ms, and so on. Each of them counts as slow.
         let slow: Vec<u64> = latencies.iter().copied().filter(|l| *l > 0).collect();
         assert_eq!(slow, (1..=20).rev().collect::<Vec<_>>());
         assert_eq!(latencies.len(), 41);

@@ -108,7 +108,7 @@ mod tests {
         Signer::new(AccessKey { id: "id".into(), secret: secret.into(), region: "eu-central-1".into() })
     }
 
-    /// Whether a node takes `PUT /b/a%20b?x=1` with these signature lines at `now`.
+    /// Whether a node admits `PUT /b/a%20b?x=1` with these signature headers at `now`.
     fn admitted(lines: &[u8], now: u64) -> bool {
         let access_keys = vec![("id".to_owned(), Secret::new("a secret of enough bytes"))];
         let gate = Gate::new(Credentials { access_keys, token_key: None }).unwrap();
@@ -134,7 +134,7 @@ mod tests {
         check(&good, "GET", "/b/a%20b", now, false);
         check(&good, "PUT", "/b/other", now, false);
         check(&signer("another secret"), "PUT", "/b/a%20b", now, false);
-        // A key is of one day: the next day has its own.
+        // A signing key is valid for one day, so the signer must derive a new one.
         check(&good, "PUT", "/b/a%20b", now + DAY, true);
     }
 }

@@ -1,4 +1,4 @@
-//! Sizes of objects: one for all, or a distribution from which every object draws once, by its number.
+//! Sizes of objects: one fixed size, or a distribution. An object's number determines its size in the distribution.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 use rand_distr::{Distribution, LogNormal, Uniform};
 use weir_types::limits::OBJECT_BYTES_MAX;
 
-/// A number of bytes as people write it: `4096`, `4K`, `64KiB`, `1M`, `16MiB`, `2G`. All of them powers of two.
+/// A number of bytes as people write it: `4096`, `4K`, `64KiB`, `1M`, `16MiB`, `2G`. All units are powers of two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bytes(pub u64);
 
@@ -46,13 +46,14 @@ impl fmt::Display for Bytes {
     }
 }
 
-/// How long objects are. Text forms: `4KiB`; `4KiB-1MiB`, each length alike; `lognormal:64KiB,1.5`, the median and the
-/// deviation of the logarithm, cut at 1000 times the median; `4KiB:3,8KiB:1`, lengths with weights.
+/// The sizes of objects. The text forms are `4KiB` (fixed), `4KiB-1MiB` (uniform), `4KiB:3,8KiB:1` (weighted) and
+/// `lognormal:64KiB,1.5`. The last has the median and the deviation of the logarithm, and is capped at 1000 times the
+/// median.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Sizes {
-    /// All of one length.
+    /// All objects have this size.
     Fixed(u64),
-    /// From the first to the second, both included.
+    /// Uniform between the two sizes, both included.
     Uniform(u64, u64),
     /// Median in bytes and standard deviation of the natural logarithm.
     LogNormal(u64, f64),
@@ -60,7 +61,7 @@ pub enum Sizes {
     Weighted(Vec<(u64, u32)>),
 }
 
-/// Entries of a weighted list.
+/// Most entries of a weighted list.
 const WEIGHTS_MAX: usize = 64;
 /// A lognormal length is at most this many times the median.
 const LOGNORMAL_CUT: u64 = 1000;
@@ -141,7 +142,7 @@ impl Sizes {
         }
     }
 
-    /// The longest length that can come.
+    /// The largest possible size.
     pub fn max(&self) -> u64 {
         match self {
             Self::Fixed(size) | Self::Uniform(_, size) => *size,
@@ -150,7 +151,7 @@ impl Sizes {
         }
     }
 
-    /// The mean length, as drawn by the first thousand objects where it is not given.
+    /// The mean size. For a distribution, it is estimated from the first thousand objects.
     pub fn mean(&self, seed: u64) -> f64 {
         match self {
             Self::Fixed(size) => *size as f64,

@@ -18,9 +18,9 @@ use crate::error::{Failure, FailureKind};
 use crate::plan::Plan;
 use crate::request::{Ask, Requests, Target};
 
-/// Redirects of one request that are followed.
+/// Most redirects that one request follows.
 const REDIRECTS_MAX: usize = 3;
-/// How long a server may think about `Expect: 100-continue` before it gets the body anyway (RFC 9110, 10.1.1).
+/// How long to wait for an answer to `Expect: 100-continue` before sending the body anyway (RFC 9110, 10.1.1).
 const EXPECT_WAIT: Duration = Duration::from_secs(1);
 /// Time to connect.
 const CONNECT_WAIT: Duration = Duration::from_secs(5);
@@ -28,35 +28,35 @@ const CONNECT_WAIT: Duration = Duration::from_secs(5);
 /// The operation of one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operation {
-    /// Read object so-and-so.
+    /// Read the object with this number.
     Get(u64),
-    /// Read so many bytes (second) of it (first) from an offset (third) on.
+    /// Read a range. The values are the object's number, the length and the offset.
     Range(u64, u64, u64),
-    /// Store it.
+    /// Write the object with this number.
     Put(u64),
-    /// List what follows it.
+    /// List the names after the object with this number.
     List(u64),
 }
 
-/// How an endpoint treats requests for objects, by its first answer.
+/// How an endpoint treats requests for objects, judging by its answers so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
     Unknown,
-    /// It takes bodies.
+    /// The endpoint stores objects itself.
     Takes,
-    /// It says who does.
+    /// The endpoint redirects to the node that stores the object.
     Redirects,
-    /// It takes some, and says of others who does: a gateway that is a target, too.
+    /// The endpoint stores some objects and redirects others: it is both a gateway and a target.
     TakesItsOwn,
 }
 
 impl Role {
-    /// After an object that it said of who takes it.
+    /// The role after the endpoint has redirected a request.
     fn redirects(self) -> Self {
         if matches!(self, Self::Takes | Self::TakesItsOwn) { Self::TakesItsOwn } else { Self::Redirects }
     }
 
-    /// After an object that it took.
+    /// The role after the endpoint has stored an object.
     fn takes(self) -> Self {
         if matches!(self, Self::Redirects | Self::TakesItsOwn) { Self::TakesItsOwn } else { Self::Takes }
     }
@@ -79,7 +79,7 @@ impl Shared {
     }
 }
 
-/// One connection of the loader: at most one TCP connection to each server it is led to.
+/// One logical connection of the load generator. It keeps at most one TCP connection to each server that it contacts.
 pub(crate) struct Slot {
     shared: Rc<Shared>,
     pub(crate) watch: Rc<Watch>,
@@ -88,7 +88,7 @@ pub(crate) struct Slot {
     head: Vec<u8>,
     chunk: Vec<u8>,
     name: Vec<u8>,
-    /// Bytes that a good answer's body has, at least.
+    /// Least size of the body of a successful answer, in bytes.
     expected: u64,
 }
 
@@ -106,7 +106,7 @@ impl Slot {
         }
     }
 
-    /// Carries out one operation; the bytes of content that went either way. A connection on which it failed is closed.
+    /// Carries out one operation, and returns the bytes of content sent or received. A connection that fails is closed.
     pub(crate) async fn run(&mut self, operation: Operation) -> Result<u64, Failure> {
         let number = match operation {
             Operation::Get(n) | Operation::Put(n) | Operation::Range(n, ..) | Operation::List(n) => n,
@@ -142,7 +142,7 @@ impl Slot {
         let mut address = self.address(at)?;
         for hop in 0..=REDIRECTS_MAX {
             let role = shared.roles.get(at).filter(|_| hop == 0);
-            // A redirect is short.
+            // A redirect is short, so do not wait for as many bytes as the object has.
             let short = role.is_some_and(|role| role.get() == Role::Redirects);
             self.expected = expected.filter(|_| !short).unwrap_or(0);
             shared.requests.head(&mut self.head, &self.target, ask);
@@ -228,7 +228,7 @@ impl Slot {
             .with(format!("expected an answer, got {REDIRECTS_MAX} redirects and one more")))
     }
 
-    /// The first PUT to an endpoint: the body goes only where it is wanted.
+    /// Sends the first PUT to an endpoint. `Expect: 100-continue` keeps the body from going to a server that redirects.
     async fn put_expecting(&mut self, address: SocketAddr, size: u64) -> Result<(Conn, Answer), Failure> {
         let shared = self.shared.clone();
         shared.requests.head(&mut self.head, &self.target, Ask::PutExpecting(size));
@@ -237,7 +237,7 @@ impl Slot {
         if conn.answers_within(EXPECT_WAIT).await {
             let answer = conn.answer().await?;
             if answer.status != 100 {
-                // The server may still wait for a body: this connection is of no more use.
+                // The server may still wait for a body, so this connection cannot be reused.
                 return Ok((conn, Answer { close: true, ..answer }));
             }
         }
@@ -247,7 +247,7 @@ impl Slot {
         Ok((conn, answer))
     }
 
-    /// Head and body in one go; again on a fresh connection if the one that was kept had been closed meanwhile.
+    /// Sends head and body together. Retries on a new connection if the server had closed the idle one.
     async fn put_whole(&mut self, address: SocketAddr, size: u64) -> Result<(Conn, Answer), Failure> {
         let shared = self.shared.clone();
         shared.requests.head(&mut self.head, &self.target, Ask::Put(size));
@@ -267,7 +267,8 @@ impl Slot {
         }
     }
 
-    /// Sends the head and reads the answer's; again on a fresh connection if the one that was kept had been closed meanwhile.
+    /// Sends the request's head, and reads the answer's head. Retries on a new connection if the server had closed the
+    /// idle one.
     async fn exchange(&mut self, address: SocketAddr) -> Result<(Conn, Answer), Failure> {
         loop {
             let mut conn = self.conn(address).await?;
@@ -282,7 +283,7 @@ impl Slot {
         }
     }
 
-    /// The connection to the target's server, taken out until it is kept again.
+    /// Takes the idle connection to the request's server, or opens a new one. `keep` puts it back.
     async fn conn(&mut self, address: SocketAddr) -> Result<Conn, Failure> {
         let kept = self.conns.iter().position(|(authority, _)| *authority == self.target.authority);
         let mut conn = match kept {
@@ -303,7 +304,7 @@ impl Slot {
         }
     }
 
-    /// Goes where a redirect points to.
+    /// Points the request at the destination of a redirect, and returns that address.
     async fn follow(&mut self, mut conn: Conn, answer: &Answer) -> Result<SocketAddr, Failure> {
         conn.body(answer.body, Sink::Nowhere).await?;
         self.keep(conn, answer);
@@ -318,7 +319,7 @@ impl Slot {
         Ok(address)
     }
 
-    /// The failure that an answer without success is, with the front of what it says.
+    /// Turns an unsuccessful answer into a failure that quotes the start of its body.
     async fn refused(&mut self, mut conn: Conn, answer: &Answer) -> Failure {
         let mut front = Vec::new();
         let read = conn.body(answer.body, Sink::Front(&mut front, LOAD_ERROR_BYTES_MAX)).await;
@@ -340,8 +341,8 @@ impl Slot {
     }
 }
 
-/// A connection that answered before and broke now was closed between two requests: that is no failure of the server.
-/// Its request may be sent again; every other failure stands.
+/// Returns `Ok` if the request may be retried, because a connection broke that had answered before. The server has
+/// closed it between two requests, which is not a failure. Any other failure is returned.
 fn stale(conn: &Conn, failure: Failure) -> Result<(), Failure> {
     if failure.kind == FailureKind::Broken && conn.answers > 0 { Ok(()) } else { Err(failure) }
 }

@@ -1,10 +1,10 @@
-//! The report as lines for people.
+//! Formats a report as plain text.
 
 use std::fmt::Write;
 
 use crate::report::{Errors, Latency, Report};
 
-/// All that matters, in a dozen lines.
+/// The main results, in about a dozen lines.
 pub(crate) fn summary(report: &Report) -> String {
     let mut out = String::new();
     let r = report;
@@ -57,7 +57,7 @@ pub(crate) fn summary(report: &Report) -> String {
     out
 }
 
-/// Rows in columns, the first being their heads, and notes below.
+/// Aligns rows in columns, and prints the notes below. The first row has the headings.
 pub(crate) fn columns(rows: &[Vec<String>], notes: &[String]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width =

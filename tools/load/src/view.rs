@@ -10,11 +10,11 @@ use crate::text;
 /// How often the bar moves.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Shows how a run goes on.
+/// Shows the progress of a run.
 pub(crate) struct View {
     bar: Option<ProgressBar>,
     visible: bool,
-    /// Put before the figures.
+    /// Text in front of the figures.
     label: String,
 }
 
@@ -23,7 +23,7 @@ impl View {
         Self { bar: None, visible, label: String::new() }
     }
 
-    /// Says what comes next, before the figures.
+    /// Sets the text in front of the figures, such as the name of a phase.
     pub(crate) fn label(&mut self, text: &str) {
         self.label = format!("{text}: ");
     }
@@ -54,7 +54,7 @@ impl View {
         }
     }
 
-    /// Takes the line away.
+    /// Clears the line.
     pub(crate) fn end(&mut self) {
         if let Some(bar) = self.bar.take() {
             bar.finish_and_clear();
@@ -67,7 +67,7 @@ impl View {
             Some(duration) => (ProgressBar::new(duration.as_secs()), "{bar:20} {pos}/{len} s   {msg}"),
             None => (ProgressBar::new_spinner(), "{spinner} {elapsed}   {msg}"),
         };
-        // A template of ours that could not be read would leave indicatif's own.
+        // If the template were invalid, indicatif's default style would be used.
         bar.set_style(
             ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()),
         );

@@ -1,4 +1,4 @@
-//! One thread of the loader: a runtime of its own, its share of the connections, and its own books.
+//! One thread of the load generator, with its own runtime, its share of the connections, and its own counters.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -22,18 +22,18 @@ use crate::record::{Direction, Failures, Record};
 use crate::schedule::Schedule;
 use crate::slot::{Operation, Shared, Slot, Watch};
 
-/// How often a thread looks at its clock: for the end, for requests that take too long, for the second's books.
+/// How often a thread checks for the end of the run, for timeouts, and for the end of a second.
 const TURN: Duration = Duration::from_millis(20);
-/// How long a connection waits after it could not be made.
+/// Pause after a failed attempt to connect.
 const CONNECT_PAUSE: Duration = Duration::from_millis(20);
 
 /// State that all threads of a run share.
 pub(crate) struct Common {
     /// Set to end the run.
     stop: Arc<AtomicBool>,
-    /// Operations begun, where their number ends the run.
+    /// Number of operations begun. It is counted only if the plan limits their number.
     begun: AtomicU64,
-    /// Place in a sequential order.
+    /// The next position in the sequential order.
     place: AtomicU64,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Worker {
     pub(crate) seconds: SyncSender<Second>,
 }
 
-/// The books of one second, or of what came since the last one that was sent.
+/// The results of one second. They include earlier seconds whose results could not be sent.
 pub(crate) struct Second {
     pub(crate) number: u64,
     pub(crate) record: Record,
@@ -69,9 +69,9 @@ pub(crate) struct Outcome {
     pub(crate) wall: Duration,
     /// When the measurement ended.
     pub(crate) end: Instant,
-    /// Requests without an answer at the end of the wait for them.
+    /// Requests that still had no answer when the thread stopped waiting.
     pub(crate) unfinished: u64,
-    /// Requests of an open loop that were left out, and that waited at the end.
+    /// For an open loop: the number of skipped requests, and the number that were still waiting at the end.
     pub(crate) behind: (u64, u64),
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Outcome {
 struct Books {
     plan: Arc<Plan>,
     common: Arc<Common>,
-    /// The measurement.
+    /// Start of the measurement. `until` is its end.
     from: Instant,
     until: Cell<Instant>,
     second: RefCell<Record>,
@@ -92,7 +92,8 @@ impl Worker {
     /// Runs to the end of the plan, or until it is stopped.
     pub(crate) fn run(self) -> Result<Outcome, String> {
         pin(&self.plan.cpus, self.index)?;
-        // Without these flags (Linux 6.1) every arrival interrupts this thread's CPU, at the cost of the server that sent it.
+        // Without these flags (Linux 6.1), each arriving packet interrupts this thread's CPU, and the sending server
+        // pays for the interrupt.
         let mut quiet = monoio_uring::IoUring::builder();
         quiet.setup_single_issuer().setup_defer_taskrun().setup_submit_all();
         let mut runtime = runtime(quiet)
@@ -174,17 +175,17 @@ fn pin(cpus: &[usize], thread: usize) -> Result<(), String> {
     pinned.map_err(|e| format!("--cpu {cpu}: {e}"))
 }
 
-/// The regular work of a thread beside its connections.
+/// The periodic work of a thread: timeouts, CPU time and per-second results.
 struct Clock<'b> {
     books: &'b Rc<Books>,
     seconds: &'b SyncSender<Second>,
-    /// Those of its connections.
+    /// The watches of the thread's connections.
     watches: &'b [Rc<Watch>],
-    /// CPU time of this thread when the measurement began, and when that was seen.
+    /// The thread's CPU time at the start of the measurement, and when it was sampled.
     cpu: Option<(Duration, Instant)>,
-    /// CPU time of the thread, once the measurement is over.
+    /// The thread's CPU time and the elapsed time, once the measurement is over.
     used: Option<(Duration, Duration)>,
-    /// Seconds sent.
+    /// Number of the last second that has ended.
     number: u64,
 }
 
@@ -212,7 +213,7 @@ impl Clock<'_> {
         }
     }
 
-    /// Enters what came since the last turn, which the measurement may have begun or ended within.
+    /// Counts the bytes that arrived since the last turn. The measurement may have begun or ended within that interval.
     fn count_arrived(&self, now: Instant) {
         let arrived: u64 = self.watches.iter().map(|watch| watch.arrived()).sum();
         if now >= self.books.from && self.used.is_none() {
@@ -225,7 +226,8 @@ impl Clock<'_> {
         self.used.get_or_insert_with(|| (cpu::of_this_thread().saturating_sub(cpu), now - begun));
     }
 
-    /// Moves the second's books to the total, and sends them off; where there is no room, they go with the next.
+    /// Sends the results of the past second, and adds them to the total. If the channel is full, they go with the next
+    /// second.
     fn send(&mut self) {
         self.number += 1;
         let mut second = self.books.second.borrow_mut();
@@ -236,7 +238,7 @@ impl Clock<'_> {
         }
     }
 
-    /// Ends the clock; the CPU time of the thread, and the time that it covers.
+    /// Ends the measurement. Returns the thread's CPU time, and the elapsed time that it covers.
     fn close(mut self) -> (Duration, Duration) {
         let now = Instant::now();
         if now < self.books.until.get() {
@@ -276,7 +278,8 @@ impl Connection {
         }
     }
 
-    /// When the next request was due, if its time does not depend on answers, and when it begins; `None` at the end.
+    /// Waits for the next request. Returns its due time (only in an open loop) and its start time, or `None` at the end
+    /// of the run.
     async fn next(&mut self) -> Option<(Option<Instant>, Instant)> {
         let books = &self.books;
         let due = match &self.pacer {
@@ -314,8 +317,8 @@ impl Connection {
 }
 
 impl Books {
-    /// Enters what came of a request, if it belongs to the measurement: in an open loop one that was due within it, else one
-    /// that was answered within it.
+    /// Records the outcome of a request. It belongs to the measurement if it was due (open loop) or answered (closed
+    /// loop) during the measurement.
     fn count(
         &self,
         operation: Operation,
@@ -324,7 +327,7 @@ impl Books {
         outcome: Result<u64, Failure>,
     ) {
         let done = Instant::now();
-        // With a number of operations, those begun in the measurement are the measurement.
+        // If the plan has a number of operations, the start of a request decides instead.
         let moment = if self.plan.operations.is_some() { begun } else { due.unwrap_or(done) };
         let within = self.from <= moment && moment < self.until.get();
         let mut second = self.second.borrow_mut();

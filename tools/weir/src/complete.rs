@@ -19,11 +19,11 @@ use crate::commands::{Context, config, settings::Settings, user};
 use crate::error::ToolError;
 use crate::uri::Uri;
 
-/// Names offered at a time. A person types on when there are more.
+/// Most candidates that are offered at a time. If there are more, the user types further characters.
 const OFFERED_MAX: usize = 200;
 /// Properties that a bucket's document leaves out while they have no value.
 const PROPERTIES: [&str; 3] = ["extra.custom", "extra.aws.endpoint", "extra.aws.cloud_region"];
-/// Kinds of jobs that people begin.
+/// Kinds of jobs that users can start.
 const KINDS: [(&str, &str); 6] = [
     ("lru", "evict copies of remote objects from full disks"),
     ("cleanup", "remove unused work files and abandoned appends"),
@@ -58,7 +58,7 @@ pub(crate) fn run(mut definition: clap::Command, args: CompleteArgs) -> Result<(
     io::stdout().write_all(&text).map_err(ToolError::Output)
 }
 
-/// The candidates that begin as the current word does.
+/// The candidates that begin with the current word.
 fn fitting(current: &OsStr, all: impl IntoIterator<Item = (String, String)>) -> Vec<CompletionCandidate> {
     let Some(current) = current.to_str() else { return Vec::new() };
     let all = all.into_iter().filter(|(value, _)| value.starts_with(current)).take(OFFERED_MAX);
@@ -72,12 +72,12 @@ fn context() -> Option<Context> {
     Some(context)
 }
 
-/// The answer of the node, or nothing.
+/// Sends a query to the node. `None` if it fails.
 fn asked<T>(ask: impl FnOnce(&Client) -> Result<T, ToolError>) -> Option<T> {
     ask(&context()?.client).ok()
 }
 
-/// Buckets alone.
+/// Completes the names of buckets.
 pub(crate) fn buckets(current: &OsStr) -> Vec<CompletionCandidate> {
     let buckets = asked(|client| client.buckets(None)).unwrap_or_default();
     fitting(current, buckets.iter().map(|bucket| (bucket.to_string(), String::new())))
@@ -104,7 +104,7 @@ pub(crate) fn uris(current: &OsStr) -> Vec<CompletionCandidate> {
     fitting(current, names)
 }
 
-/// Local files, and what [`uris`] has.
+/// Completes local files, and the candidates of [`uris`].
 pub(crate) fn files_and_uris(current: &OsStr) -> Vec<CompletionCandidate> {
     let files = PathCompleter::any().complete(current);
     if files.is_empty() || current.is_empty() {
@@ -119,12 +119,12 @@ pub(crate) fn config_names(current: &OsStr) -> Vec<CompletionCandidate> {
     named(current, context().and_then(|context| config::read(&context).ok()), "")
 }
 
-/// The same with the sign after which the value is typed.
+/// Names of the cluster's settings, each followed by `=`.
 pub(crate) fn config_assignments(current: &OsStr) -> Vec<CompletionCandidate> {
     named(current, context().and_then(|context| config::read(&context).ok()), "=")
 }
 
-/// Names of bucket properties, with the sign after which the value is typed. All buckets have the same ones.
+/// Names of bucket properties, each followed by `=`. All buckets have the same properties.
 pub(crate) fn property_assignments(current: &OsStr) -> Vec<CompletionCandidate> {
     let mut props = asked(|client| match client.buckets(None)?.first() {
         Some(bucket) => client.bucket_props(bucket).map(|props| Settings::of(&props)),
@@ -180,7 +180,7 @@ pub(crate) fn jobs(current: &OsStr) -> Vec<CompletionCandidate> {
     found
 }
 
-/// Kinds of jobs that people begin.
+/// Completes the kinds of jobs that users can start.
 pub(crate) fn kinds(current: &OsStr) -> Vec<CompletionCandidate> {
     fitting(current, KINDS.map(|(kind, help)| (kind.to_owned(), help.to_owned())))
 }

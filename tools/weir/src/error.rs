@@ -1,3 +1,5 @@
+//! Errors of commands, with their hints and exit statuses.
+
 use std::io;
 use std::path::PathBuf;
 
@@ -6,7 +8,7 @@ use crate::output::printable;
 /// Exit status of a command line that cannot be understood.
 pub(crate) const STATUS_OF_WRONG_CALL: u8 = 2;
 
-/// Why a command did not do what was asked, with what to do about it.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ToolError {
     /// No node answers.
@@ -27,27 +29,27 @@ pub(crate) enum ToolError {
     /// The command line cannot be understood: exit status 2, as for an unknown flag.
     #[error("{0}")]
     Call(String),
-    /// A local file or directory.
+    /// An operation on a local file or directory failed.
     #[error("{}: {}", shown(path), plain(error))]
     File { path: PathBuf, error: io::Error },
     /// The content to send could not be read. Callers that know the file turn this into [`ToolError::File`].
     #[error("the source cannot be read: {}", plain(.0))]
     Source(io::Error),
-    /// Standard output.
+    /// Writing to standard output failed.
     #[error("standard output: {}", plain(.0))]
     Output(io::Error),
     /// Some of many transfers failed.
     #[error("{failed} of {all} failed{}; the first: {}", not_tried(*untried), first_of(errors))]
     Some {
         failed: usize,
-        /// All that were tried.
+        /// Number of transfers that were tried.
         all: usize,
-        /// Not tried, because the failure would have met them too.
+        /// Number of transfers that were not tried, because they would have failed in the same way.
         untried: usize,
         /// The first failures, never empty.
         errors: Vec<ToolError>,
     },
-    /// A job that was waited for did not end well, or not in time.
+    /// A job that the command waited for failed, or did not end in time.
     #[error("job {id}: {state}")]
     Job { id: String, state: String },
     /// The node does not start.
@@ -85,7 +87,7 @@ impl ToolError {
         }
     }
 
-    /// Whether the same may go well shortly: nobody answers, or a node is starting.
+    /// Whether a retry may succeed shortly: no node answered, or a node is busy or starting.
     pub(crate) fn may_pass(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Refused { status: 429 | 503, .. })
     }
@@ -112,8 +114,8 @@ impl ToolError {
     }
 }
 
-/// A hint where the cause is known. The messages of a 503 name it themselves: a disk out of service, a node that is away, no
-/// majority.
+/// A hint for a refusal whose cause is known. A 503 needs none, because its message names the cause: a disk out of
+/// service, a node that is away, or no majority.
 fn hint_to(status: u16, message: &str) -> Option<&'static str> {
     Some(match status {
         400 if message.starts_with("unknown property ") && !message.ends_with('?') => {
@@ -140,17 +142,17 @@ fn hint_to(status: u16, message: &str) -> Option<&'static str> {
     })
 }
 
-/// Whether a message of absence speaks of a bucket, and not of an object.
+/// Whether the message of a 404 is about a bucket, and not about an object.
 fn is_of_bucket(message: &str) -> bool {
     message.starts_with("bucket ") || message.starts_with("remote bucket ")
 }
 
-/// A path for people: names from elsewhere may hold control characters.
+/// Formats a path for display. Object names in it may contain control characters, which are escaped.
 fn shown(path: &std::path::Path) -> String {
     printable(&path.to_string_lossy())
 }
 
-/// The kernel's words without the number behind them.
+/// The system's error message without the suffix `(os error N)`.
 fn plain(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error ").next().unwrap_or(&text).to_owned()

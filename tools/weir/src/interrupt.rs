@@ -1,7 +1,8 @@
 //! Files that are half written: removed when a signal ends the process.
 //!
 //! A download is written beside its destination and renamed at its end. [`PartFile`] removes the file when the download
-//! fails, and a thread removes all of them on SIGINT, SIGTERM and SIGHUP, then lets the signal do what it does by default.
+//! fails, and a thread removes all of them on SIGINT, SIGTERM and SIGHUP, then lets the signal do what it does by
+//! default.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -13,15 +14,15 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
 
-/// The files that exist at the moment. Files are made, renamed and removed under this lock.
+/// The temporary files that currently exist. They are created, renamed and removed under this lock.
 static FILES: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// A file that goes away unless it is renamed.
+/// A temporary file. Dropping this value removes the file, unless it was renamed.
 #[derive(Debug)]
 pub(crate) struct PartFile(PathBuf);
 
 impl PartFile {
-    /// Makes the file. One that is there already is an error: it may be a link that somebody else has put there.
+    /// Creates the file. An existing one is an error, because it may be a link that somebody else has put there.
     pub(crate) fn create(path: PathBuf) -> io::Result<(Self, File)> {
         static WATCH: Once = Once::new();
         WATCH.call_once(watch);
@@ -31,7 +32,7 @@ impl PartFile {
         Ok((Self(path), file))
     }
 
-    /// Gives the file its name, in place of the file that has it.
+    /// Renames the file to `to`, and replaces any file there.
     pub(crate) fn rename(self, to: &Path) -> io::Result<()> {
         let mut files = files();
         fs::rename(&self.0, to)?;
@@ -68,7 +69,7 @@ fn watch() {
     });
 }
 
-/// The mask of ignored signals, bit 0 for signal 1; none where the kernel does not say.
+/// Reads the mask of ignored signals from a process's `status`. Bit 0 is signal 1. The mask is 0 if the text has none.
 fn ignored(status: &str) -> u64 {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Where a node's log goes: standard error, and the pages that the node can be asked for.
+//! Sends a node's log to standard error, and to the memory buffer that `weir logs` reads.
 
 use std::io::{self, IsTerminal};
 
@@ -12,7 +12,7 @@ use weir_node::LogLine;
 /// Starts the log at `level` unless `WEIR_LOG` says otherwise (`info`, `weir_store=debug,warn`).
 pub(crate) fn start(level: &str) {
     let filter = EnvFilter::try_from_env("WEIR_LOG")
-        // The library logs every try. The control core logs the events that matter.
+        // openraft logs every retry, so its log is off. The control core logs the events that matter.
         .unwrap_or_else(|_| EnvFilter::new(format!("{level},openraft=off")));
     let shown = layer().with_writer(io::stderr).with_ansi(io::stderr().is_terminal());
     let kept = layer().with_writer(Kept).with_ansi(false);
@@ -20,7 +20,7 @@ pub(crate) fn start(level: &str) {
     drop(registry().with(filter).with(shown).with(kept).try_init());
 }
 
-/// The pages of this process's log.
+/// Writes log lines to this process's memory buffer.
 struct Kept;
 
 impl<'a> MakeWriter<'a> for Kept {

@@ -19,7 +19,7 @@ impl Running {
         Ok(Self { node: Node::start(config)?, drain })
     }
 
-    /// URLs to reach it by.
+    /// The URLs of the node.
     pub(crate) fn endpoints(&self) -> Vec<String> {
         self.node.endpoints()
     }
@@ -31,7 +31,7 @@ impl Running {
         Ok(())
     }
 
-    /// Lets requests under way end, for a bounded time, and stops.
+    /// Waits a limited time for requests in progress, and stops the node.
     pub(crate) fn stop(self) {
         self.node.stop(self.drain);
     }

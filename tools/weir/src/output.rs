@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::error::ToolError;
 
-/// Remarks of one kind that are printed; the rest is counted.
+/// Most notes of one kind that are printed. Further ones are only counted.
 const NOTES_MAX: usize = 20;
 
 /// Where a command prints.
@@ -18,7 +18,7 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// One result: `value` as JSON, or what `people` writes.
+    /// Prints one result: `value` with `--json`, and otherwise the text that `people` writes.
     pub(crate) fn result(
         self,
         value: &impl Serialize,
@@ -38,11 +38,11 @@ impl Output {
     /// A remark that is neither result nor failure: one line on standard error.
     pub(crate) fn note(self, text: &str) {
         let line = if self.json { json!({ "note": text }).to_string() } else { format!("note: {text}") };
-        // Nobody reads a standard error that is closed.
+        // If standard error is closed, there is nowhere to report that.
         drop(writeln!(io::stderr(), "{line}"));
     }
 
-    /// Remarks about several things of a kind: the first of them, and how many there are beyond.
+    /// Prints the first [`NOTES_MAX`] notes, and the number of the remaining ones.
     pub(crate) fn notes(self, texts: &[String]) {
         texts.iter().take(NOTES_MAX).for_each(|text| self.note(text));
         match texts.len().saturating_sub(NOTES_MAX) {
@@ -72,13 +72,13 @@ impl Output {
         }
     }
 
-    /// A list whose end is not known yet.
+    /// Starts a list that is printed entry by entry.
     pub(crate) fn list(self) -> Lines {
         Lines { out: BufWriter::new(io::stdout()), json: self.json, some: false }
     }
 }
 
-/// A list on its way: an array in JSON, lines otherwise.
+/// A list that is being printed: an array in JSON, and otherwise one line for each entry.
 pub(crate) struct Lines {
     out: BufWriter<io::Stdout>,
     json: bool,
@@ -119,7 +119,7 @@ impl Lines {
     }
 }
 
-/// Tells a failure and what to do about it. Nobody is told when standard error is closed.
+/// Prints an error with its hint. Does nothing if standard error is closed.
 pub(crate) fn failure(error: &ToolError, json: bool) {
     let (hint, others) = (error.hint(), error.others());
     let text = if json {
@@ -138,14 +138,14 @@ pub(crate) fn failure(error: &ToolError, json: bool) {
     drop(writeln!(io::stderr(), "{text}"));
 }
 
-/// Rows under one line of headings, without rules: programs that read them need no filter.
+/// A table with one line of headings and no borders, so that programs can parse it without a filter.
 pub(crate) fn table<const N: usize>(headings: [&str; N]) -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_header(headings);
     table
 }
 
-/// Bytes for people: `12.3 MiB`.
+/// Formats a size, as in `12.3 MiB`.
 pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if bytes < 1024 {
@@ -160,13 +160,13 @@ pub(crate) fn size(bytes: u64) -> String {
     format!("{value:.1} {}", UNITS[unit])
 }
 
-/// Bytes in a time for people: `12.3 MiB/s`.
+/// Formats a rate, as in `12.3 MiB/s`.
 pub(crate) fn speed(bytes: u64, seconds: f64) -> String {
     let per_second = if seconds > 0.0 { bytes as f64 / seconds } else { 0.0 };
     format!("{}/s", size(per_second as u64))
 }
 
-/// Names come from the node: control characters do not reach a terminal.
+/// Escapes control characters, so that a name from a node cannot control the terminal.
 pub(crate) fn printable(name: &str) -> String {
     name.chars().flat_map(|c| if c.is_control() { c.escape_default().collect() } else { vec![c] }).collect()
 }

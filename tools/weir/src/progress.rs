@@ -10,12 +10,12 @@ use indicatif::{ProgressBar, ProgressStyle};
 /// Below this many bytes a transfer is over before anybody reads a bar.
 const BYTES_MIN: u64 = 16 << 20;
 
-/// A bar, or nothing where nobody would see one. Clones count together.
+/// A progress bar, or nothing if it would not be shown. Clones advance the same bar.
 #[derive(Clone)]
 pub(crate) struct Progress(Option<Arc<ProgressBar>>);
 
 impl Progress {
-    /// For `bytes` in all, under a title.
+    /// Starts a bar with this title for a transfer of `bytes`.
     pub(crate) fn start(title: &str, bytes: u64, wanted: bool) -> Self {
         if !wanted || bytes < BYTES_MIN || !io::stderr().is_terminal() {
             return Self(None);
@@ -29,7 +29,7 @@ impl Progress {
         Self(Some(Arc::new(bar)))
     }
 
-    /// So many more bytes are through.
+    /// Advances the bar by `bytes`.
     pub(crate) fn add(&self, bytes: usize) {
         if let Some(bar) = &self.0 {
             bar.inc(bytes as u64);
@@ -44,7 +44,7 @@ impl Progress {
     }
 }
 
-/// Counts and sums bytes as they pass, in either direction.
+/// Counts and hashes the bytes that are read or written through it.
 pub(crate) struct Counted<T> {
     pub(crate) inner: T,
     pub(crate) progress: Progress,
@@ -80,7 +80,7 @@ impl<T: Write> Write for Counted<T> {
     }
 }
 
-/// Between two lines where there is no terminal.
+/// Interval between two lines of progress if there is no terminal.
 const LINES: Duration = Duration::from_secs(1);
 
 /// A bar over the parts of a job or the objects of a download, on a terminal only.
@@ -112,13 +112,13 @@ impl Parts {
         Self { lines, ..self }
     }
 
-    /// So many of all parts are over.
+    /// Shows that `over` of `all` parts have ended.
     pub(crate) fn show(&self, over: usize, all: usize, text: String) {
         if let Some(latest) = &self.lines
             && latest.get().is_none_or(|latest| latest.elapsed() >= LINES)
         {
             latest.set(Some(Instant::now()));
-            // Nobody reads a standard error that is closed.
+            // If standard error is closed, there is nowhere to report that.
             drop(writeln!(io::stderr(), "{text}  {over}/{all} {}", self.unit));
         }
         if let Some(bar) = &self.bar {

@@ -1,4 +1,4 @@
-//! `weir serve`: a node from a configuration file, with flags over it.
+//! `weir serve`: runs a node from a configuration file. Flags override the file.
 
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::{logging, node};
 /// Whether the node of this process serves.
 static STARTED: AtomicBool = AtomicBool::new(false);
 
-/// Exit status of a node that the cluster does not take, for the process that started it.
+/// Exit status of a node that the cluster refuses to admit. It is meant for the process that started the node.
 pub(crate) const NOT_TAKEN: u8 = 3;
 
 #[derive(Args, Debug)]
@@ -92,10 +92,11 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), ToolError> {
     let is_child = args.until_stdin_ends;
     if is_child {
         std::thread::spawn(|| {
-            // However the reading ends: the other process is gone.
+            // End of input and a read error both mean that the parent process is gone.
             let _ = io::copy(&mut io::stdin(), &mut io::sink());
             if !STARTED.load(Ordering::SeqCst) {
-                // It serves nobody yet, and may wait a minute for a cluster that is gone too. A start bears its end at any point.
+                // The node serves no clients yet, and might wait a minute for a cluster that is gone too. It is safe to
+                // exit at any point of startup.
                 std::process::exit(0);
             }
             weir_node::ask_to_stop();
@@ -114,21 +115,22 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), ToolError> {
     }
 }
 
-/// `--check`: the errors that a start would have, and a line for each setting that is seldom meant.
+/// `--check`: reports the errors that startup would find, and warns about each setting that is probably a mistake.
 fn check(args: ServeArgs) -> Result<(), ToolError> {
     let doubts = weir_node::check(&config(args)?).map_err(|e| ToolError::Node(e.to_string()))?;
     doubts.iter().for_each(|doubt| eprintln!("warning: {doubt}"));
     writeln!(io::stdout(), "the configuration is valid").map_err(ToolError::Output)
 }
 
-/// The file, then the flags.
+/// Reads the configuration file, and applies the flags to it.
 fn config(args: ServeArgs) -> Result<NodeConfig, ToolError> {
     let mut config = match &args.config {
         Some(path) => read_config(path).map_err(|e| ToolError::Node(e.to_string()))?,
         None => NodeConfig::default(),
     };
     if let Some(dir) = args.dir {
-        // From a command line a path is taken from where the command runs. `~` would stand for itself here: the node refuses it.
+        // A path on the command line is relative to the working directory. A path with an unexpanded `~` or `$` stays
+        // as it is, so that the node refuses it.
         let is_literal = dir.starts_with("~") || dir.to_string_lossy().starts_with('$');
         config.dir =
             if is_literal { dir } else { std::path::absolute(&dir).map_err(ToolError::file(dir))? };

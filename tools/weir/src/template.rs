@@ -1,10 +1,11 @@
-//! Names by number: `shard-{000..127}.tar`, `{1..9..2}`; several braces multiply.
+//! Expands templates of numbered names, such as `shard-{000..127}.tar` and `{1..9..2}`. Several ranges give all their
+//! combinations.
 
 use weir_types::Template;
 
 use crate::error::ToolError;
 
-/// Names one template may stand for.
+/// Most names that one template may expand to.
 const NAMES_MAX: u64 = 1_000_000;
 
 /// Whether `text` holds a range in braces.
@@ -12,7 +13,7 @@ pub(crate) fn is_template(text: &str) -> bool {
     Template::parse(text).is_some()
 }
 
-/// All names that `text` stands for, in order; itself when it holds no range.
+/// All names that `text` expands to, in order. A text without a range expands to itself.
 pub(crate) fn expand(text: &str) -> Result<Vec<String>, ToolError> {
     let Some(template) = Template::parse(text) else { return Ok(vec![text.to_owned()]) };
     if template.count() > NAMES_MAX {

@@ -1,4 +1,4 @@
-//! The command line: read, and what is wrong with it said, as text or with `--json`.
+//! Parses the command line, and reports its errors as text or, with `--json`, as JSON.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -30,10 +30,10 @@ const KNOWN_ELSEWHERE: [(&[&str], &str); 10] = [
     ),
 ];
 
-/// Commands that ask no node, so that its address and a token mean nothing to them.
+/// Commands that contact no node, and so need neither an endpoint nor a token.
 const WITHOUT_NODE: [&str; 4] = ["playground", "serve", "completion", "__complete"];
 
-/// The command line as a command, or the status to end with after help or an error is printed.
+/// Parses the command line. If it prints help or an error instead, it returns the exit status.
 pub(crate) fn read(arguments: Vec<OsString>) -> Result<Cli, ExitCode> {
     let json = wants_json(&arguments);
     let matches = definition().try_get_matches_from(arguments);
@@ -42,14 +42,15 @@ pub(crate) fn read(arguments: Vec<OsString>) -> Result<Cli, ExitCode> {
         if error.use_stderr() && json {
             eprintln!("{}", value(&error.render().to_string()));
         } else {
-            // Nobody reads a stream that is closed, as after `weir --help | head`.
+            // Printing fails if the stream is closed, as after `weir --help | head`. That needs no report.
             drop(error.print());
         }
         ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(crate::error::STATUS_OF_WRONG_CALL))
     })
 }
 
-/// All commands. Where the address of a node means nothing, the flags for it are taken as ever, but not shown.
+/// The definition of all commands. Those that contact no node accept `--endpoint` and `--token`, but hide them in their
+/// help.
 pub(crate) fn definition() -> Command {
     let hidden = |command: Command| {
         let flag = |name| Arg::new(name).long(name).hide(true);
@@ -58,13 +59,14 @@ pub(crate) fn definition() -> Command {
     WITHOUT_NODE.into_iter().fold(Cli::command(), |all, name| all.mut_subcommand(name, hidden))
 }
 
-/// The load generator has a `--json FILE` of its own, and reads its flags itself.
+/// Whether the command line has `--json`. Arguments after `load` do not count, because the load generator has its own
+/// `--json FILE`.
 fn wants_json(arguments: &[OsString]) -> bool {
     let mut before = arguments.iter().skip(1).take_while(|argument| *argument != "--" && *argument != "load");
     before.any(|argument| argument == "--json")
 }
 
-/// Names the command that was meant where another tool calls it otherwise.
+/// If an unknown command is one of another tool, adds a tip with the equivalent here.
 fn advised(mut error: clap::Error) -> clap::Error {
     if error.kind() != ErrorKind::InvalidSubcommand {
         return error;
@@ -78,7 +80,7 @@ fn advised(mut error: clap::Error) -> clap::Error {
     error
 }
 
-/// `error: TEXT`, a blank line, tips and usage, as a value.
+/// Converts clap's error text (`error: TEXT`, a blank line, tips and usage) to JSON.
 fn value(text: &str) -> serde_json::Value {
     let flat = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let (first, rest) = text.split_once("\n\n").unwrap_or((text, ""));
@@ -101,7 +103,7 @@ mod tests {
             ("weir mb ais://b", "weir create"),
             ("weir cat ais://b/o", "weir get ais://BUCKET/OBJECT -"),
             ("weir list", "weir ls"),
-            // A slip of the finger is the parser's to find.
+            // The parser makes its own suggestions for typos.
             ("weir creat ais://b", "'create'"),
         ] {
             assert!(refusal(line).contains(tip), "{line}: {}", refusal(line));

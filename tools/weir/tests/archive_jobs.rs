@@ -53,7 +53,7 @@ fn expected(objects: impl Iterator<Item = usize>, before: &str) -> Vec<(String, 
 fn objects_are_archived_in_the_order_of_the_request() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = started(dir.path());
-    // Backwards, and one twice.
+    // The objects in reverse order, and one of them twice.
     let order = || (0..OBJECTS).rev().chain([3]);
     let names: Vec<String> = order().map(|object| format!("d/o{object:02}")).collect();
     for kind in [".tar", ".tgz", ".tar.lz4", ".zip"] {

@@ -100,7 +100,7 @@ fn added_members_reach_the_origin() {
         assert!(at_origin[before] == ("new".into(), content(9, 300_000)), "{shard}");
         assert_eq!(world.copy(shard), Copy::Current);
     }
-    // Another client has changed the archive at the origin. The copy does not know.
+    // Another client changes the archive at the origin, so the cached copy is out of date.
     world.origin.put("new.tar", b"changed");
     assert_eq!(put("new.tar", "1", b"x").status, 503);
     assert_eq!(world.origin.object("new.tar").unwrap().body, b"changed");

@@ -11,7 +11,8 @@ use std::thread;
 use archive_rig::{follow, members, put as store, run};
 use nodes::{Cluster, content};
 
-/// Names with the seed and size of their contents. Large ones are read by blocks, small ones alone.
+/// Names and sizes of the members. The position in this list seeds the content. The sizes cover small members, and a
+/// large one that is read block by block.
 const FILES: [(&str, usize); 7] = [
     ("a.cls", 1),
     ("a.jpg", 30_000),
@@ -68,7 +69,7 @@ fn members_are_read_like_objects() {
     let (cluster, shards) = started(dir.path());
     for (shard, _) in &shards {
         let at = format!("/v1/objects/b/{shard}?provider=ais&archregx=&archpath=");
-        // Each is asked for while the members are still being found, and again when all are known.
+        // Read each member twice: while the node still scans the archive, and after it knows all members.
         for round in 0..2 {
             thread::scope(|scope| {
                 for (i, (name, size)) in FILES.into_iter().enumerate() {
@@ -177,7 +178,7 @@ fn damaged_archives_are_refused() {
     }
     // Members before the damage can be read.
     assert!(get("cut-s.tar", "a.jpg").body == content(1, 30_000));
-    // New content has new members.
+    // After an object is overwritten, its members are those of the new content.
     put("text", &shards[0].1);
     assert!(get("text", "a.jpg").body == content(1, 30_000));
     put("text", b"text again");
@@ -198,7 +199,7 @@ fn members_are_added() {
     for (path, pine, size) in [("d/b", "1", 300_000), (&long, "2", 7), ("empty", "1", 0), ("a", "1", 9)] {
         let added = put("new.tar", path, pine, &content(9, size));
         assert_eq!(added.status, 200, "{path}: {}", added.text());
-        // GNU's own archive grows, too.
+        // Members can also be appended to an archive that GNU tar made.
         assert_eq!(put("s.tar", path, pine, &content(9, size)).status, 200);
     }
     for (shard, before) in [("new.tar", vec!["a"]), ("s.tar", FILES.map(|(name, _)| name).to_vec())] {
@@ -333,7 +334,7 @@ fn the_index_of_a_large_tar_is_stored_and_rebuilt() {
         serde_json::from_slice::<serde_json::Value>(&counted.body).unwrap()["archived-objs"].clone()
     };
 
-    // No scan could pass this header.
+    // Damage the first header. A scan would fail on it, so the reads must use the index.
     restart_with(&mut cluster, &object, &[&[7; 512], &tar[512..]].concat());
     reads(&cluster);
     fs::write(&object, &tar).unwrap();

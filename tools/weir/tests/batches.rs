@@ -48,7 +48,7 @@ fn expected(objects: impl Iterator<Item = usize>) -> Vec<(String, Vec<u8>)> {
 fn items_come_in_the_order_of_the_request() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = started(dir.path(), false);
-    // Backwards, and some twice.
+    // The objects in reverse order, and some of them twice.
     let order = || (0..OBJECTS).rev().chain([3, 3, 5]);
     for kind in ["", ".tar", ".tgz", ".tar.lz4", ".zip"] {
         for streamed in [true, false] {
@@ -146,7 +146,7 @@ fn missing_items_refuse_the_batch_or_keep_their_place() {
         assert_eq!(got.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), names);
         assert!(got.iter().all(|(name, content)| !name.starts_with("__404__") || content.is_empty()));
     }
-    // Many that are missing fail nothing.
+    // Even a large number of missing items does not fail the batch.
     let many = (0..3000).map(|i| if i % 3 == 0 { format!("none{i}") } else { format!("o{}", i % 4) });
     let wanted: Vec<Value> = many.map(|name| json!({"objname": name})).collect();
     let answer = ask(&cluster, &json!({"in": wanted, "strm": true, "coer": true}));
@@ -194,7 +194,7 @@ fn a_target_that_dies_leaves_no_batch_that_looks_complete() {
         }
         true
     };
-    // A large item that was on its way cuts the answer.
+    // If the target dies in the middle of a large item, the answer is cut short.
     check(&Answer::parse(&bytes).unwrap());
 
     // All others can still be read.

@@ -231,7 +231,7 @@ fn several_sources_keep_their_names(rig: &Rig) {
     rig.shell("$WEIR put s/1.tar bucket").says(2, &["expected PROVIDER://BUCKET"]);
 }
 
-/// Scripts get the result that they always got; only a remark is added.
+/// Without a terminal, the prefix is used as it is, and the command only prints a note.
 fn a_prefix_without_a_slash_is_remarked_on(rig: &Rig) {
     rig.shell("$WEIR put -r s ais://b/p").says(0, &["note:", "ais://b/p/"]);
     assert_eq!(rig.names("ais://b/p"), ["p1.tar", "p2.tar", "pd/3", "piped"]);

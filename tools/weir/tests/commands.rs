@@ -106,7 +106,7 @@ fn settings_are_changed_by_name(world: &World) {
     assert_eq!(world.json("weir config show space.lowwm")["space.lowwm"], 70);
     world.run("weir config set space.lowm=70").fails(&["did you mean \"space.lowwm\"?"]);
     world.run("weir config set space.lowwm=much").fails(&["space.lowwm"]);
-    // A setting without effect is refused with an alternative.
+    // A setting that would have no effect is refused, and the error names an alternative.
     world.run("weir config set ec.enabled=true").fails(&["ec.enabled", "bucket"]);
     let reset = world.json("weir config reset");
     assert_eq!(

@@ -132,7 +132,7 @@ fn samples_are_sorted_by_name_and_by_content() {
     };
     assert_eq!((count("created_count"), count("to_create")), (sorted.len(), sorted.len()));
 
-    // Into the same names, by the content of a member, and in another format.
+    // Sort again into the same names, this time by the content of a member and in another format.
     let algorithm =
         json!({"kind": "content", "extension": ".cls", "content_key_type": "int", "decreasing": true});
     cluster.of(0, "DELETE /v1/buckets/out", &[], br#"{"action":"destroy-bck"}"#);
@@ -147,7 +147,7 @@ fn samples_are_sorted_by_name_and_by_content() {
         .step_by(2)
         .map(|(_, label)| std::str::from_utf8(label).unwrap().parse::<u64>().unwrap());
     assert!(labels.is_sorted_by(|a, b| a >= b));
-    // The job's own bucket is gone.
+    // The job's temporary bucket is gone.
     let buckets = cluster.of(0, "GET /v1/buckets", &[], br#"{"action":"list"}"#).text();
     assert!(!buckets.contains("dsort"), "{buckets}");
 }
@@ -209,7 +209,7 @@ fn samples_keep_their_files_in_every_format() {
     let label = |pair: &[(String, Vec<u8>)]| std::str::from_utf8(&pair[1].1).unwrap().parse::<u64>().unwrap();
     assert!(sorted.concat().chunks(2).map(label).is_sorted());
 
-    // A record is a member, by its number.
+    // Each record can be read as a member, whose path is the record's number.
     let (name, shard) = objects(&cluster, "tf", ".tfrecord").remove(0);
     let get =
         |number: &str| follow(&cluster, &format!("GET /v1/objects/tf/{name}?archpath={number}"), &[], b"");

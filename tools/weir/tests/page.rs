@@ -1,4 +1,5 @@
-//! Monitoring: the metrics of a node after some load, the dashboard and the alert rules that read them, and the live page.
+//! Monitoring: the metrics of a node after some load, the dashboard and the alert rules that read them, and the live
+//! page.
 
 mod nodes;
 

@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use nodes::{Answer, Cluster, WAIT_MAX, WEIR, ask, content, until};
 
-/// Objects of the older version, as name and size. Some names have no place among files, and some sizes need block
-/// checksums in a file of their own.
+/// Objects of the older version, as name and size. Some names must be escaped on disk, and some sizes need a sidecar
+/// for their block checksums.
 const OBJECTS: [(&str, usize); 7] = [
     ("empty", 0),
     ("small", 1000),

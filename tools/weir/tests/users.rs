@@ -1,5 +1,5 @@
-//! Users of a cluster of real processes: their keys sign for S3 and AIS, reach as far as their rights, and are refused by
-//! every node as soon as one has withdrawn them.
+//! Users of a cluster of real processes: their keys sign for S3 and AIS, reach as far as their rights, and are refused
+//! by every node as soon as one has withdrawn them.
 
 mod nodes;
 mod signed;
@@ -121,7 +121,7 @@ fn a_key_reaches_as_far_as_its_user_and_is_withdrawn_everywhere() {
         (all(403), all(200))
     );
 
-    // Withdrawn at one node, refused at all. The others are as they were after all nodes started again.
+    // A key that is withdrawn at one node is refused by all. A restart of all nodes changes the state of no key.
     weir(&cluster, 2, &format!("key rm {}", ann.id));
     assert_eq!(ann.statuses(&cluster, "PUT /data/a"), all(403));
     cluster.nodes.iter_mut().for_each(Node::kill);
@@ -164,7 +164,7 @@ fn quotas_and_rates_hold_at_all_nodes_and_the_log_tells_of_them() {
     };
     (0..4).for_each(|i| assert_eq!(put(i % 3, &format!("old{i}"), 1000).status, 200));
 
-    // Every node counts the objects of all, those of before included.
+    // Every node knows the usage on all targets, including objects that were written before the quota was set.
     weir(&cluster, 0, "quota set ais://small --bytes 10000 --objects 20");
     let used = |node: usize| weir(&cluster, node, "quota ls")[0]["used_bytes"].as_u64().unwrap();
     let settles_at = |bytes: u64| {

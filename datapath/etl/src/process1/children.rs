@@ -44,8 +44,8 @@ impl fmt::Display for Ended {
 impl Children {
     /// Starts a process. Wait for it with [`Children::wait`], not with [`Child::wait`].
     pub(crate) fn spawn(&self, command: &mut Command) -> io::Result<(Child, Pid)> {
-        // The lock keeps `reap_forever` from collecting a process that this call must collect itself, because
-        // its program does not exist.
+        // If the program does not exist, `Command::spawn` reaps the child itself. The lock keeps `reap_forever` from
+        // reaping that child first.
         let mut known = self.known.lock();
         let child = command.spawn()?;
         let id = Pid::from_raw(i32::try_from(child.id()).map_err(io::Error::other)?);
@@ -73,7 +73,7 @@ impl Children {
     /// Collects all processes that end.
     pub(crate) fn reap_forever(&self) {
         loop {
-            // Only look first: see `spawn`.
+            // Wait without reaping, because a child may be reaped only under the lock: see `spawn`.
             let peeked = waitid(Id::All, WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
             let mut known = self.known.lock();
             match peeked.map(|status| status.pid()) {

@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// An empty directory, which is removed with everything that a program leaves in it. So nothing of an object
-/// takes memory later.
+/// An empty directory for one object. Dropping it removes all files that the program left there, which frees their
+/// memory.
 pub(super) struct Scratch(PathBuf);
 
 impl Scratch {
@@ -24,7 +24,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // The sandbox ends with its `/tmp`, so nothing stays for long.
+        // If this fails, the files disappear with the sandbox's `/tmp`.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

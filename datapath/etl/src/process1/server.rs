@@ -33,7 +33,7 @@ use crate::launch::{Launch, Program};
 /// Pause between two health checks of a server that starts.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// How long an idle connection is used again. uvicorn closes it after 5 s.
+/// Longest idle time after which a connection is still reused. uvicorn closes idle connections after 5 s.
 const IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// A server, and how it gets its objects.
@@ -93,7 +93,7 @@ fn encoded(text: &str) -> String {
 /// The body of a request.
 enum Source {
     Nothing,
-    /// The object as it arrives: so many bytes.
+    /// The object as it arrives from the node, with its size in bytes.
     Node(u64),
     File(File, u64),
 }
@@ -146,7 +146,8 @@ impl Server {
         }
         let idle = self.idle.lock().pop().filter(|(_, since)| since.elapsed() < IDLE_MAX);
         let mut answer = match idle.map(|(server, _)| small::ask(server, &request, node)) {
-            // The server may have closed an idle connection. An error of the kind `Other` is the node's.
+            // The server may have closed the idle connection, so a failure is retried on a new one. An error of the
+            // kind `Other` is not retried: it means that the node has stopped waiting.
             Some(asked) if asked.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::Other) => {
                 asked?
             }
@@ -251,7 +252,7 @@ fn pass(answer: &mut Answer<impl Read>, node: &UnixStream) -> io::Result<()> {
     }
     answer.read(|piece| {
         write_frame(&mut node, Frame::Data, piece)?;
-        // Long results go on while they arrive.
+        // Pass large pieces on at once, so that a long result is streamed.
         if piece.len() >= 4096 { node.flush() } else { Ok(()) }
     })?;
     write_frame(&mut node, Frame::End, &[])?;

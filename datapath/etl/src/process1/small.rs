@@ -1,4 +1,5 @@
-//! Sends small objects to an HTTP server in one piece. A new connection and a thread would cost more than the transform.
+//! Sends small objects to an HTTP server in one piece. A new connection and a thread would cost more than the
+//! transform.
 
 use std::io::{self, Read, Write as _};
 use std::net::TcpStream;
@@ -9,7 +10,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::http::{self, Answer};
 
-/// Largest such object in bytes. It fits into the buffers of a socket, even if the server reads nothing.
+/// Largest object that is sent in one piece, in bytes. It fits into the buffers of a socket, even if the server reads
+/// nothing.
 pub(super) const BYTES_MAX: u64 = 32 << 10;
 
 /// A connection to the server, whose reads fail when the node gives the object up.

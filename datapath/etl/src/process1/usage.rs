@@ -1,7 +1,7 @@
 //! Measures the processes of a sandbox, and stops the largest one when all together use too much memory.
 //!
-//! A control group would do the same, but few hosts let a node create one. Each process also has a limit of
-//! its own (`RLIMIT_DATA`), which holds between two looks.
+//! A control group would do the same, but few hosts let a node create one. Each process also has a limit of its own
+//! (`RLIMIT_DATA`), which applies between two samples.
 
 use std::fs;
 use std::thread::sleep;
@@ -12,15 +12,15 @@ use nix::unistd::{Pid, SysconfVar, sysconf};
 
 use super::{USAGE, report};
 
-/// Pause between two looks at the processes.
+/// Interval between two samples of the processes.
 const LOOK: Duration = Duration::from_millis(100);
-/// Looks between two reports.
+/// Number of samples between two reports to the node.
 const REPORT: u32 = 10;
 
 /// One process.
 struct Process {
     id: i32,
-    /// Memory that is its own, in bytes.
+    /// The process's private memory, in bytes.
     bytes: u64,
     /// Processor time in clock ticks, with that of ended children.
     ticks: u64,

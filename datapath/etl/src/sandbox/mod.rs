@@ -1,10 +1,10 @@
 //! Builds the sandbox of a transformer. The node runs its own program again for this, in two stages, because
 //! a process with threads cannot enter a user namespace, and a process cannot enter a PID namespace itself.
 //!
-//! | stage | steps |
-//! |---|---|
-//! | `outer` | ends with the node; enters new namespaces for mounts, processes, network, IPC and host name, and for users unless the node is root; starts `inner` and waits for it |
-//! | `inner` | opens the socket; mounts the private root; brings up loopback; sets limits; gives up all rights; becomes process 1 ([`crate::process1`]) |
+//! 1. `outer` ends with the node. It enters new namespaces for mounts, processes, network, IPC and host name, and for
+//!    users unless the node is root. Then it starts `inner` and waits for it.
+//! 2. `inner` opens the socket, mounts the private root, brings up loopback, sets limits and gives up all rights. Then
+//!    it becomes process 1 ([`crate::process1`]).
 //!
 //! If process 1 ends, the kernel stops all others in the sandbox. Process 1 ends when its standard input is
 //! closed, or when the stage before it ends. So nothing survives the node.
@@ -64,7 +64,7 @@ fn close_others() {
     let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let open: Vec<i32> = open.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     for file in open.into_iter().filter(|file| *file > 2) {
-        // The directory above is on the list, and is closed already.
+        // The list includes the descriptor of `/proc/self/fd` itself, which is closed already.
         let _ = close(file);
     }
 }

@@ -13,8 +13,8 @@ use crate::launch::Launch;
 
 /// The user that a transformer sees if the node is not root.
 const OWN_USER: u32 = 1000;
-/// The limit of memory holds for each process, also for this one. So it leaves room for what this process will
-/// need itself, and for the threads of each worker.
+/// The memory limit applies to each process, including this one. So the limit is raised by these amounts: one for this
+/// process itself, and one for the threads of each worker.
 const OWN_BYTES: u64 = 32 << 20;
 const WORKER_BYTES: u64 = 8 << 20;
 
@@ -23,7 +23,8 @@ pub(super) fn ids() -> (u32, u32) {
     (Uid::effective().as_raw(), Gid::effective().as_raw())
 }
 
-/// Says which user and group of the parent's namespace this process is in its new one: each as (new, old).
+/// Maps one user and one group of the parent namespace into this process's new namespace. Each pair is (ID inside, ID
+/// outside).
 pub(super) fn map(user: (u32, u32), group: (u32, u32)) -> Step<()> {
     let write = |file: &str, text: String| step(file, fs::write(format!("/proc/self/{file}"), text));
     write("setgroups", "deny".into())?;
@@ -61,10 +62,11 @@ pub(super) fn give_up(launch: &Launch) -> Step<()> {
     match step("a namespace without rights", unshare(CloneFlags::CLONE_NEWUSER)) {
         Ok(()) => {
             map((own.0, user), (own.1, group))?;
-            // Nobody in here can make another one, in which it would have all capabilities.
+            // Forbid nested user namespaces, in which a process would have all capabilities again.
             step("limit of user namespaces", fs::write("/proc/sys/user/max_user_namespaces", "0"))?;
         }
-        // Some hosts let only root do this. Root has given up its rights above.
+        // Some hosts let only root create user namespaces. That is no reason to fail if this process switched to an
+        // unprivileged user above.
         Err(error) if launch.user.is_some() => eprintln!("{error}"),
         Err(error) => return Err(error),
     }

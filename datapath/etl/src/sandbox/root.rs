@@ -78,7 +78,7 @@ fn memory(at: &Path, bytes: u64, mode: u32) -> Step<()> {
     step(&what, mount(Some("tmpfs"), at, Some("tmpfs"), flags, Some(options.as_str())))
 }
 
-/// The paths without those that are in another one of them, and are shown with it.
+/// Drops each path that lies below another one of the list, because it is mounted together with that one.
 fn outermost(paths: &[PathBuf]) -> Vec<&Path> {
     let mut paths: Vec<&Path> = paths.iter().map(PathBuf::as_path).collect();
     paths.sort_unstable();
@@ -133,7 +133,7 @@ fn bind(path: &Path, at: &Path, is_dir: bool) -> Step<()> {
     let made = if is_dir { create_dir_all(at) } else { File::create(at).map(drop) };
     step(&what, made)?;
     step(&what, mount(Some(path), at, NOTHING, MsFlags::MS_BIND | MsFlags::MS_REC, NOTHING))?;
-    // Mounts below the directory came along.
+    // The recursive bind includes the mounts below the directory. Each must be made read-only separately.
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let points = mounts.lines().filter_map(|line| line.split(' ').nth(4)).map(Path::new);
     points.filter(|point| point.starts_with(at)).try_for_each(read_only)

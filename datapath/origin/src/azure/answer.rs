@@ -59,7 +59,7 @@ pub(super) fn said(head: &HeaderMap, body: &[u8]) -> Said {
     let (code, status) = match code.as_str() {
         "ContainerNotFound" | "ContainerBeingDeleted" | "ContainerDisabled" => ("NoSuchBucket", Some(404)),
         "BlobArchived" | "BlobBeingRehydrated" => ("InvalidObjectState", Some(403)),
-        // The condition that no object may be there.
+        // Azure's code for a write whose condition was that the object does not exist.
         "BlobAlreadyExists" => ("PreconditionFailed", Some(412)),
         "BlobImmutableDueToPolicy" => ("AccessDenied", Some(403)),
         "PublicAccessNotPermitted" | "AuthorizationPermissionMismatch" | "AuthorizationFailure" => {

@@ -11,7 +11,8 @@ use crate::backend::Object;
 use crate::rest::{About, Bodies, Source, Web};
 use crate::{ChangeConditions, ObjectHeaders, OriginError, PutCall, Written};
 
-/// The ID of a new upload: a random part, which begins the IDs of its blocks, and the fields for the list.
+/// Makes the ID of a new upload. It has a random prefix for the IDs of the blocks, and the header fields to send with
+/// the final block list.
 pub(super) fn begin(about: About<'_>, headers: &ObjectHeaders) -> Result<String, OriginError> {
     let fields = serde_json::to_vec(&described(headers)).unwrap_or_default();
     let id = format!("{:016x}.{}", rand::random::<u64>(), URL_SAFE_NO_PAD.encode(fields));
@@ -54,7 +55,8 @@ pub(super) async fn put(
     let build = |body| origin.request(Method::PUT, &path, &query, &headers, body);
     let body = Source::stream(&mut bodies, call.bytes);
     web.change(origin.asked(about), body, build, |_| Ok(())).await?;
-    // A block has no ETag. S3 has the MD5 as that of a part, and the caller sets it before it sends the last byte.
+    // A block has no ETag, so its MD5 is used, as S3 does for parts. The caller sets the MD5 before it sends the last
+    // byte.
     Ok(Written { etag: call.md5.get().map(hex::encode), ..Written::default() })
 }
 
@@ -77,6 +79,6 @@ pub(super) async fn complete(
     let path = object_path(about, (bucket, object))?;
     let build = |body| origin.request(Method::PUT, &path, &[("comp", "blocklist")], &headers, body);
     let read = |response: &Response<Vec<u8>>| Ok(answer::written(response.headers()));
-    // The same list may be sent again: a block that is a part of the blob counts as well.
+    // A retry is safe: a block list may also name blocks that are already committed to the blob.
     web.change(origin.asked(about), Source::Memory(Bytes::from(xml)), build, read).await
 }

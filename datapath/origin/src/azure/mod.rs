@@ -1,7 +1,7 @@
 //! Azure Blob Storage. An object's ETag is its identity; Azure changes it with the metadata, too.
 //!
-//! Large objects are uploaded as blocks. Azure has no upload that begins and ends: blocks belong to the name, and a list of them
-//! makes the object. So the ID of an upload has everything that the list needs.
+//! Large objects are uploaded as blocks. Azure has no upload that begins and ends: blocks belong to the name, and a
+//! list of them makes the object. So the ID of an upload has everything that the list needs.
 
 mod answer;
 mod blocks;
@@ -108,8 +108,8 @@ fn bucket_path(bucket: &RemoteBucket) -> String {
     format!("/{}", bucket.name)
 }
 
-/// The path of an object. Azure drops dots at the ends of a name's parts, and would take the name for another one (naming
-/// rules of blobs), so such names are refused.
+/// The path of an object. Azure drops dots at the ends of a name's parts, and would take the name for another one
+/// (naming rules of blobs), so such names are refused.
 fn object_path(about: About<'_>, (bucket, object): Object<'_>) -> Result<String, OriginError> {
     if object.as_str().split('/').any(|part| part.ends_with('.')) {
         return Err(about.unsupported("Azure has no names with a part that ends with a dot"));

@@ -26,7 +26,7 @@ impl Reads for Azure {
             web.document(self.asked(about), build)
         };
         let found = || OriginBucket::at(&self.site, bucket.name.clone());
-        // The right to read blobs does not include the container's properties, but a listing.
+        // The right to read blobs allows a listing, but not reading the container's properties.
         match ask(&[("restype", "container")]).await {
             Err(refused @ OriginError::Denied { .. }) => {
                 match ask(&[("restype", "container"), ("comp", "list"), ("maxresults", "1")]).await {
@@ -95,7 +95,8 @@ impl Reads for Azure {
 }
 
 impl Azure {
-    /// The last bytes of an object as a range from its beginning, and the ETag of the version whose size this is.
+    /// Converts a request for the last `n` bytes into a range from the object's start. Also returns the ETag of the
+    /// version whose size was used.
     async fn last(
         &self,
         web: &Web,

@@ -96,8 +96,8 @@ fn target(about: About<'_>) -> Result<String, OriginError> {
     })
 }
 
-/// The identity of an object. One that the cluster has from a cloud keeps the cloud's ETag: it has no checksum before it is
-/// cached there.
+/// The identity of an object. If the cluster got the object from a cloud, this is the cloud's ETag: the object has no
+/// checksum until the cluster has cached it.
 fn identity(head: &HeaderMap) -> Option<String> {
     let is_cached = custom(head).any(|(name, value)| name == "source" && Provider::parse(&value).is_some());
     let of_cloud = rest::text(head, "etag").filter(|_| is_cached).map(|etag| rest::plain_etag(&etag));

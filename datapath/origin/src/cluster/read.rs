@@ -49,7 +49,8 @@ impl Reads for Cluster {
             .collect()
     }
 
-    /// Only attached clusters have buckets, and the configuration does not say which are: see [`Cluster::own_buckets`].
+    /// Lists nothing, because the configuration does not say which clusters are attached. [`Cluster::own_buckets`]
+    /// lists the buckets of an attached cluster.
     async fn buckets(&self, _: &Web) -> Result<Vec<OriginBucket>, OriginError> {
         Ok(Vec::new())
     }
@@ -62,7 +63,7 @@ impl Reads for Cluster {
             .await?;
         let props = response.headers().get("ais-bucket-props").map_or(&[][..], |props| props.as_bytes());
         let props: Value = about.json(props)?;
-        // Without chains of clusters there are no circles.
+        // Refuse a bucket that is backed by a third cluster: a chain of clusters could form a cycle.
         match props["backend_bck"]["namespace"]["uuid"].as_str() {
             Some(next) if !next.is_empty() && weir_types::OriginKind::with_alias(next).is_none() => {
                 Err(about.forbidden(format!(
@@ -73,7 +74,8 @@ impl Reads for Cluster {
         }
     }
 
-    /// Common prefixes are made here, because AIS's own have another order and another meaning of the prefix.
+    /// This function computes the common prefixes itself. AIS orders its own differently, and gives the prefix another
+    /// meaning.
     async fn page(
         &self,
         web: &Web,
@@ -83,7 +85,7 @@ impl Reads for Cluster {
     ) -> Result<ListPage, OriginError> {
         let about = About::bucket(&self.site, bucket);
         let after = token.unwrap_or(&query.start_after);
-        // The names with a common prefix that was listed are skipped.
+        // Skip all names below a common prefix that was already listed.
         let start = query
             .common_prefix(after)
             .map_or_else(|| after.to_owned(), |common| format!("{common}{}", char::MAX));

@@ -53,7 +53,7 @@ fn custom(about: About<'_>, headers: &ObjectHeaders) -> Result<Custom, OriginErr
 }
 
 impl Cluster {
-    /// The subject of a change. Fails if the change has conditions.
+    /// Describes the object of a change, for error messages. Fails if the change has conditions.
     fn changed<'a>(
         &'a self,
         object: Object<'a>,

@@ -1,4 +1,5 @@
-//! Credentials for origins: fixed keys, or those that the sources of AWS, Google or Azure give and that end after some time.
+//! Credentials for origins: fixed keys, or those that the sources of AWS, Google or Azure give and that end after some
+//! time.
 //!
 //! [`Renewal`] keeps one credential. `chain` goes through AWS's sources in their order, and each source has a file
 //! of its own. Only this module contacts metadata services, and their addresses never come from a client.

@@ -25,7 +25,7 @@ use crate::rest::Body;
 /// If one connection brings a range faster than this, further ones gain nothing: at 256 MiB/s the network or the disks
 /// are the limit.
 const FAST: Duration = Duration::from_millis(16);
-/// Ranges ahead that every object may have, if all objects together do not need more than there are.
+/// Lower limit of an object's share of read-ahead ranges. An object still gets fewer if the node has no free ones.
 const SHARE_MIN: usize = 2;
 
 /// The memory for ranges that arrive before their turn, for all objects of the node.
@@ -52,7 +52,7 @@ impl Room {
 /// The bytes of an object, in order.
 pub(super) struct Source {
     version: Arc<Version>,
-    /// Brings the next bytes.
+    /// The request that delivers the next bytes.
     now: Now,
     /// The ranges that follow, in order.
     ahead: VecDeque<Part>,
@@ -71,17 +71,17 @@ enum Now {
     Part(Part),
 }
 
-/// The times that the last [`ORIGIN_RANGE_BYTES`] took.
+/// Timing of the most recent [`ORIGIN_RANGE_BYTES`] bytes.
 #[derive(Default)]
 struct Speed {
     bytes: u64,
-    /// Waiting for the origin.
+    /// Time spent waiting for the origin.
     origin: Duration,
-    /// Waiting for the caller.
+    /// Time spent waiting for the caller.
     caller: Duration,
-    /// Whether one connection brought them.
+    /// Whether these bytes came from the sequential request, and not from a read-ahead range.
     by_one: bool,
-    /// The time in which one connection brings a range.
+    /// The time that a single connection takes for one range.
     one: Duration,
 }
 
@@ -216,7 +216,7 @@ impl Source {
         if let Now::One(one) = &self.now
             && self.ahead.is_empty()
         {
-            // This request goes on while the others begin.
+            // The current request reads one more range while the new requests start.
             self.next = one.at + ORIGIN_RANGE_BYTES;
         }
         while self.next < self.end && self.ahead.len() < shared.room.share() {

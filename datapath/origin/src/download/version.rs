@@ -64,8 +64,8 @@ pub(super) struct Reader {
     pub(super) at: u64,
     pub(super) end: u64,
     resumes: u32,
-    /// Whether an answer with the whole object is an error. Servers may ignore ranges, and the bytes before this one would
-    /// come again for each reader.
+    /// Whether an answer with the whole object is an error. A server that ignores ranges would send each reader all
+    /// bytes before its position again.
     pub(super) only_range: bool,
 }
 

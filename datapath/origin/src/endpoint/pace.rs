@@ -1,8 +1,8 @@
 //! How fast this node sends requests to the buckets of one endpoint.
 //!
 //! A bucket has no limit until its origin asks for fewer requests (429, 503 `SlowDown`). Then its rate is halved. It
-//! soon comes back to almost the rate at which the origin refused, and rises slowly from there. `Retry-After` closes the
-//! bucket for that time. Other buckets, and objects that the node has, are not affected.
+//! soon comes back to almost the rate at which the origin refused, and rises slowly from there. `Retry-After` closes
+//! the bucket for that time. Other buckets, and objects that the node has, are not affected.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -19,13 +19,14 @@ const RATE_MAX: f64 = 100_000.0;
 const SAFE: f64 = 0.95;
 /// Share of the refused rate from which the refusal counts as outdated, so the rate rises faster again.
 const OUTDATED: f64 = 1.05;
-/// Quick rise, in shares of the refused rate per second. The halved rate is back within a second.
+/// Quick increase per second, as a fraction of the refused rate. A halved rate recovers within a second.
 const QUICK: f64 = 0.5;
-/// Slow rise, likewise. The origin refuses about one request in 20 seconds.
+/// Slow increase per second, as a fraction of the refused rate. With it, the origin refuses about one request in 20
+/// seconds.
 const SLOW: f64 = 0.0025;
-/// Rise after an outdated refusal, in shares of the current rate per second.
+/// Increase per second after a refusal has become outdated, as a fraction of the current rate.
 const ONWARDS: f64 = 0.5;
-/// Refusals within this time after a rate was halved are answers to requests that left before.
+/// Refusals within this time after the rate was halved are answers to requests that were sent before the change.
 const ROUND: Duration = Duration::from_secs(1);
 /// Length of the periods in which requests are counted.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -80,7 +81,7 @@ struct Pace {
     changed: Instant,
     /// Earliest time of the next request under the rate.
     next: Instant,
-    /// No request leaves before this time.
+    /// No request is sent before this time.
     closed_until: Instant,
     /// When the rate was last halved.
     halved: Instant,
@@ -107,7 +108,7 @@ impl Pace {
         }
     }
 
-    /// Reserves the next turn, and returns the time until then; as an error if it is longer than `wait_max`.
+    /// Reserves the next turn, and returns the time until then. Returns that time as an error if it exceeds `wait_max`.
     fn reserve(&mut self, now: Instant, wait_max: Duration) -> Result<Duration, Duration> {
         self.rise(now);
         let open = now.max(self.closed_until);
@@ -149,7 +150,7 @@ impl Pace {
         self.reserve(now, Duration::MAX).unwrap_or_default()
     }
 
-    /// Halves the rate, unless the refusal is an answer to a request that left before.
+    /// Halves the rate, unless the refused request was sent before the rate was last halved.
     fn slow_down(&mut self, now: Instant) {
         let taken = f64::from(self.taken[0].max(self.taken[1]));
         // An origin that takes no request at all is down, and a low rate would hold it back when it returns.
@@ -168,8 +169,8 @@ impl Pace {
         self.settled = self.changed + ROUND;
     }
 
-    /// Raises the rate for the time since the last request, a second at most: a rate that nobody uses proves
-    /// nothing.
+    /// Raises the rate for the time since the last request. At most one second counts, because idle time does not show
+    /// that the origin accepts more.
     fn rise(&mut self, now: Instant) {
         let Some(rate) = self.rate else { return };
         let seconds = now.saturating_duration_since(self.changed).min(PERIOD).as_secs_f64();

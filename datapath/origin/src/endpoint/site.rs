@@ -20,7 +20,7 @@ const SLOW_DOWN: [&str; 6] = [
     "ServerBusy",
 ];
 
-/// Where an origin may send this node.
+/// The redirects of an origin that this node follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Redirects {
     /// Nowhere: the service has no redirects.
@@ -89,7 +89,7 @@ impl Site {
         })
     }
 
-    /// The same origin, whose redirects are followed.
+    /// Sets which redirects of this origin are followed.
     pub(crate) fn following(self, redirects: Redirects) -> Self {
         Self { redirects, ..self }
     }
@@ -153,8 +153,8 @@ impl Site {
     }
 
     /// Notes that the origin asks for fewer requests to a bucket, if that is the meaning of `error`. `after` is its
-    /// `Retry-After`. Returns the time until the same request may be repeated. Other failures say nothing about the number
-    /// of requests, and `after` stays as it is.
+    /// `Retry-After`. Returns the time until the same request may be repeated. Other failures say nothing about the
+    /// number of requests, and `after` stays as it is.
     pub(crate) fn slow_down(
         &self,
         bucket: &BucketName,

@@ -14,7 +14,7 @@ use weir_types::{Checksum, ChecksumKind};
 use crate::rest::{self, Said, text, words};
 use crate::{ContentHeaders, ObjectHeaders, OriginObject, Written};
 
-/// What Google says about the caching of objects that say nothing themselves.
+/// The `Cache-Control` values that Google sends for objects without one of their own.
 const CACHING: [&str; 3] =
     ["no-cache, no-store, max-age=0, must-revalidate", "private, max-age=0", "public, max-age=3600"];
 
@@ -83,7 +83,7 @@ impl Resource {
             last_modified: instant(&self.updated),
             content,
             user: self.metadata.into_iter().map(|(k, v)| (k.to_ascii_lowercase(), v)).collect(),
-            // Writers know the MD5 of their object.
+            // Prefer MD5, because a writer knows the MD5 of its object and can compare it.
             checksum: hashes.md5().or_else(|| hashes.crc32c()),
             stated_checksum: hashes.crc32c.map(|value| (ChecksumKind::Crc32c, value)),
             storage_class: self.storage_class.filter(|class| class != "STANDARD"),
@@ -137,7 +137,7 @@ pub(super) fn facts<B>(response: &Response<B>, size: u64) -> OriginObject {
     let content = ContentHeaders {
         content_type: text(head, "content-type"),
         cache_control: text(head, "cache-control").filter(|value| !CACHING.contains(&value.as_str())),
-        // The JSON API says this of every download.
+        // The JSON API sends `attachment` with every download.
         disposition: text(head, "content-disposition").filter(|value| value != "attachment"),
         encoding: text(head, "content-encoding"),
         language: text(head, "content-language"),
@@ -151,7 +151,7 @@ pub(super) fn facts<B>(response: &Response<B>, size: u64) -> OriginObject {
         last_modified: text(head, "last-modified").and_then(|t| httpdate::parse_http_date(&t).ok()),
         content,
         user: user(head),
-        // This one costs less to compute.
+        // Prefer CRC32C, which is cheaper to compute.
         checksum: hashes.crc32c().or_else(|| hashes.md5()),
         stated_checksum: hashes.crc32c.map(|value| (ChecksumKind::Crc32c, value)),
         storage_class: text(head, "x-goog-storage-class").filter(|class| class != "STANDARD"),

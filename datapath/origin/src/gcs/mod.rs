@@ -1,8 +1,8 @@
 //! Google Cloud Storage. Objects are read and written through the JSON API, in one request each. Large objects are
 //! uploaded in parts, which only the XML API has.
 //!
-//! An object's generation is its identity: a number that changes with its bytes. It is also the ETag that clients get, so
-//! their conditions can be passed on. Google's own ETags are accepted for reads only.
+//! An object's generation is its identity: a number that changes with its bytes. It is also the ETag that clients get,
+//! so their conditions can be passed on. Google's own ETags are accepted for reads only.
 
 mod answer;
 mod list;

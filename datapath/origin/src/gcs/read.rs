@@ -31,7 +31,7 @@ impl Reads for Gcs {
         match web.document(self.asked(about), build).await {
             Ok(answer) => list::found(&self.site, answer.body())
                 .ok_or_else(|| about.protocol("a bucket's resource", "another document")),
-            // Rights to read objects do not include this one. An empty listing needs only them.
+            // The right to read objects does not allow reading the bucket's resource, but it allows a listing.
             Err(refused @ OriginError::Denied { .. }) => {
                 let (path, query) = (format!("{path}/o"), [("maxResults", "1"), ("fields", "nextPageToken")]);
                 let build = || self.request(Method::GET, &path, &query, &[], Outgoing::default());
@@ -70,11 +70,11 @@ impl Reads for Gcs {
         let mut query = vec![("alt", "media")];
         match if_match {
             Some(etag) if is_generation(etag) => query.push(("ifGenerationMatch", etag)),
-            // No object here has had such an ETag.
+            // The ETags of this origin are generations, so no object can match any other ETag.
             Some(_) => return Err(about.changed()),
             None => {}
         }
-        // An object never has an ETag that is no generation, so there is nothing to exclude.
+        // An ETag that is not a generation cannot match, so it needs no condition.
         let except = accepts.except().filter(|etag| is_generation(etag));
         query.extend(except.map(|etag| ("ifGenerationNotMatch", etag)));
         let headers: Vec<_> = range.map(|range| ("range", rest::range_header(range))).into_iter().collect();

@@ -22,7 +22,7 @@ use super::retry::{Retries, Temporary};
 use crate::OriginError;
 use crate::endpoint::{Redirects, Site};
 
-/// The part of the time for busy origins that a change without an answer may take. Clients wait a minute for an
+/// The fraction of `throttled_max` that a change may spend in pauses between retries. Clients wait a minute for an
 /// answer, so the node must give up before that.
 const PATIENCE: f64 = 5.0 / 6.0;
 /// Time after which a body is sent although the origin has not answered `Expect: 100-continue`.
@@ -157,7 +157,7 @@ impl Web {
             let answer = self.exchange(asked, build(body).map(with_length), taken.over).await;
             return Ok((answer, taken.whole.load(Ordering::Acquire)));
         }
-        // A gateway answers with a redirect. The caller's stream is kept for the server that asks for it.
+        // A gateway answers with a redirect. So the caller's stream is held back until a server asks for the body.
         let (deliver, promised) = Outgoing::promised(length);
         let wanted = Arc::new(Notify::new());
         let request = build(promised).map(with_length).map(|mut request| {
@@ -228,7 +228,7 @@ impl Web {
         })?;
         self.shared.counters.requests.fetch_add(1, Ordering::Relaxed);
         let answer = pin!(self.pools.send(&self.shared.config, site.reach(request.uri()), request));
-        // It outlives the answer: its end may close the connection.
+        // Keep `sent` alive after the answer has arrived, because dropping it may close the connection.
         let sent = pin!(sent);
         let answer = match select(answer, sent).await {
             Either::Left((answer, _)) => Ok(answer),

@@ -1,4 +1,5 @@
-//! Pools of connections. A pool contacts only the addresses of its [`Reach`], which it checks after the name is resolved.
+//! Pools of connections. A pool contacts only the addresses of its [`Reach`], which it checks after the name is
+//! resolved.
 
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};

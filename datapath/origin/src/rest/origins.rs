@@ -15,8 +15,7 @@ use crate::{
     OriginStream, PutCall, RemoteBucket, Written,
 };
 
-/// Objects of one call that are deleted at a time. These services have no request for many, or one that few of them
-/// understand.
+/// Concurrent deletions of one call. These services have no bulk delete, or one that few of their servers support.
 const DELETES_TOGETHER_MAX: usize = 32;
 
 /// The origins of one service, with the connections of one thread.
@@ -99,8 +98,8 @@ impl<S: Writes> Client<S> {
     }
 }
 
-/// The result of a deletion: it is no error if there is nothing to delete. An earlier try, whose answer was lost, may have
-/// deleted it.
+/// The result of a deletion: it is no error if there is nothing to delete. An earlier try, whose answer was lost, may
+/// have deleted it.
 fn absent_is_done(deleted: Result<(), OriginError>) -> Result<(), OriginError> {
     match deleted {
         Err(OriginError::NotFound { .. }) => Ok(()),

@@ -12,7 +12,7 @@ const HOPS_MAX: usize = 10;
 /// Characters that careless servers leave in a `Location`.
 const CARELESS: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
-/// The redirects that led to an answer. It has them as an extension.
+/// The redirects that led to an answer. The answer carries this value as an extension.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hops {
     /// The heads of the redirects, in order.
@@ -22,7 +22,8 @@ pub(crate) struct Hops {
 }
 
 impl Hops {
-    /// Directs a request to where the last redirect points. The origin's credential does not go to strangers.
+    /// Points a request at the URL of the last redirect. Removes the origin's credential if that URL belongs to a
+    /// foreign server.
     pub(super) fn direct(&mut self, site: &Site, mut request: Request<Outgoing>) -> Request<Outgoing> {
         if site.redirects != Redirects::Refused {
             *request.uri_mut() = self.url.get_or_insert_with(|| request.uri().clone()).clone();

@@ -70,8 +70,8 @@ impl<'a> About<'a> {
         meaning(*self, 404, String::new(), String::new(), None)
     }
 
-    /// A path for the URL of a server with directories. Such servers resolve `.` and `..`, so a name with them could lead
-    /// out of its bucket. Some of them also take `\` for `/`, or ignore the rest of a part after `;`.
+    /// A path for the URL of a server with directories. Such servers resolve `.` and `..`, so a name with them could
+    /// lead out of its bucket. Some of them also take `\` for `/`, or ignore the rest of a part after `;`.
     pub(crate) fn path(&self, path: &str) -> Result<String, OriginError> {
         match path.split(['/', '\\', ';']).any(|part| matches!(part, "." | "..")) {
             true => Err(self.unsupported("this kind of origin has no names with a part . or ..")),

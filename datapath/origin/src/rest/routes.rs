@@ -17,7 +17,7 @@ pub(crate) struct Routes<O> {
     all: Vec<Arc<O>>,
     /// At most [`BUCKETS_MAX`].
     found: Mutex<HashMap<RemoteBucket, Arc<O>>>,
-    /// Buckets that their origin hides and of which an object was read all the same; at most [`BUCKETS_MAX`].
+    /// Buckets that their origin refuses to confirm, but from which an object was read; at most [`BUCKETS_MAX`].
     read: Mutex<HashSet<RemoteBucket>>,
 }
 
@@ -64,8 +64,8 @@ impl<O: Reads> Routes<O> {
         }
     }
 
-    /// Notes that an object of the bucket was read. [`Self::look`] finds the bucket from then on, also if its origin refuses
-    /// to say whether it is there.
+    /// Notes that an object of the bucket was read. [`Self::look`] finds the bucket from then on, also if its origin
+    /// refuses to say whether it is there.
     pub(crate) fn note_read(&self, bucket: &RemoteBucket) {
         let mut read = self.read.lock();
         if read.len() >= BUCKETS_MAX {
@@ -74,8 +74,8 @@ impl<O: Reads> Routes<O> {
         read.insert(bucket.clone());
     }
 
-    /// Forgets where a bucket was, if it is not there any more. Forgets a failed server too, if others of its system
-    /// have the same buckets.
+    /// Forgets a bucket's origin if the bucket is not there any more. For clusters and HDFS it also forgets a server
+    /// that failed, because other servers have the same buckets.
     pub(crate) fn note<T>(
         &self,
         bucket: &RemoteBucket,
@@ -110,8 +110,8 @@ impl<O: Reads> Routes<O> {
         }
     }
 
-    /// The first origin that has the bucket. The error comes with the first one that refused to answer, if all others
-    /// say that they do not have it.
+    /// The first origin that has the bucket. If some origins deny access and all others lack the bucket, the error
+    /// includes the first origin that denied access.
     async fn search(
         &self,
         web: &Web,

@@ -1,7 +1,7 @@
 //! A service that stores objects, as this module needs it: one configured origin, and how it is read and written.
 //!
-//! [`super::Client`] chooses the origin of a bucket, waits for the bucket's turn, and knows what a lost answer means. So a
-//! service only builds requests and reads answers.
+//! [`super::Client`] chooses the origin of a bucket, waits for the bucket's turn, and knows what a lost answer means.
+//! So a service only builds requests and reads answers.
 
 use std::fmt::Debug;
 use std::future::{Future, ready};

@@ -10,11 +10,12 @@ use weir_types::ObjectName;
 use super::About;
 use crate::{ListEntry, ListPage, ListQuery, OriginError};
 
-/// Entries of one directory, and of all that are kept for further pages. HDFS allows as many in a directory.
+/// Most entries of one directory, and of all directories that are cached for further pages. HDFS has the same limit for
+/// a directory.
 const ENTRIES_MAX: usize = 1 << 20;
 /// Directories that are read for one page. Each costs a request, and the client waits.
 const DIRECTORIES_MAX: usize = 256;
-/// Time for which further pages come from the same reading of a directory.
+/// How long a directory's cached entries serve further pages.
 const KEPT_MAX: Duration = Duration::from_secs(60);
 
 /// A file or a directory.

@@ -16,8 +16,8 @@ use crate::endpoint::Endpoint;
 use crate::rest::{About, Outgoing, Retries, Temporary};
 use crate::{ChangeConditions, OriginError, RemoteBucket, Written};
 
-/// The part of the time for busy origins that a change without an answer may take. S3 clients wait a minute for
-/// an answer, so the node must give up before that.
+/// The fraction of `throttled_max` that a change may spend in pauses between retries. S3 clients wait a minute for an
+/// answer, so the node must give up before that.
 const PATIENCE: f64 = 5.0 / 6.0;
 
 /// One request before it is signed.

@@ -20,11 +20,11 @@ pub(crate) struct Routes {
     found: Mutex<HashMap<RemoteBucket, Arc<Endpoint>>>,
     /// Endpoints made from the properties of buckets. At most [`BUCKETS_MAX`].
     own: Mutex<HashMap<Own, Arc<Endpoint>>>,
-    /// Buckets that the origin hides and of which an object was read all the same; at most [`BUCKETS_MAX`].
+    /// Buckets that the origin refuses to confirm, but from which an object was read; at most [`BUCKETS_MAX`].
     read: Mutex<HashSet<RemoteBucket>>,
 }
 
-/// The properties that make an endpoint of its own: buckets of two accounts never share one.
+/// The bucket properties that identify a separate endpoint. Buckets of two accounts never share an endpoint.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Own {
     url: String,
@@ -116,8 +116,9 @@ impl Client {
         })
     }
 
-    /// Finds a bucket by one of its objects, where the origin refuses to say whether the bucket is there: an access key that may read
-    /// objects need not be allowed to look for buckets. [`Client::head_bucket`] finds the bucket from then on.
+    /// Finds a bucket by one of its objects, where the origin refuses to say whether the bucket is there: an access key
+    /// that may read objects need not be allowed to look for buckets. [`Client::head_bucket`] finds the bucket from
+    /// then on.
     pub(crate) async fn find_by_object(
         &self,
         bucket: &RemoteBucket,

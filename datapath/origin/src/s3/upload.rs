@@ -16,7 +16,7 @@ use super::xml::Element;
 use crate::rest::{About, plain_etag};
 use crate::{ChangeConditions, ObjectHeaders, OriginError, RemoteBucket, Written};
 
-/// How often an upload is aborted. A part whose answer was lost may arrive after the first time.
+/// Most abort requests for one upload. A part whose answer was lost may reach the origin after the first abort.
 const ABORTS_MAX: usize = 3;
 /// The characters that a header value may have in the path of a copy's source.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');

@@ -71,8 +71,8 @@ impl Element {
         self.child(name).map_or("", |c| &c.text)
     }
 
-    /// The same without surrounding white space, which some servers add to format the document. For numbers,
-    /// codes and times, never for names.
+    /// Like [`Self::text_of`], but without surrounding white space, which some servers add to format the document. Use
+    /// it for numbers, codes and times, never for names.
     pub(super) fn word_of(&self, name: &str) -> &str {
         self.text_of(name).trim()
     }

@@ -68,7 +68,7 @@ fn an_object_is_read_in_one_request() {
     assert!(matches!(other, Err(OriginError::Changed { .. })), "{other:?}");
 }
 
-/// The question that a read of the latest version asks. `tests/latest.rs` has its other cases.
+/// The conditional GET that a read of the latest version sends. `tests/latest.rs` has the other cases.
 #[test]
 fn an_object_is_sent_again_only_if_it_has_changed() {
     let google = Google::start();
@@ -98,7 +98,7 @@ fn errors_say_what_is_the_matter() {
     check("data", "gs://data/none is not at the origin", false);
     check("gone", "bucket gs://gone is not at the origin", false);
     check("private", "401 Unauthorized: Anonymous caller", false);
-    // A refusal for the moment is tried again, and reported as such if it lasts.
+    // The client retries a temporary refusal, and reports it as temporary if it lasts.
     google.put("data", "busy", b"x");
     google.server.fail("GET", Fault::Answer(Reply::new(429, "").with("Retry-After", 1)));
     google.server.fail("GET", Fault::Answer(Reply::new(503, "")));

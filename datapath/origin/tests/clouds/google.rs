@@ -1,5 +1,5 @@
-//! Google Cloud Storage as far as these tests use it: the JSON API, uploads in parts through the XML API, and the services
-//! that give tokens. All objects are in memory.
+//! Google Cloud Storage as far as these tests use it: the JSON API, uploads in parts through the XML API, and the
+//! services that give tokens. All objects are in memory.
 
 #![allow(dead_code, reason = "each test uses some of it")]
 

@@ -122,7 +122,7 @@ impl Server {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// Injects a fault into the next request that begins so, such as `GET /b`.
+    /// Injects a fault into the next request whose method and path begin with `begins`, such as `GET /b`.
     pub(crate) fn fail(&self, begins: &str, fault: Fault) {
         self.log.lock().unwrap().faults.push((begins.to_owned(), fault));
     }

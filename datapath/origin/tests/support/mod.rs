@@ -24,7 +24,7 @@ pub(crate) fn origins(endpoints: &[&str]) -> (Origins, OriginsHandle) {
     origins_with(endpoints, |_| {})
 }
 
-/// The same, with changes to the configuration.
+/// Like [`origins`], but `change` adjusts the configuration.
 pub(crate) fn origins_with(
     endpoints: &[&str],
     change: impl FnOnce(&mut OriginsConfig),

@@ -17,9 +17,9 @@ pub(crate) enum Fault {
     Serve,
     /// The request is read and refused with this status and code.
     Refuse(u16, &'static str),
-    /// The same, as soon as the head has arrived. The rest of the request is read and dropped.
+    /// The request is refused as soon as its head has arrived. The rest of it is read and dropped.
     RefuseEarly(u16, &'static str),
-    /// The same, but the connection is closed at once.
+    /// Like `RefuseEarly`, but the connection is closed at once.
     RefuseAndReset(u16, &'static str),
     /// The request is carried out, and the connection closed without an answer.
     Lose,
@@ -139,7 +139,7 @@ impl FaultOrigin {
         self.state().objects.insert(key.to_owned(), stored(body.to_vec(), BTreeMap::new()));
     }
 
-    /// The same without computing the MD5 of a large object.
+    /// Like [`Self::put`], but with a given ETag. This saves computing the MD5 of a large object.
     pub(crate) fn put_as(&self, key: &str, body: &[u8], etag: &str) {
         let object = Stored { body: body.to_vec(), etag: etag.to_owned(), headers: BTreeMap::new() };
         self.state().objects.insert(key.to_owned(), object);

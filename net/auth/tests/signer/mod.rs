@@ -90,7 +90,7 @@ impl Plan {
         self
     }
 
-    /// The same without `x-amz-date`.
+    /// Leaves out the header `x-amz-date`.
     pub(crate) fn dated(mut self) -> Self {
         self.with_stamp = false;
         self

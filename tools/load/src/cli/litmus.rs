@@ -1,3 +1,5 @@
+//! Flags of `weir load litmus`, and the profile that they describe.
+
 use clap::Args;
 
 use super::{CommonArgs, LoadArgs, Time};
@@ -7,7 +9,7 @@ use crate::names::Order;
 use crate::plan::{Api, BucketArg, Mode};
 use crate::size::{Bytes, Sizes};
 
-/// Clusters that one profile compares.
+/// Most clusters that one profile compares.
 const GROUPS_MAX: usize = 4;
 
 /// Flags of `litmus`.

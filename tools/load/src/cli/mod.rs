@@ -207,7 +207,8 @@ impl LoadArgs {
         let mut endpoints: Vec<_> =
             self.endpoint.iter().map(|url| Endpoint::resolve(url)).collect::<Result<_, _>>()?;
         if self.api == Api::Ais {
-            // The address for S3 clients, as the environment may have it: the AIS API of a node stands beside that.
+            // The endpoint may be the address for S3 clients. A node serves the AIS API at that address without the
+            // `/s3`.
             endpoints.iter_mut().for_each(|endpoint| {
                 if let Some(base) = endpoint.base.strip_suffix("/s3") {
                     endpoint.base = base.to_owned();
@@ -226,7 +227,7 @@ impl LoadArgs {
             rate: self.rate,
             stream_rate: self.stream_rate.map(|bytes| bytes.0),
             warmup: self.warmup.0,
-            // A number of operations ends the run; the time then only bounds it.
+            // If a number of operations is given, that number ends the run, and the duration is only an upper limit.
             duration: match self.operations {
                 Some(_) => Duration::from_secs(weir_types::limits::LOAD_SECONDS_MAX),
                 None => self.duration.0,

@@ -16,7 +16,7 @@ use crate::uri::bucket_target;
 pub(crate) struct ListAsk {
     pub(crate) prefix: String,
     pub(crate) start_after: String,
-    /// Property names, comma separated; empty: the node's usual ones.
+    /// Names of properties, separated by commas. Empty asks for the node's default ones.
     pub(crate) props: String,
     /// AIS's listing flags, one bit each.
     pub(crate) flags: u64,
@@ -25,9 +25,9 @@ pub(crate) struct ListAsk {
 impl ListAsk {
     /// Only objects on the node's disks.
     pub(crate) const CACHED: u64 = 1;
-    /// Directories instead of what is below them.
+    /// List directories instead of the objects below them.
     pub(crate) const NO_RECURSION: u64 = 1 << 11;
-    /// The origin's objects compared with the cluster's.
+    /// Compare the origin's objects with the cluster's.
     pub(crate) const DIFF: u64 = 1 << 12;
     /// No directories.
     pub(crate) const NO_DIRS: u64 = 1 << 13;
@@ -43,10 +43,10 @@ pub(crate) struct Entry {
     /// A directory of a listing without recursion.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) dir: bool,
-    /// The origin has another version of the cached object. Only a comparison tells.
+    /// The origin has another version of the cached object. Only listings with [`ListAsk::DIFF`] set this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) changed: bool,
-    /// The origin does not have the cached object. Only a comparison tells.
+    /// The origin does not have the cached object. Only listings with [`ListAsk::DIFF`] set this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) gone: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -118,7 +118,8 @@ impl Client {
         self.send(Method::POST, &bucket_target(bucket), &[], Payload::Json(&body)).map(drop)
     }
 
-    /// Deletes a bucket and all it holds; of a remote bucket only what this node knows and keeps of it.
+    /// Deletes a bucket with all its objects. For a remote bucket, it removes only the cluster's entry and cached
+    /// copies.
     pub(crate) fn destroy_bucket(&self, bucket: &Bucket) -> Result<(), ToolError> {
         let action = if bucket.is_remote() { "evict-remote-bck" } else { "destroy-bck" };
         let body = json!({ "action": action, "name": "", "value": null });
@@ -137,7 +138,7 @@ impl Client {
         })
     }
 
-    /// The objects of a bucket in order, page by page as they are taken.
+    /// Iterates over the objects of a bucket in order, and fetches each page when it is needed.
     pub(crate) fn objects(&self, bucket: &Bucket, ask: ListAsk) -> Objects {
         let first = Cursor { uuid: String::new(), token: String::new() };
         Objects {
@@ -161,7 +162,7 @@ fn bucket(value: &Value) -> Option<Bucket> {
     })
 }
 
-/// A listing on its way.
+/// A listing in progress.
 pub(crate) struct Objects {
     client: Client,
     bucket: Bucket,

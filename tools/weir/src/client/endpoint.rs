@@ -4,8 +4,8 @@ use ureq::http::Uri;
 
 use crate::error::ToolError;
 
-/// `http://HOST:PORT` or `https://HOST:PORT` from it with or without scheme and slash, or from the address for S3
-/// clients: the AIS API of a node stands beside its S3 API, without the `/s3`. Without a scheme it is plain HTTP.
+/// Normalises an address to `http://HOST:PORT` or `https://HOST:PORT`. The default scheme is plain HTTP. A trailing
+/// slash or `/s3` is removed, so the address for S3 clients works too.
 pub(super) fn read(text: &str) -> Result<String, ToolError> {
     let wrong = |why: &str| ToolError::Usage(format!("endpoint {text:?}: {why}"));
     let form = "expected http://HOST:PORT or https://HOST:PORT, as in http://127.0.0.1:8080";
@@ -19,7 +19,7 @@ pub(super) fn read(text: &str) -> Result<String, ToolError> {
     let url = format!("{scheme}://{}", rest.strip_suffix("/s3").unwrap_or(rest));
     let uri: Uri = url.parse().map_err(|_| wrong(form))?;
     let authority = uri.authority().ok_or_else(|| wrong(form))?;
-    // A port that is no number is left out by the parser.
+    // The URI parser silently ignores a port that is not a number.
     let port = authority.as_str().rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
     match port {
         _ if authority.host().is_empty() || uri.query().is_some() => Err(wrong(form)),

@@ -24,7 +24,7 @@ pub(crate) struct Part {
     to: PartBucket,
     bck: PartBucket,
     pub(crate) err: String,
-    /// Work that it could not do yet, with the reason.
+    /// Work that the target could not do yet, with the reason.
     #[serde(default, rename(deserialize = "ctlmsg"))]
     pub(crate) left: String,
     pub(crate) aborted: bool,
@@ -37,7 +37,7 @@ struct PartBucket {
     provider: String,
 }
 
-/// Objects and bytes, as texts.
+/// Counts of objects and bytes. AIS sends them as strings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Stats {
     #[serde(rename(deserialize = "loc-objs"))]
@@ -81,33 +81,33 @@ impl std::iter::Sum for Tally {
 }
 
 impl Part {
-    /// Whether it is over.
+    /// Whether the part has ended.
     pub(crate) fn is_over(&self) -> bool {
         !self.ended.starts_with("0001-")
     }
 
-    /// When it ended, if it has.
+    /// When the part ended, if it has.
     pub(crate) fn ended(&self) -> Option<&str> {
         self.is_over().then_some(&self.ended)
     }
 
-    /// Objects that stayed where they were, and objects that it sent to another target. Objects that it received count where
-    /// they were sent.
+    /// Objects that the target processed locally or sent to another target. Received objects are counted by their
+    /// sender.
     pub(crate) fn done(&self) -> Tally {
         Tally::read(&self.stats.objects, &self.stats.bytes) + self.sent()
     }
 
-    /// Objects that it sent to other targets.
+    /// Objects that the target sent to other targets.
     pub(crate) fn sent(&self) -> Tally {
         Tally::read(&self.stats.sent_objects, &self.stats.sent_bytes)
     }
 
-    /// Objects that other targets sent it.
+    /// Objects that the target received from other targets.
     pub(crate) fn received(&self) -> Tally {
         Tally::read(&self.stats.received_objects, &self.stats.received_bytes)
     }
 
-    /// The buckets that it is about; empty if it is about none.
+    /// The job's buckets as text; empty if it has none.
     pub(crate) fn buckets(&self) -> String {
         let text = |bucket: &PartBucket| {
             let scheme = if bucket.provider == "aws" { "s3" } else { &bucket.provider };
@@ -121,7 +121,7 @@ impl Part {
     }
 }
 
-/// How a job stands in the cluster.
+/// The state of a job in the whole cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Status {
     pub(crate) kind: String,
@@ -133,14 +133,14 @@ pub(crate) struct Status {
     pub(crate) aborted: bool,
 }
 
-/// Which jobs.
+/// Selects jobs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Which<'w> {
-    /// The one of this ID.
+    /// The job with this ID.
     Id(&'w str),
-    /// Those of a kind, by either of its names.
+    /// The jobs of a kind, given as the kind's name or its display name.
     Kind(&'w str),
-    /// All.
+    /// All jobs.
     All,
 }
 
@@ -176,7 +176,7 @@ impl Client {
         self.about_jobs("qryxstats", which)
     }
 
-    /// How one job stands.
+    /// The state of one job.
     pub(crate) fn job_status(&self, id: &str) -> Result<Status, ToolError> {
         self.about_jobs("status", Which::Id(id))
     }

@@ -1,4 +1,5 @@
-//! The AIS HTTP API as a blocking client: requests, redirects, another try when a node is busy, errors in words.
+//! A blocking client for the AIS HTTP API. It follows redirects, retries when a node is busy, and turns refusals into
+//! readable errors.
 
 mod buckets;
 mod endpoint;
@@ -32,16 +33,17 @@ const REDIRECTS_MAX: usize = 3;
 const TRIES_MAX: u32 = 4;
 /// Longest wait that a busy node may ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
-/// Bodies above this wait for the node's consent, so that a redirect or a refusal costs nothing.
+/// Bodies above this size in bytes wait for `100 Continue`, so that a redirect or a refusal wastes no upload.
 const EXPECT_BYTES_MIN: u64 = 1 << 20;
-/// How long a connection may take.
+/// Time limit to connect.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// How long the head of an answer may take: a node reads an object from its origin, or waits for a disk, before it answers.
+/// How long the head of an answer may take: a node reads an object from its origin, or waits for a disk, before it
+/// answers.
 const ANSWER_MAX: Duration = Duration::from_secs(300);
-/// An answer without object data, in bytes.
+/// Largest answer without object data, in bytes.
 const ANSWER_BYTES_MAX: u64 = 64 << 20;
 
-/// A node to ask.
+/// A client of one node.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     agent: Agent,
@@ -53,8 +55,8 @@ pub(crate) struct Client {
 pub(crate) enum Payload<'a> {
     None,
     Json(&'a Value),
-    /// Opened anew for each try; its size in bytes where it is known. An error of the reader ends the request as
-    /// [`ToolError::Source`].
+    /// A function that opens the body anew for each try, and the body's size in bytes if it is known. An error of the
+    /// reader ends the request as [`ToolError::Source`].
     Open(&'a mut dyn FnMut() -> io::Result<Box<dyn Read>>, Option<u64>),
 }
 
@@ -62,15 +64,15 @@ pub(crate) enum Payload<'a> {
 pub(crate) type Headers<'a> = &'a [(&'a str, String)];
 
 impl Client {
-    /// A client of the node at `endpoint`; nothing is asked yet.
+    /// A client of the node at `endpoint`. This sends no request yet.
     pub(crate) fn new(endpoint: &str, token: Option<String>) -> Result<Self, ToolError> {
         let endpoint = endpoint::read(endpoint)?;
-        // Reading the authorities of the host takes milliseconds, so it is done for HTTPS alone.
+        // Loading the host's CA certificates takes milliseconds, so it is done only for HTTPS.
         let tls = if endpoint.starts_with("https:") { tls::config()? } else { TlsConfig::default() };
         Ok(Self { agent: agent(ANSWER_MAX, tls), endpoint, token })
     }
 
-    /// Sends a request to the node or wherever it redirects; success or an error in words.
+    /// Sends a request to the node, and follows redirects. Any final status other than success becomes an error.
     pub(crate) fn send(
         &self,
         method: Method,
@@ -122,7 +124,7 @@ impl Client {
         answer.map_err(|e| ToolError::Protocol { what, expected: "text", got: e.to_string() })
     }
 
-    /// Whether the node says that it is ready; asked once.
+    /// Asks the node once, without retries, whether it is ready.
     pub(crate) fn ready(&self) -> Result<(), ToolError> {
         let url = format!("{}/v1/health?prr=true", self.endpoint);
         let response = self.send_once(&Method::GET, &url, &[], &mut Payload::None)?;
@@ -173,7 +175,7 @@ impl Client {
     }
 }
 
-/// Remembers why reading failed: the HTTP client tells of a broken connection only.
+/// Wraps a body and keeps its read error, because the HTTP client would report only a broken connection.
 struct Readable {
     inner: Box<dyn Read>,
     failed: Option<io::Error>,
@@ -193,7 +195,7 @@ impl Read for Readable {
 fn location(response: &Response<Body>, from: &str) -> Result<String, ToolError> {
     let to = response.headers().get("location").and_then(|v| v.to_str().ok()).unwrap_or_default();
     let scheme = |url: &str| url.split_once("://").map(|(scheme, _)| scheme.to_owned());
-    // The credential must not go on in the clear.
+    // The scheme must not change, or a redirect from HTTPS would send the credential unencrypted.
     if scheme(to).is_some() && scheme(to) == scheme(from) {
         return Ok(to.to_owned());
     }

@@ -1,4 +1,4 @@
-//! Objects: their bytes in and out with the checksum compared at this end, and what is known of them.
+//! Reads and writes objects, verifies their checksums in the client, and reads their properties.
 
 use std::io::{self, Read, Write};
 
@@ -17,7 +17,7 @@ use crate::uri::ObjectUri;
 /// Bytes moved between socket and file at a time.
 const COPY_BYTES: usize = 256 << 10;
 
-/// An object's properties, by a node's answer.
+/// An object's properties, from the headers of a node's answer.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Facts {
     pub(crate) size: u64,
@@ -40,7 +40,7 @@ pub(crate) struct Facts {
     /// Copies on the disks of the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) copies: Option<u32>,
-    /// The mountpaths that hold them; empty where there is one copy.
+    /// The mountpaths with the copies; empty if there is only one copy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) mountpaths: Vec<String>,
     #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
@@ -68,7 +68,7 @@ impl Facts {
         }
     }
 
-    /// The checksum as a value; none when it is of no kind known here.
+    /// The parsed checksum. `None` if the object has none, or if its kind is unknown.
     fn checksum(&self) -> Option<Checksum> {
         let kind = ChecksumKind::parse(self.checksum_type.as_deref()?)?;
         Checksum::from_hex(kind, self.checksum.as_deref()?).filter(|c| c.kind != ChecksumKind::None)
@@ -82,7 +82,8 @@ impl Client {
         Ok(Facts::read(response.headers()))
     }
 
-    /// Reads an object or a range of it (the value of a Range header); the head has come when this returns.
+    /// Starts to read an object, or a range of it (the value of a Range header). Returns when the answer's head has
+    /// arrived.
     pub(crate) fn open(&self, uri: &ObjectUri, range: Option<&str>) -> Result<Download, ToolError> {
         let headers: Vec<_> = range.map(|r| ("range", r.to_owned())).into_iter().collect();
         let response = self.send(Method::GET, &uri.target(), &headers, Payload::None)?;
@@ -93,7 +94,8 @@ impl Client {
         Ok(Download { what: uri.to_string(), facts: Facts::read(response.headers()), response })
     }
 
-    /// Stores what `open` reads, `size` bytes where that is known, and compares the checksum that the node computed.
+    /// Stores the bytes of the reader that `open` returns, and verifies the checksum that the node computed. `size` is
+    /// their number, if it is known.
     pub(crate) fn put(
         &self,
         uri: &ObjectUri,
@@ -117,7 +119,7 @@ impl Client {
         }
     }
 
-    /// Deletes an object, of a remote bucket at the origin too.
+    /// Deletes an object. For a remote bucket, this also deletes it at the origin.
     pub(crate) fn delete(&self, uri: &ObjectUri) -> Result<(), ToolError> {
         self.send(Method::DELETE, &uri.target(), &[], Payload::None).map(drop)
     }
@@ -130,7 +132,7 @@ impl Client {
     }
 }
 
-/// An object's bytes on their way here.
+/// A download whose body has not been read yet.
 pub(crate) struct Download {
     what: String,
     pub(crate) facts: Facts,
@@ -138,7 +140,8 @@ pub(crate) struct Download {
 }
 
 impl Download {
-    /// Writes all bytes to `out`; `whole` compares the object's checksum at the end. Bytes written.
+    /// Writes all bytes to `out`, and returns their number. If `whole` is set, it verifies the object's checksum at the
+    /// end.
     pub(crate) fn copy(self, out: impl Write, whole: bool, progress: &Progress) -> Result<u64, ToolError> {
         let expected = self.facts.checksum().filter(|_| whole);
         let hasher = Hasher::new(expected.as_ref().map_or(ChecksumKind::None, |c| c.kind));
@@ -169,7 +172,7 @@ fn mismatch(what: String, expected: &Checksum, got: &Checksum) -> ToolError {
     ToolError::Checksum { what, kind: expected.kind.as_str(), got: got.hex(), expected: expected.hex() }
 }
 
-/// Leaves count and sum behind when the request has taken its last byte.
+/// The body of a PUT. When the request drops it, it stores the number of bytes read and their checksum in `sums`.
 struct Source {
     counted: Counted<Box<dyn Read>>,
     sums: std::sync::Arc<std::sync::Mutex<Option<(u64, Checksum)>>>,

@@ -1,4 +1,4 @@
-//! A node's refusal in words.
+//! Turns a node's error response into a readable message.
 
 use serde_json::Value;
 use ureq::Body;
@@ -6,10 +6,10 @@ use ureq::http::{Method, Response};
 
 use crate::error::ToolError;
 
-/// Characters of an answer that is no error of the AIS API.
+/// Most characters to quote from an answer that is not an error of the AIS API.
 const TEXT_MAX: usize = 500;
 
-/// Reads a refusal: JSON with a message, for HEAD in a header.
+/// Reads a refusal. Its message is in a JSON body, or in a header if the request was HEAD.
 pub(super) fn read(method: &Method, url: &str, mut response: Response<Body>) -> ToolError {
     let status = response.status();
     let header = response.headers().get("hdr-error").and_then(|v| v.to_str().ok()).map(str::to_owned);
@@ -27,8 +27,8 @@ pub(super) fn read(method: &Method, url: &str, mut response: Response<Body>) -> 
     ToolError::Refused { status: status.as_u16(), message: crate::output::printable(&message) }
 }
 
-/// Messages about missing objects in one form, without the ID of the node that looked. Other messages keep the ID: it says
-/// where something is wrong.
+/// Gives all messages about missing things one form, without the ID of the node that looked for them. Other messages
+/// keep the ID, because it says where the problem is.
 fn plain(message: &str) -> String {
     let Some(text) = message.strip_suffix(" doesn't exist").or(message.strip_suffix(" does not exist"))
     else {

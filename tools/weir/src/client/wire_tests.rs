@@ -1,4 +1,4 @@
-//! The bytes of each call, and the reading of answers: a listener stands where a node would.
+//! Tests the bytes that each call sends, and how the client reads answers. A plain listener plays the node.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -35,7 +35,7 @@ fn node(answers: Vec<String>) -> (Client, Receiver<String>) {
     (Client::new(&url, Some("secret-token".into())).unwrap(), questions)
 }
 
-/// One request with a body by Content-Length or in chunks; consents where consent is asked.
+/// Reads one request, whose body has a Content-Length or is chunked. Sends `100 Continue` if the request expects it.
 fn question(socket: &mut TcpStream) -> Option<String> {
     let mut text = Vec::new();
     let mut buf = [0; 4096];

@@ -1,4 +1,4 @@
-//! Many objects into one archive. The bytes do not pass through this program.
+//! `weir archive`: puts many objects into one archive. The bytes do not pass through this program.
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -46,7 +46,7 @@ pub(crate) fn run(context: &Context, mut args: ArchiveArgs) -> Result<(), ToolEr
     args.waiting.follow(context, job.as_deref(), "archived")
 }
 
-/// The bucket, and the objects as AIS's messages have them.
+/// The bucket, and the selection of its objects in the form of AIS's messages.
 fn selection(uris: &[Uri], recursive: bool) -> Result<(String, Value), ToolError> {
     let wrong = |what: &str| ToolError::Usage(what.into());
     let first = uris.first().ok_or_else(|| wrong("expected objects before the archive"))?;

@@ -1,3 +1,5 @@
+//! `weir cluster`: adds, removes and stops nodes, controls their maintenance, and chooses the leader.
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -187,7 +189,7 @@ fn add(context: &Context, args: AddArgs) -> Result<(), ToolError> {
     })
 }
 
-/// Where the gateways of a map are reached by other nodes.
+/// The addresses at which other nodes reach the gateways of a map.
 fn seeds(map: &Value) -> Result<Vec<String>, ToolError> {
     let of = |node: &Value, net: &str| {
         let url = node.pointer(&format!("/{net}/direct_url")).and_then(Value::as_str)?;
@@ -220,7 +222,7 @@ fn shutdown(context: &Context, force: bool) -> Result<(), ToolError> {
     })
 }
 
-/// Has the cluster do something with a node. The answer is the ID of the rebalance that moves objects, if one does.
+/// Sends an action on a node to the cluster. Returns the ID of the rebalance, if the action starts one.
 fn act(context: &Context, action: &str, node: &str, value: Value, outcome: &str) -> Result<(), ToolError> {
     let map = context.client.json(Method::GET, "/v1/daemon?what=smap", Payload::None)?;
     let body = json!({ "action": action, "value": value });
@@ -235,13 +237,13 @@ fn act(context: &Context, action: &str, node: &str, value: Value, outcome: &str)
     Ok(())
 }
 
-/// Since when a node has not been heard of; none while it is there.
+/// The time at which the cluster lost contact with a node; `None` while it has contact.
 fn silent_since<'m>(map: &'m Value, node: &str) -> Option<&'m str> {
     let nodes = ["pmap", "tmap"].into_iter().filter_map(|part| map.get(part)?.get(node));
     nodes.filter_map(|node| node.get("silent_since")?.as_str()).next()
 }
 
-/// The outcome of a command, and the job that it began, if any.
+/// Prints the outcome of a command, and the job that it began, if any.
 fn tell(context: &Context, node: &str, outcome: &str, job: &str) -> Result<(), ToolError> {
     let value = json!({ "node": node, "outcome": outcome, "job": (!job.is_empty()).then_some(job) });
     context.output.result(&value, |out| {

@@ -1,3 +1,5 @@
+//! `weir completion`: prints the completion script of a shell.
+
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
@@ -11,8 +13,8 @@ pub(crate) struct CompletionArgs {
     shell: Shell,
 }
 
-/// Bash splits words at `:` and `=`, so addresses and settings are joined again. It replaces only the part after the last of
-/// these signs, so the candidates lose the part before.
+/// Bash splits words at `:` and `=`, so addresses and settings are joined again. It replaces only the part after the
+/// last of these signs, so the candidates lose the part before.
 const BASH: &str = r#"_weir() {
     local word words=() last current kept
     for word in "${COMP_WORDS[@]:0:COMP_CWORD+1}"; do
@@ -61,7 +63,7 @@ pub(crate) fn run(args: CompletionArgs) -> Result<(), ToolError> {
         Shell::Bash => named(BASH),
         Shell::Zsh => named(ZSH),
         Shell::Fish => named(FISH),
-        // These complete commands and flags alone.
+        // The scripts for other shells complete only commands and flags.
         other => {
             let mut script = Vec::new();
             clap_complete::generate(other, &mut Cli::command(), "weir", &mut script);
@@ -71,7 +73,8 @@ pub(crate) fn run(args: CompletionArgs) -> Result<(), ToolError> {
     std::io::Write::write_all(&mut std::io::stdout(), &script).map_err(ToolError::Output)
 }
 
-/// The script with the program as it was called: where `weir` is not on the PATH, only its path works.
+/// Inserts the program into a script. If the program was called by a path, the script uses its path too, because `weir`
+/// may not be on the PATH.
 fn named(script: &str) -> Vec<u8> {
     let called = std::env::args().next().unwrap_or_default();
     let path = match called.contains('/') {

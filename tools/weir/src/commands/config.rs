@@ -13,7 +13,7 @@ use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, table};
 
-/// Members of the document that nobody sets.
+/// Read-only members of the configuration document.
 const FACTS: [&str; 4] = ["uuid", "lastupdate_time", "config_version", "ext"];
 
 #[derive(Subcommand, Debug)]

@@ -2,7 +2,7 @@
 //!
 //! | source | is sent | another try |
 //! |---|---|---|
-//! | up to [`SMALL`] bytes, of whatever | from memory | from memory |
+//! | any source of up to [`SMALL`] bytes | from memory | from memory |
 //! | a larger file | from the file, in the length that it had when it was opened | from its beginning |
 //! | a larger pipe or device | as it comes, in chunks | only while nothing of it is sent |
 
@@ -11,8 +11,8 @@ use std::io::{self, Chain, Cursor, Read, Seek};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Content that is read into memory before it is sent, in bytes. Files of `/proc` tell a wrong length, and small files change
-/// while they are read: the bytes that were read are stored, whole.
+/// Content up to this size in bytes is read into memory before it is sent. Files in `/proc` report a wrong length, and
+/// small files may change while they are read. The object gets exactly the bytes that were read.
 const SMALL: usize = 1 << 20;
 
 /// Content to store.
@@ -29,7 +29,7 @@ pub(super) struct Stream {
 }
 
 impl Content {
-    /// Of a file, a pipe or a device. Opening a FIFO waits for a writer.
+    /// Opens a file, a pipe or a device. Opening a FIFO waits for a writer.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
         let meta = file.metadata()?;
@@ -39,7 +39,7 @@ impl Content {
         Self::stream(Box::new(file))
     }
 
-    /// Of anything that can be read.
+    /// Takes the content from any reader.
     pub(super) fn stream(mut source: Box<dyn Read + Send>) -> io::Result<Self> {
         let mut head = Vec::new();
         let read = source.by_ref().take(SMALL as u64 + 1).read_to_end(&mut head)?;
@@ -50,7 +50,7 @@ impl Content {
         Ok(Self::Stream(Arc::new(Mutex::new(Stream { source, is_begun: false }))))
     }
 
-    /// Bytes, where that is known.
+    /// The size in bytes, if it is known.
     pub(super) fn size(&self) -> Option<u64> {
         match self {
             Self::Memory(bytes) => Some(bytes.len() as u64),
@@ -75,8 +75,8 @@ impl Content {
     }
 }
 
-/// A file in the length that was announced. Bytes that are appended meanwhile are left out, and a file that becomes shorter is an
-/// error: the request would wait for the missing bytes forever.
+/// A file in the length that was announced. Bytes that are appended meanwhile are left out, and a file that becomes
+/// shorter is an error: the request would wait for the missing bytes forever.
 struct Exactly {
     file: Arc<File>,
     left: u64,
@@ -127,7 +127,7 @@ mod tests {
         let content = Content::open(&path).unwrap();
         let mut file = File::options().append(true).open(&path).unwrap();
         io::Write::write_all(&mut file, b"more").unwrap();
-        // Twice: another try begins anew.
+        // Read twice, because a retry must start from the beginning.
         assert!(read(&content).unwrap() == bytes && read(&content).unwrap() == bytes);
         file.set_len(1000).unwrap();
         assert_eq!(read(&content).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);

@@ -52,7 +52,7 @@ struct Follow {
 }
 
 impl Follow {
-    /// Adds the wish to the value of an action.
+    /// Adds the flags `--latest` and `--sync` to the value of an action.
     fn add(self, value: Value) -> Value {
         match value {
             Value::Object(mut fields) => {
@@ -143,7 +143,8 @@ fn objects(
     total.print(context.output, "copied")
 }
 
-/// The name of an object at its destination: the one that is given, or its own one after a prefix.
+/// The name of an object at its destination. If `to` is a bucket or ends with a slash, the last part of `name` is
+/// appended to it.
 fn named(to: &Uri, name: &str) -> String {
     match to.name.is_empty() || to.name.ends_with('/') {
         true => format!("{}{}", to.name, name.rsplit('/').next().unwrap_or(name)),
@@ -151,7 +152,7 @@ fn named(to: &Uri, name: &str) -> String {
     }
 }
 
-/// AIS's whole name of a bucket or an object, for a query.
+/// The uname of a bucket or an object, for use in a query.
 fn uname(bucket: &Bucket, object: &str) -> String {
     let space = &bucket.namespace;
     let name =
@@ -191,7 +192,7 @@ pub(crate) fn rename(context: &Context, args: MvArgs) -> Result<(), ToolError> {
     }
 }
 
-/// Files have commands of their own.
+/// Parses a URI. For a local path, the error points to `weir put` and `weir get`.
 fn place(text: &str) -> Result<Uri, String> {
     if !text.contains("://") {
         return Err(format!(

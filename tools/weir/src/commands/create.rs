@@ -1,3 +1,5 @@
+//! `weir create`: creates buckets.
+
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::{Value, json};

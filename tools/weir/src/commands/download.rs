@@ -1,4 +1,4 @@
-//! Objects from web addresses: the targets fetch them, and this program shows how far they are.
+//! `weir download`: has the targets fetch objects from URLs, and shows their progress.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -19,9 +19,9 @@ use crate::progress::Parts;
 use crate::template;
 use crate::uri::Uri;
 
-/// Between two looks at a download.
+/// Interval for polling a download.
 const LOOK: Duration = Duration::from_millis(500);
-/// Objects of one command: the request has their names.
+/// Most objects of one command, because a single request carries all their names.
 const OBJECTS_MAX: usize = 100_000;
 
 #[derive(Args, Debug)]
@@ -72,7 +72,7 @@ pub(crate) fn run(context: &Context, mut args: DownloadArgs) -> Result<(), ToolE
     wait(context, &id)
 }
 
-/// The addresses by the names of their objects.
+/// Maps the name of each object to its URL.
 fn objects(urls: &[String], to: &Uri) -> Result<BTreeMap<String, String>, ToolError> {
     let mut objects = BTreeMap::new();
     for text in urls {
@@ -112,7 +112,7 @@ fn objects(urls: &[String], to: &Uri) -> Result<BTreeMap<String, String>, ToolEr
     Ok(objects)
 }
 
-/// Waits for the end of a download and tells its outcome.
+/// Waits for the end of a download, and prints its outcome.
 fn wait(context: &Context, id: &str) -> Result<(), ToolError> {
     let bar = Parts::start(context.progress, "objects");
     loop {

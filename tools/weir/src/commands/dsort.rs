@@ -17,7 +17,7 @@ use crate::output::{printable, size, table};
 use crate::progress::Parts;
 use crate::uri::Uri;
 
-/// Between two looks at a sort.
+/// Interval for polling a sort.
 const LOOK: Duration = Duration::from_millis(300);
 
 /// A sample is all files of a shard whose paths are equal up to the first dot of the name: d/1.jpg and d/1.cls.
@@ -91,7 +91,7 @@ pub(crate) fn run(context: &Context, args: &DsortArgs) -> Result<(), ToolError> 
     })
 }
 
-/// The specification as AIS has it.
+/// The specification of the sort in AIS's JSON.
 fn spec(args: &DsortArgs) -> Result<Value, ToolError> {
     if args.to.name.is_empty() && args.key_map.is_none() {
         return Err(ToolError::Usage(format!(

@@ -220,7 +220,7 @@ fn try_file(args: &TryArgs) -> Result<(), ToolError> {
         None => weir_node::try_etl(&order, input, &mut io::stdout().lock()),
     };
     if args.log {
-        // Nobody reads a standard error that is closed.
+        // If standard error is closed, there is nowhere to report that.
         drop(io::stderr().write_all(&log));
     }
     done.map_err(ToolError::Usage)

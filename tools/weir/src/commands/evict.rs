@@ -1,3 +1,5 @@
+//! `weir evict`: deletes the cached copies of remote objects.
+
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
@@ -35,7 +37,7 @@ pub(crate) fn run(context: &Context, args: EvictArgs) -> Result<(), ToolError> {
     }
     let items = objects.into_iter().map(Ok);
     let total = parallel::run(args.jobs, items, |uri| match context.client.evict(&uri) {
-        // The origin may have it all the same.
+        // The object is not cached, but it may still exist at the origin.
         Err(error) if error.is_missing_object() => Err(ToolError::Usage(format!("{uri} is not kept here"))),
         evicted => evicted.map(|()| 0),
     })?;
@@ -44,7 +46,7 @@ pub(crate) fn run(context: &Context, args: EvictArgs) -> Result<(), ToolError> {
         .result(&json!({ "evicted": total.objects }), |out| writeln!(out, "evicted {}", total.objects))
 }
 
-/// An object without an origin could not be fetched again.
+/// Parses a URI and requires a remote bucket: an evicted object without an origin could not be fetched again.
 fn remote(text: &str) -> Result<Uri, String> {
     let uri: Uri = text.parse()?;
     if uri.bucket.is_remote() {

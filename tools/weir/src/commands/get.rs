@@ -1,3 +1,5 @@
+//! `weir get`: reads objects into files, a directory or standard output.
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
@@ -45,11 +47,11 @@ pub(crate) struct GetArgs {
     jobs: usize,
 }
 
-/// Objects to read, each with its place below the destination, and their bytes as far as they are known.
+/// The objects to read, each with its path below the destination, and the sum of their known sizes.
 #[derive(Default)]
 struct Plan {
     objects: Vec<(ObjectUri, PathBuf)>,
-    /// Objects that have no place there.
+    /// Errors for objects whose names cannot be paths below the destination.
     failed: Vec<ToolError>,
     bytes: u64,
 }
@@ -79,7 +81,7 @@ pub(crate) fn run(context: &Context, mut args: GetArgs) -> Result<(), ToolError>
     total.print(context.output, "read")
 }
 
-/// All URIs, and the destination. Of two arguments that both look like URIs the second is one.
+/// Splits the arguments into URIs and the destination. If the last argument looks like a URI, there is no destination.
 fn arguments(args: &mut GetArgs) -> Result<(Vec<Uri>, Option<PathBuf>), ToolError> {
     let mut rest: Vec<PathBuf> = args.dest.take().into_iter().chain(args.more.drain(..)).collect();
     let is_uri = |path: &PathBuf| path.to_str().is_some_and(|text| text.contains("://"));
@@ -136,7 +138,7 @@ fn one(
     })
 }
 
-/// Several objects, below a directory.
+/// Reads several objects into a directory.
 fn many(context: &Context, args: &GetArgs, uris: &[Uri], dir: &Path) -> Result<parallel::Total, ToolError> {
     if args.range.is_some() {
         return Err(ToolError::Usage("a range is of one object".into()));
@@ -175,7 +177,7 @@ fn many(context: &Context, args: &GetArgs, uris: &[Uri], dir: &Path) -> Result<p
 }
 
 impl Plan {
-    /// An object under a name below the destination.
+    /// Adds an object, to be saved as `local` below the destination.
     fn add(&mut self, bucket: &Bucket, name: &str, local: &str) -> Result<(), ToolError> {
         let object = object(bucket, name)?;
         match below(Path::new(""), local) {
@@ -185,7 +187,7 @@ impl Plan {
         Ok(())
     }
 
-    /// All objects whose names begin so.
+    /// Adds all objects whose names begin with the URI's prefix.
     fn prefix(&mut self, context: &Context, uri: &Uri, strip: bool) -> Result<(), ToolError> {
         let ask = ListAsk {
             prefix: uri.name.clone(),
@@ -200,7 +202,7 @@ impl Plan {
             is_empty = false;
             let local = entry.name.get(directories..).unwrap_or_default();
             match entry.name.strip_suffix('/').filter(|_| entry.size == 0) {
-                // The mark of the directory itself.
+                // Skip the marker object of the directory that is being read.
                 Some(_) if local.is_empty() => continue,
                 Some(_) => self.add(&uri.bucket, &entry.name, local.trim_end_matches('/'))?,
                 None => self.add(&uri.bucket, &entry.name, local)?,
@@ -216,7 +218,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Two objects for one file: the second would replace the first.
+    /// Fails if two objects would be saved to the same file, because the second would replace the first.
     fn check(&self) -> Result<(), ToolError> {
         let mut places = BTreeMap::new();
         for (object, place) in &self.objects {
@@ -237,7 +239,8 @@ fn object(bucket: &Bucket, name: &str) -> Result<ObjectUri, ToolError> {
     ObjectUri::new(bucket, name).map_err(ToolError::Usage)
 }
 
-/// The path of an object's name below `dir`. Names come from elsewhere: none may lead out of the directory.
+/// The path of an object below `dir`. Object names are untrusted, so this refuses any that could lead out of the
+/// directory.
 fn below(dir: &Path, name: &str) -> Result<PathBuf, ToolError> {
     let path = Path::new(name);
     let plain = path.components().all(|c| matches!(c, Component::Normal(_)));
@@ -252,7 +255,7 @@ fn below(dir: &Path, name: &str) -> Result<PathBuf, ToolError> {
     Ok(dir.join(path))
 }
 
-/// `0-99` to the value of a Range header. The header's own form, `bytes=0-99`, means the same.
+/// Converts `0-99` to the value of a Range header. It also accepts the header's own form, `bytes=0-99`.
 fn range(text: &str) -> Result<String, String> {
     let value = format!("bytes={}", text.strip_prefix("bytes=").unwrap_or(text));
     RangeSpec::parse(&value)

@@ -1,3 +1,5 @@
+//! `weir head`: shows the properties of an object.
+
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 

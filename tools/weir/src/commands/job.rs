@@ -1,4 +1,4 @@
-//! Jobs: shown, and waited for.
+//! Shows jobs, and waits for them.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -15,11 +15,11 @@ use crate::error::ToolError;
 use crate::output::{printable, size, table};
 use crate::progress::Parts;
 
-/// Between two looks at a job.
+/// Interval for polling a job.
 const LOOK: Duration = Duration::from_millis(200);
 /// How long a target may take to learn that a job has ended.
 const LEARN_MAX: Duration = Duration::from_secs(5);
-/// How long a node may be away while it is asked about a job: jobs outlive restarts.
+/// How long polling continues while the node does not answer. Jobs survive a node's restart.
 const AWAY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Args, Debug)]
@@ -45,7 +45,7 @@ pub(crate) struct WaitArgs {
 /// Parts by target.
 type ByTarget = BTreeMap<String, Vec<Part>>;
 
-/// A job over its targets.
+/// The parts of one job on all targets.
 struct Whole<'p> {
     parts: Vec<(&'p str, &'p Part)>,
 }
@@ -53,7 +53,7 @@ struct Whole<'p> {
 pub(crate) fn show(context: &Context, args: &ShowJobArgs) -> Result<(), ToolError> {
     let parts = match &args.job {
         None => context.client.job_parts(Which::All)?,
-        // An ID, and if there is none such, a kind.
+        // Try the argument as a job's ID first, and then as a kind.
         Some(text) => match context.client.job_parts(Which::Id(text)) {
             Err(error) if error.is_absence() => {
                 let of_kind = context.client.job_parts(Which::Kind(text));
@@ -65,7 +65,7 @@ pub(crate) fn show(context: &Context, args: &ShowJobArgs) -> Result<(), ToolErro
     jobs(context, &parts, args.all)
 }
 
-/// One line for each job.
+/// Prints one line for each job.
 fn jobs(context: &Context, parts: &ByTarget, all: bool) -> Result<(), ToolError> {
     let mut jobs: BTreeMap<(&str, &str), Whole<'_>> = BTreeMap::new();
     for (target, part) in parts.iter().flat_map(|(target, parts)| parts.iter().map(move |p| (target, p))) {
@@ -131,7 +131,7 @@ pub(crate) fn wait(context: &Context, args: &WaitArgs) -> Result<(), ToolError> 
     failed.map_or(Ok(()), |status| Err(ToolError::Job { id: status.id, state: status.err }))
 }
 
-/// The status of a job that has ended, with what it has done. `lines` asks for progress where there is no
+/// Waits until a job has ended, and returns its status and its totals. `lines` prints lines of progress if there is no
 /// terminal.
 pub(super) fn wait_for(
     context: &Context,
@@ -144,7 +144,7 @@ pub(super) fn wait_for(
     loop {
         let is_late = until.is_some_and(|until| Instant::now() >= until);
         match look(context, id, &bar) {
-            // A target learns a moment after the others that its part has ended, and shows its work whole from then on.
+            // A target may learn a moment later that the job has ended. Its counts are complete only from then on.
             Ok((status, done, is_whole)) if status.ended_ns != 0 => {
                 let since = *ended_since.get_or_insert_with(Instant::now);
                 if is_whole || is_late || since.elapsed() > LEARN_MAX {
@@ -231,7 +231,7 @@ impl Whole<'_> {
     }
 }
 
-/// The objects that moved, if any.
+/// Formats the number and size of moved objects, or a dash if there are none.
 fn tally(moved: Tally) -> String {
     match moved {
         Tally { objects: 0, .. } => "-".into(),
@@ -249,7 +249,7 @@ fn state(is_over: bool, aborted: bool, error: &str, left: &str) -> String {
     }
 }
 
-/// A time to the second.
+/// Formats an RFC 3339 time without fractions of a second.
 pub(super) fn seconds(time: &str) -> String {
     let whole = time.split('.').next().unwrap_or(time).trim_end_matches('Z');
     format!("{} UTC", whole.replace('T', " "))

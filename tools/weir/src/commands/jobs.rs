@@ -1,4 +1,4 @@
-//! Jobs that people begin and stop, and the way in which commands wait for the jobs that they begin.
+//! `weir job`: starts and stops jobs. Other commands use this file to wait for the jobs that they start.
 
 use std::collections::BTreeSet;
 
@@ -73,14 +73,14 @@ pub(crate) fn run(context: &Context, command: JobCommand) -> Result<(), ToolErro
     }
 }
 
-/// A bucket as the AIS API has it in bodies.
+/// A bucket in the JSON form of the AIS API.
 pub(super) fn bucket_json(bucket: &Bucket) -> Value {
     let space = &bucket.namespace;
     json!({ "name": bucket.name.as_str(), "provider": bucket.provider.as_str(),
         "namespace": { "uuid": space.uuid, "name": space.name } })
 }
 
-/// Begins a job of a kind; its ID, if there is work for one.
+/// Starts a job of this kind. Returns its ID, or `None` if there is nothing to do.
 pub(super) fn begin(
     context: &Context,
     kind: &str,
@@ -103,7 +103,7 @@ fn start(context: &Context, args: &StartArgs) -> Result<(), ToolError> {
 }
 
 impl Waiting {
-    /// Waits for a job that a command has begun and tells its outcome, or tells its ID.
+    /// Waits for a job that a command has started, and prints its outcome. With `--no-wait`, it prints only the ID.
     pub(super) fn follow(self, context: &Context, job: Option<&str>, verb: &str) -> Result<(), ToolError> {
         let Some(id) = job else {
             return context
@@ -131,7 +131,7 @@ impl Waiting {
 }
 
 fn stop(context: &Context, args: &StopArgs) -> Result<(), ToolError> {
-    // An ID, and if there is none such, a kind.
+    // Try the argument as a job's ID first, and then as a kind.
     let (parts, which) = match context.client.job_parts(Which::Id(&args.job)) {
         Err(error) if error.is_absence() => {
             let of_kind =

@@ -1,3 +1,5 @@
+//! `weir load`: passes its arguments to the load generator.
+
 use std::ffi::OsString;
 
 use clap::{Args, Parser};

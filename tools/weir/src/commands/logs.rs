@@ -1,4 +1,4 @@
-//! The logs of nodes, read through the node that is asked.
+//! `weir logs`: reads the logs of nodes through the node that the client is connected to.
 
 use std::fs;
 use std::io::Write;
@@ -16,7 +16,7 @@ use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
 
-/// Between two looks for new lines.
+/// Interval for polling new lines.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// A node keeps the last 1 MiB of its log for this. Where the log goes besides, the host decides: `journalctl -u weir`.
@@ -56,7 +56,7 @@ pub(crate) fn run(context: &Context, args: LogsArgs) -> Result<(), ToolError> {
                 at += new.len();
                 print(context, &new)?;
             }
-            // The node has begun a new page.
+            // The node has rotated its log buffer, so the offset starts at 0 again.
             Err(ToolError::Refused { status: 400, .. }) => at = 0,
             Err(error) if error.may_pass() => {}
             Err(error) => return Err(error),
@@ -84,7 +84,7 @@ fn target(args: &LogsArgs) -> (String, Vec<(&'static str, String)>) {
     }
 }
 
-/// The log from a byte on.
+/// Reads the log, starting at byte offset `from`.
 fn read(context: &Context, args: &LogsArgs, from: usize) -> Result<String, ToolError> {
     let (target, headers) = target(args);
     let target = format!("{target}&offset={from}");
@@ -93,7 +93,7 @@ fn read(context: &Context, args: &LogsArgs, from: usize) -> Result<String, ToolE
     text.map_err(|e| ToolError::Protocol { what: target, expected: "the text of a log", got: e.to_string() })
 }
 
-/// Lines for people; with `--json` one object a line, since a followed log has no end.
+/// Prints log lines. With `--json`, each line is a separate JSON object, because a followed log has no end.
 fn print(context: &Context, text: &str) -> Result<(), ToolError> {
     let mut out = std::io::stdout().lock();
     let written = text.lines().try_for_each(|line| match context.output.json {
@@ -147,7 +147,7 @@ fn archive(
         expected: "an archive",
         got: e.to_string(),
     })?;
-    // IDs are letters and digits; a name from elsewhere must not leave the directory.
+    // Valid IDs have only letters and digits. Replace other characters, so that no name can lead out of the directory.
     let name: String = node
         .chars()
         .map(|c| if c.is_ascii_alphanumeric() || c == '-' || c == '_' { c } else { '_' })

@@ -1,3 +1,5 @@
+//! `weir ls`: lists buckets, or the objects of a bucket.
+
 use std::io::{self, IsTerminal};
 
 use clap::Args;
@@ -11,7 +13,7 @@ use crate::error::ToolError;
 use crate::output::{Lines, printable, size};
 use crate::uri::Uri;
 
-/// Rows of a table that are printed together, under the widest of them.
+/// Number of table rows that are printed together, with common column widths.
 const ROWS: usize = 1000;
 
 #[derive(Args, Debug)]
@@ -43,7 +45,7 @@ pub(crate) struct LsArgs {
     props: Vec<Shown>,
 }
 
-/// Properties of one word of `--props`.
+/// The properties that one word of `--props` selects.
 type Shown = &'static [Property];
 
 /// A property of a listed object.
@@ -64,7 +66,7 @@ use Property::{Atime, Cached, Checksum, Copies, Custom, Location, Name, Size, Ve
 
 const ALL: Shown = &[Name, Size, Cached, Version, Checksum, Atime, Custom, Copies, Location];
 
-/// Words that AIS's clients send, and Weir has no value for: they were accepted always, and show nothing.
+/// Properties that AIS's clients send and for which Weir has no value. They are accepted, and show nothing.
 const WITHOUT_VALUE: [&str; 5] = ["status", "ec", "node", "target_url", "chunked"];
 
 impl Property {
@@ -126,7 +128,7 @@ pub(crate) fn run(context: &Context, args: LsArgs) -> Result<(), ToolError> {
     lines.end()
 }
 
-/// The node is asked for sizes always: a line shows one.
+/// The properties to request from the node. They always include the size, because every line shows it.
 fn asked(words: &[Shown], props: &[Property]) -> String {
     if words.is_empty() {
         return String::new();
@@ -144,8 +146,8 @@ fn buckets(context: &Context, provider: Option<Provider>) -> Result<(), ToolErro
     lines.end()
 }
 
-/// Size, whether a remote object is here, name, then the properties that were asked for. Programs read these lines: a new
-/// property goes to the end.
+/// Formats a line: the size, whether a remote object is cached, the name, and then the requested properties. Programs
+/// parse these lines, so add new properties only at the end.
 fn line(entry: &Entry, remote: bool) -> String {
     let present = match (remote, entry.cached) {
         _ if entry.changed => " changed",
@@ -165,7 +167,7 @@ fn line(entry: &Entry, remote: bool) -> String {
     line
 }
 
-/// Properties under their names, in the order asked for.
+/// Prints a table with one column for each property, in the requested order.
 fn table(
     mut entries: impl Iterator<Item = Result<Entry, ToolError>>,
     props: &[Property],

@@ -46,16 +46,16 @@ use crate::error::ToolError;
 use crate::output::Output;
 use crate::uri::Uri;
 
-/// Client, output and wishes of one command line.
+/// The client and the output settings that a command runs with.
 pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) output: Output,
-    /// Progress bars are welcome.
+    /// Whether progress bars may be shown.
     pub(crate) progress: bool,
 }
 
 impl Context {
-    /// From flags, then the environment, then the defaults.
+    /// Takes each setting from the flags, or else from the environment, or else its default.
     pub(crate) fn new(common: &Common) -> Result<Self, ToolError> {
         let endpoint = common.endpoint.clone().or_else(|| env(["WEIR_ENDPOINT", "AIS_ENDPOINT"]));
         let token = common.token.clone().or_else(|| env(["WEIR_TOKEN", "AIS_AUTHN_TOKEN"]));
@@ -67,7 +67,8 @@ impl Context {
     }
 }
 
-/// The error of an object that is not there. Names of directories are what people type first: those are no objects.
+/// Improves the error for a missing object. Users often name a directory, so it suggests `-r` if objects exist below
+/// the name.
 fn absent(context: &Context, uri: &Uri, error: ToolError) -> ToolError {
     if !error.is_missing_object() {
         return error;

@@ -1,4 +1,4 @@
-//! Mountpaths of targets: shown, taken in, taken out.
+//! `weir mountpath`: lists, attaches, detaches, enables, disables and checks the mountpaths of targets.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -14,7 +14,7 @@ use crate::client::Payload;
 use crate::error::ToolError;
 use crate::output::{printable, size};
 
-/// Between two looks at a resilver.
+/// Interval for polling a resilver.
 const LOOK: Duration = Duration::from_millis(500);
 
 #[derive(Subcommand, Debug)]
@@ -222,7 +222,7 @@ fn send(
     context.client.send(method, &to, &headers, Payload::Json(&body)).map(drop)
 }
 
-/// The outcome of a command.
+/// Prints the outcome of a command.
 fn tell(context: &Context, path: &str, outcome: &str) -> Result<(), ToolError> {
     context
         .output
@@ -266,13 +266,14 @@ fn outcome(action: &str, moves: bool, no_wait: bool) -> &'static str {
     }
 }
 
-/// Whether a target's mountpaths of a state have this one.
+/// Whether a target lists the mountpath `path` under this state.
 fn lists(states: &Value, state: &str, path: &str) -> bool {
     let paths = states.get(state).and_then(Value::as_array);
     paths.is_some_and(|paths| paths.iter().any(|p| p == path))
 }
 
-/// Waits until a mountpath is in service, or out of it, and the target's resilver is over; tells how far that is.
+/// Waits until a mountpath is in service, or out of it, and the target's resilver has ended. Prints the progress
+/// meanwhile.
 fn wait(
     context: &Context,
     target: &str,
@@ -287,7 +288,7 @@ fn wait(
         let states = about(context, target, "mountpaths", Payload::None)?;
         let there = lists(&states, "available", path) == stays && !lists(&states, "waiting_dd", path);
         let now = Resilver::last(context, target)?;
-        // One that was over before the change has moved nothing for it.
+        // Ignore a resilver that ended before this change.
         let is_ours = now.id != earlier.id || !earlier.ended;
         if is_ours && context.progress && told.as_ref() != Some(&now.moved) {
             eprintln!("moved {} objects, {} bytes", now.moved.0, now.moved.1);
@@ -306,7 +307,7 @@ fn wait(
 /// A target's part of its last resilver.
 #[derive(Debug, PartialEq, Eq)]
 struct Resilver {
-    /// Empty where there was none.
+    /// The job's ID; empty if the target has run no resilver.
     id: String,
     ended: bool,
     error: Option<String>,

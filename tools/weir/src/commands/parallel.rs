@@ -1,4 +1,4 @@
-//! Many transfers at once, by a few threads that take the next one from a common list.
+//! Runs many transfers concurrently. A few threads take them from a shared list.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::error::ToolError;
 use crate::output::{self, Output};
 
-/// Failures that are told one by one; beyond, they are counted.
+/// Most failures that are reported individually. Further ones are only counted.
 const ERRORS_MAX: usize = 20;
 
 /// Sums over many transfers.
@@ -21,7 +21,7 @@ pub(crate) struct Total {
 }
 
 impl Total {
-    /// Tells it: `42 objects, 1.0 GiB in 2.1 s (487.6 MiB/s)`.
+    /// Prints the totals, as in `42 objects, 1.0 GiB in 2.1 s (487.6 MiB/s)`.
     pub(crate) fn print(self, output: Output, verb: &str) -> Result<(), ToolError> {
         output.result(&self, |out| {
             let (size, speed) = (output::size(self.bytes), output::speed(self.bytes, self.seconds));
@@ -31,8 +31,8 @@ impl Total {
     }
 }
 
-/// Runs `work` over `items` on `jobs` threads. A failure does not stop the others, unless it is bound to meet all of them
-/// ([`ToolError::ends_all`]); an error of the list itself ends the list.
+/// Runs `work` over `items` on `jobs` threads. A failure does not stop the other items, unless they would all fail too
+/// ([`ToolError::ends_all`]). An error from the iterator itself ends the list.
 pub(crate) fn run<T: Send>(
     jobs: usize,
     items: impl Iterator<Item = Result<T, ToolError>> + Send,

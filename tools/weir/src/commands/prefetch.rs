@@ -1,3 +1,5 @@
+//! `weir prefetch`: has the cluster fetch remote objects before they are read.
+
 use std::collections::BTreeMap;
 
 use clap::Args;
@@ -59,7 +61,7 @@ pub(crate) fn run(context: &Context, args: PrefetchArgs) -> Result<(), ToolError
     Ok(())
 }
 
-/// Objects without an origin are here in any case.
+/// Parses a URI and requires a remote bucket, because other buckets have no origin to fetch from.
 fn remote(text: &str) -> Result<Uri, String> {
     let uri: Uri = text.parse()?;
     match uri.bucket.is_remote() {

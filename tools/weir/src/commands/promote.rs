@@ -1,3 +1,5 @@
+//! `weir promote`: turns files on the hosts of targets into objects.
+
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;

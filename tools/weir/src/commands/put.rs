@@ -1,3 +1,5 @@
+//! `weir put`: stores files, directories or standard input as objects.
+
 use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -40,7 +42,7 @@ pub(crate) struct PutArgs {
     jobs: usize,
 }
 
-/// All that one command stores. A failure here does not keep the others from being stored.
+/// The files that one command stores. An error for one file does not keep the others from being stored.
 type Plan = Vec<Result<Local, ToolError>>;
 
 pub(crate) fn run(context: &Context, mut args: PutArgs) -> Result<(), ToolError> {
@@ -58,7 +60,7 @@ pub(crate) fn run(context: &Context, mut args: PutArgs) -> Result<(), ToolError>
     store(context, &args, &uri, plan)?.print(context.output, "stored")
 }
 
-/// One source: under the name that is given, or under its own name after a prefix.
+/// Plans a single source. It is stored under the given name, or under its own name after a prefix.
 fn one(context: &Context, args: &PutArgs, source: &Path, uri: &Uri) -> Result<Plan, ToolError> {
     if source == Path::new("-") {
         if uri.name.is_empty() {
@@ -92,7 +94,7 @@ fn one(context: &Context, args: &PutArgs, source: &Path, uri: &Uri) -> Result<Pl
     Ok(planned(context, found))
 }
 
-/// Several sources: each under its own name, a directory with all below it.
+/// Plans several sources. Each keeps its own name, and a directory includes everything below it.
 fn several(context: &Context, args: &PutArgs, sources: &[PathBuf], uri: &Uri) -> Result<Plan, ToolError> {
     if !is_directory(uri) {
         return Err(ToolError::Call(format!(
@@ -136,14 +138,14 @@ fn several(context: &Context, args: &PutArgs, sources: &[PathBuf], uri: &Uri) ->
     Ok(plan)
 }
 
-/// Names things that have no content to store, and puts what cannot be stored before the rest.
+/// Prints notes about skipped entries, and returns the plan with its errors first.
 fn planned(context: &Context, found: Found) -> Plan {
     context.output.notes(&found.remarks());
     found.failed.into_iter().map(Err).chain(found.files.into_iter().map(Ok)).collect()
 }
 
-/// The text before the names of a directory's files. Without a slash at its end, `train` makes `traina/1` of `a/1`. Scripts
-/// rely on that, so a remark is all they get; a person is asked.
+/// The prefix for the names of a directory's files. Without a trailing slash, the prefix `train` turns `a/1` into
+/// `traina/1`. Scripts rely on that, so they get only a note. A user at a terminal is asked whether to add the slash.
 fn prefix(context: &Context, args: &PutArgs, uri: &Uri, found: &Found) -> Result<String, ToolError> {
     let name = &uri.name;
     let Some(first) = found.files.first().filter(|_| !is_directory(uri) && !args.as_prefix) else {
@@ -167,7 +169,7 @@ fn prefix(context: &Context, args: &PutArgs, uri: &Uri, found: &Found) -> Result
     }
 }
 
-/// Whether files keep their own names after it.
+/// Whether the URI names a bucket or a directory, so that files keep their own names below it.
 fn is_directory(uri: &Uri) -> bool {
     uri.name.is_empty() || uri.name.ends_with('/')
 }
@@ -175,7 +177,7 @@ fn is_directory(uri: &Uri) -> bool {
 /// The last part of a path.
 fn own_name<'p>(path: &'p Path, uri: &Uri) -> Result<&'p str, ToolError> {
     let shown = printable(&path.to_string_lossy());
-    // The shell gives `<(command)` as a file of this directory, by number.
+    // The shell passes `<(command)` as a numbered file in such a directory. The number is no useful name.
     if ["/dev/fd", "/proc/self/fd", "/dev/stdin"].iter().any(|dir| path.starts_with(dir)) {
         return Err(unnamed(&shown, uri));
     }

@@ -1,3 +1,5 @@
+//! `weir rm`: deletes objects by name, template or prefix.
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::Args;
@@ -68,7 +70,8 @@ pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
     context.output.result(&json!({ "deleted": deleted }), |out| writeln!(out, "deleted {deleted}"))
 }
 
-/// Before `train` deletes `train2/` along with `train/`: a person is asked, and a script's standard error names the neighbour.
+/// Warns if a prefix such as `train` would delete `train2/` along with `train/`. A user at a terminal must confirm. A
+/// script gets a note on standard error.
 fn consent(context: &Context, uri: &Uri, found: &[ObjectUri]) -> Result<(), ToolError> {
     let Some((outside, example)) = neighbours(&uri.name, found) else { return Ok(()) };
     let (place, example) = (format!("{}/{}", uri.bucket, uri.name), printable(&example.to_string()));
@@ -86,7 +89,8 @@ fn consent(context: &Context, uri: &Uri, found: &[ObjectUri]) -> Result<(), Tool
     }
 }
 
-/// Where a prefix without a slash names a directory and more: how many objects are outside, and the first of them.
+/// For a prefix without a trailing slash that matches a directory and other names: the number of objects outside the
+/// directory, and the first of them.
 fn neighbours<'o>(prefix: &str, found: &'o [ObjectUri]) -> Option<(usize, &'o ObjectUri)> {
     let rest = |object: &ObjectUri| object.name.as_str().get(prefix.len()..).unwrap_or_default().to_owned();
     if prefix.ends_with('/') || !found.iter().any(|object| rest(object).starts_with('/')) {
@@ -97,7 +101,8 @@ fn neighbours<'o>(prefix: &str, found: &'o [ObjectUri]) -> Option<(usize, &'o Ob
     Some((1 + outside.count(), first))
 }
 
-/// The objects that one argument stands for: a prefix, if flags to list it with are given; a template or a name otherwise.
+/// The objects that one argument selects. If `recursive` has listing flags, the argument is a prefix. Otherwise it is a
+/// template or a name.
 pub(super) fn objects(
     context: &Context,
     uri: &Uri,
@@ -118,7 +123,8 @@ pub(super) fn objects(
     names.iter().map(|name| ObjectUri::new(&uri.bucket, name).map_err(ToolError::Usage)).collect()
 }
 
-/// A whole bucket is emptied by `weir rmb`, never by a name left out.
+/// Parses a URI and requires an object name, so that a forgotten name cannot empty a whole bucket. `weir rmb` does
+/// that.
 fn named(text: &str) -> Result<Uri, String> {
     let uri: Uri = text.parse()?;
     match uri.name.as_str() {

@@ -1,3 +1,5 @@
+//! `weir rmb`: deletes buckets with all their objects.
+
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;

@@ -1,9 +1,9 @@
-//! Where the bytes of an object go on this machine.
+//! Writes the bytes of an object to a local destination.
 //!
 //! | destination | is |
 //! |---|---|
-//! | nothing there, or a regular file | written beside and renamed, so that it holds the whole object or its old content; mode and owner stay |
-//! | a symbolic link | followed: its target is written so |
+//! | new, or a regular file | replaced atomically by a temporary file; mode and owner stay |
+//! | a symbolic link | followed: its target is written by these rules |
 //! | a device, a FIFO | opened and written |
 //! | an open file of this process, as in `/dev/fd/3` | appended to |
 
@@ -16,12 +16,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::error::ToolError;
 use crate::interrupt::PartFile;
 
-/// Links followed one after the other, as the kernel has it.
+/// Most symbolic links that are followed in a row. The kernel has the same limit.
 const LINKS_MAX: usize = 40;
-/// Bytes of a destination's name that its unfinished file carries: names have at most 255 bytes.
+/// Most bytes of the destination's name in the name of its temporary file. File names have at most 255 bytes.
 const BASE_BYTES_MAX: usize = 100;
 
-/// Has `write` write to `path`; the number of bytes.
+/// Opens `path` and calls `write` with the file. Returns the number of bytes written.
 pub(super) fn save(
     path: &Path,
     write: impl FnOnce(&File) -> Result<u64, ToolError>,
@@ -35,14 +35,14 @@ pub(super) fn save(
             Target::File(target) => replace(&target, found.ok().as_ref(), write),
         },
     };
-    // The writer knows nothing of the path.
+    // `write` does not know the path, so add it to the error.
     written.map_err(|error| match error {
         ToolError::Output(error) => failed(error),
         other => other,
     })
 }
 
-/// Writes beside `path` and renames.
+/// Writes a temporary file in the directory of `path`, and renames it to `path`.
 fn replace(
     path: &Path,
     old: Option<&Metadata>,
@@ -55,8 +55,8 @@ fn replace(
     let part = path.with_file_name(format!(".{base}.{process}-{number}.part"));
     let (part, file) = PartFile::create(part).map_err(ToolError::file(path))?;
     if let Some(old) = old {
-        // Before the content is there: nobody may read it who could not read the old file. Only root can give the file to
-        // another owner; the mode stays in any case.
+        // Set owner and mode before writing, so that nobody can read the content who could not read the old file. Only
+        // root can change the owner; the mode is kept in any case.
         drop(fchown(&file, Some(old.uid()), Some(old.gid())));
         file.set_permissions(old.permissions()).map_err(ToolError::file(path))?;
     }
@@ -65,11 +65,12 @@ fn replace(
     Ok(bytes)
 }
 
-/// A path behind all links.
+/// The result of resolving all symbolic links of a path.
 enum Target {
-    /// A file, or the place of one.
+    /// The path of a file, which need not exist.
     File(PathBuf),
-    /// A file that this process has open. A file of the same name in its place would not be the one that is open.
+    /// A file that this process has open. It must not be replaced, because the descriptor would still refer to the old
+    /// file.
     Open,
 }
 
@@ -87,7 +88,7 @@ fn target(path: &Path) -> io::Result<Target> {
     Err(io::Error::other("too many symbolic links"))
 }
 
-/// Whether the path is another word for standard output.
+/// Whether the path names standard output.
 pub(super) fn is_stdout(path: &Path) -> bool {
     ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"].iter().any(|name| path == Path::new(name))
 }

@@ -1,3 +1,5 @@
+//! `weir scrub`: has the targets read every copy of a bucket's objects, and repair damaged ones.
+
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
@@ -22,7 +24,7 @@ pub(crate) fn run(context: &Context, mut args: ScrubArgs) -> Result<(), ToolErro
         args.buckets = context.client.buckets(Some(Provider::Ais))?.into_iter().map(BucketUri).collect();
     }
     let (mut rows, mut bad) = (Vec::new(), None);
-    // One after the other: each job reads every byte of its bucket.
+    // Run one job at a time, because each reads every byte of its bucket.
     for bucket in &args.buckets {
         let Some(id) = jobs::begin(context, "scrub", std::slice::from_ref(bucket), None)? else { continue };
         let (status, done) = job::wait_for(context, &id, None, false)?;

@@ -22,7 +22,7 @@ pub(super) fn assignment(text: &str) -> Result<(String, Value), String> {
     Ok((name.to_owned(), json.unwrap_or_else(|| value.into())))
 }
 
-/// `{"a.b": 1}` to `{"a": {"b": 1}}`.
+/// Converts `{"a.b": 1}` to `{"a": {"b": 1}}`.
 pub(super) fn nested(settings: Vec<(String, Value)>) -> Result<Value, ToolError> {
     let mut root = Map::new();
     for (name, value) in settings {
@@ -44,7 +44,7 @@ pub(super) fn nested(settings: Vec<(String, Value)>) -> Result<Value, ToolError>
 pub(crate) struct Settings(pub(crate) Vec<(String, Value)>);
 
 impl Settings {
-    /// `{"a": {"b": 1}}` to `a.b = 1`.
+    /// Converts `{"a": {"b": 1}}` to `a.b = 1`.
     pub(crate) fn of(document: &Value) -> Self {
         let mut rows = Vec::new();
         flatten("", document, &mut rows);
@@ -55,8 +55,8 @@ impl Settings {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value)
     }
 
-    /// The settings that these names stand for: a setting, or all of a section. Without names all settings. The error is a
-    /// name that stands for none.
+    /// The settings that these names select. A name selects one setting or a whole section, and an empty list selects
+    /// all. The error is a name that selects nothing.
     pub(super) fn chosen(&self, names: &[String]) -> Result<Self, String> {
         let mut rows = Vec::new();
         for name in names {
@@ -84,7 +84,7 @@ fn flatten(name: &str, value: &Value, rows: &mut Vec<(String, Value)>) {
     }
 }
 
-/// A value for people: a text without quotes.
+/// Formats a value for display. A string loses its quotes.
 pub(super) fn shown(value: &Value) -> String {
     match value {
         Value::String(text) if text.is_empty() => "\"\"".into(),
@@ -93,8 +93,8 @@ pub(super) fn shown(value: &Value) -> String {
     }
 }
 
-/// Tells the settings that differ between two documents, and those in `named` that were as asked for already. `job` is the
-/// job that adapts existing objects.
+/// Prints the settings that differ between two documents, and those in `named` that already had the requested value.
+/// `job` is the job that adapts existing objects.
 pub(super) fn changes(
     context: &Context,
     before: &Settings,

@@ -1,3 +1,5 @@
+//! `weir show`: shows the cluster's nodes, a bucket's properties, or jobs.
+
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -45,7 +47,7 @@ pub(crate) fn run(context: &Context, command: ShowCommand) -> Result<(), ToolErr
     }
 }
 
-/// Nodes asked at once whether they are there.
+/// Number of nodes that are probed concurrently.
 const LOOKS: usize = 16;
 
 fn cluster(context: &Context) -> Result<(), ToolError> {
@@ -54,7 +56,7 @@ fn cluster(context: &Context) -> Result<(), ToolError> {
         return context.output.result(&map, |_| Ok(()));
     }
     let nodes = |key| map.pointer(key).and_then(Value::as_object).into_iter().flatten();
-    // The map keeps a node that is away: it comes back with its objects.
+    // The map still lists a node that is away, because the node returns with its objects.
     let away = Mutex::new(BTreeSet::new());
     let ids = nodes("/pmap").chain(nodes("/tmap")).map(|(id, _)| Ok(id));
     parallel::run(LOOKS, ids, |id| {
@@ -86,14 +88,15 @@ fn cluster(context: &Context) -> Result<(), ToolError> {
     Ok(())
 }
 
-/// A node's part and state; nothing of a node that just does its work.
+/// Describes a node's role and state. The text is empty for an ordinary node in service.
 fn state(node: &Value, is_primary: bool, is_away: bool) -> String {
     const MAINTENANCE: u64 = 4;
     const DECOMMISSION: u64 = 8;
     const MOVED: u64 = 16;
     let flags = node.get("flags").and_then(Value::as_u64).unwrap_or_default();
     let rests = flags & MAINTENANCE != 0 && flags & DECOMMISSION == 0;
-    // A node that has just ended is not marked yet, and a gateway without a leader marks none: those do not answer.
+    // The map does not yet mark a node that has just died, and a gateway without a leader marks none. `is_away` covers
+    // these nodes, because they fail the probe.
     let since = node.get("silent_since").and_then(Value::as_str);
     let away = since.map_or_else(|| "away".to_owned(), |time| format!("away since {}", seconds(time)));
     let words = [
@@ -128,7 +131,7 @@ pub(super) fn bucket(context: &Context, args: &ShowBucketArgs) -> Result<(), Too
     })
 }
 
-/// A value as it is, with the meaning of a number in parentheses.
+/// Formats a value, and adds the meaning of a number in parentheses.
 fn readable(name: &str, value: &Value) -> String {
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let meaning = match (name, text.parse::<u64>()) {
@@ -143,7 +146,7 @@ fn readable(name: &str, value: &Value) -> String {
     format!("{text} ({meaning})")
 }
 
-/// A field that AIS's clients expect and that says nothing here: no bucket is renamed.
+/// Whether this is the empty field `Renamed`, which exists only because AIS's clients expect it.
 fn is_left_over(name: &str, value: &Value) -> bool {
     name == "Renamed" && value == ""
 }

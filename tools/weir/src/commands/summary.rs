@@ -1,3 +1,5 @@
+//! `weir summary`: counts the objects of buckets, and adds up their sizes.
+
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use crate::error::ToolError;
 use crate::output::{size, table};
 use crate::uri::{Uri, bucket_target};
 
-/// Between two looks at a count that is under way: short at first, since most buckets are small.
+/// First and longest interval for polling a count. It starts short, because most buckets are small.
 const LOOK_MIN: Duration = Duration::from_millis(20);
 const LOOK_MAX: Duration = Duration::from_secs(1);
 

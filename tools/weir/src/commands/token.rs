@@ -1,3 +1,5 @@
+//! `weir token`: issues bearer tokens with the key of a local node, and withdraws tokens.
+
 use std::path::PathBuf;
 use std::time::SystemTime;
 use std::{fs, io};

@@ -15,7 +15,7 @@ use crate::client::Payload;
 use crate::error::ToolError;
 use crate::output::{printable, size, table};
 
-/// The live page, which answers programs with its data.
+/// Path of the live page. Programs get the page's data from it.
 const TARGET: &str = "/metrics/live";
 /// Jobs that are shown; the node sends the running ones first.
 const JOBS_MAX: usize = 8;
@@ -47,7 +47,7 @@ pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
             Err(error) if error.may_pass() => format!("{error}\n"),
             Err(error) => return Err(error),
         };
-        // From the top of the screen over the old page, so that nothing flickers.
+        // Draw over the old page from the top instead of clearing the screen, so that nothing flickers.
         let mut screen = String::from("\x1b[H");
         for line in page.lines().take(height.saturating_sub(1)) {
             screen.extend([line, "\x1b[K\r\n"]);
@@ -169,12 +169,12 @@ fn text(live: &Value, width: usize) -> String {
     out
 }
 
-/// A line of blocks, each as high as the greatest value of its time.
+/// Draws a sparkline. Each block shows the greatest value in its interval.
 fn plot(values: &[Option<u64>], width: usize) -> String {
     const BLOCKS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let most = values.iter().flatten().max().copied().unwrap_or(0).max(1);
     let each = values.len().div_ceil(width).max(1);
-    // The newest value stands at the right end.
+    // Align the groups so that the newest value is at the right end.
     let first = values.len() % each;
     let (head, rest) = values.split_at(first);
     let groups = [head].into_iter().filter(|head| !head.is_empty()).chain(rest.chunks(each));

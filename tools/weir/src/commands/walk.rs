@@ -23,14 +23,14 @@ pub(crate) struct Found {
     pub(crate) files: Vec<Local>,
     /// Files that cannot be stored, with the reason. The others are stored all the same.
     pub(crate) failed: Vec<ToolError>,
-    /// Things that have no content to store, and links that lead in a circle.
+    /// Notes about skipped entries: those without content to store, and links that form a cycle.
     pub(crate) left_out: Vec<String>,
-    /// Directories without an entry. Many trees hold hundreds, so they are counted.
+    /// Number of empty directories. Many trees have hundreds, so they are not listed one by one.
     pub(crate) empty: usize,
 }
 
 impl Found {
-    /// A line for each thing without an object, and one for all empty directories.
+    /// One line for each skipped entry, and one for all empty directories.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let empty = match self.empty {
             0 => None,
@@ -66,7 +66,8 @@ impl Walk {
         if self.above.contains(&id) {
             return self.left_out(dir, "is a link to a directory above it");
         }
-        // Also the end of links that multiply each other: every directory makes the names below it longer.
+        // This limit also ends a walk through links that multiply each other, because each directory makes the names
+        // longer.
         if prefix.len() > OBJECT_NAME_BYTES_MAX {
             let text =
                 format!("{}: an object's name has at most {OBJECT_NAME_BYTES_MAX} bytes", dir.display());
@@ -127,7 +128,7 @@ impl Walk {
     }
 }
 
-/// The kernel says of a link without a target that the link does not exist.
+/// The error for a path that cannot be read. It explains a dangling link, which the kernel reports as a missing file.
 fn unreadable(path: PathBuf, is_link: bool, error: std::io::Error) -> ToolError {
     match fs::read_link(&path) {
         Ok(target) if is_link && error.kind() == std::io::ErrorKind::NotFound => {

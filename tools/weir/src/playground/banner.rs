@@ -35,7 +35,7 @@ fn text(called: &str, endpoints: &[String], dir: &Path, origins: &[String]) -> S
         other => format!("'{}'", other.replace('\'', r"'\''")),
     };
     let place = if called.contains('/') && !called.starts_with('/') { ", from this directory" } else { "" };
-    // A port on the command line, where it is not the default.
+    // The commands need `WEIR_ENDPOINT` only if the node is not at the default address.
     let named =
         if url == crate::client::ENDPOINT_DEFAULT { "" } else { &format!("export WEIR_ENDPOINT={url}\n  ") };
     let (bucket, object) =

@@ -24,13 +24,14 @@ use crate::client::{Client, Payload};
 use crate::error::ToolError;
 use crate::serve::NOT_TAKEN;
 
-/// Nodes of one playground.
+/// Most nodes of one playground.
 const NODES_MAX: usize = 64;
 /// Characters of the secret that its nodes share.
 const SECRET_CHARS: usize = 48;
-/// I/O buffers of each shard: the nodes share a machine, and memory that is taken is memory to clear at the start.
+/// I/O buffers of each shard. The number is low because the nodes share a machine, and each must zero its buffers at
+/// startup.
 const BUFFERS: &str = "64";
-/// Between two looks whether a node is ready.
+/// Interval for polling whether a node is ready.
 const LOOK: Duration = Duration::from_millis(10);
 
 /// One node.
@@ -43,7 +44,7 @@ struct Node {
     child: Child,
 }
 
-/// The running nodes; told to stop, and waited for, when dropped.
+/// The running nodes. Dropping this value stops them and waits for them.
 pub(super) struct Cluster {
     nodes: Vec<Node>,
 }
@@ -100,7 +101,8 @@ impl Cluster {
                 command.env("AWS_ACCESS_KEY_ID", id).env("AWS_SECRET_ACCESS_KEY", secret);
                 command.env("AWS_REGION", "us-east-1");
             }
-            // A Ctrl-C goes to the whole group of a terminal: to a node it would be the second word, which ends it at once.
+            // Ctrl-C signals the terminal's whole process group. A node would take it as a second request to stop, and
+            // exit at once. So each node gets its own group.
             command.process_group(0);
             let child = command.stdin(Stdio::piped()).spawn().map_err(ToolError::file("weir serve"))?;
             let (dir, url) = (root.join(&name), format!("http://{}", at(0, i)));
@@ -140,7 +142,8 @@ impl Cluster {
         Ok(None)
     }
 
-    /// Goes on without nodes that the cluster does not take: they were removed from it by command. Fails if one ended otherwise.
+    /// Forgets nodes that exited because a command had removed them from the cluster. Fails if a node exited for
+    /// another reason.
     fn drop_removed(&mut self) -> Result<(), ToolError> {
         let mut left = Vec::with_capacity(self.nodes.len());
         let mut failed = None;
@@ -175,7 +178,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // The end of its input tells a node to stop; all at once, then each is waited for.
+        // A node stops when its standard input closes. Close all inputs first, and then wait for each node.
         self.nodes.iter_mut().for_each(|node| drop(node.child.stdin.take()));
         for node in &mut self.nodes {
             match node.child.wait() {
@@ -194,7 +197,8 @@ fn known(client: &Client) -> Result<(usize, usize), ToolError> {
     Ok((count("pmap"), count("tmap")))
 }
 
-/// Whether these gateways vote, of an even number all but one. A gateway votes a moment after it is on the map.
+/// Whether all gateways are voters, or all but one if their number is even. A gateway becomes a voter a moment after it
+/// appears on the map.
 fn vote(client: &Client, gateways: usize) -> Result<bool, ToolError> {
     let figures = client.text("/metrics")?;
     let voters = format!("weir_raft_voters {}", ((gateways - 1) | 1).min(VOTERS_MAX));

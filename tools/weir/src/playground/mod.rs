@@ -59,7 +59,7 @@ pub(crate) struct PlaygroundArgs {
 
 pub(crate) fn run(args: PlaygroundArgs) -> Result<(), ToolError> {
     logging::start(&args.log);
-    // First of all: a script may ask for the end while the sample is made.
+    // Listen for signals first: a script may ask for shutdown while the sample is still being created.
     let stop = StopSignals::listen().map_err(|e| ToolError::Node(e.to_string()))?;
     if !(1..=MOUNTPATHS_MAX).contains(&args.mountpaths) {
         return Err(ToolError::Usage(format!("--mountpaths: expected 1 to {MOUNTPATHS_MAX}")));
@@ -91,14 +91,14 @@ pub(crate) fn run(args: PlaygroundArgs) -> Result<(), ToolError> {
     if origin.is_some()
         && let Err(error) = tour::run(&client, &dir)
     {
-        // The node runs all the same, and what is wrong with the first read may be what one came to find out.
+        // Keep the node running: the user may want to find out why the first read failed.
         output::failure(&error, false);
     }
     banner::print_end()?;
     running.wait()
 }
 
-/// Several nodes: each its own process, the origin in this one.
+/// Runs each node in its own process. The origin runs in this process.
 fn run_cluster(args: &PlaygroundArgs, dir: &Path, mut stop: StopSignals) -> Result<(), ToolError> {
     let mut sample = NodeConfig::default();
     // Lives until the end of this function, as above.
@@ -129,7 +129,7 @@ fn config(args: &PlaygroundArgs, dir: &Path) -> Result<NodeConfig, ToolError> {
         mountpaths,
         shards: args.shards,
         promote_dirs: args.promote_dirs.clone(),
-        // A laptop's cores are not this process's alone.
+        // Do not pin threads: other programs share a laptop's cores.
         pin: false,
         ..NodeConfig::default()
     })

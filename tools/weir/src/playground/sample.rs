@@ -41,7 +41,7 @@ mod tests {
         assert_eq!((sum(0).as_str(), sum(31).as_str()), (FIRST, LAST));
     }
 
-    // CRC-32C of the two, computed apart from this code.
+    // CRC-32C of the first and the last object, computed independently of this code.
     const FIRST: &str = "f613f2b9";
     const LAST: &str = "ca5d5ef1";
 }

@@ -18,7 +18,7 @@ use crate::uri::ObjectUri;
 /// Objects read at once.
 const JOBS: usize = 8;
 
-/// The times of the first read. They are kept, since a cold read happens once.
+/// The times of the first read. They are saved, because a cold read happens only once.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Figures {
     bytes: u64,
@@ -26,7 +26,7 @@ struct Figures {
     warm_seconds: f64,
 }
 
-/// Reads the sample cold and warm at the first start, and tells what it took at every start.
+/// At the first start, times a cold and a warm read of the sample. Prints these times at every start.
 pub(super) fn run(client: &Client, dir: &Path) -> Result<(), ToolError> {
     let path = dir.join("first-read.json");
     let known = fs::read(&path).ok().and_then(|text| serde_json::from_slice::<Figures>(&text).ok());
@@ -54,7 +54,7 @@ fn measure(client: &Client) -> Result<Figures, ToolError> {
     Ok(Figures { bytes: cold.bytes, cold_seconds: cold.seconds, warm_seconds: warm.seconds })
 }
 
-/// Every shard once, each checked against the node's checksum.
+/// Reads every shard once, and verifies it against the node's checksum.
 fn read(client: &Client) -> Result<parallel::Total, ToolError> {
     let name = BucketName::new(sample::BUCKET).map_err(|e| ToolError::Node(e.to_string()))?;
     let bucket = Bucket::global(Provider::Aws, name);

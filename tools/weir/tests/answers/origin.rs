@@ -10,7 +10,7 @@ use super::oracle::{MARKS, Object};
 
 /// The directory of held objects. Their bodies stop in the middle until the test releases them.
 pub(crate) const HELD: &str = "held";
-/// The same, but after the release the connection breaks.
+/// Like [`HELD`], but the connection breaks after the release.
 pub(crate) const CUT: &str = "cut";
 
 pub(crate) struct Origin {

@@ -1,5 +1,5 @@
-//! Remote buckets of other kinds than S3, through a node: the AIS API, the S3 API, and `weir`. Their origins are servers of
-//! this process.
+//! Remote buckets of other kinds than S3, through a node: the AIS API, the S3 API, and `weir`. Their origins are
+//! servers of this process.
 
 #[path = "../../../../datapath/origin/tests/clouds/blobs.rs"]
 mod blobs;
@@ -118,7 +118,7 @@ fn google_cloud_storage_behind_a_node() {
     let head = node.ask("HEAD /s3/data/dir/small", &[], b"");
     assert_eq!(head.field("etag"), Some(format!("\"{generation}\"").as_str()));
     assert_eq!(node.ask("GET /s3/data/none", &[], b"").status, 404);
-    // A bucket that its origin hides must be named first.
+    // If the origin refuses to confirm that a bucket exists, the bucket must be created explicitly first.
     let create = "POST /v1/buckets/private?provider=gcp&dont_head_remote_bck=true";
     assert_eq!(node.ask(create, &[], br#"{"action":"create-bck"}"#).status, 200);
     assert_eq!(node.ask("GET /v1/objects/private/o?provider=gcp", &[], b"").status, 403);

@@ -71,7 +71,7 @@ fn reads_go_on_while_a_target_joins() {
         let reading = scope.spawn(|| {
             let mut reads = 0;
             loop {
-                // Each name is read once more when both targets transform.
+                // After both targets have started to transform, read each name once more.
                 let is_last = is_over.load(Ordering::SeqCst);
                 for name in &names {
                     let answer = get(&cluster, name, "etl_name=etl-upper");

@@ -52,7 +52,7 @@ fn buckets_are_transformed() {
     assert_eq!((&status["err"], &status["kind"]), (&json!(""), &json!("etl-bck")), "{status}");
     for i in 0..OBJECTS {
         let expected: String = format!("TEXT {i}").chars().rev().collect();
-        // `rev` ends its line.
+        // `rev` may append a newline.
         let got = stored(&cluster, "dst", &format!("new/d/{i}.up")).unwrap();
         assert_eq!(got.trim_end(), expected);
     }
@@ -77,10 +77,10 @@ fn buckets_are_transformed() {
     for i in 0..OBJECTS {
         assert_eq!(stored(&cluster, "rest", &format!("d/{i}.txt")).is_none(), failed.contains(&i), "{i}");
     }
-    // One that does not continue is stopped everywhere.
+    // A job that does not continue on errors stops on all targets.
     let status = ended(&cluster, &post(&cluster, "none", "etl-bck", json!({ "id": "etl-picky" })));
     assert!(status["aborted"] == true || status["err"] != "", "{status}");
-    // A dry run stores nothing, and may look at the bucket itself.
+    // A dry run stores nothing, so its destination may be the source bucket.
     let value = json!({ "id": "etl-picky", "dry_run": true, "coer": true, "objnames": ["d/7.txt", "d/8.txt", "no"],
         "tobck": { "name": "src", "provider": "ais" } });
     let job = post(&cluster, "src", "etl-listrange", value);

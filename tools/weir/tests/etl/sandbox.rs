@@ -101,11 +101,11 @@ fn memory_and_processes_are_limited() {
     };
     let small = config("memory_mib = 64\ntmp_mib = 8\nworkers = 1\n");
     let more = ["--config", small.to_str().unwrap(), "--log"];
-    // `tail` keeps a line without an end in memory.
+    // `tail` tries to hold 400 MB in memory, far beyond the limit.
     let got = try_out(dir.path(), "head -c 500000000 /dev/zero | tail -c 400000000 | wc -c", b"", &more);
     assert_ne!(text(&got.stdout).trim(), "400000000");
     assert!(!text(&got.stderr).contains("its sandbox ended"), "{}", text(&got.stderr));
-    // Less than one process may have, and more than all together.
+    // 100 MB is within the limit of a single process, but beyond the limit of the whole sandbox.
     let got = try_out(dir.path(), "(head -c 100000000 /dev/zero; sleep 2) | tail -c 100000000", b"", &more);
     assert!(text(&got.stderr).contains("is stopped: all use"), "{}", text(&got.stderr));
     let got = try_out(dir.path(), "head -c 20000000 /dev/zero > /tmp/x", b"", &more);

@@ -390,7 +390,8 @@ fn agreed_part(mut map: Value) -> Value {
 
 /// Bytes that depend on seed and position.
 pub(crate) fn content(seed: u64, len: usize) -> Vec<u8> {
-    /// A block repeats, because single bytes are slow in a debug build. Its length is prime, and beyond the window of gzip and lz4.
+    /// A block repeats, because single bytes are slow in a debug build. Its length is prime, and beyond the window of
+    /// gzip and lz4.
     const BLOCK: usize = 65_539;
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut out = Vec::new();

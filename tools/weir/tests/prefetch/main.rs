@@ -51,7 +51,7 @@ fn the_bucket_is_listed_once_for_all_targets() {
         let error = cluster.ended(&id);
         (since(&origin, before), cluster.progress(&id).0, error)
     };
-    // By names, a missing one is an error. By a template it is none.
+    // A missing object is an error in a list of names, but not in a template.
     let (counts, objects, error) = run(json!({"objnames": [name(0), name(1), "missing"]}));
     assert_eq!((counts.gets, counts.lists, counts.heads, objects), (3, 0, 0, 2));
     assert!(error.contains("missing: it does not exist at its origin"), "{error}");
@@ -74,7 +74,7 @@ fn the_bucket_is_listed_once_for_all_targets() {
         assert!(got.status == 200 && got.body == expected, "{}: {}", name(i), got.head);
     }
     assert_eq!(origin.counts(), before, "every object is here");
-    // A client cannot ask for names in the way of targets.
+    // A client cannot send the internal query by which targets ask for names.
     let line = "GET /v1/daemon?what=qryxstats";
     assert_eq!(nodes::ask(cluster.nodes[1].port, line, &[], b"\0names").unwrap().status, 400);
 }

@@ -30,11 +30,11 @@ pub(crate) struct Counts {
 struct State {
     objects: BTreeMap<String, Object>,
     counts: Counts,
-    /// GETs that are answered before all others wait. `None` answers all.
+    /// Number of GETs to answer. All further ones wait. `None` answers all.
     served_max: Option<usize>,
     /// Number of bytes after which the next whole answer breaks.
     cut: Option<usize>,
-    /// An object that is replaced after that.
+    /// An object that is replaced once that connection has broken.
     change: Option<(String, Object)>,
 }
 

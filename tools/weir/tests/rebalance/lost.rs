@@ -47,7 +47,7 @@ fn no_acknowledged_change_is_lost_with_its_owner() {
     let first = world.target(1, 0);
     let ports = [0, 2, 3].map(|node| world.cluster.nodes[node].port);
     let clients = Clients::start(ports.to_vec(), world.objects, 4);
-    // It answers clients when it is killed.
+    // Kill the target while it is serving clients.
     until("clients have read", || {
         (clients.reads.load(std::sync::atomic::Ordering::Relaxed) > 200).then_some(())
     });
@@ -98,7 +98,7 @@ fn deleted_objects_stay_deleted_when_old_disks_return() {
     world.cluster.nodes[1].start();
     world.target(1, 0);
     settled(&world.cluster);
-    // Its objects must be those that the others have: it owns a third of the names again.
+    // The target owns a third of the names again, so its objects must match those of the other targets.
     for killed in [None, Some(2)] {
         killed.into_iter().for_each(|node: usize| world.cluster.nodes[node].kill());
         for object in 0..world.objects {

@@ -247,8 +247,8 @@ fn changes_at_the_owner_survive_a_rebalance() {
     }
 }
 
-/// The same while that target is away. Requests are answered with 503, or the change remains after the target
-/// has returned.
+/// Deletes or replaces objects while their former owner, which still has them, is away. Requests are answered with 503,
+/// or the change remains after the target has returned.
 #[test]
 fn returning_target_restores_no_deleted_object() {
     let (mut world, own) = resting();

@@ -23,7 +23,7 @@ impl World {
         Self::with(targets, objects, &[], |_| {})
     }
 
-    /// The same, with additional mountpaths. `see_to` prepares the bucket.
+    /// Like [`Self::new`], with additional mountpaths. `see_to` prepares the bucket.
     pub(crate) fn with(
         targets: usize,
         objects: usize,
@@ -46,7 +46,7 @@ impl World {
         self.add_with(&[])
     }
 
-    /// The same, with additional mountpaths.
+    /// Like [`Self::add`], with additional mountpaths.
     pub(crate) fn add_with(&mut self, mountpaths: &[&str]) -> usize {
         let i = self.cluster.nodes.len();
         let port = free_ports(3);

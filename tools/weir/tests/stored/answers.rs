@@ -1,4 +1,4 @@
-//! Answers of the older version, and how those of this version may differ from them: they may say more, but nothing else.
+//! Compares answers of this version with those of the older one. They may contain more, but must not differ otherwise.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ const OF_THE_MOMENT: [&str; 8] = [
     "ais-cluster-uptime",
     "content-length",
 ];
-/// Fields of JSON documents of the same kind.
+/// Members of JSON documents that likewise do not describe the data.
 const JSON_OF_THE_MOMENT: [&str; 2] = ["uuid", "version"];
 /// Longer bodies are recorded as a digest.
 const TEXT_MAX: usize = 100_000;

@@ -1,4 +1,5 @@
-//! Data and state that released versions wrote open in this one, with every object, listing, property and setting.
+//! Checks that this version opens the data and state of released versions, with every object, listing, property and
+//! setting.
 //!
 //! Each archive here has the directories of four nodes, killed while small changes were in their journals only, and
 //! the answers that the version gave when it started again. `cargo xtask upgrade --record REVISION` makes one.

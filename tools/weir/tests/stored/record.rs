@@ -15,7 +15,7 @@ use crate::world::{ALONE, NODES, World, configure};
 /// Bytes that stand for themselves in the path of a signed request.
 const PATH: AsciiSet = NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// Names and sizes. Some names have no place among files, and some sizes need checksums in a file of their own.
+/// Names and sizes. Some names must be escaped on disk, and some sizes need a sidecar for their block checksums.
 const OBJECTS: [(&str, usize); 19] = [
     ("empty", 0),
     ("one byte", 1),
@@ -189,7 +189,7 @@ fn store(world: &World, node: usize) -> Begun {
     Begun::new(world, node)
 }
 
-/// Small changes that are acknowledged, and in the journals only when the nodes are killed.
+/// Makes small changes that are acknowledged, but are still only in the journals when the nodes are killed.
 fn hurry(world: &World) {
     let late = |i: usize, node: usize| {
         change(
@@ -206,7 +206,7 @@ fn hurry(world: &World) {
         change(world, node, "DELETE /data/in/a/directory", &[], b"");
         change(world, node, "PUT /data/block", &[], b"replaced late");
     }
-    // All at once, because the nodes write the files a moment after the last change.
+    // Send all at once, because write-back starts a moment after the last change.
     std::thread::scope(|scope| (0..24).for_each(|i| drop(scope.spawn(move || late(i / 2, i % 2)))));
 }
 

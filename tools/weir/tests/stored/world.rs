@@ -11,12 +11,13 @@ use crate::signed::Key;
 
 /// Nodes remember the addresses of their cluster, so these are the same in each test. No other test uses them.
 const HOST: &str = "127.52.0.1";
-/// The origin of the remote bucket. Only one process can have the port, so tests in other processes wait for their turn.
+/// The origin of the remote bucket. Only one process can have the port, so tests in other processes wait for their
+/// turn.
 const ORIGIN: u16 = 14_900;
-/// The node by itself, and the others.
+/// The standalone node, and the three nodes of the cluster.
 pub(crate) const NODES: [&str; 4] = ["alone", "n0", "n1", "n2"];
 pub(crate) const ALONE: usize = 0;
-/// An access key in the configuration of the node by itself.
+/// An access key in the configuration of the standalone node.
 const KEY: (&str, &str) = ("trainer", "a secret of that time");
 
 pub(crate) struct World {
@@ -35,7 +36,7 @@ pub(crate) fn configure(dir: &Path) {
         for part in ["state", "disks/0", "disks/1"] {
             std::fs::create_dir_all(dir.join(name).join(part)).unwrap();
         }
-        // Paths of disks decide where objects are. These are the same wherever the archive is unpacked.
+        // Placement depends on the paths of the disks. These paths are the same wherever the archive is unpacked.
         let own = "dir = 'state'\nmountpaths = ['/proc/self/cwd/disks/0', '/proc/self/cwd/disks/1']\n";
         let among = if i == ALONE {
             format!("[auth]\ntokens = true\naccess_keys = [{{ id = '{}', secret = '{}' }}]\n", KEY.0, KEY.1)

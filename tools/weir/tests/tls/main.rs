@@ -72,7 +72,7 @@ fn a_slow_client_gets_every_byte() {
     let bytes = content(7, 40 << 20);
     let line = "/v1/objects/b/large?provider=ais";
     assert_eq!(client.ask(&format!("PUT {line}"), "", &bytes).unwrap().status, 200);
-    // The socket's buffers are full long before the client reads, and it has said that it sends no more.
+    // The client closes its sending side, and reads only long after the socket's buffers have filled.
     client.0.write_all(head(&format!("GET {line}"), &[]).as_bytes()).unwrap();
     client.0.conn.send_close_notify();
     client.0.flush().unwrap();
@@ -80,7 +80,7 @@ fn a_slow_client_gets_every_byte() {
     let other = ask(node.port, &settings, "GET /v1/health", b"").unwrap();
     assert_eq!(other.status, 200);
     let mut all = Vec::new();
-    // This fails if the node ends the stream without saying so.
+    // This fails if the node closes the stream without a `close_notify`.
     client.0.read_to_end(&mut all).unwrap();
     assert!(all.ends_with(&bytes[..]) && all.starts_with(b"HTTP/1.1 200"));
 }
@@ -170,7 +170,7 @@ fn a_certificate_is_replaced_under_load() {
         });
         authority.sign("node", 2091);
         let second = until("the new certificate", || Some(present()).filter(|now| *now != first));
-        // A key that does not fit, and then a pair that has ended.
+        // The node must refuse a key that does not match the certificate, and then an expired certificate.
         authority.sign("other", 2090);
         fs::copy(authority.path("other.key"), authority.path("node.key")).unwrap();
         until("the refusal of the key", || node.has_logged("it is not the key of").then_some(()));

@@ -71,7 +71,7 @@ fn an_ais_bucket_can_stand_for_a_remote_one() {
     ok(&world, "PUT /s3/front/own", b"x");
     assert_eq!(world.origin.object("own"), None);
     ok(&world, "DELETE /s3/front/own", b"");
-    // Deleting the name deletes nothing at the origin.
+    // Deleting the `ais://` bucket deletes nothing at the origin.
     assert_eq!(set(&world, &remote()).status, 200);
     ok(&world, "DELETE /s3/front", b"");
     assert!(world.origin.object("b").is_some());

@@ -22,7 +22,7 @@ const FAULTS: [Fault; 8] = [
     Serve,
 ];
 
-/// Sends one request by chance. Returns whether it succeeded.
+/// Sends one random request. Returns whether it succeeded.
 fn act(ports: &[u16], round: u64, chance: &mut StdRng) -> bool {
     let (port, name) = (*ports.choose(chance).unwrap(), chance.random_range(0..NAMES));
     let (method, size) =
@@ -59,7 +59,7 @@ fn no_copy_differs_from_the_origin_after_chaos() {
                 });
             }
             until("clients make progress", || (done.load(Relaxed) > 60).then_some(()));
-            // No later write hides a copy that the death leaves.
+            // Stop the clients first, so that no later write hides an outdated copy that the kill leaves behind.
             over.store(true, Relaxed);
             cluster.nodes[victim].kill();
             cluster.nodes[victim].start();

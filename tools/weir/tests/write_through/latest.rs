@@ -89,7 +89,7 @@ fn a_bucket_can_follow_its_origin() {
         for (i, (line, fields, part)) in READS.into_iter().enumerate() {
             let name = format!("{setting}{i}");
             world.cached(&name, b"0123456789");
-            // The shard remembers the object for the short way.
+            // After this read, the shard can serve the object from its cache of open objects.
             assert_eq!(read(line, &name, fields).body, b"0123456789"[part.clone()]);
             set(&world, &format!(r#"{{"versioning":{{"{setting}":true}}}}"#));
             let get = || read(line, &name, fields);

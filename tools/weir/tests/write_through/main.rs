@@ -296,7 +296,8 @@ fn the_origin_encrypts() {
     }
     assert_eq!((put.status, put.field("x-amz-server-side-encryption")), (200, Some("aws:kms")));
     assert_eq!(world.copy("o"), Copy::Current);
-    // With a key of its own, an object could be read here without that key. Buckets of the cluster encrypt nothing.
+    // Keys of clients are refused, because the node would serve the object without the key. Buckets of the cluster
+    // encrypt nothing.
     let own = ["algorithm: AES256", "key: a2V5", "key-MD5: bWQ1"]
         .map(|field| format!("x-amz-server-side-encryption-customer-{field}"));
     let own: Vec<&str> = own.iter().map(String::as_str).collect();

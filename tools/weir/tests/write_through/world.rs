@@ -10,7 +10,7 @@ use super::origin::FaultOrigin;
 pub(crate) enum Copy {
     None,
     Current,
-    /// This must never be.
+    /// The copy is older than the origin's object. This must never happen.
     Outdated,
 }
 

@@ -61,7 +61,7 @@ pub(super) fn bearer(token: String, ends: Option<SystemTime>) -> Keys {
     Keys { id: String::new(), secret: token, session: None, ends }
 }
 
-/// The body of a successful answer. The error of another one has what the service said.
+/// The body of a successful answer. For any other answer, the error includes the service's message.
 pub(super) async fn body(ask: Ask<'_>) -> Result<Vec<u8>, OriginError> {
     let url = ask.url.to_owned();
     let (status, body) = ask.send().await?;

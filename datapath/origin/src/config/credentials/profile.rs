@@ -56,7 +56,7 @@ pub(super) async fn keys(
     Ok(Some(keys))
 }
 
-/// The credential that the settings of one profile give without another one.
+/// The credential that a profile's own settings give, without using another profile.
 async fn own(
     environment: &Environment,
     files: &Files,

@@ -19,7 +19,7 @@ pub(crate) struct Renewal {
     credentials: Credentials,
     environment: Environment,
     held: Mutex<Held>,
-    /// A search holds it, so there is one at a time.
+    /// Each search holds this lock, so only one runs at a time.
     turn: Arc<Turns<()>>,
 }
 
@@ -114,7 +114,8 @@ impl Renewal {
         }
     }
 
-    /// The result of the first search after the first `searches` ones. Many callers share it.
+    /// Runs a search, unless one has ended since the caller read the count `searches`. Returns the latest result, so
+    /// concurrent callers share one search.
     async fn search_once(self: &Arc<Self>, searches: u64) -> Result<(), OriginError> {
         let turn = self.turn.clone().lock_owned().await;
         if self.held.lock().searches == searches {
