@@ -7,12 +7,18 @@ use super::*;
 
 /// Runs a shell command as a transformer on a file.
 pub(super) fn try_out(dir: &Path, command: &str, input: &[u8], more: &[&str]) -> Output {
+    trial(dir, command, input).args(more).output().unwrap()
+}
+
+fn trial(dir: &Path, command: &str, input: &[u8]) -> Command {
     let (spec, file) = (dir.join("spec.json"), dir.join("file"));
     let runtime = json!({ "image": "local/command", "command": ["sh", "-c", command] });
     fs::write(&spec, json!({ "name": "etl-test", "obj_timeout": "3s", "runtime": runtime }).to_string())
         .unwrap();
     fs::write(&file, input).unwrap();
-    Command::new(nodes::WEIR).args(["etl", "try"]).args([spec, file]).args(more).output().unwrap()
+    let mut weir = Command::new(nodes::WEIR);
+    weir.args(["etl", "try"]).args([spec, file]);
+    weir
 }
 
 pub(super) fn text(bytes: &[u8]) -> String {
@@ -85,6 +91,22 @@ fn a_transformer_sees_and_reaches_nothing_of_the_host() {
     );
     assert_eq!(look("env | grep -c -E 'HOME=/tmp|SECRET|WEIR_CONFIG'"), "1\n", "only its own variables");
     assert_eq!(look("unshare -Ur true 2>/dev/null || echo refused"), "refused\n");
+}
+
+#[test]
+fn the_hosts_files_are_read_only_wherever_the_sandbox_is_mounted() {
+    if is_forbidden() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let [plain, spaced, link] = ["plain", "a b", "link"].map(|name| dir.path().join(name));
+    fs::create_dir(&plain).and_then(|()| fs::create_dir(&spaced)).unwrap();
+    std::os::unix::fs::symlink(&plain, &link).unwrap();
+    for place in [plain, spaced, link] {
+        let options = "grep ' /usr ' /proc/self/mountinfo | cut -d' ' -f6";
+        let got = trial(dir.path(), options, b"").env("TMPDIR", &place).output().unwrap();
+        assert!(text(&got.stdout).starts_with("ro,"), "{place:?}: {got:?}");
+    }
 }
 
 #[test]
