@@ -27,7 +27,7 @@ pub(crate) enum Ask {
     Put(u64),
     /// Write this many bytes. The body waits for `100 Continue`.
     PutExpecting(u64),
-    /// A PUT without a body, sent only to get the redirect. With the AIS API it has a wrong checksum, so a server that
+    /// A PUT without a body, sent only to get the redirect. It has a wrong checksum, so a server that
     /// would store the object refuses it.
     PutNowhere,
 }
@@ -110,10 +110,13 @@ impl Requests {
             }
             Ask::PutNowhere => {
                 push(out, "Content-Length: 0\r\n");
-                if self.api == Api::Ais {
-                    // This checksum is wrong on purpose: the CRC-32C of an empty body is 00000000.
-                    push(out, "ais-checksum-type: crc32c\r\nais-checksum-value: ffffffff\r\n");
-                }
+                push(
+                    out,
+                    match self.api {
+                        Api::Ais => "ais-checksum-type: crc32c\r\nais-checksum-value: ffffffff\r\n",
+                        _ => "Content-MD5: AAAAAAAAAAAAAAAAAAAAAA==\r\n",
+                    },
+                );
             }
         }
         push(out, "\r\n");
