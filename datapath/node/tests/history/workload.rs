@@ -87,7 +87,7 @@ impl Asking<'_> {
             }
             17 => What::Remove { name, found: self.found("DELETE", &target, "", "") },
             18 => {
-                What::Remove { name, found: self.found("DELETE", &target, "X-Weir-Planted: evict\r\n", "") }
+                What::Remove { name, found: self.found("DELETE", &target, "X-Weir-Injected: evict\r\n", "") }
             }
             _ => {
                 let message = format!(r#"{{"action":"rename-obj","name":"{}"}}"#, self.names[1 - name]);
