@@ -161,6 +161,13 @@ impl Core {
         }
     }
 
+    /// Begins a sync of replicas, unless one runs or no bucket is protected. Returns false if that failed.
+    async fn have_sync(&self, view: &ClusterView) -> bool {
+        let Some(plan) = view.bmd.replicas().map(|replicas| replicas.plan) else { return true };
+        view.jobs.iter().any(|job| job.runs() && job.order.syncs() == Some(plan))
+            || start(self, JobOrder::SyncReplicas { plan, map_version: 0 }).await.is_ok()
+    }
+
     /// Begins the jobs that this target's disks need.
     async fn begin_own(&self, view: &ClusterView, own: &NodeId, jobs: &mut OwnJobs) {
         let OwnJobs { resilvers, evenings, room, compared } = jobs;
@@ -175,13 +182,11 @@ impl Core {
         }
         let mark = self.backend.out_of_sync();
         if *compared != mark && self.raft.lease().holds(runtime::now()) {
-            // When this target died, a change may have reached only some of the replicas. The result is
-            // ignored, because another node may have begun the sync already.
-            let replicas = view.bmd.replicas().filter(|_| mark.is_some());
-            if let Some(plan) = replicas.map(|replicas| replicas.plan) {
-                let _ = start(self, JobOrder::SyncReplicas { plan, map_version: 0 }).await;
+            // When this target died, a change may have reached only some of the replicas. If no sync can begin, the
+            // next call tries again.
+            if mark.is_none() || self.have_sync(view).await {
+                *compared = mark;
             }
-            *compared = mark;
         }
         // This setting does not affect a resilver that a user begins.
         if let Some(set) = self.backend.wants_resilver().filter(|_| view.config.resilver.enabled) {
