@@ -88,8 +88,7 @@ pub async fn find_bucket(
 
 /// Whether an object can be read at its origin, although the cluster does not know its bucket.
 pub(crate) async fn is_readable(shard: &Shard, bucket: &Bucket, object: &ObjectName) -> bool {
-    let origins = &shard.shared.origins;
-    origins.serves(bucket.provider) && origins.find_by_object(&RemoteBucket::of(bucket), object).await.is_ok()
+    shard.shared.origins.find_by_object(&RemoteBucket::of(bucket), object).await.is_ok()
 }
 
 /// Reads the object's bytes from its origin, past this node's disks.

@@ -1,6 +1,7 @@
 //! Writes the archive of a batch to the client, while its items come.
 
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::FutureExt as _;
 use weir_archive::tar::{self, Dialect, END_BYTES};
@@ -25,11 +26,13 @@ pub(super) struct Chunks<'c> {
     gathered: Vec<u8>,
     /// Without chunks, the end of the connection ends the body.
     chunked: bool,
+    /// The shard's counter of sent bytes.
+    sent: &'c AtomicU64,
 }
 
 impl<'c> Chunks<'c> {
-    pub(super) fn new(conn: &'c Conn, head: Vec<u8>, chunked: bool) -> Self {
-        Self { conn, before: head, gathered: Vec::with_capacity(GATHER_BYTES), chunked }
+    pub(super) fn new(conn: &'c Conn, head: Vec<u8>, chunked: bool, sent: &'c AtomicU64) -> Self {
+        Self { conn, before: head, gathered: Vec::with_capacity(GATHER_BYTES), chunked, sent }
     }
 
     pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
@@ -44,6 +47,7 @@ impl<'c> Chunks<'c> {
         if !self.gathered.is_empty() {
             self.begin_chunk(self.gathered.len() as u64);
             self.conn.send_two(&self.before, &self.gathered).await?;
+            self.sent.fetch_add(self.gathered.len() as u64, Ordering::Relaxed);
             self.before.clear();
             self.end_chunk();
             self.gathered.clear();

@@ -141,7 +141,7 @@ impl Ais<'_, '_> {
             false => (BodyLength::Absent, false),
         };
         fields.finish(length, keep);
-        let mut out = Chunks::new(conn, head, chunked);
+        let mut out = Chunks::new(conn, head, chunked, &self.request.shard.metrics.bytes_out);
         if !request.streamed {
             let parts =
                 before_archive(&request, known.as_deref().unwrap_or_default(), &id, &boundary, format);
