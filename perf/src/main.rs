@@ -11,9 +11,11 @@ mod listing;
 mod moves;
 mod options;
 mod peers;
+mod removal;
 mod report;
 mod rig;
 mod runtimes;
+mod scale;
 mod slow;
 mod stats;
 mod training;
@@ -53,6 +55,10 @@ enum Command {
     Moves(moves::MovesArgs),
     /// Listings over several targets: names per CPU second, time of a page, and memory
     Listing(listing::ListingArgs),
+    /// Ten million objects on one node: PUTs, the start after a crash, listings and memory
+    Scale(scale::ScaleArgs),
+    /// CPU time to remove a large bucket, and the latency of reads meanwhile
+    Removal(removal::RemovalArgs),
     /// Data that moves when a target joins, and the latency of reads meanwhile
     Join(join::JoinArgs),
     /// Rate and cost of reads from a healthy disk beside a slow one
@@ -101,6 +107,8 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
             Command::Instructions(args) => args.quicken(given),
             Command::Moves(args) => args.quicken(given),
             Command::Listing(args) => args.quicken(given),
+            Command::Scale(args) => args.quicken(given),
+            Command::Removal(args) => args.quicken(given),
             Command::Join(args) => args.quicken(given),
             Command::Slow(args) => args.quicken(given),
             Command::Erase(args) => args.quicken(given),
@@ -120,6 +128,8 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
         Command::Instructions(args) => instructions::run(common, args)?,
         Command::Moves(args) => moves::run(common, args)?,
         Command::Listing(args) => listing::run(common, args)?,
+        Command::Scale(args) => scale::run(common, args)?,
+        Command::Removal(args) => removal::run(common, args)?,
         Command::Join(args) => join::run(common, args)?,
         Command::Slow(args) => slow::run(common, args)?,
         Command::Erase(args) => erase::run(common, args)?,
@@ -140,6 +150,8 @@ fn all() -> Result<Vec<PathBuf>> {
         "fairness",
         "slow",
         "listing",
+        "scale",
+        "removal",
         "join",
         "moves",
         "erase",

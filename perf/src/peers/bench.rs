@@ -15,7 +15,7 @@ use crate::options::Common;
 use crate::rig::disk::{Backing, Disk};
 use crate::rig::fio::{self, Fio, Work};
 use crate::rig::loader::{Latency, Load, Measured, Pace, Watch};
-use crate::rig::machine::Workers;
+use crate::rig::machine::{Caches, Workers, drop_caches};
 use crate::rig::memory::Held;
 use crate::rig::node::bucket_dir;
 use crate::rig::place::Place;
@@ -171,7 +171,7 @@ impl Bench<'_> {
             for _ in 0..args.runs {
                 for row in &mut own {
                     if case == Case::GetColdInodes {
-                        drop_inodes()?;
+                        drop_caches(Caches::Inodes)?;
                     }
                     row.runs.push(match row.contender {
                         Contender::Fio => self.fio(case, fio_file, &timing)?,
@@ -322,10 +322,4 @@ fn walk(dir: &Path, visit: &mut dyn FnMut(&Path) -> std::io::Result<()>) -> Resu
         }
     }
     Ok(())
-}
-
-/// Drops inodes and dentries from the kernel's caches.
-fn drop_inodes() -> Result<()> {
-    nix::unistd::sync();
-    std::fs::write("/proc/sys/vm/drop_caches", "2").map_err(PerfError::io("drop_caches"))
 }

@@ -32,6 +32,11 @@ pub(crate) fn median(spread: Option<Spread>) -> String {
     spread.map_or("-".into(), |s| figure(s.median))
 }
 
+/// The median with its range.
+pub(crate) fn range(spread: Option<Spread>) -> String {
+    spread.map_or("-".into(), |s| format!("{} ({}-{})", figure(s.median), figure(s.min), figure(s.max)))
+}
+
 /// The median ratio with its range over the rounds.
 pub(crate) fn ratio(spread: Option<Spread>) -> String {
     spread.map_or("-".into(), |s| format!("{:.2} ({:.2}-{:.2})", s.median, s.min, s.max))

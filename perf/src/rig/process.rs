@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
-use super::{cgroup::Cgroup, command, stop};
+use super::{cgroup::Cgroup, command, machine, stop};
 use crate::error::{PerfError, Result};
 
 /// Time that a server has to end after SIGTERM, before it is killed.
@@ -70,6 +70,15 @@ impl Start<'_> {
 }
 
 impl Server {
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// The greatest resident memory that the server's process has had, in bytes.
+    pub(crate) fn peak_resident(&self) -> u64 {
+        memory(self.pid(), "VmHWM").unwrap_or(0)
+    }
+
     /// Process IDs of the server and all its descendants.
     pub(crate) fn pids(&self) -> Vec<u32> {
         family(self.child.id())
@@ -102,6 +111,12 @@ impl Server {
     pub(crate) fn stop(mut self) -> Result<()> {
         self.end();
         Ok(())
+    }
+
+    /// Kills the server with SIGKILL and waits for its end.
+    pub(crate) fn kill(mut self) {
+        kill_group(self.child.id());
+        let _ = self.child.wait();
     }
 
     fn end(&mut self) {
@@ -176,6 +191,33 @@ pub(crate) fn family(pid: u32) -> Vec<u32> {
     all
 }
 
+/// CPU seconds that the processes have used.
+pub(crate) fn cpu_seconds(pids: &[u32]) -> f64 {
+    pids.iter().filter_map(|pid| used_seconds(&machine::read(&format!("/proc/{pid}/stat")).ok()?)).sum()
+}
+
+/// CPU seconds of the running threads of a process whose names begin with `name`.
+pub(crate) fn thread_cpu_seconds(pid: u32, name: &str) -> f64 {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let stats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
+    stats.filter(|stat| stat.contains(&format!(" ({name}"))).filter_map(|stat| used_seconds(&stat)).sum()
+}
+
+/// User and system time in seconds, from the text of /proc/PID/stat.
+fn used_seconds(stat: &str) -> Option<f64> {
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
+    Some((fields.next()?.parse::<f64>().ok()? + fields.next()?.parse::<f64>().ok()?) / machine::TICKS)
+}
+
+/// Resident memory of the processes in bytes.
+pub(crate) fn resident(pids: &[u32]) -> u64 {
+    pids.iter().filter_map(|pid| memory(*pid, "VmRSS")).sum()
+}
+
+fn memory(pid: u32, field: &str) -> Option<u64> {
+    machine::memory_bytes(&machine::read(&format!("/proc/{pid}/status")).ok()?, field)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -190,9 +232,16 @@ mod tests {
     fn a_process_name_may_contain_parentheses() {
         let text = "42 (a) b (c) S 1 42 42 0 -1 4194560 100 0 0 0 250 150 0 0 20 0 3 0 1000 1 1\n";
         assert_eq!(start_ticks(text), Some(1000));
+        assert_eq!(used_seconds(text), Some(4.0));
         assert_eq!(start_ticks("42 (a) S 1"), None);
         assert_eq!(started(std::process::id()), started(std::process::id()));
         assert!(started(std::process::id()).is_some());
+    }
+
+    #[test]
+    fn the_use_of_a_process_is_read() {
+        let own = [std::process::id()];
+        assert!(resident(&own) > 0 && cpu_seconds(&own) >= 0.0 && resident(&[]) == 0);
     }
 
     #[test]

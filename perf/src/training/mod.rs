@@ -15,11 +15,12 @@ use crate::report::plot::{Line, Lines};
 use crate::report::table::table;
 use crate::rig::cgroup::Cgroup;
 use crate::rig::disk::{Backing, Disk, Medium};
-use crate::rig::machine::{self, Workers};
+use crate::rig::machine::Workers;
 use crate::rig::memory::Held;
 use crate::rig::node::{NodeSpec, bucket_dir};
 use crate::rig::peer::{Peer, PeerSpec};
 use crate::rig::place::Place;
+use crate::rig::process::cpu_seconds;
 use crate::rig::{command, http, stop};
 use loader::{BUCKET, Loader, Store, Trial, Workload};
 
@@ -203,21 +204,6 @@ fn search(loader: &Loader<'_>, pids: &[u32], seconds: f64, round: u64) -> Result
     trials.sort_by_key(|trial| trial.accelerators);
     let cpu_seconds_per_gib = (cpu_seconds(pids) - used) / trials.iter().map(|trial| trial.gib).sum::<f64>();
     Ok(Search { trials, best, cpu_seconds_per_gib })
-}
-
-/// User and system time of processes. The kernel counts it in hundredths of a second.
-fn cpu_seconds(pids: &[u32]) -> f64 {
-    let ticks = |pid| {
-        let stat = machine::read(&format!("/proc/{pid}/stat")).ok()?;
-        stat.rsplit_once(") ")?
-            .1
-            .split(' ')
-            .skip(11)
-            .take(2)
-            .map(|n| n.parse::<u64>().ok())
-            .sum::<Option<u64>>()
-    };
-    pids.iter().filter_map(ticks).sum::<u64>() as f64 / 100.0
 }
 
 fn fill(report: &mut Report, load: Workload, all: Vec<(String, Vec<Search>)>) -> Result<()> {
