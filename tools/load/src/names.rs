@@ -59,9 +59,9 @@ pub(crate) fn read_names(file: &Path) -> Result<Arc<[ObjectName]>, LoadError> {
 /// In which order objects are asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Order {
-    /// Each alike.
+    /// Every object is equally likely.
     Uniform,
-    /// One after the other, all connections together, and from the first again.
+    /// By number, across all connections, wrapping around at the end.
     Sequential,
     /// The first is the most popular (exponent 0.99).
     Zipf,

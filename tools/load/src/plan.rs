@@ -108,7 +108,7 @@ pub struct Plan {
     pub bucket: BucketArg,
     /// Sizes of objects. `None` accepts answers of any length.
     pub sizes: Option<Sizes>,
-    /// Connections, all threads together.
+    /// Total number of connections, over all threads.
     pub connections: usize,
     /// Threads.
     pub threads: usize,
@@ -127,7 +127,7 @@ pub struct Plan {
     pub operations: Option<u64>,
     /// Objects written before the measurement.
     pub prefill: Option<u64>,
-    /// Objects of the working set.
+    /// Number of objects in the working set.
     pub names: u64,
     /// Text before the number in names.
     pub prefix: String,
@@ -141,7 +141,7 @@ pub struct Plan {
     pub verify: bool,
     /// Compressibility of content.
     pub compressible: f64,
-    /// Time for one request.
+    /// Timeout of each request.
     pub timeout: Duration,
     /// Names of one listing page.
     pub page: u64,

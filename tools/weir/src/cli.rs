@@ -69,7 +69,7 @@ pub(crate) enum Command {
     Archive(archive::ArchiveArgs),
     /// Sort the samples of shards into new shards
     Dsort(dsort::DsortArgs),
-    /// Bring remote objects here before they are read
+    /// Download remote objects into the cache before they are read
     Prefetch(prefetch::PrefetchArgs),
     /// Drop the local copies of remote objects
     Evict(evict::EvictArgs),
@@ -77,7 +77,7 @@ pub(crate) enum Command {
     Download(download::DownloadArgs),
     /// Turn files on the hosts of targets into objects
     Promote(promote::PromoteArgs),
-    /// Transform objects by programs of your own (ETL)
+    /// Transform objects with your own programs (ETL)
     #[command(subcommand)]
     Etl(etl::EtlCommand),
     /// Show the cluster, a bucket's properties, or jobs
@@ -89,18 +89,18 @@ pub(crate) enum Command {
     /// Show or change the settings of the cluster
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Begin, stop, show and await jobs
+    /// Start, stop, show and wait for jobs
     #[command(subcommand)]
     Job(jobs::JobCommand),
-    /// Wait until jobs have ended; fails if one of them did
+    /// Wait until jobs have ended. Fails if one of them failed
     Wait(job::WaitArgs),
-    /// Let another gateway lead; take nodes out and in; stop all
+    /// Add, remove and stop nodes, or change the leader
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Attach other clusters, whose buckets this one then caches
     #[command(subcommand)]
     Remote(remote::RemoteCommand),
-    /// Take disks of targets in and out while they serve
+    /// Add and remove disks of running targets
     #[command(subcommand)]
     Mountpath(mountpath::MountpathCommand),
     /// Read every copy of the objects of buckets, and repair damaged ones
@@ -109,12 +109,12 @@ pub(crate) enum Command {
     Logs(logs::LogsArgs),
     /// Watch the cluster: problems, load, nodes, disks and jobs
     Top(top::TopArgs),
-    /// Put load on a server and measure what it bears
+    /// Generate load, and measure a server's throughput and latency
     Load(load::LoadArgs),
     /// Add, list and remove users of the cluster
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Make, list, rotate and withdraw access keys of users
+    /// Create, list, rotate and revoke users' access keys
     #[command(subcommand)]
     Key(key::KeyCommand),
     /// Limit the size of buckets
@@ -123,7 +123,7 @@ pub(crate) enum Command {
     /// Limit the requests of users
     #[command(subcommand)]
     Rate(budgets::RateCommand),
-    /// Issue a bearer token with the key of a node on this machine, or withdraw tokens
+    /// Issue a bearer token with the key of a node on this machine, or revoke tokens
     Token(token::TokenArgs),
     /// Print the completion script of a shell
     Completion(completion::CompletionArgs),

@@ -20,10 +20,10 @@ pub(crate) const NOT_TAKEN: u8 = 3;
 
 #[derive(Args, Debug)]
 pub(crate) struct ServeArgs {
-    /// Configuration in TOML; flags go over it
+    /// Configuration file in TOML. Flags override it
     #[arg(long, short, value_name = "FILE", env = "WEIR_CONFIG")]
     config: Option<PathBuf>,
-    /// Check the configuration and end: nothing is made or started
+    /// Check the configuration and exit, without creating or starting anything
     #[arg(long)]
     check: bool,
     /// Directory of the node's own state
@@ -35,27 +35,27 @@ pub(crate) struct ServeArgs {
     /// Role of this process: gateway, target or both
     #[arg(long, value_name = "ROLE")]
     role: Option<String>,
-    /// Address for requests of other nodes about the cluster
+    /// Address for control requests from other nodes
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_address)]
     intra_control: Option<SocketAddr>,
-    /// Address for objects on their way between nodes
+    /// Address for object transfers between nodes
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_address)]
     intra_data: Option<SocketAddr>,
-    /// Host under which others reach this process, where they cannot use the addresses it listens on. For one of the three
-    /// addresses: public=HOST, intra-control=HOST or intra-data=IP; may be repeated
+    /// Host under which others reach this process, where they cannot use the addresses it listens on. For one of the
+    /// three addresses: public=HOST, intra-control=HOST or intra-data=IP; may be repeated
     #[arg(long, value_name = "HOST")]
     advertise: Vec<String>,
-    /// Intra-control address of a node to ask for the cluster; may be repeated, the same list on every node. The first one
-    /// makes the cluster
+    /// Intra-control address of a node to ask for the cluster; may be repeated, the same list on every node. The first
+    /// one makes the cluster
     #[arg(long = "seed", value_name = "HOST:PORT")]
     seeds: Vec<String>,
     /// File with the secret that all nodes of the cluster share
     #[arg(long, value_name = "FILE")]
     join_secret: Option<PathBuf>,
-    /// ID as a gateway; made at the first start if not given
+    /// Gateway ID. By default it is generated at the first start
     #[arg(long, value_name = "ID")]
     gateway_id: Option<String>,
-    /// ID as a target; made at the first start if not given
+    /// Target ID. By default it is generated at the first start
     #[arg(long, value_name = "ID")]
     target_id: Option<String>,
     /// A directory that holds objects, on a disk of its own; may be repeated
@@ -64,7 +64,7 @@ pub(crate) struct ServeArgs {
     /// A directory of this host whose files may become objects (`promote`); may be repeated
     #[arg(long = "promote-dir", value_name = "DIR")]
     promote_dirs: Vec<PathBuf>,
-    /// Pin no thread to a core: the cores are not this process's alone
+    /// Do not pin threads to cores. Use it if other programs share the cores
     #[arg(long)]
     no_pin: bool,
     /// Shard threads; 0: one per core less one
@@ -73,13 +73,14 @@ pub(crate) struct ServeArgs {
     /// I/O buffers of each shard, 256 KiB each
     #[arg(long, value_name = "N")]
     buffers: Option<usize>,
-    /// An S3-compatible endpoint behind the node; may be repeated. Keys from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    /// An S3-compatible endpoint behind the node; may be repeated. Keys from AWS_ACCESS_KEY_ID and
+    /// AWS_SECRET_ACCESS_KEY
     #[arg(long = "origin", value_name = "URL")]
     origins: Vec<String>,
     /// Stop in order when standard input ends: the process at its other end is gone
     #[arg(long, hide = true)]
     until_stdin_ends: bool,
-    /// Log level: error, warn, info, debug, trace. WEIR_LOG goes over it
+    /// Log level: error, warn, info, debug, trace. WEIR_LOG overrides it
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     log: String,
 }

@@ -21,10 +21,10 @@ pub struct LitmusArgs {
     /// Node of the only cluster; repeated for several
     #[arg(long, value_name = "URL", conflicts_with = "group")]
     pub endpoint: Vec<String>,
-    /// How they are spoken to
+    /// The API to use
     #[arg(long, value_enum, default_value = "ais")]
     pub api: Api,
-    /// Bucket, there on every node
+    /// The bucket. It must exist in every cluster
     #[arg(long, value_name = "BUCKET")]
     pub bucket: BucketArg,
     /// Capacity of one node
@@ -33,19 +33,19 @@ pub struct LitmusArgs {
     /// Memory of one node; without it, the limit of the first --server-pid's cgroup
     #[arg(long, value_name = "BYTES")]
     pub ram: Option<Bytes>,
-    /// Part of the working set that is used; the report says so
+    /// Use only this fraction of the working set. The report states it
     #[arg(long, value_name = "PART", default_value_t = 1.0)]
     pub scale: f64,
     /// Lengths of objects
     #[arg(long, value_name = "SIZES", default_value = "4KiB:1,8KiB:1")]
     pub size: Sizes,
-    /// Connections, all threads together
+    /// Total number of connections, over all threads
     #[arg(long, short, default_value_t = 64)]
     pub connections: usize,
-    /// Time of each mixed phase; the phase that writes takes what the set takes
+    /// Duration of each mixed phase. The write phase lasts until the whole set is written
     #[arg(long, value_name = "TIME", default_value = "60s")]
     pub duration: Time,
-    /// Time before each mixed phase
+    /// Warm-up time before each mixed phase
     #[arg(long, value_name = "TIME", default_value = "5s")]
     pub warmup: Time,
     #[command(flatten)]

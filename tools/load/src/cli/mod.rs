@@ -18,7 +18,7 @@ use crate::size::{Bytes, Sizes};
 
 pub use litmus::LitmusArgs;
 
-/// Put load on a server and measure what it bears.
+/// Generate load, and measure a server's throughput and latency.
 #[derive(Parser, Debug)]
 #[command(name = "weir load", bin_name = "weir load", max_term_width = 110)]
 pub struct LoadCli {
@@ -40,7 +40,7 @@ pub enum LoadCommand {
     Range(RangeArgs),
     /// List pages of names
     List(LoadArgs),
-    /// Small objects, a working set beyond memory, writes and reads mixed, clusters of two sizes
+    /// Compare clusters of different sizes, with mixed reads and writes of small objects that exceed memory
     Litmus(LitmusArgs),
 }
 
@@ -69,10 +69,10 @@ pub struct RangeArgs {
 /// Flags of every kind.
 #[derive(Args, Debug, Clone)]
 pub struct LoadArgs {
-    /// Server; repeated: names are spread over all of them by hash
+    /// URL of the server. If it is repeated, names are spread over the servers by hash
     #[arg(long, value_name = "URL", required = true, env = "WEIR_ENDPOINT", value_delimiter = ',')]
     pub endpoint: Vec<String>,
-    /// How it is spoken to
+    /// The API to use
     #[arg(long, value_enum, default_value = "ais")]
     pub api: Api,
     /// Bucket: NAME, or PROVIDER://NAME for the AIS API
@@ -81,25 +81,25 @@ pub struct LoadArgs {
     /// Length of objects: 4KiB, 4KiB-1MiB, lognormal:64KiB,1.5 or 4KiB:3,8KiB:1
     #[arg(long, value_name = "SIZES")]
     pub size: Option<Sizes>,
-    /// Connections, all threads together
+    /// Total number of connections, over all threads
     #[arg(long, short, default_value_t = 16)]
     pub connections: usize,
     /// Requests per second, sent whether earlier ones are answered or not; latency counts from when they were due
     #[arg(long, value_name = "N")]
     pub rate: Option<f64>,
-    /// Bytes of content that a connection takes in a second at most: 100MB
+    /// Maximum bytes per second that each connection reads, as in 100MB
     #[arg(long, value_name = "SIZE")]
     pub stream_rate: Option<Bytes>,
     /// Time of the measurement: 5s, 500ms, 2m
     #[arg(long, value_name = "TIME", default_value = "10s")]
     pub duration: Time,
-    /// Time before it
+    /// Warm-up time before the measurement
     #[arg(long, value_name = "TIME", default_value = "0s")]
     pub warmup: Time,
-    /// Measure so many requests instead of a time
+    /// Measure N requests instead of a fixed time
     #[arg(long, value_name = "N", conflicts_with = "rate")]
     pub operations: Option<u64>,
-    /// Objects of the working set
+    /// Number of objects in the working set
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub names: u64,
     /// Text before the eight digits of each name. Default: load-SEED/
@@ -108,13 +108,13 @@ pub struct LoadArgs {
     /// The names themselves, one in each line of a file, in place of --names and --name-prefix
     #[arg(long, value_name = "FILE", conflicts_with_all = ["names", "name_prefix"])]
     pub names_from: Option<PathBuf>,
-    /// Order in which they are asked for
+    /// Order in which objects are requested
     #[arg(long, value_enum, default_value = "uniform")]
     pub order: Order,
     /// Write the first N objects before the measurement; without a number all of them
     #[arg(long, value_name = "N", num_args = 0..=1)]
     pub prefill: Option<Option<u64>>,
-    /// Names of one page of a listing
+    /// Number of names in each page of a listing
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub page: u64,
     #[command(flatten)]
@@ -131,19 +131,19 @@ pub struct CommonArgs {
     /// CPUs to pin the threads to, in turn: 1 or 1,2
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub cpu: Vec<usize>,
-    /// Of order, sizes and content
+    /// Seed for order, sizes and content
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Compare every byte that comes
+    /// Verify every byte that is received
     #[arg(long)]
     pub verify: bool,
     /// Compressibility of content, 1 to 1.6
     #[arg(long, value_name = "RATIO", default_value_t = 1.0)]
     pub compressible: f64,
-    /// Time for one request
+    /// Timeout of each request
     #[arg(long, value_name = "TIME", default_value = "60s")]
     pub timeout: Time,
-    /// Process of a server on this machine whose CPU time is taken; repeated for several
+    /// Measure the CPU time of this local server process; may be repeated
     #[arg(long, value_name = "PID")]
     pub server_pid: Vec<i32>,
     #[command(flatten)]
@@ -169,7 +169,7 @@ pub struct AccessArgs {
     /// Region of signatures
     #[arg(long, value_name = "NAME", env = "AWS_REGION", default_value = "us-east-1")]
     pub region: String,
-    /// Go to AIS targets directly, with the mark of this gateway's ID
+    /// Send requests directly to AIS targets, as if the gateway with this ID had redirected them
     #[arg(long, value_name = "ID")]
     pub direct: Option<String>,
 }

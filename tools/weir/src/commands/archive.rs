@@ -16,11 +16,11 @@ use crate::uri::{ObjectUri, Uri, bucket_target};
 #[derive(Args, Debug)]
 #[command(override_usage = "weir archive [OPTIONS] <URI>... <ARCHIVE>")]
 pub(crate) struct ArchiveArgs {
-    /// Objects of one bucket, or many by a template as in ais://data/{000..999}.jpg, or with -r a prefix. The last one is
-    /// the archive. Its extension tells the format: .tar, .tgz, .tar.gz, .tar.lz4 or .zip
+    /// Objects of one bucket, or many by a template as in ais://data/{000..999}.jpg, or with -r a prefix. The last one
+    /// is the archive. Its extension tells the format: .tar, .tgz, .tar.gz, .tar.lz4 or .zip
     #[arg(required = true, num_args = 2.., value_name = "URI", add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
-    /// All objects whose names begin so
+    /// Take all objects with this prefix
     #[arg(long, short)]
     recursive: bool,
     /// Add to the archive if it exists, instead of replacing it

@@ -24,7 +24,7 @@ pub(crate) enum PropsCommand {
     Show(show::ShowBucketArgs),
     /// Change properties of a bucket
     Set(SetArgs),
-    /// Give all properties of a bucket the defaults of the cluster
+    /// Reset a bucket's properties to the cluster's defaults
     Reset(ResetArgs),
 }
 

@@ -15,7 +15,7 @@ use crate::uri::BucketUri;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum QuotaCommand {
-    /// Limit what a bucket may have
+    /// Limit a bucket's bytes or objects
     Set(QuotaArgs),
     /// List quotas, and how much of them is used
     Ls,

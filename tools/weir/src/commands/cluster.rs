@@ -19,11 +19,11 @@ use crate::error::ToolError;
 pub(crate) enum ClusterCommand {
     /// Print the configuration with which a new node joins this cluster
     Add(AddArgs),
-    /// Let a gateway lead
+    /// Make a gateway the leader
     SetPrimary(NodeArgs),
-    /// Give a node no names until its maintenance is over
+    /// Put a node into maintenance. It owns no objects until the maintenance ends
     Maintenance(MaintenanceArgs),
-    /// Let a node leave for good. The objects of a target move to the others first
+    /// Remove a node permanently. A target's objects move to the others first
     Remove(RemoveArgs),
     /// Stop a node's process; the node stays on the map
     Stop(NodeArgs),
@@ -33,7 +33,7 @@ pub(crate) enum ClusterCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct ShutdownArgs {
-    /// Ask no question
+    /// Do not ask for confirmation
     #[arg(long, short)]
     force: bool,
 }
@@ -46,16 +46,16 @@ pub(crate) struct AddArgs {
     /// Its address for clients
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
     listen: SocketAddr,
-    /// Its address for other nodes, about the cluster; without it, the port after that for clients
+    /// Its address for control requests from other nodes. The default is the client port plus 1
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
     intra_control: Option<SocketAddr>,
-    /// Its address for other nodes, for objects; without it, the second port after that for clients
+    /// Its address for object transfers between nodes. The default is the client port plus 2
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
     intra_data: Option<SocketAddr>,
     /// Directory of its own state
     #[arg(long, default_value = "/var/lib/weir")]
     dir: PathBuf,
-    /// A disk of it; repeated
+    /// One of its disks; may be repeated
     #[arg(long)]
     mountpath: Vec<PathBuf>,
     /// File with the secret that all nodes of the cluster share
@@ -95,30 +95,30 @@ struct NewNode {
 
 #[derive(Args, Debug)]
 pub(crate) struct NodeArgs {
-    /// Its ID, as `weir show cluster` has it
+    /// The node's ID, as shown by `weir show cluster`
     #[arg(add = ArgValueCompleter::new(complete::nodes))]
     node: String,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct MaintenanceArgs {
-    /// Its ID, as `weir show cluster` has it
+    /// The node's ID, as shown by `weir show cluster`
     #[arg(add = ArgValueCompleter::new(complete::nodes))]
     node: String,
-    /// It is over
+    /// End the maintenance
     #[arg(long)]
     stop: bool,
-    /// Move nothing: the objects of a target are out of reach until it is over
+    /// Do not move the target's objects. They are unavailable until the maintenance ends
     #[arg(long, conflicts_with = "stop")]
     no_rebalance: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct RemoveArgs {
-    /// Its ID, as `weir show cluster` has it
+    /// The node's ID, as shown by `weir show cluster`
     #[arg(add = ArgValueCompleter::new(complete::nodes))]
     node: String,
-    /// Take it off the map though it cannot be asked: objects that only it holds are lost to the cluster
+    /// Remove a node that cannot be reached. Objects that exist only there are lost
     #[arg(long)]
     lost: bool,
 }

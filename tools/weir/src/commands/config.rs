@@ -20,9 +20,9 @@ const FACTS: [&str; 4] = ["uuid", "lastupdate_time", "config_version", "ext"];
 pub(crate) enum ConfigCommand {
     /// Show settings, or all of them
     Show(ShowArgs),
-    /// Change settings. The cluster keeps them over restarts
+    /// Change settings. The cluster keeps them across restarts
     Set(SetArgs),
-    /// Give all settings their defaults
+    /// Reset all settings to their defaults
     Reset(ResetArgs),
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct SetArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct ResetArgs {
-    /// Ask no question
+    /// Do not ask for confirmation
     #[arg(long, short)]
     force: bool,
 }

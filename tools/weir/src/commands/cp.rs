@@ -23,15 +23,15 @@ const AT_ONCE: usize = 8;
 #[derive(Args, Debug)]
 #[command(override_usage = "weir cp [OPTIONS] <URI>... <DEST>")]
 pub(crate) struct CpArgs {
-    /// A bucket, BUCKET/OBJECT, many objects by a template as in ais://data/shard-{000..127}.tar, or with -r a prefix. The
-    /// last one is the destination: BUCKET, BUCKET/PREFIX/ or BUCKET/OBJECT
+    /// A bucket, BUCKET/OBJECT, many objects by a template as in ais://data/shard-{000..127}.tar, or with -r a prefix.
+    /// The last one is the destination: BUCKET, BUCKET/PREFIX/ or BUCKET/OBJECT
     #[arg(required = true, num_args = 2.., value_name = "URI", value_parser = place,
         add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
-    /// All objects whose names begin so. They keep their whole names, after the prefix of the destination
+    /// Copy all objects with this prefix. Each copy's name is the destination's prefix followed by the whole name
     #[arg(long, short)]
     recursive: bool,
-    /// Of a remote bucket copy the objects that only its origin has, too
+    /// For a remote bucket, also copy objects that are not cached
     #[arg(long, visible_alias = "all")]
     origin: bool,
     #[command(flatten)]

@@ -18,7 +18,7 @@ pub(crate) struct CreateArgs {
     #[arg(long = "prop", short, value_name = "NAME=VALUE", value_parser = settings::assignment,
         add = ArgValueCompleter::new(complete::property_assignments))]
     props: Vec<(String, Value)>,
-    /// A bucket that is there already is no error
+    /// Succeed if the bucket already exists
     #[arg(long)]
     exists_ok: bool,
 }

@@ -31,7 +31,7 @@ pub(crate) struct DownloadArgs {
     /// destination: BUCKET[/PREFIX/], or BUCKET/OBJECT for one address
     #[arg(required = true, num_args = 2.., value_name = "URL", add = ArgValueCompleter::new(complete::uris))]
     urls: Vec<String>,
-    /// Downloads at once on each target
+    /// Number of parallel downloads on each target
     #[arg(long, value_name = "N")]
     connections: Option<u32>,
     /// Allow addresses of the targets' own hosts and of private networks. Only an administrator may

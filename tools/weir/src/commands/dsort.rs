@@ -27,8 +27,8 @@ pub(crate) struct DsortArgs {
     /// The shards: a template as in ais://data/shard-{000..127}.tar, or a prefix
     #[arg(add = ArgValueCompleter::new(complete::uris))]
     from: Uri,
-    /// Names of the new shards, with a range as in ais://sorted/train-{0000..9999}.tar or ais://sorted/train-%06d.tar. The
-    /// extension tells the format
+    /// Names of the new shards, with a range as in ais://sorted/train-{0000..9999}.tar or ais://sorted/train-%06d.tar.
+    /// The extension tells the format
     #[arg(value_name = "NEW SHARDS", add = ArgValueCompleter::new(complete::uris))]
     to: Uri,
     /// Bytes of samples in a new shard, as in 1GiB. Without it, the samples are shared evenly among the names
@@ -38,10 +38,10 @@ pub(crate) struct DsortArgs {
     /// .txt:string
     #[arg(long, value_name = "KEY", default_value = "name")]
     by: String,
-    /// Greatest first
+    /// Sort in descending order
     #[arg(long)]
     decreasing: bool,
-    /// One seed gives one order when samples are shuffled
+    /// Seed for shuffling. The same seed gives the same order
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
     /// A list of samples and the names of their shards: an object as in ais://data/map.txt, or a web address

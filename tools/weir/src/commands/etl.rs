@@ -62,14 +62,13 @@ pub(crate) struct TryArgs {
     /// The file to transform
     #[arg(value_hint = ValueHint::FilePath)]
     file: PathBuf,
-    /// A file for the result; standard output when left out
+    /// A file for the result. The default is standard output
     #[arg(value_hint = ValueHint::FilePath)]
     out: Option<PathBuf>,
     /// Arguments for the transformer
     #[arg(long, value_name = "TEXT", default_value = "")]
     args: String,
-    /// Configuration of a node, whose section [etl] counts. Without it, commands and the Python of this shell
-    /// may run
+    /// A node's configuration file, whose section [etl] applies. Without it, commands and this shell's Python may run
     #[arg(long, short, value_name = "FILE", env = "WEIR_CONFIG")]
     config: Option<PathBuf>,
     /// Print the transformer's log to standard error
@@ -81,7 +80,7 @@ pub(crate) struct TryArgs {
 pub(crate) struct InitArgs {
     #[command(flatten)]
     definition: Definition,
-    /// Its name, in place of the one in the definition, or of the program's file
+    /// Name of the transformer. The default is the name in the definition, or that of the program's file
     #[arg(long)]
     name: Option<String>,
 }
@@ -124,7 +123,7 @@ pub(crate) struct GetArgs {
     /// BUCKET/OBJECT
     #[arg(add = ArgValueCompleter::new(complete::uris))]
     object: ObjectUri,
-    /// A file for the result; standard output when left out
+    /// A file for the result. The default is standard output
     #[arg(value_hint = ValueHint::FilePath)]
     out: Option<PathBuf>,
     /// Arguments for the transformers
@@ -138,10 +137,10 @@ pub(crate) struct BucketArgs {
     pipeline: String,
     #[arg(add = ArgValueCompleter::new(complete::buckets))]
     from: BucketUri,
-    /// The bucket for the results. It is made if it is missing
+    /// The bucket for the results. It is created if it is missing
     #[arg(add = ArgValueCompleter::new(complete::buckets))]
     to: BucketUri,
-    /// Only objects whose names begin so
+    /// Only objects with this prefix
     #[arg(long, value_name = "TEXT", default_value = "")]
     prefix: String,
     /// Text in front of the names of the results
@@ -150,13 +149,13 @@ pub(crate) struct BucketArgs {
     /// Another extension for the names of the results, as in flac=wav
     #[arg(long, value_name = "OLD=NEW", value_parser = extension)]
     ext: Vec<(String, String)>,
-    /// Go on when an object cannot be transformed
+    /// Continue when an object cannot be transformed
     #[arg(long)]
     continue_on_error: bool,
     /// Transform the objects, and keep no result
     #[arg(long)]
     dry_run: bool,
-    /// Of a remote bucket only the objects that the cluster has
+    /// For a remote bucket, transform only cached objects
     #[arg(long)]
     cached: bool,
     /// The default, as `weir cp` names it

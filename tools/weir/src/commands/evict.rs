@@ -16,10 +16,10 @@ pub(crate) struct EvictArgs {
     #[arg(required = true, value_name = "URI", value_parser = remote,
         add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
-    /// All objects that are kept here and whose names begin so
+    /// Evict all cached objects with this prefix
     #[arg(long, short)]
     recursive: bool,
-    /// Objects at once
+    /// Number of objects to read in parallel
     #[arg(long, short, value_name = "N", default_value_t = 8)]
     jobs: usize,
 }

@@ -26,23 +26,22 @@ pub(crate) struct GetArgs {
     /// BUCKET/OBJECT; many with a template, as in ais://data/shard-{000..127}.tar, or with -r
     #[arg(add = ArgValueCompleter::new(complete::uris))]
     uri: Uri,
-    /// A file or a directory, or - for standard output; the working directory when left out. A directory that is not there is
-    /// made for several objects, and where a slash stands at the end
+    /// A file, a directory, or - for standard output. The default is the working directory. A missing directory is
+    /// created if there are several objects, or if DEST ends with a slash
     #[arg(value_hint = ValueHint::AnyPath)]
     dest: Option<PathBuf>,
     #[arg(hide = true)]
     more: Vec<PathBuf>,
-    /// All objects whose names begin so; names are kept below the directory
+    /// Read all objects with this prefix. Their names become paths below DEST
     #[arg(long, short, conflicts_with = "range")]
     recursive: bool,
-    /// With -r: leave out the names of the directories that the URI names. So `get` gives back the directory that `put -r`
-    /// has stored
+    /// With -r: omit the URI's directories from the paths. This restores a directory that `put -r` has stored
     #[arg(long, requires = "recursive")]
     strip_prefix: bool,
     /// Bytes of one object: 0-99, 100-, or -100 for the last ones
     #[arg(long, value_name = "RANGE", value_parser = range, allow_hyphen_values = true)]
     range: Option<String>,
-    /// Objects at once
+    /// Number of objects to read in parallel
     #[arg(long, short, value_name = "N", default_value_t = 8)]
     jobs: usize,
 }

@@ -24,10 +24,10 @@ const AWAY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Args, Debug)]
 pub(crate) struct ShowJobArgs {
-    /// Its ID, for what each target does; or a kind, as in copy-bck
+    /// A job ID, to show each target's progress; or a kind, as in copy-bck
     #[arg(add = ArgValueCompleter::new(complete::jobs))]
     job: Option<String>,
-    /// Those that have ended too
+    /// Include jobs that have ended
     #[arg(long)]
     all: bool,
 }
@@ -37,7 +37,7 @@ pub(crate) struct WaitArgs {
     /// IDs of jobs, as their commands print them
     #[arg(required = true, add = ArgValueCompleter::new(complete::jobs))]
     jobs: Vec<String>,
-    /// Give up after so many seconds; the jobs go on
+    /// Stop waiting after this many seconds. The jobs continue
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
 }

@@ -17,13 +17,13 @@ use crate::uri::BucketUri;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum JobCommand {
-    /// Begin a job
+    /// Start a job
     Start(StartArgs),
     /// Stop jobs. Work that is done stays done
     Stop(StopArgs),
-    /// Show the jobs that run, those of a kind, or the part of each target in one
+    /// Show running jobs, jobs of one kind, or one job's progress on each target
     Ls(job::ShowJobArgs),
-    /// Wait until jobs have ended; fails if one of them did
+    /// Wait until jobs have ended. Fails if one of them failed
     Wait(job::WaitArgs),
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Waiting {
     /// Do not wait: print the ID of the job, which goes on by itself
     #[arg(long)]
     no_wait: bool,
-    /// Print lines of progress where standard error is no terminal
+    /// Print progress lines even if standard error is not a terminal
     #[arg(long, conflicts_with = "no_wait")]
     progress: bool,
 }

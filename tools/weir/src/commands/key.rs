@@ -16,22 +16,22 @@ use crate::output::{printable, table};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum KeyCommand {
-    /// Make a key for a user, and print its secret. Nothing shows the secret again
+    /// Create a key for a user, and print its secret. The secret is never shown again
     Create(CreateArgs),
     /// List keys
     Ls(LsArgs),
-    /// Make a key that replaces another, which goes on working for some days
+    /// Create a key that replaces another. The old key keeps working for some days
     Rotate(RotateArgs),
-    /// Withdraw keys. Every node refuses them at once
+    /// Revoke keys. Every node refuses them immediately
     Rm(RmArgs),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {
-    /// Whose key it is
+    /// The user who gets the key
     #[arg(value_name = "USER", add = ArgValueCompleter::new(complete::users))]
     user: String,
-    /// Days until the key ends; by default it has no end
+    /// Days until the key expires. By default it never does
     #[arg(long, value_name = "N")]
     days: Option<u64>,
     /// An ID of your own, with the secret in WEIR_KEY_SECRET: for keys that clients have already
@@ -53,10 +53,10 @@ pub(crate) struct RotateArgs {
     /// The access key ID to replace
     #[arg(value_name = "ID", add = ArgValueCompleter::new(complete::keys))]
     id: String,
-    /// Days until the new key ends; by default it lives as long as the old one was meant to
+    /// Days until the new key expires. The default is the old key's lifetime
     #[arg(long, value_name = "N")]
     days: Option<u64>,
-    /// Days that the old key goes on working
+    /// Days for which the old key keeps working
     #[arg(long, value_name = "N", default_value_t = 7)]
     keep: u64,
 }

@@ -9,7 +9,8 @@ use weir_load::{LoadError, Verdict};
 use crate::cli::Common;
 use crate::error::ToolError;
 
-/// The load generator reads its flags itself: some have the names of flags that all other commands share, and more to say.
+/// The load generator reads its flags itself: some have the names of flags that all other commands share, and more to
+/// say.
 #[derive(Args, Debug)]
 #[command(disable_help_flag = true)]
 pub(crate) struct LoadArgs {

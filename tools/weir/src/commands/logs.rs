@@ -22,7 +22,7 @@ const LOOK: Duration = Duration::from_secs(1);
 /// A node keeps the last 1 MiB of its log for this. Where the log goes besides, the host decides: `journalctl -u weir`.
 #[derive(Args, Debug)]
 pub(crate) struct LogsArgs {
-    /// The node, as `weir show cluster` has it; the one that is asked without it
+    /// The node's ID, as shown by `weir show cluster`. The default is the node at the endpoint
     #[arg(value_name = "ID", add = ArgValueCompleter::new(complete::nodes))]
     node: Option<String>,
     /// Only warnings and errors
@@ -31,7 +31,7 @@ pub(crate) struct LogsArgs {
     /// Only the last lines
     #[arg(long, short = 'n', value_name = "N")]
     lines: Option<usize>,
-    /// Go on with new lines as they come
+    /// Keep printing new lines
     #[arg(long, short, conflicts_with = "save")]
     follow: bool,
     /// Save the logs into this directory, an archive for each node: of all nodes, unless one is named

@@ -24,7 +24,7 @@ pub(crate) struct LsArgs {
     /// Buckets of one provider: ais, s3
     #[arg(long, value_name = "PROVIDER", value_parser = provider, conflicts_with = "uri")]
     provider: Option<Provider>,
-    /// At most so many objects
+    /// List at most N objects
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     /// Only names after this one
@@ -36,11 +36,11 @@ pub(crate) struct LsArgs {
     /// Only cached objects that have changed at their origin, or are gone there
     #[arg(long, conflicts_with_all = ["cached", "no_recursion", "start_after"])]
     diff: bool,
-    /// Directories instead of the objects below them
+    /// List directories instead of the objects below them
     #[arg(long)]
     no_recursion: bool,
-    /// Properties to show: name, size, cached, version, checksum, atime, custom, copies, location, or all. A terminal shows
-    /// them as a table in this order. A pipe gets lines: size, name, then the others in the order of this help
+    /// Properties to show: name, size, cached, version, checksum, atime, custom, copies, location, or all. A terminal
+    /// shows them as a table in this order. A pipe gets lines: size, name, then the others in the order of this help
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = property)]
     props: Vec<Shown>,
 }

@@ -21,21 +21,22 @@ const LOOK: Duration = Duration::from_millis(500);
 pub(crate) enum MountpathCommand {
     /// Show mountpaths with their state and space
     List(ListArgs),
-    /// Take a directory in: objects move to it while the node serves
+    /// Add a directory as a mountpath. Objects move to it while the node serves
     Attach(AttachArgs),
     /// Move the objects of a mountpath to the others, then take it off the node. Refused where objects would be lost
     Detach(LeaveArgs),
-    /// Use a mountpath again that is out of service
+    /// Put a disabled mountpath back into service
     Enable(ChangeArgs),
     /// Move the objects of a mountpath to the others, then take it out of service
     Disable(LeaveArgs),
-    /// Read and write a little on a mountpath; if that fails it is taken out of service: a moment later the list says so
+    /// Test a mountpath by reading and writing. If the test fails, the node disables it, and `list` shows that a moment
+    /// later
     Check(CheckArgs),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Only those of this target
+    /// Only the mountpaths of this target
     #[arg(long, value_name = "ID")]
     node: Option<String>,
 }
@@ -44,10 +45,10 @@ pub(crate) struct ListArgs {
 pub(crate) struct ChangeArgs {
     /// Its directory, as the node knows it
     path: String,
-    /// The target; not needed where there is one
+    /// The target. Optional if the cluster has only one
     #[arg(long, value_name = "ID")]
     node: Option<String>,
-    /// Do not wait until everything is where it belongs
+    /// Do not wait until the objects have moved
     #[arg(long)]
     no_wait: bool,
 }
@@ -56,7 +57,7 @@ pub(crate) struct ChangeArgs {
 pub(crate) struct AttachArgs {
     #[command(flatten)]
     change: ChangeArgs,
-    /// Its name in lists
+    /// A label to show in lists
     #[arg(long)]
     label: Option<String>,
 }
@@ -65,7 +66,7 @@ pub(crate) struct AttachArgs {
 pub(crate) struct CheckArgs {
     /// Its directory, as the node knows it
     path: String,
-    /// The target; not needed where there is one
+    /// The target. Optional if the cluster has only one
     #[arg(long, value_name = "ID")]
     node: Option<String>,
 }
@@ -74,7 +75,8 @@ pub(crate) struct CheckArgs {
 pub(crate) struct LeaveArgs {
     #[command(flatten)]
     change: ChangeArgs,
-    /// Move nothing: with detach the objects of the mountpath are lost, with disable their names answer 503 until it is enabled
+    /// Move nothing: with detach the objects of the mountpath are lost, with disable their names answer 503 until it is
+    /// enabled
     #[arg(long)]
     no_resilver: bool,
 }

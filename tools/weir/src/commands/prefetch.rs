@@ -17,11 +17,11 @@ use crate::uri::{Uri, bucket_target};
 /// Objects that are here already are not fetched again.
 #[derive(Args, Debug)]
 pub(crate) struct PrefetchArgs {
-    /// BUCKET/OBJECT of a remote bucket, many by a template as in s3://data/shard-{000..127}.tar. With -r a prefix, or a
-    /// bucket alone for all of it
+    /// BUCKET/OBJECT of a remote bucket, many by a template as in s3://data/shard-{000..127}.tar. With -r a prefix, or
+    /// a bucket alone for all of it
     #[arg(required = true, value_name = "URI", value_parser = remote, add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
-    /// All objects whose names begin so
+    /// Take all objects with this prefix
     #[arg(long, short)]
     recursive: bool,
     /// Fetch objects again that have changed at the origin

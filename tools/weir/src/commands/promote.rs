@@ -19,13 +19,13 @@ pub(crate) struct PromoteArgs {
     /// BUCKET[/PREFIX/]; for a single file also BUCKET/OBJECT
     #[arg(add = ArgValueCompleter::new(complete::uris))]
     uri: Uri,
-    /// With all directories below
+    /// Include subdirectories
     #[arg(long, short)]
     recursive: bool,
-    /// Replace objects that are there already
+    /// Replace existing objects
     #[arg(long)]
     overwrite: bool,
-    /// Delete each file when its object is made
+    /// Delete each file once its object is stored
     #[arg(long)]
     delete_source: bool,
     /// Only the files of this target: for a directory that several targets share

@@ -16,8 +16,8 @@ use crate::output::printable;
 use crate::progress::Progress;
 use crate::uri::{ObjectUri, Uri};
 
-/// `weir put SOURCE... URI`: the last argument is the destination, as with cp. A positional argument of many values before
-/// the last one would not allow flags between them.
+/// `weir put SOURCE... URI`: the last argument is the destination, as with cp. A positional argument of many values
+/// before the last one would not allow flags between them.
 #[derive(Args, Debug)]
 #[command(override_usage = "weir put [OPTIONS] <SOURCE>... <URI>")]
 pub(crate) struct PutArgs {
@@ -28,16 +28,17 @@ pub(crate) struct PutArgs {
     uri: PathBuf,
     #[arg(hide = true)]
     more: Vec<PathBuf>,
-    /// Store directories with all below them. One directory gives the names within it; of several, each keeps its own name
+    /// Store directories recursively. With one directory, names are relative to it. With several, names begin with the
+    /// directory's name
     #[arg(long, short)]
     recursive: bool,
-    /// With -r: a prefix without a slash at its end is not meant as a directory, so names begin with it directly
+    /// With -r: prepend the prefix to the names as it is, without adding a slash
     #[arg(long, requires = "recursive")]
     as_prefix: bool,
-    /// With -r: leave symbolic links out
+    /// With -r: skip symbolic links
     #[arg(long, requires = "recursive")]
     no_follow_symlinks: bool,
-    /// Files at once
+    /// Number of files to store in parallel
     #[arg(long, short, value_name = "N", default_value_t = 8)]
     jobs: usize,
 }

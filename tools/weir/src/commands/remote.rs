@@ -13,7 +13,7 @@ use crate::output::printable;
 pub(crate) enum RemoteCommand {
     /// Attach a cluster of Weir or AIStore: its buckets become ais://@ALIAS/BUCKET
     Attach {
-        /// Its name here
+        /// A name for it in this cluster
         alias: String,
         /// URLs of its gateways
         #[arg(required = true)]
@@ -21,7 +21,7 @@ pub(crate) enum RemoteCommand {
     },
     /// Detach a cluster, and evict the cached copies of its objects
     Detach {
-        /// Its name here
+        /// A name for it in this cluster
         alias: String,
     },
     /// List the attached clusters

@@ -21,7 +21,7 @@ pub(crate) struct Rights {
     /// Single rights, as in write=ais://backup for a program that must not delete: read, list, write, delete, admin
     #[arg(long, value_name = "RIGHTS=WHERE")]
     allow: Vec<Single>,
-    /// Everything
+    /// Grant all rights
     #[arg(long)]
     admin: bool,
 }

@@ -20,16 +20,16 @@ pub(crate) struct RmArgs {
     #[arg(required = true, value_name = "URI", value_parser = named,
         add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
-    /// All objects whose names begin so. End a directory with a slash: without it, its neighbours may begin so, too
+    /// Delete all objects with this prefix. End a directory with a slash: `train` also matches `train2/`
     #[arg(long, short)]
     recursive: bool,
-    /// An object that is not there is no error, and no question is asked
+    /// Ignore missing objects, and do not ask for confirmation
     #[arg(long, short)]
     force: bool,
     /// Delete nothing; print the names
     #[arg(long, short = 'n')]
     dry_run: bool,
-    /// Objects at once
+    /// Number of objects to read in parallel
     #[arg(long, short, value_name = "N", default_value_t = 8)]
     jobs: usize,
 }

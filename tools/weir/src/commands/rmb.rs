@@ -15,7 +15,7 @@ pub(crate) struct RmbArgs {
     /// Buckets, as in ais://data
     #[arg(required = true, value_name = "BUCKET", add = ArgValueCompleter::new(complete::buckets))]
     buckets: Vec<BucketUri>,
-    /// A bucket that is not there is no error
+    /// Ignore missing buckets
     #[arg(long, short)]
     force: bool,
 }

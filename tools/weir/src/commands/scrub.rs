@@ -14,7 +14,7 @@ use crate::uri::BucketUri;
 /// Damaged copies are replaced by good ones. A damaged object without another copy is named, and stays.
 #[derive(Args, Debug)]
 pub(crate) struct ScrubArgs {
-    /// Buckets, as in ais://data; all that are kept here without them
+    /// Buckets, as in ais://data. The default is all buckets in the cluster
     #[arg(value_name = "BUCKET", add = ArgValueCompleter::new(complete::buckets))]
     buckets: Vec<BucketUri>,
 }

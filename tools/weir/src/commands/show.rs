@@ -25,7 +25,7 @@ pub(crate) enum ShowCommand {
     Cluster,
     /// A bucket's properties
     Bucket(ShowBucketArgs),
-    /// The jobs that run, those of a kind, or what each target does of one
+    /// Running jobs, jobs of one kind, or one job's progress on each target
     Job(super::job::ShowJobArgs),
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct ShowBucketArgs {
     /// The bucket, as in ais://data
     #[arg(add = ArgValueCompleter::new(complete::buckets))]
     bucket: BucketUri,
-    /// Only properties whose names begin so
+    /// Only properties whose names have this prefix
     #[arg(default_value = "")]
     section: String,
 }

@@ -21,10 +21,10 @@ const LOOK_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 pub(crate) struct SummaryArgs {
-    /// BUCKET[/PREFIX]; all buckets that the cluster knows without it
+    /// BUCKET[/PREFIX]. The default is all buckets that the cluster knows
     #[arg(add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
-    /// Count the objects that only the origin of a remote bucket has, too: it is listed for this
+    /// For a remote bucket, also count objects that are not cached. This lists the origin
     #[arg(long)]
     origin: bool,
 }

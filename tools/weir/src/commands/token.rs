@@ -32,13 +32,13 @@ pub(crate) struct TokenArgs {
     /// The key itself
     #[arg(long, value_name = "FILE", conflicts_with = "dir")]
     key_file: Option<PathBuf>,
-    /// Whom the token speaks for
+    /// The subject of the token
     #[arg(long, value_name = "NAME", default_value = "operator")]
     subject: String,
-    /// Days until it ends, at most 90
+    /// Days until the token expires, at most 90
     #[arg(long, value_name = "N", default_value_t = 30)]
     days: u32,
-    /// Reading only
+    /// Allow reads only
     #[arg(long)]
     read_only: bool,
     /// A token for a user of the cluster, with the rights that the user has whenever it is used
@@ -48,7 +48,7 @@ pub(crate) struct TokenArgs {
 
 #[derive(Subcommand, Debug)]
 enum TokenCommand {
-    /// Withdraw tokens. Every node refuses them at once
+    /// Revoke tokens. Every node refuses them immediately
     Revoke(RevokeArgs),
 }
 

@@ -24,10 +24,10 @@ const WIDTH: usize = 100;
 
 #[derive(Args, Debug)]
 pub(crate) struct TopArgs {
-    /// Print the state once. So it is without a terminal, and with --json
+    /// Print the state once. This is the default without a terminal, and with --json
     #[arg(long)]
     once: bool,
-    /// Seconds between two looks
+    /// Seconds between refreshes
     #[arg(long, short, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     interval: u64,
 }

@@ -17,7 +17,7 @@ use crate::output::{printable, table};
 pub(crate) enum UserCommand {
     /// Add a user. Make a key for it with `weir key create`
     Add(SetArgs),
-    /// Give a user other rights
+    /// Replace a user's rights
     Set(SetArgs),
     /// List users with their rights
     Ls,

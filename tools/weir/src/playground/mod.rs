@@ -28,16 +28,16 @@ const MOUNTPATHS_MAX: usize = 64;
 
 #[derive(Args, Debug)]
 pub(crate) struct PlaygroundArgs {
-    /// Where everything is kept, across restarts
+    /// Directory for all data. It is kept across restarts
     #[arg(long, value_name = "DIR", default_value = "weir-playground")]
     dir: PathBuf,
     /// Port on 127.0.0.1
     #[arg(long, value_name = "PORT", default_value_t = 8080)]
     port: u16,
-    /// Gateways, each a process of its own; with --targets. Without both: one node that is both
+    /// Number of gateway processes; needs --targets. By default one process has both roles
     #[arg(long, value_name = "N")]
     gateways: Option<usize>,
-    /// Targets, each a process of its own
+    /// Number of target processes
     #[arg(long, value_name = "N")]
     targets: Option<usize>,
     /// Mountpaths of each target: directories that stand for disks
@@ -52,7 +52,7 @@ pub(crate) struct PlaygroundArgs {
     /// A directory of this host whose files may become objects (`promote`); may be repeated
     #[arg(long = "promote-dir", value_name = "DIR")]
     promote_dirs: Vec<PathBuf>,
-    /// Log level: error, warn, info, debug, trace. WEIR_LOG goes over it
+    /// Log level: error, warn, info, debug, trace. WEIR_LOG overrides it
     #[arg(long, value_name = "LEVEL", default_value = "warn")]
     log: String,
 }
