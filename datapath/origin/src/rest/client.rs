@@ -63,7 +63,7 @@ impl Web {
         asked: Asked<'_>,
         build: impl Fn() -> Built + Send + Sync,
     ) -> Result<Response<Incoming>, OriginError> {
-        let mut retries = Retries::new(self.shared.config.throttled_max);
+        let mut retries = Retries::of_read(self.shared.config.throttled_max);
         loop {
             match self.follow(asked, &build).await {
                 Ok(response) => return Ok(response),
@@ -87,7 +87,7 @@ impl Web {
         asked: Asked<'_>,
         build: impl Fn() -> Built + Send + Sync,
     ) -> Result<Response<Vec<u8>>, OriginError> {
-        let mut retries = Retries::new(self.shared.config.throttled_max);
+        let mut retries = Retries::of_read(self.shared.config.throttled_max);
         loop {
             let answer = match self.follow(asked, &build).await {
                 Ok(response) => self.whole(asked.about, response).await,

@@ -1,9 +1,9 @@
 //! Which failures are temporary, and how long a call waits before the next try.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use http::{HeaderMap, header};
-use weir_types::limits::ORIGIN_RETRIES_MAX;
+use weir_types::limits::{ORIGIN_HEAD_SECONDS_MAX, ORIGIN_RETRIES_MAX};
 
 /// First pause after a failure that does not ask for fewer requests. It doubles with each retry. The actual
 /// pause is a random time between half of it and all of it.
@@ -57,11 +57,20 @@ pub(crate) struct Retries {
     waited: Duration,
     /// Limit for the sum of all pauses while the origin asks for fewer requests.
     throttled_max: Duration,
+    /// No failure is retried after this time. Each pause postpones it.
+    until: Option<Instant>,
 }
 
 impl Retries {
     pub(crate) fn new(throttled_max: Duration) -> Self {
-        Self { done: 0, waited: Duration::ZERO, throttled_max }
+        Self { done: 0, waited: Duration::ZERO, throttled_max, until: None }
+    }
+
+    /// The retries of a read. All its tries together get the time of one answer. Otherwise an origin that hangs would
+    /// hold a client for longer than the client waits.
+    pub(crate) fn of_read(throttled_max: Duration) -> Self {
+        let until = Instant::now() + Duration::from_secs(ORIGIN_HEAD_SECONDS_MAX);
+        Self { until: Some(until), ..Self::new(throttled_max) }
     }
 
     /// The pause before the next try, or `None` to give up. `chance` is a random number from 0 to 1. It
@@ -74,8 +83,9 @@ impl Retries {
         let first = if failure.throttled { THROTTLED_PAUSE } else { PAUSE };
         let half = first.saturating_mul(1 << self.done.min(16)).min(PAUSE_MAX) / 2;
         let pause = failure.after.unwrap_or_default().max(half) + half.mul_f64(chance);
+        let is_late = self.until.is_some_and(|until| Instant::now() >= until + self.waited);
         let goes_on = match failure {
-            Temporary { throttled: false, after: None } => self.done < ORIGIN_RETRIES_MAX,
+            Temporary { throttled: false, after: None } => self.done < ORIGIN_RETRIES_MAX && !is_late,
             _ => self.waited + pause <= self.throttled_max,
         };
         self.done += 1;
@@ -89,6 +99,14 @@ mod tests {
     use super::*;
 
     const MS: fn(u64) -> Duration = Duration::from_millis;
+
+    #[test]
+    fn a_read_is_not_retried_after_the_time_of_one_answer() {
+        let mut read = Retries::of_read(MS(60_000));
+        let mut late = Retries { until: Some(Instant::now()), ..Retries::of_read(MS(60_000)) };
+        assert_eq!(read.pause(Temporary::default(), 1.0), Some(PAUSE));
+        assert_eq!(late.pause(Temporary::default(), 1.0), None);
+    }
 
     #[test]
     fn only_temporary_failures_are_retried() {

@@ -94,7 +94,7 @@ impl Client {
         about: About<'_>,
         ask: &Ask<'_>,
     ) -> Result<Response<Incoming>, OriginError> {
-        let mut retries = Retries::new(self.core.shared.config.throttled_max);
+        let mut retries = Retries::of_read(self.core.shared.config.throttled_max);
         loop {
             match self.ask_once(endpoint, about, ask).await {
                 Ok(response) => return Ok(response),
@@ -111,7 +111,7 @@ impl Client {
         ask: &Ask<'_>,
         root: &'static str,
     ) -> Result<Element, OriginError> {
-        let mut retries = Retries::new(self.core.shared.config.throttled_max);
+        let mut retries = Retries::of_read(self.core.shared.config.throttled_max);
         loop {
             let came = match self.ask_once(endpoint, about, ask).await {
                 Ok(response) => self.read_document(about, response, root).await,
