@@ -1,6 +1,8 @@
 //! Bucket identity: provider, namespace and name, and their text forms.
 
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
 
@@ -63,7 +65,7 @@ impl Provider {
 
 /// A namespace: another cluster's UUID (or alias), a tenant's name, or both. The global namespace has
 /// neither.
-#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Namespace {
     /// UUID or alias of another cluster; empty means this one.
     pub uuid: String,
@@ -71,7 +73,38 @@ pub struct Namespace {
     pub name: String,
 }
 
+// Every request compares buckets several times. `memcmp` of empty strings is slow with AVX-512, because its masked
+// load touches their dangling pointers. So the global namespace is compared without it.
+impl Ord for Namespace {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.parts().cmp(&other.parts())
+    }
+}
+
+impl PartialOrd for Namespace {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Namespace {
+    fn eq(&self, other: &Self) -> bool {
+        self.parts() == other.parts()
+    }
+}
+
+impl Hash for Namespace {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (&self.uuid, &self.name).hash(state);
+    }
+}
+
 impl Namespace {
+    /// UUID and name; `None` for the global namespace, which sorts first.
+    fn parts(&self) -> Option<(&str, &str)> {
+        (!self.is_global()).then_some((&self.uuid, &self.name))
+    }
+
     /// Whether this is the global namespace of this cluster.
     pub fn is_global(&self) -> bool {
         self.uuid.is_empty() && self.name.is_empty()
