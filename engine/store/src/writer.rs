@@ -15,6 +15,9 @@ use crate::{Disk, Etag, Mountpath, Object, Span, StoreError, lanes, record, side
 
 /// Durable objects up to this size in bytes are written through the page cache, which is faster for small ones.
 const BUFFERED_BYTES_MAX: u64 = 32 << 10;
+/// A durable object above this size in bytes is synced by its writer. For a smaller one the committer's sync is enough:
+/// its bytes went past the page cache, or are few.
+const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 
 /// The failures that an acknowledged change survives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -255,7 +258,7 @@ impl<D: Disk> Writer<D> {
                     let trimmed = self.disk.truncate(work.file(), sums.size).await;
                     self.mountpath.written(trimmed.map_err(StoreError::from))?;
                 }
-                if self.durability == Durability::Durable && sums.size > IO_BUFFER_BYTES as u64 {
+                if self.durability == Durability::Durable && sums.size > UNSYNCED_BYTES_MAX {
                     // Write large content out here, in parallel with other transfers. The committer's sync
                     // then has only metadata to write.
                     let synced = self.disk.sync(work.file()).await;

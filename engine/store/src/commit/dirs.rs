@@ -89,25 +89,37 @@ impl<D: Disk> Committer<D> {
         self.volume.disk.rename(from, to).await
     }
 
-    /// Creates the missing directories above a path of a bucket.
+    /// Creates the missing directories above a path of a bucket. It tries the deepest one first, because usually no
+    /// other is missing.
     pub(super) async fn make_dirs_above(&mut self, bucket: &Bucket, to: &DiskPath) -> Result<(), DiskError> {
         let mut missing = Vec::new();
         let mut above = to.parent();
         while let Some(dir) = above.filter(|dir| !dir.is_root()) {
+            match self.make_dir(bucket, &dir).await {
+                Err(e) if e.kind == DiskErrorKind::NotFound => {}
+                made => {
+                    made?;
+                    break;
+                }
+            }
             above = dir.parent();
             missing.push(dir);
         }
-        for dir in missing.into_iter().rev() {
-            match self.volume.disk.mkdir(&dir).await {
-                Ok(()) => {
-                    self.known_dirs.remove(&dir);
-                    if BucketDirs::of(bucket).is_ok_and(|dirs| dirs.bucket == dir) {
-                        self.mountpath().begin_bucket(bucket);
-                    }
-                }
-                Err(e) if e.kind == DiskErrorKind::AlreadyExists => {}
-                Err(e) => return Err(e),
-            }
+        for dir in missing.iter().rev() {
+            self.make_dir(bucket, dir).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates one directory, unless its name exists.
+    async fn make_dir(&mut self, bucket: &Bucket, dir: &DiskPath) -> Result<(), DiskError> {
+        match self.volume.disk.mkdir(dir).await {
+            Err(e) if e.kind == DiskErrorKind::AlreadyExists => return Ok(()),
+            made => made?,
+        }
+        self.known_dirs.remove(dir);
+        if BucketDirs::of(bucket).is_ok_and(|dirs| dirs.bucket == *dir) {
+            self.mountpath().begin_bucket(bucket);
         }
         Ok(())
     }
