@@ -92,7 +92,11 @@ struct Bench<'a> {
 impl Bench<'_> {
     fn size(&self, rows: &mut Vec<Row>) -> Result<()> {
         let args = self.setting.args;
-        self.fill_sets()?;
+        let is_read = |set: &Case| args.cases.iter().any(|case| case.bucket() == set.bucket());
+        let sets: Vec<Case> = [Case::GetHot, Case::GetCold].into_iter().filter(is_read).collect();
+        if !sets.is_empty() {
+            self.fill_sets(&sets)?;
+        }
         let fio_file = self.setting.disk.mount().join("fio");
         fio::lay_out(&fio_file, FIO_BYTES)?;
         let (cold, warm): (Vec<Case>, Vec<Case>) = args.cases.iter().partition(|case| case.is_cold());
@@ -105,8 +109,10 @@ impl Bench<'_> {
             touch_inodes(self.setting.disk.mount())?;
             self.held.fill()?;
             let most = args.connections.iter().copied().max().unwrap_or(1);
-            let mut servers = self.setting.start(true, is_cold.then(|| self.sets.cold_slack(most)))?;
-            if !is_cold {
+            let mut servers =
+                self.setting.start(!sets.is_empty(), is_cold.then(|| self.sets.cold_slack(most)))?;
+            self.make_buckets(&servers)?;
+            if cases.contains(&Case::GetHot) {
                 read_all(&bucket_dir(&self.setting.mountpath(), HOT))?;
             }
             for case in cases {
@@ -117,19 +123,24 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Writes the objects through Weir and all peers. When it returns, Weir's objects are plain files, which
-    /// nginx can serve.
-    fn fill_sets(&self) -> Result<()> {
-        let args = self.setting.args;
-        let servers = self.setting.start(false, Some(512 << 20))?;
-        for url in servers.bucket_makers(args) {
+    fn make_buckets(&self, servers: &Servers) -> Result<()> {
+        for url in servers.bucket_makers(self.setting.args) {
             for bucket in [HOT, COLD, DURABLE, RELAXED] {
                 http::make_bucket(&url, bucket, bucket == RELAXED && servers.is_ours(&url))?;
             }
         }
+        Ok(())
+    }
+
+    /// Writes the objects through Weir and all peers. When it returns, Weir's objects are plain files, which
+    /// nginx can serve.
+    fn fill_sets(&self, sets: &[Case]) -> Result<()> {
+        let args = self.setting.args;
+        let servers = self.setting.start(false, Some(512 << 20))?;
+        self.make_buckets(&servers)?;
         let writers = std::iter::once(Contender::Weir).chain((0..args.peers.len()).map(Contender::Peer));
         for contender in writers {
-            for case in [Case::GetHot, Case::GetCold] {
+            for &case in sets {
                 eprintln!(
                     "{} x {} into {} of {}",
                     self.sets.names(case),
@@ -142,7 +153,7 @@ impl Bench<'_> {
             }
         }
         servers.stop()?;
-        for case in [Case::GetHot, Case::GetCold] {
+        for &case in sets {
             let dir = bucket_dir(&self.setting.mountpath(), case.bucket());
             let names = self.sets.names(case);
             let plain = stop::until(PLAIN_LIMIT, || Ok((count(&dir) == names).then_some(())))?;
@@ -173,6 +184,8 @@ impl Bench<'_> {
                     if case == Case::GetColdInodes {
                         drop_caches(Caches::Inodes)?;
                     }
+                    // Otherwise this run would share the disk with the page cache that the last one has left dirty.
+                    nix::unistd::sync();
                     row.runs.push(match row.contender {
                         Contender::Fio => self.fio(case, fio_file, &timing)?,
                         contender => self.served(case, self.load(case, contender, servers, &timing)?),
