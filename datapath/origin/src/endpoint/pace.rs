@@ -1,8 +1,9 @@
 //! How fast this node sends requests to the buckets of one endpoint.
 //!
-//! A bucket has no limit until its origin asks for fewer requests (429, 503 `SlowDown`). Then its rate is halved. It
-//! soon comes back to almost the rate at which the origin refused, and rises slowly from there. `Retry-After` closes
-//! the bucket for that time. Other buckets, and objects that the node has, are not affected.
+//! A bucket has no limit until its origin asks for fewer requests (429, 503 `SlowDown`). Then its rate falls a little
+//! below the rate that the origin took, and grows again until the next refusal. Each refusal slows the growth, and time
+//! without one speeds it up. So the search for the origin's limit is coarse at first, and then stays close to it.
+//! `Retry-After` closes the bucket for that time. Other buckets, and objects that the node has, are not affected.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -15,18 +16,17 @@ use weir_types::limits::BUCKETS_MAX;
 const RATE_MIN: f64 = 1.0;
 /// Above this rate in requests per second a bucket has no limit. A node cannot send as many.
 const RATE_MAX: f64 = 100_000.0;
-/// Share of the refused rate up to which a halved rate rises quickly.
+/// Share of the refused rate with which requests continue.
 const SAFE: f64 = 0.95;
-/// Share of the refused rate from which the refusal counts as outdated, so the rate rises faster again.
-const OUTDATED: f64 = 1.05;
-/// Quick increase per second, as a fraction of the refused rate. A halved rate recovers within a second.
-const QUICK: f64 = 0.5;
-/// Slow increase per second, as a fraction of the refused rate. With it, the origin refuses about one request in 20
-/// seconds.
-const SLOW: f64 = 0.0025;
-/// Increase per second after a refusal has become outdated, as a fraction of the current rate.
-const ONWARDS: f64 = 0.5;
-/// Refusals within this time after the rate was halved are answers to requests that were sent before the change.
+/// Fastest growth of a rate, as a share of it per second.
+const GROWTH_MAX: f64 = 0.5;
+/// Slowest growth after a pause of a second. The next refusal then comes after about 20 seconds.
+const GROWTH_MIN: f64 = 0.002;
+/// A refusal divides the growth by this.
+const BRAKE: f64 = 12.0;
+/// Seconds without a refusal in which the growth doubles.
+const DOUBLING_SECONDS: f64 = 6.0;
+/// Refusals within this time after a rate was lowered are answers to requests that left before.
 const ROUND: Duration = Duration::from_secs(1);
 /// Length of the periods in which requests are counted.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -75,16 +75,16 @@ impl Paces {
 struct Pace {
     /// Requests per second. `None` without a limit.
     rate: Option<f64>,
-    /// The rate at which the origin refused last.
-    refused_at: f64,
+    /// Growth of the rate, as a share of it per second.
+    growth: f64,
     /// When the rate was last changed.
     changed: Instant,
     /// Earliest time of the next request under the rate.
     next: Instant,
     /// No request is sent before this time.
     closed_until: Instant,
-    /// When the rate was last halved.
-    halved: Instant,
+    /// When the rate was last lowered.
+    lowered: Instant,
     /// Refusals before this time do not change the rate.
     settled: Instant,
     /// Start of the current period, and the requests that the origin took in it and in the one before.
@@ -94,17 +94,16 @@ struct Pace {
 
 impl Pace {
     fn new(now: Instant) -> Self {
-        let (rate, refused_at, taken) = (None, 0.0, [0; 2]);
         Self {
-            rate,
-            refused_at,
+            rate: None,
+            growth: GROWTH_MAX,
             changed: now,
             next: now,
             closed_until: now,
-            halved: now,
+            lowered: now,
             settled: now,
             period: now,
-            taken,
+            taken: [0; 2],
         }
     }
 
@@ -125,7 +124,7 @@ impl Pace {
     /// Lets a request leave with a turn that was reserved at `reserved`. Returns false if the origin refused a request
     /// meanwhile, so that this one needs another turn.
     fn leave(&mut self, reserved: Instant, now: Instant) -> bool {
-        if now < self.closed_until || reserved < self.halved {
+        if now < self.closed_until || reserved < self.lowered {
             return false;
         }
         self.count(now);
@@ -145,43 +144,50 @@ impl Pace {
     fn refuse(&mut self, now: Instant, after: Duration) -> Duration {
         self.taken[0] = self.taken[0].saturating_sub(1);
         self.closed_until = self.closed_until.max(now + after);
-        self.slow_down(now);
+        self.slow_down(now, after);
         self.count(now);
         self.reserve(now, Duration::MAX).unwrap_or_default()
     }
 
-    /// Halves the rate, unless the refused request was sent before the rate was last halved.
-    fn slow_down(&mut self, now: Instant) {
+    /// Lowers the rate, unless the refusal is an answer to a request that left before.
+    fn slow_down(&mut self, now: Instant, pause: Duration) {
         let taken = f64::from(self.taken[0].max(self.taken[1]));
         // An origin that takes no request at all is down, and a low rate would hold it back when it returns.
         if now < self.settled || taken < 1.0 {
             return;
         }
-        // If less than a period was counted, the origin may take many more in a second.
-        let is_known = self.taken[1] > 0 || now.saturating_duration_since(self.period) >= PERIOD;
-        let rate = if is_known { self.rate.map_or(taken, |rate| rate.min(taken)) / 2.0 } else { taken };
-        let rate = rate.max(RATE_MIN);
-        self.refused_at = if is_known { rate * 2.0 } else { rate / OUTDATED };
-        self.rate = Some(rate);
-        self.halved = now;
+        let rate = match self.rate.filter(|rate| taken >= rate / 3.0) {
+            Some(rate) => {
+                // The faster the rate grew, the further it has passed the limit before the origin refused.
+                let refused = rate.min(taken * (1.0 + self.growth)) / (1.0 + self.growth / 2.0);
+                // A longer pause makes each refusal dearer, so the next one must come later.
+                self.growth = (self.growth / BRAKE).max(GROWTH_MIN / pause.as_secs_f64().max(1.0).powi(2));
+                refused * SAFE
+            }
+            // The limit is unknown, or has fallen far. If less than a period was counted, it may be much above `taken`.
+            None => {
+                let is_known = self.taken[1] > 0 || now.saturating_duration_since(self.period) >= PERIOD;
+                self.growth = if is_known { GROWTH_MAX / BRAKE } else { GROWTH_MAX };
+                taken
+            }
+        };
+        self.rate = Some(rate.max(RATE_MIN));
+        self.lowered = now;
         self.changed = self.closed_until.max(now);
         self.next = self.changed;
         self.settled = self.changed + ROUND;
     }
 
-    /// Raises the rate for the time since the last request. At most one second counts, because idle time does not show
-    /// that the origin accepts more.
+    /// Raises the rate for the time since the last request, if requests wait for their turn: a rate that nobody uses
+    /// proves nothing.
     fn rise(&mut self, now: Instant) {
         let Some(rate) = self.rate else { return };
         let seconds = now.saturating_duration_since(self.changed).min(PERIOD).as_secs_f64();
         self.changed = self.changed.max(now);
-        let share = rate / self.refused_at;
-        let rate = match share {
-            _ if share < SAFE => (rate + self.refused_at * QUICK * seconds).min(self.refused_at * SAFE),
-            _ if share < OUTDATED => rate + self.refused_at * SLOW * seconds,
-            _ => rate * (1.0 + ONWARDS * seconds),
-        };
-        self.rate = Some(rate).filter(|rate| *rate < RATE_MAX);
+        if self.next >= now {
+            self.growth = (self.growth * (seconds / DOUBLING_SECONDS).exp2()).min(GROWTH_MAX);
+            self.rate = Some(rate * (1.0 + self.growth * seconds)).filter(|rate| *rate < RATE_MAX);
+        }
     }
 }
 

@@ -3,19 +3,31 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
 use super::*;
 
 /// An origin with a limit, as S3 services have it: a bucket of tokens that is refilled steadily.
 struct Origin {
     per_second: f64,
+    /// Seconds of requests that may come at once.
+    burst: f64,
+    /// When the limit changes, and its new value.
+    changes: Option<(Duration, f64)>,
     tokens: f64,
     filled: Duration,
 }
 
 impl Origin {
+    fn new(per_second: f64, burst: f64) -> Self {
+        Self { per_second, burst, changes: None, tokens: per_second * burst, filled: Duration::ZERO }
+    }
+
     fn takes(&mut self, now: Duration) -> bool {
+        let per_second = self.changes.filter(|(at, _)| now >= *at).map_or(self.per_second, |(_, new)| new);
         self.tokens =
-            (self.tokens + (now - self.filled).as_secs_f64() * self.per_second).min(self.per_second / 4.0);
+            (self.tokens + (now - self.filled).as_secs_f64() * per_second).min(per_second * self.burst);
         self.filled = now;
         let takes = self.tokens >= 1.0;
         self.tokens -= f64::from(u8::from(takes));
@@ -33,12 +45,20 @@ enum Step {
     Arrive,
 }
 
-/// Runs clients that each send one request after the other, with 5 ms until an answer. Returns how many requests per
-/// second the origin took after the first `skipped` seconds, and the share that it refused from the beginning.
-fn run(clients: usize, origin: &mut Origin, after: Duration, skipped: u64, seconds: u64) -> (f64, f64) {
+/// Runs clients that each send one request after the other, to any node, with 5 ms until an answer. Returns how many
+/// requests per second the origin took after the first `skipped` seconds, and the share that it refused in all.
+fn run(
+    (nodes, clients): (usize, usize),
+    origin: &mut Origin,
+    after: Duration,
+    skipped: u64,
+    seconds: u64,
+) -> (f64, f64) {
     const ANSWER: Duration = Duration::from_millis(5);
     let begin = Instant::now();
-    let mut pace = Pace::new(begin);
+    let mut paces: Vec<Pace> = (0..nodes).map(|_| Pace::new(begin)).collect();
+    let mut node_of: Vec<usize> = (0..clients).map(|client| client % nodes).collect();
+    let mut chance = StdRng::seed_from_u64(1);
     let mut steps: BinaryHeap<_> =
         (0..clients).map(|client| Reverse((Duration::ZERO, Step::Ask, client))).collect();
     let (mut taken, mut late, mut refused) = (0u32, 0u32, 0u32);
@@ -46,7 +66,7 @@ fn run(clients: usize, origin: &mut Origin, after: Duration, skipped: u64, secon
         if now > Duration::from_secs(seconds) {
             break;
         }
-        let at = begin + now;
+        let (at, pace) = (begin + now, &mut paces[node_of[client]]);
         let next = match step {
             Step::Ask => {
                 let wait = pace.reserve(at, Duration::from_secs(60)).expect("a turn within a minute");
@@ -55,6 +75,7 @@ fn run(clients: usize, origin: &mut Origin, after: Duration, skipped: u64, secon
             Step::Leave(reserved) if !pace.leave(reserved, at) => (now, Step::Ask),
             Step::Leave(_) | Step::Arrive if origin.takes(now) => {
                 taken += 1;
+                node_of[client] = chance.random_range(0..nodes);
                 late += u32::from(now >= Duration::from_secs(skipped));
                 (now + ANSWER, Step::Ask)
             }
@@ -75,8 +96,8 @@ fn a_limited_origin_is_used_almost_fully_and_refuses_little() {
     let origins =
         [(16, 200.0, 1), (64, 200.0, 1), (256, 200.0, 0), (128, 200.0, 2), (64, 3000.0, 1), (256, 1000.0, 1)];
     for (clients, per_second, after) in origins {
-        let mut origin = Origin { per_second, tokens: per_second / 4.0, filled: Duration::ZERO };
-        let (taken, refused) = run(clients, &mut origin, Duration::from_secs(after), 60, 240);
+        let mut origin = Origin::new(per_second, 0.25);
+        let (taken, refused) = run((1, clients), &mut origin, Duration::from_secs(after), 60, 240);
         let place = format!(
             "{clients} clients, {per_second}/s, Retry-After {after}: {taken}/s taken, {refused} refused"
         );
@@ -85,10 +106,22 @@ fn a_limited_origin_is_used_almost_fully_and_refuses_little() {
     }
 }
 
+/// With short bursts the first refusal comes after a few requests, and tells little about the limit.
+#[test]
+fn the_limit_is_found_within_half_a_minute() {
+    for (nodes, burst, share) in
+        [(1, 0.1, 0.88), (1, 1.0, 0.9), (3, 0.1, 0.8), (3, 0.25, 0.85), (3, 1.0, 0.9)]
+    {
+        let (taken, refused) =
+            run((nodes, 48), &mut Origin::new(200.0, burst), Duration::from_secs(1), 30, 60);
+        assert!(taken >= share * 200.0 && refused < 0.02, "{nodes} nodes, burst {burst}: {taken}, {refused}");
+    }
+}
+
 #[test]
 fn a_bucket_without_refusals_has_no_limit() {
-    let mut origin = Origin { per_second: 1e9, tokens: 1e9, filled: Duration::ZERO };
-    let (taken, refused) = run(16, &mut origin, Duration::ZERO, 0, 5);
+    let mut origin = Origin::new(1e9, 1.0);
+    let (taken, refused) = run((1, 16), &mut origin, Duration::ZERO, 0, 5);
     assert!(taken >= 3200.0 && refused == 0.0, "{taken} {refused}");
 }
 
@@ -105,18 +138,13 @@ fn retry_after_closes_the_bucket() {
 }
 
 #[test]
-fn an_origin_that_grows_is_followed() {
-    let mut origin = Origin { per_second: 200.0, tokens: 0.0, filled: Duration::ZERO };
-    let (now, mut seconds) = (Instant::now(), 0);
-    let mut pace = Pace::new(now);
-    assert!(!origin.takes(Duration::ZERO));
-    (0..200).for_each(|_| assert!(pace.leave(now, now)));
-    pace.refuse(now, Duration::ZERO);
-    while pace.rate.is_some_and(|rate| rate < 2000.0) {
-        seconds += 1;
-        pace.rise(now + Duration::from_secs(seconds));
+fn an_origin_whose_limit_changes_is_followed() {
+    for (before, after) in [(200.0, 2000.0), (2000.0, 200.0)] {
+        let mut origin =
+            Origin { changes: Some((Duration::from_secs(60), after)), ..Origin::new(before, 0.25) };
+        let (taken, _) = run((1, 64), &mut origin, Duration::from_secs(1), 150, 240);
+        assert!(taken >= 0.9 * after, "from {before} to {after}: {taken}");
     }
-    assert!(seconds < 120, "{seconds}");
 }
 
 #[test]
