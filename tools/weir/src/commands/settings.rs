@@ -112,7 +112,10 @@ pub(super) fn changes(
         for (name, value) in &changed {
             writeln!(out, "{name}: {} -> {}", shown(&old(name)), shown(value))?;
         }
-        let is_same = |name: &&String| !changed.iter().any(|(changed, _)| changed == *name);
+        // A name may stand for a whole section, as `backend_bck` does.
+        let is_same = |name: &&String| {
+            !changed.iter().any(|(changed, _)| changed == *name || changed.starts_with(&format!("{name}.")))
+        };
         for name in named.iter().filter(is_same) {
             writeln!(out, "{name}: {}, as before", after.get(name).map(shown).unwrap_or_default())?;
         }
