@@ -12,6 +12,9 @@ from harness.cluster import Cluster  # noqa: E402
 from harness.node import Node, binary  # noqa: E402
 from harness.origin import Origin  # noqa: E402
 
+# No client library may ask the metadata service of a cloud for keys or a region.
+os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+
 
 def pytest_addoption(parser):
     parser.addoption("--s3", help="URL of another S3 server to run the S3 suites against")

@@ -15,7 +15,8 @@ import time
 
 import pytest
 from harness import data
-from harness.wire import Closed, once
+from harness.readers import Read, lose, together, wait_for
+from harness.wire import once
 
 MIB = data.MIB
 
@@ -30,55 +31,6 @@ def cold(start, origin):
 def unlimited_again(origin):
     yield
     origin.set(conn=0, total=0, delay_ms=0, cut_after=-1, stall_after=-1, promise=0, fail=0)
-
-
-class Read:
-    """One GET: when its first and last body byte came, how many there were, and where they were wrong."""
-
-    def __init__(self, port, target, seed=None, size=None, at_first=None):
-        begin = time.monotonic()
-        self.first = self.last = None
-        self.bytes, self.wrong = 0, None
-        with socket.create_connection(("127.0.0.1", port), timeout=300) as s:
-            s.sendall(f"GET {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
-            head = b""
-            while b"\r\n\r\n" not in head:
-                more = s.recv(65536)
-                assert more, head
-                head += more
-            head, body = head.split(b"\r\n\r\n", 1)
-            self.status = int(head.split(b" ")[1])
-            while body or (body := s.recv(MIB)):
-                if self.first is None:
-                    self.first = time.monotonic() - begin
-                    if at_first is not None:
-                        at_first()
-                if seed is not None and self.wrong is None and body != data.content(seed, len(body), self.bytes):
-                    self.wrong = self.bytes
-                self.bytes += len(body)
-                body = b""
-        self.last = time.monotonic() - begin
-        assert self.status == 200, head
-        assert self.wrong is None, f"wrong bytes from {self.wrong}"
-        assert size is None or self.bytes == size, f"{self.bytes} of {size} bytes"
-
-
-def together(calls):
-    results, errors = [None] * len(calls), []
-
-    def run(i):
-        try:
-            results[i] = calls[i]()
-        except BaseException as e:  # noqa: BLE001
-            errors.append(repr(e))
-
-    threads = [threading.Thread(target=run, args=(i,)) for i in range(len(calls))]
-    for t in threads:
-        t.start()
-    for t in threads:
-        t.join()
-    assert not errors, errors[:3]
-    return results
 
 
 def many_readers(cold, name, size, readers):
@@ -212,15 +164,6 @@ def test_an_empty_object_and_odd_names(cold):
             assert once(node.port, "GET", f"/s3/cold/{path}").body == data.content(name, size)
 
 
-def lose(port, target):
-    """A GET that may be cut off; its status, and its bytes if it came whole."""
-    try:
-        answer = once(port, "GET", target)
-        return answer.status, answer.body
-    except (OSError, Closed):
-        return None, None
-
-
 def test_an_origin_that_fails_is_told_and_nothing_is_kept(cold):
     """Each fault: never a whole wrong body, nothing kept; when it has passed, the object is read whole."""
     node, origin = cold
@@ -265,13 +208,6 @@ def test_an_object_that_changes_between_two_pieces(cold):
     reader.join()
     assert got == [(None, None)], got
     Read(node.port, "/s3/cold/changes", "new", 4 * MIB)
-
-
-def wait_for(condition):
-    deadline = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def test_the_first_reader_goes_away(cold):
@@ -380,12 +316,21 @@ def by_boto3(url, key, path):
     client.download_file("parallel", key, str(path))
 
 
-def by_awscli(url, key, path):
+def aws_s3(url, *words):
     aws = shutil.which("aws", path=os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]]))
     if aws is None:
         pytest.skip("the aws command is not installed")
-    subprocess.run([aws, "--endpoint-url", url, "s3", "cp", "--no-progress", f"s3://parallel/{key}", path],
-                   env={**os.environ, **KEYS}, check=True, capture_output=True)
+    subprocess.run([aws, "--endpoint-url", url, "s3", *words, "--no-progress"], env={**os.environ, **KEYS}, check=True,
+                   capture_output=True)
+
+
+def by_awscli(url, key, path):
+    aws_s3(url, "cp", f"s3://parallel/{key}", path)
+
+
+def by_awscli_sync(url, key, path):
+    aws_s3(url, "sync", "s3://parallel", path.parent, "--exclude", "*", "--include", key)
+    (path.parent / key).rename(path)
 
 
 def by_s3fs(url, key, path):
@@ -394,7 +339,14 @@ def by_s3fs(url, key, path):
                            skip_instance_cache=True)
     # Each block is a request of its own, bound to the ETag that the first look gave.
     with fs.open(f"parallel/{key}", block_size=8 * MIB, cache_type="readahead") as source, open(path, "wb") as out:
+        # The second half first: a reader may seek far ahead of the bytes that have arrived.
+        half = source.size // 2
+        source.seek(half)
+        out.seek(half)
         shutil.copyfileobj(source, out, MIB)
+        source.seek(0)
+        out.seek(0)
+        out.write(source.read(half))
 
 
 def by_pytorch(url, key, path):
@@ -428,3 +380,16 @@ def test_a_large_cold_object_in_parallel_ranges(before_origin, origin, client, t
     counts = origin.counts()
     print(f"{key}: {counts['get_total']} GETs and {counts['bytes'] / size:.2f} times its bytes from the origin")
     assert counts["bytes"] < 2 * size, "the parts were read one by one at the origin"
+
+
+@pytest.mark.big
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("client", [by_boto3, by_awscli, by_awscli_sync, by_s3fs, by_pytorch])
+def test_the_first_read_of_a_gibibyte_through_every_node(before_origin, origin, client, tmp_path):
+    for node in getattr(before_origin, "nodes", [before_origin]):
+        key = f"{client.__name__}-{node.port}"
+        origin.make("parallel", key, 1 << 30, etag=data.md5(key.encode()) + "-128")
+        client(node.url, key, tmp_path / "got")
+        with open(tmp_path / "got", "rb") as got:
+            assert data.same(got, key, 1 << 30) is None, key
+        assert once(node.port, "DELETE", f"/parallel/{key}").status == 204

@@ -1,4 +1,7 @@
-"""Writes to remote buckets with real clients, compared with what another S3 server (moto) then has."""
+"""Writes to remote buckets with real clients, compared with the same calls to the S3 server behind the nodes.
+
+The server is moto, and also MinIO if `minio` is installed.
+"""
 
 import os
 import pathlib
@@ -8,10 +11,15 @@ import sys
 
 import pytest
 from harness import data
+from harness.node import ORIGIN_KEYS, free_port
+from harness.readers import lose, wait_for
 
 boto3 = pytest.importorskip("boto3")
 moto = pytest.importorskip("moto.server")
-KEYS = {"aws_access_key_id": "any", "aws_secret_access_key": "anything", "region_name": "us-east-1"}
+KEY, SECRET = ORIGIN_KEYS["AWS_ACCESS_KEY_ID"], ORIGIN_KEYS["AWS_SECRET_ACCESS_KEY"]
+KEYS = {"aws_access_key_id": KEY, "aws_secret_access_key": SECRET, "region_name": "us-east-1"}
+ENVIRONMENT = {**ORIGIN_KEYS, "AWS_DEFAULT_REGION": "us-east-1", "AWS_EC2_METADATA_DISABLED": "true",
+               "AWS_CONFIG_FILE": "/nonexistent/config", "AWS_SHARED_CREDENTIALS_FILE": "/nonexistent/credentials"}
 NAMES = ["plain", "a//b", "a/../b", " blanks ", "per%2Fcent", "plus+and&", "ü/ñ", "k" * 1000]
 
 
@@ -19,14 +27,34 @@ def client(url):
     return boto3.client("s3", endpoint_url=url, **KEYS)
 
 
-@pytest.fixture(scope="module")
-def behind():
-    """The server behind the nodes."""
-    server = moto.ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
-    server.start()
-    host, port = server.get_host_and_port()
-    yield f"http://{host}:{port}"
-    server.stop()
+def program(name):
+    found = shutil.which(name, path=os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]]))
+    return found or pytest.skip(f"{name} is not installed")
+
+
+def run(*words):
+    return subprocess.run(words, env={**os.environ, **ENVIRONMENT}, check=True, capture_output=True, text=True).stdout
+
+
+@pytest.fixture(scope="module", params=["moto", "minio"])
+def behind(request, scratch):
+    """The URL of the server behind the nodes."""
+    port = free_port()
+    if request.param == "moto":
+        server = moto.ThreadedMotoServer(ip_address="127.0.0.1", port=port, verbose=False)
+        server.start()
+        yield f"http://127.0.0.1:{port}"
+        server.stop()
+        return
+    environment = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
+    data_dir = scratch("minio")
+    command = [program("minio"), "server", "--quiet", "--address", f"127.0.0.1:{port}", data_dir]
+    with subprocess.Popen(command, env={**environment, "HOME": str(scratch("minio-home"))}) as server:
+        try:
+            wait_for(lambda: lose(port, "/minio/health/cluster")[0] == 200)
+            yield f"http://127.0.0.1:{port}"
+        finally:
+            server.kill()
 
 
 @pytest.fixture(scope="module", params=["node", "cluster"])
@@ -46,24 +74,39 @@ def read(s3, bucket, key):
     return s3.get_object(Bucket=bucket, Key=key)["Body"].read()
 
 
+def refusal(s3, bucket, key):
+    """The status with which a PUT of this name is refused, or None. Servers have codes of their own for it."""
+    try:
+        s3.put_object(Bucket=bucket, Key=key, Body=b"probe")
+    except s3.exceptions.ClientError as error:
+        return error.response["ResponseMetadata"]["HTTPStatusCode"]
+    return None
+
+
 def test_objects_are_equal_on_both_sides(before):
     urls, direct, bucket = before
     nodes = [client(url) for url in urls]
+    names = []
     for i, key in enumerate(NAMES):
         writer, reader = nodes[i % len(nodes)], nodes[(i + 1) % len(nodes)]
+        refused = refusal(direct, bucket, key)
+        assert refusal(writer, bucket, key) == refused, key
+        if refused:
+            continue
+        names.append(key)
         for body in (b"one", data.content(key, 300_000), b""):
             put = writer.put_object(Bucket=bucket, Key=key, Body=body, ContentType="text/x", Metadata={"a": "b"})
             there = direct.head_object(Bucket=bucket, Key=key)
             assert (put["ETag"], there["ContentType"], there["Metadata"]) == (there["ETag"], "text/x", {"a": "b"}), key
             assert read(direct, bucket, key) == read(reader, bucket, key) == body, key
     listed = [o["Key"] for o in nodes[0].list_objects_v2(Bucket=bucket)["Contents"]]
-    assert listed == sorted(NAMES, key=str.encode)
+    assert listed == sorted(names, key=str.encode)
     nodes[0].copy_object(Bucket=bucket, Key="copy", CopySource={"Bucket": bucket, "Key": "plain"})
     nodes[0].put_object_tagging(Bucket=bucket, Key="copy", Tagging={"TagSet": [{"Key": "k", "Value": "v"}]})
     assert direct.get_object_tagging(Bucket=bucket, Key="copy")["TagSet"] == [{"Key": "k", "Value": "v"}]
     nodes[0].delete_object(Bucket=bucket, Key="copy")
-    done = nodes[0].delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": key} for key in NAMES]})
-    assert len(done["Deleted"]) == len(NAMES) and "Errors" not in done
+    done = nodes[0].delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": key} for key in names]})
+    assert len(done["Deleted"]) == len(names) and "Errors" not in done
     assert "Contents" not in direct.list_objects_v2(Bucket=bucket)
 
 
@@ -86,27 +129,71 @@ def test_conditions_are_the_origins(before):
     assert read(node, bucket, "once") == read(direct, bucket, "once") == b"first"
 
 
-def test_aws_sync_both_ways(before, tmp_path):
-    aws = shutil.which("aws", path=os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]]))
-    if aws is None:
-        pytest.skip("the aws command is not installed")
-    urls, direct, bucket = before
+@pytest.fixture
+def tree(tmp_path):
     for i in range(12):
         path = tmp_path / "up" / f"d{i % 3}" / f"f{i}"
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data.content(str(i), i * 1000))
-    environment = {**os.environ, "AWS_ACCESS_KEY_ID": "any", "AWS_SECRET_ACCESS_KEY": "anything",
-                   "AWS_DEFAULT_REGION": "us-east-1", "AWS_EC2_METADATA_DISABLED": "true",
-                   "AWS_CONFIG_FILE": "/nonexistent/config", "AWS_SHARED_CREDENTIALS_FILE": "/nonexistent/credentials"}
+    return tmp_path / "up"
 
-    def run(*words):
-        command = [aws, "--endpoint-url", urls[0], "s3", *words]
-        subprocess.run(command, env=environment, check=True, capture_output=True)
 
-    run("sync", str(tmp_path / "up"), f"s3://{bucket}/tree")
+def test_aws_sync_both_ways(before, tree, tmp_path):
+    urls, direct, bucket = before
+    aws = [program("aws"), "--endpoint-url", urls[0], "s3"]
+    run(*aws, "sync", tree, f"s3://{bucket}/tree")
     listed = direct.list_objects_v2(Bucket=bucket, Prefix="tree/")["Contents"]
     assert {o["Key"]: o["Size"] for o in listed} == {f"tree/d{i % 3}/f{i}": i * 1000 for i in range(12)}
-    run("sync", f"s3://{bucket}/tree", str(tmp_path / "down"))
-    assert subprocess.run(["diff", "-r", tmp_path / "up", tmp_path / "down"]).returncode == 0
-    run("rm", "--recursive", f"s3://{bucket}/tree")
+    run(*aws, "sync", f"s3://{bucket}/tree", tmp_path / "down")
+    run("diff", "-r", tree, tmp_path / "down")
+    run(*aws, "rm", "--recursive", f"s3://{bucket}/tree")
     assert "Contents" not in direct.list_objects_v2(Bucket=bucket, Prefix="tree/")
+
+
+def test_rclone_finds_no_difference(before, behind, tree):
+    urls, _, bucket = before
+    rclone = ["env", "-u", "AWS_CA_BUNDLE", program("rclone"), "--config", tree.parent / "rclone.conf"]
+    ours, theirs = (f":s3,provider=Other,env_auth,endpoint='{url}':{bucket}/rclone" for url in (urls[-1], behind))
+    run(*rclone, "copy", tree, ours)
+    run(*rclone, "check", ours, theirs)
+    run(*rclone, "check", "--download", tree, ours)
+    assert sorted(run(*rclone, "lsl", ours).splitlines()) == sorted(run(*rclone, "lsl", theirs).splitlines())
+
+
+def test_s3fs_sees_the_same_files(before, behind):
+    s3fs = pytest.importorskip("s3fs")
+    urls, _, bucket = before
+    ours, theirs = (s3fs.S3FileSystem(key=KEY, secret=SECRET, endpoint_url=url, skip_instance_cache=True) for url in (urls[0], behind))
+    body = data.content("s3fs", 11 * data.MIB)
+    with ours.open(f"{bucket}/s3fs/a/large", "wb", block_size=5 * data.MIB) as file:
+        file.write(body)
+    ours.pipe(f"{bucket}/s3fs/small", b"small")
+    ours.mv(f"{bucket}/s3fs/small", f"{bucket}/s3fs/b/moved")
+    assert ours.cat(f"{bucket}/s3fs/a/large") == theirs.cat(f"{bucket}/s3fs/a/large") == body
+    found = [{name: (o["size"], o["ETag"]) for name, o in fs.find(f"{bucket}/s3fs", detail=True).items()} for fs in (ours, theirs)]
+    assert found[0] == found[1] and len(found[0]) == 2
+
+
+def test_pyarrow_writes_parquet(before, behind):
+    pyarrow, parquet, fs = (pytest.importorskip(name) for name in ("pyarrow", "pyarrow.parquet", "pyarrow.fs"))
+    urls, _, bucket = before
+    ours, theirs = (fs.S3FileSystem(access_key=KEY, secret_key=SECRET, region="us-east-1", endpoint_override=url.removesuffix("/s3"))
+                    for url in (urls[0], behind))
+    table = pyarrow.table({"n": range(2_000_000)})
+    parquet.write_table(table, f"{bucket}/arrow/t.parquet", filesystem=ours, compression="none")
+    assert all(parquet.read_table(f"{bucket}/arrow/t.parquet", filesystem=side) == table for side in (ours, theirs))
+
+
+def test_duckdb_writes_parquet(before, behind):
+    urls, _, bucket = before
+
+    def sql(url, query):
+        host = url.removeprefix("http://").removesuffix("/s3")
+        secret = f"TYPE s3, KEY_ID '{KEY}', SECRET '{SECRET}', ENDPOINT '{host}', URL_STYLE 'path', USE_SSL false"
+        setup = f"SET autoinstall_known_extensions = false; LOAD httpfs; CREATE SECRET ({secret});"
+        # Distributions build the extension themselves, so it lacks the signature of DuckDB.
+        return run(program("duckdb"), "-unsigned", "-csv", "-noheader", "-c", setup + query).split()[-1]
+
+    sql(urls[0], f"COPY (SELECT range AS n, range % 4 AS p FROM range(1000000)) TO 's3://{bucket}/duck' (FORMAT parquet, PARTITION_BY p)")
+    query = f"SELECT count(*), sum(n) FROM 's3://{bucket}/duck/*/*.parquet'"
+    assert sql(urls[-1], query) == sql(behind, query) == "1000000,499999500000"

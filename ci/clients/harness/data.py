@@ -1,5 +1,6 @@
 """Content that its seed determines and that can be produced at any offset, and the names that tests use."""
 
+import base64
 import hashlib
 import random
 
@@ -72,3 +73,8 @@ def same(stream, seed, size, start=0):
 
 def md5(data):
     return hashlib.md5(data).hexdigest()
+
+
+def content_md5(data):
+    """The value of the header Content-MD5."""
+    return base64.b64encode(hashlib.md5(data).digest()).decode()

@@ -51,10 +51,13 @@ def toml(value):
 class Node:
     """`weir serve` with its state, configuration and log below `base`; `start` waits until it is ready."""
 
-    def __init__(self, base, mountpaths=2, shards=None, keys=(), tokens=False, origins=(), mountpath_dirs=(), **more):
+    def __init__(self, base, mountpaths=2, shards=None, keys=(), tokens=False, origins=(), mountpath_dirs=(),
+                 environment=None, origin_fields=None, **more):
         self.base = pathlib.Path(base)
         self.port = free_port()
         self.process = None
+        self.environment = ORIGIN_KEYS if environment is None else environment
+        self.origin_fields = origin_fields or {}
         self.state = self.base / "node"
         self.mountpaths = list(mountpath_dirs) or [self.base / f"mp{i + 1}" for i in range(mountpaths)]
         for d in (self.state, *self.mountpaths):
@@ -73,6 +76,7 @@ class Node:
                 lines += ["[[auth.access_keys]]", f"id = {toml(id_)}", f"secret = {toml(secret)}"]
         for url in origins:
             lines += ["[[origins]]", 'provider = "s3"', f"endpoint = {toml(url)}", 'region = "us-east-1"']
+            lines += [f"{k} = {toml(v)}" for k, v in self.origin_fields.items()]
         self.config.write_text("\n".join(lines) + "\n")
 
     @property
@@ -91,7 +95,7 @@ class Node:
         with open(self.log_path, "ab") as log:
             begin = time.monotonic()
             self.process = subprocess.Popen(
-                self.command(), stdout=log, stderr=log, stdin=subprocess.DEVNULL, env={**os.environ, **ORIGIN_KEYS}
+                self.command(), stdout=log, stderr=log, stdin=subprocess.DEVNULL, env={**os.environ, **self.environment}
             )
         while True:
             if self.process.poll() is not None:
@@ -136,10 +140,10 @@ class Node:
         command = [binary(), "token", "--dir", str(self.state), *arguments]
         return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
 
-    def rss(self):
-        """Resident bytes of the process."""
+    def rss(self, field="VmRSS"):
+        """Resident bytes of the process. With "VmHWM", the most that it has had."""
         for line in pathlib.Path(f"/proc/{self.pid}/status").read_text().splitlines():
-            if line.startswith("VmRSS:"):
+            if line.startswith(f"{field}:"):
                 return int(line.split()[1]) << 10
         return 0
 

@@ -4,14 +4,20 @@ Runs as a process (`Origin`), so that its CPU is measured apart. Objects are mad
 `/_/set` takes `conn` and `total` (bytes/s, 0 = no limit), `delay_ms` (before the first byte of a body), `cut_after`
 (bytes of each body after which the connection breaks, -1 = never), `stall_after` (bytes after which it stands still),
 `promise` (bytes announced beyond those that come) and `fail` (status of every GET of an object, 0 = none).
+Further settings: `keep` (0 = uploads are counted and dropped), `rate` (requests/s beyond which it answers 429), `lose` (1 = the
+first answer to each write is lost) and `key_seconds` (life of the keys from `/_/key`; above 0, requests need a valid one).
+`total` and `delay_ms` apply to uploads too. Names that end with `.locked` cannot be deleted in bulk.
 `/_/counts` tells, and `/_/reset` forgets, the counts.
 """
 
 import argparse
 import asyncio
+import collections
+import datetime
 import hashlib
 import json
 import pathlib
+import re
 import subprocess
 import sys
 import time
@@ -32,8 +38,10 @@ DATE_ISO = "2025-03-04T05:06:07.000Z"
 class Object:
     """Bytes in memory, or a seed that makes them."""
 
-    def __init__(self, size, seed=None, body=None, version=None):
-        self.size, self.seed, self.body, self.version = size, seed, body, version
+    def __init__(self, size, seed=None, body=None, version=None, etag=None):
+        self.size, self.seed, self.body, self.version, self.etag = size, seed, body, version, etag
+        if etag:
+            return
         digest = hashlib.md5()
         for at in range(0, size, data.MIB):
             digest.update(self.bytes(at, min(data.MIB, size - at)))
@@ -50,10 +58,35 @@ class State:
         self.cut_after = self.stall_after = -1
         self.promise = self.fail = 0
         self.free_at = 0.0
+        self.keep, self.rate, self.lose, self.key_seconds = 1, 0, 0, 0
+        self.allowed, self.allowed_at = 0.0, 0.0
+        self.uploads, self.lost, self.calls = {}, set(), collections.Counter()
+
+    def turn(self, n):
+        """Seconds until `n` more bytes fit into the total bandwidth."""
+        if not self.total:
+            return 0.0
+        now = time.monotonic()
+        # Time that a late timer has lost is made up for, or the origin would be slower for one connection than for many.
+        self.free_at = max(self.free_at, now - 0.005) + n / self.total
+        return self.free_at - now
+
+    def admit(self, headers):
+        """Refuses a request with an expired key, or beyond the rate. Bursts of a tenth of a second pass."""
+        now = time.time()
+        if self.key_seconds and float(headers.get("x-amz-security-token", 0)) < now:
+            self.calls["expired"] += 1
+            raise Reply(400, "ExpiredToken")
+        if self.rate:
+            self.allowed, self.allowed_at = min(self.rate / 10, self.allowed + (now - self.allowed_at) * self.rate), now
+            if self.allowed < 1:
+                self.calls["refused"] += 1
+                raise Reply(429, "SlowDown", headers=["Retry-After: 1"])
+            self.allowed -= 1
 
     def counts(self):
         return {"gets": self.gets, "get_total": sum(self.gets.values()), "lists": self.lists, "heads": self.heads,
-                "bytes": self.sent}
+                "bytes": self.sent, "uploads": len(self.uploads), "calls": self.calls}
 
 
 class Reply(Exception):
@@ -77,15 +110,29 @@ async def serve_connection(state, reader, writer):
             headers = {k.lower(): v.strip() for k, _, v in (line.partition(":") for line in lines if line)}
             if headers.get("expect", "").lower() == "100-continue":
                 writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-            body = await reader.readexactly(int(headers.get("content-length", 0)))
+            body = await receive(state, reader, int(headers.get("content-length", 0)), method == "PUT")
             if not await answer(state, writer, method, target, headers, body):
                 return
             if headers.get("connection", "").lower() == "close":
                 return
-    except (ConnectionError, asyncio.CancelledError):
+    except (ConnectionError, asyncio.CancelledError, asyncio.IncompleteReadError):
         pass
     finally:
         writer.close()
+
+
+async def receive(state, reader, length, is_upload):
+    if not is_upload:
+        return await reader.readexactly(length)
+    pieces = []
+    for at in range(0, length, CHUNK):
+        piece = await reader.readexactly(min(CHUNK, length - at))
+        if state.keep:
+            pieces.append(piece)
+        if (wait := state.turn(len(piece))) > 0:
+            await asyncio.sleep(wait)
+    await asyncio.sleep(state.delay_ms / 1000)
+    return b"".join(pieces)
 
 
 async def answer(state, writer, method, target, headers, body):
@@ -94,12 +141,17 @@ async def answer(state, writer, method, target, headers, body):
     try:
         if path.startswith("/_/"):
             raise control(state, path[3:], params)
+        state.admit(headers)
         bucket, _, key = path[1:].partition("/")
         bucket, key = urllib.parse.unquote(bucket), urllib.parse.unquote(key)
         if method in ("GET", "HEAD") and key:
             return await serve_object(state, writer, method, bucket, key, headers)
         raise bucket_or_put(state, method, bucket, key, params, headers, body)
     except Reply as r:
+        is_write = method == "PUT" or "uploadId" in params
+        if state.lose and is_write and target not in state.lost:
+            state.lost.add(target)
+            return False
         head = [f"HTTP/1.1 {r.status} -", f"Content-Length: {len(r.body)}", "Content-Type: application/xml", *r.headers]
         writer.write("\r\n".join(head).encode() + b"\r\n\r\n" + (b"" if method == "HEAD" else r.body))
         await writer.drain()
@@ -110,13 +162,21 @@ def control(state, what, params):
     if what == "make":
         names = state.buckets.setdefault(params["bucket"], {})
         if "name" in params:
-            made = Object(int(params["size"]), seed=params.get("seed", params["name"]), version=params.get("version"))
-            names[params["name"]] = made
+            name = params["name"]
+            made = Object(int(params["size"]), params.get("seed", name), version=params.get("version"), etag=params.get("etag"))
+            names.update({f"{name}{i:08}": made for i in range(int(params["count"]))} if "count" in params else {name: made})
+    elif what == "key":
+        state.calls["keys"] += 1
+        end = int(time.time()) + state.key_seconds
+        expiration = datetime.datetime.fromtimestamp(end, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        key = {"AccessKeyId": "temporary", "SecretAccessKey": "secret", "Token": str(end), "Expiration": expiration}
+        return Reply(200, body=json.dumps(key))
     elif what == "set":
         for k, v in params.items():
             setattr(state, k, type(getattr(state, k))(float(v)))
     elif what == "reset":
         state.gets, state.lists, state.heads, state.sent = {}, 0, 0, 0
+        state.calls.clear()
     return Reply(200, body=json.dumps(state.counts()))
 
 
@@ -131,7 +191,14 @@ def bucket_or_put(state, method, bucket, key, params, headers, body):
         return Reply(200)
     if bucket not in state.buckets:
         return Reply(404, "NoSuchBucket")
+    state.calls[method] += 1
+    if "uploads" in params or "uploadId" in params:
+        return multipart(state, method, state.buckets[bucket], key, params, body)
+    if "delete" in params:
+        return delete_many(state.buckets[bucket], body)
     if method == "PUT":
+        if "if-none-match" in headers and key in state.buckets[bucket]:
+            return Reply(412, "PreconditionFailed")
         made = state.buckets[bucket][key] = Object(len(body), body=body)
         return Reply(200, headers=[f'ETag: "{made.etag}"'])
     if method == "DELETE":
@@ -147,6 +214,38 @@ def bucket_or_put(state, method, bucket, key, params, headers, body):
         state.lists += 1
         return Reply(200, body=listing(state.buckets[bucket], bucket, params))
     return Reply(405, "MethodNotAllowed")
+
+
+def multipart(state, method, names, key, params, body):
+    if "uploads" in params:
+        upload = f"u{time.monotonic_ns()}"
+        state.uploads[upload] = {}
+        return Reply(200, body=f"<InitiateMultipartUploadResult><UploadId>{upload}</UploadId></InitiateMultipartUploadResult>")
+    parts = state.uploads.get(params["uploadId"])
+    if parts is None:
+        return Reply(404, "NoSuchUpload")
+    if method == "PUT":
+        parts[params["partNumber"]] = body
+        return Reply(200, headers=[f'ETag: "{data.md5(body)}"'])
+    del state.uploads[params["uploadId"]]
+    if method == "DELETE":
+        return Reply(204)
+    state.calls["completed"] += 1
+    bodies = [parts[number] for number in re.findall(r"<PartNumber>(\d+)<", body.decode())]
+    etag = f"{data.md5(b''.join(hashlib.md5(part).digest() for part in bodies))}-{len(bodies)}"
+    names[key] = Object(sum(map(len, bodies)), body=b"".join(bodies), etag=etag)
+    return Reply(200, body=f"<CompleteMultipartUploadResult><ETag>&quot;{etag}&quot;</ETag></CompleteMultipartUploadResult>")
+
+
+def delete_many(names, body):
+    results = []
+    for key in re.findall(r"<Key>(.*?)</Key>", body.decode()):
+        if key.endswith(".locked"):
+            results.append(f"<Error><Key>{key}</Key><Code>AccessDenied</Code><Message>locked</Message></Error>")
+        else:
+            names.pop(key, None)
+            results.append(f"<Deleted><Key>{key}</Key></Deleted>")
+    return Reply(200, body=f"<DeleteResult>{''.join(results)}</DeleteResult>")
 
 
 def listing(names, bucket, params):
@@ -247,13 +346,9 @@ async def send_body(state, writer, o, start, end):
                 await asyncio.sleep(0.1)
             writer.transport.abort()
             return False
-        now = time.monotonic()
-        wait = 0.0
-        if state.total:
-            state.free_at = max(state.free_at, now) + n / state.total
-            wait = state.free_at - now
+        wait = state.turn(n)
         if state.conn:
-            wait = max(wait, begin + (at + n - start) / state.conn - now)
+            wait = max(wait, begin + (at + n - start) / state.conn - time.monotonic())
         if wait > 0:
             await asyncio.sleep(wait)
         writer.write(o.bytes(at, n))
@@ -266,8 +361,8 @@ async def send_body(state, writer, o, start, end):
 class Origin:
     """The server as a process."""
 
-    def __init__(self, **limits):
-        command = [sys.executable, __file__]
+    def __init__(self, port=0, **limits):
+        command = [sys.executable, __file__, "--port", str(port)]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         self.port = int(self.process.stdout.readline())
         self.set(**limits)
