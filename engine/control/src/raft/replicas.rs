@@ -317,9 +317,12 @@ mod tests {
         world.end(&job);
         assert!(world.replicas().is_settled());
         world.apply(Command::ResetBucketProps { bucket: bucket("b") });
-        assert!(!world.replicas().is_settled());
-        let job = world.sync();
-        world.end(&job);
+        // The first sync ends the duties of the other witnesses, and the second one removes their replicas.
+        for _ in 0..2 {
+            assert!(!world.replicas().is_settled());
+            let job = world.sync();
+            world.end(&job);
+        }
         assert!(world.view().bmd.replicas().is_none());
     }
 }
