@@ -8,13 +8,15 @@ use std::time::Duration;
 use weir_control::{BackendError, ColdObject};
 use weir_disks::{CommitError, Disk, RingDisk, WalkerPort};
 use weir_shard::idle_appends;
-use weir_store::{Change, StoreError, Volume};
-use weir_types::{Bucket, BucketName, Provider, limits};
+use weir_store::{Change, ListQuery, StoreError, Volume};
+use weir_types::{Bucket, BucketName, ObjectName, Provider, limits};
 
 use crate::failures::commit_error;
 
 /// The directory of work files on each disk.
 const WORK_DIR: &str = "%wk";
+/// Names that an eviction reads from the index at a time.
+const PAGE_NAMES: usize = 10_000;
 
 /// The cached copies on a disk that were not read since `unread_since_ns`, starting with the one unread for
 /// longest. At most EVICTIONS_MAX are returned.
@@ -39,33 +41,55 @@ pub(crate) async fn coldest(
 }
 
 /// Like [`coldest`], for one bucket. The whole scan runs on the walker, which does other work in between.
+///
+/// Only its file knows when an object was last read. But that was after its arrival, which the index of names knows. So
+/// the scan opens only objects that arrived before the last read of a candidate.
 async fn coldest_of(
     volume: &Volume<RingDisk>,
     bucket: &Bucket,
     unread_since_ns: u64,
 ) -> Result<BinaryHeap<ColdObject>, BackendError> {
-    let mut kept = BinaryHeap::new();
-    let mut names = volume.names(bucket).await?;
-    while let Some(name) = names.next().await? {
-        let object = match volume.open(bucket, &name).await {
-            Ok(object) => object,
-            Err(error) if error.is_not_found() || error.is_damage() => continue,
-            Err(error) => return Err(error.into()),
-        };
-        // An object without a file of its own was written a moment ago, so it counts as just read. A new object may use
-        // a work file that was created long before. So the change time counts too, because the rename sets it.
-        let stat = object.file().and_then(|file| weir_ring::sys::fstat(file.fd()).ok());
-        let last = |stat: weir_ring::sys::Stat| stat.atime_ns.max(stat.ctime_ns);
-        let read = stat.map_or(u64::MAX, |stat| u64::try_from(last(stat)).unwrap_or(0));
-        let accessed_ns = read.max(object.record().last_modified_ns());
-        if accessed_ns < unread_since_ns {
-            kept.push(ColdObject { accessed_ns, bytes: object.size(), bucket: bucket.clone(), name });
+    let mut kept: BinaryHeap<ColdObject> = BinaryHeap::new();
+    let mut query = ListQuery { limit: PAGE_NAMES, ..ListQuery::default() };
+    loop {
+        let page = volume.list(bucket, &query).await?;
+        for row in page.rows.iter() {
+            let warmest = kept.peek().filter(|_| kept.len() >= limits::EVICTIONS_MAX);
+            let before_ns = warmest.map_or(unread_since_ns, |object| object.accessed_ns);
+            if row.object()?.modified_ns >= before_ns {
+                continue;
+            }
+            let object = last_read(volume, bucket, row.object_name()?).await?;
+            kept.extend(object.filter(|object| object.accessed_ns < before_ns));
+            if kept.len() > limits::EVICTIONS_MAX {
+                kept.pop();
+            }
         }
-        if kept.len() > limits::EVICTIONS_MAX {
-            kept.pop();
+        match page.next {
+            Some(next) => query.start_after = next,
+            None => return Ok(kept),
         }
     }
-    Ok(kept)
+}
+
+/// An object with the time of its last read. `None` if it is gone or damaged.
+async fn last_read(
+    volume: &Volume<RingDisk>,
+    bucket: &Bucket,
+    name: ObjectName,
+) -> Result<Option<ColdObject>, BackendError> {
+    let object = match volume.open(bucket, &name).await {
+        Ok(object) => object,
+        Err(error) if error.is_not_found() || error.is_damage() => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    // An object without a file of its own was written a moment ago, so it counts as just read. A new object may use
+    // a work file that was created long before. So the change time counts too, because the rename sets it.
+    let stat = object.file().and_then(|file| weir_ring::sys::fstat(file.fd()).ok());
+    let last = |stat: weir_ring::sys::Stat| stat.atime_ns.max(stat.ctime_ns);
+    let read = stat.map_or(u64::MAX, |stat| u64::try_from(last(stat)).unwrap_or(0));
+    let accessed_ns = read.max(object.record().modified_ns);
+    Ok(Some(ColdObject { accessed_ns, bytes: object.size(), bucket: bucket.clone(), name }))
 }
 
 /// Drops appended data of a bucket's objects that was not flushed and not extended since `since_ns`. Returns

@@ -122,7 +122,7 @@ pub(crate) async fn bytes_of(opened: &Opened, range: ByteRange) -> Result<Vec<u8
 pub(crate) fn version_of(record: &Record) -> String {
     match record.remote.as_ref().and_then(|remote| remote.etag.as_ref()) {
         Some(etag) => etag.to_string(),
-        None => format!("{:x}-{:x}", record.modified_ns, record.size),
+        None => format!("{:x}-{:x}", record.last_modified_ns(), record.size),
     }
 }
 

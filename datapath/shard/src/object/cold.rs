@@ -375,7 +375,8 @@ pub(crate) fn head_of(place: &Place, facts: &OriginObject) -> FlightHead {
         custom,
         content,
         etag: facts.etag.clone().map(Etag::Text),
-        modified_ns: remote.modified_ns,
+        // The record gets the time of arrival, for evictions. Clients see the origin's time.
+        modified_ns: None,
         remote: Some(remote),
         version: VersionRule::Next,
         moved: None,
@@ -413,7 +414,7 @@ pub(crate) fn record_of(place: &Place, head: &FlightHead) -> Record {
     let attrs = head.attrs.clone();
     Record {
         size: head.size.unwrap_or(0),
-        modified_ns: attrs.modified_ns.unwrap_or(0),
+        modified_ns: attrs.remote.as_ref().and_then(|remote| remote.modified_ns).unwrap_or(0),
         custom: attrs.custom,
         content: attrs.content,
         etag: attrs.etag,

@@ -250,7 +250,7 @@ fn as_remote(place: &Place, mut attrs: Attrs, written: Written) -> Attrs {
     let (etag, version) = (written.etag, written.version);
     Attrs {
         etag: etag.clone().map(Etag::Text),
-        modified_ns,
+        modified_ns: None,
         remote: Some(RemoteIdentity { provider: place.bucket.provider, etag, version, modified_ns }),
         version: VersionRule::Next,
         ..attrs
