@@ -21,6 +21,8 @@ pub(crate) struct Report {
     name: &'static str,
     title: &'static str,
     dir: PathBuf,
+    /// Paths of this host, and the words that stand for them in the report.
+    paths: Vec<(String, &'static str)>,
     quick: bool,
     started: OffsetDateTime,
     begin: std::time::Instant,
@@ -33,7 +35,12 @@ impl Report {
     pub(crate) fn new(name: &'static str, title: &'static str, common: &Common) -> Self {
         // Commands that were recorded before belong to another report.
         command::take_record();
+        let paths = [(common.weir().ok(), "weir"), (Some(common.base.clone()), "$BASE")];
         Self {
+            paths: paths
+                .into_iter()
+                .filter_map(|(path, word)| Some((path?.display().to_string(), word)))
+                .collect(),
             name,
             title,
             dir: common.report_dir(name),
@@ -77,6 +84,7 @@ impl Report {
         std::fs::create_dir_all(&dir).map_err(PerfError::io(dir.display().to_string()))?;
         let put = |name: &str, text: &str| {
             let path = dir.join(name);
+            let text = self.paths.iter().fold(text.to_owned(), |text, (path, word)| text.replace(path, word));
             std::fs::write(&path, text).map_err(PerfError::io(path.display().to_string()))
         };
         let commands = commands(&command::take_record());
@@ -212,7 +220,7 @@ mod tests {
             load_cpu: 1,
         };
         let mut report = Report::new("x", "X", &common);
-        report.text("words");
+        report.text(format!("words in {}/run", dir.path().display()));
         report.plot("p", "a plot", "<svg/>".into());
         report.row(json!({"a": 1}));
         std::fs::create_dir(dir.path().join("x-y-quick")).unwrap();
@@ -220,7 +228,9 @@ mod tests {
         let at = report.write().unwrap();
         assert_eq!(at, dir.path().join("x-y-quick"));
         let text = std::fs::read_to_string(at.join("report.md")).unwrap();
-        for word in ["# X", "Quick run", "words", "![a plot](p.svg)", "| commit |", "| machine |"] {
+        for word in
+            ["# X", "Quick run", "words in $BASE/run", "![a plot](p.svg)", "| commit |", "| machine |"]
+        {
             assert!(text.contains(word), "{word}: {text}");
         }
         let data: Value = serde_json::from_slice(&std::fs::read(at.join("data.json")).unwrap()).unwrap();
