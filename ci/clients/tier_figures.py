@@ -1,6 +1,6 @@
-"""Figures of a node in front of a paced origin, each beside the same requests sent directly. All are `big`.
+"""Figures of a node in front of a paced origin, each beside the same requests sent directly. It runs only by name:
 
-    pytest ci/clients/test_tier_speed.py -m big -s
+    pytest ci/clients/tier_figures.py -s
 
 The tests print their figures, and assert only counts and bytes. perf/README.md has the results.
 """
@@ -18,7 +18,7 @@ from harness.origin import Origin
 from harness.readers import Read, together, wait_for
 from harness.wire import once
 
-pytestmark = [pytest.mark.big, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 GIB = 1 << 30
 ROUNDS = 3
 PACED = {"total": 200 * MIB, "delay_ms": 5, "keep": 0}
@@ -152,14 +152,16 @@ def test_an_origin_that_is_down(node, origin, outage):
 
     def warm_p99(seconds):
         flags = ["--rate", 2000, "--warmup", "2s", "--duration", f"{seconds}s"]
-        return load("get", node.url, "warm/", 1000, 4096, more=flags)["latency_us"]["p99"]
+        report = load("get", node.url, "warm/", 1000, 4096, more=flags)
+        # The median of the seconds: one pause of the host would decide the p99 of a whole run.
+        return statistics.median(second["latency_us"]["p99"] for second in report["per_second"] if second["requests"])
 
     def cold_seconds():
         begin = time.monotonic()
         assert once(node.port, "GET", "/tier/cold", timeout=300).status == 503
         return time.monotonic() - begin
 
-    before = warm_p99(10)
+    before = warm_p99(20)
     if outage == "hangs":
         origin.process.send_signal(signal.SIGSTOP)
     else:
