@@ -327,13 +327,16 @@ fn an_interrupted_download_leaves_no_file() {
         // Waits until the client has disconnected.
         drop(socket.read_to_end(&mut Vec::new()));
     });
-    let mut get = Command::new(WEIR);
+    // If a script has started the tests in the background, its children ignore SIGINT.
+    let mut get = Command::new("env");
+    get.args(["--default-signal=INT", WEIR]);
     get.args(["--endpoint", &url, "get", "ais://b/o", "o"]).current_dir(dir.path()).stdin(Stdio::null());
     let mut get = get.spawn().unwrap();
     let files = || fs::read_dir(dir.path()).unwrap().count();
     until("the download has begun", || (files() == 1).then_some(()));
     assert!(Command::new("kill").args(["-s", "INT", &get.id().to_string()]).status().unwrap().success());
-    assert_eq!(get.wait().unwrap().signal(), Some(2), "the shell sees the signal");
+    let status = until("the download has ended", || get.try_wait().unwrap());
+    assert_eq!(status.signal(), Some(2), "the shell sees the signal");
     assert_eq!(files(), 0);
 }
 
