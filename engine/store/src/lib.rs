@@ -8,6 +8,7 @@
 #![allow(async_fn_in_trait, reason = "a disk belongs to one thread: its futures need not be Send")]
 
 mod acknowledged;
+mod ahead;
 mod blocks;
 mod carry;
 mod change;

@@ -2,11 +2,13 @@
 //! The result is a [`Prepared`] object, which the committer gives its name.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use weir_types::ChecksumKind;
 use weir_types::checksum::{Checksum, Hasher};
 use weir_types::limits::{CHECKSUM_BLOCK_BYTES_MAX, CHECKSUM_BLOCKS_INLINE_MAX, IO_BUFFER_BYTES};
 
+use crate::ahead::Ahead;
 use crate::blocks::{Summer, Sums};
 use crate::record::PART_RUNS_INLINE_MAX;
 use crate::shard_index::Indexing;
@@ -18,6 +20,11 @@ const BUFFERED_BYTES_MAX: u64 = 32 << 10;
 /// A durable object above this size in bytes is synced by its writer. For a smaller one the committer's sync is enough:
 /// its bytes went past the page cache, or are few.
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
+/// Pieces of one object that may be on their way to the disk.
+const AHEAD_MAX: usize = 8;
+/// Pieces that all objects of a disk may have on their way together, if each has more than one. It bounds the
+/// buffers that a slow disk ties up.
+const AHEAD_OF_DISK_MAX: usize = 32;
 
 /// The failures that an acknowledged change survives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -68,6 +75,7 @@ pub struct Writer<D: Disk> {
     _member: Option<lanes::Member>,
     durability: Durability,
     allocated: u64,
+    ahead: Ahead,
     failed: Option<StoreError>,
 }
 
@@ -113,6 +121,7 @@ impl<D: Disk> Writer<D> {
                 _member: member,
                 durability,
                 allocated: 0,
+                ahead: Ahead::default(),
                 failed,
             });
         }
@@ -136,6 +145,7 @@ impl<D: Disk> Writer<D> {
             _member: member,
             durability,
             allocated,
+            ahead: Ahead::default(),
             failed,
         })
     }
@@ -144,6 +154,65 @@ impl<D: Disk> Writer<D> {
     /// With direct I/O, every piece but the last must be a multiple of 4 KiB. After an error, every later
     /// call fails with the same error.
     pub async fn write(&mut self, buf: D::Buf) -> (D::Buf, Result<(), StoreError>) {
+        let offset = self.summer.size();
+        let (buf, summed) = self.sum(buf).await;
+        if summed.is_err() || buf.is_empty() {
+            return (buf, summed);
+        }
+        let (buf, written) = match &mut self.body {
+            Gathering::File(work) => {
+                let (earlier, (buf, written)) =
+                    self.ahead.beside(self.disk.write(work.file(), offset, buf), 0).await;
+                (buf, self.mountpath.written(written.map_err(StoreError::from)).and(earlier))
+            }
+            Gathering::Memory { size, .. } if self.summer.size() > *size => {
+                let got = self.summer.size();
+                (buf, Err(StoreError::SizeMismatch { expected: *size, got }))
+            }
+            Gathering::Memory { size, whole, .. } if buf.len() as u64 == *size => {
+                *whole = Some(Arc::from(&buf[..]));
+                (buf, Ok(()))
+            }
+            Gathering::Memory { size, pieces, .. } => {
+                pieces.reserve_exact((*size as usize).saturating_sub(pieces.len()));
+                pieces.extend_from_slice(&buf);
+                (buf, Ok(()))
+            }
+        };
+        self.failed = written.clone().err();
+        (buf, written)
+    }
+
+    /// Whether [`write_ahead`](Self::write_ahead) may be used. The file's space must be allocated, because writes that
+    /// extend a file run one after the other.
+    pub fn writes_ahead(&self) -> bool {
+        self.allocated > 0
+    }
+
+    /// Like [`write`](Self::write), but it runs `meanwhile` beside the write, and may return before the disk has the bytes.
+    /// An error may therefore be that of an earlier piece. The buffer is dropped as soon as it is written.
+    pub async fn write_ahead<T>(
+        &mut self,
+        buf: D::Buf,
+        meanwhile: impl Future<Output = T>,
+    ) -> Result<T, StoreError> {
+        let Gathering::File(work) = &self.body else {
+            return Err(StoreError::Bug("an object in memory is written ahead"));
+        };
+        let (disk, file, mountpath) = (self.disk.clone(), work.file().clone(), self.mountpath.clone());
+        let offset = self.summer.size();
+        let (buf, summed) = self.sum(buf).await;
+        summed?;
+        self.ahead.push(async move {
+            mountpath.written(disk.write(&file, offset, buf).await.1.map_err(StoreError::from))
+        });
+        let share = AHEAD_OF_DISK_MAX / self.mountpath.work_open.load(Ordering::Relaxed).max(1);
+        let (written, ended) = self.ahead.beside(meanwhile, share.clamp(1, AHEAD_MAX) - 1).await;
+        written.map(|()| ended)
+    }
+
+    /// Adds the next piece to the checksums and to the index of a shard.
+    async fn sum(&mut self, buf: D::Buf) -> (D::Buf, Result<(), StoreError>) {
         if let Some(error) = &self.failed {
             return (buf, Err(error.clone()));
         }
@@ -174,27 +243,7 @@ impl<D: Disk> Writer<D> {
                 buf
             }
         };
-        let (buf, written) = match &mut self.body {
-            Gathering::File(work) => {
-                let (buf, written) = self.disk.write(work.file(), offset, buf).await;
-                (buf, self.mountpath.written(written.map_err(StoreError::from)))
-            }
-            Gathering::Memory { size, .. } if self.summer.size() > *size => {
-                let got = self.summer.size();
-                (buf, Err(StoreError::SizeMismatch { expected: *size, got }))
-            }
-            Gathering::Memory { size, whole, .. } if buf.len() as u64 == *size => {
-                *whole = Some(Arc::from(&buf[..]));
-                (buf, Ok(()))
-            }
-            Gathering::Memory { size, pieces, .. } => {
-                pieces.reserve_exact((*size as usize).saturating_sub(pieces.len()));
-                pieces.extend_from_slice(&buf);
-                (buf, Ok(()))
-            }
-        };
-        self.failed = written.clone().err();
-        (buf, written)
+        (buf, Ok(()))
     }
 
     /// Starts the object with the whole blocks of the large tar `old` up to `end`, by sharing its extents. Returns the
@@ -247,6 +296,7 @@ impl<D: Disk> Writer<D> {
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
+        self.ahead.beside(std::future::ready(()), 0).await.0?;
         let checksums: Vec<Checksum> = self.hashers.drain(..).map(|(_, hasher)| hasher.finish()).collect();
         let sums = std::mem::replace(&mut self.summer, Summer::new(0)).finish();
         check_stated(expected, sums.size, &checksums)?;

@@ -7,14 +7,20 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
 
 /// Transfers up to this size are not limited, in bytes.
 const SMALL_BYTES_MAX: usize = 64 << 10;
+/// A disk that was not read for this long has no reader that a long queue would delay.
+const UNREAD: Duration = Duration::from_secs(1);
+/// Writes to such a disk may have this many times the budget in flight. That hides the latency of network disks.
+const UNREAD_FACTOR: usize = 8;
 
 /// The budget of one thread on one disk.
 pub struct Ration {
     budget: usize,
     in_flight: Cell<usize>,
+    last_read: Cell<Option<Instant>>,
     /// Served in order of arrival. Bounded by the number of the thread's tasks.
     waiting: RefCell<VecDeque<Rc<Waiter>>>,
 }
@@ -47,12 +53,32 @@ impl Drop for Pass {
 impl Ration {
     /// Allows `budget` bytes in flight. A single transfer that is larger runs alone.
     pub fn new(budget: usize) -> Rc<Self> {
-        Rc::new(Self { budget, in_flight: Cell::new(0), waiting: RefCell::default() })
+        Rc::new(Self {
+            budget,
+            in_flight: Cell::new(0),
+            last_read: Cell::new(None),
+            waiting: RefCell::default(),
+        })
     }
 
     /// Waits for permission to transfer `bytes`. A small transfer needs none.
     pub async fn pass(self: &Rc<Self>, bytes: usize) -> Option<Pass> {
         if bytes <= SMALL_BYTES_MAX { None } else { Some(self.take(bytes).await) }
+    }
+
+    /// Notes that the disk is being read.
+    pub fn note_read(&self, now: Instant) {
+        self.last_read.set(Some(now));
+    }
+
+    /// Like [`Ration::pass`], for a client's write.
+    pub async fn pass_write(self: &Rc<Self>, bytes: usize, now: Instant) -> Option<Pass> {
+        let is_read = self.last_read.get().is_some_and(|at| now.saturating_duration_since(at) < UNREAD);
+        if is_read || bytes <= SMALL_BYTES_MAX {
+            self.pass(bytes).await
+        } else {
+            Some(self.take(bytes / UNREAD_FACTOR).await)
+        }
     }
 
     /// Waits for permission to have `bytes` in flight.
@@ -133,6 +159,18 @@ mod tests {
     use super::*;
 
     const KIB: usize = 1 << 10;
+
+    #[test]
+    fn writes_get_a_longer_queue_while_nobody_reads() {
+        use futures_util::FutureExt as _;
+        let (ration, now) = (Ration::new(1 << 20), Instant::now());
+        let at_once = |now| {
+            std::iter::from_fn(|| ration.pass_write(256 << 10, now).now_or_never()).collect::<Vec<_>>().len()
+        };
+        assert_eq!(at_once(now), 32);
+        ration.note_read(now);
+        assert_eq!((at_once(now), at_once(now + UNREAD)), (4, 32));
+    }
 
     #[test]
     fn large_transfers_wait_for_room_in_order_and_small_ones_never() {

@@ -248,6 +248,7 @@ impl Disk for RingDisk {
         buf: RingBuf,
     ) -> (RingBuf, Result<usize, DiskError>) {
         let mut buf = buf.0;
+        self.0.ration.note_read(self.0.handle.now());
         // Aligned even for reads through the page cache: the file may be switched to direct I/O before the
         // kernel starts.
         let ask = if file.0.aligned { len.next_multiple_of(ALIGN).min(buf.capacity()) } else { len };
@@ -295,7 +296,10 @@ impl Disk for RingDisk {
                 write_now(sys::pwrite, file.fd(), &buf, offset).map_err(|e| at("write", file.path(), &e));
             return (buf, done);
         }
-        let _pass = self.0.ration.pass(len).await;
+        let _pass = match self.0.role {
+            Role::Shard { .. } => self.0.ration.pass_write(len, self.0.handle.now()).await,
+            Role::Background | Role::Committer => self.0.ration.pass(len).await,
+        };
         let body = if file.0.aligned { len - len % ALIGN } else { len };
         let (mut buf, mut done) = self.write_all(file.fd(), offset, buf.0, 0..body).await;
         if done.is_ok() && body < len {

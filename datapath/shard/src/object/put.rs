@@ -71,7 +71,7 @@ pub async fn receive(
     receive_into(shard, conn, body, place, writer, |_| {}).await
 }
 
-/// Receives a body into a writer. Calls `written` after each piece, with the number of bytes so far.
+/// Receives a body into a writer. Calls `written` with the number of bytes that the work file has so far.
 pub(crate) async fn receive_into(
     shard: &Shard,
     conn: &mut Conn,
@@ -91,12 +91,17 @@ pub(crate) async fn receive_into(
             break;
         }
         // A written buffer returns to the pool at once. So no task waits for a buffer while it holds another.
+        let next = fill(conn, body, volume.disk(), limits::IO_BUFFER_BYTES);
+        if writer.writes_ahead() {
+            filled = writer.write_ahead(filled, next).await??;
+            continue;
+        }
         let write = async {
             let done = writer.write(filled).await.1;
             written(writer.written());
             done
         };
-        let (done, next) = join(write, fill(conn, body, volume.disk(), limits::IO_BUFFER_BYTES)).await;
+        let (done, next) = join(write, next).await;
         done?;
         filled = next?;
     }
