@@ -238,8 +238,7 @@ pub async fn serve_changes<D: weir_store::Disk>(
             clock.tick(&handle, &mut committer).await;
         }
         if chores.after_batch(handle.now()) {
-            let begun = Instant::now();
-            chores.step(&mut committer, || begun.elapsed() < CHORES_OWED).await;
+            chores.step(&mut committer, || true).await;
         }
     }
     close(&handle, &mut committer, closed.closes_by()).await;
@@ -306,11 +305,8 @@ struct Chores {
     last: Instant,
 }
 
-/// Longest step of housekeeping while no change waits. It is long enough that the sleep after it costs
-/// little.
-const CHORES_STEP: Duration = Duration::from_millis(10);
-/// Longest step of housekeeping while changes are waiting.
-const CHORES_OWED: Duration = Duration::from_millis(1);
+/// Longest step of housekeeping. A shard that shares the committer's core may wait as long.
+const CHORES_STEP: Duration = Duration::from_millis(1);
 /// Longest time for which a continuous stream of changes may postpone housekeeping.
 const CHORES_STARVE_MAX: Duration = Duration::from_millis(50);
 
