@@ -178,7 +178,9 @@ impl Bench<'_> {
                 runs: Vec::new(),
             };
             let mut own: Vec<Row> = contenders.into_iter().map(row).collect();
-            let timing = Timing { connections, seconds: args.seconds, warmup: args.warmup, prefill: false };
+            // Each connection must have the time for several requests, even if the server moves only 500 MB/s.
+            let seconds = args.seconds.max((connections as u64 * self.sets.size) as f64 / 250e6);
+            let timing = Timing { connections, seconds, warmup: args.warmup, prefill: false };
             for _ in 0..args.runs {
                 for row in &mut own {
                     if case == Case::GetColdInodes {

@@ -36,7 +36,7 @@ pub(crate) struct PeersArgs {
     /// Rounds. In each round all servers take turns
     #[arg(long, default_value_t = 5)]
     pub(crate) runs: usize,
-    /// Measured seconds of a run
+    /// Measured seconds of a run. Runs with many connections and large objects are made longer
     #[arg(long, default_value_t = 5.0)]
     pub(crate) seconds: f64,
     /// Seconds of warm-up before them
