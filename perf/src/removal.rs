@@ -21,6 +21,7 @@ use crate::rig::node::{Node, bucket_dir};
 use crate::rig::process::{cpu_seconds, thread_cpu_seconds};
 use crate::rig::single::{Layout, Single};
 use crate::rig::{command, http, stop};
+use crate::stats::Spread;
 
 /// The bucket that Weir removes, the one that `rm` removes, and the one that clients read.
 const BUCKETS: [&str; 3] = ["perf-removed", "perf-twin", "perf-read"];
@@ -101,7 +102,7 @@ pub(crate) fn run(common: &Common, args: &RemovalArgs) -> Result<PathBuf> {
     };
     let rows = [
         pair("CPU seconds, against `rm -rf`", weir_cpu, rm_cpu),
-        pair("p99 of the reads in us, against before", p99_during, p99_before),
+        pair("p99 of the reads in us (median of the seconds), against before", p99_during, p99_before),
     ];
     report.text(table(&["", "removal", "other", "ratio"], 1, &rows));
     report.text(format!(
@@ -132,7 +133,10 @@ fn reads_p99(
         cpus: &common.load_cpu.to_string(),
         ..Load::reads(&single.weir, &node.url, BUCKETS[2])
     };
-    Ok(loader::parse(&command::run(&mut load.command())?)?.latency_us.p99)
+    let seconds = loader::parse(&command::run(&mut load.command())?)?.per_second;
+    // One pause of the host would decide the p99 of the whole run.
+    let each = seconds.iter().map(|second| second.latency_us.p99).filter(|p99| *p99 > 0.0);
+    Ok(Spread::of(each).map_or(f64::NAN, |spread| spread.median))
 }
 
 fn background_cpu_seconds(node: &Node) -> f64 {

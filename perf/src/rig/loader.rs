@@ -76,6 +76,7 @@ pub(crate) struct Second {
     pub(crate) second: u64,
     /// Bytes of content that arrived, including answers that did not end in this second.
     pub(crate) arrived_bytes: u64,
+    pub(crate) latency_us: Latency,
 }
 
 /// Percentiles in microseconds.
