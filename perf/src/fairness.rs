@@ -13,7 +13,7 @@ use crate::report::table::{figure, median, ratio, table};
 use crate::rig::disk::{Backing, Disk, Medium};
 use crate::rig::http;
 use crate::rig::loader::{Latency, Load, Pace, Watch, get_latency};
-use crate::rig::machine::Workers;
+use crate::rig::machine::{Caches, Workers, drop_caches};
 use crate::rig::memory::Held;
 use crate::rig::node::{Node, NodeSpec};
 use crate::rig::place::Place;
@@ -196,8 +196,7 @@ impl Rig<'_> {
     }
 
     fn run(&self, set: Set, streams: usize, seed: u64) -> Result<Run> {
-        nix::unistd::sync();
-        std::fs::write("/proc/sys/vm/drop_caches", "3").map_err(PerfError::io("drop_caches"))?;
+        drop_caches(Caches::All)?;
         let node = self.start()?;
         let pids = node.server.pids();
         let cpu = self.common.load_cpu.to_string();

@@ -13,7 +13,7 @@ use crate::report::table::{median, ratio, table};
 use crate::rig::disk::{Backing, Disk, Medium};
 use crate::rig::http;
 use crate::rig::loader::{Latency, Load, Watch, metric};
-use crate::rig::machine::Workers;
+use crate::rig::machine::{Caches, Workers, drop_caches};
 use crate::rig::node::{Node, NodeSpec, bucket_dir};
 use crate::rig::place::Place;
 use crate::rig::slow::SlowDisk;
@@ -169,8 +169,7 @@ impl Rig<'_> {
     }
 
     fn run(&self, healthy: &Path, slow: &Path, waiting: usize, seed: u64) -> Result<Run> {
-        nix::unistd::sync();
-        std::fs::write("/proc/sys/vm/drop_caches", "3").map_err(PerfError::io("drop_caches"))?;
+        drop_caches(Caches::All)?;
         let node = self.start()?;
         let (pids, cpu) = (node.server.pids(), self.common.load_cpu.to_string());
         let (seconds, warmup) = (self.args.seconds, AROUND_SECONDS);
