@@ -83,7 +83,7 @@ def refusal(s3, bucket, key):
     return None
 
 
-def test_objects_are_equal_on_both_sides(before):
+def test_objects_are_equal_on_both_sides(before, request):
     urls, direct, bucket = before
     nodes = [client(url) for url in urls]
     names = []
@@ -99,6 +99,7 @@ def test_objects_are_equal_on_both_sides(before):
             there = direct.head_object(Bucket=bucket, Key=key)
             assert (put["ETag"], there["ContentType"], there["Metadata"]) == (there["ETag"], "text/x", {"a": "b"}), key
             assert read(direct, bucket, key) == read(reader, bucket, key) == body, key
+    assert names == NAMES or request.node.callspec.params["behind"] == "minio", "only MinIO refuses some of the names"
     listed = [o["Key"] for o in nodes[0].list_objects_v2(Bucket=bucket)["Contents"]]
     assert listed == sorted(names, key=str.encode)
     nodes[0].copy_object(Bucket=bucket, Key="copy", CopySource={"Bucket": bucket, "Key": "plain"})
