@@ -162,7 +162,7 @@ fn injected(steps: &mut Steps) {
     bugs_in_the_reactor(steps);
     steps.command(
         "injected bugs of the store",
-        cargo(&["test", "-p", "weir-store", "--test", "crash", "--test", "journal_crash"]),
+        cargo(&["test", "-p", "weir-store", "--test", "all", "finds_"]),
     );
     let finds = ["test", "-p", "weir-node", "--test", "linearize", "finds"];
     steps.command("injected bugs of the caches of open objects", cargo(&finds));

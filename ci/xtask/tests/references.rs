@@ -6,7 +6,7 @@ use std::process::Command;
 
 /// Short forms of paths, as docs/GUARANTEES.md and docs/SECURITY.md explain them.
 const SHORT: [(&str, &str); 3] =
-    [("store/", "engine/store/tests/"), ("weir/", "tools/weir/tests/"), ("clients/", "ci/clients/")];
+    [("store/", "engine/store/tests/all/"), ("weir/", "tools/weir/tests/"), ("clients/", "ci/clients/")];
 /// Endings of files that are looked for; others, such as `weir.toml`, need not be in the tree.
 const SOURCES: [&str; 3] = [".rs", ".py", ".sh"];
 

@@ -1,0 +1,18 @@
+//! The tests of the store. They are one program, because each program would compile the generic store again.
+
+mod common;
+mod crash;
+mod faults;
+mod given_up;
+mod journal;
+mod journal_crash;
+mod listing;
+mod mirror;
+mod model;
+mod moves;
+mod multipart;
+mod names;
+mod names_crash;
+mod objects;
+mod removal;
+mod write_through;
