@@ -1,6 +1,7 @@
 //! Acknowledged changes that wait for write-back: readers see them in memory before their files exist.
 
 use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -82,6 +83,23 @@ impl Acknowledged {
         }
         let buckets = self.buckets.read();
         buckets.get(bucket).into_iter().flatten().map(|(n, u)| (n.clone(), u.clone())).collect()
+    }
+
+    /// Shows `visit` the waiting names of a bucket from `first` on, in the order of their bytes, until it breaks. The
+    /// committer waits meanwhile.
+    pub(crate) fn visit_from(
+        &self,
+        bucket: &Bucket,
+        first: &str,
+        mut visit: impl FnMut(&ObjectName, &PendingWriteBack) -> ControlFlow<()>,
+    ) {
+        if self.is_empty() {
+            return;
+        }
+        if let Some(names) = self.buckets.read().get(bucket) {
+            let mut names = names.range::<str, _>((Bound::Included(first), Bound::Unbounded));
+            let _ = names.try_for_each(|(name, state)| visit(name, state));
+        }
     }
 
     /// Adds a change that is about to be acknowledged.

@@ -4,6 +4,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::iter::Peekable;
+use std::ops::ControlFlow;
 
 use weir_types::{Bucket, ObjectName};
 
@@ -62,9 +63,7 @@ impl<D: Disk> Volume<D> {
         if query.limit == 0 {
             return Ok(Page::default());
         }
-        // Read the waiting names before the index. A name that is written back in between is then found in at least one
-        // of the two.
-        let waiting = self.mountpath.acknowledged().of_bucket(bucket);
+        let waiting = self.waiting(bucket, query);
         if let Some(page) = self.page_by_names(bucket, query, &waiting).await? {
             return Ok(page);
         }
@@ -80,6 +79,33 @@ impl<D: Disk> Volume<D> {
                 State::TooLarge => return self.walk_page(bucket, query, &waiting).await,
             }
         }
+    }
+
+    /// Copies the waiting names that a page may need. Tens of thousands may wait, and a copy of all would cost many
+    /// times as much as the page. Other rows only make a page end earlier. So the copy ends where a page of
+    /// the waiting objects alone would end.
+    ///
+    /// Call this before the index is read. A name that is written back in between is then found in at least one of the
+    /// two.
+    fn waiting(&self, bucket: &Bucket, query: &ListQuery) -> Vec<Waiting> {
+        let mut alone = Collector::new(query);
+        let (mut seek, mut waiting) = (alone.start(), Vec::new());
+        let first = query.prefix.as_str().max(&query.start_after);
+        self.mountpath.acknowledged().visit_from(bucket, first, |name, state| {
+            if !name.as_str().starts_with(&query.prefix) {
+                return ControlFlow::Break(());
+            }
+            if seek.admits(name.as_str().as_bytes()) {
+                waiting.push((name.clone(), state.clone()));
+                match state.listed().map(|_| alone.take(Row::new(name.as_str(), &[]))) {
+                    Some(Then::Done) => return ControlFlow::Break(()),
+                    Some(Then::Jump(to)) => seek = to,
+                    Some(Then::Next) | None => {}
+                }
+            }
+            ControlFlow::Continue(())
+        });
+        waiting
     }
 
     async fn walk_page(

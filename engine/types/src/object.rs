@@ -67,6 +67,13 @@ impl ObjectName {
     }
 }
 
+/// Names compare and hash as their text does, so maps of names can be searched from any text on.
+impl std::borrow::Borrow<str> for ObjectName {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
 impl fmt::Display for ObjectName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use weir_cluster::{ClusterView, Node, Usage};
-use weir_store::{CountQuery, Counted, ListQuery, Row, Sizes, StoreError};
+use weir_store::{CountQuery, Counted, Row, Sizes, StoreError};
 use weir_types::Bucket;
 use weir_types::limits::{LIST_PAGE_MAX, PEER_COUNT_MAX};
 
@@ -108,8 +108,7 @@ pub async fn count_by_pages<B: Backend + ?Sized>(
     CountCall { bucket, query, counts }: CountCall,
 ) -> Result<Counted, BackendError> {
     let (mut sums, mut names) = (Sizes::default(), 0);
-    let (prefix, start_after) = (query.prefix.clone(), query.start_after.clone());
-    let mut pages = ListQuery { prefix, start_after, limit: LIST_PAGE_MAX, ..ListQuery::default() };
+    let mut pages = query.page(LIST_PAGE_MAX);
     while names < query.names_max {
         let page = backend.list_page(&bucket, &pages).await?;
         names += page.rows.len() as u64;

@@ -27,6 +27,14 @@ pub struct CountQuery {
     pub names_max: u64,
 }
 
+impl CountQuery {
+    /// The first page of a listing of the same names.
+    pub fn page(&self, limit: usize) -> ListQuery {
+        let (prefix, start_after) = (self.prefix.clone(), self.start_after.clone());
+        ListQuery { prefix, start_after, limit, ..ListQuery::default() }
+    }
+}
+
 /// The number of objects, and their sizes in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Sizes {
@@ -136,9 +144,7 @@ impl<D: Disk> Volume<D> {
         query: &CountQuery,
         counts: impl Fn(&str, u8) -> bool,
     ) -> Result<Counted, StoreError> {
-        // Read the waiting names before the index. A name that is written back in between is then found in at least one
-        // of the two.
-        let waiting = self.mountpath.acknowledged().of_bucket(bucket);
+        let waiting = self.waiting(bucket, &query.page(usize::MAX));
         match self.count_by_names(bucket, query, &waiting, &counts).await {
             Err(ReadError::Disk(error)) if error.kind != DiskErrorKind::Io => return Err(error.into()),
             // The index is unreadable, but the objects' files may be intact. Fall back to a listing.
@@ -158,9 +164,7 @@ impl<D: Disk> Volume<D> {
         counts: &impl Fn(&str, u8) -> bool,
     ) -> Result<Option<Counted>, ReadError> {
         let mut counter = Counter { query, counts, sizes: Sizes::default(), names: 0 };
-        let (prefix, start_after) = (query.prefix.clone(), query.start_after.clone());
-        let range = ListQuery { prefix, start_after, ..ListQuery::default() };
-        let mut seek = Collector::new(&range).start();
+        let mut seek = Collector::new(&query.page(0)).start();
         let mut waiting = from(waiting, &seek).iter().peekable();
         loop {
             let view = self.mountpath.names.view(bucket, &seek.bound, seek.inclusive, MEMORY_ROWS);
@@ -214,8 +218,7 @@ impl<D: Disk> Volume<D> {
         counts: &impl Fn(&str, u8) -> bool,
     ) -> Result<Counted, StoreError> {
         let mut counter = Counter { query, counts, sizes: Sizes::default(), names: 0 };
-        let (prefix, start_after) = (query.prefix.clone(), query.start_after.clone());
-        let mut pages = ListQuery { prefix, start_after, limit: PAGE_NAMES, ..ListQuery::default() };
+        let mut pages = query.page(PAGE_NAMES);
         loop {
             let page = self.list(bucket, &pages).await?;
             for row in page.rows.iter() {
