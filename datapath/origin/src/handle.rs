@@ -253,7 +253,8 @@ impl OriginsHandle {
             // If the caller has just gone, this drops the answer, and with it any stream.
             drop(sender.send(answer));
         };
-        runtime.spawn(task);
+        // Without the box, tokio's task is compiled again for each kind of call.
+        runtime.spawn(task.boxed());
         Call(Ok(receiver))
     }
 }

@@ -5,6 +5,8 @@
 use std::future::Future;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
+
 #[cfg(test)]
 use crate::sim::World;
 
@@ -66,7 +68,8 @@ pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     if let Some(world) = World::here() {
         return world.spawn(task);
     }
-    drop(tokio::spawn(task));
+    // Without the box, tokio's task is compiled again for each caller.
+    drop(tokio::spawn(task.boxed()));
 }
 
 /// Runs long work away from the caller's thread. An error means that the worker panicked.
@@ -77,7 +80,11 @@ pub(crate) async fn on_worker<T: Send + 'static>(
     if World::here().is_some() {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string())
+    let (done, result) = tokio::sync::oneshot::channel();
+    // Without the box, tokio's task is compiled again for each caller.
+    let work: Box<dyn FnOnce() + Send> = Box::new(move || drop(done.send(work())));
+    tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string())?;
+    result.await.map_err(|e| e.to_string())
 }
 
 /// Random bytes, for IDs.

@@ -233,7 +233,7 @@ pub(crate) async fn uploads_after(
 }
 
 async fn on_worker<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ControlError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = crate::runtime::on_worker(work).await;
     done.map_err(|e| ControlError::Thread(format!("control worker: {e}")))
 }
 

@@ -107,7 +107,7 @@ fn text(text: impl Into<Bytes>) -> ControlResponse {
 pub(super) async fn on_worker<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, AisError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = crate::runtime::on_worker(work).await;
     done.map_err(|e| error::of(ControlError::Thread(format!("control worker: {e}"))))
 }
 

@@ -54,7 +54,7 @@ fn document(xml: Vec<u8>) -> ControlResponse {
 
 /// Lets a worker write a document that may take long.
 async fn rendered(render: impl FnOnce() -> Vec<u8> + Send + 'static) -> Answer {
-    let xml = tokio::task::spawn_blocking(render).await;
+    let xml = crate::runtime::on_worker(render).await;
     xml.map(document).map_err(|e| error::of(ControlError::Thread(format!("listing worker: {e}"))))
 }
 
