@@ -161,7 +161,8 @@ class S3:
                 "AWS_SHARED_CREDENTIALS_FILE": "/nonexistent/credentials"}
 
 
-@pytest.fixture(scope="session", params=["/", "/s3", "cluster"])
+# The cluster is asked at "/", so the short form leaves that root of the node out.
+@pytest.fixture(scope="session", params=["/s3", "cluster"] if os.environ.get("WEIR_SHORT") else ["/", "/s3", "cluster"])
 def s3(request):
     other = request.config.getoption("--s3")
     if other:

@@ -113,18 +113,17 @@ fn check(steps: &mut Steps) {
     steps.function("the rules of this tree", tidy::run);
     steps.function("plain English", language::run);
     steps.command("format", cargo(&["fmt", "--all", "--check"]));
-    steps.command(
-        "lints",
-        cargo(&["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"]),
-    );
     linters::run(steps);
+    steps
+        .test("lints", cargo(&["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"]));
 }
 
 fn test(steps: &mut Steps, parts: &[String]) {
-    if parts.is_empty() {
-        check(steps);
-    }
     steps.together(parts, |steps| {
+        // The lints run beside the tests, and use the processors while these wait.
+        if parts.is_empty() {
+            check(steps);
+        }
         steps.workspace();
         steps.all_built = true;
         clients::build(steps);
@@ -143,8 +142,8 @@ fn night(steps: &mut Steps) {
     all.env("WEIR_NIGHT", "1").env("WEIR_SIMULATE_SEEDS", NIGHT_SEEDS);
     steps.command("all tests in full", all);
     steps.all_built = true;
-    let rare = ["test", "--workspace", "--lib", "sim::tests::finds", "--", "--ignored"];
-    steps.command("bugs that the simulation finds rarely", cargo(&rare));
+    let slow = ["test", "--workspace", "--no-fail-fast", "finds_", "--", "--ignored"];
+    steps.command("injected bugs that take long to find", cargo(&slow));
     bugs_in_the_reactor(steps);
     loom(steps);
     clients::build(steps);
@@ -160,14 +159,8 @@ fn night(steps: &mut Steps) {
 
 fn injected(steps: &mut Steps) {
     bugs_in_the_reactor(steps);
-    steps.command(
-        "injected bugs of the store",
-        cargo(&["test", "-p", "weir-store", "--test", "all", "finds_"]),
-    );
-    let finds = ["test", "-p", "weir-node", "--test", "linearize", "finds"];
-    steps.command("injected bugs of the caches of open objects", cargo(&finds));
-    let finds = ["test", "-p", "weir-control", "--lib", "sim::tests::finds"];
-    steps.command("injected bugs of the agreement", cargo(&finds));
+    let all = ["test", "--workspace", "--no-fail-fast", "finds_", "--", "--include-ignored"];
+    steps.command("injected bugs of the store, the caches and the agreement", cargo(&all));
     chaos::injected(steps);
 }
 

@@ -13,11 +13,12 @@ const AT_ONCE: usize = 3;
 /// the processors busy.
 const ALONE: [&str; 2] = ["test_slow_disk", "datapath/node: allocations"];
 /// Parts of the names of the longest tests, the longest first. They begin first, so the last ones to end are short.
-const LONG: [&str; 8] = [
+const LONG: [&str; 9] = [
+    "lints",
     "weir_control",
     "tools/weir: rebalance",
-    "dsort",
-    "engine/store: moves",
+    "tools/weir: tls",
+    "engine/store: all",
     "mirror",
     "test_hostile_names",
     "test_awscli",

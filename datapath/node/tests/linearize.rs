@@ -68,11 +68,13 @@ fn finds(bug: &str) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask night"]
 fn finds_a_generation_raised_after_the_rename() {
     finds("bump-after-rename");
 }
 
 #[test]
+#[ignore = "slow: cargo xtask night"]
 fn finds_a_generation_read_after_the_open() {
     finds("slot-read-after-open");
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use archive_rig::{follow, members, put, run};
+use archive_rig::{Members, follow, members_of_each, put, run};
 use nodes::{Cluster, content, until};
 use serde_json::{Value, json};
 
@@ -82,9 +82,9 @@ fn errors(targets: &[Value]) -> String {
 }
 
 /// The new shards in the order of their names, with their members.
-fn new_shards(cluster: &Cluster, dir: &Path, kind: &str) -> Vec<Vec<(String, Vec<u8>)>> {
+fn new_shards(cluster: &Cluster, dir: &Path, kind: &str) -> Vec<Members> {
     let shards = objects(cluster, "out", kind);
-    shards.into_iter().map(|(_, shard)| members(&shard, kind, dir)).collect()
+    members_of_each(shards.into_iter().map(|(_, shard)| shard), kind, dir)
 }
 
 /// The new shards in the order of their names, with their bytes.
@@ -101,7 +101,7 @@ fn objects(cluster: &Cluster, bucket: &str, kind: &str) -> Vec<(String, Vec<u8>)
 }
 
 /// Fails unless the shards have exactly these members, and no sample is parted.
-fn expect_all(shards: &[Vec<(String, Vec<u8>)>], all: &BTreeMap<String, Vec<u8>>) {
+fn expect_all(shards: &[Members], all: &BTreeMap<String, Vec<u8>>) {
     for shard in shards {
         assert!(
             shard.chunks(2).all(|pair| pair[0].0.strip_suffix(".left.jpg") == pair[1].0.strip_suffix(".cls"))

@@ -127,11 +127,12 @@ fn finds(story: Story, bug: Bug) {
     println!("{bug:?}: {wrong}");
 }
 
-/// One test for each bug, so that they run in parallel. Those that need many seeds run at night.
+/// One test for each bug, so that they run in parallel. Each searches through seeds, so they run at night. The bugs that
+/// have a scenario show in every run that the checks can fail.
 macro_rules! injected {
-    ($story:ident: $($(#[$when:meta])* $test:ident $bug:ident,)*) => {$(
+    ($story:ident: $($test:ident $bug:ident,)*) => {$(
         #[test]
-        $(#[$when])*
+        #[ignore = "slow: cargo xtask night"]
         fn $test() {
             finds($story, Bug::$bug);
         }
@@ -141,11 +142,8 @@ macro_rules! injected {
 injected! {
     run:
     finds_leases_of_the_old_leader_forgotten OldLeasesForgotten,
-    #[ignore = "takes minutes: cargo xtask night"]
     finds_a_lease_for_who_is_behind LeaseBehind,
-    #[ignore = "takes minutes: cargo xtask night"]
     finds_a_lease_counted_from_the_answer LeaseFromAnswer,
-    #[ignore = "takes minutes: cargo xtask night"]
     finds_a_lease_without_a_majority LeaseUnconfirmed,
     finds_a_claim_that_never_ends ClaimForEver,
     finds_an_answer_before_everybody_has_it AnsweredWhenAgreed,

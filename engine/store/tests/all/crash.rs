@@ -14,7 +14,9 @@ crate::crash_tests! {
     finds_what_lies_beside_not_synced: SidecarNotSynced,
     finds_deletes_not_synced: NoSyncOnDelete,
     finds_metadata_not_synced: NoSyncOfCustom,
+    #[ignore = "slow: cargo xtask night"]
     finds_uploads_removed_first: UploadRemovedFirst,
     finds_escapes_without_sync: NoSyncBeforeEscape,
+    #[ignore = "slow: cargo xtask night"]
     finds_what_lies_beside_removed_first: SidecarRemovedFirst,
 }

@@ -68,7 +68,7 @@ fn calls(way: Way) -> u64 {
 }
 
 fn at_every_call(way: Way, fault: Fault) {
-    for at in (1..=calls(way)).step_by(stride(7)) {
+    for at in (1..=calls(way)).step_by(stride(17)) {
         run(way, at, fault, None).unwrap();
     }
 }

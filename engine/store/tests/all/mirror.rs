@@ -161,7 +161,7 @@ fn either_disk_is_lost_after_each_acknowledgement() {
     const NAMES: usize = 40;
     let disks = Disks::healthy(2);
     let mut last = BTreeMap::new();
-    for i in 0..1000_usize {
+    for i in 0..1000 / stride(5) {
         let (n, content) =
             (format!("o{}", i % NAMES), bytes(i as u64, if i % 3 == 0 { 12_000 } else { 100 }));
         disks.put(&n, &content, Terms::default(), 2).unwrap();

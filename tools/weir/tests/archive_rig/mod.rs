@@ -58,34 +58,56 @@ pub(crate) fn put(cluster: &Cluster, name: &str, body: &[u8]) {
     assert_eq!(answer.status, 200, "{name}: {}", answer.text());
 }
 
-/// The names and contents of an archive's members, in its order, as other programs read them. `kind` is the
-/// extension of its format.
-pub(crate) fn members(archive: &[u8], kind: &str, dir: &Path) -> Vec<(String, Vec<u8>)> {
+/// The names and contents of an archive's members, in its order.
+pub(crate) type Members = Vec<(String, Vec<u8>)>;
+
+/// The members of an archive, as other programs read them. `kind` is the extension of its format.
+pub(crate) fn members(archive: &[u8], kind: &str, dir: &Path) -> Members {
+    members_of_each([archive], kind, dir).remove(0)
+}
+
+/// The members of several archives. Python starts once for all, because its start takes longer than the reading.
+pub(crate) fn members_of_each(
+    archives: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    kind: &str,
+    dir: &Path,
+) -> Vec<Members> {
     const READ: &str = r"
-import os, sys, tarfile, zipfile
-path, out = sys.argv[1], open('members', 'wb')
+import sys, tarfile, zipfile
 def put(name, content):
     for part in (name.encode(), content):
         out.write(len(part).to_bytes(8, 'little') + part)
-if path.endswith('.zip'):
-    with zipfile.ZipFile(path) as z:
-        for i in z.infolist(): put(i.filename, z.read(i))
-else:
-    with tarfile.open(path) as t:
-        for m in t:
-            assert m.isreg(), m.name
-            put(m.name, t.extractfile(m).read())
+for path in sys.argv[1:]:
+    with open(path + '.members', 'wb') as out:
+        if path.endswith('.zip'):
+            with zipfile.ZipFile(path) as z:
+                for i in z.infolist(): put(i.filename, z.read(i))
+        else:
+            with tarfile.open(path) as t:
+                for m in t:
+                    assert m.isreg(), m.name
+                    put(m.name, t.extractfile(m).read())
 ";
     let out = tempfile::tempdir_in(dir).unwrap();
-    let mut name = format!("got{kind}");
-    fs::write(out.path().join(&name), archive).unwrap();
-    if kind == ".tar.lz4" {
-        run("lz4", &["-dq", &name, "got.tar"], out.path());
-        name = "got.tar".into();
+    let mut names = Vec::new();
+    for (at, archive) in archives.into_iter().enumerate() {
+        let name = format!("{at}{kind}");
+        fs::write(out.path().join(&name), archive).unwrap();
+        let unpacked = name.trim_end_matches(".lz4");
+        if unpacked != name {
+            run("lz4", &["-dq", &name, unpacked], out.path());
+        }
+        names.push(unpacked.to_owned());
     }
-    run("python3", &["-c", READ, &name], out.path());
-    let all = fs::read(out.path().join("members")).unwrap();
-    let mut rest = &all[..];
+    let arguments: Vec<&str> = ["-c", READ].into_iter().chain(names.iter().map(String::as_str)).collect();
+    run("python3", &arguments, out.path());
+    names
+        .iter()
+        .map(|name| parse_members(&fs::read(out.path().join(format!("{name}.members"))).unwrap()))
+        .collect()
+}
+
+fn parse_members(mut rest: &[u8]) -> Members {
     let mut part = || {
         let (len, after) = rest.split_first_chunk::<8>()?;
         let (part, after) = after.split_at(u64::from_le_bytes(*len) as usize);

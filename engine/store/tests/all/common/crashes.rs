@@ -172,7 +172,7 @@ pub fn finds(way: Way, bug: InjectedBug) {
 /// be found.
 #[macro_export]
 macro_rules! crash_tests {
-    ($way:expr, $($test:ident: $bug:ident),* $(,)?) => {
+    ($way:expr, $($(#[$when:meta])* $test:ident: $bug:ident),* $(,)?) => {
         #[test]
         fn the_script_does_what_it_says() {
             $crate::common::crashes::undisturbed($way);
@@ -189,6 +189,6 @@ macro_rules! crash_tests {
             $crate::common::crashes::deaths($way, 2);
         }
 
-        $(#[test] fn $test() { $crate::common::crashes::finds($way, weir_store::InjectedBug::$bug); })*
+        $(#[test] $(#[$when])* fn $test() { $crate::common::crashes::finds($way, weir_store::InjectedBug::$bug); })*
     };
 }

@@ -104,7 +104,6 @@ impl Effect {
 }
 
 enum UploadStep {
-    Create,
     Part(u32, u64, usize),
     Gone,
 }
@@ -166,7 +165,6 @@ impl Oracle {
         let Some((slot, step)) = p.upload else { return };
         let upload = &mut self.uploads[slot];
         match (step, error.is_none()) {
-            (UploadStep::Create, true) => upload.there = true,
             (UploadStep::Part(number, content, size), true) => {
                 upload.parts.insert(number, (content, size));
             }
