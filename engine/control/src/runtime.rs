@@ -113,6 +113,8 @@ pub(crate) enum Bug {
     AnsweredWhenAgreed,
     /// The leader assumes that a process marked as away holds no lease.
     AwayHasNoLease,
+    /// A change of the voters that ended after its first step is never completed.
+    JointForEver,
     /// A vote is not synced to disk.
     VoteNotSynced,
     /// A target reports that it holds no foreign objects before it has checked.

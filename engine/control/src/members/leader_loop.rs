@@ -161,7 +161,10 @@ impl RaftNode {
             members.iter().filter(|(id, peer)| !stays(**id, peer)).map(|(id, _)| *id).collect();
         // A voter must be a Raft member first.
         let ready = wanted.iter().all(|id| members.contains_key(id));
-        let change: ChangeMembers<RaftId, _> = if wanted != now && ready {
+        // A change has two steps, and a timeout or an election may end it after the first. Until the second, every
+        // commit needs a majority of the old voters too, which may be a single gateway.
+        let is_half_done = self.is_joint() && !injected(Bug::JointForEver);
+        let change: ChangeMembers<RaftId, _> = if (wanted != now || is_half_done) && ready {
             ChangeMembers::ReplaceAllVoters(wanted)
         } else if let Some(gone) = Some(gone).filter(|g| !g.is_empty() && g.is_disjoint(&now)) {
             ChangeMembers::RemoveNodes(gone)
@@ -181,6 +184,11 @@ impl RaftNode {
                 peers_state.voting.store(false, Ordering::Relaxed);
             }
         });
+    }
+
+    /// Whether a change of the voters is half done: the old and the new set both count.
+    pub(crate) fn is_joint(&self) -> bool {
+        self.raft().metrics().borrow().membership_config.membership().get_joint_config().len() > 1
     }
 
     /// The voters, and all members.

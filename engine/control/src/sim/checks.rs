@@ -255,6 +255,9 @@ pub(super) fn unrest(cluster: &Cluster) -> Option<Wrong> {
     if first.smap.primary != leader.identity().gateway {
         return Some("the map has another primary than the leader".into());
     }
+    if leader.is_joint() {
+        return Some("a change of the voters is half done".into());
+    }
     let has = |name: &String| first.bmd.iter().any(|(bucket, _)| bucket.name.as_str() == name);
     let lost: Vec<_> = answered.buckets.iter().filter(|name| !has(name)).collect();
     if !lost.is_empty() {

@@ -32,7 +32,31 @@ pub(super) fn run_back_while_marked_away(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 3, 1), Cluster::back_while_marked_away)
 }
 
+/// The first gateway is cut off while the others become voters.
+pub(super) fn run_cut_while_voters_change(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 3, 1), Cluster::cut_while_voters_change)
+}
+
 impl Cluster {
+    /// The leader is cut off between the two steps of a change of the voters, for longer than it waits for that
+    /// change. Later it dies, and the other two gateways must elect one of themselves.
+    fn cut_while_voters_change(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        let leader = loop {
+            self.step()?;
+            if let Some((place, _)) = self.rafts().into_iter().find(|(_, raft)| raft.is_joint()) {
+                break place;
+            }
+        };
+        self.cut_off(leader);
+        self.pass(Duration::from_secs(4))?;
+        self.world.net.heal();
+        self.rest()?;
+        self.kill(self.leader()?.0, false);
+        self.pass(Duration::from_secs(8))?;
+        self.leader().map(drop)
+    }
+
     /// A gateway receives all messages, but its own are lost, so it is marked away. Then the leader dies, and
     /// that gateway may succeed it.
     fn mute_then_leading(&mut self) -> Result<(), Wrong> {

@@ -8,7 +8,10 @@ use parking_lot::Mutex;
 
 use super::cluster::{Outcome, run};
 use super::losses::{run_half_a_change, run_losses};
-use super::scenarios::{run_back_while_marked_away, run_forgotten_vote, run_mute_then_leading, run_pass_on};
+use super::scenarios::{
+    run_back_while_marked_away, run_cut_while_voters_change, run_forgotten_vote, run_mute_then_leading,
+    run_pass_on,
+};
 use super::{Wrong, inject};
 use crate::runtime::Bug;
 
@@ -90,6 +93,12 @@ fn a_leader_that_was_away_is_back_on_the_map() {
 #[test]
 fn leadership_passes_by_command_over_a_slow_network() {
     holds(run_pass_on, STORY_SEEDS);
+}
+
+#[test]
+fn a_change_of_the_voters_that_timed_out_is_completed() {
+    holds(run_cut_while_voters_change, STORY_SEEDS);
+    finds_by(run_cut_while_voters_change, Bug::JointForEver);
 }
 
 #[test]
