@@ -136,8 +136,9 @@ impl<D: Disk> Scan<D> {
 pub(crate) struct Merge<D: Disk> {
     /// Newest first.
     sources: Vec<Source<D>>,
-    /// The source of the present row.
-    best: Option<usize>,
+    /// The sources that have rows left, by their present keys. Of equal keys, the newest comes first. The largest run has
+    /// most rows and so mostly stays in front, which takes one comparison to see.
+    order: Vec<usize>,
 }
 
 impl<D: Disk> Merge<D> {
@@ -145,43 +146,60 @@ impl<D: Disk> Merge<D> {
     pub(crate) fn new(disk: &D, memory: Vec<Vec<MemoryRow>>, runs: &[Arc<Run<D::File>>]) -> Self {
         let memory = memory.into_iter().map(|rows| Source::Memory { rows, at: 0 });
         let runs = runs.iter().map(|run| Source::Run(Scan::new(disk.clone(), run.clone())));
-        Self { sources: memory.chain(runs).collect(), best: None }
+        Self { sources: memory.chain(runs).collect(), order: Vec::new() }
     }
 
     /// Moves forward to the first row whose key is not below `key`.
     pub(crate) async fn seek(&mut self, key: &[u8]) -> Result<(), ReadError> {
+        self.order.clear();
         for source in &mut self.sources {
             source.seek(key).await?;
         }
-        self.choose();
+        for source in 0..self.sources.len() {
+            self.order.insert(0, source);
+            self.sink(0);
+        }
         Ok(())
-    }
-
-    fn choose(&mut self) {
-        let keys = self.sources.iter().enumerate().filter_map(|(at, source)| Some((source.key()?, at)));
-        // Of equal keys, the first one is the newest.
-        self.best = keys.min().map(|(_, at)| at);
     }
 
     /// The present row; `None` at the end.
     pub(crate) fn row(&self) -> Option<(&[u8], Option<&[u8]>)> {
-        let source = self.sources.get(self.best?)?;
+        let source = self.sources.get(*self.order.first()?)?;
         Some((source.key()?, source.facts()))
     }
 
     /// Moves to the next key.
     pub(crate) async fn advance(&mut self) -> Result<(), ReadError> {
-        let Some(best) = self.best else { return Ok(()) };
-        // Older rows of the same key no longer count. Newer sources do not have it.
-        let (newer, older) = self.sources.split_at_mut(best + 1);
-        let Some(newest) = newer.last_mut() else { return Ok(()) };
-        for source in older {
-            if source.key().is_some() && source.key() == newest.key() {
-                source.advance().await?;
+        loop {
+            // Older rows of the same key no longer count. They come next in the order, and go first.
+            let place = usize::from(self.order.len() > 1 && self.key(1) == self.key(0));
+            let Some(source) = self.order.get(place).and_then(|at| self.sources.get_mut(*at)) else {
+                return Ok(());
+            };
+            source.advance().await?;
+            self.sink(place);
+            if place == 0 {
+                return Ok(());
             }
         }
-        newest.advance().await?;
-        self.choose();
-        Ok(())
+    }
+
+    /// The present key of the source at a place of the order.
+    fn key(&self, place: usize) -> Option<&[u8]> {
+        self.sources.get(*self.order.get(place)?)?.key()
+    }
+
+    /// Moves the source at a place of the order back to where its present key belongs. Removes it if it has ended.
+    fn sink(&mut self, mut place: usize) {
+        if self.key(place).is_none() {
+            self.order.remove(place);
+            return;
+        }
+        while place + 1 < self.order.len()
+            && (self.key(place), self.order.get(place)) > (self.key(place + 1), self.order.get(place + 1))
+        {
+            self.order.swap(place, place + 1);
+            place += 1;
+        }
     }
 }
