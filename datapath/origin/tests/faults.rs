@@ -134,7 +134,8 @@ fn a_slow_reader_holds_the_origin_back() {
     let proxy = Proxy::start(server.addr, &[Fault::None]);
     let (_running, handle) = origins_with(&[&proxy.url()], |c| {
         c.chunks_max = 4;
-        c.stall_max = Duration::from_secs(60);
+        // The server hashes the whole object before it answers for a range.
+        (c.head_max, c.stall_max) = (Duration::from_secs(600), Duration::from_secs(600));
     });
     let mut stream = get(&handle).unwrap();
     // Without a reader, these may still fill up: the channel, one chunk in the pump, hyper's buffer and the

@@ -197,14 +197,24 @@ fn a_target_that_dies_leaves_no_batch_that_looks_complete() {
     // If the target dies in the middle of a large item, the answer is cut short.
     check(&Answer::parse(&bytes).unwrap());
 
-    // All others can still be read.
+    // All others can still be read. Until the dead target is marked away, the gateway may choose it if it owns as many
+    // items as another.
+    let dead = cluster.nodes[dying].port;
+    let ask_the_living = |request: &str| {
+        let line = "GET /v1/ml/moss/b?provider=ais";
+        let redirect = until("a redirect to a target that runs", || {
+            let answer = cluster.of(0, line, &[], request.as_bytes());
+            answer.field("location").is_none_or(|to| address(to).0 != dead).then_some(answer)
+        });
+        redirected(redirect, line, &[], request.as_bytes())
+    };
     let answer = until("a batch without the dead target", || {
-        let answer = ask(&cluster, &serde_json::from_str(&request).unwrap());
+        let answer = ask_the_living(&request);
         (answer.status == 200).then_some(answer)
     });
     assert!(check(&answer));
     let strict = json!({"in": items(0..OBJECTS), "strm": true});
-    assert_eq!(ask(&cluster, &strict).status, 503);
+    assert_eq!(ask_the_living(&strict.to_string()).status, 503);
     cluster.nodes[dying].start();
     cluster.agreed(None);
     let answer = ask(&cluster, &strict);
