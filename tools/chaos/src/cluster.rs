@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -15,6 +15,7 @@ use crate::error::ChaosError;
 use crate::http::{Answer, Client, Request};
 use crate::network::Network;
 use crate::node::{Common, Node, Ports, Role};
+use crate::ports::{PORTS, free_ports};
 
 /// Gateways of a cluster.
 pub const GATEWAYS: usize = 3;
@@ -26,9 +27,6 @@ pub const WAIT: Duration = Duration::from_secs(180);
 const LOOK: Duration = Duration::from_millis(20);
 /// Time limit for the answer to a command.
 const COMMAND: Duration = Duration::from_secs(15);
-/// Loopback ports to try. They are below the range from which the kernel takes ports for outgoing
-/// connections.
-const PORTS: std::ops::Range<u16> = 11_000..15_000;
 /// Key for tokens. They are needed if the cluster does not listen on loopback.
 const TOKEN_KEY: &str = "the key of tokens of a cluster under chaos";
 /// Flags of a target in maintenance that has moved all its objects away: maintenance (4) and rebalanced (16).
@@ -392,17 +390,4 @@ fn token(common: &Common, node: &Node) -> Result<String, ChaosError> {
         return Err(failed(String::from_utf8_lossy(&output.stderr).into_owned()));
     }
     Ok(format!("Bearer {text}"))
-}
-
-/// The first of `count` consecutive loopback ports that are free at the moment.
-fn free_ports(count: u16) -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let span = PORTS.end - PORTS.start - count;
-    loop {
-        let step = NEXT.fetch_add(count, Ordering::Relaxed);
-        let first = PORTS.start + (std::process::id() as u16).wrapping_mul(97).wrapping_add(step) % span;
-        if (first..first + count).all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()) {
-            return first;
-        }
-    }
 }

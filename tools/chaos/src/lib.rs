@@ -25,6 +25,7 @@ pub mod http;
 pub mod load;
 pub mod network;
 pub mod node;
+pub mod ports;
 pub mod probe;
 pub mod register;
 pub mod report;

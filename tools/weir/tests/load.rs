@@ -4,10 +4,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use weir_chaos::ports::free_ports;
 
 const WEIR: &str = env!("CARGO_BIN_EXE_weir");
 /// An event that has not happened after this time is taken as missing.
@@ -21,7 +21,7 @@ struct Node {
 
 impl Node {
     fn start(dir: &Path) -> Self {
-        let port = free_port();
+        let port = free_ports(1);
         let child = Command::new(WEIR)
             .args(["serve", "--log", "error", "--shards", "1", "--listen", &format!("127.0.0.1:{port}")])
             .arg("--dir")
@@ -74,18 +74,6 @@ fn load(url: &str, line: &str) -> (i32, Value) {
     let report = serde_json::from_str(&text)
         .unwrap_or_else(|e| panic!("{line}: {e}: {text}{}", String::from_utf8_lossy(&out.stderr)));
     (out.status.code().unwrap(), report)
-}
-
-/// A port outside the range from which clients get theirs, so none of them can take it before the node does.
-fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 28_000 + (std::process::id() % 250) as u16 * 16;
-    loop {
-        let port = first + NEXT.fetch_add(1, Ordering::Relaxed);
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
 }
 
 #[test]
@@ -291,7 +279,7 @@ fn ctrl_c_ends_with_the_report_of_what_ran() {
 
 #[test]
 fn nobody_there_is_said_before_anything_runs() {
-    let port = free_port();
+    let port = free_ports(1);
     let url = format!("http://127.0.0.1:{port}");
     let out = Command::new(WEIR).args(["load", "get", "--bucket", "b", "--endpoint", &url]).output().unwrap();
     let error = String::from_utf8_lossy(&out.stderr);

@@ -2,11 +2,12 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
+
+use weir_chaos::ports::free_ports;
 
 const WEIR: &str = env!("CARGO_BIN_EXE_weir");
 /// An event that has not happened after this time is taken as missing.
@@ -22,7 +23,7 @@ struct Node {
 
 impl Node {
     fn start(dir: &Path, shards: usize) -> Self {
-        let port = free_port();
+        let port = free_ports(1);
         let mut command = Command::new(WEIR);
         command
             .args(["serve", "--log", "error", "--shards", &shards.to_string()])
@@ -70,18 +71,6 @@ impl Drop for Node {
         }
         drop(self.child.kill());
         drop(self.child.wait());
-    }
-}
-
-/// A port outside the range from which clients get theirs, so none of them can take it before the node does.
-fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 20_000 + (std::process::id() % 500) as u16 * 16;
-    loop {
-        let port = first + NEXT.fetch_add(1, Ordering::Relaxed);
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
     }
 }
 
@@ -241,7 +230,7 @@ fn sigterm_answers_what_is_under_way() {
 fn a_drain_is_bounded() {
     let dir = tempfile::tempdir().unwrap();
     let config = dir.path().join("weir.toml");
-    let port = free_port();
+    let port = free_ports(1);
     let text = format!(
         "dir = {0:?}\nmountpaths = [{1:?}]\nlisten = \"127.0.0.1:{port}\"\ndrain_seconds = 1\nshards = 1\n",
         dir.path().join("node"),

@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use serde_json::Value;
+use weir_chaos::ports::free_ports;
 
 const WEIR: &str = env!("CARGO_BIN_EXE_weir");
 
@@ -18,10 +18,6 @@ struct Playground {
     banner: String,
 }
 
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 fn command(dir: &Path, port: u16) -> Command {
     let mut command = Command::new(WEIR);
     command.args(["playground", "--dir"]).arg(dir).args(["--port", &port.to_string(), "--shards", "1"]);
@@ -31,7 +27,7 @@ fn command(dir: &Path, port: u16) -> Command {
 
 impl Playground {
     fn start(dir: &Path) -> Self {
-        let port = free_port();
+        let port = free_ports(1);
         let mut child = command(dir, port).stdout(Stdio::piped()).spawn().unwrap();
         let mut out = BufReader::new(child.stdout.take().unwrap());
         let mut banner = String::new();
@@ -105,7 +101,7 @@ fn a_strangers_first_hour() {
     buckets_and_objects(&weir, &work);
     directories_and_templates(&weir, &work);
     names_and_pipes(&weir);
-    let second = command(&home, free_port()).output().unwrap();
+    let second = command(&home, free_ports(1)).output().unwrap();
     let error = String::from_utf8_lossy(&second.stderr);
     assert!(!second.status.success() && error.contains("in use"), "{error}");
     weir.stop();

@@ -4,31 +4,19 @@
 
 use std::fs;
 use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use serde_json::Value;
+pub(crate) use weir_chaos::ports::free_ports;
 
 pub(crate) const WEIR: &str = env!("CARGO_BIN_EXE_weir");
 /// An event that has not happened after this time is taken as missing.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// The first of `count` consecutive free ports. They are outside the range from which clients get theirs.
-pub(crate) fn free_ports(count: u16) -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let base = 15_000 + (std::process::id() % 90) as u16 * 100;
-    loop {
-        let first = base + NEXT.fetch_add(count, Ordering::Relaxed);
-        if (first..first + count).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
-            return first;
-        }
-    }
-}
 
 /// Calls `look` until it returns a value.
 pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
