@@ -8,6 +8,7 @@ mod browser;
 mod chaos;
 mod clients;
 mod crash;
+mod fuzz;
 mod language;
 mod linters;
 mod package;
@@ -42,6 +43,9 @@ const HELP: &str = "usage: cargo xtask COMMAND
                         release build
   simulate [--seeds N] [--from S]
                         simulate the Raft group of several processes with N seeds from S on. Default: 10000 from 1 on
+  fuzz [--seconds N] [TARGET...]
+                        fuzz the parsers of requests, shards and records, each for N seconds. Default: 60. Needs a C++
+                        compiler. An input that fails is saved in target/fuzz
   browser               open the live page in Chromium, and take pictures of it
   hostile               use hostile object names, and check with strace every system call that has a path
   asan                  the reactor's tests under AddressSanitizer (needs a nightly toolchain)
@@ -94,6 +98,7 @@ fn main() -> ExitCode {
             chaos::run(&mut steps, &arguments[1..], number("--rounds", 20), number("--operations", 0));
         }
         Some("simulate") => simulate(&mut steps, number("--seeds", 10_000), number("--from", 1)),
+        Some("fuzz") => fuzz::run(&mut steps, &arguments[1..], number("--seconds", 60)),
         Some("asan") => asan(&mut steps),
         Some("loom") => loom(&mut steps),
         Some("injected") => injected(&mut steps),
