@@ -154,12 +154,6 @@ class S3:
     def __init__(self, url, key, secret):
         self.url, self.key, self.secret = url, key, secret
 
-    @property
-    def environment(self):
-        return {"AWS_ACCESS_KEY_ID": self.key, "AWS_SECRET_ACCESS_KEY": self.secret, "AWS_DEFAULT_REGION": "us-east-1",
-                "AWS_ENDPOINT_URL": self.url, "AWS_EC2_METADATA_DISABLED": "true", "AWS_CONFIG_FILE": "/nonexistent/config",
-                "AWS_SHARED_CREDENTIALS_FILE": "/nonexistent/credentials"}
-
 
 # The cluster is asked at "/", so the short form leaves that root of the node out.
 @pytest.fixture(scope="session", params=["/s3", "cluster"] if os.environ.get("WEIR_SHORT") else ["/", "/s3", "cluster"])

@@ -1,24 +1,15 @@
 """The `aws` command line: cp, sync, ls, rm, and a transfer that it splits into parts."""
 
 import os
-import pathlib
-import shutil
-import subprocess
-import sys
 
 import pytest
-from harness import data
-
-AWS = shutil.which("aws", path=os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]]))
-pytestmark = pytest.mark.skipif(AWS is None, reason="the aws command is not installed")
+from harness import data, programs
 
 
 @pytest.fixture
 def aws(s3):
     def run(*words, status=0):
-        done = subprocess.run([AWS, *words], env={**os.environ, **s3.environment}, capture_output=True, text=True)
-        assert done.returncode == status, done.stderr + done.stdout
-        return done.stdout
+        return programs.aws(s3.url, *words, key=s3.key, secret=s3.secret, status=status).decode()
 
     return run
 
@@ -59,11 +50,9 @@ def test_cp_of_100_mib_in_parts(aws, bucket, tmp_path):
 
 def test_cp_of_a_stream(aws, bucket, tmp_path, s3):
     body = data.content("stream", 9 * data.MIB)
-    done = subprocess.run([AWS, "s3", "cp", "-", f"{bucket}/stream"], input=body, env={**os.environ, **s3.environment})
-    assert done.returncode == 0
-    done = subprocess.run([AWS, "s3", "cp", f"{bucket}/stream", "-"], env={**os.environ, **s3.environment},
-                          capture_output=True)
-    assert done.stdout == body
+    keys = {"key": s3.key, "secret": s3.secret}
+    programs.aws(s3.url, "s3", "cp", "-", f"{bucket}/stream", given=body, **keys)
+    assert programs.aws(s3.url, "s3", "cp", f"{bucket}/stream", "-", **keys) == body
 
 
 def test_sync_ls_rm(aws, bucket, tmp_path):

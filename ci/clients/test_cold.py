@@ -4,17 +4,15 @@ The short run uses smaller figures; `-m big` uses the full ones. Ratios are of o
 """
 
 import os
-import pathlib
 import re
 import shutil
 import socket
 import subprocess
-import sys
 import threading
 import time
 
 import pytest
-from harness import data
+from harness import data, programs
 from harness.readers import Read, lose, together, wait_for
 from harness.wire import once
 
@@ -304,11 +302,6 @@ def test_a_bucket_with_an_endpoint_of_its_own(start, origin):
             assert made.status >= 400 and got.status >= 400
 
 
-KEYS = {"AWS_ACCESS_KEY_ID": "any", "AWS_SECRET_ACCESS_KEY": "anything", "AWS_DEFAULT_REGION": "us-east-1",
-        "AWS_EC2_METADATA_DISABLED": "true", "AWS_CONFIG_FILE": "/nonexistent/config",
-        "AWS_SHARED_CREDENTIALS_FILE": "/nonexistent/credentials"}
-
-
 def by_boto3(url, key, path):
     boto3 = pytest.importorskip("boto3")
     client = boto3.client("s3", endpoint_url=url, aws_access_key_id="any", aws_secret_access_key="anything",
@@ -317,11 +310,7 @@ def by_boto3(url, key, path):
 
 
 def aws_s3(url, *words):
-    aws = shutil.which("aws", path=os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]]))
-    if aws is None:
-        pytest.skip("the aws command is not installed")
-    subprocess.run([aws, "--endpoint-url", url, "s3", *words, "--no-progress"], env={**os.environ, **KEYS}, check=True,
-                   capture_output=True)
+    programs.aws(url, "s3", *words, "--no-progress")
 
 
 def by_awscli(url, key, path):

@@ -5,17 +5,15 @@ import http.client
 import http.server
 import json
 import os
-import pathlib
 import re
 import shutil
 import ssl
 import subprocess
-import sys
 import threading
 import time
 
 import pytest
-from harness import data
+from harness import data, programs
 from harness.cluster import Member
 from harness.node import READY_SECONDS_MAX, Node, free_port, toml
 
@@ -142,18 +140,13 @@ def test_boto3(node, authority, tmp_path):
     assert s3.get_object(Bucket="boto", Key="parts", Range="bytes=100-199")["Body"].read() == body[100:200]
 
 
-def test_aws(node, authority, tmp_path):
-    aws = shutil.which("aws", path=os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]]))
-    if aws is None:
-        pytest.skip("the aws command is not installed")
-    keys = {"AWS_ACCESS_KEY_ID": "any", "AWS_SECRET_ACCESS_KEY": "anything", "AWS_DEFAULT_REGION": "us-east-1",
-            "AWS_ENDPOINT_URL": node.url, "AWS_CA_BUNDLE": str(authority / "ca.pem"), "AWS_EC2_METADATA_DISABLED": "true",
-            "AWS_CONFIG_FILE": "/nonexistent/config", "AWS_SHARED_CREDENTIALS_FILE": "/nonexistent/credentials"}
+def test_aws(node, authority, tmp_path, monkeypatch):
+    monkeypatch.setenv("AWS_CA_BUNDLE", str(authority / "ca.pem"))
     body = data.content("aws", 9 * MIB)
     (tmp_path / "file").write_bytes(body)
     for words in (["mb", "s3://aws-cli"], ["cp", "--no-progress", str(tmp_path / "file"), "s3://aws-cli/o"],
                   ["cp", "--no-progress", "s3://aws-cli/o", str(tmp_path / "back")]):
-        subprocess.run([aws, "s3", *words], env={**os.environ, **keys}, check=True, capture_output=True)
+        programs.aws(node.url, "s3", *words)
     assert (tmp_path / "back").read_bytes() == body
 
 

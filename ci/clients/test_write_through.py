@@ -3,23 +3,18 @@
 The server is moto, and also MinIO if `minio` is installed.
 """
 
-import os
-import pathlib
-import shutil
 import subprocess
-import sys
 
 import pytest
 from harness import data
 from harness.node import ORIGIN_KEYS, free_port
+from harness.programs import aws_environment, program
 from harness.readers import lose, wait_for
 
 boto3 = pytest.importorskip("boto3")
 moto = pytest.importorskip("moto.server")
 KEY, SECRET = ORIGIN_KEYS["AWS_ACCESS_KEY_ID"], ORIGIN_KEYS["AWS_SECRET_ACCESS_KEY"]
 KEYS = {"aws_access_key_id": KEY, "aws_secret_access_key": SECRET, "region_name": "us-east-1"}
-ENVIRONMENT = {**ORIGIN_KEYS, "AWS_DEFAULT_REGION": "us-east-1", "AWS_EC2_METADATA_DISABLED": "true",
-               "AWS_CONFIG_FILE": "/nonexistent/config", "AWS_SHARED_CREDENTIALS_FILE": "/nonexistent/credentials"}
 NAMES = ["plain", "a//b", "a/../b", " blanks ", "per%2Fcent", "plus+and&", "ü/ñ", "k" * 1000]
 
 
@@ -27,13 +22,8 @@ def client(url):
     return boto3.client("s3", endpoint_url=url, **KEYS)
 
 
-def program(name):
-    found = shutil.which(name, path=os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]]))
-    return found or pytest.skip(f"{name} is not installed")
-
-
 def run(*words):
-    return subprocess.run(words, env={**os.environ, **ENVIRONMENT}, check=True, capture_output=True, text=True).stdout
+    return subprocess.run(words, env=aws_environment(KEY, SECRET), check=True, capture_output=True, text=True).stdout
 
 
 @pytest.fixture(scope="module", params=["moto", "minio"])
