@@ -8,6 +8,7 @@ import sys
 import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
+from harness.authority import Authority  # noqa: E402
 from harness.cluster import Cluster  # noqa: E402
 from harness.node import Node, binary  # noqa: E402
 from harness.origin import Origin  # noqa: E402
@@ -20,6 +21,7 @@ def pytest_addoption(parser):
     parser.addoption("--s3", help="URL of another S3 server to run the S3 suites against")
     parser.addoption("--s3-keys", default="", help="ID:SECRET for --s3")
     parser.addoption("--ais", help="URL of another AIS gateway to run the SDK suite against")
+    parser.addoption("--tls", action="store_true", help="the shared node and cluster speak HTTPS")
     parser.addoption("--rounds", type=int, default=3, help="rounds of kill -9")
     parser.addoption("--scratch", help="directory for nodes' data (default: pytest's own)")
 
@@ -104,17 +106,30 @@ def assemble(scratch):
 
 
 @pytest.fixture(scope="session")
-def node(scratch):
-    """One node without credentials and origin, shared by the suites that leave it usable."""
-    with starting(scratch) as make:
-        yield make("shared")
+def secured(request, tmp_path_factory):
+    """With --tls: the options of nodes that speak HTTPS and verify the certificates of clients that have one."""
+    with pytest.MonkeyPatch.context() as patch:
+        if not request.config.getoption("--tls"):
+            yield {}
+            return
+        authority = Authority(tmp_path_factory.mktemp("authority"))
+        for variable, value in authority.environment().items():
+            patch.setenv(variable, value)
+        yield {"authority": authority, "client_auth": "optional"}
 
 
 @pytest.fixture(scope="session")
-def cluster(scratch):
+def node(scratch, secured):
+    """One node without credentials and origin, shared by the suites that leave it usable."""
+    with starting(scratch) as make:
+        yield make("shared", **secured)
+
+
+@pytest.fixture(scope="session")
+def cluster(scratch, secured):
     """A gateway and three targets without credentials, shared by the suites that leave it usable."""
     with assembling(scratch) as make:
-        yield make("shared-cluster")
+        yield make("shared-cluster", **secured)
 
 
 @pytest.fixture(scope="session")

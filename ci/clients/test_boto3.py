@@ -392,7 +392,8 @@ def test_metadata_comes_back_mail_safe(c, bucket, value):
     # boto3 refuses to send other than ASCII itself, where browsers and other SDKs do it.
     url = c.generate_presigned_url("put_object", {"Bucket": bucket, "Key": "o"}, ExpiresIn=60)
     split = urllib.parse.urlsplit(url)
-    connection = http.client.HTTPConnection(split.netloc, timeout=60)
+    connect = http.client.HTTPSConnection if split.scheme == "https" else http.client.HTTPConnection
+    connection = connect(split.netloc, timeout=60)
     connection.request("PUT", f"{split.path}?{split.query}", b"x", {"x-amz-meta-n": value.strip().encode()})
     assert connection.getresponse().status == 200
     got = c.head_object(Bucket=bucket, Key="o")["Metadata"]["n"]

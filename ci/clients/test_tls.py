@@ -1,7 +1,6 @@
 """HTTPS with real clients, against one node and against a cluster whose gateway redirects."""
 
 import base64
-import http.client
 import http.server
 import json
 import os
@@ -14,8 +13,10 @@ import time
 
 import pytest
 from harness import data, programs
-from harness.cluster import Member
-from harness.node import READY_SECONDS_MAX, Node, free_port, toml
+from harness.authority import Authority
+from harness.node import binary
+from harness.readers import wait_for
+from harness.wire import once
 
 pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is not installed")
 MIB = data.MIB
@@ -30,86 +31,18 @@ def no_other_authorities(monkeypatch):
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory):
-    """A directory with `ca.pem`, and the pairs `node` and `client` that it has signed."""
-    base = tmp_path_factory.mktemp("authority")
-
-    def openssl(*words):
-        subprocess.run(["openssl", *words], cwd=base, check=True, capture_output=True)
-
-    curve = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-noenc"]
-    # Python 3.13 and newer demand these two extensions of an authority.
-    extensions = ["-addext", "basicConstraints=critical,CA:true", "-addext", "keyUsage=critical,keyCertSign"]
-    openssl("req", "-x509", *curve, "-days", "3650", "-subj", "/CN=authority", *extensions, "-keyout", "ca.key", "-out", "ca.pem")
-    for name in ("node", "client"):
-        openssl("req", "-x509", *curve, "-days", "3650", "-subj", f"/CN={name}", "-addext", "subjectAltName=IP:127.0.0.1",
-                "-addext", "basicConstraints=critical,CA:false", "-CA", "ca.pem", "-CAkey", "ca.key", "-keyout", f"{name}.key",
-                "-out", f"{name}.pem")
-    return base
-
-
-class Secured:
-    """What makes a node of the harness speak TLS."""
-
-    def secure(self, authority, **more):
-        self.context = ssl.create_default_context(cafile=authority / "ca.pem")
-        fields = {"certificate": authority / "node.pem", "key": authority / "node.key", **more}
-        with open(self.config, "a") as config:
-            config.write("[tls]\n" + "".join(f"{k} = {toml(v)}\n" for k, v in fields.items()))
-        return self
-
-    @property
-    def url(self):
-        return f"https://127.0.0.1:{self.port}"
-
-    def ask(self, method, target, body=None, headers=None):
-        connection = http.client.HTTPSConnection("127.0.0.1", self.port, timeout=5, context=self.context)
-        connection.request(method, target, body, headers or {})
-        answer = connection.getresponse()
-        return answer.status, answer.read()
-
-    def answers(self):
-        try:
-            return self.ask("GET", "/v1/health?prr=true")[0] == 200
-        except (OSError, http.client.HTTPException):
-            return False
-
-
-class SecuredNode(Secured, Node):
-    pass
-
-
-class SecuredMember(Secured, Member):
-    pass
+    return Authority(tmp_path_factory.mktemp("authority"))
 
 
 @pytest.fixture(scope="module")
-def single(scratch, authority):
-    node = SecuredNode(scratch("tls")).secure(authority)
-    node.start()
-    yield node
-    node.stop()
+def single(start, authority):
+    return start("tls", authority=authority)
 
 
 @pytest.fixture(scope="module")
-def gateway(scratch, authority):
+def gateway(assemble, authority):
     """The gateway of a cluster with two targets."""
-    base = scratch("tls-cluster")
-    (base / "secret").write_text("the secret of a test's cluster\n")
-    control = [free_port() for _ in range(3)]
-    nodes = []
-    for i, port in enumerate(control):
-        role = "target" if i else "gateway"
-        seeds = [f"127.0.0.1:{control[0]}"]
-        node = SecuredMember(base / f"n{i}", role, seeds, base / "secret", (port, free_port())).secure(authority)
-        node.launch()
-        nodes.append(node)
-    deadline = time.monotonic() + READY_SECONDS_MAX
-    while not (all(n.answers() for n in nodes) and nodes[0].ask("GET", "/v1/daemon?what=smap")[1].count(b'"target"') >= 2):
-        assert time.monotonic() < deadline, nodes[0].log()
-        time.sleep(0.05)
-    yield nodes[0]
-    for node in nodes:
-        node.stop()
+    return assemble("tls-cluster", targets=2, authority=authority).gateways[0]
 
 
 @pytest.fixture(params=["single", "gateway"])
@@ -207,19 +140,70 @@ def test_a_client_replaces_its_keys(single, authority):
         os.close(end)
 
 
-def test_client_certificates(scratch, authority):
-    node = SecuredNode(scratch("tls-clients")).secure(authority, client_auth="required", client_ca=authority / "ca.pem")
-    node.context.load_cert_chain(authority / "client.pem", authority / "client.key")
-    node.start()
-    try:
-        sdk = pytest.importorskip("aistore")
-        own = (str(authority / "client.pem"), str(authority / "client.key"))
-        sdk.Client(node.url, ca_cert=str(authority / "ca.pem"), client_cert=own).bucket("b").create()
-        requests = pytest.importorskip("requests")
+def test_every_node_demands_and_accepts_client_certificates(assemble, authority, monkeypatch):
+    sdk, boto3, requests = (pytest.importorskip(name) for name in ("aistore", "boto3", "requests"))
+    cluster = assemble("tls-clients", targets=2, authority=authority, client_auth="required")
+    for variable, value in authority.environment().items():
+        monkeypatch.setenv(variable, value)
+    bucket = sdk.Client(cluster.url).bucket("certified").create()
+    pair = (str(authority / "client.pem"), str(authority / "client.key"))
+    own = pytest.importorskip("botocore.config").Config(client_cert=pair)
+    for i, node in enumerate(cluster.nodes):
         with pytest.raises(requests.exceptions.ConnectionError):
-            requests.get(node.url + "/v1/health", verify=str(authority / "ca.pem"), timeout=10)
-    finally:
-        node.stop()
+            requests.get(node.url + "/v1/health", timeout=60)
+        body = data.content(f"o{i}", 100_000)
+        bucket.object(f"o{i}").get_writer().put_content(body)
+        s3 = boto3.client("s3", endpoint_url=node.url, config=own, region_name="us-east-1", aws_access_key_id="any",
+                          aws_secret_access_key="anything")
+        assert s3.get_object(Bucket="certified", Key=f"o{i}")["Body"].read() == body
+        command = [binary(), "get", f"ais://certified/o{i}", "-", "--endpoint", cluster.url]
+        assert subprocess.run(command, check=True, capture_output=True).stdout == body
+
+
+def test_operators_see_and_replace_certificates(assemble, tmp_path):
+    authority = Authority(tmp_path)
+    cluster = assemble("tls-replaced", targets=1, authority=authority)
+    port = cluster.gateways[0].port
+    [target] = json.loads(once(port, "GET", "/v1/daemon?what=smap").body)["tmap"]
+
+    def shown():
+        return json.loads(once(port, "GET", "/v1/reverse/daemon?what=tls_certificate", headers=[("Ais-Node-Id", target)]).body)
+
+    def metric(name):
+        text = once(cluster.targets[0].port, "GET", "/metrics").body.decode()
+        return int(re.search(rf"^{name}\S* (\d+)$", text, re.MULTILINE)[1])
+
+    def page_tells(*words):
+        """Waits until the live page has as many problems with certificates as words, and each word is in one."""
+        wait_for(lambda: len(found := problems()) == len(words) and all(word in " ".join(found) for word in words))
+
+    def problems():
+        live = json.loads(once(port, "GET", "/metrics/live", headers=[("Accept", "application/json")]).body)
+        return [one["problem"] for one in live["problems"] if "certificate" in one["problem"]]
+
+    def of_file(flag):
+        command = ["openssl", "x509", "-in", authority / "node.pem", "-noout", flag]
+        return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip().split("=")[1]
+
+    assert set(shown()) == {"issued-by (CN)", "serial-number", "valid"} and shown()["issued-by (CN)"] == "ca"
+    assert (problems(), metric("weir_certificate_refused")) == ([], 0)
+    authority.sign("node", days=2)
+    assert once(port, "PUT", "/v1/cluster/load-x509").status == 200
+    serial = int(of_file("-serial"), 16)
+    assert int(shown()["serial-number"], 16) == serial and "warning" in shown()
+    assert metric("weir_certificate_end_timestamp_seconds") == ssl.cert_time_to_seconds(of_file("-enddate"))
+    assert metric("ais_target_state_flags") >> 16 & 7 == 1
+    page_tells("two weeks", target)
+    shutil.copy(authority / "client.key", authority / "node.key")
+    refused = once(port, "PUT", f"/v1/cluster/load-x509/{target}")
+    assert refused.status == 400 and b"it is not the key of" in refused.body, refused
+    assert int(shown()["serial-number"], 16) == serial and "it is not the key of" in shown()["error"]
+    assert metric("weir_certificate_refused") == 1
+    page_tells("two weeks", "refuses the files")
+    authority.sign("node")
+    assert once(port, "PUT", "/v1/cluster/load-x509").status == 200
+    assert metric("weir_certificate_refused") == 0
+    page_tells()
 
 
 class Issuer(http.server.ThreadingHTTPServer):
@@ -231,7 +215,7 @@ class Issuer(http.server.ThreadingHTTPServer):
         context.load_cert_chain(authority / "node.pem", authority / "node.key")
         self.socket = context.wrap_socket(self.socket, server_side=True)
         self.url = f"https://127.0.0.1:{self.server_port}"
-        self.base, self.key = authority, None
+        self.base, self.key = authority.base, None
         self.new_key("first")
         self.RequestHandlerClass = self.handler()
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -271,22 +255,20 @@ def encoded(data):
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
-def test_tokens_of_an_issuer(scratch, authority):
+def test_tokens_of_an_issuer(start, authority):
     issuer = Issuer(authority)
-    node = SecuredNode(scratch("issuer"), tokens=True)
-    own = f'issuers = [{toml(issuer.url)}]\nissuer_ca = {toml(authority / "ca.pem")}\nopen = ["health"]\n'
-    node.config.write_text(node.config.read_text().replace("[auth]\n", "[auth]\n" + own))
-    node.secure(authority).start()
+    auth = {"tokens": True, "issuers": [issuer.url], "issuer_ca": authority / "ca.pem", "open": ["health"]}
+    node = start("issuer", authority=authority, auth=auth)
 
     def status(token):
-        return node.ask("GET", "/v1/buckets", headers={"Authorization": f"Bearer {token}"})[0]
+        return once(node.port, "GET", "/v1/buckets", headers=[("Authorization", f"Bearer {token}")]).status
 
     try:
         first = issuer.token()
         assert status(first) == 200
         assert status(issuer.token(iss=issuer.url + "/")) == 401
         assert status(issuer.token(exp=int(time.time()) - 1)) == 401
-        assert node.ask("GET", "/v1/buckets")[0] == 401
+        assert once(node.port, "GET", "/v1/buckets").status == 401
         sdk = pytest.importorskip("aistore")
         bucket = sdk.Client(node.url, ca_cert=str(authority / "ca.pem"), token=first).bucket("b").create()
         bucket.object("o").get_writer().put_content(b"content")

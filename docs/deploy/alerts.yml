@@ -41,6 +41,25 @@ groups:
         annotations:
           summary: "{{ $labels.mountpath }} of {{ $labels.instance }} returned damaged blocks"
           description: "No wrong byte was sent. weir scrub finds and repairs the objects; check the disk."
+      - alert: WeirUnderprotected
+        expr: weir_underprotected_objects > 0
+        for: 30m
+        labels: { severity: critical }
+        annotations:
+          summary: "Objects of {{ $labels.instance }} have fewer replicas than their bucket promises"
+          description: "Another loss may take them. Start the targets that are away, or add one. weir job ls ec-encode shows the repair."
+      - alert: WeirCertificateEnds
+        expr: weir_certificate_end_timestamp_seconds - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} ends within two weeks"
+          description: "Replace the files that [tls] names. The node needs no restart."
+      - alert: WeirCertificateRefused
+        expr: weir_certificate_refused == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses the new files of its certificate"
+          description: "The old certificate stays in use, but the node would not start again. weir logs --errors has the reason."
       - alert: WeirDiskBusy
         expr: rate(weir_device_busy_seconds_total[10m]) > 0.95
         for: 30m

@@ -1,6 +1,7 @@
 """A cluster of the real binary: a process for each node."""
 
 import json
+import re
 import time
 
 from .node import READY_SECONDS_MAX, Node, free_port
@@ -60,7 +61,7 @@ class Cluster:
     def wait(self):
         """Until every node is ready and knows all others; a cluster with credentials is asked with a token."""
         headers = []
-        if "[auth]" in self.nodes[0].config.read_text():
+        if re.search(r"^(\[auth\]|auth =)", self.nodes[0].config.read_text(), re.MULTILINE):
             headers = [("Authorization", f"Bearer {self.nodes[0].token()}")]
         deadline = time.monotonic() + READY_SECONDS_MAX
         for node in self.nodes:

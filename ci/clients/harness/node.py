@@ -1,6 +1,5 @@
 """A node of the real binary, in a process of its own."""
 
-import http.client
 import os
 import pathlib
 import random
@@ -8,6 +7,8 @@ import signal
 import socket
 import subprocess
 import time
+
+from .wire import CONTEXTS, Closed, once
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 READY_SECONDS_MAX = 30
@@ -30,6 +31,8 @@ def free_port():
         with socket.socket() as s:
             try:
                 s.bind(("127.0.0.1", port))
+                # An earlier node may have spoken HTTPS here.
+                CONTEXTS.pop(port, None)
                 return port
             except OSError:
                 continue
@@ -49,13 +52,20 @@ def toml(value):
 
 
 class Node:
-    """`weir serve` with its state, configuration and log below `base`; `start` waits until it is ready."""
+    """`weir serve` with its state, configuration and log below `base`; `start` waits until it is ready.
+
+    With an `authority` it speaks HTTPS. Further arguments are fields of the configuration.
+    """
 
     def __init__(self, base, mountpaths=2, shards=None, keys=(), tokens=False, origins=(), mountpath_dirs=(),
-                 environment=None, origin_fields=None, **more):
+                 environment=None, origin_fields=None, authority=None, client_auth="none", **more):
         self.base = pathlib.Path(base)
         self.port = free_port()
         self.process = None
+        self.scheme = "https" if authority else "http"
+        CONTEXTS[self.port] = authority and authority.context()
+        if authority:
+            more["tls"] = authority.section(client_auth)
         self.environment = ORIGIN_KEYS if environment is None else environment
         self.origin_fields = origin_fields or {}
         self.state = self.base / "node"
@@ -81,7 +91,7 @@ class Node:
 
     @property
     def url(self):
-        return f"http://127.0.0.1:{self.port}"
+        return f"{self.scheme}://127.0.0.1:{self.port}"
 
     @property
     def pid(self):
@@ -109,12 +119,8 @@ class Node:
     def answers(self):
         """Whether the readiness route answers; a node with credentials may refuse it, and then is up as well."""
         try:
-            c = http.client.HTTPConnection("127.0.0.1", self.port, timeout=2)
-            c.request("GET", "/v1/health?prr=true")
-            return c.getresponse().status in (200, 401, 403)
-        except OSError:
-            return False
-        except http.client.HTTPException:
+            return once(self.port, "GET", "/v1/health?prr=true", timeout=2).status in (200, 401, 403)
+        except (OSError, Closed):
             return False
 
     def log(self, bytes_max=8000):

@@ -2,6 +2,9 @@
 
 import socket
 
+# The client's TLS settings for each port that speaks HTTPS.
+CONTEXTS = {}
+
 
 class Answer:
     def __init__(self, status, headers, body):
@@ -29,6 +32,8 @@ class Wire:
         self.close()
         self.socket = socket.create_connection(("127.0.0.1", self.port), timeout=self.timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if context := CONTEXTS.get(self.port):
+            self.socket = context.wrap_socket(self.socket, server_hostname="127.0.0.1")
         self.buffer = b""
 
     def close(self):

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
-use der::{Decode as _, Reader as _, SliceReader, Tag, Tagged as _};
+use der::{Decode as _, SliceReader, Tag, Tagged as _};
+use parking_lot::Mutex;
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
@@ -19,66 +20,52 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 use rustls::{CipherSuite, InconsistentKeys, RootCertStore, ServerConfig};
+use weir_control::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};
 use weir_shard::TlsSettings;
 use weir_types::limits;
 
 use crate::config::{ClientAuth, TlsVersion};
 use crate::{NodeError, TlsConfig, owner};
 
-/// The node warns about a certificate that expires within this time.
-const SOON: Duration = Duration::from_secs(14 * 24 * 3600);
-/// How often the node repeats that warning.
+/// How often the node repeats a warning about its certificate.
 const REMIND: Duration = Duration::from_secs(24 * 3600);
 
 /// The files of the certificate as they were at one time: device, inode, size and change time of each.
 type Stamps = [Option<[i64; 5]>; 3];
 
-/// The period in which a certificate is valid.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Validity {
-    begins: SystemTime,
-    ends: SystemTime,
-}
-
 /// Keeps the settings of the shards up to date, until it is dropped.
 pub(crate) struct Certificates {
     pub(crate) settings: TlsSettings,
+    pub(crate) keeper: Arc<Keeper>,
     _stop: mpsc::Sender<()>,
 }
 
 impl Certificates {
     /// Reads the files, and checks them regularly from now on.
     pub(crate) fn start(config: &TlsConfig) -> Result<Self, NodeError> {
-        let seen = stamps(config);
-        let (settings, validity) = load(config)?;
-        let settings = Arc::new(ArcSwap::from_pointee(settings));
+        let checks = Mutex::new(Checks { seen: stamps(config), failed: None, reminded: None });
+        let (settings, facts) = load(config)?;
+        let (settings, facts) = (Arc::new(ArcSwap::from_pointee(settings)), ArcSwap::from_pointee(facts));
         let (stop, stopped) = mpsc::channel();
-        let mut keeper = Keeper {
-            config: config.clone(),
-            settings: settings.clone(),
-            validity,
-            seen,
-            failed: None,
-            reminded: None,
-        };
-        let every = Duration::from_secs(limits::CERTIFICATE_CHECK_SECONDS);
+        let keeper = Arc::new(Keeper { config: config.clone(), settings: settings.clone(), facts, checks });
+        let (every, checking) = (Duration::from_secs(limits::CERTIFICATE_CHECK_SECONDS), keeper.clone());
         let run = move || {
             while stopped.recv_timeout(every) == Err(RecvTimeoutError::Timeout) {
-                keeper.check(Instant::now(), SystemTime::now());
+                checking.check();
             }
         };
         let spawned = std::thread::Builder::new().name("certificates".into()).spawn(run);
         spawned.map_err(|error| NodeError::Io { what: "certificates".into(), error })?;
-        Ok(Self { settings, _stop: stop })
+        Ok(Self { settings, keeper, _stop: stop })
     }
 }
 
 /// Reads the files as a start does. Returns warnings about a certificate that clients will refuse. `host` is
 /// the name or address to which they are redirected.
 pub(crate) fn check(config: &TlsConfig, host: &str) -> Result<Vec<String>, NodeError> {
-    let (_, validity) = load(config)?;
+    let (_, facts) = load(config)?;
     let mut doubts: Vec<String> =
-        doubt(&config.certificate, validity, SystemTime::now()).into_iter().collect();
+        doubt(&config.certificate, &facts).into_iter().collect();
     if !names(&certificates(&config.certificate)?, host) {
         doubts.push(format!(
             "certificate {} does not name {host}, to which clients are redirected: they will refuse it. Name it in the \
@@ -96,10 +83,18 @@ fn names(chain: &[CertificateDer<'_>], host: &str) -> bool {
     first.is_some_and(|parsed| parsed.is_ok_and(|parsed| verify_server_name(&parsed, &host).is_ok()))
 }
 
-struct Keeper {
+/// Replaces the certificate when its files change, or when an operator asks for it.
+#[derive(Debug)]
+pub(crate) struct Keeper {
     config: TlsConfig,
     settings: TlsSettings,
-    validity: Validity,
+    facts: ArcSwap<CertificateFacts>,
+    /// Locked while the files are read.
+    checks: Mutex<Checks>,
+}
+
+#[derive(Debug)]
+struct Checks {
     /// The files that are in use, or were refused and reported.
     seen: Stamps,
     /// Files that were refused and not reported yet.
@@ -109,53 +104,72 @@ struct Keeper {
 
 impl Keeper {
     /// Loads the files if they have changed. If the new files are invalid, the old certificate stays in use.
-    fn check(&mut self, now: Instant, time: SystemTime) {
+    fn check(&self) {
+        let mut checks = self.checks.lock();
         let found = stamps(&self.config);
-        if found != self.seen {
-            let loaded = load(&self.config).and_then(|(settings, validity)| {
-                if validity.ends > time {
-                    return Ok((settings, validity));
-                }
-                let why = "the certificate has ended".to_owned();
-                Err(NodeError::Unreadable { path: self.config.certificate.display().to_string(), why })
-            });
-            match loaded {
-                Ok((settings, validity)) => {
-                    self.settings.store(Arc::new(settings));
-                    (self.validity, self.seen, self.failed, self.reminded) = (validity, found, None, None);
-                    tracing::info!("TLS: new connections use the new {}", self.config.certificate.display());
-                }
-                // The files may be in the middle of being replaced, so report an error only if the next check
-                // finds the same files.
-                Err(error) if self.failed == Some(found) => {
-                    (self.seen, self.failed) = (found, None);
-                    tracing::error!(
-                        "TLS: new files are refused, and the old certificate stays in use: {error}"
-                    );
-                }
-                Err(_) => self.failed = Some(found),
-            }
-        }
-        if self.reminded.is_none_or(|at| now.duration_since(at) >= REMIND)
-            && let Some(doubt) = doubt(&self.config.certificate, self.validity, time)
+        if found != checks.seen
+            && let Err(why) = self.replace(&mut checks, found)
+            // The files may be in the middle of being replaced, so report an error only if the next check finds the
+            // same files.
+            && checks.failed.replace(found) == Some(found)
         {
-            self.reminded = Some(now);
+            self.report(&mut checks, found, &why);
+        }
+        if checks.reminded.is_none_or(|at| at.elapsed() >= REMIND)
+            && let Some(doubt) = doubt(&self.config.certificate, &self.facts.load())
+        {
+            checks.reminded = Some(Instant::now());
             tracing::error!("{doubt}");
         }
     }
+
+    /// Gives new connections the certificate of the files. Returns the reason if it refuses them.
+    fn replace(&self, checks: &mut Checks, found: Stamps) -> Result<(), String> {
+        let (settings, facts) = load(&self.config).map_err(|error| error.to_string())?;
+        if facts.ends <= now() {
+            return Err(refused(&self.config.certificate, "the certificate has ended").to_string());
+        }
+        self.settings.store(Arc::new(settings));
+        self.facts.store(Arc::new(facts));
+        *checks = Checks { seen: found, failed: None, reminded: None };
+        tracing::info!("TLS: new connections use the new {}", self.config.certificate.display());
+        Ok(())
+    }
+
+    fn report(&self, checks: &mut Checks, found: Stamps, why: &str) {
+        (checks.seen, checks.failed) = (found, None);
+        self.facts.store(Arc::new(CertificateFacts { refused: Some(why.to_owned()), ..self.facts() }));
+        tracing::error!("TLS: new files are refused, and the old certificate stays in use: {why}");
+    }
+}
+
+impl Certificate for Keeper {
+    fn facts(&self) -> CertificateFacts {
+        CertificateFacts::clone(&self.facts.load())
+    }
+
+    fn reload(&self) -> Result<(), String> {
+        let mut checks = self.checks.lock();
+        let found = stamps(&self.config);
+        self.replace(&mut checks, found).inspect_err(|why| self.report(&mut checks, found, why))
+    }
+}
+
+/// Seconds since 1970.
+fn now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 /// A warning if clients refuse the certificate, or will do so soon.
-fn doubt(path: &Path, validity: Validity, now: SystemTime) -> Option<String> {
-    let at = path.display();
-    let days =
-        |from: SystemTime, to: SystemTime| to.duration_since(from).unwrap_or_default().as_secs() / 86_400;
-    if validity.ends <= now {
-        Some(format!("certificate {at} ended {} days ago: clients refuse it", days(validity.ends, now)))
-    } else if validity.begins > now {
+fn doubt(path: &Path, facts: &CertificateFacts) -> Option<String> {
+    let (at, now) = (path.display(), now());
+    let days = facts.ends.abs_diff(now) / 86_400;
+    if facts.ends <= now {
+        Some(format!("certificate {at} ended {days} days ago: clients refuse it"))
+    } else if facts.begins > now {
         Some(format!("certificate {at} begins in the future: clients refuse it until then"))
-    } else if validity.ends <= now + SOON {
-        Some(format!("certificate {at} ends in {} days: replace the files", days(now, validity.ends)))
+    } else if facts.ends <= now + CERTIFICATE_SOON_SECONDS {
+        Some(format!("certificate {at} ends in {days} days: replace the files"))
     } else {
         None
     }
@@ -169,12 +183,11 @@ fn stamps(config: &TlsConfig) -> Stamps {
 }
 
 /// Makes the settings of new connections from the files.
-fn load(config: &TlsConfig) -> Result<(ServerConfig, Validity), NodeError> {
+fn load(config: &TlsConfig) -> Result<(ServerConfig, CertificateFacts), NodeError> {
     let provider = Arc::new(provider());
     let chain = certificates(&config.certificate)?;
     let first = chain.first().map(AsRef::as_ref).unwrap_or_default();
-    let validity =
-        validity(first).ok_or_else(|| refused(&config.certificate, "its certificate is malformed"))?;
+    let facts = facts(first).ok_or_else(|| refused(&config.certificate, "its certificate is malformed"))?;
     let text = read(&config.key)?;
     let key = PrivateKeyDer::from_pem_slice(&text)
         .map_err(|_| refused(&config.key, "expected a private key in PEM, without a passphrase"))?;
@@ -204,7 +217,7 @@ fn load(config: &TlsConfig) -> Result<(ServerConfig, Validity), NodeError> {
     // Any shard can resume a session, because the client keeps its state.
     settings.ticketer = ring::Ticketer::new()
         .map_err(|error| NodeError::Config { place: "tls".into(), got: error.to_string() })?;
-    Ok((settings, validity))
+    Ok((settings, facts))
 }
 
 /// The ciphers of ring, with AES-128 first. It is as safe here as AES-256, and a third faster.
@@ -265,27 +278,47 @@ fn refused(path: &Path, why: &str) -> NodeError {
     NodeError::Unreadable { path: path.display().to_string(), why: why.to_owned() }
 }
 
-/// Reads the period in which a certificate is valid (RFC 5280, 4.1). rustls checks those of peers only.
-fn validity(certificate: &[u8]) -> Option<Validity> {
-    let certificate = AnyRef::from_der(certificate).ok()?;
-    let mut signed = SliceReader::new(certificate.value()).ok()?;
-    let signed = AnyRef::decode(&mut signed).ok()?;
-    let mut fields = SliceReader::new(signed.value()).ok()?;
-    // Version (absent in version 1), serial number, algorithm, issuer, validity.
-    let before = if fields.peek_tag().ok()? == Tag::Integer { 3 } else { 4 };
-    for _ in 0..before {
-        AnyRef::decode(&mut fields).ok()?;
-    }
-    let period = AnyRef::decode(&mut fields).ok()?;
-    let mut period = SliceReader::new(period.value()).ok()?;
-    Some(Validity { begins: time(&mut period)?, ends: time(&mut period)? })
+/// Reads the facts of a certificate (RFC 5280, 4.1). rustls checks those of peers only.
+fn facts(certificate: &[u8]) -> Option<CertificateFacts> {
+    let signed = members(AnyRef::from_der(certificate).ok()?).next()?;
+    // The version is absent in version 1.
+    let mut fields = members(signed).skip_while(|field| field.tag() != Tag::Integer);
+    let (serial, _algorithm, issuer) = (fields.next()?, fields.next()?, fields.next()?);
+    let mut period = members(fields.next()?).map(seconds);
+    Some(CertificateFacts {
+        issuer: common_name(issuer).unwrap_or_default(),
+        serial: serial.value().iter().skip_while(|byte| **byte == 0).flat_map(|byte| hex(*byte)).collect(),
+        begins: period.next()??,
+        ends: period.next()??,
+        refused: None,
+    })
 }
 
-fn time(from: &mut SliceReader<'_>) -> Option<SystemTime> {
-    let any = AnyRef::decode(from).ok()?;
-    let since = match any.tag() {
-        Tag::UtcTime => any.decode_as::<UtcTime>().ok()?.to_unix_duration(),
-        _ => any.decode_as::<GeneralizedTime>().ok()?.to_unix_duration(),
+/// The members of a sequence or set, up to the first malformed one.
+fn members(of: AnyRef<'_>) -> impl Iterator<Item = AnyRef<'_>> {
+    let mut reader = SliceReader::new(of.value()).ok();
+    std::iter::from_fn(move || AnyRef::decode(reader.as_mut()?).ok())
+}
+
+fn hex(byte: u8) -> impl Iterator<Item = char> {
+    [byte >> 4, byte & 15].into_iter().filter_map(|digit| char::from_digit(digit.into(), 16))
+}
+
+fn common_name(name: AnyRef<'_>) -> Option<String> {
+    /// The object identifier 2.5.4.3.
+    const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+    members(name).flat_map(members).find_map(|attribute| {
+        let mut parts = members(attribute);
+        let (kind, value) = (parts.next()?, parts.next()?);
+        (kind.value() == COMMON_NAME).then(|| String::from_utf8_lossy(value.value()).into_owned())
+    })
+}
+
+/// A time in seconds since 1970.
+fn seconds(time: AnyRef<'_>) -> Option<u64> {
+    let since = match time.tag() {
+        Tag::UtcTime => time.decode_as::<UtcTime>().ok()?.to_unix_duration(),
+        _ => time.decode_as::<GeneralizedTime>().ok()?.to_unix_duration(),
     };
-    UNIX_EPOCH.checked_add(since)
+    Some(since.as_secs())
 }

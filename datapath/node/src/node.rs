@@ -76,7 +76,8 @@ impl Node {
         let audit = AuditWriter::start(&config)?;
         let cpus = Cpus::of(&config);
         let open_files = raise_limits(&config);
-        let control_config = control_config(&config, &cpus)?;
+        let mut control_config = control_config(&config, &cpus)?;
+        control_config.certificate = certificates.as_ref().map(|found| found.keeper.clone() as Arc<_>);
         let users = control_config.users.clone();
         let identity = Control::identity(&control_config).map_err(control_error)?;
         let closed = Admission::until_heeded();

@@ -1,12 +1,14 @@
 //! Configuration and identity of a node's control core.
 
-use std::path::PathBuf;
-
 use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use weir_auth::{Opener, PeerKey, SharedDirectory};
 use weir_cluster::{ClusterConfig, ClusterUuid, Me, NetInfo, NodeId, Roles};
 use weir_s3::S3Config;
+
+use crate::Certificate;
 
 /// Log entries between two snapshots of the replicated state.
 pub const SNAPSHOT_ENTRIES: u64 = 2000;
@@ -26,6 +28,8 @@ pub struct ControlConfig {
     pub target: Option<NodeId>,
     /// Address for clients.
     pub public: NetInfo,
+    /// The certificate that clients get there; `None` without TLS.
+    pub certificate: Option<Arc<dyn Certificate>>,
     /// Address for control messages of other nodes.
     pub intra_control: NetInfo,
     /// Address for data of other nodes.
@@ -56,6 +60,7 @@ impl ControlConfig {
             gateway: None,
             target: None,
             public: net.clone(),
+            certificate: None,
             intra_control: net.clone(),
             intra_data: net,
             domain: String::new(),

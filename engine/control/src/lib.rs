@@ -15,6 +15,7 @@
 mod api;
 mod backend;
 mod budgets;
+mod certificate;
 mod config;
 mod core;
 mod disks;
@@ -45,6 +46,7 @@ pub use backend::{
     MountpathAction, MountpathChange, MountpathFacts, Place, PromoteCall, RemoteEntry, RemoteOrigin,
     RemotePage, RemoteQuery, TransformCall, Upload,
 };
+pub use certificate::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};
 pub use config::{ControlConfig, Identity, PeersConfig, SNAPSHOT_ENTRIES};
 pub use error::ControlError;
 pub use etl::EtlHost;

@@ -69,6 +69,8 @@ pub enum DaemonPut {
     },
     /// Start new log files.
     RotateLogs,
+    /// Read the files of the certificate again.
+    LoadCertificate,
     /// Stop the batches that this node assembles.
     StopJob(crate::JobMsg),
     /// Not implemented: a node has no configuration of its own except its start parameters.
@@ -86,6 +88,7 @@ impl DaemonPut {
             "reset-stats" => Self::ResetStats { errors_only: msg.value == Value::Bool(true) },
             "rotate-logs" => Self::RotateLogs,
             "stop" => Self::StopJob(crate::JobMsg::read(&msg.value()?)?),
+            "load-x509" => Self::LoadCertificate,
             "set-config" | "reset-config" => Self::Unsupported(Unsupported::new(msg.action, "one node")),
             _ => return Err(msg.unknown("PUT node")),
         })

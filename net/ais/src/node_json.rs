@@ -33,6 +33,17 @@ impl NodeStateFlags {
     pub const MAINTENANCE: Self = Self(1 << 10);
     /// A disk has failed.
     pub const DISK_FAULT: Self = Self(1 << 13);
+    /// The certificate ends soon.
+    pub const CERTIFICATE_ENDS_SOON: Self = Self(1 << 16);
+    /// The certificate has ended.
+    pub const CERTIFICATE_EXPIRED: Self = Self(1 << 17);
+    /// The files of the certificate are refused, or it is not valid yet.
+    pub const CERTIFICATE_INVALID: Self = Self(1 << 18);
+
+    /// Whether one of these flags is set.
+    pub fn any(self, flags: Self) -> bool {
+        self.0 & flags.0 != 0
+    }
 }
 
 impl std::ops::BitOr for NodeStateFlags {

@@ -115,6 +115,11 @@ pub enum AisOp {
         /// The gateway's ID as sent.
         gateway: String,
     },
+    /// PUT `/v1/cluster/load-x509[/<id>]`: read the files of the certificate again.
+    LoadCertificate {
+        /// The ID of one node as sent; `None` for all nodes.
+        node: Option<String>,
+    },
     /// Check whether the caller's own token is accepted.
     TokenCheck,
     /// `/metrics`.

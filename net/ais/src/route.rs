@@ -333,6 +333,10 @@ fn cluster(method: Method, rest: &str, query: &Query<'_>) -> Result<AisOp, AisEr
         }),
         (Method::Put, "attach") => Ok(AisOp::Attach),
         (Method::Put, "detach") => Ok(AisOp::Detach),
+        (Method::Put, "load-x509") => Ok(AisOp::LoadCertificate { node: None }),
+        (Method::Put, action) if let Some(id) = action.strip_prefix("load-x509/") => {
+            Ok(AisOp::LoadCertificate { node: Some(percent_decode(id)?.into_owned()) })
+        }
         (Method::Put, action) if action.strip_prefix("proxy/").is_some_and(|id| !id.is_empty()) => {
             let id = action.strip_prefix("proxy/").unwrap_or_default();
             Ok(AisOp::SetPrimary { gateway: percent_decode(id)?.into_owned() })

@@ -28,6 +28,8 @@ const KEYWORDS: [&str; 13] = [
 ];
 /// Metrics that Prometheus makes itself.
 const OF_PROMETHEUS: [&str; 1] = ["up"];
+/// Metrics of nodes with a certificate. `ci/clients/test_tls.py` looks for them.
+const OF_TLS: [&str; 2] = ["weir_certificate_end_timestamp_seconds", "weir_certificate_refused"];
 
 /// Names of metrics in a query, each with the labels that select its series.
 fn metrics_of(query: &str) -> Vec<(String, Vec<String>)> {
@@ -184,10 +186,11 @@ fn panels_and_alerts_find_their_metrics(texts: &[String]) {
         found.push(query);
     }
     assert!(panels > 25 && found.len() > panels + 10, "{panels} {}", found.len());
+    let is_of_every_node = |name: &str| !OF_PROMETHEUS.contains(&name) && !OF_TLS.contains(&name);
     for query in found {
         let metrics = metrics_of(&query);
         assert!(!metrics.is_empty(), "{query}");
-        for (name, labels) in metrics.into_iter().filter(|(name, _)| !OF_PROMETHEUS.contains(&name.as_str()))
+        for (name, labels) in metrics.into_iter().filter(|(name, _)| is_of_every_node(name))
         {
             let Some(known) = all.get(&name) else { panic!("{query}: no node has {name}") };
             // Prometheus adds the instance and the job.

@@ -7,7 +7,7 @@ use futures_util::future::{join, join_all};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use weir_ais::{CapacityWithDisks, NodeStatus, Snap, What, rfc3339};
+use weir_ais::{CapacityWithDisks, NodeStateFlags, NodeStatus, Snap, What, rfc3339};
 use weir_cluster::{ClusterView, Fill, Job, Node, NodeFlags, Role};
 
 use super::history::Series;
@@ -56,6 +56,8 @@ pub(super) struct NodeRow {
     /// RFC 3339: since when the node is away.
     pub(super) away_since: Option<String>,
     pub(super) leads: bool,
+    /// `ended`, `refused` or `ends soon`, if its certificate needs attention.
+    pub(super) certificate: Option<&'static str>,
     pub(super) uptime_seconds: u64,
     /// Processor time of its process since the start, in percent of one core.
     pub(super) cpu_percent: f64,
@@ -167,6 +169,12 @@ async fn node_row(core: &Core, view: &ClusterView, node: &Node) -> NodeRow {
     };
     if let Some(status) = status {
         row.uptime_seconds = status.stats.tracker.get("up.ns.time").copied().unwrap_or(0) / 1_000_000_000;
+        let alerts = [
+            (NodeStateFlags::CERTIFICATE_EXPIRED, "ended"),
+            (NodeStateFlags::CERTIFICATE_INVALID, "refused"),
+            (NodeStateFlags::CERTIFICATE_ENDS_SOON, "ends soon"),
+        ];
+        row.certificate = alerts.into_iter().find(|(flag, _)| status.cluster.flags.any(*flag)).map(|(_, is)| is);
         let process = status.sys_info.mem_cpu.proc;
         (row.cpu_percent, row.memory_bytes) = (process.cpu.percent, process.mem.resident);
     }

@@ -69,6 +69,15 @@ fn nodes(live: &Live, found: &mut Vec<Problem>) {
             )),
             _ => {}
         }
+        let replace = "Replace the files that [tls] names in its configuration. It needs no restart";
+        found.extend(node.certificate.map(|state| match state {
+            "ended" => critical(format!("The certificate of {id} has ended: clients refuse it"), replace),
+            "refused" => warning(
+                format!("Node {id} refuses the files of its certificate, or they are not valid yet"),
+                format!("weir logs {id} --errors"),
+            ),
+            _ => warning(format!("The certificate of {id} ends within two weeks"), replace),
+        }));
     }
     let gateways = live.nodes.iter().filter(|node| node.role == "gateway").count();
     if gateways == 2 {
@@ -176,6 +185,10 @@ mod tests {
             "Two gateways",
             "--role gateway",
         );
+        let certified = |state| nodes(vec![NodeRow { certificate: Some(state), ..node("target", "ok") }]);
+        check(certified("ended"), "critical", "certificate of n1", "[tls]");
+        check(certified("refused"), "warning", "refuses the files", "weir logs n1");
+        check(certified("ends soon"), "warning", "two weeks", "[tls]");
         let disk = |state, why: Option<&str>| {
             let why = why.map(str::to_owned);
             Live { disks: vec![DiskRow { path: "/d".into(), state, why, ..DiskRow::default() }], ..well() }

@@ -100,7 +100,7 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
         }
         AisOp::DaemonPut { assignments } => {
             on_cluster(asked, Access::ADMIN)?;
-            node::change(core, assignments, &asked.body)
+            node::change(core, assignments, &asked.body).await
         }
         AisOp::ReversePut { assignments } => {
             on_cluster(asked, Access::ADMIN)?;
@@ -125,6 +125,10 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
         AisOp::SetPrimary { gateway } => {
             on_cluster(asked, Access::ADMIN)?;
             members::set_primary(core, &gateway).await
+        }
+        AisOp::LoadCertificate { node } => {
+            on_cluster(asked, Access::ADMIN)?;
+            others::load_certificate(core, node.as_deref()).await
         }
         AisOp::BucketGet(query) => match BucketGet::read(&asked.body, name_of(&query))? {
             BucketGet::ListBuckets { name } => bucket::list(core, &query, name, asked).await,

@@ -3,6 +3,7 @@
 //! target.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_ais::{
@@ -18,7 +19,7 @@ use crate::backend::percent;
 use crate::core::Core;
 use crate::disks::mountpaths_json;
 use crate::log::LogTail;
-use crate::{ControlError, ControlResponse};
+use crate::{Certificate, ControlError, ControlResponse};
 
 /// The ID under which this process answers.
 pub(super) fn own(core: &Core) -> Result<NodeId, AisError> {
@@ -55,26 +56,31 @@ pub(super) async fn about(core: &Core, id: &NodeId, what: What, body: &[u8]) -> 
         }
         What::TargetIps => text(target_hosts(&view)),
         What::SoftwareVersion => text(AIS_VERSION),
-        What::TlsCertificate => {
-            return Err(Unsupported::new("show", "a certificate: no TLS is configured").into());
-        }
+        What::TlsCertificate => json(&certificate(core, "show")?.facts().shown(crate::now_ns())),
         What::Log { severity, offset, all } => log(severity != 'i', offset, all).await?,
         What::JobStatus | What::JobStatusAll | What::JobSnaps | What::JobsRunning => {
             return jobs::of_node(core, &what, body);
         }
-        What::Change => return change(core, None, body),
+        What::Change => return change(core, None, body).await,
         What::Etl => return etl::told(core, body),
     })
 }
 
 /// Handles a PUT to one node. It affects the whole process, because both roles share one log and one
 /// configuration.
-pub(super) fn change(core: &Core, assignments: Option<Vec<(String, String)>>, body: &[u8]) -> Answer {
+pub(super) async fn change(core: &Core, assignments: Option<Vec<(String, String)>>, body: &[u8]) -> Answer {
     Err(match DaemonPut::read(assignments, body)? {
         DaemonPut::ResetStats { .. } => Unsupported::new("reset", "statistics").into(),
         DaemonPut::RotateLogs => {
             LogTail::of_process().rotate();
             return Ok(ControlResponse::new(200));
+        }
+        DaemonPut::LoadCertificate => {
+            let certificate = certificate(core, "load")?;
+            let Err(why) = on_worker(move || certificate.reload()).await? else {
+                return Ok(ControlResponse::new(200));
+            };
+            AisError::Bad(format!("{} keeps its old certificate: {why}", super::node_name(core)))
         }
         DaemonPut::StopJob(msg) => {
             super::on_demand::stop(&*core.view().map_err(error::of)?, &msg);
@@ -82,6 +88,11 @@ pub(super) fn change(core: &Core, assignments: Option<Vec<(String, String)>>, bo
         }
         DaemonPut::Unsupported(what) => what.into(),
     })
+}
+
+fn certificate(core: &Core, action: &'static str) -> Result<Arc<dyn Certificate>, AisError> {
+    let absent = || Unsupported::new(action, "a certificate: no TLS is configured").into();
+    core.config.certificate.clone().ok_or_else(absent)
 }
 
 /// The end of the log: the current page as text, or all pages as an archive.
@@ -198,17 +209,13 @@ pub(super) async fn stats(core: &Core, view: &ClusterView, id: &NodeId) -> Resul
 /// The state flags of this process: whether it has started, and whether disks have failed or are too full.
 pub(super) async fn state(core: &Core, view: &ClusterView) -> Result<NodeStateFlags, AisError> {
     let mountpaths = core.backend.mountpaths().await.map_err(error::of)?;
-    Ok(started(core) | space::flags(&view.config, &mountpaths))
-}
-
-fn started(core: &Core) -> NodeStateFlags {
-    if core.backend.is_ready() { NodeStateFlags::OK } else { NodeStateFlags::CLUSTER_STARTED }
+    Ok(core.flags() | space::flags(&view.config, &mountpaths))
 }
 
 async fn status(core: &Core, view: &ClusterView, id: &NodeId) -> Result<NodeStatus, AisError> {
     let node = find(view, id)?;
     let flags = match node.role {
-        Role::Gateway => started(core),
+        Role::Gateway => core.flags(),
         Role::Target => state(core, view).await?,
     };
     let state = NodeStateInfo::new(view, flags);

@@ -21,7 +21,10 @@ const TELL_MAX: Duration = Duration::from_millis(PEER_CALL_MILLIS_MAX);
 
 /// The node that a request to a gateway is meant for.
 pub(super) fn addressed(core: &Core, asked: &Asked<'_>) -> Result<NodeId, AisError> {
-    let id = asked.head.header(names::NODE_ID).unwrap_or_default();
+    named(core, asked.head.header(names::NODE_ID).unwrap_or_default())
+}
+
+fn named(core: &Core, id: &str) -> Result<NodeId, AisError> {
     let view = core.view().map_err(error::of)?;
     let node = view.smap.node(id).ok_or_else(|| AisError::NodeNotFound(id.chars().take(64).collect()))?;
     Ok(node.id.clone())
@@ -52,7 +55,7 @@ pub(super) async fn change(
     body: &[u8],
 ) -> Answer {
     match assignments {
-        Some(_) => node::change(core, assignments, body),
+        Some(_) => node::change(core, assignments, body).await,
         None => about(core, id, What::Change, body).await,
     }
 }
@@ -68,6 +71,15 @@ pub(super) async fn change_all(core: &Core, body: &[u8]) -> Answer {
         }
     }
     Ok(ControlResponse::new(200))
+}
+
+/// Makes one node, or every present one, read its certificate again.
+pub(super) async fn load_certificate(core: &Core, id: Option<&str>) -> Answer {
+    let body = br#"{"action":"load-x509"}"#;
+    match id {
+        Some(id) => about(core, &named(core, id)?, What::Change, body).await,
+        None => change_all(core, body).await,
+    }
 }
 
 /// Answers another node's query about one of this process's nodes.

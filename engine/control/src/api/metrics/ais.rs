@@ -79,7 +79,7 @@ pub(super) fn figures(
     let (counters, me) = (core.backend.counters(), core.raft.published().me());
     let count = |name: &str| counters.get(name).copied().unwrap_or(0);
     let uptime = core.started.elapsed().as_secs();
-    let started = if core.backend.is_ready() { NodeStateFlags::OK } else { NodeStateFlags::CLUSTER_STARTED };
+    let of_process = core.flags();
     let backends: Vec<_> = core.backend.remote_providers().iter().map(|provider| provider.as_str()).collect();
     if let Some(id) = &me.target {
         let mut target = Metrics { out: &mut out, prefix: "ais_target", node: metric_label(id.as_str()) };
@@ -105,7 +105,7 @@ pub(super) fn figures(
                 target.with(suffix, "counter", help, [(backend.clone(), count(name))]);
             }
         }
-        let flags = started | space::flags(&view.config, mountpaths) | work(view, id);
+        let flags = of_process | space::flags(&view.config, mountpaths) | work(view, id);
         target.add("state_flags", "gauge", "State of the node: a bit for each alert.", flags.0);
         target.add("uptime", "gauge", "Seconds since the start.", uptime);
         type Rate = (&'static str, &'static str, fn(&DiskStat) -> i64);
@@ -139,7 +139,7 @@ pub(super) fn figures(
                 count(&format!("{name}.redir.n")) + passed_on,
             );
         }
-        gateway.add("state_flags", "gauge", "State of the node: a bit for each alert.", started.0);
+        gateway.add("state_flags", "gauge", "State of the node: a bit for each alert.", of_process.0);
         gateway.add("uptime", "gauge", "Seconds since the start.", uptime);
     }
     for id in me.ids().take(1) {

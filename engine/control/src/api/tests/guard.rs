@@ -61,6 +61,9 @@ fn every_request_needs_its_right() {
         let (status, text) = node.get(&with(&node, access, request), body);
         assert!(status < 300, "{request} with {access:?}: {status} {text}");
     }
+    // This node has no certificate, so the request cannot succeed.
+    let load = |access| node.get(&with(&node, access, "PUT /v1/cluster/load-x509"), "").0;
+    assert_eq!((load(Access(Access::ALL.0 & !Access::ADMIN.0)), load(Access::ADMIN)), (403, 501));
 }
 
 /// Requests without a credential count as those of ann, who may only touch a part of the bucket.
