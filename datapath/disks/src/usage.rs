@@ -11,9 +11,7 @@ use crate::uring::RingFile;
 pub(crate) fn note(moves: &NameLocks, bucket: &Bucket, outcome: &Outcome<RingFile>) {
     let Some(views) = moves.views.get() else { return };
     let view = views.load();
-    if view.budgets.quota(bucket).is_none() {
-        return;
-    }
+    let Some(info) = view.budgets.quota(bucket).and_then(|_| view.bmd.get(bucket)) else { return };
     let bytes = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
     let change = match outcome {
         Outcome::Committed(done) => Usage {
@@ -23,5 +21,5 @@ pub(crate) fn note(moves: &NameLocks, bucket: &Bucket, outcome: &Outcome<RingFil
         Outcome::Deleted(Some(record)) => Usage { objects: -1, bytes: -bytes(record.size) },
         _ => return,
     };
-    view.ledger.note(bucket, change);
+    view.ledger.note(info.bid, change);
 }

@@ -38,7 +38,8 @@ impl std::ops::Add for Usage {
 /// Counts of one process.
 #[derive(Default, Debug)]
 pub struct Ledger {
-    buckets: Mutex<HashMap<Bucket, Tally>>,
+    /// By bucket ID, so that a new bucket does not inherit the usage of an earlier one with its name.
+    buckets: Mutex<HashMap<u64, Tally>>,
     callers: Mutex<HashMap<String, Pace>>,
     /// Number of processes that share the rates. 0 stands for one.
     processes: AtomicUsize,
@@ -81,48 +82,48 @@ struct Pace {
 
 impl Ledger {
     /// Notes a change of a bucket's objects on this process's disks.
-    pub fn note(&self, bucket: &Bucket, change: Usage) {
+    pub fn note(&self, bid: u64, change: Usage) {
         let mut buckets = self.buckets.lock();
-        let tally = buckets.entry(bucket.clone()).or_default();
+        let tally = buckets.entry(bid).or_default();
         tally.changed = tally.changed + change;
         tally.added = tally.added + Usage { objects: change.objects.max(0), bytes: change.bytes.max(0) };
     }
 
     /// Notes that a count of this process's objects begins.
-    pub fn begin_count(&self, bucket: &Bucket) {
-        self.buckets.lock().entry(bucket.clone()).or_default().added = Usage::default();
+    pub fn begin_count(&self, bid: u64) {
+        self.buckets.lock().entry(bid).or_default().added = Usage::default();
     }
 
     /// Notes the result of a count of this process's objects. Objects that were added during the count may be
     /// included twice, until the next count.
-    pub fn end_count(&self, bucket: &Bucket, counted: Usage) {
+    pub fn end_count(&self, bid: u64, counted: Usage) {
         let mut buckets = self.buckets.lock();
-        let tally = buckets.entry(bucket.clone()).or_default();
+        let tally = buckets.entry(bid).or_default();
         tally.counted = Some(counted + tally.added);
         tally.changed = Usage::default();
     }
 
     /// Usage of a bucket at this process. `None` before the first count.
-    pub fn own(&self, bucket: &Bucket) -> Option<Usage> {
+    pub fn own(&self, bid: u64) -> Option<Usage> {
         let buckets = self.buckets.lock();
-        let tally = buckets.get(bucket)?;
+        let tally = buckets.get(&bid)?;
         Some(tally.counted? + tally.changed)
     }
 
     /// Notes the usage of a bucket at all other processes.
-    pub fn set_elsewhere(&self, bucket: &Bucket, usage: Usage) {
-        self.buckets.lock().entry(bucket.clone()).or_default().elsewhere = usage;
+    pub fn set_elsewhere(&self, bid: u64, usage: Usage) {
+        self.buckets.lock().entry(bid).or_default().elsewhere = usage;
     }
 
     /// Usage of a bucket in the cluster, as far as this process knows.
-    pub fn used(&self, bucket: &Bucket) -> Usage {
-        let tally = self.buckets.lock().get(bucket).copied().unwrap_or_default();
+    pub fn used(&self, bid: u64) -> Usage {
+        let tally = self.buckets.lock().get(&bid).copied().unwrap_or_default();
         tally.counted.unwrap_or_default() + tally.changed + tally.elsewhere
     }
 
     /// Why a quota does not allow a further object of this size. `None` if it does.
-    pub fn refusal(&self, bucket: &Bucket, quota: &Quota, bytes: u64) -> Option<String> {
-        let used = self.used(bucket);
+    pub fn refusal(&self, bucket: &Bucket, bid: u64, quota: &Quota, bytes: u64) -> Option<String> {
+        let used = self.used(bid);
         let (objects, had) = [used.objects, used.bytes].map(|n| u64::try_from(n).unwrap_or(0)).into();
         if quota.objects.is_some_and(|most| objects >= most) {
             let most = quota.objects.unwrap_or_default();
@@ -183,9 +184,9 @@ impl Ledger {
         }
     }
 
-    /// Forgets buckets and callers without a budget.
-    pub fn follow(&self, budgets: &Budgets) {
-        self.buckets.lock().retain(|bucket, _| budgets.quota(bucket).is_some());
+    /// Forgets buckets and callers without a budget. `is_limited` says whether the bucket with an ID has a quota.
+    pub fn follow(&self, budgets: &Budgets, is_limited: impl Fn(u64) -> bool) {
+        self.buckets.lock().retain(|bid, _| is_limited(*bid));
         self.callers.lock().retain(|caller, _| budgets.rate(caller).is_some());
     }
 }
@@ -206,20 +207,20 @@ mod tests {
     fn a_count_misses_no_change_that_was_made_meanwhile() {
         let bucket = Bucket::global(Provider::Ais, BucketName::new("b").unwrap());
         let ledger = Ledger::default();
-        ledger.note(&bucket, usage(1, 10));
-        assert_eq!(ledger.own(&bucket), None);
-        ledger.begin_count(&bucket);
-        ledger.note(&bucket, usage(1, 5));
-        ledger.note(&bucket, usage(-1, -10));
+        ledger.note(7, usage(1, 10));
+        assert_eq!(ledger.own(7), None);
+        ledger.begin_count(7);
+        ledger.note(7, usage(1, 5));
+        ledger.note(7, usage(-1, -10));
         // The count may have seen the old object, and not the new one.
-        ledger.end_count(&bucket, usage(1, 10));
-        assert_eq!(ledger.own(&bucket), Some(usage(2, 15)));
-        ledger.begin_count(&bucket);
-        ledger.end_count(&bucket, usage(1, 5));
-        ledger.note(&bucket, usage(0, 20));
-        ledger.set_elsewhere(&bucket, usage(3, 100));
-        assert_eq!(ledger.used(&bucket), usage(4, 125));
-        let refusal = |objects, bytes, size| ledger.refusal(&bucket, &Quota { bytes, objects }, size);
+        ledger.end_count(7, usage(1, 10));
+        assert_eq!(ledger.own(7), Some(usage(2, 15)));
+        ledger.begin_count(7);
+        ledger.end_count(7, usage(1, 5));
+        ledger.note(7, usage(0, 20));
+        ledger.set_elsewhere(7, usage(3, 100));
+        assert_eq!(ledger.used(7), usage(4, 125));
+        let refusal = |objects, bytes, size| ledger.refusal(&bucket, 7, &Quota { bytes, objects }, size);
         assert_eq!(refusal(Some(5), Some(130), 5), None);
         assert!(refusal(None, Some(130), 6).unwrap().contains("quota of 130"));
         assert!(refusal(Some(4), None, 0).unwrap().contains("4 objects"));

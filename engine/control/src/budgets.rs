@@ -1,8 +1,8 @@
 //! Budgets: counts the usage of buckets, and shares the counts and the request rates among the processes.
 //!
 //! Every second each process sends its own sums to the leader, and gets the totals of all processes back. The
-//! leader keeps the last report of each process in memory. A process that cannot reach the leader continues
-//! with the last answer.
+//! leader keeps the last report of each process in memory, and gives the other gateways a copy. So the next leader
+//! knows the usage of a target that is away. A process that cannot reach the leader continues with the last answer.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use weir_ais::{BudgetsOp, QuotaJson, RateJson};
-use weir_cluster::{ClusterView, NodeId, Usage};
+use weir_cluster::{ClusterView, Node, NodeId, Usage};
 use weir_types::Bucket;
 
 use crate::core::Core;
@@ -29,49 +29,107 @@ const COUNT_AGAIN: Duration = Duration::from_secs(600);
 /// The pause after a count is at least this many times as long as the count took, to limit the load on a target.
 const COUNT_SHARE: u32 = 20;
 
+/// Usage by bucket ID.
+type Used = BTreeMap<u64, Usage>;
+
 /// The sums of one process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct BudgetsReport {
     /// ID of the process.
     from: NodeId,
-    /// The objects that it has, for buckets with a quota.
-    used: Vec<(Bucket, Usage)>,
+    /// The objects that it has, for buckets with a quota. Buckets that it has not counted yet are absent.
+    used: Used,
     /// Requests in the last second, for callers with a rate.
-    asked: Vec<(String, u32)>,
+    asked: BTreeMap<String, u32>,
 }
 
 /// The sums of all processes.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct BudgetsTotal {
-    /// Number of processes that have reported.
+    /// Number of processes that are present and have reported.
     heard: usize,
-    used: BTreeMap<Bucket, Usage>,
+    used: Used,
     asked: BTreeMap<String, u64>,
+    /// The usage at each process. Only gateways get it, because only they may lead next.
+    used_at: BTreeMap<NodeId, Used>,
 }
 
-/// The last report of each process, and its time.
+/// The last reports of all processes.
 #[derive(Default)]
-pub(crate) struct Reports(Mutex<BTreeMap<NodeId, (Instant, BudgetsReport)>>);
+pub(crate) struct Reports(Mutex<Heard>);
+
+#[derive(Default)]
+struct Heard {
+    used_at: BTreeMap<NodeId, Used>,
+    asked_at: BTreeMap<NodeId, (Instant, BTreeMap<String, u32>)>,
+}
 
 impl Reports {
-    /// Adds a report, and returns the sums of all. Reports of processes that left the map are forgotten.
+    /// Adds a report, and returns the sums of all.
     pub(crate) fn hear(&self, view: &ClusterView, report: BudgetsReport) -> BudgetsTotal {
-        let (mut reports, now) = (self.0.lock(), runtime::now());
-        reports.insert(report.from.clone(), (now, report));
-        reports.retain(|from, _| view.smap.node(from.as_str()).is_some());
-        let mut total = BudgetsTotal { heard: reports.len(), ..BudgetsTotal::default() };
-        for (at, report) in reports.values() {
-            for (bucket, usage) in &report.used {
-                let sum = total.used.entry(bucket.clone()).or_default();
+        let BudgetsReport { from, used, asked } = report;
+        self.merge(view, [(from.clone(), used)]);
+        let (mut heard, now) = (self.0.lock(), runtime::now());
+        let is_here = |id: &NodeId| view.smap.node(id.as_str()).is_some_and(Node::is_here);
+        heard.asked_at.insert(from.clone(), (now, asked));
+        heard.asked_at.retain(|id, _| is_here(id));
+        let mut total = BudgetsTotal { heard: heard.asked_at.len(), ..BudgetsTotal::default() };
+        for (id, used) in &heard.used_at {
+            // Other targets own and count the objects that an absent target has of a protected bucket.
+            let is_taken_over = |bid| !is_here(id) && view.bmd.replicas().is_some_and(|all| all.has(bid));
+            for (bid, usage) in used.iter().filter(|(bid, _)| !is_taken_over(**bid)) {
+                let sum = total.used.entry(*bid).or_default();
                 *sum = *sum + *usage;
             }
-            for (caller, asked) in
-                report.asked.iter().filter(|_| now.saturating_duration_since(*at) < ASKED_MAX)
-            {
-                *total.asked.entry(caller.clone()).or_default() += u64::from(*asked);
-            }
+        }
+        let recent = heard.asked_at.values().filter(|(at, _)| now.saturating_duration_since(*at) < ASKED_MAX);
+        for (caller, asked) in recent.flat_map(|(_, asked)| asked) {
+            *total.asked.entry(caller.clone()).or_default() += u64::from(*asked);
+        }
+        if view.smap.gateways.contains_key(&from) {
+            total.used_at = heard.used_at.clone();
         }
         total
+    }
+
+    /// Notes the usage at processes. A process that has restarted keeps its earlier usage until it has counted. Forgets
+    /// processes that left the map, and buckets without a quota.
+    fn merge(&self, view: &ClusterView, used_at: impl IntoIterator<Item = (NodeId, Used)>) {
+        let (mut heard, limited) = (self.0.lock(), limited(view));
+        for (id, used) in used_at {
+            let known = heard.used_at.entry(id).or_default();
+            known.extend(used);
+            known.retain(|bid, _| limited.contains_key(bid));
+        }
+        heard.used_at.retain(|id, _| view.smap.node(id.as_str()).is_some());
+    }
+}
+
+/// The buckets with a quota, by ID.
+fn limited(view: &ClusterView) -> BTreeMap<u64, &Bucket> {
+    view.budgets.quotas().filter_map(|(bucket, _)| Some((view.bmd.get(bucket)?.bid, bucket))).collect()
+}
+
+/// The last count of a bucket's objects on this target.
+struct Count {
+    ended: Instant,
+    took: Duration,
+    owners: Owners,
+}
+
+/// Differs whenever this target may own other names in a protected bucket. Such names come and go without a change of
+/// an object, so only a count finds them.
+type Owners = Option<(u64, bool)>;
+
+fn owners(view: &ClusterView, bid: u64) -> Owners {
+    let replicas = view.bmd.replicas().filter(|replicas| replicas.has(bid))?;
+    Some((replicas.plan, replicas.is_settled()))
+}
+
+impl Count {
+    fn is_due(&self, owners: Owners) -> bool {
+        let pause = if owners == self.owners { COUNT_AGAIN } else { Duration::ZERO };
+        runtime::since(self.ended) >= pause.max(self.took * COUNT_SHARE)
     }
 }
 
@@ -81,31 +139,30 @@ impl Core {
         loop {
             runtime::sleep(REPORT).await;
             let Ok(view) = self.view() else { continue };
+            let limited = limited(&view);
             view.ledger.set_processes(process_count(&view.smap));
+            view.ledger.follow(&view.budgets, |bid| limited.contains_key(&bid));
             if !view.budgets.is_empty() {
-                view.ledger.follow(&view.budgets);
-                self.report(&view).await;
+                self.report(&view, limited.into_keys().collect()).await;
             }
         }
     }
 
-    async fn report(&self, view: &ClusterView) {
-        let (ledger, budgets) = (&view.ledger, &view.budgets);
+    async fn report(&self, view: &ClusterView, bids: Vec<u64>) {
+        let ledger = &view.ledger;
         let (Some(from), Some(leader)) = (view.me.id(), view.smap.primary_node()) else { return };
-        let own: HashMap<&Bucket, Usage> =
-            budgets.quotas().filter_map(|(bucket, _)| Some((bucket, ledger.own(bucket)?))).collect();
+        let own: Used = bids.iter().filter_map(|bid| Some((*bid, ledger.own(*bid)?))).collect();
         let asked = ledger.take_asked();
-        let report = BudgetsReport {
-            from: from.clone(),
-            used: own.iter().map(|(bucket, usage)| ((*bucket).clone(), *usage)).collect(),
-            asked: asked.clone().into_iter().collect(),
-        };
+        let report = BudgetsReport { from: from.clone(), used: own.clone(), asked: asked.clone() };
         let total = match self.ask(leader, PeerCall::Budgets(Box::new(report)), REPORT).await {
             Ok(PeerAnswer::Budgets(total)) => *total,
             Ok(_) => return,
             Err(error) => return tracing::debug!("no sums of budgets from the leader: {error}"),
         };
-        for (caller, rate) in budgets.rates() {
+        if !view.me.is(leader) {
+            self.reports.merge(view, total.used_at);
+        }
+        for (caller, rate) in view.budgets.rates() {
             let own = asked.get(caller).copied().unwrap_or(0);
             ledger.share(caller, rate, own, total.asked.get(caller).copied().unwrap_or(0));
         }
@@ -114,11 +171,10 @@ impl Core {
         if total.heard < process_count(&view.smap) {
             return;
         }
-        for (bucket, _) in budgets.quotas() {
-            let all = total.used.get(bucket).copied().unwrap_or_default();
-            let own = own.get(bucket).copied().unwrap_or_default();
+        for bid in bids {
+            let [all, own] = [&total.used, &own].map(|used| used.get(&bid).copied().unwrap_or_default());
             let elsewhere = Usage { objects: all.objects - own.objects, bytes: all.bytes - own.bytes };
-            ledger.set_elsewhere(bucket, elsewhere);
+            ledger.set_elsewhere(bid, elsewhere);
         }
     }
 
@@ -127,22 +183,25 @@ impl Core {
         if self.raft.published().me().target.is_none() {
             return;
         }
-        let mut due: HashMap<Bucket, Instant> = HashMap::new();
+        let mut counts: HashMap<u64, Count> = HashMap::new();
         loop {
             runtime::sleep(REPORT).await;
             let Ok(view) = self.view() else { continue };
-            due.retain(|bucket, _| view.budgets.quota(bucket).is_some());
-            for (bucket, _) in view.budgets.quotas() {
-                let begun = runtime::now();
-                if due.get(bucket).is_some_and(|due| *due > begun) {
+            // The ledger forgets a bucket whose quota was removed, even for a moment.
+            counts.retain(|bid, _| view.ledger.own(*bid).is_some());
+            for (bid, bucket) in limited(&view) {
+                let (begun, owners) = (runtime::now(), owners(&view, bid));
+                if counts.get(&bid).is_some_and(|count| !count.is_due(owners)) {
                     continue;
                 }
-                view.ledger.begin_count(bucket);
+                view.ledger.begin_count(bid);
                 match self.count_own(bucket).await {
                     Ok(usage) => {
-                        view.ledger.end_count(bucket, usage);
-                        let again = COUNT_AGAIN.max(runtime::since(begun) * COUNT_SHARE);
-                        due.insert(bucket.clone(), runtime::now() + again);
+                        view.ledger.end_count(bid, usage);
+                        counts.insert(
+                            bid,
+                            Count { ended: runtime::now(), took: runtime::since(begun), owners },
+                        );
                     }
                     Err(error) => tracing::warn!("{bucket} is not counted for its quota yet: {error}"),
                 }
@@ -160,7 +219,7 @@ impl Core {
         }
         let positive = |n: i64| u64::try_from(n).unwrap_or(0);
         let listed = view.budgets.quotas().map(|(bucket, quota)| {
-            let used = view.ledger.used(bucket);
+            let used = view.bmd.get(bucket).map(|info| view.ledger.used(info.bid)).unwrap_or_default();
             QuotaJson {
                 bucket: bucket.to_string(),
                 bytes: quota.bytes,

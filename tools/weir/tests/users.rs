@@ -224,3 +224,46 @@ fn quotas_and_rates_hold_at_all_nodes_and_the_log_tells_of_them() {
         assert_eq!(lines(&|line| line.to_string().contains(secret)), [0; 3]);
     }
 }
+
+#[test]
+fn a_target_that_is_away_counts_for_quotas_under_a_new_leader() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(dir.path(), 3, 3, true);
+    let map = cluster.agreed(None);
+    weir(&cluster, 0, "create ais://plain");
+    weir(&cluster, 0, "create ais://safe");
+    // As `ais start ec-encode` sends it: the scheme is JSON inside a string.
+    let encode =
+        br#"{"action":"ec-encode","value":"{\"data_slices\":1,\"parity_slices\":1,\"enabled\":true}"}"#;
+    let job = cluster.of(0, "POST /v1/buckets/safe?provider=ais", &[], encode);
+    assert_eq!(job.status, 200, "{}", job.text());
+    weir(&cluster, 0, &format!("job wait {}", job.text()));
+    let put = |cluster: &Cluster, line: &str| {
+        until(line, || cluster.ask(0, line, &[], b"x").filter(|answer| answer.status == 200));
+    };
+    for bucket in ["plain", "safe"] {
+        (0..40).for_each(|i| put(&cluster, &format!("PUT /{bucket}/{i}")));
+        weir(&cluster, 0, &format!("quota set ais://{bucket} --objects 100"));
+    }
+    let settles_at = |cluster: &Cluster, objects: [u64; 2]| {
+        let knows = |node| {
+            let quotas = weir(cluster, node, "quota ls");
+            [0, 1].iter().all(|i| quotas[i]["used_objects"] == objects[*i])
+        };
+        until("all nodes know the usage", || cluster.running().all(knows).then_some(()));
+    };
+    settles_at(&cluster, [40, 40]);
+    cluster.nodes[5].kill();
+    let leader = map["proxy_si"]["daemon_id"].as_str().unwrap();
+    let next = map["pmap"].as_object().unwrap().keys().find(|id| *id != leader).unwrap();
+    until("another leader", || {
+        run(&cluster, 0, &format!("cluster set-primary {next}")).status.success().then_some(())
+    });
+    // Nodes keep their last totals for a while. Only totals of the new leader include this object.
+    let mut names = 40..;
+    until("a name of a target that is present", || {
+        let line = format!("PUT /plain/{}", names.next()?);
+        (cluster.of(0, &line, &[], b"x").status == 200).then_some(())
+    });
+    settles_at(&cluster, [41, 40]);
+}

@@ -120,7 +120,8 @@ impl Place {
     /// Refuses a further object of this size if the quota of the bucket does not allow it.
     pub(crate) fn within_quota(&self, bytes: u64) -> Result<(), Failure> {
         let Some(quota) = self.view.budgets.quota(&self.bucket) else { return Ok(()) };
-        self.view.ledger.refusal(&self.bucket, quota, bytes).map_or(Ok(()), |why| Err(Failure::Quota(why)))
+        let refusal = self.view.ledger.refusal(&self.bucket, self.info().bid, quota, bytes);
+        refusal.map_or(Ok(()), |why| Err(Failure::Quota(why)))
     }
 
     /// Whether this target owns the name under the place's view.
