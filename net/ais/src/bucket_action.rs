@@ -78,8 +78,8 @@ pub enum BucketPost {
     Prefetch(Box<PrefetchOrder>),
     /// Keep this many copies of each object.
     MakeCopies(u8),
-    /// Bring the replicas of all objects where they belong.
-    Encode,
+    /// Set these properties of section `ec`, and bring the replicas of all objects where they belong.
+    Encode(BucketPropsPatch),
     /// Build the indexes that shards lack.
     IndexShards {
         /// The prefix of the shards.
@@ -107,7 +107,9 @@ impl BucketPost {
             "move-bck" => Self::Copy(Box::new(rename(bucket, to)?)),
             "make-n-copies" => Self::MakeCopies(copies(&msg.value()?)?),
             "prefetch-listrange" => Self::Prefetch(Box::new(prefetch(&msg.value()?, bucket)?)),
-            "ec-encode" => Self::Encode,
+            "ec-encode" => {
+                Self::Encode(assignments::<BucketProps>(&serde_json::json!({ "ec": msg.value()? }))?)
+            }
             "index-shard" => Self::IndexShards {
                 prefix: Fields::of(&msg.value()?, "message of index-shard")?.text("prefix")?.to_owned(),
             },

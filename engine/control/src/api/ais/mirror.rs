@@ -90,8 +90,24 @@ pub(super) async fn make_copies(core: &Core, bucket: Bucket, copies: u8, asked: 
     start(core, &[bucket], false).await
 }
 
+/// Sets the properties that `ec-encode` names, if any. Returns the ID of the job that protects the objects.
+pub(super) async fn protect(
+    core: &Core,
+    bucket: Bucket,
+    props: BucketPropsPatch,
+    asked: &Asked<'_>,
+) -> Answer {
+    on_bucket(asked, Access::PATCH, &bucket)?;
+    if !props.is_empty() {
+        settable(core, &bucket, &props).await?;
+        let command = Command::SetBucketProps { bucket: bucket.clone(), props };
+        core.raft.propose(command).await.map_err(error::of)?;
+    }
+    encode(core, &bucket).await
+}
+
 /// Starts a sync of replicas, or returns the ID of the one that runs.
-pub(super) async fn encode(core: &Core, bucket: &Bucket) -> Answer {
+async fn encode(core: &Core, bucket: &Bucket) -> Answer {
     // The leader starts syncs too, and a running sync makes the cluster refuse this one. That sync may not be
     // in this node's view yet, or may have ended before it appears there. So retry after a refusal.
     for _ in 1..ENCODE_TRIES {

@@ -155,10 +155,7 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
                 BucketPost::Prefetch(order) => prefetch::begin(core, *order, asked).await,
                 BucketPost::MakeCopies(copies) => mirror::make_copies(core, from, copies, asked).await,
                 BucketPost::IndexShards { prefix } => shards::index(core, from, prefix, asked).await,
-                BucketPost::Encode => {
-                    on_bucket(asked, Access::PATCH, &from)?;
-                    mirror::encode(core, &from).await
-                }
+                BucketPost::Encode(props) => mirror::protect(core, from, props, asked).await,
                 BucketPost::Unsupported(what) => Err(what.into()),
             }
         }
