@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use weir_auth::{Directory, Opener, SecretsKey, SharedDirectory};
+use weir_auth::{Directory, Opener, SecretsKey, SharedDirectory, TokenDigest};
 use weir_cluster::Users;
 
 /// Opens the secrets of users' keys, and gives them to this process's gates.
@@ -13,11 +13,22 @@ pub(crate) struct Follower {
     openers: Vec<Opener>,
     /// The state from which the directory was made.
     last: Mutex<Arc<Users>>,
+    /// Tokens whose withdrawal this process has proposed. The requests in progress bound their number.
+    withdrawing: Mutex<Vec<Arc<[TokenDigest]>>>,
+}
+
+/// Keeps tokens refused in this process until the cluster has decided about their withdrawal.
+pub(crate) struct Withdrawing<'f>(&'f Follower, Arc<[TokenDigest]>);
+
+impl Drop for Withdrawing<'_> {
+    fn drop(&mut self) {
+        self.0.withdrawing.lock().retain(|tokens| !Arc::ptr_eq(tokens, &self.1));
+    }
 }
 
 impl Follower {
     pub(crate) fn new(directory: SharedDirectory, openers: Vec<Opener>) -> Self {
-        Self { directory, openers, last: Mutex::default() }
+        Self { directory, openers, last: Mutex::default(), withdrawing: Mutex::default() }
     }
 
     pub(crate) fn openers(&self) -> &[Opener] {
@@ -33,6 +44,15 @@ impl Follower {
         }
         self.directory.replace(self.opened(users));
         *last = users.clone();
+    }
+
+    /// Makes this process's gates refuse tokens at once. AIS's AuthN server answers a logout before it tells the
+    /// cluster, so the client's next request would otherwise overtake the agreement, which waits for disks.
+    pub(crate) fn refuse_ahead(&self, tokens: Arc<[TokenDigest]>) -> Withdrawing<'_> {
+        let last = self.last.lock();
+        self.withdrawing.lock().push(tokens.clone());
+        self.directory.replace(self.opened(&last));
+        Withdrawing(self, tokens)
     }
 
     /// The key for secrets. `None` if there is none yet, or if this process cannot open it.
@@ -69,6 +89,8 @@ impl Follower {
             );
         }
         let rules = users.iter().map(|(name, user)| (name.into(), user.rules.clone()));
-        Directory::new(rules, keys, users.withdrawn().copied())
+        let withdrawing = self.withdrawing.lock();
+        let withdrawn = users.withdrawn().chain(withdrawing.iter().flat_map(|tokens| tokens.iter()));
+        Directory::new(rules, keys, withdrawn.copied())
     }
 }

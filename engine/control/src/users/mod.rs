@@ -64,8 +64,13 @@ pub(crate) async fn carry_out(core: &Core, order: UsersOrder) -> Result<Option<V
         UsersOrder::Withdraw { tokens } => {
             // The gates refuse every token without a readable expiry, so such a token need not be recorded.
             let read = |token: &String| Some((token_digest(token), token_expiry(token)?));
-            let tokens = on_worker(move || tokens.iter().filter_map(read).collect()).await?;
-            UsersChange::Withdraw { tokens, now }
+            let tokens: Vec<_> = match tokens.len() {
+                1 => tokens.iter().filter_map(read).collect(),
+                _ => on_worker(move || tokens.iter().filter_map(read).collect()).await?,
+            };
+            let digests = tokens.iter().map(|(digest, _)| *digest).collect();
+            let _refused = core.raft.published().users().refuse_ahead(digests);
+            return propose(core, UsersChange::Withdraw { tokens, now }).await.map(|()| None);
         }
     };
     propose(core, change).await?;

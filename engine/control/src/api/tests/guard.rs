@@ -66,6 +66,31 @@ fn every_request_needs_its_right() {
     assert_eq!((load(Access(Access::ALL.0 & !Access::ADMIN.0)), load(Access::ADMIN)), (403, 501));
 }
 
+#[test]
+fn a_token_is_refused_while_the_cluster_agrees_on_its_withdrawal() {
+    let users = SharedDirectory::default();
+    let credentials = Credentials { access_keys: Vec::new(), token_key: Some(Secret::new(KEY)) };
+    let node = Node::with_gate(Gate::new(credentials).unwrap().with_users(users.clone()));
+    let token = node.gate.issue("somebody", Access::ALL, 3600, 1_000_000).unwrap();
+    let admits = || {
+        let request = format!("GET / HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer {token}\r\n\r\n");
+        let mut slots = weir_http::HeaderSlots::default();
+        let (head, _) = weir_http::parse_head(request.as_bytes(), &mut slots).unwrap().unwrap();
+        node.gate.admit(&head, &weir_auth::Arrival { peer: [127, 0, 0, 1].into(), now: 1_000_000 }).is_ok()
+    };
+    assert!(admits());
+    let follower = crate::users::Follower::new(users, Vec::new());
+    let _withdrawing = follower.refuse_ahead([weir_auth::token_digest(&token)].into());
+    assert!(!admits());
+    // Another change of the users comes first.
+    let mut others = weir_cluster::Users::default();
+    others
+        .apply(1, weir_cluster::UsersChange::SetUser { name: "ann".into(), rules: Vec::new(), now_ns: 1 })
+        .unwrap();
+    follower.follow(&others.into());
+    assert!(!admits());
+}
+
 /// Requests without a credential count as those of ann, who may only touch a part of the bucket.
 #[test]
 fn a_prefix_is_all_that_its_user_sees() {
