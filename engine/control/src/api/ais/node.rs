@@ -203,7 +203,10 @@ pub(super) async fn stats(core: &Core, view: &ClusterView, id: &NodeId) -> Resul
         Role::Gateway => Capacity::default(),
         Role::Target => capacity(core).await?,
     };
-    Ok(NodeStats { snode: node.into(), tracker: tracker(core, node.role), capacity })
+    let mut tracker = tracker(core, node.role);
+    // AIS leaves out counters that are zero, and `ais performance` divides sizes by every counter that it gets.
+    tracker.retain(|_, value| *value > 0);
+    Ok(NodeStats { snode: node.into(), tracker, capacity })
 }
 
 /// The state flags of this process: whether it has started, and whether disks have failed or are too full.

@@ -119,6 +119,9 @@ fn figures_of_nodes() {
     let stats = node.json("GET /v1/cluster?what=node_stats", "");
     // The value must be a bare number: the `ais` command line rejects the whole response otherwise.
     assert_eq!(stats["target"][target]["tracker"]["get.n"], 3);
+    // `ais performance throughput` divides by each counter, and ends with a panic at a zero.
+    assert_eq!(stats["target"][target]["tracker"].get("put.n"), None);
+    assert_eq!(node.json("GET /v1/daemon?what=metrics", "")["put.n"], "counter");
     // Both nodes report their uptime in nanoseconds.
     for tracker in [&stats["target"][target]["tracker"], &stats["proxy"][gateway]["tracker"]] {
         assert!(tracker["up.ns.time"].as_u64().unwrap() > 0, "{tracker}");

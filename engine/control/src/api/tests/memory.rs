@@ -356,7 +356,7 @@ impl Backend for Memory {
     }
 
     fn counters(&self) -> BTreeMap<String, i64> {
-        BTreeMap::from([("get.n".into(), 3), ("get.size".into(), 30)])
+        BTreeMap::from([("get.n".into(), 3), ("get.size".into(), 30), ("put.n".into(), 0)])
     }
 
     fn disk_counters(&self) -> BTreeMap<String, DiskCounters> {
