@@ -5,8 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -17,8 +16,8 @@ use crate::{NodeConfig, NodeError};
 
 /// Name of the newest file. Older files have a number as a suffix, and the oldest has the greatest.
 const NAME: &str = "audit.log";
-/// How often the thread checks whether it must end.
-const TICK: Duration = Duration::from_millis(200);
+/// How often the thread writes the lines that wait.
+const TICK: Duration = Duration::from_millis(10);
 
 /// The thread that writes the log. When this value is dropped, the thread writes all queued lines and ends.
 pub(crate) struct AuditWriter {
@@ -37,10 +36,10 @@ impl AuditWriter {
         };
         let failed = |error| NodeError::Io { what: "audit log".into(), error };
         let mut files = Files::open(config.dir.join("audit"), &config.audit).map_err(failed)?;
-        let (queue, lines, left_out) = AuditQueue::new(audited);
+        let queue = AuditQueue::new(audited);
         let stop = Arc::<AtomicBool>::default();
-        let stopped = stop.clone();
-        let run = move || write(&mut files, &lines, &left_out, &stopped);
+        let (lines, stopped) = (queue.clone(), stop.clone());
+        let run = move || write(&mut files, &lines, &stopped);
         let thread = std::thread::Builder::new().name("audit".into()).spawn(run).map_err(failed)?;
         Ok(Some(Self { queue, stop, thread: Some(thread) }))
     }
@@ -56,21 +55,17 @@ impl Drop for AuditWriter {
     }
 }
 
-fn write(files: &mut Files, lines: &Receiver<String>, left_out: &AtomicU64, stopped: &AtomicBool) {
-    let mut is_failing = false;
-    loop {
-        // Read the flag first, so that lines sent before it was set are written.
-        let is_last = stopped.load(Ordering::Acquire);
-        let mut written = match lines.recv_timeout(if is_last { Duration::ZERO } else { TICK }) {
-            Ok(line) => files.write(&line),
-            Err(RecvTimeoutError::Timeout) if !is_last => continue,
-            Err(_) => return,
-        };
-        let missing = left_out.swap(0, Ordering::Relaxed);
-        if missing > 0 && written.is_ok() {
-            written = files.write(&format!("{{\"left_out\":{missing}}}"));
+fn write(files: &mut Files, queue: &AuditQueue, stopped: &AtomicBool) {
+    let (mut is_failing, mut is_last, mut lines) = (false, false, Vec::new());
+    while !is_last {
+        std::thread::sleep(TICK);
+        // Read the flag first, so that lines queued before it was set are written.
+        is_last = stopped.load(Ordering::Acquire);
+        queue.take(&mut lines);
+        if lines.is_empty() {
+            continue;
         }
-        match written {
+        match files.write(&lines) {
             Ok(()) => is_failing = false,
             Err(error) if !is_failing => {
                 is_failing = true;
@@ -97,13 +92,24 @@ impl Files {
         Ok(Self { dir, bytes_max: config.file_mib << 20, files: config.files, file, bytes })
     }
 
-    fn write(&mut self, line: &str) -> io::Result<()> {
-        let line = format!("{line}\n");
-        if self.bytes > 0 && self.bytes + line.len() as u64 > self.bytes_max {
-            self.rotate()?;
+    /// Writes whole lines. A line is never split between two files.
+    fn write(&mut self, mut lines: &[u8]) -> io::Result<()> {
+        let is_end = |byte: &u8| *byte == b'\n';
+        while !lines.is_empty() {
+            let room = usize::try_from(self.bytes_max.saturating_sub(self.bytes)).unwrap_or(usize::MAX);
+            let last = match lines[..room.min(lines.len())].iter().rposition(is_end) {
+                Some(last) => last,
+                None if self.bytes > 0 => {
+                    self.rotate()?;
+                    continue;
+                }
+                None => lines.iter().position(is_end).unwrap_or(lines.len() - 1),
+            };
+            let (now, rest) = lines.split_at(last + 1);
+            self.file.write_all(now)?;
+            self.bytes += now.len() as u64;
+            lines = rest;
         }
-        self.file.write_all(line.as_bytes())?;
-        self.bytes += line.len() as u64;
         Ok(())
     }
 
@@ -139,13 +145,13 @@ mod tests {
     #[test]
     fn full_files_make_room() {
         let dir = tempfile::tempdir().unwrap();
-        let line = "x".repeat((1 << 19) - 1);
+        let lines = ("x".repeat((1 << 19) - 1) + "\n").repeat(3);
         for files in [1, 3] {
             let config = AuditConfig { file_mib: 1, files, ..AuditConfig::default() };
             let path = dir.path().join(files.to_string());
-            // Every line is written by a new process, which continues the newest file.
-            for _ in 0..9 {
-                Files::open(path.clone(), &config).unwrap().write(&line).unwrap();
+            // Each time a new process continues the newest file.
+            for _ in 0..3 {
+                Files::open(path.clone(), &config).unwrap().write(lines.as_bytes()).unwrap();
             }
             let mut found: Vec<(String, u64)> = fs::read_dir(&path)
                 .unwrap()

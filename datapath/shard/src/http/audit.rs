@@ -5,16 +5,16 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
+use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
-use serde_json::{Map, Value};
+use parking_lot::Mutex;
 use weir_auth::{Grant, Principal};
 use weir_disks::committer::now_ns;
 use weir_http::Method;
-use weir_types::limits::{AUDIT_DETAIL_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_STRANGERS_MAX};
+use weir_types::limits::{AUDIT_DETAIL_BYTES_MAX, AUDIT_QUEUE_BYTES_MAX, AUDIT_STRANGERS_MAX};
 
 use crate::http::serve::{Handled, Request};
 use crate::shard::Side;
@@ -32,14 +32,26 @@ pub enum Audited {
     All,
 }
 
-/// The queue of the audit log.
+/// The queue of the audit log. Its writer takes all lines at intervals, so a request wakes no thread.
 #[derive(Clone, Debug)]
 pub struct AuditQueue {
     audited: Audited,
-    lines: SyncSender<String>,
+    lines: Arc<Mutex<Vec<u8>>>,
     left_out: Arc<AtomicU64>,
     /// Refusals of unknown callers: the second of the latest one (upper 44 bits), and the count in that second.
     strangers: Arc<AtomicU64>,
+}
+
+/// A shard's memory for making lines.
+#[derive(Default)]
+struct Draft {
+    line: Vec<u8>,
+    /// The second of the last line, and its text without the time zone.
+    second: (u64, String),
+}
+
+thread_local! {
+    static DRAFT: RefCell<Draft> = RefCell::default();
 }
 
 /// The facts about a request that its head does not have. Handlers note them for the line.
@@ -79,11 +91,28 @@ impl Trail {
 }
 
 impl AuditQueue {
-    /// A queue, with its other end and the number of lines that were left out.
-    pub fn new(audited: Audited) -> (Self, Receiver<String>, Arc<AtomicU64>) {
-        let (lines, written) = sync_channel(AUDIT_QUEUE_MAX);
-        let left_out = Arc::<AtomicU64>::default();
-        (Self { audited, lines, left_out: left_out.clone(), strangers: Arc::default() }, written, left_out)
+    /// An empty queue.
+    pub fn new(audited: Audited) -> Self {
+        Self { audited, lines: Arc::default(), left_out: Arc::default(), strangers: Arc::default() }
+    }
+
+    /// Replaces the content of `lines` by the lines that wait. A last line says how many were left out, if any.
+    pub fn take(&self, lines: &mut Vec<u8>) {
+        lines.clear();
+        std::mem::swap(lines, &mut self.lines.lock());
+        let left_out = self.left_out.swap(0, Ordering::Relaxed);
+        if left_out > 0 {
+            lines.extend(format!("{{\"left_out\":{left_out}}}\n").bytes());
+        }
+    }
+
+    fn push(&self, line: &[u8]) {
+        let mut lines = self.lines.lock();
+        if lines.len() + line.len() <= AUDIT_QUEUE_BYTES_MAX {
+            lines.extend_from_slice(line);
+        } else {
+            self.left_out.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Logs an answered request, if it is of a kind that is audited.
@@ -93,12 +122,15 @@ impl AuditQueue {
             return;
         }
         let now_ns = now_ns();
-        if (caller.is_some() || self.has_room_for_stranger(now_ns / 1_000_000_000))
-            && self.lines.try_send(line(request, caller.as_ref(), handled.status, took, now_ns)).is_ok()
-        {
+        if caller.is_none() && !self.has_room_for_stranger(now_ns / 1_000_000_000) {
+            self.left_out.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        self.left_out.fetch_add(1, Ordering::Relaxed);
+        DRAFT.with_borrow_mut(|draft| {
+            draft.describe(request, caller.as_ref(), handled.status, took);
+            draft.end(now_ns);
+            self.push(&draft.line);
+        });
     }
 
     fn wants(&self, method: Method, status: u16, is_known: bool) -> bool {
@@ -123,35 +155,40 @@ impl AuditQueue {
     }
 }
 
-fn line(
-    request: &Request<'_>,
-    caller: Option<&Principal>,
-    status: u16,
-    took: Duration,
-    now_ns: u64,
-) -> String {
-    let head = &request.head;
-    let mut line = Map::new();
-    let mut put = |name: &str, text: &str| {
-        if !text.is_empty() {
-            line.insert(name.into(), text.into());
+// Writing to a `Vec` cannot fail.
+impl Draft {
+    /// Begins a line.
+    fn describe(&mut self, request: &Request<'_>, caller: Option<&Principal>, status: u16, took: Duration) {
+        let (head, from, id) = (&request.head, request.peer.ip(), request.id_display());
+        self.line.clear();
+        let ms = took.as_millis() as u64;
+        let _ = write!(self.line, r#"{{"from":"{from}","request":"{id}","status":{status},"ms":{ms}"#);
+        self.member("user", caller.map_or("", Principal::name));
+        if let Some(Principal::User { key, .. }) = caller {
+            self.member("key", key);
         }
-    };
-    put("time", &weir_ais::rfc3339(now_ns));
-    put("user", caller.map_or("", Principal::name));
-    if let Some(Principal::User { key, .. }) = caller {
-        put("key", key);
+        self.member("action", &request.trail.action.borrow());
+        self.member("method", head.method.as_str());
+        self.member("path", head.path);
+        self.member("query", &shown(head.query));
+        self.member("detail", &request.trail.detail.borrow());
     }
-    put("from", &request.peer.ip().to_string());
-    put("request", &request.id_text());
-    put("action", &request.trail.action.borrow());
-    put("method", head.method.as_str());
-    put("path", head.path);
-    put("query", &shown(head.query));
-    put("detail", &request.trail.detail.borrow());
-    line.insert("status".into(), status.into());
-    line.insert("ms".into(), u64::try_from(took.as_millis()).unwrap_or(u64::MAX).into());
-    Value::Object(line).to_string()
+
+    fn member(&mut self, name: &str, text: &str) {
+        if !text.is_empty() {
+            [",\"", name, "\":"].iter().for_each(|part| self.line.extend_from_slice(part.as_bytes()));
+            let _ = serde_json::to_writer(&mut self.line, text);
+        }
+    }
+
+    /// Ends the line with the time.
+    fn end(&mut self, now_ns: u64) {
+        let (second, ms) = (now_ns / 1_000_000_000, now_ns / 1_000_000 % 1000);
+        if self.second.0 != second {
+            self.second = (second, weir_ais::rfc3339(second * 1_000_000_000).replace('Z', ""));
+        }
+        let _ = writeln!(self.line, r#","time":"{}.{ms:03}Z"}}"#, self.second.1);
+    }
 }
 
 /// The parameters of a query that are no credentials, as they were sent.
@@ -173,8 +210,8 @@ mod tests {
 
     #[test]
     fn the_log_has_changes_and_refusals() {
-        let (changes, ..) = AuditQueue::new(Audited::Changes);
-        let (all, ..) = AuditQueue::new(Audited::All);
+        let changes = AuditQueue::new(Audited::Changes);
+        let all = AuditQueue::new(Audited::All);
         for (method, status, is_known, in_changes, in_all) in [
             (Method::Put, 200, true, true, true),
             (Method::Delete, 404, true, true, true),
@@ -189,8 +226,29 @@ mod tests {
     }
 
     #[test]
+    fn a_line_is_json_with_any_text() {
+        let mut draft = Draft { line: br#"{"ms":0"#.to_vec(), ..Draft::default() };
+        draft.member("path", "/b/\"\n\\");
+        draft.member("key", "");
+        draft.end(1_763_685_131_042_999_999);
+        let expected = r#"{"ms":0,"path":"/b/\"\n\\","time":"2025-11-21T00:32:11.042Z"}"#;
+        assert_eq!(String::from_utf8(draft.line).unwrap(), format!("{expected}\n"));
+    }
+
+    #[test]
+    fn lines_wait_up_to_a_limit_and_the_rest_is_counted() {
+        let (queue, mut taken) = (AuditQueue::new(Audited::All), Vec::new());
+        let fitting = AUDIT_QUEUE_BYTES_MAX / 256;
+        (0..fitting + 3).for_each(|_| queue.push(&[b'x'; 256]));
+        queue.take(&mut taken);
+        assert_eq!(&taken[AUDIT_QUEUE_BYTES_MAX..], b"{\"left_out\":3}\n");
+        queue.take(&mut taken);
+        assert!(taken.is_empty());
+    }
+
+    #[test]
     fn strangers_do_not_fill_the_log() {
-        let (queue, ..) = AuditQueue::new(Audited::Changes);
+        let queue = AuditQueue::new(Audited::Changes);
         let admitted = |second| (0..1000).filter(|_| queue.has_room_for_stranger(second)).count() as u64;
         assert_eq!([7, 7, 8].map(admitted), [AUDIT_STRANGERS_MAX, 0, AUDIT_STRANGERS_MAX]);
     }

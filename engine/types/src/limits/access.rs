@@ -28,8 +28,9 @@ pub const SEALS_MAX: usize = 16;
 pub const QUOTAS_MAX: usize = 1000;
 /// Users with a limited request rate. Every node reports on each such user to the leader once a second.
 pub const RATES_MAX: usize = 1000;
-/// Lines that wait to be written to the audit log of a node. Beyond that, lines are left out and counted.
-pub const AUDIT_QUEUE_MAX: usize = 4096;
+/// Bytes of lines that wait to be written to the audit log of a node: half a second of 150,000 requests a second. Beyond
+/// that, lines are left out and counted.
+pub const AUDIT_QUEUE_BYTES_MAX: usize = 16 << 20;
 /// Longest detail of a line, such as the names of a request to delete many objects, in bytes.
 pub const AUDIT_DETAIL_BYTES_MAX: usize = 16 << 10;
 /// Refused requests of unknown callers that the audit log records in one second. Without the limit, such a caller could
