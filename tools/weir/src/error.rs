@@ -121,6 +121,11 @@ fn hint_to(status: u16, message: &str) -> Option<&'static str> {
         400 if message.starts_with("unknown property ") && !message.ends_with('?') => {
             "`weir config show` lists the settings, `weir bucket props show BUCKET` the properties"
         }
+        400 if message.ends_with("is expected to be redirected") => {
+            "this node is a target: name a gateway with --endpoint; `weir show cluster` lists them"
+        }
+        // The origin refused the node's credentials, not the caller's. The message has the advice.
+        401 | 403 if message.contains("the origin refused") => return None,
         401 => "give a token with --token or WEIR_TOKEN; `weir token` issues one on the node's machine",
         403 if message.starts_with("bucket ") => {
             "the bucket's property `access` forbids it: `weir show bucket` shows it"
@@ -128,7 +133,10 @@ fn hint_to(status: u16, message: &str) -> Option<&'static str> {
         403 if message.contains("Host") => {
             "name the node as http://127.0.0.1:PORT, or list this name in auth.hosts of its configuration"
         }
-        403 => "a token by `weir token` on the node's machine allows it, unless made with --read-only",
+        403 if message.contains(", and its quota ") => "`weir quota ls` shows the quotas and their usage",
+        403 if message.starts_with("access denied") => {
+            "a token by `weir token` on the node's machine allows it, unless made with --read-only"
+        }
         404 if message.starts_with("remote bucket ") => {
             "`weir ls` lists the buckets, those of the origin too"
         }
@@ -183,6 +191,10 @@ mod tests {
         check(403, "access denied: permission bits 0x4 are needed", Some("--read-only"));
         check(403, "the Host header names another", Some("auth.hosts"));
         check(403, "bucket ais://b: PUT access denied", Some("`access`"));
+        check(403, "s3://b/o at http://h: the origin refused with 403 AccessDenied", None);
+        check(403, "promote: t[a]: /x is under no directory of this node's setting promote_dirs", None);
+        check(403, "ais://b has 4 objects, and its quota allows 4: delete some first", Some("weir quota ls"));
+        check(400, "t[a]: PUT(obj) is expected to be redirected", Some("gateway"));
         check(404, "bucket \"ais://b\" does not exist", Some("weir create"));
         check(404, "remote bucket \"s3://b\" does not exist", Some("origin"));
         check(404, "ais://bucket/o does not exist", None);
