@@ -64,8 +64,7 @@ impl Certificates {
 /// the name or address to which they are redirected.
 pub(crate) fn check(config: &TlsConfig, host: &str) -> Result<Vec<String>, NodeError> {
     let (_, facts) = load(config)?;
-    let mut doubts: Vec<String> =
-        doubt(&config.certificate, &facts).into_iter().collect();
+    let mut doubts: Vec<String> = doubt(&config.certificate, &facts).into_iter().collect();
     if !names(&certificates(&config.certificate)?, host) {
         doubts.push(format!(
             "certificate {} does not name {host}, to which clients are redirected: they will refuse it. Name it in the \

@@ -83,7 +83,8 @@ impl CertificateFacts {
 impl Core {
     /// The flags that both roles of this process have: whether it has started, and alerts about its certificate.
     pub(crate) fn flags(&self) -> NodeStateFlags {
-        let started = if self.backend.is_ready() { NodeStateFlags::OK } else { NodeStateFlags::CLUSTER_STARTED };
+        let started =
+            if self.backend.is_ready() { NodeStateFlags::OK } else { NodeStateFlags::CLUSTER_STARTED };
         self.config.certificate.as_ref().map_or(started, |one| started | one.facts().flags(crate::now_ns()))
     }
 }
@@ -94,7 +95,8 @@ mod tests {
 
     #[test]
     fn flags_and_remarks_follow_the_time() {
-        let facts = CertificateFacts { begins: 100, ends: 200 + CERTIFICATE_SOON_SECONDS, ..Default::default() };
+        let facts =
+            CertificateFacts { begins: 100, ends: 200 + CERTIFICATE_SOON_SECONDS, ..Default::default() };
         let check = |facts: &CertificateFacts, now: u64, flags: NodeStateFlags, remark: Option<&str>| {
             assert_eq!(facts.flags(now * SECOND_NS), flags, "{now}");
             let shown = facts.shown(now * SECOND_NS);

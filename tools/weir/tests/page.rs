@@ -190,8 +190,7 @@ fn panels_and_alerts_find_their_metrics(texts: &[String]) {
     for query in found {
         let metrics = metrics_of(&query);
         assert!(!metrics.is_empty(), "{query}");
-        for (name, labels) in metrics.into_iter().filter(|(name, _)| is_of_every_node(name))
-        {
+        for (name, labels) in metrics.into_iter().filter(|(name, _)| is_of_every_node(name)) {
             let Some(known) = all.get(&name) else { panic!("{query}: no node has {name}") };
             // Prometheus adds the instance and the job.
             let unknown = labels

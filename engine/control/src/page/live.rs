@@ -174,7 +174,8 @@ async fn node_row(core: &Core, view: &ClusterView, node: &Node) -> NodeRow {
             (NodeStateFlags::CERTIFICATE_INVALID, "refused"),
             (NodeStateFlags::CERTIFICATE_ENDS_SOON, "ends soon"),
         ];
-        row.certificate = alerts.into_iter().find(|(flag, _)| status.cluster.flags.any(*flag)).map(|(_, is)| is);
+        row.certificate =
+            alerts.into_iter().find(|(flag, _)| status.cluster.flags.any(*flag)).map(|(_, is)| is);
         let process = status.sys_info.mem_cpu.proc;
         (row.cpu_percent, row.memory_bytes) = (process.cpu.percent, process.mem.resident);
     }
