@@ -29,8 +29,12 @@ fi
 
 const BEFORE_REMOVAL: &str = r#"#!/bin/sh
 set -e
-if [ "$1" = remove ] && [ -d /run/systemd/system ]; then
-    systemctl --quiet disable --now weir || true
+if [ "$1" = remove ] && command -v systemctl > /dev/null; then
+    # The service can be enabled where systemd does not run, as in the image of a host.
+    systemctl --quiet disable weir || true
+    if [ -d /run/systemd/system ]; then
+        systemctl stop weir || true
+    fi
 fi
 "#;
 
