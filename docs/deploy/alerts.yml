@@ -1,4 +1,5 @@
 # Alert rules for Prometheus: name this file in rule_files. The job is called "weir", as in OPERATIONS.md.
+# Give each further cluster a job of its own.
 groups:
   - name: weir
     rules:
@@ -10,7 +11,7 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           description: "Objects of a target that is away answer 503. Start its process: systemctl status weir on its host."
       - alert: WeirNoLeader
-        expr: sum(weir_raft_leads) == 0
+        expr: sum by (job) (weir_raft_leads) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -84,7 +85,7 @@ groups:
           summary: "One read in a hundred takes more than 5 s at {{ $labels.instance }}"
           description: "Large objects or slow clients may be the cause. Otherwise look at the utilisation of the disks."
       - alert: WeirFewVoters
-        expr: max(weir_raft_voters) < 3 and count(ais_proxy_uptime) >= 2
+        expr: max by (job) (weir_raft_voters) < 3 and count by (job) (ais_proxy_uptime) >= 2
         for: 5m
         labels: { severity: warning }
         annotations:
