@@ -2,7 +2,7 @@
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 
-use comfy_table::{Table, presets};
+use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -138,10 +138,11 @@ pub(crate) fn failure(error: &ToolError, json: bool) {
     drop(writeln!(io::stderr(), "{text}"));
 }
 
-/// A table with one line of headings and no borders, so that programs can parse it without a filter.
+/// A table with one line of headings and no borders, so that programs can parse it without a filter. On a terminal
+/// that is too narrow, long cells continue in further lines.
 pub(crate) fn table<const N: usize>(headings: [&str; N]) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(headings);
+    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic).set_header(headings);
     table
 }
 
