@@ -235,13 +235,12 @@ def test_parts_that_do_not_fit_are_refused(bucket):
 
 def test_an_empty_bucket_is_listed(bucket):
     """A page without names, the last one included, has an empty array: Go clients read nothing else."""
-    import json
 
     def page(token=""):
         body = {"action": "list", "value": {"pagesize": "2", "props": "name", "continuation_token": token}}
         headers = {"Accept": "application/msgpack", "Content-Type": "application/json"}
         answer = bucket.client.request("get", path=f"buckets/{bucket.name}", params=bucket.qparam, headers=headers,
-                                       data=json.dumps(body))
+                                       json=body)
         return answer.content
 
     assert b"Entries\x90" in page()
