@@ -11,7 +11,8 @@ import subprocess
 import urllib.parse
 
 from harness.authority import Authority
-from harness.node import ROOT, binary, free_port
+from harness.node import ROOT, binary
+from harness.ports import free_port
 from harness.programs import program
 from harness.readers import wait_for
 from harness.wire import once

@@ -8,7 +8,8 @@ import time
 
 import pytest
 from harness import data
-from harness.node import Node, binary, free_port
+from harness.node import Node, binary
+from harness.ports import free_port
 from harness.wire import once
 
 

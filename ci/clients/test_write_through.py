@@ -7,7 +7,8 @@ import subprocess
 
 import pytest
 from harness import data
-from harness.node import ORIGIN_KEYS, free_port
+from harness.node import ORIGIN_KEYS
+from harness.ports import free_port
 from harness.programs import aws_environment, program
 from harness.readers import lose, wait_for
 

@@ -4,7 +4,8 @@ import json
 import re
 import time
 
-from .node import READY_SECONDS_MAX, Node, free_port
+from .node import READY_SECONDS_MAX, Node
+from .ports import free_port
 from .wire import once
 
 

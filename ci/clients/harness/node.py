@@ -2,12 +2,11 @@
 
 import os
 import pathlib
-import random
 import signal
-import socket
 import subprocess
 import time
 
+from .ports import free_port
 from .wire import CONTEXTS, Closed, once
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
@@ -21,21 +20,6 @@ ORIGIN_KEYS = {"AWS_ACCESS_KEY_ID": "origin-key", "AWS_SECRET_ACCESS_KEY": "orig
 def binary():
     """Path of `weir`: WEIR_BIN, or the release build of this tree."""
     return os.environ.get("WEIR_BIN") or str(ROOT / "target" / "release" / "weir")
-
-
-def free_port():
-    """A port below those that the kernel gives to outgoing connections: a node that restarts must find it free again."""
-    first_outgoing = int(pathlib.Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
-    while True:
-        port = random.randrange(10_000, max(first_outgoing, 10_001))
-        with socket.socket() as s:
-            try:
-                s.bind(("127.0.0.1", port))
-                # An earlier node may have spoken HTTPS here.
-                CONTEXTS.pop(port, None)
-                return port
-            except OSError:
-                continue
 
 
 def toml(value):

@@ -5,11 +5,11 @@ import os
 import pathlib
 import shutil
 import signal
-import socket
 import subprocess
 import urllib.request
 
 import pytest
+from harness.ports import free_port
 from playwright.sync_api import expect, sync_playwright
 
 WEIR = os.environ["WEIR_BIN"]
@@ -20,25 +20,9 @@ PHONE, DESKTOP = {"width": 360, "height": 740}, {"width": 1280, "height": 900}
 WAIT_MS = 60_000
 
 
-def free_ports(count):
-    """The first of some consecutive free ports."""
-    for first in range(21_000, 30_000, count):
-        sockets = [socket.socket() for _ in range(count)]
-        try:
-            for i, one in enumerate(sockets):
-                one.bind(("127.0.0.1", first + i))
-            return first
-        except OSError:
-            continue
-        finally:
-            for one in sockets:
-                one.close()
-    raise AssertionError("no free ports")
-
-
 class Cluster:
     def __init__(self, directory):
-        port = free_ports(9)
+        port = free_port(9)
         self.url = f"http://127.0.0.1:{port}"
         command = [WEIR, "playground", "--dir", directory, "--port", str(port), "--shards", "1", "--gateways", "1", "--targets", "2"]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL, text=True)

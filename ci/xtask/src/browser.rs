@@ -14,6 +14,7 @@ pub(crate) fn run(steps: &mut Steps) {
     let Some(pytest) = python::pytest(steps, "browser", requirements) else { return };
     if Build::asked().make(steps, &["weir"]) {
         let mut command = program(pytest, &["-p", "no:cacheprovider", SUITE]);
+        command.env("PYTHONPATH", "ci/clients");
         command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_SHOTS", target().join("page"));
         steps.test("the live page in a browser", command);
     }
