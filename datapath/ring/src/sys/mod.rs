@@ -16,7 +16,7 @@ pub use file::{
     syncfs, uses_direct_io,
 };
 pub use names::{FileKind, linkat_tmpfile, mkdirat, open_dir, openat2, renameat2, rmdirat, unlinkat};
-pub use process::{Limits, boot_id, cpus_allowed, pin_to_cpu, raise_limits};
+pub use process::{Limits, boot_id, cpus_allowed, pin_to_cpu, raise_limits, set_time_slice};
 pub use socket::{
     is_quiet, listen, local_address, nodelay, peer_address, pipe, receive_low_water, send_buffer_bytes,
     send_now, set_linger_reset, shutdown, tcp_socket, user_timeout,

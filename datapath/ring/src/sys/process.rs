@@ -38,6 +38,26 @@ pub fn pin_to_cpu(cpu: usize) -> io::Result<()> {
     Ok(sched_setaffinity(Pid::from_raw(0), &set)?)
 }
 
+/// Sets the time slice of this thread and of its later children. A thread with a shorter slice interrupts them as
+/// soon as it wakes. Kernels before 6.12 ignore the slice.
+pub fn set_time_slice(slice: std::time::Duration) -> io::Result<()> {
+    // SAFETY: the call takes no pointer. It cannot fail for the calling thread.
+    let nice = unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
+    let wanted = libc::sched_attr {
+        size: size_of::<libc::sched_attr>() as u32,
+        sched_policy: libc::SCHED_OTHER as u32,
+        sched_flags: 0,
+        sched_nice: nice,
+        sched_priority: 0,
+        sched_runtime: slice.as_nanos() as u64,
+        sched_deadline: 0,
+        sched_period: 0,
+    };
+    // SAFETY: the kernel reads `wanted`, which states its own size and outlives the call.
+    super::call::retry(|| unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const wanted, 0) })
+        .map(drop)
+}
+
 /// How often this thread went to sleep by itself, and how often it did so because a page of its memory had to
 /// be read from a disk. 0 if the kernel does not say.
 #[derive(Debug, Clone, Copy, Default)]
