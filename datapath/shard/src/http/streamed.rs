@@ -11,7 +11,8 @@ pub(crate) struct Streamed<'c> {
     conn: &'c Conn,
     /// Bytes to send before the next piece: the head, or the framing of chunks.
     before: Vec<u8>,
-    is_chunked: bool,
+    /// The framing. `Absent` until the end means that the client takes a closed connection for a complete body.
+    length: BodyLength,
 }
 
 /// How to frame a body of `size` bytes. A client of HTTP/1.0 does not know chunks: for it the end of the
@@ -30,7 +31,7 @@ pub(crate) fn framing(request: &Request<'_>, size: Option<u64>) -> BodyLength {
 impl<'c> Streamed<'c> {
     /// Begins an answer. `length` is the framing that `head` announces.
     pub(crate) fn new(conn: &'c Conn, head: Vec<u8>, length: BodyLength) -> Self {
-        Self { conn, before: head, is_chunked: length == BodyLength::Chunked }
+        Self { conn, before: head, length }
     }
 
     /// Sends the next piece.
@@ -38,12 +39,12 @@ impl<'c> Streamed<'c> {
         if bytes.is_empty() {
             return Ok(());
         }
-        if self.is_chunked {
+        if self.length == BodyLength::Chunked {
             write_chunk_head(&mut self.before, bytes.len());
         }
         self.conn.send_two(&self.before, bytes).await?;
         self.before.clear();
-        if self.is_chunked {
+        if self.length == BodyLength::Chunked {
             self.before.extend_from_slice(CHUNK_END);
         }
         Ok(())
@@ -51,9 +52,19 @@ impl<'c> Streamed<'c> {
 
     /// Ends a body that is complete.
     pub(crate) async fn end(mut self) -> Result<(), ConnError> {
-        if self.is_chunked {
+        if self.length == BodyLength::Chunked {
             self.before.extend_from_slice(LAST_CHUNK);
         }
+        self.length = BodyLength::Length(0);
         self.conn.send_two(&self.before, &[]).await
+    }
+}
+
+impl Drop for Streamed<'_> {
+    fn drop(&mut self) {
+        if self.length == BodyLength::Absent {
+            // This fails only if the connection is broken already.
+            let _ = weir_ring::sys::set_linger_reset(&self.conn.sock);
+        }
     }
 }
