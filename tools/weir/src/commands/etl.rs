@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueHint};
 use clap_complete::engine::ArgValueCompleter;
@@ -214,7 +214,8 @@ fn try_file(args: &TryArgs) -> Result<(), ToolError> {
     let (log, done) = match &args.out {
         Some(path) => {
             let mut out = File::create(path).map_err(ToolError::file(path))?;
-            weir_node::try_etl(&order, input, &mut out)
+            let (log, done) = weir_node::try_etl(&order, input, &mut out);
+            (log, done.inspect_err(|_| discard(path)))
         }
         None => weir_node::try_etl(&order, input, &mut io::stdout().lock()),
     };
@@ -223,6 +224,14 @@ fn try_file(args: &TryArgs) -> Result<(), ToolError> {
         drop(io::stderr().write_all(&log));
     }
     done.map_err(ToolError::Usage)
+}
+
+/// Removes an incomplete result, which could be taken for a whole one. Devices and links stay.
+fn discard(path: &Path) {
+    if path.symlink_metadata().is_ok_and(|file| file.is_file()) {
+        // The caller reports the error that matters.
+        drop(fs::remove_file(path));
+    }
 }
 
 fn init(context: &Context, args: &InitArgs) -> Result<(), ToolError> {
@@ -312,7 +321,7 @@ fn get(context: &Context, args: &GetArgs) -> Result<(), ToolError> {
     match &args.out {
         Some(path) => {
             let mut out = File::create(path).map_err(ToolError::file(path))?;
-            io::copy(&mut body, &mut out).map_err(ToolError::Source)?;
+            io::copy(&mut body, &mut out).inspect_err(|_| discard(path)).map_err(ToolError::Source)?;
         }
         None => drop(io::copy(&mut body, &mut io::stdout().lock()).map_err(ToolError::Source)?),
     }
