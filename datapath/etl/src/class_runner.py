@@ -7,11 +7,12 @@ is in frames.rs.
 
 import base64
 import contextlib
+import gc
 import io
 import json
 import os
 import runpy
-import shutil
+import signal
 import socket
 import struct
 import subprocess
@@ -23,116 +24,129 @@ import traceback
 CODE = "/weir/code"
 PIECE = 256 << 10
 ERROR = 4 << 10
+# Bytes to receive with the order. A small object then takes one system call.
+BEGUN = 36 << 10
+# Heads and pieces in one write. The kernel takes 1024.
+PARTS = 512
+HEAD = struct.Struct("<cI")
+END = HEAD.pack(b"E", 0)
 
 
 class Gone(Exception):
     """The node has closed the connection."""
 
 
-class Body(io.RawIOBase):
-    """The object, as far as it has arrived."""
+class Node:
+    """The connection for one object. It uses the descriptor itself, because Python's sockets cost more than an echo."""
 
-    def __init__(self, stream):
-        self.stream, self.left, self.ended = stream, b"", False
+    def __init__(self, fd):
+        self.fd, self.received = fd, b""
+
+    def some(self, most):
+        if not self.received:
+            try:
+                self.received = memoryview(os.read(self.fd, max(most + HEAD.size, BEGUN)))
+            except OSError:
+                raise Gone from None
+            if not self.received:
+                raise Gone
+        piece, self.received = self.received[:most], self.received[most:]
+        return piece
+
+    def exactly(self, size):
+        content = bytes(self.some(size))
+        while len(content) < size:
+            content += self.some(size - len(content))
+        return content
+
+    def order(self):
+        return json.loads(self.exactly(HEAD.unpack(self.exactly(HEAD.size))[1]).decode())
+
+    def pieces(self):
+        """The object, as it arrives."""
+        while True:
+            kind, left = HEAD.unpack(self.exactly(HEAD.size))
+            if kind == b"E":
+                return
+            while left:
+                piece = self.some(left)
+                left -= len(piece)
+                yield piece
+
+    def write(self, parts):
+        try:
+            sent = os.writev(self.fd, parts)
+            # A signal can interrupt the write.
+            rest = b"".join(parts)[sent:] if sent < sum(map(len, parts)) else b""
+            while rest:
+                rest = rest[os.write(self.fd, rest) :]
+        except OSError:
+            raise Gone from None
+
+    def send(self, result, out):
+        """Sends the frames `out`, then the pieces of a result. One that is small leaves in one call."""
+        waiting = 0
+        for piece in result:
+            # The transformer may reuse a buffer for its next piece.
+            view = memoryview(piece if isinstance(piece, bytes) else bytes(memoryview(piece)))
+            for at in range(0, len(view), PIECE):
+                part = view[at : at + PIECE]
+                out += HEAD.pack(b"D", len(part)), part
+                waiting += len(part)
+                if waiting >= PIECE or len(out) >= PARTS:
+                    self.write(out)
+                    out, waiting = [], 0
+        self.write([*out, END])
+
+
+class Body(io.RawIOBase):
+    """An object as a file, for classes that stream."""
+
+    def __init__(self, pieces):
+        self.pieces, self.left = pieces, b""
 
     def readable(self):
         return True
 
-    def piece(self):
-        """The next bytes; none at the end."""
-        while not self.left and not self.ended:
-            kind, content = receive(self.stream)
-            self.left, self.ended = memoryview(content), kind == b"E"
-        piece, self.left = self.left, b""
-        return piece
-
     def readinto(self, into):
-        piece = self.piece()
+        piece = self.left or next(self.pieces, b"")
         count = min(len(into), len(piece))
-        into[:count] = piece[:count]
-        self.left = piece[count:]
+        into[:count], self.left = piece[:count], piece[count:]
         return count
 
-    def all(self):
-        return b"".join(iter(self.piece, b""))
+
+def frame(kind, content):
+    return HEAD.pack(kind, len(content)) + content
 
 
-def receive(stream):
-    head = stream.read(5)
-    if len(head) < 5:
-        raise Gone
-    kind, size = head[:1], struct.unpack("<I", head[1:])[0]
-    content = stream.read(size)
-    if len(content) < size:
-        raise Gone
-    return kind, content
-
-
-def frame(kind, content=b""):
-    return kind + struct.pack("<I", len(content)) + bytes(content)
-
-
-def pieces(content):
-    view = memoryview(content).cast("B")
-    return (view[at : at + PIECE] for at in range(0, len(view), PIECE))
-
-
-def send(sock, result, size):
-    """Sends pieces of a result. One that is small leaves in one call."""
-    out = [frame(b"S", struct.pack("<Q", size))] if size is not None else []
-    waiting = 0
-    for piece in result:
-        for part in pieces(piece):
-            out.append(frame(b"D", part))
-            waiting += len(part)
-            if waiting >= PIECE:
-                sock.sendall(b"".join(out))
-                out, waiting = [], 0
-    out.append(frame(b"E"))
-    sock.sendall(b"".join(out))
-
-
-def as_file(body, path):
-    """The object as a file with the last part of its name, for classes that want a path."""
-    directory = tempfile.mkdtemp()
-    file = os.path.join(directory, os.path.basename(path) or "object")
-    with open(file, "wb") as out:
-        for piece in iter(body.piece, b""):
-            out.write(piece)
-    return directory, file
-
-
-def transform(server, sock, order, body):
+def transform(server, node, order):
     path, args = order["path"], order["args"]
     if getattr(server, "use_streaming", False):
-        return send(sock, server.transform_stream(io.BufferedReader(body, PIECE), path, args), None)
-    directory = None
-    try:
-        if order["first"] and getattr(server, "direct_fqn", False):
-            directory, source = as_file(body, path)
-        else:
-            source = body.all()
-        result = server.transform(source, path, args)
-    finally:
-        if directory:
-            shutil.rmtree(directory, ignore_errors=True)
+        return node.send(server.transform_stream(io.BufferedReader(Body(node.pieces()), PIECE), path, args), [])
+    if order["first"] and getattr(server, "direct_fqn", False):
+        # The class wants a path, whose last part is that of the object's name.
+        with tempfile.TemporaryDirectory() as directory:
+            file = os.path.join(directory, os.path.basename(path) or "object")
+            with open(file, "wb") as out:
+                out.writelines(node.pieces())
+            result = server.transform(file, path, args)
+    else:
+        result = server.transform(b"".join(node.pieces()), path, args)
     if not isinstance(result, (bytes, bytearray, memoryview)):
         raise TypeError(f"transform() returned {type(result).__name__}: expected bytes")
-    return send(sock, [result], memoryview(result).nbytes)
+    return node.send([result], [frame(b"S", struct.pack("<Q", memoryview(result).nbytes))])
 
 
-def serve(server, sock):
-    sock.sendall(frame(b"W", struct.pack("<I", os.getpid())))
-    stream = sock.makefile("rb", PIECE)
-    order = json.loads(receive(stream)[1])
+def serve(server, node):
+    order = node.order()
     try:
-        transform(server, sock, order, Body(stream))
-    except (Gone, BrokenPipeError, ConnectionResetError):
+        transform(server, node, order)
+    except Gone:
         raise
     except Exception as error:  # whatever the user's code raises is the object's error
         traceback.print_exc()
         text = f"{type(error).__name__}: {error}".encode("utf-8", "replace")
-        sock.sendall(frame(b"F", text[:ERROR]))
+        node.write([frame(b"F", text[:ERROR])])
 
 
 def work(listener, make, ready):
@@ -140,13 +154,16 @@ def work(listener, make, ready):
     with contextlib.suppress(BrokenPipeError):  # nobody waits for the worker that replaces another
         os.write(ready, b"r")
     os.close(ready)
+    worker = [frame(b"W", struct.pack("<I", os.getpid()))]
     while True:
-        sock, _ = listener.accept()
-        with sock:
-            try:
-                serve(server, sock)
-            except (Gone, OSError, ValueError):
-                pass
+        node = Node(listener._accept()[0])
+        try:
+            node.write(worker)
+            serve(server, node)
+        except Gone:
+            pass
+        finally:
+            os.close(node.fd)
 
 
 def start(listener, make):
@@ -159,6 +176,8 @@ def start(listener, make):
     status = 3
     try:
         os.close(told)
+        # The programs that the worker starts end with it.
+        os.setpgid(0, 0)
         work(listener, make, tell)
     except BaseException as error:
         traceback.print_exc()
@@ -239,6 +258,8 @@ def main():
     # All that user code prints goes to the log.
     os.dup2(2, 1)
     make = load()
+    # The collector would visit the libraries' objects again and again, and each worker would get a copy of their pages.
+    gc.freeze()
     workers = [start(listener, make) for _ in range(int(os.environ["WEIR_WORKERS"]))]
     for _, told in workers:
         if os.read(told, 1) != b"r":
@@ -250,6 +271,8 @@ def main():
         child, status = os.wait()
         if child not in [known for known, _ in workers]:
             continue
+        with contextlib.suppress(OSError):
+            os.killpg(child, signal.SIGKILL)
         print(f"worker {child} ended with status {status}: another one starts", flush=True)
         workers = [worker for worker in workers if worker[0] != child]
         if time.monotonic() - began < 1:

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use weir_types::limits::ETL_WORKERS_MAX;
+use weir_types::limits::{ETL_RESULT_BYTES_MAX, ETL_WORKERS_MAX};
+
+use crate::egress::{self, Destination};
 
 /// The section `[etl]` of a node's configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +24,10 @@ pub struct EtlConfig {
     pub memory_mib: u64,
     /// Size of a transformer's `/tmp`, in MiB. It is in memory.
     pub tmp_mib: u64,
+    /// Longest result of one object, in MiB.
+    pub result_mib: u64,
+    /// Servers that all transformers may connect to, as `HOST:PORT`.
+    pub egress: Vec<String>,
     /// Files and directories that transformers may read, besides the host's programs and libraries.
     pub paths: Vec<PathBuf>,
     /// Directory with the wheels of Python packages that classes may ask for.
@@ -55,6 +61,8 @@ pub struct ImageConfig {
     pub stdio: bool,
     /// The program `podman` or `docker`. If it is set, the files and the default command are those of the image itself.
     pub engine: PathBuf,
+    /// More servers that transformers of this image may connect to.
+    pub egress: Vec<String>,
 }
 
 impl Default for EtlConfig {
@@ -66,6 +74,8 @@ impl Default for EtlConfig {
             workers: 0,
             memory_mib: 2048,
             tmp_mib: 1024,
+            result_mib: ETL_RESULT_BYTES_MAX >> 20,
+            egress: Vec::new(),
             paths: Vec::new(),
             wheels: PathBuf::new(),
             python: BTreeMap::new(),
@@ -85,6 +95,7 @@ impl Default for ImageConfig {
             path: Vec::new(),
             stdio: false,
             engine: PathBuf::new(),
+            egress: Vec::new(),
         }
     }
 }
@@ -106,6 +117,12 @@ impl EtlConfig {
         if let Some(image) = self.images.iter().find(|image| image.name.is_empty()) {
             return Err(("etl.images", format!("no name for {:?}; expected one for each", image.command)));
         }
+        if self.result_mib == 0 {
+            return Err(("etl.result_mib", "0; expected at least 1".into()));
+        }
+        for image in self.images.iter().map(Some).chain([None]) {
+            self.destinations(image).map_err(|why| ("etl.egress", why))?;
+        }
         let is_plain =
             |path: &Path| path.is_absolute() && !path.components().any(|part| part == Component::ParentDir);
         for path in self.shown() {
@@ -118,6 +135,11 @@ impl EtlConfig {
             }
         }
         Ok(())
+    }
+
+    /// The servers that a transformer of this image may connect to.
+    pub(crate) fn destinations(&self, image: Option<&ImageConfig>) -> Result<Vec<Destination>, String> {
+        egress::destinations(self.egress.iter().chain(image.into_iter().flat_map(|image| &image.egress)))
     }
 
     /// All paths that the configuration shows to transformers.

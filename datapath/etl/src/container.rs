@@ -19,6 +19,8 @@ const ANSWER_BYTES_MAX: u64 = 1 << 20;
 pub(crate) struct Container {
     pub(crate) engine: PathBuf,
     pub(crate) image: String,
+    /// Arguments that replace those of the image, unless there are none.
+    pub(crate) args: Vec<String>,
     /// Directory of the host for the image's files.
     pub(crate) files: PathBuf,
 }
@@ -58,7 +60,11 @@ impl Container {
         Command::new(&self.engine).args(["rm", "--volumes", &id]).output()?;
         exported?;
         let defaults = ask(&["image", "inspect", "--format={{json .Config}}", "--", &self.image])?;
-        serde_json::from_str::<Defaults>(&defaults)?.complete(launch)
+        let mut defaults: Defaults = serde_json::from_str(&defaults)?;
+        if !self.args.is_empty() {
+            defaults.cmd = Some(self.args.clone());
+        }
+        defaults.complete(launch)
     }
 }
 

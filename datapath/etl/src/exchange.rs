@@ -36,6 +36,11 @@ impl Exchange {
         open.socket.try_clone().map(Into::into)
     }
 
+    /// Longest result that the node takes, in bytes.
+    pub fn result_bytes_max(&self) -> u64 {
+        self.open.as_ref().map_or(0, |open| open.runner.result_bytes_max())
+    }
+
     /// Notes the worker that has taken the object.
     pub fn note_worker(&mut self, id: u32) {
         if let Some(open) = &mut self.open {
@@ -44,20 +49,20 @@ impl Exchange {
     }
 
     /// Ends an exchange whose result is complete, and counts the bytes of the object and of the result.
-    pub fn end(mut self, in_bytes: u64, out_bytes: u64) {
+    pub fn end(&mut self, in_bytes: u64, out_bytes: u64) {
         if let Some(open) = self.open.take() {
             open.runner.count(in_bytes, out_bytes);
         }
     }
 
     /// Ends an exchange in which the transformer refused the object. Its worker is free again.
-    pub fn refuse(mut self) {
+    pub fn refuse(&mut self) {
         drop(self.open.take());
     }
 
     /// Ends an exchange that took too long, and stops its worker.
-    pub fn give_up(mut self) {
-        if let Some(open) = self.open.take().filter(|open| open.worker > 0) {
+    pub fn give_up(&mut self) {
+        if let Some(open) = self.open.take() {
             open.runner.kill(open.worker);
         }
     }

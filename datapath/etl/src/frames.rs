@@ -2,7 +2,7 @@
 //!
 //! | node | transformer |
 //! |---|---|
-//! | `Order`, `Data`..., `End` | `Worker`, then perhaps `Size`, `Data`..., and `End` or `Failed` |
+//! | `Order`, `Data`..., `End` | perhaps `Worker` and `Size`, then `Data`..., and `End` or `Failed` |
 //!
 //! Both directions run at the same time, so neither side holds an object whole. A connection that closes
 //! before `End` is a transformer that died: its answer is incomplete.
@@ -20,7 +20,7 @@ pub const HEAD_BYTES: usize = 5;
 pub enum Frame {
     /// Which object to transform: an [`Order`] in JSON.
     Order = b'O' as isize,
-    /// ID of the worker's process in its sandbox, as 4 bytes. 0 if it must not be stopped by its ID.
+    /// ID of the worker's process in its sandbox, as 4 bytes. Only the workers of classes send it.
     Worker = b'W' as isize,
     /// The length of the result as 8 bytes, if the transformer knows it.
     Size = b'S' as isize,
@@ -109,7 +109,7 @@ pub(crate) fn write_failure(to: &mut impl Write, text: &str) -> io::Result<()> {
 }
 
 /// The last `most` bytes.
-pub(crate) fn tail(bytes: &[u8], most: usize) -> &[u8] {
+fn tail(bytes: &[u8], most: usize) -> &[u8] {
     bytes.get(bytes.len().saturating_sub(most)..).unwrap_or_default()
 }
 

@@ -2,9 +2,13 @@
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use weir_cluster::EtlCommunication;
 use weir_types::limits::ETL_MESSAGE_BYTES_MAX;
+
+use crate::egress::Destination;
 
 /// Everything that a sandbox gets. It has no other path, variable or secret of its host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +33,12 @@ pub(crate) struct Launch {
     pub(crate) workers: usize,
     pub(crate) memory_bytes: u64,
     pub(crate) tmp_bytes: u64,
+    pub(crate) result_bytes_max: u64,
+    /// How long the program may take to start, and for one object.
+    pub(crate) start_max: Duration,
+    pub(crate) object_max: Duration,
+    /// Servers outside the sandbox that the program may connect to.
+    pub(crate) egress: Vec<Destination>,
 }
 
 /// The program that transforms objects.
@@ -53,8 +63,7 @@ pub(crate) enum Program {
         port: u16,
         /// Path that answers 200 when the server is ready.
         health: String,
-        /// Whether the server fetches the object itself, instead of getting it with the request.
-        pulls: bool,
+        communication: EtlCommunication,
         /// Whether the server gets the path of a file instead of the object's bytes.
         files: bool,
     },

@@ -16,6 +16,7 @@
 
 mod config;
 mod container;
+mod egress;
 mod error;
 mod errors_list;
 mod exchange;
@@ -23,6 +24,7 @@ mod frames;
 mod launch;
 mod local;
 mod log_ring;
+mod mountinfo;
 mod process1;
 mod resolve;
 mod runner;
@@ -35,5 +37,6 @@ pub use error::EtlError;
 pub use exchange::Exchange;
 pub use frames::{Frame, HEAD_BYTES, Order};
 pub use local::transform_local;
+pub use mountinfo::Mount;
 pub use sandbox::enter;
 pub use transformers::{Running, Transformers};

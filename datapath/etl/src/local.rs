@@ -37,15 +37,15 @@ pub fn transform_local(
             let begun = pin!(transformers.begin(std::slice::from_ref(&running)));
             match begun.poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(Ok(mut exchanges)) => {
-                    let Some(exchange) = exchanges.pop() else {
+                    let Some(mut exchange) = exchanges.pop() else {
                         return (running.log(), Err(EtlError::NotFound(name)));
                     };
-                    let object_max = running.object_max();
+                    let limits = (running.object_max(), exchange.result_bytes_max());
                     let done = exchange
                         .socket()
                         .map(UnixStream::from)
                         .map_err(|e| EtlError::system("its socket", e));
-                    let done = done.and_then(|socket| exchanged(socket, &order, object_max, input, output));
+                    let done = done.and_then(|socket| exchanged(socket, &order, limits, input, output));
                     exchange.refuse();
                     done.map_err(|error| match error {
                         EtlError::Timeout { seconds, .. } => EtlError::Timeout { name, seconds },
@@ -66,7 +66,7 @@ pub fn transform_local(
 fn exchanged(
     socket: UnixStream,
     order: &Order,
-    object_max: Duration,
+    (object_max, bytes_max): (Duration, u64),
     input: impl Read + Send,
     output: &mut impl Write,
 ) -> Result<(), EtlError> {
@@ -74,7 +74,7 @@ fn exchanged(
     let mut sending = socket.try_clone().map_err(failed)?;
     thread::scope(|scope| {
         scope.spawn(move || send(&mut sending, order, input));
-        let (mut receiving, mut content) = (&socket, Vec::new());
+        let (mut receiving, mut content, mut bytes) = (&socket, Vec::new(), 0);
         let end = Instant::now() + object_max;
         let done = loop {
             let left = end.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
@@ -84,8 +84,11 @@ fn exchanged(
                 Ok(Frame::Failed) => {
                     break Err(EtlError::Failed(String::from_utf8_lossy(&content).into_owned()));
                 }
+                Ok(Frame::Data) if bytes + content.len() as u64 > bytes_max => {
+                    break Err(EtlError::Failed(format!("its result has more than {bytes_max} bytes")));
+                }
                 Ok(Frame::Data) => match output.write_all(&content) {
-                    Ok(()) => {}
+                    Ok(()) => bytes += content.len() as u64,
                     Err(error) => break Err(EtlError::system("the output", error)),
                 },
                 Ok(_) => {}

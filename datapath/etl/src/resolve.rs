@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use nix::unistd::{Uid, User};
-use weir_cluster::{EtlCommunication, EtlSpec};
+use weir_cluster::EtlSpec;
 use weir_types::limits::ETL_WORKERS_MAX;
 
 use crate::container::Container;
@@ -44,6 +44,10 @@ pub(crate) fn launch(spec: &EtlSpec, config: &EtlConfig, state_dir: &Path) -> Re
         workers: workers.unwrap_or(config.worker_count()).clamp(1, ETL_WORKERS_MAX),
         memory_bytes: spec.memory_bytes.map_or(memory_bytes, |asked| asked.min(memory_bytes)),
         tmp_bytes: config.tmp_mib << 20,
+        result_bytes_max: config.result_mib.saturating_mul(1 << 20),
+        start_max: spec.start_max,
+        object_max: spec.object_max,
+        egress: config.destinations(config.image(&spec.image)).map_err(EtlError::Refused)?,
     };
     for package in spec.var("OS_PACKAGES").unwrap_or_default().split(',').map(str::trim) {
         launch.add_package(package, config)?;
@@ -169,7 +173,10 @@ impl Launch {
     }
 
     fn run_image(&mut self, spec: &EtlSpec, image: &ImageConfig) -> Result<(), EtlError> {
-        let command = if spec.command.is_empty() { &image.command } else { &spec.command };
+        let mut command = if spec.command.is_empty() { &image.command } else { &spec.command }.clone();
+        if !command.is_empty() {
+            command.extend_from_slice(&spec.args);
+        }
         self.dir = if spec.dir.is_empty() { image.dir.clone() } else { PathBuf::from(&spec.dir) };
         if image.engine.as_os_str().is_empty() {
             if command.is_empty() {
@@ -180,16 +187,17 @@ impl Launch {
             self.show_local_image(spec, image);
         } else {
             let (engine, files) = (image.engine.clone(), self.state_dir.with_added_extension("image"));
-            self.container = Some(Container { engine, image: spec.image.clone(), files });
+            self.container =
+                Some(Container { engine, image: spec.image.clone(), args: spec.args.clone(), files });
             self.env.extend(spec.env.iter().cloned());
         }
         self.program = match image.stdio {
-            true => Program::Stdio(command.clone()),
+            true => Program::Stdio(command),
             false => Program::Server {
-                command: command.clone(),
+                command,
                 port: spec.port,
                 health: spec.health.clone(),
-                pulls: spec.communication == EtlCommunication::Pull,
+                communication: spec.communication,
                 files: spec.var("ETL_DIRECT_FQN").is_some_and(|value| value.eq_ignore_ascii_case("true")),
             },
         };
@@ -270,12 +278,13 @@ mod tests {
     fn spec(image: &str, command: &[&str], env: &[(&str, &str)]) -> EtlSpec {
         EtlSpec {
             name: "etl-test".into(),
-            communication: EtlCommunication::Push,
+            communication: weir_cluster::EtlCommunication::Push,
             start_max: Duration::from_secs(1),
             object_max: Duration::from_secs(1),
             image: image.into(),
             command: command.iter().map(|word| (*word).into()).collect(),
             env: env.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect(),
+            args: Vec::new(),
             dir: String::new(),
             port: EtlSpec::PORT,
             health: EtlSpec::HEALTH.into(),
@@ -308,6 +317,8 @@ mod tests {
         assert_eq!((server.workers, server.memory_bytes, server.dir.to_str()), (3, 1 << 20, Some("/opt/x")));
         let filter = launched(&spec("a/filter", &[], &[])).unwrap();
         assert_eq!(filter.program, Program::Stdio(vec!["serve".into()]));
+        let with_args = launched(&EtlSpec { args: vec!["-v".into()], ..spec("a/filter", &[], &[]) }).unwrap();
+        assert_eq!(with_args.program, Program::Stdio(vec!["serve".into(), "-v".into()]));
         let command = launched(&spec("local/command", &["gzip", "-c"], &[])).unwrap();
         assert_eq!(command.program, Program::Stdio(vec!["gzip".into(), "-c".into()]));
         let check = |spec: EtlSpec, word: &str| {

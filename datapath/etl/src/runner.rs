@@ -17,6 +17,7 @@ use weir_cluster::{EtlCounts, EtlState};
 use weir_types::limits::ETL_ERROR_BYTES_MAX;
 
 use crate::EtlError;
+use crate::egress::{self, Egress};
 use crate::launch::{Launch, SOCKET};
 use crate::log_ring::LogRing;
 use crate::process1::{BY_SIGNAL, OVER, READY, USAGE};
@@ -27,6 +28,9 @@ const CRASHES_MAX: usize = 3;
 const CRASH_TIME: Duration = Duration::from_secs(60);
 /// Base of the backoff before a restart. The pause doubles with each crash.
 const AGAIN: Duration = Duration::from_millis(100);
+
+/// Longest path in the address of a Unix socket, in bytes.
+const ADDRESS_BYTES_MAX: usize = 107;
 
 /// The processes of one transformer.
 pub(crate) struct Runner {
@@ -137,11 +141,19 @@ impl Runner {
     /// Connects to a worker, which must be free.
     pub(crate) fn connect(&self) -> std::io::Result<UnixStream> {
         // Addresses of sockets are short, and the path of the node's directory may be long.
+        let path = self.launch.state_dir.join(SOCKET);
+        if path.as_os_str().len() <= ADDRESS_BYTES_MAX {
+            return UnixStream::connect(path);
+        }
         let dir = fs::File::open(&self.launch.state_dir)?;
         UnixStream::connect(format!("/proc/self/fd/{}/{SOCKET}", dir.as_raw_fd()))
     }
 
-    /// Stops a worker that does not answer. The transformer starts another one.
+    pub(crate) fn result_bytes_max(&self) -> u64 {
+        self.launch.result_bytes_max
+    }
+
+    /// Stops a worker that does not answer. The transformer starts another one. 0 is a worker without an ID.
     pub(crate) fn kill(&self, worker: u32) {
         if let Some(control) = &mut self.process.lock().control {
             // If this fails, everything has ended already.
@@ -267,10 +279,18 @@ impl Runner {
         if self.is_stopping() {
             self.stop();
         }
+        let (mut egress, mut is_first) = (None, true);
         let mut over = String::from("its sandbox ended");
         for line in
             reports.into_iter().flat_map(|reports| BufReader::new(reports).lines()).map_while(Result::ok)
         {
+            // The sandbox sends its listeners before any program of the transformer runs.
+            if std::mem::take(&mut is_first) && line == egress::LISTENING {
+                match self.connect().and_then(|sandbox| Egress::start(&sandbox, &launch.egress)) {
+                    Ok(started) => egress = Some(started),
+                    Err(error) => self.log.lock().add(format!("etl.egress: {error}\n").as_bytes()),
+                }
+            }
             match line.split_once(' ') {
                 None if line == READY => {
                     *was_ready = true;
@@ -281,6 +301,7 @@ impl Runner {
                 _ => {}
             }
         }
+        drop(egress);
         let mut process = std::mem::take(&mut *self.process.lock());
         drop(process.control.take());
         if let Some(child) = &mut process.child {

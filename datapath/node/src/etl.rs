@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use base64::Engine as _;
 use serde_json::{Value, json};
@@ -12,6 +13,10 @@ use weir_control::EtlHost;
 use weir_etl::{EtlConfig, Transformers, transform_local};
 
 use crate::NodeConfig;
+
+/// Time slice of transformers. It is longer than the kernel's default of at most 3 ms, so a shard that wakes gets its
+/// core at once.
+const TIME_SLICE: Duration = Duration::from_millis(5);
 
 /// The transformers, as the control core uses them.
 pub(crate) struct Host(Transformers);
@@ -118,6 +123,8 @@ pub fn etl_definition(text: &str) -> Result<Value, String> {
 
 /// Runs a stage of a sandbox in this process. Returns only with an error.
 pub fn enter_sandbox(stage: &str) -> String {
+    // Without this the transformers work too, and requests wait a little longer for a core.
+    let _ = weir_ring::sys::set_time_slice(TIME_SLICE);
     weir_etl::enter(stage)
 }
 

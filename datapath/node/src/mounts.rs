@@ -6,24 +6,15 @@ use std::path::{Path, PathBuf};
 
 use weir_control::{DiskCounters, MountpathFacts};
 use weir_disks::{DiskSet, Duty};
+use weir_etl::Mount;
 
 /// The unit of `/proc/diskstats`. It does not depend on the disk.
 const SECTOR_BYTES: u64 = 512;
 
-/// A mounted file system.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Mount {
-    /// The source of the mount, such as `/dev/nvme0n1p1`.
-    pub(crate) device: String,
-    /// Type of the file system, such as `xfs`.
-    pub(crate) fs_type: String,
-}
-
 /// The mount that contains `path`, according to the kernel's table.
 pub(crate) fn of(path: &Path) -> Option<Mount> {
-    let (major, minor) = device(path)?;
-    let table = std::fs::read_to_string("/proc/self/mountinfo").ok()?;
-    find(&table, major, minor)
+    let number = device(path)?;
+    Mount::all().ok()?.into_iter().find(|mount| mount.number == number)
 }
 
 /// Name and counters of the disk below `path`. `None` if the file system has no disk of its own (tmpfs,
@@ -99,27 +90,12 @@ fn counters(table: &str, major: u64, minor: u64) -> Option<(String, DiskCounters
     })
 }
 
-/// Finds a mount by its device. Format of a line: `36 35 98:0 /root /mount opts - type source superopts`.
-fn find(table: &str, major: u64, minor: u64) -> Option<Mount> {
-    let wanted = format!("{major}:{minor}");
-    table.lines().find_map(|line| {
-        let (left, right) = line.split_once(" - ")?;
-        (left.split(' ').nth(2)? == wanted).then_some(())?;
-        let mut fields = right.split(' ');
-        Some(Mount { fs_type: fields.next()?.into(), device: fields.next()?.into() })
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_read() {
-        let table = "22 1 254:0 / / rw - ext4 /dev/vda rw\n36 35 7:1 / /mnt rw shared:1 - xfs /dev/loop1 rw,noquota\n";
-        let found = find(table, 7, 1).unwrap();
-        assert_eq!((found.device.as_str(), found.fs_type.as_str()), ("/dev/loop1", "xfs"));
-        assert_eq!(find(table, 9, 9), None);
+    fn the_root_is_mounted() {
         assert!(of(Path::new("/")).is_some());
     }
 

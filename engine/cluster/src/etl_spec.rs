@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 /// Which program transforms objects, and how (AIS: ETL init message).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EtlSpec {
@@ -17,6 +19,8 @@ pub struct EtlSpec {
     pub image: String,
     /// The command to run. If empty, the node's configuration supplies it.
     pub command: Vec<String>,
+    /// Arguments that follow the command which the node supplies.
+    pub args: Vec<String>,
     /// Variables of its environment.
     pub env: Vec<(String, String)>,
     /// Working directory. If empty, the node's configuration supplies it.
@@ -30,14 +34,14 @@ pub struct EtlSpec {
 }
 
 /// How an HTTP server gets the objects (AIS: communication type).
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum EtlCommunication {
     /// In the body of a request.
     #[default]
     Push,
     /// The server requests each object itself.
     Pull,
-    /// Over a WebSocket. Servers of the SDK also accept requests, so Weir sends these.
+    /// Over a WebSocket.
     WebSocket,
 }
 
@@ -62,6 +66,7 @@ impl Default for EtlSpec {
             object_max: Duration::ZERO,
             image: String::new(),
             command: Vec::new(),
+            args: Vec::new(),
             env: Vec::new(),
             dir: String::new(),
             port: Self::PORT,

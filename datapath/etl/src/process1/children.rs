@@ -70,6 +70,11 @@ impl Children {
         }
     }
 
+    /// Says that nobody waits for a process.
+    pub(crate) fn forget(&self, id: Pid) {
+        self.known.lock().remove(&id);
+    }
+
     /// Collects all processes that end.
     pub(crate) fn reap_forever(&self) {
         loop {

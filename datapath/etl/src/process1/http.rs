@@ -16,9 +16,9 @@ pub(super) struct Answer<R> {
     /// Whether the connection can take another request. Only uvicorn's are trusted: a simple server may leave a body
     /// unread, and would take it for the next request.
     is_reusable: bool,
-    from: R,
+    pub(super) from: R,
     /// Bytes that came with the head.
-    begun: Vec<u8>,
+    pub(super) begun: Vec<u8>,
 }
 
 /// How the end of a body is found.
@@ -58,7 +58,7 @@ pub(super) fn answer<R: Read>(mut from: R) -> io::Result<Answer<R>> {
         if begun.len() >= HEAD_BYTES_MAX {
             return Err(broken("the head of the transformer's answer is too long"));
         }
-        let mut piece = [0; 4096];
+        let mut piece = [0; 8192];
         match from.read(&mut piece)? {
             0 => return Err(broken("the transformer closed the connection without an answer")),
             n => begun.extend_from_slice(&piece[..n]),

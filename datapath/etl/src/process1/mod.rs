@@ -7,29 +7,36 @@
 //! | `usage` | measures processor time and memory, and enforces the limit of memory |
 //! | `stdio` | runs a program for each object |
 //! | `scratch` | gives each object a directory of its own |
-//! | `server`, `small`, `http` | sends objects to an HTTP server |
+//! | `object`, `pump` | receive an object, and send it to a program while its result is read |
+//! | `supervisor` | starts an HTTP server, and replaces it when it hangs |
+//! | `server`, `http`, `websocket` | send objects to that server |
 //! | `pull` | answers an HTTP server that asks for its objects |
 //!
 //! It reports to the node on its standard output, one line each: `ready`, `usage MILLISECONDS BYTES`, and
-//! `over REASON` before it ends on purpose. `kill PID` on its standard input stops a worker.
+//! `over REASON` before it ends on purpose. `kill PID` on its standard input stops a worker whose object
+//! took too long; `kill 0` says that the node does not know that worker.
 
 mod children;
 mod http;
+mod object;
 mod pull;
+mod pump;
 mod scratch;
 mod server;
-mod small;
 mod stdio;
+mod supervisor;
 mod usage;
+mod websocket;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Command, Stdio, exit};
 use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -58,31 +65,28 @@ pub(crate) fn run(launch: Launch, listener: UnixListener, control: impl Read + S
         })),
         Err(error) => over(&format!("signals: {error}")),
     }
-    thread::spawn(move || obey(control));
+    let (tell_late, late) = sync_channel(1);
+    thread::spawn(move || obey(control, &tell_late));
     let reaping = children.clone();
     thread::spawn(move || reaping.reap_forever());
     let memory_bytes = launch.memory_bytes;
     thread::spawn(move || usage::watch(memory_bytes));
     let why = match &launch.program {
         Program::Workers(command) => workers(&launch, command, listener, &children),
-        Program::Stdio(_) | Program::Wasm { .. } => {
-            let launch = Arc::new(launch);
-            stdio::serve(&launch, &listener, &children)
-        }
-        Program::Server { .. } => server::serve(&launch, &listener, &children),
+        Program::Stdio(_) | Program::Wasm { .. } => stdio::serve(&launch, &listener, &children),
+        Program::Server { .. } => supervisor::serve(&launch, &listener, &children, late),
     };
     over(&why)
 }
 
 /// Carries out the node's commands. When the node closes the pipe, everything here ends.
-fn obey(control: impl Read) {
-    for line in BufReader::new(control).lines() {
-        let Ok(line) = line else { break };
-        if let Some(id) =
-            line.strip_prefix("kill ").and_then(|id| id.parse::<i32>().ok()).filter(|id| *id > 1)
-        {
-            // It may have ended by itself.
-            let _ = kill(Pid::from_raw(id), Signal::SIGKILL);
+fn obey(control: impl Read, late: &SyncSender<()>) {
+    for line in BufReader::new(control).lines().map_while(Result::ok) {
+        match line.strip_prefix("kill ").and_then(|id| id.parse::<i32>().ok()) {
+            // A worker leads a group with the programs that it has started. They may all have ended.
+            Some(id @ 2..) => _ = killpg(Pid::from_raw(id), Signal::SIGKILL),
+            // If the channel is full, a check of the server is due anyway.
+            _ => _ = late.try_send(()),
         }
     }
     exit(0)

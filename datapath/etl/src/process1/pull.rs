@@ -2,30 +2,65 @@
 //! address they get in `AIS_TARGET_URL`. Only objects that are being transformed can be read, and nothing can
 //! be written.
 
+use std::collections::HashMap;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::path::PathBuf;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use weir_http::{BodyLength, HeaderSlots, Method, ResponseHead, parse_head, percent_decode};
-use weir_types::limits::HEAD_BYTES_MAX;
+use weir_types::limits::{ETL_PIECE_BYTES_MAX, HEAD_BYTES_MAX};
 
-/// The objects that are being transformed.
+use super::object::Object;
+use super::pump::{gone, has_gone};
+
+/// Pause between two checks whether the node still waits for an object.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// The objects that are being transformed, by their paths.
 #[derive(Default)]
-pub(super) struct Pulls(Mutex<Vec<(String, PathBuf)>>);
-
-/// An object that can be read until this is dropped.
-pub(super) struct Pulled<'p> {
-    pulls: &'p Pulls,
-    file: PathBuf,
+pub(super) struct Pulls {
+    offers: Mutex<HashMap<String, Offered>>,
+    freed: Condvar,
 }
 
-impl Drop for Pulled<'_> {
+type Body = Box<dyn Read>;
+
+struct Offered {
+    content: Content,
+    size: u64,
+    was_read: bool,
+}
+
+/// The bytes of an object.
+pub(super) enum Content {
+    /// The path of a copy.
+    File(String),
+    /// They still come from the node. `None` after they were read.
+    Once(Option<Object>),
+}
+
+/// An object that can be read until this is dropped.
+pub(super) struct Offer<'p> {
+    pulls: &'p Pulls,
+    path: &'p str,
+}
+
+impl Offer<'_> {
+    /// Whether the transformer has begun to read the object.
+    pub(super) fn was_read(&self) -> bool {
+        self.pulls.offers.lock().get(self.path).is_some_and(|offered| offered.was_read)
+    }
+}
+
+impl Drop for Offer<'_> {
     fn drop(&mut self) {
-        self.pulls.0.lock().retain(|(_, file)| *file != self.file);
+        self.pulls.offers.lock().remove(self.path);
+        self.pulls.freed.notify_all();
     }
 }
 
@@ -38,7 +73,8 @@ impl Pulls {
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let pulls = serving.clone();
-                thread::spawn(move || {
+                // At the sandbox's limit of processes there is no thread, and the connection closes.
+                let _ = thread::Builder::new().spawn(move || {
                     if let Err(error) = pulls.answer(client) {
                         eprintln!("an object was not read completely: {error}");
                     }
@@ -48,10 +84,24 @@ impl Pulls {
         Ok((pulls, url))
     }
 
-    /// Lets the transformer read the file under this path.
-    pub(super) fn offer(&self, path: &str, file: PathBuf) -> Pulled<'_> {
-        self.0.lock().push((path.to_owned(), file.clone()));
-        Pulled { pulls: self, file }
+    /// Lets the transformer read an object. Its request has only the path, and two objects with one path may differ:
+    /// in their version, their provider, or their stage of a pipeline. So the second one waits.
+    pub(super) fn offer<'p>(
+        &'p self,
+        path: &'p str,
+        content: Content,
+        size: u64,
+        node: &UnixStream,
+    ) -> io::Result<Offer<'p>> {
+        let mut offers = self.offers.lock();
+        while offers.contains_key(path) {
+            if has_gone(node) {
+                return Err(gone());
+            }
+            self.freed.wait_for(&mut offers, LOOK);
+        }
+        offers.insert(path.to_owned(), Offered { content, size, was_read: false });
+        Ok(Offer { pulls: self, path })
     }
 
     fn answer(&self, mut client: TcpStream) -> io::Result<()> {
@@ -70,23 +120,33 @@ impl Pulls {
         }
     }
 
+    /// The status of the answer, the length of its body, and the body.
+    fn find(&self, method: Method, path: &str) -> io::Result<(u16, u64, Option<Body>)> {
+        let mut offers = self.offers.lock();
+        let offered = match (method, offers.get_mut(path)) {
+            (Method::Head, Some(offered)) => return Ok((200, offered.size, None)),
+            (Method::Get, Some(offered)) => offered,
+            (Method::Get | Method::Head, None) => return Ok((404, 0, None)),
+            _ => return Ok((405, 0, None)),
+        };
+        offered.was_read = true;
+        let body: Body = match &mut offered.content {
+            Content::File(file) => Box::new(File::open(file)?),
+            Content::Once(object) => match object.take() {
+                Some(object) => Box::new(object),
+                None => return Ok((410, 0, None)),
+            },
+        };
+        Ok((200, offered.size, Some(body)))
+    }
+
     fn send(&self, client: &mut TcpStream, method: Method, path: &str) -> io::Result<()> {
-        let known = self.0.lock().iter().find(|(known, _)| known == path).map(|(_, file)| file.clone());
-        let mut file = known.map(File::open).transpose()?;
-        let status = match (&file, method) {
-            (_, Method::Put | Method::Post | Method::Delete | Method::Patch | Method::Options) => 405,
-            (None, _) => 404,
-            (Some(_), _) => 200,
-        };
-        let size = match &file {
-            Some(file) if status == 200 => file.metadata()?.len(),
-            _ => 0,
-        };
+        let (status, size, body) = self.find(method, path)?;
         let mut out = Vec::new();
         ResponseHead::new(&mut out, status).finish(BodyLength::Length(size), false);
-        client.write_all(&out)?;
-        if let (200, Method::Get, Some(file)) = (status, method, &mut file) {
-            io::copy(file, client)?;
+        client.set_nodelay(true).and_then(|()| client.write_all(&out))?;
+        if let Some(body) = body {
+            io::copy(&mut BufReader::with_capacity(ETL_PIECE_BYTES_MAX, body), client)?;
         }
         Ok(())
     }

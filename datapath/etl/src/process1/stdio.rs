@@ -3,34 +3,35 @@
 //! program begins in an empty directory of its own, unless its image has one.
 
 use std::io::{self, BufWriter, Read, Write};
+use std::os::fd::AsFd as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Child, ChildStderr, ChildStdin, Stdio};
-use std::sync::Arc;
-use std::thread;
+use std::process::{Child, ChildStdout, Stdio};
 
 use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
-use weir_types::limits::{ETL_ERROR_BYTES_MAX, ETL_PIECE_BYTES_MAX};
+use rustix::io::ioctl_fionbio;
+use rustix::process::{PidfdFlags, pidfd_open};
 
+use super::object::Object;
+use super::pump::{Output, Pump};
 use super::scratch::Scratch;
 use super::{Children, READY, accept_forever, command_of, report};
-use crate::frames::{Frame, Order, read_frame, tail, write_failure, write_frame};
+use crate::frames::{Frame, write_failure, write_frame};
 use crate::launch::{Launch, Program, TMP_DIR};
 
 /// Results up to this size are held back until the program has ended. So they have a length, and an error of
 /// the program is answered instead of them.
 const HELD_BYTES_MAX: usize = 64 << 10;
 
-pub(super) fn serve(launch: &Arc<Launch>, listener: &UnixListener, children: &Arc<Children>) -> String {
+pub(super) fn serve(launch: &Launch, listener: &UnixListener, children: &Children) -> String {
     if let Program::Wasm { compile, .. } = &launch.program
         && let Err(why) = compiled(launch, compile, children)
     {
         return format!("its program cannot be compiled: {why}");
     }
     report(READY);
-    accept_forever(listener, launch.workers, |node| object(launch, node, children));
+    accept_forever(listener, launch.workers, |node| object(launch, &node, children));
     "its socket is closed".into()
 }
 
@@ -59,10 +60,9 @@ fn words(program: &Program, variables: &[(&str, &str)]) -> Vec<String> {
     }
 }
 
-fn object(launch: &Launch, node: UnixStream, children: &Children) -> io::Result<()> {
-    let (mut input, mut output) = (node.try_clone()?, BufWriter::with_capacity(HELD_BYTES_MAX, &node));
-    write_frame(&mut output, Frame::Worker, &[0; 4])?;
-    let order = read_order(&mut input)?;
+fn object(launch: &Launch, node: &UnixStream, children: &Children) -> io::Result<()> {
+    let (order, object) = Object::ordered(node)?;
+    let mut output = BufWriter::with_capacity(2 * HELD_BYTES_MAX, node);
     let (bucket, name) = order.names();
     let variables = [("WEIR_BUCKET", bucket), ("WEIR_OBJECT", name), ("WEIR_ETL_ARGS", &order.args)];
     let (words, scratch) = (words(&launch.program, &variables), Scratch::new()?);
@@ -79,102 +79,60 @@ fn object(launch: &Launch, node: UnixStream, children: &Children) -> io::Result<
             return output.flush();
         }
     };
-    let stop = || {
-        // Its processes may all have ended.
-        let _ = killpg(id, Signal::SIGKILL);
-    };
-    let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            feed(input, stdin);
-            // The node has gone, or has its answer.
-            stop();
-        });
-        let complaint = scope.spawn(|| stderr.map(log).unwrap_or_default());
-        let passed = pass(&mut child, id, children, &mut output, || complaint.join().unwrap_or_default());
-        stop();
-        // This ends the thread that reads from the node.
-        drop(output);
-        let _ = node.shutdown(std::net::Shutdown::Both);
-        passed
-    })
-}
-
-/// Reads the order, which is always the first frame.
-pub(super) fn read_order(input: &mut impl Read) -> io::Result<Order> {
-    let mut content = Vec::new();
-    match read_frame(input, &mut content)? {
-        Frame::Order => serde_json::from_slice(&content).map_err(io::Error::other),
-        other => Err(io::Error::other(format!("expected an order, got {other:?}"))),
+    let passed = connect(&mut child, object, node).and_then(|mut program| {
+        let held = pass(&mut program, &mut output)?;
+        // A program may close its output and go on. If it has ended already, there is no process to open.
+        if let Ok(process) = pidfd_open(rustix::process::Pid::from_child(&child), PidfdFlags::empty()) {
+            program.pump.until_readable(process.as_fd())?;
+        }
+        Ok((held, program.pump.complaint()))
+    });
+    // Its processes may all have ended.
+    let _ = killpg(id, Signal::SIGKILL);
+    if passed.is_err() {
+        children.forget(id);
     }
-}
-
-/// Writes the object to a program. A program need not read all of it. Returns when the node closes the
-/// connection.
-fn feed(mut node: UnixStream, mut stdin: Option<ChildStdin>) {
-    let mut content = Vec::with_capacity(ETL_PIECE_BYTES_MAX);
-    while let Ok(frame) = read_frame(&mut node, &mut content) {
-        let ended =
-            frame == Frame::End || stdin.as_mut().is_some_and(|stdin| stdin.write_all(&content).is_err());
-        if ended {
-            stdin = None;
+    let (held, complaint) = passed?;
+    match (children.wait(id), held) {
+        (ended, _) if !ended.is_success() => write_failure(&mut output, &format!("{complaint}\n{ended}"))?,
+        (_, held) => {
+            if let Some(held) = held {
+                write_frame(&mut output, Frame::Size, &(held.len() as u64).to_le_bytes())?;
+                write_frame(&mut output, Frame::Data, &held)?;
+            }
+            write_frame(&mut output, Frame::End, &[])?;
         }
     }
+    output.flush()
 }
 
-/// Copies the program's messages to the log, and returns the last of them.
-fn log(mut stderr: ChildStderr) -> Vec<u8> {
-    let (mut kept, mut piece) = (Vec::new(), [0; 4096]);
-    while let Ok(n @ 1..) = stderr.read(&mut piece) {
-        // The log is this process's standard error. If it is closed, the node has gone.
-        let _ = io::stderr().write_all(&piece[..n]);
-        kept.extend_from_slice(&piece[..n]);
-        kept = tail(&kept, ETL_ERROR_BYTES_MAX).to_vec();
-    }
-    kept
-}
-
-/// Sends the program's output to the node, then how it ended.
-fn pass(
+/// Connects the object to a program's input.
+fn connect<'n>(
     child: &mut Child,
-    id: Pid,
-    children: &Children,
-    node: &mut impl Write,
-    complaint: impl FnOnce() -> Vec<u8>,
-) -> io::Result<()> {
-    let mut held = Vec::with_capacity(HELD_BYTES_MAX);
-    let mut stdout = child.stdout.take().ok_or_else(|| io::Error::other("a program without output"))?;
-    let mut is_whole = true;
-    let mut piece = vec![0; HELD_BYTES_MAX];
-    loop {
-        let n = stdout.read(&mut piece)?;
-        if n == 0 {
-            break;
-        }
-        if is_whole && held.len() + n <= HELD_BYTES_MAX {
-            held.extend_from_slice(&piece[..n]);
-            continue;
-        }
-        if is_whole {
-            write_frame(node, Frame::Data, &held)?;
-            is_whole = false;
-        }
-        write_frame(node, Frame::Data, &piece[..n])?;
-        node.flush()?;
+    mut object: Object,
+    node: &'n UnixStream,
+) -> io::Result<Output<'n, ChildStdout>> {
+    let (Some(stdin), Some(from), Some(stderr)) =
+        (child.stdin.take(), child.stdout.take(), child.stderr.take())
+    else {
+        return Err(io::Error::other("a program without pipes"));
+    };
+    ioctl_fionbio(&stdin, true).and_then(|()| ioctl_fionbio(&stderr, true))?;
+    let mut begun = Vec::new();
+    object.take_begun(&mut begun)?;
+    Ok(Output { pump: Pump::new(node, stdin.into(), begun, Some(object)).logging(stderr), from })
+}
+
+/// Sends the program's output to the node. A short output is returned instead.
+fn pass(program: &mut impl Read, node: &mut impl Write) -> io::Result<Option<Vec<u8>>> {
+    let mut piece = Vec::with_capacity(HELD_BYTES_MAX + 1);
+    let mut n = program.take(HELD_BYTES_MAX as u64 + 1).read_to_end(&mut piece)?;
+    if n <= HELD_BYTES_MAX {
+        return Ok(Some(piece));
     }
-    let ended = children.wait(id);
-    if !ended.is_success() {
-        let complaint = complaint();
-        let complaint = String::from_utf8_lossy(&complaint);
-        let text =
-            if complaint.trim().is_empty() { ended.to_string() } else { format!("{complaint}\n{ended}") };
-        write_failure(node, &text)?;
-        return node.flush();
+    while n > 0 {
+        write_frame(node, Frame::Data, &piece[..n]).and_then(|()| node.flush())?;
+        n = program.read(&mut piece)?;
     }
-    if is_whole {
-        write_frame(node, Frame::Size, &(held.len() as u64).to_le_bytes())?;
-        write_frame(node, Frame::Data, &held)?;
-    }
-    write_frame(node, Frame::End, &[])?;
-    node.flush()
+    Ok(None)
 }

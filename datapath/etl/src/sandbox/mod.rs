@@ -25,7 +25,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Uid, close, setsid};
 
 use crate::launch::{Launch, SOCKET};
-use crate::process1;
+use crate::{egress, process1};
 
 /// Name of the hidden command that runs a stage.
 pub(crate) const COMMAND: &str = "__etl";
@@ -118,6 +118,10 @@ fn inner() -> Step<()> {
     // Old images listen on port 80.
     let _ = fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
     let _ = fs::write("/proc/sys/kernel/hostname", "etl");
+    if !launch.egress.is_empty() {
+        launch.egress.iter().try_for_each(|to| loopback::add(to.inside.ip()))?;
+        step("etl.egress", egress::listen(&launch.egress, &listener))?;
+    }
     rights::give_up(&launch)?;
     end_with_parent()?;
     debug_assert!(!Uid::effective().is_root(), "a transformer with rights");

@@ -1,9 +1,7 @@
 //! The private root directory of a sandbox. It is in memory, and shows the host's programs and libraries
 //! read-only. Nothing else of the host is in it.
 
-use std::ffi::OsString;
 use std::fs::{self, File, create_dir_all};
-use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
@@ -12,7 +10,9 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 use nix::unistd::pivot_root;
 
 use super::{Step, step};
+use crate::egress::Destination;
 use crate::launch::{BIN_DIR, Launch, OWN_DIR};
+use crate::mountinfo::Mount;
 
 /// Paths of the host that programs need. Those that do not exist are left out.
 const SYSTEM: [&str; 12] = [
@@ -139,23 +139,8 @@ fn bind(path: &Path, at: &Path, is_dir: bool) -> Step<()> {
     // The recursive bind includes the mounts below the directory. Each must be made read-only separately. The
     // kernel lists them by paths without symbolic links.
     let at = step(&what, fs::canonicalize(at))?;
-    let mounts = step("the list of mounts", fs::read("/proc/self/mountinfo"))?;
-    mount_points(&mounts).filter(|point| point.starts_with(&at)).try_for_each(|point| read_only(&point))
-}
-
-/// The mount points in /proc/self/mountinfo. The kernel writes white space and backslashes as `\ooo`, in octal.
-fn mount_points(mounts: &[u8]) -> impl Iterator<Item = PathBuf> {
-    let fields =
-        mounts.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
-    fields.map(|field| {
-        let mut pieces = field.split(|byte| *byte == b'\\');
-        let mut path = pieces.next().unwrap_or_default().to_vec();
-        for (digits, rest) in pieces.filter_map(<[u8]>::split_first_chunk::<3>) {
-            path.push(digits.iter().fold(0, |byte, digit| byte << 3 | digit & 7));
-            path.extend_from_slice(rest);
-        }
-        OsString::from_vec(path).into()
-    })
+    let mounts = step("the list of mounts", Mount::all())?;
+    mounts.iter().filter(|mount| mount.point.starts_with(&at)).try_for_each(|mount| read_only(&mount.point))
 }
 
 /// Makes a mount read-only. Its other flags must stay, because a user namespace may not clear them.
@@ -185,10 +170,11 @@ fn own_files(root: &Path, launch: &Launch) -> Step<()> {
         step(name, symlink(program, bin.join(name)))?;
     }
     let (user, group) = launch.user.unwrap_or((1000, 1000));
+    let hosts: String = launch.egress.iter().filter_map(Destination::hosts_line).collect();
     let of_host = [
         ("etc/passwd", format!("etl:x:{user}:{group}::/tmp:/bin/sh\n")),
         ("etc/group", format!("etl:x:{group}:\n")),
-        ("etc/hosts", "127.0.0.1 localhost etl\n".into()),
+        ("etc/hosts", format!("127.0.0.1 localhost etl\n{hosts}")),
     ];
     step("etc", create_dir_all(root.join("etc")))?;
     for (name, text) in of_host {
@@ -208,12 +194,6 @@ fn own_files(root: &Path, launch: &Launch) -> Step<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn mount_points_may_have_any_name() {
-        let mounts = b"1 0 8:1 / / rw - ext4 a rw\n2 1 8:2 / /my\\040data/a\\134b rw - xfs b rw\n";
-        assert_eq!(mount_points(mounts).collect::<Vec<_>>(), ["/", "/my data/a\\b"].map(PathBuf::from));
-    }
 
     #[test]
     fn no_path_is_shown_twice() {

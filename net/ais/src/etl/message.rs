@@ -182,7 +182,7 @@ pub(super) fn memory(resources: &Value) -> Result<Option<u64>, AisError> {
         "Gi" => Some(1 << 30),
         _ => None,
     };
-    let bytes = digits.parse::<u64>().ok().zip(unit).and_then(|(n, unit)| n.checked_mul(unit));
+    let bytes = digits.parse::<f64>().ok().zip(unit).map(|(n, unit)| (n * unit as f64) as u64);
     let wrong = || AisError::Bad(format!("invalid limit of memory {text:?}: expected a size such as 512Mi"));
     bytes.filter(|bytes| *bytes > 0).ok_or_else(wrong).map(Some)
 }
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn a_file_in_yaml() {
         let text = "name: etl-one\ncommunication: hpush\nobj_timeout: 5s\nruntime:\n  image: local/command\n  \
-                    command: [gzip, -c]\nresources: { limits: { memory: 512Mi } }\n";
+                    command: [gzip, -c]\nresources: { limits: { memory: 0.5Gi } }\n";
         let spec = EtlMessage::read_yaml(text).unwrap().spec;
         assert_eq!((spec.command.len(), spec.object_max.as_secs()), (2, 5));
         assert_eq!((spec.memory_bytes, spec.start_max), (Some(512 << 20), START));

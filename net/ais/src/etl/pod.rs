@@ -48,8 +48,10 @@ fn of(pod: &Value) -> Result<EtlSpec, AisError> {
     }
     let note = |name: &str| text(&format!("/metadata/annotations/{name}"));
     let communication = EtlCommunication::parse(note("communication_type"));
-    let mut command = words(container.get("command"))?;
-    command.extend(words(container.get("args"))?);
+    let (mut command, mut args) = (words(container.get("command"))?, words(container.get("args"))?);
+    if !command.is_empty() {
+        command.append(&mut args);
+    }
     Ok(EtlSpec {
         name: text("/metadata/name").to_owned(),
         communication: communication
@@ -57,6 +59,7 @@ fn of(pod: &Value) -> Result<EtlSpec, AisError> {
         start_max: parse_duration(note("wait_timeout")).unwrap_or(Duration::ZERO),
         image: image.to_owned(),
         command,
+        args,
         env: variables(container.get("env"))?,
         dir: of_container("/workingDir").to_owned(),
         port,
@@ -108,6 +111,12 @@ spec:
             (message.spec.name.as_str(), message.spec.communication),
             ("etl-other", EtlCommunication::Push)
         );
+    }
+
+    #[test]
+    fn arguments_alone_leave_the_command_of_the_image() {
+        let spec = EtlMessage::read_yaml(&POD.replace("command:", "args:")).unwrap().spec;
+        assert_eq!((spec.command.len(), spec.args.len()), (0, 3));
     }
 
     #[test]

@@ -80,12 +80,11 @@ pub(crate) async fn transform(
 ) -> Result<(), Failure> {
     let stages = stages(shard, pipeline).await?;
     let done = through(shard, &stages, &pipeline.args, (bucket, name), object, sink).await;
-    if let (Err(Failure::Transform(error)), Some(first)) = (&done, stages.first()) {
-        let busy = matches!(error, EtlError::Busy(_));
+    if let (Err(Failure::Transform(error)), Some(first)) = (&done, stages.first())
+        && !matches!(error, EtlError::Busy(_))
+    {
         let text = format!("ETL error: {error}");
-        if !busy {
-            first.note_error(job, EtlObjectError { object: format!("{bucket}/{name}"), text, status: 500 });
-        }
+        first.note_error(job, EtlObjectError { object: format!("{bucket}/{name}"), text, status: 500 });
     }
     done
 }
@@ -147,16 +146,13 @@ async fn through(
     for (stage, exchange) in stages.iter().zip(exchanges) {
         // A stage also waits for the stages before it, so its time limit includes theirs.
         budget += stage.object_max();
-        let socket = |exchange: &weir_etl::Exchange| exchange.socket().map(Fd::from);
-        let failed = |error: std::io::Error| Failure::from(EtlError::Busy(error.to_string()));
-        inputs.push(Input::new(shard.handle.clone(), socket(&exchange).map_err(failed)?));
-        let socket = socket(&exchange).map_err(failed)?;
+        let socket = Fd::from(exchange.socket().map_err(|error| EtlError::Busy(error.to_string()))?);
+        inputs.push(Input::new(shard.handle.clone(), socket.clone()));
         results.push(Results::new(shard.handle.clone(), socket, exchange, stage.name(), budget));
     }
-    let (Some(mut last), mut inputs) = (results.pop(), inputs.into_iter()) else {
-        return Err(Failure::Unsupported("an empty pipeline"));
-    };
-    let Some(first) = inputs.next() else { return Err(Failure::Unsupported("an empty pipeline")) };
+    let mut inputs = inputs.into_iter();
+    let (mut last, first) =
+        results.pop().zip(inputs.next()).ok_or(Failure::Unsupported("an empty pipeline"))?;
     let size = object.size();
     let mut moving: Vec<LocalBoxFuture<'_, Result<(), Failure>>> = Vec::with_capacity(stages.len());
     moving.push(feed(first, order(Some(size), true), object).boxed_local());
