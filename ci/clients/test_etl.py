@@ -6,6 +6,7 @@ import sys
 import tempfile
 import textwrap
 
+import etl_calls
 import pytest
 import requests
 from harness import data
@@ -27,6 +28,26 @@ SERVER = """
 
     fastapi_app = Suffix().app
 """
+# A server that has nothing but the WebSocket of AIS's protocol.
+WEBSOCKET = """
+    import json
+    from websockets.sync.server import serve
+
+    def objects(socket):
+        for names in socket:
+            names, data = json.loads(names), socket.recv()
+            assert socket.ping().wait(60)
+            if names["etl_args"] == "refuse":
+                socket.send("refused on purpose")
+            else:
+                parts = [names["path"].encode(), data]
+                socket.send(parts if names["etl_args"] == "parts" else b"".join(parts))
+
+    def health(socket, request):
+        return socket.respond(200, "Running") if request.path == "/health" else None
+
+    serve(objects, "127.0.0.1", 8000, process_request=health, max_size=None).serve_forever()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -43,7 +64,7 @@ def image():
 def server(request, image, start, assemble):
     command = ["uvicorn", "suffix:fastapi_app", "--port", "8000"]
     programs = str(pathlib.Path(sys.executable).parent)
-    images = [{"name": "example/suffix", "dir": str(image), "path": [programs], "command": command}]
+    images = [{"name": "example/suffix", "dir": str(image), "path": [programs], "command": command}, etl_calls.IMAGE]
     etl = {"enable": True, "commands": True, "workers": 2, "python": {PYTHON: sys.executable}, "images": images}
     return start("etl-node", etl=etl) if request.param == "node" else assemble("etl-cluster", targets=2, etl=etl)
 
@@ -105,6 +126,16 @@ def test_image_and_pipeline(c, server, bucket):
     assert get(bucket, "a", ETLConfig(c.etl("etl-one") >> c.etl("etl-two"))) == b"a12"
     answer = requests.get(f"{server.url}/s3/{bucket.name}/a", params={"etl_name": "etl-two", "etl_pipeline": "etl-one"})
     assert answer.content == b"a21"
+
+
+def test_websocket(server, bucket):
+    with etl_calls.defined(server, "etl-socket", etl_calls.server(WEBSOCKET), communication="ws://") as name:
+        for size in (0, 1, 200, 70_000, 3 * data.MIB):
+            put(bucket, "a?", data.content(2, size))
+            for args in ("", "parts"):
+                assert get(bucket, "a?", ETLConfig(name, args=args)) == b"a?" + data.content(2, size)
+        with pytest.raises(AISError, match="refused on purpose"):
+            get(bucket, "a?", ETLConfig(name, args="refuse"))
 
 
 def test_jobs(c, bucket):
