@@ -13,7 +13,7 @@ import etl_calls as etl
 import pytest
 from harness import data
 from harness.readers import wait_for
-from harness.wire import Closed
+from harness.wire import Closed, once
 
 pytest.importorskip("fastapi", reason="the environment of SDK 1.26.0 has aistore[etl]")
 from aistore.sdk import Client
@@ -50,6 +50,15 @@ def errors(cluster, name, job=""):
     return json.loads(etl.ok(etl.ask(cluster, "GET", f"/v1/etl/{name}?uuid={job}"))).get("obj_errors", [])
 
 
+def test_a_transformer_works_as_soon_as_it_is_defined(cluster):
+    targets = {etl.owner(cluster, f"src/new-{n}"): f"src/new-{n}" for n in range(40)}
+    for name in targets.values():
+        etl.put(cluster, name, b"new")
+    for target, name in list(targets.items()) * 50:
+        with etl.defined(cluster, "etl-new", etl.shell("cat")):
+            assert etl.ok(once(target.port, "GET", f"/s3/{name}?etl_name=etl-new")) == b"new"
+
+
 def test_large_classes(cluster):
     def define(transformer, size):
         ballast = data.content(1, size)
@@ -79,13 +88,14 @@ def test_a_gibibyte_is_streamed(cluster):
             def transform_stream(self, reader, *_):
                 yield from iter(lambda: reader.read(1 << 20), b"")
 
-        before, most, got = target.rss(), 0, hashlib.md5()
+        before, most, got = target.rss("RssAnon"), 0, hashlib.md5()
         link = http.client.HTTPConnection("127.0.0.1", target.port)
         link.request("GET", "/s3/src/huge?etl_name=etl-stream")
         answer = link.getresponse()
+        assert answer.status == 200, answer.read()
         while piece := answer.read(data.MIB):
             got.update(piece)
-            most = max(most, target.rss())
+            most = max(most, target.rss("RssAnon"))
     etl.ok(etl.ask(cluster, "DELETE", etl.path("src/huge")))
     print(f"\nthe target grew by {(most - before) / data.MIB:.1f} MiB")
     assert got.digest() == digest.digest() and most - before < 16 * data.MIB
@@ -164,7 +174,7 @@ def test_an_exception_costs_one_request(cluster):
 
 
 def test_processes_end_at_their_limit(cluster):
-    command = 'test -z "$WEIR_ETL_ARGS" || for i in $(seq 1500); do sleep 100 & done; cat'
+    command = 'test -z "$WEIR_ETL_ARGS" || for i in $(seq 1500); do sleep 100 >/dev/null & done; cat'
     with etl.defined(cluster, "etl-forks", etl.shell(command)) as name:
         answer = etl.get(cluster, "src/a", name, "fork")
         assert answer.status == 422 and b"fork" in answer.body, answer

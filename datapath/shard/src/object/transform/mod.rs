@@ -91,26 +91,25 @@ pub(crate) async fn transform(
 
 /// The transformers of a pipeline. Waits for those that are starting on this target.
 async fn stages(shard: &Shard, pipeline: &Pipeline) -> Result<Vec<Arc<Running>>, Failure> {
-    let missing = |name: &str| Failure::Transform(EtlError::NotFound(name.to_owned()));
     let transformers = &shard.shared.etl;
     let mut stages = Vec::with_capacity(pipeline.stages.len());
     let give_up = shard.handle.now() + START_MAX;
     for name in &pipeline.stages {
-        loop {
-            let is_known =
-                shard.shared.view.load().etls.get(name).is_some_and(|etl| etl.stage == EtlStage::Running);
-            if !is_known {
-                return Err(missing(name));
-            }
+        stages.push(loop {
+            let stage = shard.shared.view.load().etls.get(name).map(|etl| etl.stage);
             match transformers.get(name) {
-                Some(running) if running.state() != EtlState::Starting => {
-                    stages.push(running);
-                    break;
+                // The gateway may have told its client that all targets are ready, before this target learns it.
+                Some(running)
+                    if stage == Some(EtlStage::Initializing) && running.state() == EtlState::Ready =>
+                {
+                    break running;
                 }
+                _ if stage != Some(EtlStage::Running) => return Err(EtlError::NotFound(name.clone()).into()),
+                Some(running) if running.state() != EtlState::Starting => break running,
                 _ if shard.handle.now() < give_up => shard.handle.sleep(LOOK).await,
                 _ => return Err(EtlError::Busy(format!("etl {name} is starting on this target")).into()),
             }
-        }
+        });
     }
     Ok(stages)
 }
