@@ -237,13 +237,32 @@ fn discard(path: &Path) {
 fn init(context: &Context, args: &InitArgs) -> Result<(), ToolError> {
     let file = args.definition.spec.file_stem().unwrap_or_default().to_string_lossy();
     let spec = args.definition.read(args.name.as_deref().unwrap_or(&file))?;
-    let mut document = weir_node::etl_definition(&spec).map_err(ToolError::Usage)?;
-    if let Some(name) = &args.name {
-        document["name"] = name.as_str().into();
+    let read = documents(&spec).into_iter().map(weir_node::etl_definition);
+    let mut all = read.collect::<Result<Vec<_>, _>>().map_err(ToolError::Usage)?;
+    match (&args.name, &mut all[..]) {
+        (Some(name), [document]) => document["name"] = name.as_str().into(),
+        (None, _) => {}
+        (Some(_), all) => {
+            return Err(ToolError::Usage(format!("--name with {} definitions: expected one", all.len())));
+        }
     }
-    context.client.send(Method::PUT, "/v1/etl", &[], Payload::Json(&document))?;
-    let name = document["name"].as_str().unwrap_or_default().to_owned();
-    context.output.result(&json!({ "etl": name }), |out| writeln!(out, "etl {name} runs"))
+    all.iter().try_for_each(|document| {
+        context.client.send(Method::PUT, "/v1/etl", &[], Payload::Json(document))?;
+        let name = document["name"].as_str().unwrap_or_default();
+        context.output.result(&json!({ "etl": name }), |out| writeln!(out, "etl {name} runs"))
+    })
+}
+
+/// The documents of a YAML file, without those that have only comments. There is at least one.
+fn documents(text: &str) -> Vec<&str> {
+    let has_content = |document: &&str| {
+        document
+            .lines()
+            .map(str::trim)
+            .any(|line| !line.is_empty() && !line.starts_with('#') && line != "---")
+    };
+    let all: Vec<&str> = text.split("\n---").filter(has_content).collect();
+    if all.is_empty() { vec![text] } else { all }
 }
 
 fn list(context: &Context) -> Result<(), ToolError> {
@@ -353,6 +372,13 @@ mod tests {
         assert_eq!(stages("one"), ["one"]);
         assert_eq!(stages("one >> two>>three"), ["one", "two", "three"]);
         assert!(stages(" >> ").is_empty());
+    }
+
+    #[test]
+    fn a_file_may_have_several_definitions() {
+        assert_eq!(documents("# two\n---\na: 1\n---\nb: |\n  ---\n---\n"), ["\na: 1", "\nb: |\n  ---"]);
+        assert_eq!(documents("---\na: 1\n"), ["---\na: 1\n"]);
+        assert_eq!(documents(""), [""]);
     }
 
     #[test]
