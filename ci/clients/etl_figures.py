@@ -25,7 +25,8 @@ import pytest
 from aistore.sdk import Client
 from aistore.sdk.etl.webserver.fastapi_server import FastAPIServer
 from harness import data
-from harness.node import cpu_seconds, free_port
+from harness.node import cpu_seconds
+from harness.ports import free_port
 from harness.readers import wait_for
 from harness.wire import Closed
 
