@@ -22,6 +22,8 @@ pub struct EtlConfig {
     pub workers: usize,
     /// Memory of one transformer, in MiB. Its largest process is stopped when all together use more.
     pub memory_mib: u64,
+    /// A control group in which the node may create one for each transformer. Empty if there is none.
+    pub cgroup: PathBuf,
     /// Size of a transformer's `/tmp`, in MiB. It is in memory.
     pub tmp_mib: u64,
     /// Longest result of one object, in MiB.
@@ -73,6 +75,7 @@ impl Default for EtlConfig {
             user: "nobody".into(),
             workers: 0,
             memory_mib: 2048,
+            cgroup: PathBuf::new(),
             tmp_mib: 1024,
             result_mib: ETL_RESULT_BYTES_MAX >> 20,
             egress: Vec::new(),

@@ -32,6 +32,9 @@ pub(crate) struct Launch {
     pub(crate) user: Option<(u32, u32)>,
     pub(crate) workers: usize,
     pub(crate) memory_bytes: u64,
+    /// The control group in which the sandbox gets one of its own. Only the node needs it.
+    #[serde(skip)]
+    pub(crate) cgroup: Option<PathBuf>,
     pub(crate) tmp_bytes: u64,
     pub(crate) result_bytes_max: u64,
     /// How long the program may take to start, and for one object.

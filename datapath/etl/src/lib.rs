@@ -14,6 +14,7 @@
 //! This crate reads no object and knows no cluster: shards bring the bytes, and the control core says which
 //! transformers should run.
 
+mod cgroup;
 mod config;
 mod container;
 mod egress;

@@ -43,6 +43,7 @@ pub(crate) fn launch(spec: &EtlSpec, config: &EtlConfig, state_dir: &Path) -> Re
         user: user(config)?,
         workers: workers.unwrap_or(config.worker_count()).clamp(1, ETL_WORKERS_MAX),
         memory_bytes: spec.memory_bytes.map_or(memory_bytes, |asked| asked.min(memory_bytes)),
+        cgroup: Some(config.cgroup.clone()).filter(|path| !path.as_os_str().is_empty()),
         tmp_bytes: config.tmp_mib << 20,
         result_bytes_max: config.result_mib.saturating_mul(1 << 20),
         start_max: spec.start_max,

@@ -17,6 +17,7 @@ use weir_cluster::{EtlCounts, EtlState};
 use weir_types::limits::ETL_ERROR_BYTES_MAX;
 
 use crate::EtlError;
+use crate::cgroup::Group;
 use crate::egress::{self, Egress};
 use crate::launch::{Launch, SOCKET};
 use crate::log_ring::LogRing;
@@ -260,7 +261,16 @@ impl Runner {
         let mut command = Command::new(&self.program);
         command.args([COMMAND, OUTER]).env_clear().current_dir("/");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let group = launch.cgroup.as_deref().map(|parent| {
+            Group::create(parent, launch).map_err(failed(&format!("etl.cgroup {}", parent.display())))
+        });
+        let group = group.transpose()?;
         let mut child = command.spawn().map_err(failed("its sandbox"))?;
+        // The sandbox starts no process before it has its description.
+        if let Some(Err(error)) = group.as_ref().map(|group| group.add(child.id())) {
+            let _ = child.kill().and_then(|()| child.wait());
+            return Err(failed("moving it into its control group")(error));
+        }
         let (control, reports, log) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
         self.process.lock().child = Some(child);
         if self.is_stopping() {

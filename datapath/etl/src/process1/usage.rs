@@ -1,6 +1,6 @@
 //! Measures the processes of a sandbox, and stops the largest ones when all together use too much memory.
 //!
-//! A control group would do the same, but few hosts let a node create one. Each process also has a limit of its own
+//! This works on hosts that give the node no control group ([`crate::cgroup`]). Each process also has a limit of its own
 //! (`RLIMIT_DATA`), which applies between two samples.
 
 use std::fs;

@@ -11,9 +11,13 @@ pub(super) fn try_out(dir: &Path, command: &str, input: &[u8], more: &[&str]) ->
 }
 
 fn trial(dir: &Path, command: &str, input: &[u8]) -> Command {
+    trial_within(dir, command, input, "3s")
+}
+
+fn trial_within(dir: &Path, command: &str, input: &[u8], timeout: &str) -> Command {
     let (spec, file) = (dir.join("spec.json"), dir.join("file"));
     let runtime = json!({ "image": "local/command", "command": ["sh", "-c", command] });
-    fs::write(&spec, json!({ "name": "etl-test", "obj_timeout": "3s", "runtime": runtime }).to_string())
+    fs::write(&spec, json!({ "name": "etl-test", "obj_timeout": timeout, "runtime": runtime }).to_string())
         .unwrap();
     fs::write(&file, input).unwrap();
     let mut weir = Command::new(nodes::WEIR);
@@ -138,4 +142,48 @@ fn memory_and_processes_are_limited() {
     };
     assert_eq!(limit("Max processes"), Some(1024), "{limits}");
     assert!(limit("Max data size").is_some_and(|most| (64 << 20..160 << 20).contains(&most)), "{limits}");
+}
+
+/// Creates a control group for memory below that of this process, or beside it in version 2. `None` if the host does not
+/// allow it.
+fn own_cgroup() -> Option<PathBuf> {
+    let own = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let path = |hierarchy: &str| own.lines().find_map(|line| Some(line.split_once(hierarchy)?.1));
+    let parent = match path(":memory:/") {
+        Some(path) => Path::new("/sys/fs/cgroup/memory").join(path),
+        None => Path::new("/sys/fs/cgroup").join(Path::new(path("0::/")?).parent()?),
+    };
+    let group = parent.join(format!("weir-test-{}", std::process::id()));
+    fs::create_dir(&group).ok()?;
+    if ["memory.max", "memory.limit_in_bytes"].iter().any(|limit| group.join(limit).exists()) {
+        return Some(group);
+    }
+    fs::remove_dir(group).unwrap();
+    None
+}
+
+#[test]
+fn a_control_group_limits_memory_that_no_process_has_mapped() {
+    const HOLD: &str = "/usr/bin/python3 -c \"import os; f = os.memfd_create('m'); \
+                        print(sum(os.write(f, bytes(1 << 20)) for _ in range(int(input()))) >> 20)\"";
+    if is_forbidden() {
+        return;
+    }
+    let Some(group) = Path::new("/usr/bin/python3").exists().then(own_cgroup).flatten() else {
+        return eprintln!("skipped: this test needs Python and the right to create a control group");
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let hold = |mib: &str, group: &Path| {
+        let (config, node) = (dir.path().join("weir.toml"), dir.path().join("node"));
+        let etl = format!("commands = true\nmemory_mib = 64\ntmp_mib = 8\nworkers = 1\ncgroup = {group:?}");
+        fs::write(&config, format!("dir = {node:?}\n[etl]\n{etl}\n")).unwrap();
+        let mut weir = trial_within(dir.path(), HOLD, mib.as_bytes(), "60s");
+        weir.arg("--config").arg(config).output().unwrap()
+    };
+    let (small, large, no_group) = (hold("20", &group), hold("300", &group), hold("20", dir.path()));
+    // This fails if a sandbox has left its group behind.
+    fs::remove_dir(&group).unwrap();
+    assert_eq!(text(&small.stdout), "20\n", "{small:?}");
+    assert!(!large.status.success() && large.stdout.is_empty(), "{large:?}");
+    assert!(text(&no_group.stderr).contains("expected a control group"), "{no_group:?}");
 }
