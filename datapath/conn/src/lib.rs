@@ -4,7 +4,9 @@
 //! [`Conn`] runs on the shard's ring and knows no HTTP. The shard accepts connections and parses their bytes.
 
 mod conn;
+mod pace;
 mod tls;
 
 pub use conn::{BULK_BYTES_MIN, Conn, ConnError, full};
+pub use pace::Pace;
 pub use tls::{Handshakes, Spoken, TlsSettings};

@@ -7,13 +7,11 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use weir_conn::{Conn, ConnError, full};
+use weir_conn::{Conn, ConnError, Pace, full};
 use weir_http::{ChunkDecoder, Framing, HttpError};
 use weir_ring::Buf;
 use weir_s3::S3Error;
 use weir_s3::chunked::{ChunkVerifier, ChunkedBody, Trailers};
-
-use crate::http::pace::Pace;
 
 /// Bytes to receive at a time for a body that must be decoded.
 const INBOX_BYTES: usize = 64 << 10;
@@ -90,7 +88,7 @@ impl Body {
             announced,
             unasked: expects_continue,
             got: 0,
-            pace: Pace::new(),
+            pace: Pace::default(),
             next,
         };
         body.note_next();

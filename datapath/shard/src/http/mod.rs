@@ -1,11 +1,10 @@
-//! The HTTP server of a shard: connections, bodies, minimum rates, answers, and the fast path for cached objects.
+//! The HTTP server of a shard: connections, bodies, answers, and the fast path for cached objects.
 
 pub mod answer;
 pub mod audit;
 pub mod body;
 pub mod hot;
 pub mod ids;
-pub(crate) mod pace;
 pub(crate) mod routes;
 mod secure;
 pub mod serve;
