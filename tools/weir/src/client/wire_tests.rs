@@ -198,7 +198,8 @@ fn refusals_speak() {
     let (client, _asked) =
         node(vec![format!("HTTP/1.1 404 Not Found\r\nHdr-Error: {text}\r\nContent-Length: 0\r\n\r\n")]);
     assert_eq!(client.head(&object()).unwrap_err().to_string(), "bucket \"ais://abc\" does not exist");
-    let (client, _asked) = node(vec![answer("403 Forbidden", "", "no")]);
+    let (client, _asked) =
+        node(vec![answer("403 Forbidden", "", "access denied: permission bits 0x10 are needed")]);
     assert!(client.delete(&object()).unwrap_err().hint().unwrap().contains("weir token"));
 }
 
