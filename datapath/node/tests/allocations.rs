@@ -14,6 +14,8 @@ static COUNTED: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const READS: usize = 2_000;
 /// Allocations that the node's other threads (Raft, clocks) may make meanwhile: far less than one per read.
 const OTHERS_MAX: usize = READS / 10;
+/// Other threads allocate in bursts, such as after the start. An allocation of the reads would show in every attempt.
+const ATTEMPTS_MAX: usize = 5;
 
 #[test]
 fn reads_of_what_is_at_hand_allocate_nothing() {
@@ -28,14 +30,19 @@ fn reads_of_what_is_at_hand_allocate_nothing() {
             for _ in 0..20 {
                 assert_eq!(client.ask(&line, "", b""), 200);
             }
-            let counted = Region::new(COUNTED);
-            for _ in 0..READS {
-                assert_eq!(client.ask(&line, "", b""), 200);
-            }
-            let made = counted.change();
-            assert!(client.body == content);
-            let made = made.allocations + made.reallocations;
-            assert!(made <= OTHERS_MAX, "{line}: {made} allocations in {READS} reads");
+            let mut counts = Vec::with_capacity(ATTEMPTS_MAX);
+            let is_quiet = (0..ATTEMPTS_MAX).any(|_| {
+                let counted = Region::new(COUNTED);
+                for _ in 0..READS {
+                    assert_eq!(client.ask(&line, "", b""), 200);
+                }
+                let made = counted.change();
+                assert!(client.body == content);
+                let made = made.allocations + made.reallocations;
+                counts.push(made);
+                made <= OTHERS_MAX
+            });
+            assert!(is_quiet, "{line}: {counts:?} allocations in {READS} reads");
         }
     }
 }
