@@ -43,7 +43,8 @@ fn erase(world: &mut World, node: usize) {
 
 #[test]
 fn no_acknowledged_change_is_lost_with_its_owner() {
-    let mut world = World::with(3, 1000, &[], protect);
+    let objects = if std::env::var_os("WEIR_NIGHT").is_some() { 1000 } else { 250 };
+    let mut world = World::with(3, objects, &[], protect);
     let first = world.target(1, 0);
     let ports = [0, 2, 3].map(|node| world.cluster.nodes[node].port);
     let clients = Clients::start(ports.to_vec(), world.objects, 4);
