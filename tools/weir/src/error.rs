@@ -134,7 +134,7 @@ fn hint_to(status: u16, message: &str) -> Option<&'static str> {
             "name the node as http://127.0.0.1:PORT, or list this name in auth.hosts of its configuration"
         }
         403 if message.contains(", and its quota ") => "`weir quota ls` shows the quotas and their usage",
-        403 if message.starts_with("access denied") => {
+        403 if message.contains("access denied") => {
             "a token by `weir token` on the node's machine allows it, unless made with --read-only"
         }
         404 if message.starts_with("remote bucket ") => {
