@@ -30,6 +30,12 @@ impl Record {
         Self { spans: span.into_iter().collect(), ..self.clone() }
     }
 
+    /// Whether a client sees no difference between two records of one name.
+    pub fn is_same_as(&self, other: &Self) -> bool {
+        self.content_id() == other.content_id()
+            && (&self.custom, &self.content) == (&other.custom, &other.content)
+    }
+
     /// An ID that distinguishes this content from every other content of the name. The ID is the same on every target,
     /// and does not change when only the metadata or the commit ID changes.
     pub fn content_id(&self) -> u128 {

@@ -261,27 +261,34 @@ impl Ais<'_, '_> {
     async fn rename(&self, conn: &mut Conn, from: &Place, name: &ObjectName) -> Result<Handled, Refusal> {
         if from.name != *name {
             let shard = self.request.shard;
-            let copied = match self.locate(&from.bucket, name, Access::PUT).await? {
+            let head = async || weir_shard::object::get::head(shard, from).await;
+            let to = self.locate(&from.bucket, name, Access::PUT).await?;
+            let before = head().await.map_err(|e| about(e.into(), &self.node(), &from.bucket, &from.name))?;
+            let mut copied = match to {
                 Located::Here(to) => self.copy_to(from, &to).await?,
                 Located::There(there) => {
-                    let named = |failure| about(failure, &self.node(), &from.bucket, &from.name);
-                    let present =
-                        weir_shard::object::get::head(shard, from).await.map_err(|e| named(e.into()))?;
-                    let object = (&from.bucket, &from.name);
-                    let to = (&from.bucket, name);
+                    let (object, to) = ((&from.bucket, &from.name), (&from.bucket, name));
                     have_copied(shard, &self.grant, &there, object, to, None).await?;
-                    present.commit
+                    before.commit
                 }
             };
-            let change = Change::Delete {
-                bucket: from.bucket.clone(),
-                name: from.name.clone(),
-                terms: Terms { if_unchanged: Some(copied), ..Terms::default() },
-                durability: from.durability(),
-            };
-            match from.change(shard, change).await.map_err(Failure::from) {
-                Ok(_) | Err(Failure::Store(StoreError::Precondition { .. })) => {}
-                Err(failure) => return Err(failure.into()),
+            loop {
+                let change = Change::Delete {
+                    bucket: from.bucket.clone(),
+                    name: from.name.clone(),
+                    terms: Terms { if_unchanged: Some(copied), ..Terms::default() },
+                    durability: from.durability(),
+                };
+                match from.change(shard, change).await.map_err(Failure::from) {
+                    Ok(_) => break,
+                    Err(Failure::Store(StoreError::Precondition { .. })) => {}
+                    Err(failure) => return Err(failure.into()),
+                }
+                // A repair gives a protected object a new commit ID. Only a client's change keeps the old name.
+                match head().await {
+                    Ok(now) if now.commit != copied && now.is_same_as(&before) => copied = now.commit,
+                    _ => break,
+                }
             }
         }
         self.answer(conn, Op::Copy, Answer::new(200)).await
