@@ -380,7 +380,7 @@ pub fn absent(
 ) -> StoreError {
     let (bucket, name) = (bucket.clone(), name.clone());
     // An object that is missing from a remote bucket can be read from its origin.
-    let may_be_away = |_: &&Away| !bucket.is_remote() && !moves.ignores_away(&bucket);
+    let may_be_away = |_: &&Away| !bucket.is_remote() && !moves.ignores_away(&bucket, digest);
     match set.away_of(digest).filter(may_be_away) {
         Some(away) => StoreError::Away { name, disk: away.path.display().to_string() },
         None => StoreError::NotFound { bucket, name },

@@ -83,9 +83,9 @@ impl NodeBackend {
     }
 
     /// Refuses a change or a listing of a whole bucket while a disk is out of service, because that disk
-    /// could not take part. A protected bucket is exempt, because other targets have the disk's objects.
+    /// could not take part. A protected bucket and its slices are exempt, because other targets have the disk's objects.
     fn refuse_away(&self, bucket: &Bucket) -> Result<(), BackendError> {
-        if self.walker.moves().has_replicas(bucket)? {
+        if bucket.slices_of().is_some() || self.walker.moves().has_replicas(bucket)? {
             return Ok(());
         }
         match self.disks.load().away.first().filter(|_| !bucket.is_remote()) {

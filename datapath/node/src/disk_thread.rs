@@ -108,14 +108,14 @@ impl DiskManager {
         // Until the next clean stop, the registry must say that copies may be out of sync. A crash then
         // leaves the right value.
         let was_even = std::mem::take(&mut registry.even);
-        let is_replaced = registry.has_replaced();
+        registry.lost |= registry.has_replaced();
         let shares = (2 * open.len()).max(4);
         let index_share = limits::LIST_INDEX_BYTES_MAX / shares;
         let mut this = Self {
             config,
+            has_lost: registry.lost,
             registry,
             was_even,
-            has_lost: is_replaced,
             disks: Disks::default(),
             clock: Arc::default(),
             index_share,
@@ -235,6 +235,8 @@ impl DiskManager {
             _ => true,
         };
         if !keeps_all {
+            // Each change writes the registry, so the loss is still reported after a crash.
+            self.registry.lost = true;
             walker.moves().replicas.loss.mark();
         }
         let done = match change.action {
@@ -350,12 +352,22 @@ impl DiskManager {
         let failed = |disk: &Disk| {
             let errors = disk.mountpath.stats().read_errors;
             let reads = || (errors >= limits::DISK_READ_ERRORS_MAX).then(|| format!("{errors} reads failed"));
-            let why = disk.mountpath.poisoned().map(str::to_owned).or_else(reads)?;
+            // Without this check, an emptied disk would answer that its objects do not exist.
+            let is_emptied = || matches!(disk.path.join(".weir/identity").try_exists(), Ok(false));
+            let emptied =
+                || is_emptied().then(|| "its identity file is gone: it was emptied or unmounted".into());
+            let why = disk.mountpath.poisoned().map(str::to_owned).or_else(reads).or_else(emptied)?;
             Some((disk.path.clone(), why))
         };
         let failed: Vec<_> = now.disks.iter().filter_map(failed).collect();
         drop(now);
         failed.into_iter().for_each(|(path, why)| self.fail(&path, &why, walker));
+        if self.registry.lost && walker.moves().replicas.loss.due().is_none() {
+            self.registry.lost = false;
+            if let Err(error) = self.write() {
+                tracing::warn!("the next start reports a lost disk again: {error}");
+            }
+        }
     }
 
     /// Writes the registry, then publishes the new set.

@@ -27,13 +27,16 @@ pub(crate) struct Registry {
     /// Whether all copies were in sync when the node stopped. It is false after a crash.
     #[serde(default)]
     pub(crate) even: bool,
+    /// Whether the node has lost objects, and the cluster may not know that yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lost: bool,
     #[serde(default)]
     mountpaths: BTreeMap<String, Known>,
 }
 
 impl Default for Registry {
     fn default() -> Self {
-        Self { epoch: 0, settled: true, even: true, mountpaths: BTreeMap::new() }
+        Self { epoch: 0, settled: true, even: true, lost: false, mountpaths: BTreeMap::new() }
     }
 }
 

@@ -30,7 +30,7 @@ pub struct Replicas {
     members: BTreeSet<NodeId>,
     /// Members that were lost since then, in this order.
     lost: Vec<NodeId>,
-    /// Lost members that left the cluster for good.
+    /// Lost members that left the cluster for good, or lost objects. Nobody relies on them for the state of a name.
     gone: BTreeSet<NodeId>,
     /// The targets on which replicas are wanted.
     wanted: BTreeSet<NodeId>,
@@ -169,8 +169,9 @@ impl Replicas {
         has_all
     }
 
-    /// Makes a running sync start over, because its result would be incomplete.
+    /// Makes a new sync due. The result of a running one would be incomplete.
     pub fn sync_again(&mut self) {
+        self.synced = self.synced.min(self.changed.saturating_sub(1));
         self.plan += 1;
     }
 
@@ -178,6 +179,10 @@ impl Replicas {
     pub fn may_own(&self, bid: u64, target: &str) -> bool {
         let Some(count) = self.buckets.get(&bid) else { return true };
         match self.lost.iter().position(|lost| lost.as_str() == target) {
+            // A name without a witness goes to a wanted target, if the one that was lost last is gone.
+            Some(_) if self.wanted.contains(target) && !self.gone.is_empty() && self.may_have_lost_all() => {
+                true
+            }
             Some(at) => self.may_be_all(at + 1, count.synced) && !self.gone.contains(target),
             None => self.members.contains(target) || !self.gone.is_empty(),
         }
@@ -193,7 +198,7 @@ impl Replicas {
             && self.buckets.values().all(|count| count.synced == count.wanted)
     }
 
-    /// Notes that a target has left the cluster and will not return with its objects.
+    /// Notes that a target will not return with all its objects: it has left the cluster, or has lost a disk.
     pub fn give_up(&mut self, target: &NodeId, map_version: u64) {
         self.lose(target, map_version);
         if self.members.contains(target.as_str()) && self.gone.insert(target.clone()) {
@@ -211,13 +216,27 @@ impl Replicas {
             && self.buckets.values().all(|count| count.synced == count.wanted)
     }
 
-    /// Whether every name has an owner that can be reached. `is_here` says whether a target can be reached.
-    pub fn has_owners(&self, is_here: impl Fn(&NodeId) -> bool) -> bool {
+    /// Whether some name may have had all its replicas on lost members.
+    fn may_have_lost_all(&self) -> bool {
+        self.buckets.values().any(|count| self.may_be_all(self.lost.len(), count.synced))
+    }
+
+    /// Whether the target has lost a disk that may have the only replica of a name.
+    pub fn may_have_lost_last(&self, target: &str) -> bool {
+        self.gone.contains(target) && self.may_have_lost_all()
+    }
+
+    /// Whether a sync must wait for an absent target, because that target may have the last replica of a name. After
+    /// the sync, the replica would count as deleted. `is_absent` says whether a target is on the map and silent.
+    pub fn misses_last_replicas(&self, is_absent: impl Fn(&NodeId) -> bool) -> bool {
         let least = self.buckets.values().map(|count| count.synced).min().unwrap_or(1);
         // If all targets of a name are lost, the one that was lost last owns it. So a lost member may own
         // names only if it and the members lost before it may have held all `least` replicas of a name.
-        let may_own = self.lost.iter().zip(1..).filter(|(_, lost)| self.may_be_all(*lost, least));
-        may_own.into_iter().all(|(id, _)| self.gone.contains(id) || is_here(id))
+        let mut may_own = self.lost.iter().zip(1..).filter(|(_, lost)| self.may_be_all(*lost, least));
+        // If that one is gone, the members that were lost before it may have the objects.
+        may_own.any(|(id, lost)| {
+            is_absent(id) || self.gone.contains(id) && self.lost.iter().take(lost).any(&is_absent)
+        })
     }
 
     /// Notes that a sync of this plan ended at all targets. It began at map version `begun`. `map_version` is the
@@ -271,7 +290,7 @@ impl<'r> Protected<'r> {
     }
 
     /// Whether nobody knows the current state of the name. All its targets were lost, and the last one is gone
-    /// for good. The owner then asks every target, and the greatest commit counts.
+    /// or has lost objects. The owner then asks every target, and the greatest commit counts.
     pub fn is_unsure(&self) -> bool {
         self.witnesses().is_empty() && self.last_lost().is_none()
     }

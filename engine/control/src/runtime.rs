@@ -125,6 +125,10 @@ pub(crate) enum Bug {
     RemovedIsTakenIn,
     /// A sync of replicas ignores that another target lacks an object.
     ReplicaPassedOver,
+    /// A target that lost its objects still decides the state of names whose other targets were lost before.
+    EmptiedOwnerTrusted,
+    /// Placement ignores failure domains.
+    DomainsIgnored,
     /// A simulated owner acknowledges changes of protected objects before other targets have them.
     #[cfg(test)]
     AnsweredAlone,
@@ -143,9 +147,18 @@ pub(crate) enum Bug {
     /// A simulated target that lost its disks goes on as an owner.
     #[cfg(test)]
     LossUnreported,
-    /// A simulated owner removes replicas that are not wanted before the wanted ones exist.
+    /// A simulated owner removes slices that are not wanted before the wanted ones exist.
     #[cfg(test)]
     LastCopyRemoved,
+    /// A simulated owner gives the slices of all versions of an object the same name.
+    #[cfg(test)]
+    SlicesMixed,
+    /// A simulated owner leaves the slices of failed changes in place.
+    #[cfg(test)]
+    StraySliceKept,
+    /// A simulated owner numbers slices by the order of their holders, so that one new holder moves many.
+    #[cfg(test)]
+    SlicesInOrder,
     /// A simulated owner takes an object over and leaves the holder's copy in place.
     #[cfg(test)]
     MovedIsKept,

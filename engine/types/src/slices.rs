@@ -8,7 +8,7 @@ use crate::{Bucket, BucketName, Namespace, ObjectName, Provider};
 const NAMESPACE: &str = "weir-slices";
 
 /// The numbers of data and parity slices of an object. Any `data` slices are enough to rebuild the object.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Scheme {
     /// Slices with the object's own bytes; at least 1.
     pub data: u8,

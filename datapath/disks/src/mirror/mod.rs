@@ -22,7 +22,7 @@ use crate::handles::Volumes;
 use crate::locks::NameLocks;
 use crate::mirror::dirty::{Changing, OutOfSync};
 use crate::relocate::{End, absent, end};
-use crate::replicas::{Arrival, Beyond, Others, Slices};
+use crate::replicas::{Arrival, Beyond, Others};
 use crate::set::DiskSet;
 use crate::uring::{RingDisk, RingFile};
 
@@ -125,7 +125,8 @@ pub fn change<'a>(
         };
         let named = Named::new(&bucket, &name);
         let removes = matches!(change, Change::Delete { .. } | Change::Release { .. });
-        let heeds_away = arrival.is_none() && !set.away.is_empty() && !moves.ignores_away(&bucket);
+        let heeds_away =
+            arrival.is_none() && !set.away.is_empty() && !moves.ignores_away(&bucket, named.digest);
         if removes && heeds_away && set.away_of_copies(named.digest, copies).is_some() {
             // The disk that is away may bring its copy back later.
             let disk = set.away.first().map(|away| away.path.display().to_string()).unwrap_or_default();
@@ -174,19 +175,14 @@ pub fn change<'a>(
             },
         });
         let done = done.await;
-        if let Some(others) = others.as_ref().filter(|others| others.were_told())
-            && !matches!(done, Ok(Outcome::Committed(_) | Outcome::Deleted(_)))
-            && let Err(error) = others.bring_in_sync(set, copies).await
-        {
-            // The next change of the name, or the next sync, brings the other targets in sync.
-            tracing::debug!(%bucket, %name, "other targets may have a change that was given up: {error}");
-        }
-        let is_replaced = |old: &Slices<'_>| match &done {
-            Ok(Outcome::Committed(new)) => !old.are_of(&new.record),
-            done => matches!(done, Ok(Outcome::Deleted(_))),
+        let is_tidy = match (&others, &done, old_slices) {
+            (_, Ok(Outcome::Committed(new)), Some(old)) => old.are_of(&new.record) || old.discard(set).await,
+            (_, Ok(Outcome::Deleted(_)), Some(old)) => old.discard(set).await,
+            (None, ..) | (_, Ok(Outcome::Committed(_) | Outcome::Deleted(_)), None) => true,
+            (Some(others), ..) => Box::pin(others.take_back(set, copies)).await,
         };
-        if let Some((old, others)) = old_slices.filter(is_replaced).zip(others.as_ref()) {
-            old.discard(others.next_turn(set)?).await;
+        if !is_tidy {
+            moves.out_of_sync().mark();
         }
         drop(turn);
         match (&done, room) {

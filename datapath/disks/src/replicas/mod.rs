@@ -31,7 +31,6 @@ pub use arrivals::{Arrival, Arrivals};
 pub(crate) use owner::Others;
 pub use port::{Answer, Delivery, Letter, Order, TargetPort, Undelivered};
 pub use restore::restore;
-pub(crate) use slices::Slices;
 pub use sync::{settle_doubt, sync};
 
 /// The state of this node that all changes of protected objects share. Clones share it.
@@ -78,19 +77,21 @@ impl NameLocks {
         Some(self.views.get()?.load_full())
     }
 
-    /// Whether requests for this bucket may ignore disks that are out of service. They may if the bucket is
-    /// protected and this target counts as in sync: the disks in service then have all its objects.
-    pub(crate) fn ignores_away(&self, bucket: &Bucket) -> bool {
+    /// Whether requests for a name may ignore disks that are out of service. In a protected bucket they may, unless
+    /// such a disk may have the only replica. An in-sync target has all its objects on the disks in service. Any other
+    /// target gets them from the witnesses.
+    pub(crate) fn ignores_away(&self, bucket: &Bucket, digest: u64) -> bool {
         let Some(view) = self.view() else { return false };
         let me = view.me.target.as_ref().map_or("", |id| id.as_str());
+        let is_in_sync = view.bmd.replicas().is_some_and(|replicas| replicas.has_all(me));
         // Buckets of slices always qualify, because a missing slice is rebuilt.
         bucket.slices_of().is_some()
-            || view.bmd.is_protected(bucket)
-                && view.bmd.replicas().is_some_and(|replicas| replicas.has_all(me))
+            || view
+                .bmd
+                .protected(bucket, digest)
+                .is_some_and(|name| is_in_sync || !name.witnesses().is_empty())
     }
-}
 
-impl NameLocks {
     /// Whether the bucket is protected. Fails for a protected bucket while this node has lost objects and the
     /// cluster does not know of the loss yet.
     pub fn has_replicas(&self, bucket: &Bucket) -> Result<bool, StoreError> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use weir_cluster::{ClusterView, NodeId, Protected};
 use weir_store::{AmongTargets, CommitId, Prepared, Record, Replicate, StoreError, Volume};
-use weir_types::limits;
+use weir_types::{SlicesId, limits};
 
 use super::plan_of;
 use super::port::{Answer, Letter, Order, Undelivered};
@@ -19,6 +19,7 @@ use crate::handles::Volumes;
 use crate::locks::NameLocks;
 use crate::mirror::Named;
 use crate::mirror::delayed::QueueSlot;
+use crate::set::DiskSet;
 use crate::uring::{RingDisk, RingFile};
 
 /// Pause before a message is sent again.
@@ -35,6 +36,8 @@ pub(crate) struct Others<'o> {
     pub(super) ids: Vec<NodeId>,
     /// Whether one of the other targets may have a change that this node has not committed.
     were_told: Cell<bool>,
+    /// The slices that were sent for that change.
+    cut: Cell<Option<SlicesId>>,
 }
 
 impl<'o> Others<'o> {
@@ -52,7 +55,16 @@ impl<'o> Others<'o> {
         moves.replicas.refuse_after_loss()?;
         let ids = name.others().into_iter().cloned().collect();
         let plan = plan_of(&view).unwrap_or(0);
-        Ok(Some(Self { volumes, moves, named, view, plan, ids, were_told: Cell::new(false) }))
+        Ok(Some(Self {
+            volumes,
+            moves,
+            named,
+            view,
+            plan,
+            ids,
+            were_told: Cell::new(false),
+            cut: Cell::new(None),
+        }))
     }
 
     /// Returns a value that sends messages about another name, under the same view.
@@ -66,6 +78,7 @@ impl<'o> Others<'o> {
             plan,
             ids: Vec::new(),
             were_told: Cell::new(false),
+            cut: Cell::new(None),
         }
     }
 
@@ -81,9 +94,22 @@ impl<'o> Others<'o> {
         AmongTargets { plan: self.plan, given: None }
     }
 
-    /// Whether other targets may have a change that this node has not committed.
-    pub(crate) fn were_told(&self) -> bool {
-        self.were_told.get()
+    /// Takes a failed change back from the other targets, with its slices. Returns whether nothing of it is left.
+    pub(crate) async fn take_back(&self, set: &DiskSet, copies: usize) -> bool {
+        if !self.were_told.get() {
+            return true;
+        }
+        if let Err(error) = self.bring_in_sync(set, copies).await {
+            let Named { bucket, name, .. } = self.named;
+            tracing::debug!(%bucket, %name, "other targets may have a change that was given up: {error}");
+            return false;
+        }
+        let Some(slices) = self.cut.get().and_then(|id| self.slices(id)) else { return true };
+        match self.present(set, copies).await {
+            // A change can fail after its commit. Then it needs its slices.
+            Ok(here) => here.is_some_and(|here| slices.are_of(&here)) || slices.discard(set).await,
+            Err(_) => false,
+        }
     }
 
     pub(super) fn name(&self) -> Result<Protected<'_>, StoreError> {
@@ -100,10 +126,12 @@ impl<'o> Others<'o> {
     ) -> Result<bool, CommitError> {
         let (turn, record) = (record.commit, Arc::new(record));
         let slices = self.slices_for(&record);
-        if let (Replicate::Put(object), Some(slices)) = (&change, &slices)
-            && !Box::pin(slices.store(volume, object, turn)).await?
-        {
-            return Ok(false);
+        self.were_told.set(true);
+        if let (Replicate::Put(object), Some(slices)) = (&change, &slices) {
+            self.cut.set(Some(slices.id));
+            if !Box::pin(slices.store(volume, object, turn)).await? {
+                return Ok(false);
+            }
         }
         let order = match change {
             Replicate::Put(prepared) => Order::Put {
@@ -122,7 +150,6 @@ impl<'o> Others<'o> {
             }
             order
         };
-        self.were_told.set(true);
         Ok(all_told(join_all(self.ids.iter().map(|to| self.tell(to, turn, order_for(to)))).await)?)
     }
 

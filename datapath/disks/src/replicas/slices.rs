@@ -14,6 +14,7 @@ use weir_types::{Bucket, ChecksumKind, ObjectName, SlicesId, limits};
 use super::owner::{Others, all_told};
 use super::port::Order;
 use crate::mirror::Named;
+use crate::set::DiskSet;
 use crate::uring::{RingDisk, RingFile};
 
 /// The slices of one version of an object's content.
@@ -155,10 +156,11 @@ impl<'s> Slices<'s> {
         self.port().tell(target, turn, Order::Remove).await
     }
 
-    /// Tries once to remove all slices. The next sync removes any that remain.
-    pub(crate) async fn discard(&self, turn: CommitId) {
-        let port = self.port();
-        join_all(self.holders.iter().map(|holder| port.send(holder, turn, Order::Remove))).await;
+    /// Tries once to remove all slices. Returns whether that worked. Otherwise a sync must remove the rest.
+    pub(crate) async fn discard(&self, set: &DiskSet) -> bool {
+        let (port, Ok(turn)) = (self.port(), self.others.next_turn(set)) else { return false };
+        let removed = join_all(self.holders.iter().map(|holder| port.send(holder, turn, Order::Remove)));
+        removed.await.iter().all(Result::is_ok)
     }
 }
 

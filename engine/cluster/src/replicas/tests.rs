@@ -52,8 +52,8 @@ fn the_last_one_lost_owns_a_name_until_it_is_given_up() {
         replicas.lose(&id(lost), 6);
     }
     replicas.want(set(&[3]));
-    let is_here = |here: &'static [usize]| move |target: &NodeId| here.iter().any(|n| id(*n) == *target);
-    assert!(!replicas.has_owners(is_here(&[2, 3])) && replicas.has_owners(is_here(&[1, 3])));
+    let misses = |replicas: &Replicas, absent| replicas.misses_last_replicas(|target| *target == id(absent));
+    assert!(misses(&replicas, 1) && !misses(&replicas, 2));
     let name = |replicas: &Replicas| {
         let name = replicas.of(1, of_both[0]).unwrap();
         (name.owner().cloned(), name.is_unsure(), name.may_differ(Some(1)))
@@ -61,6 +61,7 @@ fn the_last_one_lost_owns_a_name_until_it_is_given_up() {
     assert_eq!(name(&replicas), (Some(id(1)), false, false));
     replicas.give_up(&id(1), 7);
     assert_eq!(name(&replicas), (Some(id(3)), true, true));
+    assert!(misses(&replicas, 2), "it has the only replicas now");
 }
 
 #[test]
@@ -129,5 +130,5 @@ fn a_lost_rack_takes_no_name() {
         replicas.lose(id, 6);
         assert!(!replicas.may_own(1, id.as_str()));
     }
-    assert!(replicas.has_owners(|_| false));
+    assert!(!replicas.misses_last_replicas(|_| true));
 }

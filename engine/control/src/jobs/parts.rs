@@ -14,6 +14,7 @@ use weir_cluster::{ClusterView, CopyOrder, Done, Job, JobId, JobOrder, NodeId};
 use super::auto_jobs::AutoJob;
 use super::capacity::Capacity;
 use super::download::Downloads;
+use super::protection::Comparison;
 use super::protection::Underprotected;
 use super::shared_listing::Listings;
 use super::{
@@ -113,8 +114,7 @@ struct OwnJobs {
     resilvers: AutoJob,
     evenings: AutoJob,
     room: Capacity,
-    /// The backend's out-of-sync mark for which this target last requested a sync of replicas.
-    compared: Option<u64>,
+    comparison: Comparison,
 }
 
 /// Starts a job of this target, and returns its ID.
@@ -161,16 +161,9 @@ impl Core {
         }
     }
 
-    /// Begins a sync of replicas, unless one runs or no bucket is protected. Returns false if that failed.
-    async fn have_sync(&self, view: &ClusterView) -> bool {
-        let Some(plan) = view.bmd.replicas().map(|replicas| replicas.plan) else { return true };
-        view.jobs.iter().any(|job| job.runs() && job.order.syncs() == Some(plan))
-            || start(self, JobOrder::SyncReplicas { plan, map_version: 0 }).await.is_ok()
-    }
-
     /// Begins the jobs that this target's disks need.
     async fn begin_own(&self, view: &ClusterView, own: &NodeId, jobs: &mut OwnJobs) {
-        let OwnJobs { resilvers, evenings, room, compared } = jobs;
+        let OwnJobs { resilvers, evenings, room, comparison } = jobs;
         self.report_loss(view, own).await;
         if view.smap.targets.contains_key(own) && view.smap.domains.stated(own.as_str()) != self.config.domain
         {
@@ -181,12 +174,8 @@ impl Core {
                 .await;
         }
         let mark = self.backend.out_of_sync();
-        if *compared != mark && self.raft.lease().holds(runtime::now()) {
-            // When this target died, a change may have reached only some of the replicas. If no sync can begin, the
-            // next call tries again.
-            if mark.is_none() || self.have_sync(view).await {
-                *compared = mark;
-            }
+        if let Some(mark) = mark.filter(|_| self.raft.lease().holds(runtime::now())) {
+            comparison.tend(self, view, mark).await;
         }
         // This setting does not affect a resilver that a user begins.
         if let Some(set) = self.backend.wants_resilver().filter(|_| view.config.resilver.enabled) {

@@ -1,4 +1,5 @@
-//! Counts the objects of this target that have fewer replicas than their bucket promises.
+//! Watches the protected objects of this target. Asks for a sync if a change may have reached only some of its targets,
+//! and counts the objects that have fewer replicas than their bucket promises.
 //!
 //! A target counts again after each change of the targets of replicas. The listing tells the names, and the replicated
 //! state tells which targets have each of them. So a count costs no request to other targets.
@@ -6,10 +7,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use weir_cluster::{ClusterView, hrw};
+use weir_cluster::{ClusterView, JobId, JobOrder, hrw};
 use weir_store::ListQuery;
 use weir_types::Bucket;
 
+use super::parts::start;
 use crate::core::Core;
 use crate::{BackendError, runtime};
 
@@ -17,6 +19,39 @@ use crate::{BackendError, runtime};
 const LOOK: Duration = Duration::from_millis(200);
 /// Names per page of the listing.
 const PAGE: usize = 1000;
+
+/// Sees to it that a sync of replicas begins after each new out-of-sync mark of the backend.
+#[derive(Default)]
+pub(super) struct Comparison {
+    /// The last mark that has its sync.
+    done: Option<u64>,
+    /// The newest mark, and the sync that ran when it appeared. That sync may be past the object already.
+    seen: Option<(u64, Option<JobId>)>,
+}
+
+impl Comparison {
+    /// If no sync can begin, the next call tries again.
+    pub(super) async fn tend(&mut self, core: &Core, view: &ClusterView, mark: u64) {
+        if self.done == Some(mark) {
+            return;
+        }
+        let running = view.jobs.iter().find(|job| job.runs() && job.order.syncs().is_some());
+        let running = running.map(|job| &job.id);
+        self.seen.take_if(|(seen, _)| *seen != mark);
+        let (_, too_early) = self.seen.get_or_insert_with(|| (mark, running.cloned()));
+        let has_sync = match view.bmd.replicas() {
+            Some(_) if running.is_some() => running != too_early.as_ref(),
+            Some(replicas) if replicas.is_settled() => {
+                start(core, JobOrder::SyncReplicas { plan: replicas.plan, map_version: 0 }).await.is_ok()
+            }
+            // The leader begins the sync that is due, once it has waited for absent targets.
+            _ => true,
+        };
+        if has_sync {
+            self.done = Some(mark);
+        }
+    }
+}
 
 /// The last count.
 #[derive(Default)]

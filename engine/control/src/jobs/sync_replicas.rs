@@ -35,8 +35,10 @@ use crate::{Backend, BackendError, ControlError, LocalPage};
 
 /// Number of objects that are compared at once.
 const PAGE: usize = 256;
-/// The longest pause after a page that had work. A pause takes as long as the page did.
+/// The longest pause after a page that had work, while this target has clients. A pause takes as long as the page did.
 const REST_MAX: Duration = Duration::from_millis(500);
+/// Objects that are brought in sync at once while this target has no clients. Each waits for a sync of another disk.
+const TOGETHER_IDLE: usize = 64;
 /// Backoff between rounds, from the first value to the last. It doubles after a round without progress.
 const AGAIN: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(5)];
 
@@ -106,6 +108,9 @@ impl Work<'_> {
                 self.leave(bucket, &error);
             }
         }
+        if view.me.target.as_ref().is_some_and(|me| replicas.may_have_lost_last(me.as_str())) {
+            self.expect_all_disks().await;
+        }
         // Objects with the fewest remaining replicas are most at risk from another loss, so sync them first.
         // That takes one more pass over the listing for each number of replicas, which is cheap.
         for witnesses in 1..=replicas.lost_count() {
@@ -121,10 +126,24 @@ impl Work<'_> {
         }
     }
 
+    /// Keeps the sync from ending while a disk is out of service. After the end, the objects that only this disk has
+    /// would count as deleted.
+    async fn expect_all_disks(&self) {
+        let why = "it is out of service and may have the only replicas of objects: enable it, or detach it";
+        match self.core.backend.mountpaths().await {
+            Ok(disks) => disks
+                .iter()
+                .filter(|disk| disk.disabled.is_some())
+                .for_each(|disk| self.leave(&disk.path, &why)),
+            Err(error) => self.leave(&"the disks", &error),
+        }
+    }
+
     /// Walks over a bucket. If `witnesses` is given, visits only objects that this target owns and whose
     /// current state exactly that many targets know.
     async fn bucket(&self, bucket: &Bucket, witnesses: Option<usize>) {
         let mut query = ListQuery { limit: PAGE, ..ListQuery::default() };
+        let (mut requests, mut has_clients) = (self.client_requests(), true);
         while let Some(view) = self.view() {
             let begun = runtime::now();
             let page = self.core.backend.list_page(bucket, &query).await.and_then(LocalPage::read);
@@ -143,15 +162,25 @@ impl Work<'_> {
             let out_of_sync = self.out_of_sync(&view, bucket, &query.start_after, items.collect()).await;
             let any = !out_of_sync.is_empty();
             let syncs: Vec<_> = out_of_sync.iter().map(|item| self.sync(&view, bucket, item)).collect();
-            stream::iter(syncs).for_each_concurrent(MOVES_TOGETHER_MAX, |one| one).await;
+            let together = if has_clients { MOVES_TOGETHER_MAX } else { TOGETHER_IDLE };
+            stream::iter(syncs).for_each_concurrent(together, |one| one).await;
             match next {
                 Some(next) => query.start_after = next,
                 None => return,
             }
             if any {
-                runtime::sleep(runtime::since(begun).min(REST_MAX)).await;
+                has_clients = std::mem::replace(&mut requests, self.client_requests()) != requests;
+                if has_clients {
+                    runtime::sleep(runtime::since(begun).min(REST_MAX)).await;
+                }
             }
         }
+    }
+
+    /// The number of requests for objects that clients have sent to this target so far.
+    fn client_requests(&self) -> i64 {
+        let counters = self.core.backend.counters();
+        ["get.n", "put.n", "head.n", "del.n"].iter().filter_map(|name| counters.get(*name)).sum()
     }
 
     /// Compares the objects with the other targets that must have them, and returns those that differ.

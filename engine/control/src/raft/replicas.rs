@@ -7,6 +7,7 @@ use weir_cluster::{Bmd, BucketInfo, ClusterView, Job, JobId, JobOrder, NodeId, R
 use weir_types::Bucket;
 
 use super::command::Refused;
+use crate::runtime::{Bug, injected};
 
 /// Call this after each command, with the map and the buckets as they were before it.
 pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
@@ -34,7 +35,9 @@ pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
     let active = owners(&view.smap);
     let (version, present) = (view.smap.version, view.bmd.replicas().cloned());
     let mut replicas = present.clone().unwrap_or_else(|| Replicas::new(active.clone(), version));
-    replicas.want_domains(&view.smap.domains);
+    if !injected(Bug::DomainsIgnored) {
+        replicas.want_domains(&view.smap.domains);
+    }
     for gone in smap.targets.keys().filter(|id| !view.smap.targets.contains_key(*id)) {
         replicas.give_up(gone, version);
     }
@@ -129,13 +132,20 @@ pub(super) fn lose(view: &mut ClusterView, node: &NodeId, has_lost_data: bool) {
     let is_here = view.smap.targets.get(node).is_some_and(|target| target.is_here());
     let present = view.bmd.replicas().cloned();
     let Some(mut replicas) = present.clone().filter(|_| has_lost_data || !is_here) else { return };
-    if replicas.lose(node, view.smap.version + 1) {
-        // Commit IDs begin with the map version. Increase it, so that the new owners' commits are greater
-        // than the old owner's.
-        Arc::make_mut(&mut view.smap).version += 1;
-    } else if has_lost_data {
+    let version = view.smap.version + 1;
+    replicas.lose(node, version);
+    if has_lost_data {
+        // Otherwise it may own names as the last of their targets, and have the other replicas deleted.
+        if !injected(Bug::EmptiedOwnerTrusted) {
+            replicas.give_up(node, version);
+        }
         // A running sync may already be past the objects that were lost.
         replicas.sync_again();
+    }
+    if replicas.changed() == version {
+        // Commit IDs begin with the map version. Increase it, so that the new owners' commits are greater
+        // than the old owner's.
+        Arc::make_mut(&mut view.smap).version = version;
     }
     put(view, Some(replicas), present);
 }
@@ -166,8 +176,7 @@ pub(super) fn note_end(view: &mut ClusterView, job: &JobId) {
     }
     let present = view.bmd.replicas().cloned();
     let Some(mut replicas) = present.clone().filter(|replicas| replicas.plan == *plan) else { return };
-    let is_here = |id: &NodeId| view.smap.targets.get(id).is_some_and(|target| target.is_here());
-    if !replicas.has_owners(is_here) {
+    if replicas.misses_last_replicas(|id| view.smap.targets.get(id).is_some_and(|target| !target.is_here())) {
         return;
     }
     if replicas.synced(*map_version, view.smap.version + 1) {

@@ -16,7 +16,7 @@ use crate::{
 };
 
 fn record(object: Object) -> Record {
-    Record { size: 1, commit: object.commit, modified_ns: object.written_ns, ..Record::default() }
+    Record { size: object.size(), commit: object.commit, modified_ns: object.written_ns, ..Record::default() }
 }
 
 impl Backend for Shard {
@@ -112,6 +112,10 @@ impl Backend for Shard {
         Box::pin(async { Ok(Vec::new()) })
     }
 
+    fn out_of_sync(&self) -> Option<u64> {
+        self.replicating.out_of_sync()
+    }
+
     fn request_stop(&self) {
         self.stop_asked.store(true, Ordering::Relaxed);
     }
@@ -144,7 +148,7 @@ impl Backend for Shard {
     }
 
     fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>> {
-        self.memory.mountpaths()
+        Box::pin(async { Ok(Vec::new()) })
     }
 
     fn remote_page<'a>(

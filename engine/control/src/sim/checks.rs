@@ -6,7 +6,8 @@ use std::sync::Arc;
 use weir_cluster::{ClusterView, JobId, NodeId};
 
 use super::cluster::Cluster;
-use super::store::{Disks, Key, digest, owner};
+use super::slices::Slices;
+use super::store::{Disks, Form, Key, digest, owner};
 
 /// The checks' memory of earlier steps.
 #[derive(Default)]
@@ -160,7 +161,8 @@ fn struck_off(cluster: &Cluster, view: &ClusterView) -> Result<(), Wrong> {
     let may = |id: &NodeId| view.moving.as_ref().is_some_and(|moving| moving.holders().contains(id));
     for (id, disks) in mapped(cluster, view).filter(|(id, _)| !may(id)) {
         let is_own = |key: &Key| {
-            let is_protected = view.bmd.protected(&key.0, digest(key)).is_some();
+            let is_protected =
+                view.bmd.protected(&key.0, digest(key)).is_some() || key.0.slices_of().is_some();
             is_protected || view.smap.owner(digest(key)).is_some_and(|owner| owner.id == *id)
         };
         if let Some((key, _)) = disks.all().iter().find(|(key, _)| !is_own(key)) {
@@ -180,6 +182,12 @@ fn unrest_of_replicas(cluster: &Cluster, view: &ClusterView) -> Option<Wrong> {
         let told: Vec<Vec<_>> = jobs.iter().map(|job| told(&job.id)).collect();
         return Some(format!("{replicas:?} are not in sync: {jobs:?}, {told:?}"));
     }
+    let mut slices = BTreeMap::<Key, BTreeMap<&NodeId, Form>>::new();
+    for (id, disks) in mapped(cluster, view) {
+        for (key, slice) in disks.all().into_iter().filter(|(key, _)| key.0.slices_of().is_some()) {
+            slices.entry(key).or_default().insert(id, slice.form);
+        }
+    }
     for key in cluster.ledger.names() {
         let name = view.bmd.protected(&key.0, digest(&key))?;
         let wanted: BTreeSet<_> =
@@ -190,8 +198,23 @@ fn unrest_of_replicas(cluster: &Cluster, view: &ClusterView) -> Option<Wrong> {
         if !found.is_empty() && (commits.len() > 1 || !found.keys().copied().eq(wanted.iter().copied())) {
             return Some(format!("{} is at {found:?}, not in one commit at {wanted:?}", key.1));
         }
+        let replica = |id: &NodeId| cluster.disks(id)?.object(&key);
+        let Some(object) = name.owner().and_then(replica) else { continue };
+        let sliced = Slices::wanted(view, &key, object);
+        let form = |id| sliced.as_ref().map_or(Form::Whole, |sliced| sliced.form_at(id));
+        if let Some(id) = wanted.iter().find(|id| replica(id).is_some_and(|had| had.form != form(id))) {
+            return Some(format!("{id} has {:?} of {}, not {:?}", replica(id), key.1, form(id)));
+        }
+        let Some(sliced) = sliced else { continue };
+        let found = slices.remove(&sliced.key).unwrap_or_default();
+        let numbers: BTreeSet<_> = found.values().collect();
+        if numbers.len() != sliced.holders.len()
+            || !found.keys().copied().eq(BTreeSet::from_iter(&sliced.holders))
+        {
+            return Some(format!("{} has the slices {found:?}, not one each at {:?}", key.1, sliced.holders));
+        }
     }
-    None
+    (!slices.is_empty()).then(|| format!("no object needs the slices {slices:?}"))
 }
 
 /// Why the objects have not settled yet; `None` if they have.

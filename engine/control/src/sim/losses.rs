@@ -19,14 +19,16 @@ use crate::runtime;
 /// How long faults occur, in simulated time.
 const TROUBLE: Duration = Duration::from_secs(20);
 /// How long a silent target keeps its names, and a little more.
-const LOST_AFTER: Duration = Duration::from_secs(7);
+pub(super) const LOST_AFTER: Duration = Duration::from_secs(7);
 /// Names of the objects that clients use.
-const NAMES: usize = 12;
+pub(super) const NAMES: usize = 12;
 
-/// Runs one seed. The objects have two or three replicas.
+/// Runs one seed. The objects have two or three replicas, or slices. With 7 targets, one absence often leaves too
+/// few for slices.
 pub(super) fn run_losses(seed: u64) -> Result<Outcome, Wrong> {
-    let replicas = 2 + usize::try_from(seed % 2).unwrap();
-    story(seed, |world| Cluster::of(world, 1, 5), |cluster| cluster.losses(replicas))
+    let schemes = [(5, 2, None), (5, 3, None), (7, 3, Some(3)), (8, 3, Some(3))];
+    let (targets, replicas, data) = schemes[usize::try_from(seed % 4).unwrap()];
+    story(seed, |world| Cluster::of(world, 1, targets), |cluster| cluster.losses(replicas, data))
 }
 
 /// Scenario: an owner dies when its last change has reached only one other target. That target answers a
@@ -35,16 +37,32 @@ pub(super) fn run_half_a_change(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 5), Cluster::half_a_change)
 }
 
-fn key(number: usize) -> Key {
+/// Scenario: one of the two targets of a name is down, and the other one loses its disks. The first one returns with
+/// the last replica.
+pub(super) fn run_last_replica(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 1, 3), Cluster::last_replica)
+}
+
+pub(super) fn key(number: usize) -> Key {
     let bucket = Bucket::global(Provider::Ais, BucketName::new("protected").unwrap());
     (bucket, ObjectName::new(format!("o{number}")).unwrap())
 }
 
+fn patch(props: &[(&str, &dyn ToString)]) -> BucketPropsPatch {
+    BucketPropsPatch::new(props.iter().map(|(name, value)| ((*name).to_owned(), value.to_string())), true)
+        .unwrap()
+}
+
 impl Cluster {
-    fn losses(&mut self, replicas: usize) -> Result<(), Wrong> {
+    fn losses(&mut self, replicas: usize, data: Option<u8>) -> Result<(), Wrong> {
+        if self.world.chance(300) {
+            for (place, process) in self.processes.iter_mut().enumerate() {
+                process.config.domain = format!("rack-{}", place % 4);
+            }
+        }
         self.processes.last_mut().unwrap().waits = true;
         self.start_all();
-        self.create_protected(replicas)?;
+        self.create_protected(replicas, data)?;
         let (mut next, mut next_request) = (self.world.elapsed(), self.world.elapsed());
         let end = next + TROUBLE;
         let mut emptied = BTreeSet::new();
@@ -52,6 +70,9 @@ impl Cluster {
             self.step()?;
             if self.world.elapsed() >= next {
                 self.lose_something(&mut emptied, replicas);
+                if data.is_some() && self.world.chance(50) {
+                    self.set_data_slices([1, 3, 4][self.any(3)]);
+                }
                 next = self.world.elapsed() + Duration::from_millis(50 + self.world.below(1500));
             }
             if self.world.elapsed() >= next_request {
@@ -62,6 +83,11 @@ impl Cluster {
         self.make_peace();
         self.pass(LOST_AFTER)?;
         self.rest()?;
+        self.read_all()
+    }
+
+    /// Reads every name, and fails unless each gets an answer.
+    pub(super) fn read_all(&mut self) -> Result<(), Wrong> {
         let (_, answered) = self.ledger.count();
         (0..NAMES).for_each(|name| self.request_protected(name, Some(Op::Get)));
         self.pass(Duration::from_secs(1))?;
@@ -73,7 +99,7 @@ impl Cluster {
 
     fn half_a_change(&mut self) -> Result<(), Wrong> {
         self.start_all();
-        self.create_protected(3)?;
+        self.create_protected(3, None)?;
         self.request_at(self.gateways, 0, Op::Put);
         self.pass(Duration::from_secs(1))?;
         let view = self.rafts()[0].1.view().map_err(|e| e.to_string())?;
@@ -102,16 +128,47 @@ impl Cluster {
         self.rest()
     }
 
-    fn create_protected(&mut self, replicas: usize) -> Result<(), Wrong> {
+    fn last_replica(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.create_protected(2, None)?;
+        (0..NAMES).for_each(|name| self.request_at(0, name, Op::Put));
+        self.pass(Duration::from_secs(1))?;
+        self.kill(1, true);
+        self.pass(LOST_AFTER)?;
+        self.kill(2, true);
+        self.processes[2].disks = Default::default();
+        self.start(2);
+        self.pass(LOST_AFTER * 2)?;
+        self.bring_back();
+        self.pass(Duration::from_secs(1))?;
+        self.rest()?;
+        self.read_all()
+    }
+
+    /// Creates the bucket. `data` is its number of data slices, if it has slices.
+    pub(super) fn create_protected(&mut self, replicas: usize, data: Option<u8>) -> Result<(), Wrong> {
         self.pass(Duration::from_secs(4))?;
-        let others = (replicas - 1).to_string();
-        let props = [("ec.enabled", "true"), ("ec.objsize_limit", "-1"), ("ec.parity_slices", &others)];
-        let props = props.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let props = BucketPropsPatch::new(props, true).map_err(|e| e.to_string())?;
-        let create = Command::CreateBucket { bucket: key(0).0, props, now_ns: runtime::now_ns() };
-        let (place, raft) = self.rafts().swap_remove(0);
-        self.world.spawn_at(place, async move { drop(raft.propose(create).await) });
+        let props = patch(&[
+            ("ec.enabled", &true),
+            ("ec.objsize_limit", &if data.is_some() { 0 } else { -1 }),
+            ("ec.data_slices", &data.unwrap_or(1)),
+            ("ec.parity_slices", &(replicas - 1)),
+        ]);
+        self.propose(Command::CreateBucket { bucket: key(0).0, props, now_ns: runtime::now_ns() });
         self.pass(Duration::from_secs(1))
+    }
+
+    pub(super) fn set_data_slices(&self, data: u8) {
+        self.propose(Command::SetBucketProps {
+            bucket: key(0).0,
+            props: patch(&[("ec.data_slices", &data)]),
+        });
+    }
+
+    /// Proposes a command at the gateway.
+    fn propose(&self, command: Command) {
+        let (place, raft) = self.rafts().swap_remove(0);
+        self.world.spawn_at(place, async move { drop(raft.propose(command).await) });
     }
 
     /// Reads, writes or deletes an object through a random process.
@@ -130,7 +187,7 @@ impl Cluster {
     }
 
     /// Sends a request to one process. `op` gets the number of a new write.
-    fn request_at(&self, place: Place, name: usize, op: impl FnOnce(u64) -> Op) {
+    pub(super) fn request_at(&self, place: Place, name: usize, op: impl FnOnce(u64) -> Op) {
         let shard = self.shards().into_iter().find(|(at, _)| *at == place);
         let Some((_, shard)) = shard else { return };
         let (key, ledger) = (key(name), self.ledger.clone());
@@ -146,7 +203,8 @@ impl Cluster {
     fn may_empty(&self, emptied: &mut BTreeSet<Place>, replicas: usize) -> bool {
         let Some(view) = self.seen.newest() else { return false };
         let Some(targets) = view.bmd.replicas() else { return false };
-        let all_run = (self.gateways..self.len()).all(|place| self.processes[place].life.is_some());
+        let all_run =
+            self.processes[self.gateways..].iter().all(|one| one.life.is_some() && !one.disks.are_new());
         if targets.is_settled() && all_run && view.smap.targets.values().all(weir_cluster::Node::is_here) {
             emptied.clear();
         }
@@ -190,7 +248,7 @@ impl Cluster {
     }
 
     /// Asks a random process to change the membership of a target.
-    fn order(&self, kind: NodeActionKind, target: &NodeId) {
+    pub(super) fn order(&self, kind: NodeActionKind, target: &NodeId) {
         let nodes = vec![target.to_string()];
         self.by_any(|core| async move {
             let action =

@@ -21,9 +21,12 @@
 //! | `clients` | requests of clients and operators |
 //! | `history` | changes of objects, and the answers that clients got |
 //! | `replicas` | serves the objects of protected buckets |
+//! | `repair` | brings their replicas in sync |
+//! | `slices` | places, joins and removes their slices |
 //! | `ledger` | changes of protected objects, and the answers that clients got |
 //! | `losses` | a protected bucket whose targets are killed, emptied and brought back |
 //! | `scenarios` | scenarios with a fixed order of events |
+//! | `schemes` | such scenarios for buckets with slices |
 //! | `checks` | invariants after every step |
 //! | `tests` | random seeds, injected bugs, reproducibility |
 
@@ -37,9 +40,12 @@ mod ledger;
 mod losses;
 mod net;
 mod openraft;
+mod repair;
 mod replicas;
 mod scenarios;
+mod schemes;
 mod shard;
+mod slices;
 mod store;
 mod tests;
 mod world;

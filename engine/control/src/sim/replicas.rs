@@ -1,18 +1,22 @@
 //! Serves the objects of protected buckets: a model of the datapath that follows the steps of
 //! docs/decisions/0044-replicas.md.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use weir_cluster::{ClusterView, NodeId, Protected};
 use weir_store::CommitId;
 
 use super::shard::{Answer, BODY_MAX, Found, Later, Op, SYNC_MAX, Shard, What, by_chance};
-use super::store::{Key, Object, digest, is_own, owner};
+use super::slices::{Slices, object_of};
+use super::store::{Form, Key, Object, digest, is_own, owner};
 use crate::raft::command::Command;
 use crate::runtime::{self, Bug, injected};
 
-/// A change of a replica.
+/// A change of a replica or a slice.
 #[derive(Clone, Debug)]
 pub(super) struct Replicate {
     /// The owner of the name.
@@ -21,6 +25,26 @@ pub(super) struct Replicate {
     turn: CommitId,
     /// The object from now on.
     object: Option<Object>,
+}
+
+/// The memory that one run of a process has of protected names.
+#[derive(Default)]
+pub(super) struct Replicating {
+    /// The last change of each name.
+    turns: Mutex<BTreeMap<Key, CommitId>>,
+    /// How often a change may have reached only some of its targets.
+    unfinished: AtomicU64,
+}
+
+impl Replicating {
+    fn mark(&self) {
+        self.unfinished.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The answer to [`crate::Backend::out_of_sync`].
+    pub(super) fn out_of_sync(&self) -> Option<u64> {
+        Some(self.unfinished.load(Ordering::Relaxed)).filter(|marks| *marks > 0)
+    }
 }
 
 impl Shard {
@@ -37,19 +61,35 @@ impl Shard {
     }
 
     /// The current view, if this target owns the name by it.
-    fn own_view(&self, key: &Key) -> Result<Arc<ClusterView>, Later> {
+    pub(super) fn own_view(&self, key: &Key) -> Result<Arc<ClusterView>, Later> {
+        if self.disks.are_new() && !injected(Bug::LossUnreported) {
+            return Err("the cluster does not know yet that this target has lost its objects".into());
+        }
         let view = self.view()?;
         is_own(&view, key).then_some(view).ok_or_else(|| "another target may own the name".into())
     }
 
+    /// Takes the lock of a name.
+    pub(super) async fn lock(&self, key: &Key) -> tokio::sync::OwnedMutexGuard<()> {
+        let lock = self.taking.lock().entry(key.clone()).or_default().clone();
+        lock.lock_owned().await
+    }
+
     async fn read_protected(&self, key: &Key) -> Found {
-        if self.may_differ(&*self.own_view(key)?, key) {
-            self.sync(key, None).await?;
+        let stub = || self.disks.object(key).filter(|object| object.form != Form::Whole);
+        let mut view = self.own_view(key)?;
+        if self.may_differ(&view, key) || stub().is_some() {
+            let _lock = self.lock(key).await;
+            view = self.own_view(key)?;
+            self.settle_doubt(&view, key).await?;
+            if let Some(stub) = stub() {
+                self.restore(&view, key, stub).await?;
+            }
         }
         runtime::sleep(by_chance(SYNC_MAX)).await;
         let found = self.disks.object(key);
         // Another target may have taken over the name since, and may have changed it.
-        if self.may_differ(&*self.own_view(key)?, key) {
+        if plan(&*self.own_view(key)?) != plan(&view) || stub().is_some() {
             return Err("the owners changed meanwhile".into());
         }
         Ok(found.map(|object| object.write))
@@ -60,17 +100,18 @@ impl Shard {
         name(view, key).is_ok_and(|name| name.may_differ(version)) && !injected(Bug::LeftStateShown)
     }
 
+    async fn settle_doubt(&self, view: &Arc<ClusterView>, key: &Key) -> Result<(), Later> {
+        if self.may_differ(view, key) { self.bring_in_sync(view, key).await } else { Ok(()) }
+    }
+
     /// Changes an object: first at the other targets, then here. Returns the previous write.
     async fn change_protected(&self, key: &Key, write: Option<u64>) -> Found {
-        let turn = self.taking.lock().entry(key.clone()).or_default().clone();
-        let _turn = turn.lock().await;
+        let _lock = self.lock(key).await;
         let view = self.own_view(key)?;
         if !self.raft.lease().holds(runtime::now()) {
             return Err("no lease".into());
         }
-        if self.may_differ(&view, key) {
-            self.bring_in_sync(&view, key, None).await?;
-        }
+        self.settle_doubt(&view, key).await?;
         let present = self.disks.object(key);
         if write.is_none() && present.is_none() {
             self.own_view(key)?;
@@ -78,24 +119,51 @@ impl Shard {
         }
         let commit = self.next_commit(&view).await;
         self.ledger.begins(key, commit, write);
-        let object = write.map(|write| Object { commit, write, written_ns: runtime::now_ns() });
-        let others = if injected(Bug::AnsweredAlone) { Vec::new() } else { name(&view, key)?.others() };
-        let sent = join_all(others.into_iter().map(|to| self.send(&view, key, to, commit, object))).await;
-        let sent = sent.into_iter().collect::<Result<Vec<()>, Later>>();
-        let done = match sent {
-            Ok(_) => self.change_here(&view, key, commit, object).await,
-            Err(later) => Err(later),
-        };
-        if let Err(later) = done {
+        let object = write.map(|write| Object::new(commit, write));
+        let slices = |object: Option<Object>| Slices::wanted(&view, key, object?);
+        let (old, new) = (slices(present), slices(object));
+        if let Err(later) = self.change_everywhere(&view, key, commit, object, new.as_ref()).await {
             // Other targets may have the change already, so try to restore this target's state there. The
             // client must retry in any case.
-            let _ = self.bring_in_sync(&view, key, None).await;
+            let take_back = async {
+                self.bring_in_sync(&view, key).await?;
+                let Some(new) = &new else { return Ok(()) };
+                self.discard(&view, new).await
+            };
+            if take_back.await.is_err() {
+                self.replicating.mark();
+            }
             return Err(later);
+        }
+        if let Some(old) = old.filter(|old| new.is_none_or(|new| new.key != old.key))
+            && self.discard(&view, &old).await.is_err()
+        {
+            self.replicating.mark();
         }
         Ok(present.map(|object| object.write))
     }
 
-    async fn next_commit(&self, view: &ClusterView) -> CommitId {
+    async fn change_everywhere(
+        &self,
+        view: &Arc<ClusterView>,
+        key: &Key,
+        commit: CommitId,
+        object: Option<Object>,
+        slices: Option<&Slices>,
+    ) -> Result<(), Later> {
+        if let Some((slices, object)) = slices.zip(object) {
+            self.cut(view, slices, object, slices.holders.iter().zip(0..).collect()).await?;
+        }
+        let others = if injected(Bug::AnsweredAlone) { Vec::new() } else { name(view, key)?.others() };
+        let send = |to| {
+            let form = slices.map_or(Form::Whole, |slices| slices.form_at(to));
+            self.send(view, key, to, commit, object.map(|object| Object { form, ..object }))
+        };
+        join_all(others.into_iter().map(send)).await.into_iter().collect::<Result<(), Later>>()?;
+        self.change_here(view, key, commit, object).await
+    }
+
+    pub(super) async fn next_commit(&self, view: &ClusterView) -> CommitId {
         let mut count = self.committer.lock().await;
         *count += 1;
         CommitId { map_version: view.smap.version, sequence: self.life << 40 | *count }
@@ -103,7 +171,7 @@ impl Shard {
 
     /// Changes the owner's object. Fails if the object's targets have changed since `view`, or if the lease
     /// has expired.
-    async fn change_here(
+    pub(super) async fn change_here(
         &self,
         view: &ClusterView,
         key: &Key,
@@ -112,7 +180,6 @@ impl Shard {
     ) -> Result<(), Later> {
         let _committer = self.committer.lock().await;
         let now = self.own_view(key)?;
-        let plan = |view: &ClusterView| view.bmd.replicas().map(|replicas| replicas.plan);
         if plan(&now) != plan(view) || !self.raft.lease().holds(runtime::now()) {
             return Err("the targets of the object changed meanwhile".into());
         }
@@ -126,10 +193,11 @@ impl Shard {
             Some(object) => self.disks.put(key, object),
             None => self.disks.remove(key),
         }
-        self.turns.lock().insert(key.clone(), turn);
+        self.replicating.turns.lock().insert(key.clone(), turn);
     }
 
-    async fn send(
+    /// Has another target change its replica or its slice.
+    pub(super) async fn send(
         &self,
         view: &Arc<ClusterView>,
         key: &Key,
@@ -139,6 +207,19 @@ impl Shard {
     ) -> Result<(), Later> {
         let from = view.me.target.clone().ok_or("this process is no target")?;
         self.ask(view, to, key, What::Replicate(Replicate { from, turn, object })).await.map(drop)
+    }
+
+    /// The replica or slice of another target.
+    pub(super) async fn look(
+        &self,
+        view: &Arc<ClusterView>,
+        key: &Key,
+        to: &NodeId,
+    ) -> Result<Option<Object>, Later> {
+        match self.ask(view, to, key, What::Look).await? {
+            Answer::Held(object) => Ok(object),
+            Answer::Told(_) => Err("another answer than the one to the question".into()),
+        }
     }
 
     /// Changes a replica for the owner of the name. A message that was overtaken by a later one changes nothing.
@@ -158,9 +239,11 @@ impl Shard {
         }
         let _committer = self.committer.lock().await;
         let present = self.disks.object(key).map(|object| object.commit);
-        let last = present.max(self.turns.lock().get(key).copied());
-        let is_owner = owner(view, key).is_some_and(|owner| owner.id == from);
-        if (!is_owner || last > Some(turn)) && !injected(Bug::FormerOwnerObeyed) {
+        let last = present.max(self.replicating.turns.lock().get(key).copied());
+        let is_late = last > Some(turn) || object.is_some_and(|object| present > Some(object.commit));
+        let name = object_of(view, key).map_or_else(|| key.clone(), |(name, _)| name);
+        let is_owner = owner(view, &name).is_some_and(|owner| owner.id == from);
+        if (!is_owner || is_late) && !injected(Bug::FormerOwnerObeyed) {
             return Err("the name has another owner, or was changed since".into());
         }
         runtime::sleep(by_chance(SYNC_MAX)).await;
@@ -174,69 +257,28 @@ impl Shard {
         self.disks.object(key)
     }
 
-    /// Brings the replicas of a name in sync.
-    pub(super) async fn sync(&self, key: &Key, at: Option<&NodeId>) -> Result<(), Later> {
-        let turn = self.taking.lock().entry(key.clone()).or_default().clone();
-        let _turn = turn.lock().await;
-        if injected(Bug::RemovalForgotten) && at.is_some() {
-            return Ok(());
-        }
-        self.bring_in_sync(&self.own_view(key)?.clone(), key, at).await
-    }
-
-    /// Gives the other targets this target's state of the name. The caller holds the name's lock.
-    async fn bring_in_sync(&self, view: &ClusterView, key: &Key, at: Option<&NodeId>) -> Result<(), Later> {
-        let view = &Arc::new(view.clone());
-        let (name, me) = (name(view, key)?, view.me.target.as_ref());
-        let mut asked = name.others();
-        asked.extend(at);
-        if name.is_unsure() {
-            asked = view.smap.targets.keys().collect();
-        }
-        asked.sort();
-        asked.dedup();
-        asked.retain(|id| Some(*id) != me);
-        let looks = join_all(asked.iter().map(|to| self.ask(view, to, key, What::Look))).await;
-        let mut there = Vec::new();
-        for (to, look) in asked.into_iter().zip(looks) {
-            let Answer::Held(object) = look? else {
-                return Err("another answer than the one to the question".into());
-            };
-            there.push((to, object));
-        }
-        let mut here = self.disks.object(key);
-        let best = there.iter().filter_map(|(_, object)| *object).max_by_key(|object| object.commit);
-        if name.is_unsure() && best.map(|best| best.commit) > here.map(|here| here.commit) {
-            let turn = self.next_commit(view).await;
-            self.change_here(view, key, turn, best).await?;
-            here = best;
-        }
-        // Unwanted replicas go last.
-        there.sort_by_key(|(to, _)| name.is_wanted_at(to.as_str()) == injected(Bug::LastCopyRemoved));
-        for (to, object) in there {
-            let wanted = here.filter(|_| name.is_wanted_at(to.as_str()));
-            if object.map(|object| object.commit) != wanted.map(|wanted| wanted.commit) {
-                let turn = self.next_commit(view).await;
-                self.send(view, key, to, turn, wanted).await?;
-            }
-        }
-        Ok(())
-    }
-
     /// Call this before the target takes requests. If its disks are new, the names that it owned in protected
     /// buckets go to targets that have the objects.
     pub(super) async fn report_loss(&self) {
         let Some(node) = self.raft.published().me().target.clone() else { return };
+        if self.life > 1 {
+            // The last run may have died during a change.
+            self.replicating.mark();
+        }
         while self.disks.are_new() && !injected(Bug::LossUnreported) {
             let loss = Command::LoseReplicas { node: node.clone(), has_lost_data: true };
             if self.raft.propose(loss).await.is_ok() {
-                return;
+                return self.disks.note_known();
             }
             runtime::sleep(SYNC_MAX).await;
         }
     }
 }
 
-fn name<'v>(view: &'v ClusterView, key: &Key) -> Result<Protected<'v>, Later> {
+fn plan(view: &ClusterView) -> Option<u64> {
+    view.bmd.replicas().map(|replicas| replicas.plan)
+}
+
+pub(super) fn name<'v>(view: &'v ClusterView, key: &Key) -> Result<Protected<'v>, Later> {
     view.bmd.protected(&key.0, digest(key)).ok_or_else(|| "the bucket is not protected any more".into())
 }

@@ -20,7 +20,7 @@ use weir_types::limits::CATCH_UP_SECONDS_MAX;
 use super::history::History;
 use super::ledger::Ledger;
 use super::net::{Listener, carry};
-use super::replicas::Replicate;
+use super::replicas::{Replicate, Replicating};
 use super::store::{Disks, Key, Object, digest, is_own, owner};
 use super::world::World;
 use crate::api::tests::Memory;
@@ -106,8 +106,7 @@ pub(super) struct Shard {
     pub(super) committer: tokio::sync::Mutex<u64>,
     /// Locks by name: only one task takes over the object of a name, or changes a protected one.
     pub(super) taking: Mutex<BTreeMap<Key, Arc<tokio::sync::Mutex<()>>>>,
-    /// The last change of each protected name that this run has seen.
-    pub(super) turns: Mutex<BTreeMap<Key, CommitId>>,
+    pub(super) replicating: Replicating,
     pub(super) ledger: Ledger,
     open: AtomicBool,
     pub(super) stop_asked: AtomicBool,
@@ -125,7 +124,7 @@ impl Shard {
             life,
             committer: Default::default(),
             taking: Default::default(),
-            turns: Default::default(),
+            replicating: Default::default(),
             ledger,
             open: AtomicBool::new(false),
             stop_asked: AtomicBool::new(false),
@@ -242,8 +241,7 @@ impl Shard {
         if holders.is_empty() {
             return Ok(());
         }
-        let turn = self.taking.lock().entry(key.clone()).or_default().clone();
-        let _turn = turn.lock().await;
+        let _lock = self.lock(key).await;
         for holder in holders {
             let is_away = view.smap.targets.get(holder).is_none_or(|node| !node.is_here());
             if is_away && injected(Bug::AwayIsEmpty) {
@@ -343,7 +341,7 @@ impl Shard {
         let commit = CommitId { map_version: view.smap.version, sequence: self.life << 40 | *turn };
         Ok(match change {
             Change::Put(write) => {
-                self.disks.put(key, Object { commit, write, written_ns: runtime::now_ns() });
+                self.disks.put(key, Object::new(commit, write));
                 self.history.committed(key, Some((write, commit)));
                 write
             }

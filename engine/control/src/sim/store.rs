@@ -7,7 +7,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use weir_cluster::{ClusterView, Node, hrw};
 use weir_store::CommitId;
-use weir_types::{Bucket, ObjectName};
+use weir_types::limits::SLICED_BYTES_MIN;
+use weir_types::{Bucket, ObjectName, Scheme};
 
 /// An object name with its bucket.
 pub(super) type Key = (Bucket, ObjectName);
@@ -18,6 +19,28 @@ pub(super) struct Object {
     pub(super) commit: CommitId,
     pub(super) write: u64,
     pub(super) written_ns: u64,
+    pub(super) form: Form,
+}
+
+/// How much of an object's bytes a file has.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Form {
+    Whole,
+    /// None: they are in slices of this scheme.
+    Stub(Scheme),
+    /// The slice with this number.
+    Slice(usize),
+}
+
+impl Object {
+    pub(super) fn new(commit: CommitId, write: u64) -> Self {
+        Self { commit, write, written_ns: crate::runtime::now_ns(), form: Form::Whole }
+    }
+
+    /// Three of four objects are large enough for slices.
+    pub(super) fn size(self) -> u64 {
+        if self.write.is_multiple_of(4) { 1 } else { SLICED_BYTES_MIN }
+    }
 }
 
 /// A target's disks. They outlive its processes.
@@ -28,6 +51,8 @@ pub(super) struct Disks(Arc<Mutex<OnDisk>>);
 struct OnDisk {
     objects: BTreeMap<Key, Object>,
     lives: u64,
+    are_known: bool,
+    changes: u64,
 }
 
 impl Disks {
@@ -37,9 +62,13 @@ impl Disks {
         disk.lives
     }
 
-    /// Whether no earlier run of the process used these disks.
+    /// Whether the cluster has not been told yet that these disks are new.
     pub(super) fn are_new(&self) -> bool {
-        self.0.lock().lives < 2
+        !self.0.lock().are_known
+    }
+
+    pub(super) fn note_known(&self) {
+        self.0.lock().are_known = true;
     }
 
     pub(super) fn object(&self, key: &Key) -> Option<Object> {
@@ -56,11 +85,20 @@ impl Disks {
     }
 
     pub(super) fn put(&self, key: &Key, object: Object) {
-        self.0.lock().objects.insert(key.clone(), object);
+        let mut disk = self.0.lock();
+        disk.objects.insert(key.clone(), object);
+        disk.changes += 1;
     }
 
     pub(super) fn remove(&self, key: &Key) {
-        self.0.lock().objects.remove(key);
+        let mut disk = self.0.lock();
+        disk.objects.remove(key);
+        disk.changes += 1;
+    }
+
+    /// Number of objects that were stored or removed so far.
+    pub(super) fn changes(&self) -> u64 {
+        self.0.lock().changes
     }
 }
 

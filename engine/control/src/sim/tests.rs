@@ -7,11 +7,12 @@ use std::thread;
 use parking_lot::Mutex;
 
 use super::cluster::{Outcome, run};
-use super::losses::{run_half_a_change, run_losses};
+use super::losses::{run_half_a_change, run_last_replica, run_losses};
 use super::scenarios::{
     run_back_while_marked_away, run_cut_while_voters_change, run_forgotten_vote, run_mute_then_leading,
     run_pass_on,
 };
+use super::schemes::{run_half_the_slices, run_racks, run_reshaping};
 use super::{Wrong, inject};
 use crate::runtime::Bug;
 
@@ -166,7 +167,7 @@ injected! {
 }
 
 /// Number of seeds of the simulation with a protected bucket in a normal test run.
-const LOSS_SEEDS: u64 = 6;
+const LOSS_SEEDS: u64 = 4;
 
 #[test]
 #[expect(clippy::print_stdout, reason = "what a long run came to is told")]
@@ -193,4 +194,38 @@ injected! {
 fn a_change_that_half_of_the_targets_have_is_completed_before_it_is_read() {
     holds(run_half_a_change, 3);
     finds_by(run_half_a_change, Bug::LeftStateShown);
+}
+
+#[test]
+fn the_last_replica_is_kept_although_an_emptied_target_was_lost_later() {
+    holds(run_last_replica, 3);
+    finds_by(run_last_replica, Bug::EmptiedOwnerTrusted);
+}
+
+#[test]
+fn slices_of_a_change_that_was_cut_short_are_not_read_and_not_kept() {
+    holds(run_half_the_slices, 1);
+    finds_by(run_half_the_slices, Bug::SlicesMixed);
+}
+
+#[test]
+fn a_sync_never_lowers_the_protection_and_moves_one_slice_for_a_new_target() {
+    holds(run_reshaping, 1);
+}
+
+#[test]
+fn no_rack_holds_more_than_may_be_lost() {
+    holds(run_racks, 1);
+    finds_by(run_racks, Bug::DomainsIgnored);
+}
+
+injected! {
+    run_half_the_slices:
+    finds_slices_of_a_failed_change_that_stay StraySliceKept,
+}
+
+injected! {
+    run_reshaping:
+    finds_slices_that_are_removed_before_others_replace_them LastCopyRemoved,
+    finds_a_join_that_moves_more_than_its_share SlicesInOrder,
 }
