@@ -27,6 +27,7 @@ use weir_store::{BootId, Change, CommitClock, Mountpath, MountpathOptions};
 use weir_types::{Bucket, BucketName, Provider, limits};
 
 mod changes;
+mod identity;
 mod loss;
 mod port;
 mod refusal;
@@ -84,6 +85,7 @@ pub(crate) struct DiskManager {
     threads: BTreeMap<DiskId, Kept>,
     labels: Labels,
     counts: loss::Counts,
+    formats: identity::Formats,
 }
 
 /// The operator's labels, by mountpath.
@@ -123,6 +125,7 @@ impl DiskManager {
             threads: BTreeMap::new(),
             labels: Labels::default(),
             counts: loss::Counts::default(),
+            formats: identity::Formats::default(),
         };
         // Create directories only for new disks. If a known disk's directory is missing, the disk is not
         // mounted and goes out of service.
@@ -352,14 +355,14 @@ impl DiskManager {
         let failed = |disk: &Disk| {
             let errors = disk.mountpath.stats().read_errors;
             let reads = || (errors >= limits::DISK_READ_ERRORS_MAX).then(|| format!("{errors} reads failed"));
-            // Without this check, an emptied disk would answer that its objects do not exist.
-            let is_emptied = || matches!(disk.path.join(".weir/identity").try_exists(), Ok(false));
-            let emptied =
-                || is_emptied().then(|| "its identity file is gone: it was emptied or unmounted".into());
+            let emptied = || identity::missing(&disk.path);
             let why = disk.mountpath.poisoned().map(str::to_owned).or_else(reads).or_else(emptied)?;
             Some((disk.path.clone(), why))
         };
         let failed: Vec<_> = now.disks.iter().filter_map(failed).collect();
+        if let Some(has_replicas) = walker.moves().has_any_replicas().filter(|_| failed.is_empty()) {
+            self.formats.follow(&now, has_replicas);
+        }
         drop(now);
         failed.into_iter().for_each(|(path, why)| self.fail(&path, &why, walker));
         if self.registry.lost && walker.moves().replicas.loss.due().is_none() {

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use crate::blocks::crc32c;
 use crate::layout::IDENTITY_DIR;
 use crate::{
-    Access, Buffer as _, Disk, DiskError, DiskErrorKind, DiskPath, FORMAT_VERSION, RECORD_BYTES_MAX,
-    StoreError, probe, sorted,
+    Access, Buffer as _, Disk, DiskError, DiskErrorKind, DiskPath, RECORD_BYTES_MAX, StoreError, probe,
+    sorted,
 };
 
 const FILE: &str = "identity";
@@ -14,6 +14,10 @@ const NEW_FILE: &str = "identity.new";
 /// A line of the file. It says that the process with this epoch keeps the index of names up to date. Versions
 /// without an index write the file without this line, so the next start does not trust the index.
 const NAMES_LINE: &str = "names = 1";
+/// The format of a mountpath without protected objects.
+const FORMAT_PLAIN: u16 = 1;
+/// The format while the cluster has protected buckets. An earlier version would change objects without their replicas.
+const FORMAT_REPLICAS: u16 = 2;
 /// Upper bound for the size of an identity file, in bytes.
 const FILE_BYTES_MAX: usize = 4096;
 /// Greatest epoch: it must fit into the upper bits of a sequence number.
@@ -95,7 +99,7 @@ pub enum IdentityError {
         got: u64,
     },
     /// A later version wrote the mountpath.
-    #[error("mountpath has format {got}: expected at most {FORMAT_VERSION}")]
+    #[error("mountpath has format {got}: expected at most {FORMAT_REPLICAS}")]
     Format {
         /// Its format.
         got: u16,
@@ -208,7 +212,7 @@ async fn create<D: Disk>(disk: &D, dir: &DiskPath, attach: &Attach) -> Result<Id
         cluster: attach.cluster.clone(),
         node: attach.node.clone(),
         mountpath,
-        format: FORMAT_VERSION,
+        format: FORMAT_PLAIN,
         epoch: 0,
     })
 }
@@ -262,6 +266,13 @@ impl Identity {
         self.text_with(&[])
     }
 
+    /// The text of an identity file, with the format for a cluster that has protected buckets or has none.
+    pub fn text_for(text: &str, has_replicas: bool) -> Result<String, IdentityError> {
+        let format = if has_replicas { FORMAT_REPLICAS } else { FORMAT_PLAIN };
+        let lines = Vec::from_iter(text.lines().filter(|line| *line == NAMES_LINE));
+        Ok(Self { format, ..Self::parse(text)? }.text_with(&lines))
+    }
+
     fn text_with(&self, lines: &[&str]) -> String {
         let mut text = String::from("# Identity of a Weir mountpath. Do not edit, copy or remove.\n");
         let Self { cluster, node, mountpath, format, epoch } = self;
@@ -289,7 +300,7 @@ impl Identity {
         };
         let number = |key| value(key)?.parse::<u64>().map_err(|_| damaged("a number is malformed"));
         let format = u16::try_from(number("format")?).map_err(|_| damaged("a number is malformed"))?;
-        if format > FORMAT_VERSION {
+        if format > FORMAT_REPLICAS {
             return Err(IdentityError::Format { got: format });
         }
         if check.trim_end() != format!("check = \"{:08x}\"", crc32c(body.as_bytes())) {
@@ -324,8 +335,11 @@ mod tests {
                 assert!(Identity::parse(&bad).is_err(), "byte {at}");
             }
         }
-        let later = text.replace("format = 1", "format = 2");
-        assert_eq!(Identity::parse(&later), Err(IdentityError::Format { got: 2 }));
+        let later = text.replace("format = 1", "format = 3");
+        assert_eq!(Identity::parse(&later), Err(IdentityError::Format { got: 3 }));
+        let protected = Identity::text_for(&text, true).unwrap();
+        assert_eq!(Identity::parse(&protected), Ok(Identity { format: 2, ..identity() }));
+        assert_eq!(Identity::text_for(&protected, false), Ok(text));
     }
 
     #[test]

@@ -92,6 +92,11 @@ impl NameLocks {
                 .is_some_and(|name| is_in_sync || !name.witnesses().is_empty())
     }
 
+    /// Whether the cluster has a protected bucket. `None` before the first view.
+    pub fn has_any_replicas(&self) -> Option<bool> {
+        Some(self.view()?.bmd.replicas().is_some())
+    }
+
     /// Whether the bucket is protected. Fails for a protected bucket while this node has lost objects and the
     /// cluster does not know of the loss yet.
     pub fn has_replicas(&self, bucket: &Bucket) -> Result<bool, StoreError> {
