@@ -245,6 +245,23 @@ fn members_are_added() {
 }
 
 #[test]
+fn members_that_are_added_at_the_same_time_all_arrive() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), 1, 1, false);
+    cluster.create(0, "b");
+    let all: Vec<_> = (0..8).map(|i| (format!("m{i}"), content(i, 3000))).collect();
+    thread::scope(|scope| {
+        for (name, bytes) in &all {
+            let (cluster, line) = (&cluster, format!("PUT /v1/objects/b/s.tar?archpath={name}"));
+            scope.spawn(move || assert_eq!(follow(cluster, &line, &["Ais-Pine: 2"], bytes).status, 200));
+        }
+    });
+    let mut got = members(&follow(&cluster, "GET /v1/objects/b/s.tar", &[], b"").body, ".tar", dir.path());
+    got.sort();
+    assert!(got == all);
+}
+
+#[test]
 fn members_are_listed() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, shards) = started(dir.path());

@@ -3,6 +3,7 @@
 use weir_ais::headers::names;
 use weir_ais::{AisError, Append, Cname};
 use weir_archive::{Form, Format};
+use weir_cluster::hrw;
 use weir_conn::{Conn, full};
 use weir_origin::OriginError;
 use weir_shard::http::answer::Answer;
@@ -20,6 +21,8 @@ use crate::archive::{self, ArchiveFile, Commit, MemberError, Old};
 
 /// Bytes of a member to receive at a time.
 const PIECE_BYTES: usize = 64 << 10;
+/// Tells the lock on adding members from the other locks of a name. The commit takes those while this one is held.
+const ADDING: u64 = u64::from_le_bytes(*b"add file");
 
 impl Ais<'_, '_> {
     pub(super) async fn put_member(
@@ -41,6 +44,9 @@ impl Ais<'_, '_> {
             let extension = place.name.as_str().rsplit('.').next().unwrap_or_default();
             bad(format!("unknown filename extension ({:?}, {extension:?})", place.name.as_str()))
         })?;
+        // Clients add to one archive over many connections. Without turns, all commits but the first would fail.
+        let digest = hrw::object_digest(&place.bucket, place.name.as_str());
+        let _turn = shard.shared.walker.moves().turn(hrw::mix(digest ^ ADDING)).await;
         let old = match append {
             Append::Replace => None,
             _ => match Old::open(shard, place, &mime).await {
