@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
-use archive_rig::{address, follow, members, put, redirected, run, whole};
+use archive_rig::{address, follow, members, members_of_each, put, redirected, run, whole};
 use nodes::{Answer, Cluster, Node, connect, content, free_ports, head, until};
 use serde_json::{Value, json};
 
@@ -117,6 +117,24 @@ fn members_and_ranges_are_items() {
     let answer = ask(&cluster, &json!({"in": wanted, "onob": true, "coer": false, "strm": true}));
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert!(members(&whole(&answer).unwrap(), ".tar", dir.path()) == expected);
+}
+
+#[test]
+fn many_batches_of_compressed_members_lose_no_item() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), 1, 1, false);
+    cluster.create(0, "b");
+    fs::write(dir.path().join("m"), content(1, 100)).unwrap();
+    run("tar", &["-czf", "s.tgz", "m"], dir.path());
+    put(&cluster, "b/s.tgz", &fs::read(dir.path().join("s.tgz")).unwrap());
+    // Together the batches read more items ahead than the target has threads.
+    let items = vec![json!({"objname": "s.tgz", "archpath": "m"}); 64];
+    let request = json!({"in": items, "strm": true, "coer": true});
+    let answers = thread::scope(|scope| {
+        [(); 12].map(|()| scope.spawn(|| whole(&ask(&cluster, &request)).unwrap())).map(|t| t.join().unwrap())
+    });
+    let got = members_of_each(answers, ".tar", dir.path()).concat();
+    assert_eq!(got.iter().filter(|(_, bytes)| *bytes == content(1, 100)).count(), 12 * 64);
 }
 
 #[test]

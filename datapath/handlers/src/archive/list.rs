@@ -4,7 +4,7 @@ use futures_channel::oneshot;
 use weir_archive::Entry;
 use weir_store::StoreError;
 
-use super::{Archive, MemberError, on_thread};
+use super::{Archive, MemberError, Slot};
 
 /// Names to handle before the shard's other tasks get a turn. Longer lists are sorted on a thread.
 const STEP: usize = 4096;
@@ -38,7 +38,7 @@ impl Archive {
         }
         let (tell, sorted) = oneshot::channel();
         // The receiver is gone if the client has disconnected.
-        on_thread("sort", move || drop(tell.send(cut(files))))?;
+        Slot::short().await?.run("sort", move || drop(tell.send(cut(files))))?;
         Ok(sorted.await.map_err(|_| StoreError::GivenUp("a list of members was not sorted"))?)
     }
 }

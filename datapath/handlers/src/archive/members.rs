@@ -20,7 +20,7 @@ use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
 use weir_types::{ByteRange, limits};
 
-use super::{MemberError, Unpacked, bytes_of};
+use super::{MemberError, Slot, Unpacked, bytes_of};
 
 /// How often a scan that waits for the shard's limit of scans checks the limit again.
 const TURN_TICK: Duration = Duration::from_millis(5);
@@ -288,8 +288,8 @@ impl Scan {
     async fn packed(&self, codec: Codec) -> Result<u64, ScanError> {
         let all = self.opened.object.all();
         let give_up = self.shard.handle.now() + Duration::from_secs(limits::UNPACK_SECONDS_MAX);
-        let mut unpacked =
-            Unpacked::begin(&self.shard, self.opened.clone(), codec, all, 0).map_err(MemberError::from)?;
+        let begin = |slot| Unpacked::begin(&self.shard, slot, self.opened.clone(), codec, all, 0);
+        let mut unpacked = Slot::of_scan().and_then(begin).map_err(MemberError::from)?;
         let mut scanner = Scanner::new(self.members.format, None);
         while !scanner.ended() {
             let Some(piece) = unpacked.next().await? else { break };

@@ -9,6 +9,7 @@ mod members;
 mod pack;
 mod part;
 mod select;
+mod threads;
 mod unpack;
 
 use std::rc::Rc;
@@ -28,8 +29,8 @@ pub(crate) use members::Members;
 pub(crate) use pack::Packing;
 use part::Content;
 pub(crate) use part::Part;
+use threads::Slot;
 use unpack::Unpacked;
-use unpack::on_thread;
 
 /// Why a member cannot be read.
 #[derive(Debug, thiserror::Error)]

@@ -10,7 +10,8 @@ use weir_archive::{Codec, Packer};
 use weir_shard::Failure;
 use weir_store::StoreError;
 
-use super::unpack::{Pieces, on_thread};
+use super::Slot;
+use super::unpack::Pieces;
 
 /// Packed bytes that the thread gathers before it passes them on.
 const GATHER_BYTES: usize = 64 << 10;
@@ -26,7 +27,7 @@ impl Packing {
     pub(crate) fn begin(codec: Codec) -> Result<Self, Failure> {
         let (input, taken) = mpsc::channel(0);
         let (give, output) = mpsc::channel(0);
-        on_thread("pack", move || {
+        Slot::of_stream()?.run("pack", move || {
             let output = BufWriter::with_capacity(GATHER_BYTES, ToShard(give));
             let Some(mut packer) = Packer::new(codec, output) else { return };
             // If the shard has dropped its receiver, nobody needs to learn of an error.

@@ -15,7 +15,7 @@ use weir_store::{Chunks, Disk as _};
 use weir_types::{ByteRange, limits};
 
 use super::unpack::{self, Unpacked};
-use super::{MemberError, bytes_of};
+use super::{MemberError, Slot, bytes_of};
 
 /// Size of a page of the page cache, in bytes. Direct reads are aligned to it.
 const PAGE_BYTES: u64 = 4096;
@@ -66,7 +66,8 @@ impl Part {
                 read => Ok(read?),
             };
         }
-        let (mut reader, mut all) = (self.reader(shard)?, Vec::new());
+        let slot = Slot::short().await?;
+        let (mut reader, mut all) = (self.reader_with(shard, || Ok(slot))?, Vec::new());
         while let Some(piece) = reader.next().await? {
             all.extend_from_slice(&piece);
         }
@@ -75,6 +76,15 @@ impl Part {
 
     /// Reads the bytes piece by piece.
     pub(crate) fn reader(&self, shard: &Rc<Shard>) -> Result<PartReader, Failure> {
+        self.reader_with(shard, Slot::of_stream)
+    }
+
+    /// `slot` gives the thread, if the bytes must be unpacked.
+    fn reader_with(
+        &self,
+        shard: &Rc<Shard>,
+        slot: impl FnOnce() -> Result<Slot, Failure>,
+    ) -> Result<PartReader, Failure> {
         let opened = self.opened.clone();
         Ok(match self.content {
             Content::Range(start) => {
@@ -82,7 +92,7 @@ impl Part {
                 PartReader::Range(opened, chunks)
             }
             Content::Packed { codec, packed, from } => {
-                PartReader::Packed(Unpacked::begin(shard, opened, codec, packed, from)?, self.size)
+                PartReader::Packed(Unpacked::begin(shard, slot()?, opened, codec, packed, from)?, self.size)
             }
         })
     }
@@ -143,11 +153,8 @@ impl Part {
                 let range = ByteRange { start, len: self.size };
                 get::body(shard, out, &self.opened, self.again, range).await
             }
-            Content::Packed { codec, packed, from } => {
-                let mut reader = PartReader::Packed(
-                    Unpacked::begin(shard, self.opened.clone(), codec, packed, from)?,
-                    self.size,
-                );
+            Content::Packed { .. } => {
+                let mut reader = self.reader(shard)?;
                 while let Some(piece) = reader.next().await? {
                     out.send_bytes(&piece).await?;
                 }

@@ -10,7 +10,7 @@ use weir_shard::{Failure, Shard};
 use weir_types::ByteRange;
 
 use super::unpack::{self, Unpacked};
-use super::{Archive, MemberError};
+use super::{Archive, MemberError, Slot};
 
 /// The members of an archive that fit a pattern.
 pub(crate) struct Selection<'a> {
@@ -109,7 +109,7 @@ impl Selection<'_> {
         let Some(first) = self.ranges.first() else { return Ok(()) };
         let all = self.archive.opened.object.all();
         let opened = self.archive.opened.clone();
-        let mut unpacked = Unpacked::begin(shard, opened, codec, all, first.start)?;
+        let mut unpacked = Unpacked::begin(shard, Slot::of_stream()?, opened, codec, all, first.start)?;
         let (mut at, mut piece) = (first.start, Vec::new());
         for range in &self.ranges {
             let end = range.start + range.len;

@@ -9,7 +9,6 @@
 use std::cell::RefCell;
 use std::io::{self, Read};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use futures_channel::mpsc;
 use futures_executor::block_on;
@@ -20,39 +19,7 @@ use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
 use weir_types::{ByteRange, limits};
 
-use super::MemberError;
-
-/// Threads of this process that pack or unpack.
-static THREADS: AtomicUsize = AtomicUsize::new(0);
-
-/// One of the threads that may pack or unpack at a time.
-struct Slot;
-
-impl Slot {
-    fn take() -> Option<Self> {
-        let taken =
-            THREADS.fetch_update(Relaxed, Relaxed, |n| (n < limits::PACKING_THREADS_MAX).then_some(n + 1));
-        taken.is_ok().then_some(Self)
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        THREADS.fetch_sub(1, Relaxed);
-    }
-}
-
-/// Runs `work` on a thread of its own. Fails if there are too many.
-pub(crate) fn on_thread(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
-    let busy = || Failure::Overloaded("too many archives are packed and unpacked");
-    let slot = Slot::take().ok_or_else(busy)?;
-    let run = move || {
-        let _slot = slot;
-        work();
-    };
-    let begun = std::thread::Builder::new().name(name.into()).spawn(run);
-    begun.map(drop).map_err(|_| busy())
-}
+use super::{MemberError, Slot};
 
 /// Bytes that arrive in pieces from a shard, for a thread that may block.
 pub(crate) struct Pieces {
@@ -94,6 +61,7 @@ impl Unpacked {
     /// Begins to unpack the range `packed` of an object. Leaves out the first `from` unpacked bytes.
     pub(super) fn begin(
         shard: &Rc<Shard>,
+        slot: Slot,
         opened: Rc<Opened>,
         codec: Codec,
         packed: ByteRange,
@@ -101,7 +69,7 @@ impl Unpacked {
     ) -> Result<Self, Failure> {
         let (mut give, taken) = mpsc::channel(0);
         let (output, pieces) = mpsc::channel(0);
-        on_thread("unpack", move || run(codec, Pieces::new(taken), output, from))?;
+        slot.run("unpack", move || run(codec, Pieces::new(taken), output, from))?;
         let failed = Rc::new(RefCell::new(None));
         let tell = failed.clone();
         let feed = async move {

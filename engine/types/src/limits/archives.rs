@@ -20,8 +20,10 @@ pub const SHARD_SCANS_MAX: usize = 4;
 /// Seconds in which the members of a compressed shard must be found. A shard may unpack to a thousand times
 /// its size.
 pub const UNPACK_SECONDS_MAX: u64 = 600;
-/// Threads of a node that pack or unpack archives. Each has a few buffers, and some wait for slow clients.
+/// Threads of a node that pack or unpack archives for a stream. Each has a few buffers, and may wait for a slow client.
 pub const PACKING_THREADS_MAX: usize = 64;
+/// Threads of a node that unpack a small member into memory, or sort names. Further work waits for one of them.
+pub const SHORT_THREADS_MAX: usize = 32;
 
 /// Largest item of a batch that is read into memory before it is sent, in bytes. If the item's node dies during the
 /// read, another node can still supply the item.

@@ -1,0 +1,95 @@
+//! Limits the threads that pack, unpack and sort for the shards.
+//!
+//! A thread that serves a stream runs as long as its client likes, so a request beyond their limit is refused. Other
+//! threads end by themselves, so work beyond their limit waits. The two kinds have separate limits, because a stream
+//! may wait for work of the second kind.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use futures_channel::oneshot;
+use weir_shard::Failure;
+use weir_types::limits;
+
+static STREAMS: Pool = Pool::new(limits::PACKING_THREADS_MAX);
+static SHORT: Pool = Pool::new(limits::SHORT_THREADS_MAX);
+/// Each shard limits its scans itself.
+static SCANS: Pool = Pool::new(usize::MAX);
+
+struct Pool(Mutex<Places>);
+
+struct Places {
+    free: usize,
+    /// The tasks of the shards bound its length.
+    waiting: VecDeque<oneshot::Sender<Slot>>,
+}
+
+impl Pool {
+    const fn new(free: usize) -> Self {
+        Self(Mutex::new(Places { free, waiting: VecDeque::new() }))
+    }
+
+    fn places(&self) -> MutexGuard<'_, Places> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take(&'static self, places: &mut Places) -> Result<Slot, Failure> {
+        places.free = places.free.checked_sub(1).ok_or_else(busy)?;
+        Ok(Slot(self))
+    }
+}
+
+/// The right to run one thread.
+pub(crate) struct Slot(&'static Pool);
+
+impl Slot {
+    /// For a thread that waits for a client.
+    pub(crate) fn of_stream() -> Result<Self, Failure> {
+        STREAMS.take(&mut STREAMS.places())
+    }
+
+    /// For the thread of a scan that has its turn.
+    pub(crate) fn of_scan() -> Result<Self, Failure> {
+        SCANS.take(&mut SCANS.places())
+    }
+
+    /// For a thread whose result goes into memory. Waits for its turn.
+    pub(crate) async fn short() -> Result<Self, Failure> {
+        let (give, given) = oneshot::channel();
+        {
+            let mut places = SHORT.places();
+            match SHORT.take(&mut places) {
+                Ok(slot) => return Ok(slot),
+                Err(_) => places.waiting.push_back(give),
+            }
+        }
+        given.await.map_err(|_| busy())
+    }
+
+    /// Runs `work` on a thread of its own.
+    pub(crate) fn run(self, name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
+        let run = move || {
+            let _slot = self;
+            work();
+        };
+        std::thread::Builder::new().name(name.into()).spawn(run).map(drop).map_err(|_| busy())
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut places = self.0.places();
+        let next = std::iter::from_fn(|| places.waiting.pop_front()).find(|next| !next.is_canceled());
+        let Some(next) = next else {
+            places.free += 1;
+            return;
+        };
+        drop(places);
+        // If that task has just ended, the slot is dropped again and goes to the next one.
+        drop(next.send(Self(self.0)));
+    }
+}
+
+fn busy() -> Failure {
+    Failure::Overloaded("too many archives are packed and unpacked")
+}
