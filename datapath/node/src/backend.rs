@@ -342,6 +342,10 @@ impl Backend for NodeBackend {
         Box::pin(async move { cleanup::keep_house(&self.disks.now().disks).await })
     }
 
+    fn disk_of(&self, bucket: &Bucket, name: &str) -> usize {
+        self.disks.load().placed(hrw::object_digest(bucket, name)).unwrap_or(0)
+    }
+
     fn drop_idle_appends<'a>(&'a self, bucket: &'a Bucket, since_ns: u64) -> BackendFuture<'a, Vec<u64>> {
         let set = self.disks.now();
         Box::pin(async move { cleanup::drop_idle_appends(&self.walker, &set.disks, bucket, since_ns).await })

@@ -192,6 +192,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Starts the housekeeping of every disk, which removes unused work files.
     fn keep_house(&self) -> BackendFuture<'_, ()>;
 
+    /// The number of the disk that a new object would go to. Jobs use it to keep all disks busy.
+    fn disk_of(&self, _bucket: &Bucket, _name: &str) -> usize {
+        0
+    }
+
     /// Drops appended data that was never flushed, in objects of this bucket that have not been appended to
     /// since `since_ns`. Returns the size of each.
     fn drop_idle_appends<'a>(&'a self, _bucket: &'a Bucket, _since_ns: u64) -> BackendFuture<'a, Vec<u64>> {

@@ -1,5 +1,6 @@
 //! The last phase: creates the new shards that this target owns.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,7 +10,7 @@ use futures_util::{SinkExt, StreamExt, stream};
 use weir_archive::{Content, Form, Format, MADE_BY, Piece, PieceOf};
 use weir_cluster::SortPlan;
 use weir_dsort::{BlockReader, Planned, Sample, stem};
-use weir_types::limits::SORT_SHARDS_TOGETHER;
+use weir_types::limits::{SORT_SHARDS_PER_DISK, SORT_SHARDS_TOGETHER};
 use weir_types::{Bucket, ObjectName};
 
 use super::files::Counted;
@@ -53,10 +54,6 @@ pub(super) async fn run(work: &Work<'_>) -> Result<(), Stop> {
 
 /// Creates all new shards that this target owns at present.
 async fn all(work: &Work<'_>, plan: &SortPlan) -> Result<(), Stop> {
-    let workers = match usize::from(work.order.workers) {
-        0 => SORT_SHARDS_TOGETHER,
-        asked => asked.min(SORT_SHARDS_TOGETHER),
-    };
     let mut directory = File::<Planned>::new(&plan.directory, 0, None);
     loop {
         let mut page = Vec::new();
@@ -70,8 +67,10 @@ async fn all(work: &Work<'_>, plan: &SortPlan) -> Result<(), Stop> {
         let view = work.core.view().map_err(|error| Stop::Failed(error.to_string()))?;
         page.retain(|shard| view.is_own(&work.order.to, &shard.name));
         work.live.change(|report| report.to_create += page.len() as u64);
-        let mut created =
-            std::pin::pin!(stream::iter(page).map(|shard| one(work, plan, shard)).buffer_unordered(workers));
+        let (queues, workers) = queues(work, page);
+        let create =
+            |queue| stream::iter(queue).map(|shard| one(work, plan, shard)).buffer_unordered(workers);
+        let mut created = stream::select_all(queues.into_iter().map(create));
         while let Some(done) = created.next().await {
             done?;
         }
@@ -79,6 +78,20 @@ async fn all(work: &Work<'_>, plan: &SortPlan) -> Result<(), Stop> {
             return Ok(());
         }
     }
+}
+
+/// Sorts new shards into one queue for each disk, so that no disk is idle. Also returns how many shards of each queue are
+/// created at a time. A job with a limit of its own has one queue.
+fn queues(work: &Work<'_>, shards: Vec<Planned>) -> (Vec<Vec<Planned>>, usize) {
+    if work.order.workers > 0 {
+        return (vec![shards], usize::from(work.order.workers).min(SORT_SHARDS_TOGETHER));
+    }
+    let mut disks = BTreeMap::<usize, Vec<Planned>>::new();
+    for shard in shards {
+        disks.entry(work.core.backend.disk_of(&work.order.to, &shard.name)).or_default().push(shard);
+    }
+    let workers = (SORT_SHARDS_TOGETHER / disks.len().max(1)).max(SORT_SHARDS_PER_DISK);
+    (disks.into_values().collect(), workers)
 }
 
 /// Creates a new shard, unless an earlier attempt has.

@@ -36,8 +36,10 @@ pub const BATCHES_AHEAD_MAX: usize = 1024;
 pub const JOB_READ_BYTES_MAX: u64 = 256 << 20;
 /// Samples that a sort keeps in memory before it writes them to a run, in bytes.
 pub const SORT_RUN_BYTES: usize = 64 << 20;
-/// Shards that a target reads, or creates, at a time for one sort.
+/// Shards that a target reads, or creates, at a time for one sort. With many disks it creates more.
 pub const SORT_SHARDS_TOGETHER: usize = 4;
+/// Fewest shards that a sort creates at a time on each disk: one is written while the other is committed.
+pub const SORT_SHARDS_PER_DISK: usize = 2;
 /// Largest member whose content is the key of a sample, in bytes.
 pub const SORT_KEY_BYTES_MAX: u64 = 64 << 10;
 /// Largest external key map of a sort, in bytes.
