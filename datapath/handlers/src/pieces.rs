@@ -158,6 +158,7 @@ fn request_of<'p>(pieces: impl Iterator<Item = &'p PieceOf>) -> BatchRequest {
         range: piece.range.map(|range| ItemRange { start: range.start, len: Some(range.len) }),
         opaque: None,
         version: piece.version.clone(),
+        crc32c: piece.crc32c,
     };
     BatchRequest { items: pieces.map(item).collect(), skips_errors: true, ..BatchRequest::default() }
 }

@@ -11,10 +11,14 @@ pub struct Listed<'b> {
     pub offset: Option<u64>,
     /// Size of its content in bytes.
     pub size: u64,
+    /// The checksum of its content, if the index has one.
+    pub crc32c: Option<u32>,
 }
 
 /// The offset of a file whose content is not a plain byte range of the object.
 const NO_OFFSET: u64 = u64::MAX;
+/// The bit of a size that says that a checksum follows.
+const CHECKED: u64 = 1 << 63;
 
 /// Lists the readable files among at most `most` members, starting at member number `first`. `version` is the object's
 /// version. Returns `None` if `first` is greater than 0 and there is no such member.
@@ -29,7 +33,8 @@ pub fn list(index: &Index, format: Format, version: &str, first: usize, most: us
         let is_range = matches!(format, Format::Tar | Format::TfRecord | Format::MsgPack);
         let offset = if is_range { entry.data } else { NO_OFFSET };
         out.extend_from_slice(&offset.to_le_bytes());
-        out.extend_from_slice(&entry.size.to_le_bytes());
+        out.extend_from_slice(&(entry.size & !CHECKED | entry.crc32c.map_or(0, |_| CHECKED)).to_le_bytes());
+        out.extend(entry.crc32c.into_iter().flat_map(u32::to_le_bytes));
         text(&mut out, entry.name);
     }
     Some(out)
@@ -46,17 +51,18 @@ pub fn listed(bytes: &[u8]) -> Option<(&[u8], Vec<Listed<'_>>)> {
     let version = take_text(&mut rest)?;
     let mut files = Vec::new();
     while !rest.is_empty() {
-        let (offset, size) = (take_number(&mut rest)?, take_number(&mut rest)?);
+        let (offset, size) = (u64::from_le_bytes(take(&mut rest)?), u64::from_le_bytes(take(&mut rest)?));
         let offset = Some(offset).filter(|offset| *offset != NO_OFFSET);
-        files.push(Listed { name: take_text(&mut rest)?, offset, size });
+        let crc32c = if size & CHECKED == 0 { None } else { Some(u32::from_le_bytes(take(&mut rest)?)) };
+        files.push(Listed { name: take_text(&mut rest)?, offset, size: size & !CHECKED, crc32c });
     }
     Some((version, files))
 }
 
-fn take_number(rest: &mut &[u8]) -> Option<u64> {
+fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (number, after) = rest.split_first_chunk()?;
     *rest = after;
-    Some(u64::from_le_bytes(*number))
+    Some(*number)
 }
 
 fn take_text<'b>(rest: &mut &'b [u8]) -> Option<&'b [u8]> {
@@ -80,14 +86,19 @@ mod tests {
                 .enumerate()
         {
             let (header, size) = (number as u64 * 1024, number as u64);
-            let data = header + 512;
-            let entry = Entry { name: name.as_bytes(), kind, header, data, size, packed: size, crc32c: None };
+            let (data, crc32c) = (header + 512, (size > 0).then_some(7));
+            let entry = Entry { name: name.as_bytes(), kind, header, data, size, packed: size, crc32c };
             index.add(&entry).unwrap();
         }
         let bytes = list(&index, Format::Tar, "v1", 0, 10).unwrap();
         let (version, files) = listed(&bytes).unwrap();
         assert_eq!(version, b"v1");
-        let file = |name: &'static str, offset, size| Listed { name: name.as_bytes(), offset, size };
+        let file = |name: &'static str, offset, size| Listed {
+            name: name.as_bytes(),
+            offset,
+            size,
+            crc32c: (size > 0).then_some(7),
+        };
         assert_eq!(files, [file("a", Some(512), 0), file("d/b", Some(2560), 2)]);
         let packed = list(&index, Format::Zip, "", 2, 1).unwrap();
         assert_eq!(listed(&packed).unwrap().1, [file("d/b", None, 2)]);

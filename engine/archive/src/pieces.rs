@@ -65,11 +65,13 @@ pub struct PieceOf {
     pub range: Option<ByteRange>,
     /// The version that the object must still have.
     pub version: Option<String>,
+    /// The crc32c of the range, if it is known. The owner then reads no whole checksum blocks to verify it.
+    pub crc32c: Option<u32>,
 }
 
 impl PieceOf {
     /// A whole object.
     pub fn object(bucket: Arc<Bucket>, object: ObjectName) -> Self {
-        Self { bucket, object, member: None, range: None, version: None }
+        Self { bucket, object, member: None, range: None, version: None, crc32c: None }
     }
 }

@@ -55,7 +55,7 @@ mod tests {
 
     fn sample(name: &str, place: u32) -> Sample {
         let shard = Arc::new(InputShard { name: "s.tar".into(), ..InputShard::default() });
-        let members = vec![Member { name: name.into(), offset: None, size: 1 }];
+        let members = vec![Member { name: name.into(), position: crate::Position::ByName, size: 1 }];
         Sample { group: 0, key: Vec::new(), shard, place, members }
     }
 

@@ -119,7 +119,8 @@ mod tests {
 
     fn sample(group: u32, key: u8, shard: u8, place: u32) -> Sample {
         let shard = Arc::new(InputShard { name: format!("s{shard}"), ..InputShard::default() });
-        let members = vec![Member { name: format!("{key}-{place}"), offset: None, size: 1 }];
+        let members =
+            vec![Member { name: format!("{key}-{place}"), position: crate::Position::ByName, size: 1 }];
         Sample { group, key: vec![key], shard, place, members }
     }
 

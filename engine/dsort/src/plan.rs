@@ -148,7 +148,7 @@ mod tests {
     use crate::{BlockReader, InputShard, Member};
 
     fn sample(group: u32, name: &str, size: u64) -> Sample {
-        let members = vec![Member { name: name.into(), offset: None, size }];
+        let members = vec![Member { name: name.into(), position: crate::Position::ByName, size }];
         Sample { group, key: vec![1], shard: Arc::new(InputShard::default()), place: 0, members }
     }
 

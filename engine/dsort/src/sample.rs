@@ -10,10 +10,21 @@ use serde::{Deserialize, Serialize};
 pub struct Member {
     /// Its name, as the shard has it.
     pub name: String,
-    /// Where its content begins in the shard. `None` if the member must be read by name.
-    pub offset: Option<u64>,
+    /// Where its content is.
+    pub position: Position,
     /// Size of its content in bytes.
     pub size: u64,
+}
+
+/// The place of a member's content in its shard. The files of running sorts depend on the order of the variants.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Position {
+    /// The member must be read by name.
+    ByName,
+    /// The content begins at this offset.
+    At(u64),
+    /// The content begins at this offset, and has this crc32c.
+    Checked(u64, [u8; 4]),
 }
 
 /// A shard to sort.
@@ -154,7 +165,7 @@ mod tests {
         let names = ["a.jpg", "b.jpg", "a.cls", "b.jpg", "d/a.jpg", "a.jpg.x"];
         let members = names.iter().zip(1..).map(|(name, size)| Member {
             name: (*name).into(),
-            offset: Some(size * 512),
+            position: Position::At(size * 512),
             size,
         });
         let Grouped { samples, duplicates, duplicate } = group(&shard, members, stem);

@@ -87,6 +87,8 @@ pub struct BatchItem {
     pub opaque: Option<String>,
     /// The version that the object must still have. Only jobs ask for one.
     pub version: Option<String>,
+    /// The crc32c of the range of an object. Only jobs know one.
+    pub crc32c: Option<u32>,
 }
 
 impl BatchItem {
@@ -156,6 +158,8 @@ struct ItemJson {
     length: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     weir_version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    weir_crc32c: Option<u32>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -201,6 +205,7 @@ impl BatchRequest {
             start: item.range.map(|range| range.start as i64),
             length: item.range.map(|range| range.len.map_or(-1, |len| len as i64)),
             weir_version: item.version.clone(),
+            weir_crc32c: item.crc32c,
             ..ItemJson::default()
         };
         crate::json(&RequestJson { items: Some(items.map(item).collect()), ..RequestJson::default() })
@@ -259,7 +264,8 @@ impl ItemJson {
             }
         };
         let (bucket, opaque) = (buckets.shared(bucket), given(self.opaque));
-        Ok(BatchItem { bucket, object, archpath, range, opaque, version: given(self.weir_version) })
+        let (version, crc32c) = (given(self.weir_version), self.weir_crc32c);
+        Ok(BatchItem { bucket, object, archpath, range, opaque, version, crc32c })
     }
 }
 

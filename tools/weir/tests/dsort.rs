@@ -286,3 +286,30 @@ fn faults_end_a_sort_before_it_writes() {
     }
     assert_eq!(cluster.of(0, "DELETE /v1/sort/abort?uuid=none", &[], b"").status, 404);
 }
+
+#[test]
+fn a_sort_reads_small_samples_without_their_neighbours() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(dir.path(), 1, 1, false);
+    cluster.create(0, "in");
+    fs::create_dir(dir.path().join("d")).unwrap();
+    for i in 0..500 {
+        fs::write(dir.path().join(format!("d/{i}.bin")), content(i, 20_000)).unwrap();
+    }
+    run("tar", &["-cf", "s.tar", "d"], dir.path());
+    let tar = fs::read(dir.path().join("s.tar")).unwrap();
+    put(&cluster, "in/shard-0.tar", &tar);
+    // A filling after one sample is damaged. A sort that read whole checksum blocks would fail on it.
+    let stored = run("find", &[".", "-type", "f", "-path", "*%ob/shard-0.tar"], dir.path());
+    let mut damaged = tar.clone();
+    damaged[512 + 512 + 20_000] ^= 1;
+    cluster.nodes[1].kill();
+    fs::write(dir.path().join(stored.trim()), damaged).unwrap();
+    cluster.nodes[1].start();
+    cluster.agreed(None);
+    let targets = ended(&cluster, &begin(&cluster, &spec(".tar", json!({"output_shard_size": "4MB"}))));
+    let got = new_shards(&cluster, dir.path(), ".tar").concat();
+    assert_eq!(got.len(), 500, "{}", errors(&targets));
+    let number = |name: &str| name["d/".len()..name.len() - ".bin".len()].parse().unwrap();
+    assert!(got.iter().all(|(name, bytes)| *bytes == content(number(name), 20_000)));
+}

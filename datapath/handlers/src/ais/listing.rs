@@ -83,6 +83,7 @@ impl Ais<'_, '_> {
                     range,
                     opaque: None,
                     version: None,
+                    crc32c: None,
                 });
             }
             let all = (0..items.len()).collect();

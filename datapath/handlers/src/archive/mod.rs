@@ -78,11 +78,13 @@ pub(crate) async fn open(shard: &Rc<Shard>, place: &Place, mime: &str) -> Result
     Ok(Archive { shard: shard.clone(), opened, again, members })
 }
 
-/// Opens an object, or a range of it. `wanted` gets the size of the object and returns the range.
+/// Opens an object, or a range of it. `wanted` gets the size of the object and returns the range. `sum` is the
+/// crc32c of that range, if it is known.
 pub(crate) async fn object(
     shard: &Rc<Shard>,
     place: &Place,
     wanted: impl FnOnce(u64) -> Result<ByteRange, MemberError>,
+    sum: Option<u32>,
 ) -> Result<Part, MemberError> {
     let found = here(shard, place).await?;
     let ByteRange { start, len: size } = wanted(found.0.object.size())?;
@@ -91,7 +93,7 @@ pub(crate) async fn object(
     let Some(opened) = readable.opened().cloned() else {
         return Err(StoreError::Bug("a local object is read from elsewhere").into());
     };
-    Ok(Part { opened, again, content: Content::Range(start), size, sum: None })
+    Ok(Part { opened, again, content: Content::Range(start), size, sum })
 }
 
 /// Opens an object of this node. Waits for the download of a remote one.

@@ -10,7 +10,7 @@ use futures_util::{Stream, StreamExt, stream};
 use weir_archive::{Content, Format, PieceOf, listed};
 use weir_cluster::{SortAlgorithm, hrw};
 use weir_dsort::{
-    BlockWriter, Grouped, InputShard, KeyMap, Lookup, Member, Sample, group, key_of, sort, stem,
+    BlockWriter, Grouped, InputShard, KeyMap, Lookup, Member, Position, Sample, group, key_of, sort, stem,
 };
 use weir_types::limits::{SORT_RUN_BYTES, SORT_SHARDS_TOGETHER};
 use weir_types::{ByteRange, ObjectName};
@@ -199,7 +199,12 @@ impl Extraction<'_> {
                     let name = String::from_utf8_lossy(error.as_bytes()).into_owned();
                     Stop::Failed(format!("{}: the name {name:?} is not UTF-8", source.object))
                 })?;
-                members.push(Member { name, offset: file.offset, size: file.size });
+                let position = match (file.offset, file.crc32c) {
+                    (None, _) => Position::ByName,
+                    (Some(offset), None) => Position::At(offset),
+                    (Some(offset), Some(sum)) => Position::Checked(offset, sum.to_le_bytes()),
+                };
+                members.push(Member { name, position, size: file.size });
             }
             if members.len() > MANY && large.is_none() {
                 large = Some(self.large.lock().await);

@@ -2,7 +2,7 @@
 
 use weir_archive::{ArchiveError, Content, Format, PieceOf, Records, records};
 use weir_cluster::SortKey;
-use weir_dsort::{Member, Sample, SortError};
+use weir_dsort::{Member, Position, Sample, SortError};
 use weir_types::ByteRange;
 use weir_types::limits::SORT_KEY_BYTES_MAX;
 
@@ -88,11 +88,13 @@ pub(super) fn content_of(shard: &PieceOf, member: &Member) -> Content {
     if member.size == 0 {
         return Content::Bytes(Vec::new());
     }
-    let (name, start) = match member.offset {
-        Some(start) => (None, start),
-        None => (Some(member.name.clone()), 0),
+    let (name, start, crc32c) = match member.position {
+        Position::ByName => (Some(member.name.clone()), 0, None),
+        Position::At(start) => (None, start, None),
+        Position::Checked(start, sum) => (None, start, Some(u32::from_le_bytes(sum))),
     };
-    Content::Of(PieceOf { member: name, range: Some(ByteRange { start, len: member.size }), ..shard.clone() })
+    let range = Some(ByteRange { start, len: member.size });
+    Content::Of(PieceOf { member: name, range, crc32c, ..shard.clone() })
 }
 
 /// The content of a field. `None` if the record has no such field.

@@ -206,7 +206,7 @@ fn wanted_of(item: &BatchItem, size: u64) -> Result<ByteRange, MemberError> {
 async fn part_of(shard: &Rc<Shard>, place: &Place, item: &BatchItem) -> Result<Part, MemberError> {
     let wanted = |size| wanted_of(item, size);
     let part = match item.member() {
-        None => archive::object(shard, place, wanted).await?,
+        None => archive::object(shard, place, wanted, item.crc32c).await?,
         Some(member) => {
             let archive = archive::open(shard, place, "").await?;
             let entry = archive.find(member).await?;
