@@ -230,10 +230,12 @@ impl Making<'_> {
                 },
                 false => None,
             };
-            put::room(&place, old.as_ref().map(Old::bytes))?;
+            put::room(&place, None)?;
             let mut file = ArchiveFile::begin(&place, form).await?;
             if let Some(old) = &old {
-                file.copy(shard, old).await.map_err(|error| problem(&format!("{bucket}/{name}"), error))?;
+                file.copy(shard, &place, old)
+                    .await
+                    .map_err(|error| problem(&format!("{bucket}/{name}"), error))?;
             }
             let mode = if unpack { Mode::Unpacked } else { Mode::Content };
             let mut making = Making { shard, file, mode, missing, watch, members: 0 };

@@ -58,10 +58,10 @@ impl Ais<'_, '_> {
                 old => Some(old.map_err(|error| self.member_refused(place, &path, error))?),
             },
         };
-        put::room(place, Some(old.as_ref().map_or(0, Old::bytes) + size)).map_err(named)?;
+        put::room(place, Some(size)).map_err(named)?;
         let mut new = ArchiveFile::begin(place, Form::Archive(format)).await.map_err(named)?;
         if let Some(old) = &old {
-            new.copy(shard, old).await.map_err(|error| self.member_refused(place, &path, error))?;
+            new.copy(shard, place, old).await.map_err(|error| self.member_refused(place, &path, error))?;
         }
         new.begin_member(&path, size).await.map_err(named)?;
         receive(conn, body, &mut new).await.map_err(named)?;

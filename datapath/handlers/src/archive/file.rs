@@ -43,7 +43,7 @@ impl<'s> Old<'s> {
     }
 
     /// Its size in bytes.
-    pub(crate) fn bytes(&self) -> u64 {
+    fn bytes(&self) -> u64 {
         self.whole.record().size
     }
 }
@@ -92,11 +92,16 @@ impl ArchiveFile {
     }
 
     /// Copies the members of an existing archive. Call it before any member is added.
-    pub(crate) async fn copy(&mut self, shard: &Rc<Shard>, old: &Old<'_>) -> Result<(), MemberError> {
+    pub(crate) async fn copy(
+        &mut self,
+        shard: &Rc<Shard>,
+        place: &Place,
+        old: &Old<'_>,
+    ) -> Result<(), MemberError> {
         if matches!(self.form, Layout::Zip(_)) {
             let directory = old.archive.directory().await?;
             let (directory, members) = directory.ok_or(StoreError::GivenUp("the zip archive cannot grow"))?;
-            self.copy_bytes(old, 0).await?;
+            self.copy_bytes(place, old, 0).await?;
             self.form = Layout::Zip(Box::new(zip::Writer::resume(old.end, directory, members)));
             return Ok(());
         }
@@ -107,8 +112,9 @@ impl ArchiveFile {
                 None => self.file.writer.continue_tar(&old.archive.opened.object, old.end).await?,
                 Some(_) => 0,
             };
-            return Ok(self.copy_bytes(old, shared).await?);
+            return Ok(self.copy_bytes(place, old, shared).await?);
         };
+        put::room(place, Some(old.bytes()))?;
         let mut reader = unpacked.reader(shard)?;
         while let Some(piece) = reader.next().await? {
             self.write(&piece).await?;
@@ -116,10 +122,11 @@ impl ArchiveFile {
         Ok(())
     }
 
-    /// Copies an archive from `start` to the end of its members.
-    async fn copy_bytes(&mut self, old: &Old<'_>, start: u64) -> Result<(), Failure> {
+    /// Copies an archive from `start` to the end of its members. The bytes before `start` need no room on the disk.
+    async fn copy_bytes(&mut self, place: &Place, old: &Old<'_>, start: u64) -> Result<(), Failure> {
         let stop = old.end.min(old.bytes());
         let range = ByteRange { start, len: stop - start };
+        put::room(place, Some(range.len))?;
         old.whole
             .read(range, async |piece, bytes| self.write(piece.get(bytes).unwrap_or_default()).await)
             .await?;
