@@ -316,7 +316,10 @@ impl Making<'_> {
                         _ => self.file.begin_member(&piece.name, size).await?,
                     }
                     let file = &mut self.file;
-                    sources.pass_on(number - 1, found, async |bytes| file.content(bytes).await).await?;
+                    let passed = sources.pass_on(number - 1, found, async |bytes| file.content(bytes).await);
+                    if let Err(failure) = passed.await {
+                        return Err(Box::pin(self.broken(of, failure)).await);
+                    }
                     size
                 }
             };
@@ -325,6 +328,34 @@ impl Making<'_> {
             self.watch.moved(1, size);
         }
         Ok(())
+    }
+
+    /// The problem of a piece that was read in part. An owner can only close its stream, whether it shuts down or has met
+    /// a damaged block. A stream that ends twice at the same byte would do so in every retry.
+    async fn broken(&self, of: &PieceOf, failure: Failure) -> Problem {
+        if matches!(failure, Failure::Conn(_))
+            && let Some(at) = self.breaks_at(of).await
+            && self.breaks_at(of).await == Some(at)
+        {
+            let PieceOf { bucket, object, .. } = of;
+            return Problem::Never(format!(
+                "{bucket}/{object}: its owner cannot read it: see the log of that target"
+            ));
+        }
+        failure.into()
+    }
+
+    /// Reads a piece alone. If it begins and does not end, returns the number of bytes that came.
+    async fn breaks_at(&self, of: &PieceOf) -> Option<usize> {
+        let request = Rc::new(request_of(std::iter::once(of)));
+        let (grant, mut came) = (grant_of(&request), 0);
+        let mut sources = Sources::plan(self.shard, &grant, request, vec![0], self.mode).await;
+        let found = sources.next(0).await.ok()?;
+        let count = async |bytes: &[u8]| {
+            came += bytes.len();
+            Ok(())
+        };
+        sources.pass_on(0, found, count).await.is_err().then_some(came)
     }
 
     /// Handles a piece that cannot be read. A piece is never skipped if a retry may succeed in reading it.

@@ -313,3 +313,33 @@ fn a_sort_reads_small_samples_without_their_neighbours() {
     let number = |name: &str| name["d/".len()..name.len() - ".bin".len()].parse().unwrap();
     assert!(got.iter().all(|(name, bytes)| *bytes == content(number(name), 20_000)));
 }
+
+#[test]
+fn a_damaged_block_ends_a_sort() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(dir.path(), 1, 2, false);
+    cluster.create(0, "in");
+    cluster.create(0, "out");
+    // A small sample is read before it is sent, and a large one meanwhile. The last byte of each is damaged.
+    for (name, size) in [("small", 20_000), ("large", 1 << 20)] {
+        fs::write(dir.path().join(name), content(1, size)).unwrap();
+        fs::write(dir.path().join("more"), content(2, 9 << 20)).unwrap();
+        run("tar", &["-cf", "s.tar", name, "more"], dir.path());
+        let (mut tar, shard) = (fs::read(dir.path().join("s.tar")).unwrap(), format!("{name}.tar"));
+        put(&cluster, &format!("in/{shard}"), &tar);
+        let owner = cluster.owner("in", &shard);
+        let stored = run("find", &[".", "-type", "f", "-path", &format!("*%ob/{shard}")], dir.path());
+        tar[512 + size - 1] ^= 1;
+        cluster.nodes[owner].kill();
+        fs::write(dir.path().join(stored.trim()), tar).unwrap();
+        cluster.nodes[owner].start();
+        cluster.agreed(None);
+        let first = (0..).find(|n| cluster.owner("out", &format!("new-{n}.tar")) != owner).unwrap();
+        let more = json!({
+            "input_format": {"objnames": [name]}, "output_format": format!("new-{{{first}..999}}"),
+            "output_shard_size": "1GB",
+        });
+        let errors = errors(&ended(&cluster, &begin(&cluster, &spec(".tar", more))));
+        assert!(errors.contains(&shard), "{errors}");
+    }
+}

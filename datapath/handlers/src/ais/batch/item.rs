@@ -10,6 +10,7 @@ use weir_shard::object::get;
 use weir_shard::object::place::{Place, PlaceError};
 use weir_shard::peers::moves;
 use weir_shard::{Failure, Shard};
+use weir_store::StoreError;
 use weir_types::{Access, ByteRange, limits};
 
 use crate::archive::{self, MemberError, Part};
@@ -80,7 +81,7 @@ pub(crate) enum Why {
     Missing = 1,
     /// The wanted range is outside.
     Range = 2,
-    /// Its archive is damaged.
+    /// Its archive or its stored bytes are damaged.
     Damaged = 3,
     /// It cannot be read at present.
     Failed = 4,
@@ -102,6 +103,9 @@ impl From<MemberError> for Unread {
             MemberError::Missing => Why::Missing,
             MemberError::Archive(_) => Why::Damaged,
             MemberError::Failure(failure) if failure.is_not_found() => Why::Missing,
+            MemberError::Failure(Failure::Store(
+                StoreError::Corrupt { .. } | StoreError::Truncated { .. },
+            )) => Why::Damaged,
             MemberError::Failure(Failure::Range(_)) => Why::Range,
             MemberError::Failure(Failure::Place(PlaceError::Elsewhere(_)) | Failure::Behind) => {
                 Why::Elsewhere
