@@ -91,6 +91,8 @@ const OF_CLUSTER: &[Rule] = &[
     ("tco", STREAMS),
     ("arch", STREAMS),
     ("lso", STREAMS),
+    // Users of AIS raise it so that a batch passes missing items. Here a batch passes any number.
+    ("get_batch.max_soft_errs", Always),
     ("get_batch", STREAMS),
     ("transport", STREAMS),
     ("keepalivetracker", Nothing("a node that is silent for 5 seconds counts as away")),

@@ -164,7 +164,10 @@ fn missing_items_refuse_the_batch_or_keep_their_place() {
         assert_eq!(got.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), names);
         assert!(got.iter().all(|(name, content)| !name.starts_with("__404__") || content.is_empty()));
     }
-    // Even a large number of missing items does not fail the batch.
+    // Even a large number of missing items does not fail the batch. AIS's clients raise its limit first.
+    let raise = json!({"action": "set-config", "value": {"get_batch": {"max_soft_errs": 1000}}});
+    let raised = cluster.of(0, "PUT /v1/cluster", &[], raise.to_string().as_bytes());
+    assert_eq!(raised.status, 200, "{}", raised.text());
     let many = (0..3000).map(|i| if i % 3 == 0 { format!("none{i}") } else { format!("o{}", i % 4) });
     let wanted: Vec<Value> = many.map(|name| json!({"objname": name})).collect();
     let answer = ask(&cluster, &json!({"in": wanted, "strm": true, "coer": true}));
