@@ -54,6 +54,8 @@ impl Workload {
 pub(super) enum Store<'s> {
     /// A gateway with the AIS API.
     Server(&'s str),
+    /// The same, asked for one random sample at a time.
+    SingleGets(&'s str),
     /// A directory. Its files are read past the page cache, and the loader knows where each sample is.
     Files(&'s Path),
 }
@@ -130,12 +132,18 @@ impl Loader<'_> {
             .map(|n| (n % self.shards, (n >> 32) % (samples_per_shard / run) * run))
             .collect();
         let range = |first: u64| first * self.load.stride()..(first + run) * self.load.stride();
-        let mut answer = match self.store {
+        let answer = match self.store {
             Store::Files(dir) => {
                 let read = |(shard, first): &(u64, u64)| {
                     read_file(&dir.join(format!("{shard}.tar")), range(*first), buffer)
                 };
                 return picks.iter().try_for_each(read).map_err(PerfError::io("a local shard"));
+            }
+            Store::SingleGets(url) => {
+                return picks.iter().try_for_each(|(shard, sample)| {
+                    let url = format!("{}&archpath={sample}.bin", shard_url(url, *shard));
+                    discard(follow(&url, |url| agent.get(url).call())?, buffer, self.load.sample_bytes)
+                });
             }
             Store::Server(url) if is_random => {
                 let item = |(shard, sample): &(u64, u64)| json!({"objname": format!("{shard}.tar"), "archpath": format!("{sample}.bin")});
@@ -152,13 +160,18 @@ impl Loader<'_> {
                 follow(&shard_url(url, shard), |url| agent.get(url).header("Range", &bytes).call())?
             }
         };
-        let (mut body, mut got) = (answer.as_reader(), 0);
-        while let n @ 1.. = body.read(buffer).map_err(PerfError::io("a batch"))? {
-            got += n as u64;
-        }
-        let short = || PerfError::parse("a batch", "all its samples", &format!("{got} bytes"));
-        (got >= batch * self.load.stride()).then_some(()).ok_or_else(short)
+        discard(answer, buffer, batch * self.load.stride())
     }
+}
+
+/// Reads an answer that must have at least `bytes`.
+fn discard(mut answer: ureq::Body, buffer: &mut [u8], bytes: u64) -> Result<()> {
+    let (mut body, mut got) = (answer.as_reader(), 0);
+    while let n @ 1.. = body.read(buffer).map_err(PerfError::io("a batch"))? {
+        got += n as u64;
+    }
+    let short = || PerfError::parse("a batch", "all its samples", &format!("{got} bytes"));
+    (got >= bytes).then_some(()).ok_or_else(short)
 }
 
 fn read_file(path: &Path, range: std::ops::Range<u64>, buffer: &mut [u8]) -> std::io::Result<()> {

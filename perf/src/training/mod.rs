@@ -70,6 +70,9 @@ pub(crate) struct TrainingArgs {
     /// Seconds of training for each number of accelerators
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
+    /// Measure this workload alone
+    #[arg(long, value_parser = WORKLOADS.map(|load| load.name))]
+    workload: Option<String>,
     /// Another server with the AIS API, as for `peers`. May be repeated
     #[arg(long = "peer", value_name = "SPEC")]
     peers: Vec<PeerSpec>,
@@ -99,7 +102,8 @@ pub(crate) fn run(common: &Common, args: &TrainingArgs) -> Result<PathBuf> {
     report.text(format!(
         "The server has one core. The loaders and the disk share another one. The disk is XFS over {}, with {} MiB of tar \
          shards for each server, and memory for a fifth of them. Servers index their shards first. Random samples come by \
-         get-batch, others as a range. Local files are read past the page cache, unchecked. Each trial has {} s of steps. \
+         get-batch, others as a range. Other servers also get a GET for each random sample. The disk has no limit of \
+         bandwidth. Local files are read past the page cache, unchecked. Each trial has {} s of steps. \
          The tables show the median of {} searches.",
         args.medium.words(), args.mib, args.seconds, args.runs
     ));
@@ -109,7 +113,9 @@ pub(crate) fn run(common: &Common, args: &TrainingArgs) -> Result<PathBuf> {
     let backing = Backing::make(&place, args.medium, bytes)?;
     let disk = Disk::make(&place, &backing, "d0", bytes)?;
     let _held = Held::take(&place, 3 << 30)?;
-    for load in WORKLOADS {
+    for load in
+        WORKLOADS.into_iter().filter(|load| args.workload.as_ref().is_none_or(|name| name == load.name))
+    {
         // The loaders inherit the core of this thread.
         let measured =
             std::thread::scope(|scope| scope.spawn(|| measure(common, args, &place, &disk, load)).join());
@@ -153,10 +159,14 @@ fn measure(
     for url in std::iter::once(&weir.url).chain(args.peers.iter().map(|peer| &peer.admin)) {
         store(url, load, shards)?;
     }
+    let mut all: Vec<_> = names.into_iter().map(|name| (name.to_owned(), Vec::new())).collect();
+    for (spec, peer) in args.peers.iter().zip(&peers).filter(|_| load.is_random) {
+        stores.push((Store::SingleGets(&spec.admin), peer.pids()));
+        all.push((format!("{}, single GETs", spec.name), Vec::new()));
+    }
     let files = bucket_dir(&mountpaths[0], BUCKET);
     stores.push((Store::Files(&files), Vec::new()));
-    let mut all: Vec<_> =
-        names.into_iter().chain(["local files"]).map(|name| (name.to_owned(), Vec::new())).collect();
+    all.push(("local files".into(), Vec::new()));
     for round in 0..args.runs {
         for ((store, pids), (name, searches)) in stores.iter().zip(&mut all) {
             let found = search(&Loader { store: *store, load, shards }, pids, args.seconds.into(), round)?;
@@ -231,6 +241,9 @@ fn fill(report: &mut Report, load: Workload, all: Vec<(String, Vec<Search>)>) ->
         1,
         &rows,
     ));
+    let most = series.iter().flat_map(|line| &line.points).map(|point| point.0).fold(1.0, f64::max);
+    let points = vec![(0.0, 100.0 * utilisation_min), (most, 100.0 * utilisation_min)];
+    series.push(Line { name: "required".into(), points, ideal: true });
     let plot = Lines {
         title: name.into(),
         x: "accelerators".into(),
