@@ -1,7 +1,8 @@
 //! Exchanges archives with random names and sizes between this crate and other implementations: the `tar` crate, GNU
 //! tar, Python, `unzip`, `gzip` and `lz4`. Also tests damaged archives.
 //!
-//! `WEIR_ARCHIVE_SETS=10000` tries more random sets, and `WEIR_ARCHIVE_ROUNDS=1000000` more damaged archives.
+//! `WEIR_ARCHIVE_SETS=10000` tries more random sets, each with every program and with Go too.
+//! `WEIR_ARCHIVE_ROUNDS=1000000` tries more damaged archives.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -20,6 +21,13 @@ type Members = Vec<(String, Vec<u8>)>;
 fn from_environment(name: &str, otherwise: usize) -> usize {
     std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
 }
+
+/// Whether this is the long form, which needs Go.
+fn is_long() -> bool {
+    std::env::var_os("WEIR_ARCHIVE_SETS").is_some()
+}
+
+const GO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/archives.go");
 
 /// Members with unique names that file systems accept, and with sizes close to block boundaries.
 fn members() -> impl Strategy<Value = Members> {
@@ -64,7 +72,7 @@ fn zip_of(members: &Members) -> Vec<u8> {
 
 /// Scans a tar in pieces of `piece` bytes. With `skips`, leaves out content.
 fn scan(tar: &[u8], piece: usize, skips: bool) -> Result<(Index, u64), weir_archive::ArchiveError> {
-    let (mut scanner, mut index) = (Scanner::new(Some(tar.len() as u64)), Index::new(1 << 24));
+    let (mut scanner, mut index) = (Scanner::new(Some(tar.len() as u64)), Index::new(1 << 28));
     while (scanner.at() as usize) < tar.len() && !scanner.ended() {
         let at = scanner.at() as usize;
         let skippable = scanner.skippable();
@@ -135,7 +143,7 @@ proptest! {
 fn directory_of(zip: &[u8], piece: usize) -> Result<Index, weir_archive::ArchiveError> {
     let tail = &zip[zip.len().saturating_sub(TAIL_BYTES_MAX as usize)..];
     let directory = Directory::locate(tail, zip.len() as u64)?;
-    let (mut reader, mut index) = (DirectoryReader::new(directory), Index::new(1 << 24));
+    let (mut reader, mut index) = (DirectoryReader::new(directory), Index::new(1 << 28));
     let end = (directory.offset + directory.bytes) as usize;
     for piece in zip[directory.offset as usize..end].chunks(piece) {
         reader.feed(piece, &mut index)?;
@@ -212,10 +220,10 @@ fn other_programs_read_our_archives() {
                 expected += &format!("{} {} {sum}\n", name.len(), content.len());
             }
         }
-        if i % 20 > 0 {
+        if i % 20 > 0 && !is_long() {
             continue;
         }
-        // Each of the following checks starts a process, so only every 20th set gets them.
+        // Each of the following checks starts a process, so in the short form only every 20th set gets them.
         std::fs::write(dir.path().join("lz4"), packed(Codec::Lz4, &pax)).unwrap();
         assert!(run("lz4", &["-dc", "lz4"], dir.path()) == pax);
         for kind in ["pax.tar", "gnu.tar", "tgz"] {
@@ -227,24 +235,19 @@ fn other_programs_read_our_archives() {
             run("unzip", &["-tq", &format!("{i}.zip")], dir.path());
         }
     }
-    let mut python = Command::new("python3");
-    python.args(["-c", PYTHON_READS]).current_dir(dir.path());
-    let mut python = python
-        .stdin(std::process::Stdio::piped())
-        .stdout(std::process::Stdio::piped())
-        .spawn()
-        .expect("python3 is installed");
-    python.stdin.take().unwrap().write_all(paths.as_bytes()).unwrap();
-    let output = python.wait_with_output().unwrap();
-    assert!(output.status.success());
-    assert!(String::from_utf8(output.stdout).unwrap() == expected);
+    std::fs::write(dir.path().join("paths"), paths).unwrap();
+    let go = is_long().then_some(["go", "run", GO, "read"].as_slice());
+    for reader in go.into_iter().chain([["python3", "-c", PYTHON_READS].as_slice()]) {
+        let printed = run("sh", &[&["-c", r#""$@" < paths"#, "sh"], reader].concat(), dir.path());
+        assert!(printed == expected.as_bytes(), "{}", reader[0]);
+    }
 }
 
 #[test]
 fn archives_of_other_programs_are_read() {
     let dir = tempfile::tempdir().unwrap();
     let long = "n".repeat(120);
-    let mut all: Members = random_sets(8).concat();
+    let mut all: Members = random_sets(from_environment("WEIR_ARCHIVE_SETS", 8)).concat();
     all.push((format!("{long}/{long}"), b"long".to_vec()));
     let mut expected = BTreeMap::new();
     for (i, (name, content)) in all.into_iter().enumerate() {
@@ -262,8 +265,9 @@ fn archives_of_other_programs_are_read() {
     run("python3", &["-c", PYTHON_WRITES], dir.path());
     run("zip", &["-qr", "info.zip", "in"], dir.path());
     let read = |name: &str| std::fs::read(dir.path().join(name)).unwrap();
-    for name in ["gnu.tar", "oldgnu.tar", "pax.tar", "posix.tar", "a.tgz", "a.tar.lz4", "py1.tar", "py2.tar"]
-    {
+    let go = is_long().then(|| run("go", &["run", GO, "write"], dir.path()));
+    let tars = ["gnu.tar", "oldgnu.tar", "pax.tar", "posix.tar", "a.tgz", "a.tar.lz4", "py1.tar", "py2.tar"];
+    for name in tars.into_iter().chain(go.iter().map(|_| "go.tar")) {
         let mut tar = read(name);
         let codec = if name.ends_with("tgz") { Some(Codec::Gzip) } else { None };
         let codec = codec.or(name.ends_with("lz4").then_some(Codec::Lz4));
@@ -278,7 +282,7 @@ fn archives_of_other_programs_are_read() {
             assert!(index.entries().any(|entry| entry.kind == Kind::Directory) || name.starts_with("py"));
         }
     }
-    for name in ["py0.zip", "py8.zip", "info.zip"] {
+    for name in ["py0.zip", "py8.zip", "info.zip"].into_iter().chain(go.iter().map(|_| "go.zip")) {
         let zip = read(name);
         let index = directory_of(&zip, 1000).unwrap();
         let files = index.entries().filter(|entry| entry.kind != Kind::Directory).map(|entry| {
