@@ -110,6 +110,13 @@ impl Disk {
         format(&self.device, &self.mount)
     }
 
+    /// Sets the read-ahead of the page cache, and returns the one before. It outlasts the use of the device.
+    pub(crate) fn read_ahead(&self, kib: &str) -> Result<String> {
+        let path = format!("/sys/block/{}/queue/read_ahead_kb", self.name());
+        let before = std::fs::read_to_string(&path).map_err(PerfError::io(&path))?;
+        std::fs::write(&path, kib).map_err(PerfError::io(path)).map(|()| before)
+    }
+
     /// Mount point of the file system.
     pub(crate) fn mount(&self) -> &Path {
         &self.mount

@@ -55,6 +55,12 @@ const WORKLOADS: [Workload; 3] = [
     },
 ];
 
+/// The kernel's usual read-ahead. That of a loop device can be 20 times as much, which slows random reads through the page
+/// cache.
+const READ_AHEAD_KIB: &str = "128";
+/// Accelerators whose reads fill the page cache before a search.
+const WARMING_ACCELERATORS: u64 = 4;
+
 /// The flags of `training`
 #[derive(Args, Debug, Clone)]
 pub(crate) struct TrainingArgs {
@@ -92,6 +98,8 @@ struct Search {
     trials: Vec<Trial>,
     /// The greatest trial that reached its utilisation. It has no accelerators if none did.
     best: Trial,
+    /// The first batch of one accelerator before the search, in milliseconds. In the first round the caches are cold.
+    first_batch_ms: f64,
     /// CPU time of the server in all trials.
     cpu_seconds_per_gib: f64,
 }
@@ -103,7 +111,7 @@ pub(crate) fn run(common: &Common, args: &TrainingArgs) -> Result<PathBuf> {
         "The server has one core. The loaders and the disk share another one. The disk is XFS over {}, with {} MiB of tar \
          shards for each server, and memory for a fifth of them. Servers index their shards first. Random samples come by \
          get-batch, others as a range. Other servers also get a GET for each random sample. The disk has no limit of \
-         bandwidth. Local files are read past the page cache, unchecked. Each trial has {} s of steps. \
+         bandwidth, and reads {READ_AHEAD_KIB} KiB ahead. Local files are read past the page cache, unchecked. Each trial has {} s of steps. \
          The tables show the median of {} searches.",
         args.medium.words(), args.mib, args.seconds, args.runs
     ));
@@ -116,9 +124,11 @@ pub(crate) fn run(common: &Common, args: &TrainingArgs) -> Result<PathBuf> {
     for load in
         WORKLOADS.into_iter().filter(|load| args.workload.as_ref().is_none_or(|name| name == load.name))
     {
+        let read_ahead = disk.read_ahead(READ_AHEAD_KIB)?;
         // The loaders inherit the core of this thread.
         let measured =
             std::thread::scope(|scope| scope.spawn(|| measure(common, args, &place, &disk, load)).join());
+        disk.read_ahead(&read_ahead)?;
         fill(&mut report, load, measured.expect("a measurement panicked")?)?;
     }
     report.write()
@@ -199,6 +209,9 @@ fn store(url: &str, load: Workload, shards: u64) -> Result<()> {
 
 /// Doubles the number of accelerators until they wait, then bisects.
 fn search(loader: &Loader<'_>, pids: &[u32], seconds: f64, round: u64) -> Result<Search> {
+    // The host takes back memory that was free for a while, so the first use of the page cache is slow.
+    let first_batch_ms = loader.trial(1, 0.1, round << 8 | 254)?.first_batch_ms;
+    loader.trial(WARMING_ACCELERATORS, 1.0, round << 8 | 255)?;
     let (mut trials, mut best, mut too_many, used) = (Vec::new(), Trial::default(), None, cpu_seconds(pids));
     while let next = too_many.map_or((2 * best.accelerators).max(1), |many| best.accelerators.midpoint(many))
         && next > best.accelerators
@@ -213,16 +226,17 @@ fn search(loader: &Loader<'_>, pids: &[u32], seconds: f64, round: u64) -> Result
     }
     trials.sort_by_key(|trial| trial.accelerators);
     let cpu_seconds_per_gib = (cpu_seconds(pids) - used) / trials.iter().map(|trial| trial.gib).sum::<f64>();
-    Ok(Search { trials, best, cpu_seconds_per_gib })
+    Ok(Search { trials, best, first_batch_ms, cpu_seconds_per_gib })
 }
 
 fn fill(report: &mut Report, load: Workload, all: Vec<(String, Vec<Search>)>) -> Result<()> {
     let (mut rows, mut series) = (Vec::new(), Vec::new());
     for (name, mut searches) in all {
         report.row(json!({"workload": load, "name": name, "searches": searches}));
+        let first = format!("{:.0}", searches[0].first_batch_ms);
         searches.sort_by_key(|search| search.best.accelerators);
-        let Search { trials, best, cpu_seconds_per_gib } = &searches[searches.len() / 2];
-        let (first, wait) = (format!("{:.0}", trials[0].first_batch_ms), format!("{:.0}", best.wait_ms_p99));
+        let Search { trials, best, cpu_seconds_per_gib, .. } = &searches[searches.len() / 2];
+        let wait = format!("{:.0}", best.wait_ms_p99);
         rows.push(vec![
             name.clone(),
             best.accelerators.to_string(),
