@@ -1,4 +1,4 @@
-"""Figures of shards, batches and sorts. It needs root, `wrk`, two idle cores and 22 GiB of disk, and runs only by name:
+"""Figures of shards, batches and sorts. It needs root, `wrk`, two idle cores and 12 GiB of disk, and runs only by name:
 
     pytest ci/clients/dataset_figures.py -s [--ais URL]
 
@@ -350,9 +350,9 @@ def sort_memory(what, three, bucket, count, **fields):
     return to
 
 
-def test_a_sort_of_ten_gib(three):
-    bucket = filled(three.url, "unsorted", 100, 10_000, SMALL)
-    check_sorted(sort_memory("sort of 100 shards of 10,000 samples of 10 KiB", three, bucket, 100), 100, 10_000, SMALL)
+def test_a_sort_of_five_gib(three):
+    bucket = filled(three.url, "unsorted", 50, 10_000, SMALL)
+    check_sorted(sort_memory("sort of 50 shards of 10,000 samples of 10 KiB", three, bucket, 50), 50, 10_000, SMALL)
 
 
 def test_a_dry_run_of_ten_million_samples(three):
