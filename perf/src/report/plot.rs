@@ -99,9 +99,9 @@ impl Lines {
         }
         // The legend must not hide the start of the lines.
         let starts_high = |line: &Line| line.points.first().is_some_and(|first| first.1 > y_max / 2.0);
-        let is_low = self.marks.is_empty() && self.series.iter().all(starts_high);
+        let is_right = self.marks.is_empty() && self.series.iter().any(starts_high);
         plot.configure_series_labels()
-            .position(if is_low { SeriesLabelPosition::LowerLeft } else { SeriesLabelPosition::UpperLeft })
+            .position(if is_right { SeriesLabelPosition::UpperRight } else { SeriesLabelPosition::UpperLeft })
             .background_style(WHITE.mix(0.8))
             .border_style(BLACK.mix(0.3))
             .draw()
