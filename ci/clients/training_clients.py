@@ -75,10 +75,14 @@ def test_shards_through_the_sdk(bucket):
     epochs("AISShardReader", dataset, ALL, lambda item: (f"{item[0]}.bin", item[1]["bin"]))
 
 
-def test_s3_connector(cluster, bucket, monkeypatch):
+@pytest.fixture
+def plain(request):
+    if request.config.getoption("--tls"):
+        pytest.skip("this client is set up for HTTP alone")
+
+
+def test_s3_connector(plain, cluster, bucket, monkeypatch):
     connector = pytest.importorskip("s3torchconnector")
-    if cluster.url.startswith("https"):
-        pytest.skip("run without --tls")
     for name, value in aws_environment().items():
         monkeypatch.setenv(name, value)
     options = {"region": "us-east-1", "endpoint": cluster.url, "transform": lambda reader: (reader.key, reader.read()),
@@ -88,7 +92,7 @@ def test_s3_connector(cluster, bucket, monkeypatch):
 
 
 @pytest.mark.parametrize("compression, extension", [("", ".tfrecord"), ("GZIP", ".tfrecord.gz")])
-def test_records_of_tensorflow_return_to_it(cluster, tmp_path, compression, extension):
+def test_records_of_tensorflow_return_to_it(plain, cluster, tmp_path, compression, extension):
     """TensorFlow writes records, a sort makes tars of them and another one records, and TensorFlow reads these."""
     tf = pytest.importorskip("tensorflow")
     rng, path, written = random.Random(1), tmp_path / "records", []
