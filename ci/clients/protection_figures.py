@@ -2,7 +2,7 @@
 
     pytest ci/clients/protection_figures.py -s
 
-The tests print their figures, and assert only counts and bytes. docs/PROTECTION.md has the results.
+The tests print their figures, and assert only counts and bytes.
 """
 
 import json
