@@ -185,7 +185,7 @@ def test_an_empty_disk_is_filled_without_a_command(scratch, is_running):
         assert len(cluster.files()) < whole
         if not is_running:
             target.start()
-        until("every object has its whole scheme", lambda: len(cluster.files()) == whole, 30)
+        until("every object has its whole scheme", lambda: len(cluster.files()) == whole)
         cluster.settled()
         cluster.erase(cluster.targets[1:3])
         for number in range(100):
