@@ -151,7 +151,10 @@ impl<'w> Moving<'w> {
         world.cluster.agreed(None);
         let added = world.cluster.nodes.len() - 1;
         let moves = |name: &&String| world.cluster.owner("local", name) == added;
-        let name = names.iter().find(moves).expect("an object that belongs to the new target");
+        // The first target may move some objects before it hears of the stop. It begins with the first names.
+        let stays = |name: &&String| ["mp1", "mp2"].iter().any(|disk| world.has(FIRST, disk, name));
+        let name = names.iter().filter(moves).filter(stays).max();
+        let name = name.expect("an object that belongs to the new target");
         let subject = world.subject(name, GATEWAY, GATEWAY);
         Self { world, subject }
     }
