@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::nodes::{Cluster, Node, content, free_ports, until};
 use super::states::{LARGE_BYTES, facts, put};
@@ -120,8 +120,7 @@ impl Drop for Resilvered<'_> {
     }
 }
 
-/// A new target owns an object that the first target still has. The first target was suspended until the
-/// rebalance was stopped.
+/// A new target owns an object that the first target still has, because no rebalance may begin.
 struct Moving<'w> {
     world: &'w World,
     subject: Subject,
@@ -130,31 +129,19 @@ struct Moving<'w> {
 impl<'w> Moving<'w> {
     fn begin(world: &'w mut World) -> Self {
         let names = world.fill("moving");
-        world.cluster.nodes[FIRST].signal("STOP");
+        let line = "PUT /v1/cluster/set-config?rebalance.enabled=false";
+        let answer = world.cluster.of(GATEWAY, line, &[], b"");
+        assert_eq!(answer.status, 200, "{answer:?}");
         let port = free_ports(3);
         let seeds = [world.port(GATEWAY) + world.cluster.nodes.len() as u16];
         let ports = [port, port + 1, port + 2];
         let mut node = Node::new(&world.dir, "n3", "target", ports, &seeds, &world.dir.join("secret"));
         node.start();
         world.cluster.nodes.push(node);
-        let rebalance = until("a rebalance begins", || {
-            let line = "GET /v1/cluster?what=status_all";
-            let answer = world.cluster.ask(GATEWAY, line, &[], br#"{"kind":"rebalance"}"#)?;
-            let jobs: Value = serde_json::from_slice(&answer.body).ok()?;
-            let runs = jobs.as_array()?.iter().find(|job| job["end_time"] == 0)?;
-            runs["uuid"].as_str().map(str::to_owned)
-        });
-        let stop = json!({"action": "stop", "value": {"ID": rebalance, "Kind": ""}}).to_string();
-        let answer = world.cluster.of(GATEWAY, "PUT /v1/cluster", &[], stop.as_bytes());
-        assert_eq!(answer.status, 200, "{answer:?}");
-        world.cluster.nodes[FIRST].signal("CONT");
         world.cluster.agreed(None);
         let added = world.cluster.nodes.len() - 1;
         let moves = |name: &&String| world.cluster.owner("local", name) == added;
-        // The first target may move some objects before it hears of the stop. It begins with the first names.
-        let stays = |name: &&String| ["mp1", "mp2"].iter().any(|disk| world.has(FIRST, disk, name));
-        let name = names.iter().filter(moves).filter(stays).max();
-        let name = name.expect("an object that belongs to the new target");
+        let name = names.iter().find(moves).expect("an object that belongs to the new target");
         let subject = world.subject(name, GATEWAY, GATEWAY);
         Self { world, subject }
     }
