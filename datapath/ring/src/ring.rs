@@ -38,6 +38,10 @@ pub(crate) struct Ring {
     backlog: VecDeque<squeue::Entry>,
     /// Number of entries whose last completion has not arrived.
     in_flight: usize,
+    /// Whether the kernel's flag for deferred work stayed set although the work was done. Another processor queues
+    /// work first and sets the flag afterwards, so this thread may do the work in between. Only the next work clears
+    /// the flag then, and a reactor that trusted it would never sleep.
+    is_flag_stale: bool,
     pub(crate) mode: RingMode,
     /// Whether the pool's buffers are registered with this ring.
     pub(crate) fixed: bool,
@@ -66,6 +70,7 @@ impl Ring {
             io,
             backlog: VecDeque::new(),
             in_flight: 0,
+            is_flag_stale: false,
             mode,
             fixed: false,
             submitted: 0,
@@ -145,6 +150,7 @@ impl Ring {
     /// Submits the queued entries and lets the kernel process deferred completions. Without any of them, it
     /// makes no system call.
     pub(crate) fn flush(&mut self) {
+        self.is_flag_stale = false;
         loop {
             if !self.backlog.is_empty() {
                 self.refill();
@@ -153,9 +159,18 @@ impl Ring {
                 return;
             }
             if !self.enter() || self.backlog.is_empty() {
+                self.is_flag_stale = self.io.submission().taskrun() && self.io.completion().is_empty();
                 return;
             }
         }
+    }
+
+    /// Like [`Ring::has_events`], but it also finds deferred work behind a stale flag. That takes a system call.
+    pub(crate) fn surely_has_events(&mut self) -> bool {
+        if self.is_flag_stale && self.in_flight > 0 {
+            self.enter();
+        }
+        self.has_events()
     }
 
     /// Whether entries are waiting to be submitted.
@@ -204,7 +219,7 @@ impl Ring {
             return true;
         }
         let queue = self.io.submission();
-        queue.taskrun() || queue.cq_overflow()
+        queue.taskrun() && !self.is_flag_stale || queue.cq_overflow()
     }
 
     /// Moves all completions to `events`. After an overflow, it also fetches those that the kernel kept back.

@@ -7,10 +7,13 @@ mod common;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use common::{everywhere, until};
-use weir_ring::{StallCause, sys};
+use common::{config, everywhere, until};
+use weir_ring::{Reactor, ReactorConfig, StallCause, mailbox, sys};
+
+const WAKE_UPS: u32 = 10_000;
 
 #[test]
 fn large_transfers_have_one_turn_each_in_the_order_of_asking() {
@@ -122,4 +125,35 @@ fn a_poll_that_waits_for_its_own_pages_is_told_as_such() {
 fn short_polls_are_not_told() {
     // The machine may take the CPU away for a long time, but not in all of ten runs.
     assert!((0..10).any(|_| stalls_of(|| {}).is_empty()));
+}
+
+/// Another thread wakes the reactor just when it goes to sleep. The kernel may then leave its flag for deferred work set.
+#[test]
+fn an_idle_reactor_sleeps_however_it_was_woken() {
+    let reactor = Reactor::new(&ReactorConfig { spin: Duration::ZERO, ..config() }).unwrap();
+    let (handle, (sender, mut mailbox)) = (reactor.handle(), mailbox(1));
+    let asked = AtomicU32::new(0);
+    let most_turns = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for round in 1..=WAKE_UPS {
+                while asked.load(Ordering::Acquire) < round {
+                    std::thread::yield_now();
+                }
+                (0..round % 200).for_each(|_| std::hint::spin_loop());
+                sender.send(()).unwrap();
+            }
+        });
+        reactor.block_on(async {
+            let mut most = 0;
+            for round in 1..=WAKE_UPS {
+                asked.store(round, Ordering::Release);
+                mailbox.recv().await;
+                let before = handle.stats().turns;
+                handle.sleep(Duration::from_micros(100)).await;
+                most = most.max(handle.stats().turns - before);
+            }
+            most
+        })
+    });
+    assert!(most_turns < 10, "{most_turns} turns without work");
 }
