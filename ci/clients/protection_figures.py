@@ -94,10 +94,10 @@ def test_first_reads_after_a_loss(scratch, scheme):
         whole = [Read(cluster.gateway, f"/s3/b/{name}", size=size) for name in names]
         cluster.erase([lost])
         cluster.ask("GET", f"/s3/b/{probe}")
-        after = [Read(cluster.gateway, f"/s3/b/{name}", size=size) for name in names]
+        first, later = ([Read(cluster.gateway, f"/s3/b/{name}", size=size) for name in names] for _ in range(2))
         for name in names:
             Read(cluster.gateway, f"/s3/b/{name}", 1, size)
-    for reads, when in ((whole, "before"), (after, "after")):
+    for reads, when in ((whole, "before"), (first, "in the first read after"), (later, "in later reads after")):
         say(f"{scheme}: first byte of 64 MiB {when} the loss, ms", *(read.first * 1000 for read in reads))
         say(f"{scheme}: MiB/s {when} the loss", *(64 / read.last for read in reads))
 
@@ -185,7 +185,8 @@ def test_bytes_that_a_join_moves(scratch, scheme):
         fill(cluster, MIB, 1000)
 
         def files():
-            return {(path, path.stat().st_ino): used for path, (_, used) in cluster.files().items()}
+            # A file that was removed meanwhile raises an error, and `until` then looks again.
+            return until("the files", lambda: {(p, p.stat().st_ino): used for p, (_, used) in cluster.files().items()})
 
         before = files()
         cluster.bring_back([late])
@@ -201,4 +202,4 @@ def test_return_after_100000_changes(scratch):
         away.kill9()
         cluster.ask("GET", f"/s3/b/{probe}")
         fill(cluster, 4096, 100_000)
-        say("seconds from the return until every object has its scheme", timed(lambda: cluster.bring_back([away])))
+        say("seconds from the return until every object has its scheme", timed(lambda: cluster.bring_back([away], 400)))

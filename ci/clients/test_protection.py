@@ -10,8 +10,8 @@ import tarfile
 
 import pytest
 from harness.data import MIB, content
-from harness.losses import Losses, until
-from harness.readers import together
+from harness.losses import Losses, metric, until
+from harness.readers import Read, together
 from harness.wire import once
 
 big = pytest.mark.big
@@ -93,6 +93,44 @@ def test_every_way_to_an_object_works_when_only_its_slices_are_left(scratch):
             must("PUT", f"/s3/b/{name}", data)
         cluster.erase(lost)
         assert [way for way, works in ways.items() if not works(names[way])] == []
+
+
+def test_reads_take_only_the_bytes_that_they_need_from_other_targets(scratch):
+    size = 40 * MIB + 5
+    data = content(1, size)
+    with Losses(scratch("ranges"), "3+2", targets=6) as cluster:
+        cluster.must("PUT", "/s3/b/o", data)
+        owner = cluster.owner("o")
+        others = [target for target in cluster.targets if target is not owner]
+
+        def sent():
+            return sum(metric(target.port, "weir_sent_bytes_total") for target in others)
+
+        path = owner.mountpaths[0] / "@ais/b/%ob/o"
+        with open(path, "r+b") as file:
+            for offset in (5 * MIB, size - 1):
+                file.seek(offset)
+                file.write(bytes([data[offset] ^ 1]))
+        before = sent()
+        Read(owner.port, "/s3/b/o", 1, size)
+        assert path.read_bytes() == data
+        assert 0 < sent() - before <= MIB
+
+        def is_joined():
+            return any(used >= size for _, used in cluster.files().values())
+
+        cluster.erase([owner])
+        for first, last in [(0, size - 1), (0, 0), (131_071, 131_072), (MIB + 1, 3 * MIB), (size - 7, size - 1)]:
+            assert cluster.must("GET", "/s3/b/o", headers=[("Range", f"bytes={first}-{last}")]).body == data[first : last + 1]
+        assert not is_joined()
+
+        # A data slice breaks off, far behind the bytes that the sockets hold.
+        slices = (file for file in cluster.files() if "weir-slices" in str(file))
+        with open(next(file for file in slices if file.read_bytes().startswith(data[:100])), "r+b") as file:
+            file.seek(12 * MIB)
+            file.write(b"rotten")
+        Read(cluster.gateway, "/s3/b/o", 1, size)
+        assert is_joined()
 
 
 def lose_after_each_put(base, scheme, seed, rounds, at_once):

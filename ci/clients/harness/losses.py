@@ -127,12 +127,12 @@ class Losses(Cluster):
             removal = {"action": "rm-unsafe", "value": {"sid": name}}
             until(f"{name} is removed", lambda removal=removal: self.ask("PUT", "/v1/cluster", removal).status == 200, 60)
 
-    def bring_back(self, targets):
+    def bring_back(self, targets, seconds=60):
         """Starts targets, and waits until every object has its whole scheme."""
         for target in targets:
             target.launch()
         self.wait()
-        self.settled()
+        self.settled(seconds)
 
     def settled(self, seconds=60):
         until("the replicas are in sync", lambda: metric(self.gateway, "weir_replicas_settled") == 1, seconds)

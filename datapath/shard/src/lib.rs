@@ -9,7 +9,6 @@
 
 mod accept;
 mod balance;
-mod clock;
 mod drain;
 mod fail;
 pub mod http;

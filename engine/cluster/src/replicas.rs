@@ -10,6 +10,7 @@
 //! | a member is lost | each of its names goes to the next target that has a replica |
 //! | a target joins, returns, or leaves as planned | changes also go to the newly wanted targets; the owners stay |
 //! | a sync ends at all targets | the wanted targets become the members, and none counts as lost |
+//! | every process with a lease knows that | the new owners may change their names |
 //!
 //! A target that returns gets its names back when a sync has ended. Until then nobody asks it for anything, so
 //! objects that were deleted while it was away cannot come back.
@@ -43,6 +44,10 @@ pub struct Replicas {
     /// The failure domains at the end of the last sync, and the wanted ones. The snapshot stores them separately.
     #[serde(skip)]
     pub domains: (Domains, Domains),
+    /// Whether a sync has changed owners, and a former owner may not know that yet. It would still answer reads, so no
+    /// new owner may change a name. The snapshot stores this separately.
+    #[serde(skip)]
+    pub is_handing_over: bool,
 }
 
 /// The number of replicas of each object of a bucket, the owner's included.
@@ -211,9 +216,16 @@ impl Replicas {
     pub fn is_settled(&self) -> bool {
         self.members == self.wanted
             && self.lost.is_empty()
+            && !self.is_handing_over
             && self.synced >= self.changed
             && self.domains.0 == self.domains.1
             && self.buckets.values().all(|count| count.synced == count.wanted)
+    }
+
+    /// Whether any target is left to hold replicas. Without one, no sync may begin: it would end without members, and
+    /// nobody would know the state of any name.
+    pub fn is_wanted_anywhere(&self) -> bool {
+        !self.wanted.is_empty()
     }
 
     /// Whether some name may have had all its replicas on lost members.
@@ -246,6 +258,7 @@ impl Replicas {
         let leaves_replicas = self.domains.0 != self.domains.1
             || self.buckets.values().any(|count| count.wanted < count.synced);
         let changes = self.members != self.wanted || !self.lost.is_empty() || leaves_replicas;
+        self.is_handing_over |= changes && self.members.union(&self.wanted).count() > 1;
         self.domains.0 = self.domains.1.clone();
         self.members = self.wanted.clone();
         self.lost.clear();
@@ -324,6 +337,13 @@ impl<'r> Protected<'r> {
             domains.sizes(holders.iter().copied()).iter().all(|size| *size <= scheme.parity.into());
         let is_safe = is_spread || domains.sizes(&self.replicas.wanted).len() == 1;
         (is_safe && holders.len() == scheme.slices()).then_some(holders)
+    }
+
+    /// The targets that held the slices after the last sync. Slices that were cut since may be on other ones.
+    pub fn synced_slice_holders(&self, scheme: Scheme) -> Vec<&'r NodeId> {
+        let owner = self.placed().first().copied();
+        let others = self.replicas.members.iter().filter(|id| Some(*id) != owner);
+        self.replicas.domains.0.place(others, scheme.slices(), self.digest)
     }
 
     /// Whether the name has fewer replicas than its bucket promises.

@@ -144,6 +144,9 @@ pub(crate) enum Bug {
     /// A simulated owner shows the state that a former owner left, although other targets may have an older one.
     #[cfg(test)]
     LeftStateShown,
+    /// A simulated owner changes a name while the former one may not know that a sync has ended.
+    #[cfg(test)]
+    HandOverSkipped,
     /// A simulated target that lost its disks goes on as an owner.
     #[cfg(test)]
     LossUnreported,

@@ -12,6 +12,7 @@ mod ahead;
 mod blocks;
 mod carry;
 mod change;
+pub mod clock;
 mod commit;
 mod content;
 mod disk;
@@ -71,7 +72,7 @@ pub use record::{
     RemoteIdentity, Span,
 };
 pub use recover::Recovered;
-pub use slices::Cutter;
+pub use slices::{Cutter, SlicedRange};
 pub use volume::Volume;
 pub use watch::Watch;
 pub use writer::{Durability, Expected, Prepared, WriteOptions, Writer};

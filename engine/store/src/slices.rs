@@ -4,14 +4,14 @@
 use rusty_erasure::{Coder, Matrix};
 use sha2::{Digest as _, Sha256};
 use weir_types::limits::IO_BUFFER_BYTES;
-use weir_types::{ChecksumKind, Scheme, SlicesId};
+use weir_types::{ByteRange, ChecksumKind, Scheme, SlicesId};
 
 use crate::blocks::{Sums, block_bytes, block_count};
 use crate::work::WorkFile;
 use crate::writer::Body;
 use crate::{
-    Buffer as _, Chunk, Content, Disk, Durability, Expected, Prepared, Record, Span, StoreError, Volume,
-    WriteOptions, Writer,
+    Buffer as _, Chunk, Content, Disk, Durability, Expected, Object, Prepared, Record, Span, StoreError,
+    Volume, WriteOptions, Writer,
 };
 
 /// An object is coded in rows. Each slice gets this many bytes of a full row.
@@ -30,6 +30,11 @@ impl Record {
         Self { spans: span.into_iter().collect(), ..self.clone() }
     }
 
+    /// The number of a slice, counted from 0. The record of a slice stores it in `version`, counted from 1.
+    pub fn slice_number(&self) -> usize {
+        (self.version as usize).wrapping_sub(1)
+    }
+
     /// Whether a client sees no difference between two records of one name.
     pub fn is_same_as(&self, other: &Self) -> bool {
         self.content_id() == other.content_id()
@@ -43,6 +48,50 @@ impl Record {
         hash.update([self.size, self.version, self.modified_ns].map(u64::to_le_bytes).as_flattened());
         hash.update(self.etag_text());
         hash.finalize().iter().take(16).fold(0, |id, byte| id << 8 | u128::from(*byte))
+    }
+}
+
+/// A range of an object that is cut into slices. The data slices have its bytes unchanged, so reading it needs no
+/// decoding.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SlicedRange {
+    /// The size of the object.
+    pub size: u64,
+    /// The range. It lies within the object.
+    pub range: ByteRange,
+}
+
+impl SlicedRange {
+    /// The bytes of the slice with this number that belong to the range. A parity slice has none.
+    pub fn in_slice(self, scheme: Scheme, number: usize) -> ByteRange {
+        let offset = |at: u64| {
+            let (row, cell) = self.row_of(scheme, at);
+            row / u64::from(scheme.data) + (at - row).saturating_sub(number as u64 * cell).min(cell)
+        };
+        if number >= scheme.data.into() {
+            return ByteRange { start: 0, len: 0 };
+        }
+        let start = offset(self.range.start);
+        ByteRange { start, len: offset(self.range.start + self.range.len) - start }
+    }
+
+    /// The pieces of the range, in order: the number of a slice, and how many of its next bytes follow.
+    pub fn pieces(self, scheme: Scheme) -> impl Iterator<Item = (usize, usize)> {
+        let (mut at, end) = (self.range.start, self.range.start + self.range.len);
+        std::iter::from_fn(move || {
+            let (row, cell) = self.row_of(scheme, at);
+            let number = (at - row).checked_div(cell).filter(|_| at < end)?;
+            let len = (row + (number + 1) * cell).min(end) - at;
+            at += len;
+            Some((number as usize, len as usize))
+        })
+    }
+
+    /// The start of the row that has byte `at`, and the size of its cells. The cells of the last row are smaller.
+    fn row_of(self, scheme: Scheme, at: u64) -> (u64, u64) {
+        let full = u64::from(scheme.data) * CELL_BYTES as u64;
+        let row = at - at % full;
+        (row, self.size.saturating_sub(row).min(full).div_ceil(scheme.data.into()))
     }
 }
 
@@ -131,9 +180,7 @@ impl<D: Disk> Volume<D> {
                 "expected {data} slices of the object, found {have}: start the targets that are away"
             ))
         })?;
-        let kinds: Vec<ChecksumKind> = record.checksums.iter().map(|sum| sum.kind).collect();
-        let options = WriteOptions { size_hint: Some(record.size), kinds: &kinds, ..WriteOptions::default() };
-        let (mut writer, mut row) = (self.writer(&options).await?, Vec::new());
+        let (mut writer, mut row) = (self.writer_of(record).await?, Vec::new());
         while writer.written() < record.size {
             let bytes = (record.size - writer.written()).min((data * CELL_BYTES) as u64) as usize;
             let len = bytes.div_ceil(data);
@@ -152,8 +199,29 @@ impl<D: Disk> Volume<D> {
             decoded.map_err(|_| StoreError::Bug("the cells of a row differ in size"))?;
             write(&self.disk, &mut writer, &row[..bytes]).await?;
         }
-        writer
-            .finish_parts(&Expected { size: Some(record.size), checksums: record.checksums.clone() }, parts)
+        writer.finish_parts(&expected(record), parts).await
+    }
+
+    /// Writes a damaged object again, and verifies its checksums. `elsewhere` gives the bytes that cannot be read here.
+    pub async fn patch(
+        &self,
+        object: &Object<D>,
+        elsewhere: impl AsyncFn(ByteRange) -> Result<Vec<u8>, StoreError>,
+    ) -> Result<Prepared<D::File>, StoreError> {
+        let mut writer = self.writer_of(object.record()).await?;
+        for chunk in object.chunks(object.all()) {
+            let bytes = match object.read(chunk).await.map(|piece| piece.bytes().to_vec()) {
+                Ok(bytes) => bytes,
+                Err(_) => elsewhere(ByteRange { start: chunk.offset, len: chunk.len as u64 }).await?,
+            };
+            write(&self.disk, &mut writer, &bytes).await?;
+        }
+        writer.finish_parts(&expected(object.record()), object.parts().await?).await
+    }
+
+    async fn writer_of(&self, record: &Record) -> Result<Writer<D>, StoreError> {
+        let kinds: Vec<ChecksumKind> = record.checksums.iter().map(|sum| sum.kind).collect();
+        self.writer(&WriteOptions { size_hint: Some(record.size), kinds: &kinds, ..WriteOptions::default() })
             .await
     }
 
@@ -176,6 +244,10 @@ impl<D: Disk> Volume<D> {
             Prepared::new(&self.disk, &self.mountpath, body, sums, checksums, parts, Durability::Durable);
         Ok(Prepared { spans: record.spans.clone(), ..stub.await? })
     }
+}
+
+fn expected(record: &Record) -> Expected {
+    Expected { size: Some(record.size), checksums: record.checksums.clone() }
 }
 
 async fn write<D: Disk>(disk: &D, writer: &mut Writer<D>, bytes: &[u8]) -> Result<(), StoreError> {

@@ -147,6 +147,9 @@ pub fn change<'a>(
         };
         let mut old_slices = None;
         if let Some(others) = &others {
+            if others.wait_for_hand_over().await? {
+                return Ok(Outcome::Misplaced(Box::new(change)));
+            }
             others.settle_doubt(set, copies).await?;
             old_slices = others.present_slices(set, copies).await;
         }

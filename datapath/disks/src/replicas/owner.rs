@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use weir_cluster::{ClusterView, NodeId, Protected};
-use weir_store::{AmongTargets, CommitId, Prepared, Record, Replicate, StoreError, Volume};
+use weir_store::{AmongTargets, CommitId, Prepared, Record, Replicate, SlicedRange, StoreError, Volume};
 use weir_types::{SlicesId, limits};
 
 use super::plan_of;
@@ -65,6 +65,27 @@ impl<'o> Others<'o> {
             were_told: Cell::new(false),
             cut: Cell::new(None),
         }))
+    }
+
+    /// Waits while a former owner may still answer reads of the name. Returns whether it has waited: this value is then
+    /// out of date.
+    pub(crate) async fn wait_for_hand_over(&self) -> Result<bool, StoreError> {
+        let is_due =
+            |view: &ClusterView| view.bmd.replicas().is_some_and(|replicas| replicas.is_handing_over);
+        if !is_due(&self.view) {
+            return Ok(false);
+        }
+        let handle = self.volumes.handle();
+        let give_up = handle.now() + Duration::from_secs(limits::REPLICA_SECONDS_MAX);
+        while self.moves.view().is_some_and(|view| is_due(&view)) {
+            if handle.now() >= give_up {
+                return Err(StoreError::Replicas(
+                    "not every node knows the new owners yet: try again".into(),
+                ));
+            }
+            handle.sleep(AGAIN / 5).await;
+        }
+        Ok(true)
     }
 
     /// Returns a value that sends messages about another name, under the same view.
@@ -161,7 +182,7 @@ impl<'o> Others<'o> {
         match self.send(to, CommitId::default(), Order::Look).await {
             Ok(Answer::Record(found)) => Ok((to, found)),
             Ok(_) => Err(failed(to, "it answers something else than it was asked")),
-            Err(Undelivered::Later(why) | Undelivered::Never(why)) => Err(failed(to, &why)),
+            Err(why) => Err(undelivered(to, why)),
         }
     }
 
@@ -170,7 +191,20 @@ impl<'o> Others<'o> {
         match self.send(from, CommitId::default(), Order::Fetch).await {
             Ok(Answer::Fetched(Some(fetched))) => Ok(*fetched),
             Ok(_) => Err(failed(from, "it lacks the object")),
-            Err(Undelivered::Later(why) | Undelivered::Never(why)) => Err(failed(from, &why)),
+            Err(why) => Err(undelivered(from, why)),
+        }
+    }
+
+    /// Reads a range from the replica or the slice of another target. The range must fit into memory.
+    pub(super) async fn read(
+        &self,
+        from: &NodeId,
+        range: SlicedRange,
+    ) -> Result<(Record, Vec<u8>), StoreError> {
+        match self.send(from, CommitId::default(), Order::Read(range)).await {
+            Ok(Answer::Bytes(Some(read))) => Ok(*read),
+            Ok(_) => Err(failed(from, "it lacks the object")),
+            Err(why) => Err(undelivered(from, why)),
         }
     }
 
@@ -194,8 +228,8 @@ impl<'o> Others<'o> {
             let why = match answer {
                 Ok(Answer::Done) => return Ok(true),
                 Ok(_) => "it answers something else than it was asked".into(),
-                Err(Undelivered::Never(why)) => return Err(failed(to, &why)),
                 Err(Undelivered::Later(why)) => why,
+                Err(why) => return Err(undelivered(to, why)),
             };
             if self.moves.view().and_then(|view| plan_of(&view)) != Some(self.plan) {
                 return Ok(false);
@@ -235,6 +269,13 @@ pub(super) fn all_told(told: Vec<Result<bool, StoreError>>) -> Result<bool, Stor
         return Ok(false);
     }
     told.into_iter().find(Result::is_err).unwrap_or(Ok(true))
+}
+
+fn undelivered(to: &NodeId, why: Undelivered) -> StoreError {
+    match why {
+        Undelivered::Later(why) | Undelivered::Never(why) => failed(to, &why),
+        Undelivered::Damaged(error) => error,
+    }
 }
 
 fn failed(to: &NodeId, why: &str) -> StoreError {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_channel::oneshot;
 use weir_cluster::{ClusterView, NodeId};
-use weir_store::{CommitId, Content, Prepared, Record};
+use weir_store::{CommitId, Content, Prepared, Record, SlicedRange, StoreError};
 use weir_types::{Bucket, ObjectName};
 
 use crate::uring::RingFile;
@@ -70,6 +70,8 @@ pub enum Order {
     Remove,
     /// Give the object to the owner, which has lost it.
     Fetch,
+    /// Return a range of the object. The holder of a slice returns those bytes of the range that it has.
+    Read(SlicedRange),
 }
 
 /// The answer of a target.
@@ -82,13 +84,17 @@ pub enum Answer {
     Record(Option<Box<Record>>),
     /// The object, written to the disk of its name; `None` if there is none.
     Fetched(Option<Box<(Prepared<RingFile>, Record)>>),
+    /// The record of the object or slice there, and the bytes that were asked for; `None` if there is none.
+    Bytes(Option<Box<(Record, Vec<u8>)>>),
 }
 
 /// Why a message had no effect, as far as is known.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub enum Undelivered {
     /// Another try may succeed.
     Later(String),
     /// Another try would fail too.
     Never(String),
+    /// The sender's own object is damaged.
+    Damaged(StoreError),
 }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use weir_cluster::NodeId;
 use weir_store::{
-    Access, Attrs, CommitId, Object, Outcome, Prepared, Put, Record, StoreError, Terms, Volume,
+    Access, Attrs, CommitId, Object, Outcome, Prepared, Put, Record, SlicedRange, StoreError, Terms, Volume,
 };
 use weir_types::{Bucket, ObjectName};
 
 use super::Beyond;
 use super::owner::Others;
+use super::slices::Slices;
 use super::sync::{as_owner, changed};
 use crate::Rare;
 use crate::committer::{CommitError, now_ns};
@@ -55,21 +56,58 @@ impl Others<'_> {
 
     async fn content_of(&self, set: &DiskSet, here: &Record) -> Result<Prepared<RingFile>, StoreError> {
         let is_same = |other: &Record| other.content_id() == here.content_id();
-        let mut slices = here.slices();
+        let (mut slices, mut whole) = (here.slices(), Vec::new());
         for (from, there) in join_all(self.ids.iter().map(|to| self.look(to))).await.into_iter().flatten() {
-            let Some(there) = there.filter(|there| is_same(there)) else { continue };
-            slices = slices.or(there.slices());
-            if there.slices().is_none()
-                && let Ok((content, record)) = self.fetch(from).await
+            match there.filter(|there| is_same(there)).map(|there| there.slices()) {
+                Some(Some(id)) => slices = slices.or(Some(id)),
+                Some(None) => whole.push(from),
+                None => {}
+            }
+        }
+        let slices = slices.and_then(|id| self.slices(id));
+        if here.slices().is_none()
+            && let Ok(patched) = Box::pin(self.patched(set, here, &whole, slices.as_ref())).await
+        {
+            return Ok(patched);
+        }
+        for from in whole {
+            if let Ok((content, record)) = self.fetch(from).await
                 && is_same(&record)
             {
                 return Ok(content);
             }
         }
         let nowhere = || StoreError::Replicas(format!("no other target can give {}", self.named.name));
-        let slices = slices.and_then(|id| self.slices(id)).ok_or_else(nowhere)?;
+        let slices = slices.ok_or_else(nowhere)?;
         let parts = self.open(set).await?.parts().await?;
         slices.join(&self.volume(set)?, here, parts).await
+    }
+
+    /// Writes a damaged object again. Only the damaged blocks come from the targets with a `whole` replica, or from
+    /// the data slices.
+    async fn patched(
+        &self,
+        set: &DiskSet,
+        here: &Record,
+        whole: &[&NodeId],
+        slices: Option<&Slices<'_>>,
+    ) -> Result<Prepared<RingFile>, StoreError> {
+        let elsewhere = async |range| {
+            let range = SlicedRange { size: here.size, range };
+            for from in whole {
+                if let Ok((there, bytes)) = self.read(from, range).await
+                    && there.content_id() == here.content_id()
+                {
+                    return Ok(bytes);
+                }
+            }
+            slices.ok_or_else(|| StoreError::Replicas("no replica has the block".into()))?.read(range).await
+        };
+        let object = self.open(set).await?;
+        if object.record().commit != here.commit {
+            return Err(StoreError::Contended("another disk has the current copy"));
+        }
+        self.volume(set)?.patch(&object, elsewhere).await
     }
 
     /// Takes the object from a target that has a newer version. Used only for a name whose targets were all

@@ -4,11 +4,12 @@
 //! durable before a stub refers to them. And slices are removed only when no witness has a stub that refers
 //! to them. A witness is a target that knows the current state of the name.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use weir_cluster::NodeId;
-use weir_store::{CommitId, Cutter, Prepared, Record, StoreError, Volume};
+use weir_store::{CommitId, Cutter, Prepared, Record, SlicedRange, StoreError, Volume};
 use weir_types::{Bucket, ChecksumKind, ObjectName, SlicesId, limits};
 
 use super::owner::{Others, all_told};
@@ -115,7 +116,7 @@ impl<'s> Slices<'s> {
         let (mut targets, mut numbers) = (Vec::new(), Vec::from_iter(0..self.holders.len()));
         for seen in join_all(self.holders.iter().map(|holder| port.look(holder))).await {
             let (holder, slice) = seen?;
-            match slice.and_then(|slice| numbers.iter().position(|wanted| *wanted == number_of(&slice))) {
+            match slice.and_then(|slice| numbers.iter().position(|wanted| *wanted == slice.slice_number())) {
                 Some(at) => _ = numbers.remove(at),
                 None => targets.push(holder),
             }
@@ -142,13 +143,25 @@ impl<'s> Slices<'s> {
         {
             let fetched = join_all(targets.by_ref().take(needed).map(|from| port.fetch(from))).await;
             for (slice, record) in fetched.into_iter().flatten() {
-                if let Some(place) = found.get_mut(number_of(&record)) {
+                if let Some(place) = found.get_mut(record.slice_number()) {
                     *place = Some(slice);
                 }
             }
         }
         let contents: Vec<_> = found.iter().map(|slice| slice.as_ref().map(Prepared::bytes)).collect();
         volume.join_slices(self.id.scheme, &contents, record, parts).await
+    }
+
+    /// Reads a range of the object from its data slices. The range must fit into memory.
+    pub(super) async fn read(&self, range: SlicedRange) -> Result<Vec<u8>, StoreError> {
+        let (port, scheme) = (self.port(), self.id.scheme);
+        let holders = self.others.name()?.synced_slice_holders(scheme);
+        let read = join_all(holders.into_iter().map(|from| port.read(from, range))).await;
+        let mut shares: BTreeMap<usize, &[u8]> =
+            read.iter().flatten().map(|(slice, bytes)| (slice.slice_number(), &bytes[..])).collect();
+        let pieces = range.pieces(scheme).map(|(number, len)| shares.get_mut(&number)?.split_off(..len));
+        let pieces: Option<Vec<&[u8]>> = pieces.collect();
+        Ok(pieces.ok_or_else(|| StoreError::Replicas("a data slice is missing".into()))?.concat())
     }
 
     /// Removes the slice of one target. Returns `false` if the plan of targets has changed meanwhile.
@@ -162,9 +175,4 @@ impl<'s> Slices<'s> {
         let removed = join_all(self.holders.iter().map(|holder| port.send(holder, turn, Order::Remove)));
         removed.await.iter().all(Result::is_ok)
     }
-}
-
-/// The number of a slice, counted from 0. The slice's record stores it in `version`, counted from 1.
-fn number_of(slice: &Record) -> usize {
-    (slice.version as usize).wrapping_sub(1)
 }

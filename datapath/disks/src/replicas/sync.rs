@@ -81,6 +81,9 @@ pub(super) async fn as_owner<T: Default>(
             continue;
         }
         let Some(others) = Others::of(volumes, moves, named)? else { return Ok(T::default()) };
+        if others.wait_for_hand_over().await? {
+            continue;
+        }
         home.volume().mountpath().set_map_version(others.view.smap.version);
         return Box::pin(work(&others, home.set(), moves.copies(bucket))).await;
     }
@@ -112,8 +115,28 @@ impl Others<'_> {
         self.slices_for(self.present(set, copies).await.ok()?.as_deref()?)
     }
 
-    /// Brings each target in sync, with a whole replica or a stub as that target requires. Returns the bytes sent.
+    /// Brings each target in sync. If the object turns out to be damaged here, it is restored first. Returns the bytes sent.
     async fn repair(&self, set: &DiskSet, copies: usize, at: Option<&NodeId>) -> Result<u64, CommitError> {
+        let mut is_restored = false;
+        loop {
+            match self.distribute(set, copies, at).await {
+                Err(CommitError::Store(error)) if error.is_damage() && !is_restored => {
+                    let here = self.present(set, copies).await?.ok_or(error)?;
+                    self.restore(set, copies, &here).await?;
+                    is_restored = true;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Gives each target a whole replica, a stub or a slice, as that target requires. Returns the bytes sent.
+    async fn distribute(
+        &self,
+        set: &DiskSet,
+        copies: usize,
+        at: Option<&NodeId>,
+    ) -> Result<u64, CommitError> {
         let (here, there) = self.compare(set, copies, at).await?;
         let Some(mut here) = here else { return self.give(set, None, there, |_| None).await };
         let (name, slices) = (self.name()?, self.slices_for(&here));
@@ -133,11 +156,7 @@ impl Others<'_> {
         });
         // A temporary owner keeps its stub if it can. So a short absence of the usual owner moves no bytes.
         let needs_bytes = sends_whole || lacking.is_some();
-        let lacks_bytes = match here.slices() {
-            Some(id) => needs_bytes || name.owner().and_then(form) != Some(id),
-            None => needs_bytes && self.open(set).await?.verify().await.is_err_and(|error| error.is_damage()),
-        };
-        if lacks_bytes {
+        if here.slices().is_some_and(|id| needs_bytes || name.owner().and_then(form) != Some(id)) {
             here = self.restore(set, copies, &here).await?;
         } else if has_other_form {
             // A target replaces its replica only with a later commit, so changing its form needs a new commit ID.

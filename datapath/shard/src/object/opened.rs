@@ -18,10 +18,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use weir_cluster::Protected;
 use weir_disks::{CommitError, DiskId, DiskSet, RingDisk, relocate, replicas};
 use weir_http::FieldLines;
+use weir_store::clock::{Clock, Costs, Seen};
 use weir_store::{CommitId, Object, Record, Slot, StoreError, Volume};
 use weir_types::limits;
 
-use crate::clock::{Clock, Costs, Seen};
 use crate::object::place::Place;
 use crate::shard::Shard;
 

@@ -19,6 +19,9 @@ pub(crate) const TURN_HEADER: &str = "weir-turn";
 pub(crate) const OVER_HEADER: &str = "weir-over";
 /// With [`HELD_REPLICA`]: the crc32c of the object's bytes. Without this field, the record's checksums are compared.
 pub(crate) const CRC_HEADER: &str = "weir-crc32c";
+/// With [`HELD_TAKE`]: the size of a protected object, and the start and length of the range that its owner asks for.
+/// The holder of a slice sends those bytes of the range that it has.
+pub(crate) const RANGE_HEADER: &str = "weir-range";
 /// The map version of the node that asks. A target that knows a later map must not say that an object does
 /// not exist.
 pub(crate) const MAP_HEADER: &str = "weir-map";

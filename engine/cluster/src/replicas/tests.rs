@@ -39,6 +39,7 @@ fn names_of_a_lost_target_belong_to_the_next_until_a_sync_has_ended() {
         assert!(replicas.of(1, *digest).unwrap().others().contains(&&id(1)));
     }
     assert!(replicas.synced(7, 8) && !replicas.is_settled(), "changes may have been under way");
+    assert!(std::mem::take(&mut replicas.is_handing_over), "a former owner may still answer reads");
     assert!(!replicas.synced(8, 9) && replicas.is_settled());
     assert_eq!(names(&replicas, |name| name.owner() == Some(&id(1))), lost);
 }

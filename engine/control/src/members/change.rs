@@ -86,7 +86,7 @@ impl RaftNode {
 
     /// Waits until every process that may hold a lease has applied the log up to `index`. Returns `false` if
     /// this process loses the leadership.
-    async fn wait_applied(&self, peers_state: &PeersState, index: u64) -> bool {
+    pub(super) async fn wait_applied(&self, peers_state: &PeersState, index: u64) -> bool {
         if injected(Bug::AnsweredWhenAgreed) {
             return true;
         }

@@ -17,6 +17,8 @@ const REST_MIN: Duration = Duration::from_secs(60);
 /// How long an absent target may take to return before its replicas are made again on others. A restart of its host
 /// then costs a comparison instead of a copy of all its objects. The simulation has no time for that.
 const REBUILD_AFTER: Duration = Duration::from_secs(if cfg!(test) { 8 } else { 600 });
+/// How long one round of the leader waits for every process to learn of new owners. The next round waits again.
+const HAND_OVER_WAIT: Duration = Duration::from_millis(200);
 /// The longest pause between two rebalances.
 const REST_MAX: Duration = Duration::from_secs(3600);
 
@@ -46,6 +48,14 @@ impl RaftNode {
         others: &[Process],
     ) {
         let Some(replicas) = view.bmd.replicas() else { return };
+        if replicas.is_handing_over
+            && matches!(
+                runtime::timeout(HAND_OVER_WAIT, self.wait_applied(peers_state, view.index)).await,
+                Ok(true)
+            )
+        {
+            self.change(Command::HandedOver { owners: replicas.changed() }).await;
+        }
         let is_away = |target: &&Node| !target.is_here() && replicas.has_all(target.id.as_str());
         let away: Vec<&Node> = view.smap.targets.values().filter(is_away).collect();
         for target in &away {
@@ -77,7 +87,9 @@ impl RaftNode {
 /// Returns the command that begins a sync of replicas, if one is due. After a sync that could not do everything, the
 /// next one waits for [`rest_ns`].
 fn sync_due(view: &ClusterView, now_ns: u64) -> Option<Command> {
-    let plan = view.bmd.replicas().filter(|replicas| !replicas.is_settled())?.plan;
+    let replicas =
+        view.bmd.replicas().filter(|replicas| !replicas.is_settled() && !replicas.is_handing_over)?;
+    let plan = replicas.is_wanted_anywhere().then_some(replicas.plan)?;
     let of_plan = || view.jobs.iter().filter(|job| job.order.syncs() == Some(plan));
     if of_plan().any(|job| job.runs() || job.stopped.is_some()) {
         return None;

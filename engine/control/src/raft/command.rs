@@ -196,6 +196,11 @@ pub enum Command {
         /// The time, in nanoseconds since 1970.
         now_ns: u64,
     },
+    /// Notes that every process with a lease knows the owners of protected names.
+    HandedOver {
+        /// The version of these owners ([`weir_cluster::Replicas::changed`]).
+        owners: u64,
+    },
 }
 
 /// The result of applying a log entry. It is public because openraft's types must be; nothing outside the

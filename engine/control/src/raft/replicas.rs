@@ -63,7 +63,10 @@ pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
         let mut parts = job.parts.iter().filter(|(_, part)| part.ended_ns.is_none());
         job.order.syncs() == Some(replicas.plan) && parts.any(|(target, _)| !is_here(target))
     };
-    if view.jobs.iter().any(|job| is_stuck(job)) {
+    // A target that was away in maintenance has missed the sync that removes its replicas.
+    let is_back = |id: &NodeId| is_here(id) && smap.targets.get(id).is_some_and(|before| !before.is_here());
+    let is_idle_back = view.smap.targets.keys().any(|id| !active.contains(id) && is_back(id));
+    if is_idle_back || view.jobs.iter().any(|job| is_stuck(job)) {
         replicas.sync_again();
     }
     replicas.release(&active);
@@ -159,6 +162,9 @@ pub(super) fn syncing(view: &ClusterView, plan: u64) -> Result<(Vec<NodeId>, u64
     if view.bmd.replicas().is_none_or(|replicas| replicas.plan != plan) {
         return refused("the targets of replicas have changed");
     }
+    if !view.bmd.replicas().is_some_and(Replicas::is_wanted_anywhere) {
+        return refused("every target is away or in maintenance: bring one back");
+    }
     if view.jobs.iter().any(|job| job.runs() && job.order.syncs() == Some(plan)) {
         return refused("a sync of replicas runs");
     }
@@ -184,6 +190,14 @@ pub(super) fn note_end(view: &mut ClusterView, job: &JobId) {
     }
     replicas.release(&owners(&view.smap));
     put(view, Some(replicas).filter(|replicas| !replicas.is_empty()), present);
+}
+
+/// Lets the new owners change their names, unless the owners have changed again since version `owners`.
+pub(super) fn note_hand_over(view: &mut ClusterView, owners: u64) {
+    let present = view.bmd.replicas().cloned();
+    let Some(mut replicas) = present.clone().filter(|replicas| replicas.changed() == owners) else { return };
+    replicas.is_handing_over = false;
+    put(view, Some(replicas), present);
 }
 
 fn owners(smap: &Smap) -> BTreeSet<NodeId> {
@@ -272,6 +286,9 @@ mod tests {
                 let (job, done) = (job.clone(), Done::default());
                 self.apply(Command::EndPart { job, target, done, now_ns: 9 });
             }
+            if let Some(owners) = self.view().bmd.replicas().map(Replicas::changed) {
+                self.apply(Command::HandedOver { owners });
+            }
         }
     }
 
@@ -300,6 +317,41 @@ mod tests {
         assert!(world.replicas().is_settled());
         world.apply(lose(true));
         assert!(!world.replicas().has_all("target01"), "it knows better");
+    }
+
+    #[test]
+    fn no_sync_begins_without_a_target_in_service() {
+        let mut world = World::new();
+        world.apply(Command::CreateBucket { bucket: bucket("b"), props: copies("1"), now_ns: 1 });
+        world.apply(Command::SetFlags {
+            node: id(3),
+            set: NodeFlags::MAINTENANCE,
+            clear: NodeFlags::default(),
+        });
+        (1..=2).for_each(|n| world.mark(n, true));
+        let order = Box::new(JobOrder::SyncReplicas { plan: world.replicas().plan, map_version: 0 });
+        let start = Command::StartJob { id: JobId::new("job000000").unwrap(), order, now_ns: 5 };
+        assert!(
+            matches!(world.try_apply(start), Err(Refused::Invalid(why)) if why.contains("bring one back"))
+        );
+    }
+
+    #[test]
+    fn a_target_that_returns_in_maintenance_gets_a_sync() {
+        let mut world = World::new();
+        world.apply(Command::CreateBucket { bucket: bucket("b"), props: copies("1"), now_ns: 1 });
+        world.apply(Command::SetFlags {
+            node: id(3),
+            set: NodeFlags::MAINTENANCE,
+            clear: NodeFlags::default(),
+        });
+        world.mark(3, true);
+        while !world.replicas().is_settled() {
+            let job = world.sync();
+            world.end(&job);
+        }
+        world.mark(3, false);
+        assert!(!world.replicas().is_settled());
     }
 
     #[test]

@@ -58,6 +58,7 @@ impl State {
                 view.smap.domains.clone(),
                 replicas.map(|replicas| replicas.domains.clone()).unwrap_or_default(),
             );
+            let is_handing_over = replicas.is_some_and(|replicas| replicas.is_handing_over);
             let parts = [
                 (removing.is_empty(), postcard::to_stdvec(removing)?),
                 (view.jobs.is_empty(), postcard::to_stdvec(view.jobs.as_ref())?),
@@ -67,6 +68,7 @@ impl State {
                 (view.users.is_empty(), postcard::to_stdvec(view.users.as_ref())?),
                 (view.budgets.is_empty(), postcard::to_stdvec(view.budgets.as_ref())?),
                 (domains == Default::default(), postcard::to_stdvec(&domains)?),
+                (!is_handing_over, postcard::to_stdvec(&is_handing_over)?),
             ];
             let written = parts.iter().rposition(|(is_empty, _)| !is_empty).map_or(0, |last| last + 1);
             bytes.extend(parts.into_iter().take(written).flat_map(|(_, part)| part));
@@ -86,6 +88,7 @@ impl State {
         let budgets: Budgets = part(&mut rest)?;
         let domains;
         (domains, replicas.domains) = part(&mut rest)?;
+        replicas.is_handing_over = part(&mut rest)?;
         let replicas = Some(replicas).filter(|replicas| *replicas != Replicas::default());
         let bmd = |bmd: Bmd| {
             let mut bmd = bmd.with_removing(removing);
@@ -227,6 +230,10 @@ impl State {
             }
             (Some(view), Command::LoseReplicas { node, has_lost_data }) => {
                 replicas::lose(view, &node, has_lost_data);
+                None
+            }
+            (Some(view), Command::HandedOver { owners }) => {
+                replicas::note_hand_over(view, owners);
                 None
             }
             (Some(view), Command::Etl(change)) => {

@@ -8,6 +8,7 @@ use weir_cluster::{ClusterView, JobId, NodeId};
 use super::cluster::Cluster;
 use super::slices::Slices;
 use super::store::{Disks, Form, Key, digest, owner};
+use super::trace;
 
 /// The checks' memory of earlier steps.
 #[derive(Default)]
@@ -77,6 +78,7 @@ impl Seen {
             return Ok(());
         }
         let view = view.clone();
+        trace(format_args!("index {}, map {}: {:?}", view.index, view.smap.version, view.bmd.replicas()));
         if let Some(before) = self.newest.replace(view.clone()) {
             let gone = before.smap.targets.keys().filter(|id| !view.smap.targets.contains_key(*id));
             let holding: Vec<_> =

@@ -17,6 +17,7 @@ use super::ledger::Ledger;
 use super::net::Listener;
 use super::shard::Shard;
 use super::store::Disks;
+use super::trace;
 use super::world::{NOBODY, Place, World};
 use crate::core::Core;
 use crate::peers::{CoreLink, PeerService};
@@ -277,6 +278,7 @@ impl Cluster {
         if process.life.is_some() || process.waits {
             return;
         }
+        trace(format_args!("process {place} starts; new disks: {}", process.disks.are_new()));
         let life = Arc::new(Mutex::new(Life::default()));
         process.life = Some(life.clone());
         let (config, open, disks) = (process.config.clone(), process.disk.open(), process.disks.clone());
@@ -290,6 +292,7 @@ impl Cluster {
 
     pub(super) fn kill(&mut self, place: Place, power: bool) {
         let Some(life) = self.processes[place].life.take() else { return };
+        trace(format_args!("process {place} is killed"));
         // This comes first: dropping the run below would close its file cleanly.
         self.processes[place].disk.died(power);
         self.world.net.gone(place);

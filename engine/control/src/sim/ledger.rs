@@ -13,6 +13,7 @@ use weir_store::CommitId;
 use super::checks::Wrong;
 use super::shard::{Op, Told};
 use super::store::Key;
+use super::trace;
 
 /// The record of one simulation.
 #[derive(Clone, Default)]
@@ -104,6 +105,7 @@ impl Ledger {
     pub(super) fn told(&self, key: &Key, begun: u64, op: Op, told: &Told) {
         let book = &mut *self.0.lock();
         book.moment += 1;
+        trace(format_args!("answers {op:?} of {}: {told:?}", key.1));
         let (Ok(found), false) = (&told.found, told.stale) else { return };
         book.answered += 1;
         let name = book.names.entry(key.clone()).or_default();

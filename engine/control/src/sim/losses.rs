@@ -1,10 +1,11 @@
 //! A protected bucket whose targets are killed, emptied, replaced and brought back in any order, while clients use it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use weir_ais::{NodeAction, NodeActionKind};
-use weir_cluster::{BucketPropsPatch, NodeId};
+use weir_cluster::{BucketPropsPatch, ClusterView, NodeId};
 use weir_types::{Bucket, BucketName, ObjectName, Provider};
 
 use super::checks::Wrong;
@@ -41,6 +42,11 @@ pub(super) fn run_half_a_change(seed: u64) -> Result<Outcome, Wrong> {
 /// the last replica.
 pub(super) fn run_last_replica(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 3), Cluster::last_replica)
+}
+
+/// Scenario: a target goes into maintenance, and does not hear that the sync has ended. Clients still reach it.
+pub(super) fn run_hand_over(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 1, 4), Cluster::hand_over)
 }
 
 pub(super) fn key(number: usize) -> Key {
@@ -141,6 +147,32 @@ impl Cluster {
         self.pass(LOST_AFTER * 2)?;
         self.bring_back();
         self.pass(Duration::from_secs(1))?;
+        self.rest()?;
+        self.read_all()
+    }
+
+    fn hand_over(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.create_protected(2, None)?;
+        (0..NAMES).for_each(|name| self.request_at(0, name, Op::Put));
+        self.pass(Duration::from_secs(1))?;
+        let former = self.target(1).cloned().ok_or("it is no target")?;
+        self.order(NodeActionKind::StartMaintenance, &former);
+        let has_done_its_part = |view: &Arc<ClusterView>| {
+            let mut syncs = view.jobs.iter().filter(|job| job.order.syncs().is_some());
+            syncs.any(|job| job.parts.get(&former).is_some_and(|part| part.ended_ns.is_some()))
+        };
+        while !self.seen.newest().is_some_and(has_done_its_part) {
+            self.step()?;
+        }
+        self.world.net.cut(0, 1);
+        for (place, op) in [(0, Op::Put as fn(u64) -> Op), (1, |_| Op::Get)] {
+            self.pass(Duration::from_millis(500))?;
+            (0..NAMES).for_each(|name| self.request_at(place, name, op));
+        }
+        self.pass(Duration::from_secs(1))?;
+        self.make_peace();
+        self.pass(LOST_AFTER)?;
         self.rest()?;
         self.read_all()
     }

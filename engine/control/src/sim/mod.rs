@@ -51,6 +51,7 @@ mod tests;
 mod world;
 
 use std::cell::Cell;
+use std::sync::LazyLock;
 
 use crate::runtime::Bug;
 
@@ -66,6 +67,15 @@ fn inject(bug: Option<Bug>) {
 /// Whether the bug is injected on this thread.
 pub(crate) fn injected(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
+}
+
+/// Prints an event with its time and its process, if `WEIR_SIMULATE_TRACE` is set. This is for the study of one seed.
+#[expect(clippy::print_stdout, reason = "the trace is for a person")]
+fn trace(event: std::fmt::Arguments<'_>) {
+    static IS_ON: LazyLock<bool> = LazyLock::new(|| std::env::var_os("WEIR_SIMULATE_TRACE").is_some());
+    if *IS_ON && let Some(world) = World::here() {
+        println!("{:9.4} {:>2} {event}", world.elapsed().as_secs_f64(), world.place() as isize);
+    }
 }
 
 use checks::Wrong;

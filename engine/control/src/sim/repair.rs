@@ -23,7 +23,7 @@ impl Shard {
         let sliced = object_of(&*self.view()?, key).zip(at);
         let key = sliced.as_ref().map_or(key, |((object, _), _)| object);
         let _lock = self.lock(key).await;
-        let view = self.own_view(key)?;
+        let view = self.view_to_change(key)?;
         match &sliced {
             Some(_) if injected(Bug::StraySliceKept) => Ok(()),
             Some(((_, id), at)) => self.check_slice(&view, key, *id, at).await,

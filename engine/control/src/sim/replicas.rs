@@ -21,6 +21,8 @@ use crate::runtime::{self, Bug, injected};
 pub(super) struct Replicate {
     /// The owner of the name.
     from: NodeId,
+    /// The replica plan by which the owner chose the receiver.
+    plan: Option<u64>,
     /// The position of this message among all changes of the name. For a new object it is the object's commit ID.
     turn: CommitId,
     /// The object from now on.
@@ -69,6 +71,15 @@ impl Shard {
         is_own(&view, key).then_some(view).ok_or_else(|| "another target may own the name".into())
     }
 
+    /// The view under which this target may change the name.
+    pub(super) fn view_to_change(&self, key: &Key) -> Result<Arc<ClusterView>, Later> {
+        let view = self.own_view(key)?;
+        let waits = view.bmd.replicas().is_some_and(|replicas| replicas.is_handing_over);
+        (!waits || injected(Bug::HandOverSkipped))
+            .then_some(view)
+            .ok_or_else(|| "a former owner may still read".into())
+    }
+
     /// Takes the lock of a name.
     pub(super) async fn lock(&self, key: &Key) -> tokio::sync::OwnedMutexGuard<()> {
         let lock = self.taking.lock().entry(key.clone()).or_default().clone();
@@ -80,7 +91,7 @@ impl Shard {
         let mut view = self.own_view(key)?;
         if self.may_differ(&view, key) || stub().is_some() {
             let _lock = self.lock(key).await;
-            view = self.own_view(key)?;
+            view = self.view_to_change(key)?;
             self.settle_doubt(&view, key).await?;
             if let Some(stub) = stub() {
                 self.restore(&view, key, stub).await?;
@@ -107,7 +118,7 @@ impl Shard {
     /// Changes an object: first at the other targets, then here. Returns the previous write.
     async fn change_protected(&self, key: &Key, write: Option<u64>) -> Found {
         let _lock = self.lock(key).await;
-        let view = self.own_view(key)?;
+        let view = self.view_to_change(key)?;
         if !self.raft.lease().holds(runtime::now()) {
             return Err("no lease".into());
         }
@@ -206,7 +217,9 @@ impl Shard {
         object: Option<Object>,
     ) -> Result<(), Later> {
         let from = view.me.target.clone().ok_or("this process is no target")?;
-        self.ask(view, to, key, What::Replicate(Replicate { from, turn, object })).await.map(drop)
+        self.ask(view, to, key, What::Replicate(Replicate { from, plan: plan(view), turn, object }))
+            .await
+            .map(drop)
     }
 
     /// The replica or slice of another target.
@@ -227,7 +240,7 @@ impl Shard {
         self: &Arc<Self>,
         view: &ClusterView,
         key: &Key,
-        Replicate { from, turn, object }: Replicate,
+        Replicate { from, plan: sent_by, turn, object }: Replicate,
     ) -> Result<(), Later> {
         if injected(Bug::ConfirmedUnsynced) {
             let (shard, key) = (self.clone(), key.clone());
@@ -243,6 +256,7 @@ impl Shard {
         let is_late = last > Some(turn) || object.is_some_and(|object| present > Some(object.commit));
         let name = object_of(view, key).map_or_else(|| key.clone(), |(name, _)| name);
         let is_owner = owner(view, &name).is_some_and(|owner| owner.id == from);
+        let is_owner = is_owner && plan(&*self.view()?) == sent_by;
         if (!is_owner || is_late) && !injected(Bug::FormerOwnerObeyed) {
             return Err("the name has another owner, or was changed since".into());
         }

@@ -10,6 +10,8 @@ use weir_store::CommitId;
 use weir_types::limits::SLICED_BYTES_MIN;
 use weir_types::{Bucket, ObjectName, Scheme};
 
+use super::trace;
+
 /// An object name with its bucket.
 pub(super) type Key = (Bucket, ObjectName);
 
@@ -85,12 +87,17 @@ impl Disks {
     }
 
     pub(super) fn put(&self, key: &Key, object: Object) {
+        trace(format_args!(
+            "stores {}: write {}, {:?}, commit {}",
+            key.1, object.write, object.form, object.commit
+        ));
         let mut disk = self.0.lock();
         disk.objects.insert(key.clone(), object);
         disk.changes += 1;
     }
 
     pub(super) fn remove(&self, key: &Key) {
+        trace(format_args!("removes {}", key.1));
         let mut disk = self.0.lock();
         disk.objects.remove(key);
         disk.changes += 1;

@@ -7,7 +7,7 @@ use std::thread;
 use parking_lot::Mutex;
 
 use super::cluster::{Outcome, run};
-use super::losses::{run_half_a_change, run_last_replica, run_losses};
+use super::losses::{run_half_a_change, run_hand_over, run_last_replica, run_losses};
 use super::scenarios::{
     run_back_while_marked_away, run_cut_while_voters_change, run_forgotten_vote, run_mute_then_leading,
     run_pass_on,
@@ -200,6 +200,12 @@ fn a_change_that_half_of_the_targets_have_is_completed_before_it_is_read() {
 fn the_last_replica_is_kept_although_an_emptied_target_was_lost_later() {
     holds(run_last_replica, 3);
     finds_by(run_last_replica, Bug::EmptiedOwnerTrusted);
+}
+
+#[test]
+fn a_new_owner_changes_nothing_while_the_former_one_may_answer_reads() {
+    holds(run_hand_over, STORY_SEEDS);
+    finds_by(run_hand_over, Bug::HandOverSkipped);
 }
 
 #[test]

@@ -55,11 +55,17 @@ fn put_all(cluster: &Cluster, version: u64) {
     LARGE.into_iter().for_each(|object| put(cluster.nodes[0].port, object, version));
 }
 
-/// Damages a block at the owner, far behind the first bytes of an answer. A single GET must not notice.
-fn damage_is_repaired(cluster: &Cluster, dir: &Path, version: u64) {
+/// Damages a block of the largest object at its owner, far behind the first bytes of an answer. Returns the file.
+fn damage(cluster: &Cluster, dir: &Path) -> PathBuf {
     let object = LARGE[11];
     let file = dir.join(format!("n{}/mp1/@ais/b/%ob/{}", cluster.owner(BUCKET, &name(object)), name(object)));
     fs::File::options().write(true).open(&file).unwrap().write_all_at(b"rotten", 5 << 20).unwrap();
+    file
+}
+
+/// A single GET must not notice a damaged block.
+fn damage_is_repaired(cluster: &Cluster, dir: &Path, version: u64) {
+    let (object, file) = (LARGE[11], damage(cluster, dir));
     assert!(cluster.of(0, &format!("GET {}", path(object)), &[], b"").body == body(object, version));
     assert!(fs::read(file).unwrap() == body(object, version));
 }
@@ -81,6 +87,7 @@ fn slices_outlive_a_rack_and_follow_the_scheme() {
     put_all(&cluster, 2);
     each_has(dir, [1, 2, 5]);
     damage_is_repaired(&cluster, dir, 2);
+    damage(&cluster, dir);
     set(&cluster, r#"{"ec":{"data_slices":4}}"#);
     each_has(dir, [1, 2, 6]);
 
@@ -118,7 +125,7 @@ fn slices_outlive_a_rack_and_follow_the_scheme() {
 #[test]
 fn delayed_replicas_follow_and_repair_their_owner() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(dir.path(), 1, 2, false);
+    let cluster = Cluster::start(dir.path(), 1, 3, false);
     cluster.create(0, BUCKET);
     set(
         &cluster,
@@ -127,4 +134,9 @@ fn delayed_replicas_follow_and_repair_their_owner() {
     put_all(&cluster, 1);
     each_has(dir.path(), [2, 0, 0]);
     damage_is_repaired(&cluster, dir.path(), 1);
+    // A sync meets the damage when it sends the object to one more target.
+    let file = damage(&cluster, dir.path());
+    set(&cluster, r#"{"ec":{"parity_slices":2}}"#);
+    each_has(dir.path(), [3, 0, 0]);
+    assert!(fs::read(file).unwrap() == body(LARGE[11], 1));
 }

@@ -1,5 +1,5 @@
-//! Reads an object: from a local disk, from a download that others share (a flight), or directly from its
-//! origin.
+//! Reads an object: from a local disk, from a download that others share (a flight), directly from its
+//! origin, or from its slices on other targets.
 
 mod choose;
 mod flight;
@@ -8,6 +8,7 @@ mod origin;
 mod out;
 mod reading;
 mod sendfile;
+mod sliced;
 mod whole;
 
 use std::rc::Rc;
@@ -55,7 +56,7 @@ impl Readable {
         Self { record: opened.object.record().clone(), source: Source::Local { opened, again } }
     }
 
-    /// The open object, if this node has all of it.
+    /// The open object, if this node has it. It may be a stub, whose bytes only [`send`] can read.
     pub fn opened(&self) -> Option<&Rc<Opened>> {
         match &self.source {
             Source::Local { opened, .. } => Some(opened),
@@ -63,7 +64,7 @@ impl Readable {
         }
     }
 
-    /// Whether this node has all of the object.
+    /// Whether this node has the object, and needs no origin.
     pub fn is_local(&self) -> bool {
         self.opened().is_some()
     }
@@ -76,7 +77,7 @@ pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) ->
         // Boxed: each connection would hold the state of this future.
         Box::pin(latest::refresh(shard, place)).await?;
     }
-    let absent = match opened::open(shard, place).await {
+    let absent = match opened::open_record(shard, place).await {
         Ok(opened) => return local(shard, place, opened).await,
         Err(error) if error.is_not_found() && cold::may_fetch(place) => error,
         Err(error) => return Err(error.into()),
@@ -118,7 +119,7 @@ pub async fn local(
     place: &Place,
     (opened, again): (Rc<Opened>, bool),
 ) -> Result<Readable, Failure> {
-    let opened = match again && memory::is_for_memory(&opened) {
+    let opened = match again && memory::is_for_memory(&opened) && opened.object.record().spans.is_empty() {
         true => match memory::bring(shard, place, opened.clone()).await {
             Err(Failure::Store(error)) if place.has_spare(opened.object.record()) => {
                 let other = Box::pin(opened::another(shard, place, &opened)).await;
@@ -155,6 +156,10 @@ pub async fn send(
 ) -> Result<(), SendFailure> {
     let mut out = Outgoing::new(conn, head);
     let done = match readable.source {
+        Source::Local { .. } if !readable.record.spans.is_empty() => {
+            // Boxed: this path is rare, and each connection would hold the state of its future.
+            Box::pin(sliced::body(shard, &mut out, place, &readable.record, range)).await
+        }
         Source::Local { opened, again } => match body(shard, &mut out, &opened, again, range).await {
             Err(Failure::Store(error)) if place.has_spare(opened.object.record()) => {
                 Box::pin(rest_of_copy(shard, &mut out, place, &opened, range, error)).await

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use weir_ais::AisOp;
 use weir_conn::{Conn, ConnError};
 use weir_http::{BodyLength, Method};
-use weir_store::{Change, CommitId, Record, StoreError};
-use weir_types::Access;
+use weir_store::{Change, CommitId, Record, SlicedRange, StoreError};
+use weir_types::{Access, ByteRange, SlicesId};
 
 use crate::Op;
 use crate::fail::Failure;
@@ -18,7 +18,7 @@ use crate::object::place::Place;
 use crate::object::promote;
 use crate::object::through;
 use crate::peers::fields::{
-    FILE_HEADER, HELD_CHECK, HELD_FORGET, PARTS_HEADER, RECORD_HEADER, UPLOAD_HEADER,
+    FILE_HEADER, HELD_CHECK, HELD_FORGET, PARTS_HEADER, RANGE_HEADER, RECORD_HEADER, UPLOAD_HEADER,
 };
 use crate::peers::relay::record_text;
 use crate::shard::Shard;
@@ -63,6 +63,10 @@ async fn held_object(request: &Request<'_>, conn: &Conn, held: &str) -> Result<D
     if let Some(file) = head.header(FILE_HEADER) {
         return promote::serve(request, conn, &place, file).await.map(Done::Sent);
     }
+    if let Some(range) = head.header(RANGE_HEADER) {
+        let Some(range) = sliced_range(range) else { return Ok(Done::Is(400)) };
+        return give(request, conn, &place, Some(range)).await.map(Done::Sent);
+    }
     // Finish the changes that began here while this target owned the name. Later ones are refused.
     place.wait_for_changes(shard).await?;
     if let Some(id) = head.header(UPLOAD_HEADER) {
@@ -73,7 +77,7 @@ async fn held_object(request: &Request<'_>, conn: &Conn, held: &str) -> Result<D
         return Ok(Done::Is(if damage.is_some() { 410 } else { 200 }));
     }
     match (head.method, CommitId::parse(held.as_bytes())) {
-        (Method::Get, None) => give(request, conn, &place).await.map(Done::Sent),
+        (Method::Get, None) => give(request, conn, &place, None).await.map(Done::Sent),
         (Method::Head, None) => {
             let record = get::head(shard, &place).await?;
             let answer = Answer::new(200).header(RECORD_HEADER, record_text(&record));
@@ -99,21 +103,41 @@ pub(crate) async fn send_head_of(
     conn.send_bytes(&out).await
 }
 
-/// Sends the object: its record in the head, then the sizes of its parts, then its bytes.
-async fn give(request: &Request<'_>, conn: &Conn, place: &Place) -> Result<Handled, Failure> {
+/// Parses the value of [`RANGE_HEADER`].
+fn sliced_range(text: &str) -> Option<SlicedRange> {
+    let numbers: Vec<u64> = text.split(' ').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+    let [size, start, len] = numbers[..] else { return None };
+    (start.checked_add(len)? <= size).then_some(SlicedRange { size, range: ByteRange { start, len } })
+}
+
+/// Sends the object: its record in the head, then the sizes of its parts, then its bytes. A range comes without parts.
+async fn give(
+    request: &Request<'_>,
+    conn: &Conn,
+    place: &Place,
+    range: Option<SlicedRange>,
+) -> Result<Handled, Failure> {
     let shard = request.shard;
     let readable = get::open(shard, place, None).await?;
-    let Some(opened) = readable.opened() else { return Err(Failure::NotHeld) };
-    let (record, all) = (readable.record.clone(), opened.object.all());
-    let sizes = opened.object.parts().await?;
+    let record = readable.record.clone();
+    let opened = readable.opened().filter(|_| record.slices().is_none()).ok_or(Failure::NotHeld)?;
+    let slices = place.bucket.slices_of().and_then(|_| SlicesId::of_name(&place.name));
+    let (range, sizes) = match (range, slices) {
+        (None, _) => (opened.object.all(), opened.object.parts().await?),
+        (Some(of), Some((_, id))) => (of.in_slice(id.scheme, record.slice_number()), Vec::new()),
+        (Some(of), None) => (of.range, Vec::new()),
+    };
+    if range.start + range.len > record.size {
+        return Err(Failure::NotHeld);
+    }
     let mut out = Vec::with_capacity(1024 + size_of::<u64>() * sizes.len());
     let mut head = start_head(&mut out, 200, &shard.date());
     add_field(&mut head, RECORD_HEADER, record_text(&record));
     add_field(&mut head, PARTS_HEADER, sizes.len());
-    head.finish(BodyLength::Length(record.size + (size_of::<u64>() * sizes.len()) as u64), request.keep);
+    head.finish(BodyLength::Length(range.len + (size_of::<u64>() * sizes.len()) as u64), request.keep);
     sizes.iter().for_each(|size| out.extend_from_slice(&size.to_le_bytes()));
     let handled = |broken| Handled { op: Op::Control, status: 200, broken };
-    match get::send(shard, conn, place, readable, all, out).await {
+    match get::send(shard, conn, place, readable, range, out).await {
         Ok(()) => Ok(handled(false)),
         Err(failed) if failed.head_left => Ok(handled(true)),
         Err(failed) => Err(failed.error),

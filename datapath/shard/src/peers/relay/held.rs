@@ -3,7 +3,7 @@
 
 use weir_auth::Grant;
 use weir_http::{HttpError, Method, Reply};
-use weir_store::{CommitId, Record};
+use weir_store::{CommitId, Record, SlicedRange};
 use weir_types::{Bucket, ObjectName, limits};
 
 use super::failed;
@@ -13,7 +13,7 @@ use crate::fail::Failure;
 use crate::object::place::There;
 use crate::peers::fields::{
     FILE_HEADER, HELD_CHECK, HELD_FORGET, HELD_HEADER, HELD_TAKE, MAP_HEADER, PART_HEADER, PARTS_HEADER,
-    RECORD_HEADER, UPLOAD_HEADER,
+    RANGE_HEADER, RECORD_HEADER, UPLOAD_HEADER,
 };
 use crate::shard::Shard;
 
@@ -74,6 +74,12 @@ impl<'t> Taking<'t> {
     /// is not there.
     pub(crate) async fn take(&self) -> Result<Option<(Fetched<'t>, Vec<u64>)>, Failure> {
         self.fetch(Vec::new()).await
+    }
+
+    /// Fetches a range of a replica, or the bytes of that range that a slice has. `None` if it is not there.
+    pub(crate) async fn take_range(&self, of: SlicedRange) -> Result<Option<Fetched<'t>>, Failure> {
+        let range = format!("{} {} {}", of.size, of.range.start, of.range.len);
+        Ok(self.fetch(vec![(RANGE_HEADER, range)]).await?.map(|(fetched, _)| fetched))
     }
 
     /// Fetches a piece of an upload. `None` if the upload is not there.

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use futures_channel::oneshot;
 use weir_auth::Grant;
 use weir_cluster::hrw;
+use weir_conn::full;
 use weir_disks::RingFile;
 use weir_disks::replicas::{Answer, Delivery, Letter, Order, TargetPort, Undelivered};
 use weir_ring::Sender;
@@ -50,6 +51,7 @@ impl TargetPort for ReplicaPort {
 async fn delivered(shard: &Shard, letter: Letter) -> Result<Answer, Undelivered> {
     deliver(shard, letter).await.map_err(|failure| match failure {
         Failure::Full(why) => Undelivered::Never(why),
+        Failure::Store(error) if error.is_damage() => Undelivered::Damaged(error),
         other => Undelivered::Later(other.to_string()),
     })
 }
@@ -72,6 +74,13 @@ async fn deliver(shard: &Shard, letter: Letter) -> Result<Answer, Failure> {
             let record = fetched.record().clone();
             let prepared = source::receive_moved(fetched, &here()?, parts).await?;
             return Ok(Answer::Fetched(Some(Box::new((prepared, record)))));
+        }
+        Order::Read(of) => {
+            let Some(mut fetched) = from.take_range(of).await? else { return Ok(Answer::Bytes(None)) };
+            let (buf, n) = fetched.fill(full(shard.handle.buffers().heap(of.range.len as usize))).await?;
+            let read = (fetched.record().clone(), buf.get(..n).unwrap_or_default().to_vec());
+            fetched.close();
+            return Ok(Answer::Bytes(Some(Box::new(read))));
         }
         Order::Remove => replica.remove().await?,
         Order::SetCustom { over, record } => replica.set_custom(over, &record).await?,

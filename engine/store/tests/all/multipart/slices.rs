@@ -2,8 +2,8 @@
 
 use weir_archive::{Format, tar};
 use weir_store::sim::{Crash, block_on};
-use weir_store::{Attrs, Durability, Expected, Prepared, WriteOptions};
-use weir_types::{ChecksumKind, Scheme, SlicesId, checksum};
+use weir_store::{Attrs, Durability, Expected, Prepared, SlicedRange, WriteOptions};
+use weir_types::{ByteRange, ChecksumKind, Scheme, SlicesId, checksum};
 
 use crate::common::*;
 
@@ -29,6 +29,32 @@ fn any_slices_give_the_object_if_they_are_enough() {
         }
         let swapped = [1, 0, 2, 3, 4].map(|at| Some(slices[at].bytes()));
         assert!(block_on(node.volume().join_slices(scheme, &swapped, &record, Vec::new())).is_err());
+    }
+}
+
+#[test]
+fn the_data_slices_give_every_range() {
+    let (scheme, cell) = (Scheme { data: 3, parity: 2 }, 128 << 10);
+    for size in [1, 1000, 3 * cell, 3 * cell + 1, 7 * cell + 5] {
+        let (node, content) = (Node::fresh(), bytes(1, size));
+        let of = |slice: Prepared<F>| {
+            let slice = slice.bytes();
+            Vec::from_iter(slice.chunks().flat_map(|chunk| block_on(slice.read(&node.disk, chunk)).unwrap()))
+        };
+        let slices = Vec::from_iter(cut(&node, scheme, &content).into_iter().map(of));
+        let edges = [0, 1, cell - 1, cell, 3 * cell, 4 * cell + 1, size - size / 9, size - 1, size];
+        for (start, end) in edges.into_iter().flat_map(|start| edges.map(|end| (start, end))) {
+            let Some(expected) = content.get(start..end) else { continue };
+            let range = ByteRange { start: start as u64, len: expected.len() as u64 };
+            let sliced = SlicedRange { size: size as u64, range };
+            let mut left = Vec::from_iter(slices.iter().enumerate().map(|(number, slice)| {
+                let share = sliced.in_slice(scheme, number);
+                &slice[share.start as usize..][..share.len as usize]
+            }));
+            let pieces = sliced.pieces(scheme).map(|(number, len)| left[number].split_off(..len).unwrap());
+            assert!(Vec::from_iter(pieces).concat() == expected, "{start}..{end} of {size}");
+            assert!(left.iter().all(|rest| rest.is_empty()), "{start}..{end} of {size}");
+        }
     }
 }
 

@@ -7,10 +7,10 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
 /// The costs of keeping an entry. Each of the two has its own limit.
-pub(crate) type Costs = [usize; 2];
+pub type Costs = [usize; 2];
 
 /// The cache, indexed by digest.
-pub(crate) struct Clock<T> {
+pub struct Clock<T> {
     index: HashMap<u64, usize, BuildHasherDefault<AsIs>>,
     places: Vec<Option<Kept<T>>>,
     free: Vec<usize>,
@@ -29,7 +29,7 @@ struct Kept<T> {
 
 impl<T> Clock<T> {
     /// An empty cache. Its total costs never exceed `max`.
-    pub(crate) fn new(max: Costs) -> Self {
+    pub fn new(max: Costs) -> Self {
         Self {
             index: HashMap::default(),
             places: Vec::new(),
@@ -42,12 +42,12 @@ impl<T> Clock<T> {
     }
 
     /// The total costs of all entries.
-    pub(crate) fn costs(&self) -> Costs {
+    pub fn costs(&self) -> Costs {
         self.costs
     }
 
     /// Finds an entry and marks it as used.
-    pub(crate) fn find(&mut self, digest: u64) -> Option<&T> {
+    pub fn find(&mut self, digest: u64) -> Option<&T> {
         let at = *self.index.get(&digest)?;
         let kept = self.places.get_mut(at)?.as_mut()?;
         kept.used = true;
@@ -56,7 +56,7 @@ impl<T> Clock<T> {
 
     /// Adds an entry, and replaces the one with the same digest. If the new entry alone exceeds a limit, only
     /// removes the old one.
-    pub(crate) fn keep(&mut self, digest: u64, costs: Costs, thing: T) {
+    pub fn keep(&mut self, digest: u64, costs: Costs, thing: T) {
         self.remove(digest);
         if self.max.iter().zip(costs).any(|(max, cost)| cost > *max) {
             return;
@@ -75,7 +75,7 @@ impl<T> Clock<T> {
     }
 
     /// Removes an entry.
-    pub(crate) fn remove(&mut self, digest: u64) {
+    pub fn remove(&mut self, digest: u64) {
         if let Some(at) = self.index.remove(&digest)
             && let Some(kept) = self.places.get_mut(at).and_then(Option::take)
         {
@@ -85,7 +85,7 @@ impl<T> Clock<T> {
     }
 
     /// Checks the next `count` entries and removes those that are `stale`. Repeated calls visit all entries.
-    pub(crate) fn sweep(&mut self, count: usize, stale: impl Fn(&T) -> bool) {
+    pub fn sweep(&mut self, count: usize, stale: impl Fn(&T) -> bool) {
         for _ in 0..count.min(self.places.len()) {
             self.swept = if self.swept + 1 < self.places.len() { self.swept + 1 } else { 0 };
             if let Some(Some(kept)) = self.places.get(self.swept)
@@ -112,16 +112,17 @@ impl<T> Clock<T> {
 }
 
 /// Recently seen digests. The low bits of a digest give its slot.
-pub(crate) struct Seen(Box<[u64]>);
+pub struct Seen(Box<[u64]>);
 
 impl Seen {
     /// Remembers at most `count` digests.
-    pub(crate) fn new(count: usize) -> Self {
+    pub fn new(count: usize) -> Self {
         Self(vec![0; count].into_boxed_slice())
     }
 
     /// Records a digest. Returns whether it is known to have come before.
-    pub(crate) fn again(&mut self, digest: u64) -> bool {
+    #[inline]
+    pub fn again(&mut self, digest: u64) -> bool {
         let at = digest as usize % self.0.len().max(1);
         self.0.get_mut(at).is_some_and(|last| std::mem::replace(last, digest) == digest)
     }
@@ -132,6 +133,7 @@ impl Seen {
 struct AsIs(u64);
 
 impl Hasher for AsIs {
+    #[inline]
     fn finish(&self) -> u64 {
         self.0
     }
@@ -140,6 +142,7 @@ impl Hasher for AsIs {
             self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
         }
     }
+    #[inline]
     fn write_u64(&mut self, digest: u64) {
         self.0 = digest;
     }
