@@ -6,7 +6,9 @@ import json
 import os
 import random
 import shutil
+import signal
 import tarfile
+import threading
 
 import pytest
 from harness.data import MIB, content
@@ -95,6 +97,14 @@ def test_every_way_to_an_object_works_when_only_its_slices_are_left(scratch):
         assert [way for way, works in ways.items() if not works(names[way])] == []
 
 
+def rot(path, offset):
+    """Flips a bit on the disk. The page cache must lose the file, because verified pages are not checked again."""
+    with open(path, "r+b", buffering=0) as file:
+        os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, offset)[0] ^ 1]), offset)
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def test_reads_take_only_the_bytes_that_they_need_from_other_targets(scratch):
     size = 40 * MIB + 5
     data = content(1, size)
@@ -107,10 +117,8 @@ def test_reads_take_only_the_bytes_that_they_need_from_other_targets(scratch):
             return sum(metric(target.port, "weir_sent_bytes_total") for target in others)
 
         path = owner.mountpaths[0] / "@ais/b/%ob/o"
-        with open(path, "r+b") as file:
-            for offset in (5 * MIB, size - 1):
-                file.seek(offset)
-                file.write(bytes([data[offset] ^ 1]))
+        rot(path, 5 * MIB)
+        rot(path, size - 1)
         before = sent()
         Read(owner.port, "/s3/b/o", 1, size)
         assert path.read_bytes() == data
@@ -126,11 +134,37 @@ def test_reads_take_only_the_bytes_that_they_need_from_other_targets(scratch):
 
         # A data slice breaks off, far behind the bytes that the sockets hold.
         slices = (file for file in cluster.files() if "weir-slices" in str(file))
-        with open(next(file for file in slices if file.read_bytes().startswith(data[:100])), "r+b") as file:
-            file.seek(12 * MIB)
-            file.write(b"rotten")
+        rot(next(file for file in slices if file.read_bytes().startswith(data[:100])), 12 * MIB)
         Read(cluster.gateway, "/s3/b/o", 1, size)
         assert is_joined()
+
+
+def test_a_change_that_waits_for_a_target_is_not_read_from_its_second_disk(scratch):
+    """The first disk leaves meanwhile, so the owner undoes the change and begins it again."""
+    with Losses(scratch("second"), "2 copies", targets=2, mountpaths=2) as cluster:
+        cluster.create("m", {"ec": {"enabled": True, **cluster.ec}, "mirror": {"enabled": True, "copies": 2}})
+        cluster.must("PUT", "/s3/m/o", b"old")
+        owner = cluster.owner("o", "m")
+        (other,) = (target for target in cluster.targets if target is not owner)
+        location = cluster.must("HEAD", "/v1/objects/m/o").header("ais-location")
+        first, second = sorted(owner.mountpaths, key=lambda disk: f"{disk}]" not in location)
+        seen, is_written = [], threading.Event()
+
+        def write():
+            cluster.must("PUT", "/s3/m/o", b"new")
+            is_written.set()
+
+        def read():
+            while not is_written.is_set():
+                seen.append(once(owner.port, "GET", "/s3/m/o").body)
+
+        def take_the_disk():
+            until("the second disk has the change", lambda: (second / "@ais/m/%ob/o").read_bytes() == b"new", 20)
+            once(owner.port, "DELETE", "/v1/daemon/mountpaths", json.dumps({"action": "detach-mp", "value": str(first)}).encode())
+
+        other.process.send_signal(signal.SIGSTOP)
+        together([write, read, take_the_disk])
+        assert seen == sorted(seen, reverse=True), "a read shows the old content after the new one"
 
 
 def lose_after_each_put(base, scheme, seed, rounds, at_once):

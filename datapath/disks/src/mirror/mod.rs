@@ -237,7 +237,8 @@ pub fn mend<'a>(
     })
 }
 
-/// Finds the disk with the current version, for a reader that did not find the object on the first disk.
+/// Finds the disk with the current version, for a reader that cannot rely on the first disk. The caller holds the
+/// name's lock.
 #[inline(never)]
 pub fn find<'a>(
     volumes: &'a Volumes,
@@ -247,8 +248,6 @@ pub fn find<'a>(
     copies: usize,
 ) -> Rare<'a, Result<Option<usize>, StoreError>> {
     Box::pin(async move {
-        // A PUT in progress makes its copies before the object can be read: wait until it is done.
-        let _turn = moves.turn(named.digest).await;
         let found = named.with(volumes, set, copies, Beyond::default(), async |all| all.holder().await).await;
         match found {
             Ok(found) => Ok(found.and_then(|nth| set.ranked(named.digest).get(nth).copied())),

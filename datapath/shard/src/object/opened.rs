@@ -195,6 +195,9 @@ async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), S
         return Ok((kept, true));
     }
     let opened = match open_at(place, place.disk().id, place.volume()).await {
+        Ok(opened) if !place.set().first_decides(opened.object.record().copies.into()) => {
+            Box::pin(search(shard, place)).await?
+        }
         Ok(opened) if opened.object.record().copies > 1 => balanced(shard, place, Rc::new(opened)).await,
         Ok(opened) => Rc::new(opened),
         Err(error) if error.is_not_found() || place.copies() > 1 => {
@@ -221,7 +224,7 @@ async fn open_at(place: &Place, disk: DiskId, volume: &Volume<RingDisk>) -> Resu
     Ok(Opened::new(place, disk, generation, object))
 }
 
-/// Looks for an object that is not on the disk of its name.
+/// Looks for an object that is not on the disk of its name, or whose copy there may not count.
 async fn search(shard: &Shard, place: &Place) -> Result<Rc<Opened>, StoreError> {
     let name = (&place.bucket, &place.name, place.digest());
     // Read the generation before the search, so that a later change on the first disk invalidates the result.
