@@ -10,12 +10,12 @@ import os
 import re
 import resource
 import socket
-import statistics
 import subprocess
 
 import pytest
 from harness import data
 from harness.authority import Authority
+from harness.figures import say
 from harness.programs import program
 from harness.wire import once
 
@@ -53,11 +53,6 @@ def wrk(node, key, connections):
     p99, unit = re.search(r"99%\s+([\d.]+)(\w+)", said).groups()
     return {"count": count, "rate": float(re.search(r"Requests/sec:\s+([\d.]+)", said)[1]),
             "p99": float(p99) * {"us": 1, "ms": 1e3, "s": 1e6}[unit], "cpu": (node.cpu_seconds() - before) / count}
-
-
-def say(what, values):
-    values = list(values)
-    print(f"\n{what}: {statistics.median(values):.2f} ({min(values):.2f}-{max(values):.2f})", end="")
 
 
 def test_https_beside_http(start, authority):

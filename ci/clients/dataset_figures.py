@@ -23,6 +23,7 @@ from harness import shards
 from harness.cluster import Cluster
 from harness.data import MIB
 from harness.disks import disk
+from harness.figures import say
 from harness.node import Node
 from harness.origin import Origin
 from harness.programs import program
@@ -36,11 +37,6 @@ SMALL = 10 << 10
 ROUNDS = 3
 SERVER_CPU, CLIENT_CPU = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
 ARCH_DIR = 8
-
-
-def say(what, *values):
-    spread = f" ({min(values):,.2f}-{max(values):,.2f})" if len(values) > 1 else ""
-    print(f"\n{what}: {statistics.median(values):,.2f}{spread}", end="", flush=True)
 
 
 def seconds(call, *arguments, **options):
@@ -145,7 +141,7 @@ def test_a_shard_of_a_million_members(tmp_path):
         say("cold member, time of the last relative to the first", statistics.median(times[-1]) / statistics.median(times[0]))
         say("reads for each", grown[0] / 1000)
         say("KiB for each", grown[1] / 1000 / 1024)
-        say("hot members/s on one core", *hot(node, tmp_path, all_[::1000]))
+        say("hot members/s on one core", hot(node, tmp_path, all_[::1000]))
         for turn, (mode, text) in enumerate([("prefix", "0000-077"), ("prefix", "0000-078"), ("suffix", "77.bin")]):
             with device.counting() as grown:
                 answer = bucket.get("0.tar", archmode=mode, archregx=text)
@@ -155,7 +151,7 @@ def test_a_shard_of_a_million_members(tmp_path):
         with device.counting() as grown:
             times = [1e3 * seconds(bucket.append, "0.tar", f"more-{i}", sample("more", SMALL)) for i in range(20)]
             os.sync()
-        say("append of 10 KiB, ms", *times)
+        say("append of 10 KiB, ms", times)
         say("MiB written for each", grown[2] / 20 / MIB)
         say("last member after the appends, s", seconds(bucket.get, "0.tar", archpath="more-19"))
 
@@ -186,7 +182,7 @@ def test_members_are_listed(three):
     before = read()
     say("members listed/s, cold", 1e6 / seconds(lambda: found.extend(bucket.names(ARCH_DIR))))
     say("percent of the shards' bytes read", 100 * (read() - before) / 1000 / shards.tar_bytes(1000, 8 << 10))
-    say("members listed/s, again", *(1e6 / seconds(bucket.names, ARCH_DIR) for _ in range(ROUNDS)))
+    say("members listed/s, again", (1e6 / seconds(bucket.names, ARCH_DIR) for _ in range(ROUNDS)))
     assert len(found) == 1_001_000
 
 
@@ -202,7 +198,7 @@ def test_the_index_costs_a_put_little(tmp_path):
                 return seconds(bucket.put, "object", body)
 
             say(f"PUT of a tar of 1 GiB with members of {size >> 10} KiB, speed relative to other bytes",
-                *(put(b"other") / put(b"ustar") for _ in range(9)))
+                (put(b"other") / put(b"ustar") for _ in range(9)))
 
 
 def test_small_batches(urls):
@@ -241,7 +237,7 @@ def test_small_batches(urls):
             for what, value in measured.items() if turn else ():
                 figures.setdefault(f"{server}: {what}", []).append(value)
     for what, values in figures.items():
-        say(what, *values)
+        say(what, values)
     for bucket in buckets.values():
         bucket.destroy()
 
@@ -269,7 +265,7 @@ def test_a_slow_client_of_a_large_batch(three):
         ratios.append(slowest() / alone)
         done.set()
         slow.join()
-    say("slowest of 7 batches of 1 GiB beside one at 1 MB/s, time relative to without it", *ratios)
+    say("slowest of 7 batches of 1 GiB beside one at 1 MB/s, time relative to without it", ratios)
     say("most MiB that a node has grown", max(n.rss("VmHWM") - was for n, was in zip(three.nodes, before, strict=True)) / MIB)
 
 
@@ -286,7 +282,7 @@ def test_items_that_only_the_origin_has(three, origin):
             ratios.append(direct / seconds(lambda got=got, objects=objects: got.append(bucket.batch(objects).read())))
             assert [(name, len(body)) for name, body in members(got[0])] == [(name, size) for name in objects]
             assert origin.counts()["get_total"] == 256
-        say(f"256 cold items of {size >> 10} KiB, speed relative to 16 direct readers", *ratios)
+        say(f"256 cold items of {size >> 10} KiB, speed relative to 16 direct readers", ratios)
 
 
 def test_random_samples_beside_whole_shards(three):
@@ -310,7 +306,7 @@ def test_random_samples_beside_whole_shards(three):
                 drawn = rng.sample(sum(drawn, []), 6 * samples)
                 batches = [drawn[at : at + 256] for at in range(0, len(drawn), 256)]
                 ratios.append(whole / sum(seconds(lambda b=b: take(bucket.batch(b))) for b in batches))  # noqa: B023
-            say(f"random samples of {size >> 10} KiB, {how}, rate relative to whole shards", *ratios)
+            say(f"random samples of {size >> 10} KiB, {how}, rate relative to whole shards", ratios)
 
 
 def check_sorted(to, count, samples, size):
@@ -334,7 +330,7 @@ def test_a_sort_beside_another_server(urls):
             check_sorted(to, 10, 10_000, SMALL)
             to.destroy()
     for server, bucket in buckets.items():
-        say(f"{server}: sort of 10 shards of 10,000 samples of 10 KiB, s", *times[server])
+        say(f"{server}: sort of 10 shards of 10,000 samples of 10 KiB, s", times[server])
         bucket.destroy()
 
 

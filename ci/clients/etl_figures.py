@@ -13,7 +13,6 @@ import pathlib
 import re
 import shutil
 import socket
-import statistics
 import subprocess
 import sys
 import textwrap
@@ -25,6 +24,7 @@ import pytest
 from aistore.sdk import Client
 from aistore.sdk.etl.webserver.fastapi_server import FastAPIServer
 from harness import data
+from harness.figures import say, timed
 from harness.node import cpu_seconds
 from harness.ports import free_port
 from harness.readers import wait_for
@@ -81,16 +81,6 @@ def cluster(assemble):
         etl.put(made, name, b"a")
     made.target, made.name = next(iter(made.names.items()))
     return made
-
-
-def say(what, values):
-    print(f"\n{what}: {statistics.median(values):.3f} ({min(values):.3f}-{max(values):.3f})", end=" ")
-
-
-def timed(call, *arguments):
-    began = time.monotonic()
-    call(*arguments)
-    return time.monotonic() - began
 
 
 def family(pid):

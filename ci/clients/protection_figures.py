@@ -6,13 +6,13 @@ The tests print their figures, and assert only counts and bytes.
 """
 
 import json
-import statistics
 import subprocess
 import threading
 import time
 
 import pytest
 from harness.data import MIB, content
+from harness.figures import say, timed
 from harness.losses import Losses, metric, until
 from harness.node import binary
 from harness.readers import Read
@@ -34,17 +34,6 @@ def load(cluster, mode, bucket, size, connections, *more):
 
 def fill(cluster, size, count, connections=32, bucket="b"):
     return load(cluster, "put", bucket, size, connections, "--names", count, "--operations", count, "--order", "sequential")
-
-
-def say(what, *values):
-    spread = f" ({min(values):.2f}-{max(values):.2f})" if len(values) > 1 else ""
-    print(f"\n{what}: {statistics.median(values):.2f}{spread}")
-
-
-def timed(call):
-    begin = time.monotonic()
-    call()
-    return time.monotonic() - begin
 
 
 def owned(cluster, target, count):
@@ -80,8 +69,8 @@ def test_time_until_names_are_served_again(scratch, scheme):
             stalls.append(max(seconds for _, seconds in answers))
             cluster.give_up(ids)
             cluster.bring_back([lost])
-    say(f"{scheme}: seconds from a kill until a name is read and written", *times)
-    say(f"{scheme}: longest request for another name meanwhile", *stalls)
+    say(f"{scheme}: seconds from a kill until a name is read and written", times)
+    say(f"{scheme}: longest request for another name meanwhile", stalls)
 
 
 @pytest.mark.parametrize("scheme", ["2 copies", "4+2"])
@@ -98,8 +87,8 @@ def test_first_reads_after_a_loss(scratch, scheme):
         for name in names:
             Read(cluster.gateway, f"/s3/b/{name}", 1, size)
     for reads, when in ((whole, "before"), (first, "in the first read after"), (later, "in later reads after")):
-        say(f"{scheme}: first byte of 64 MiB {when} the loss, ms", *(read.first * 1000 for read in reads))
-        say(f"{scheme}: MiB/s {when} the loss", *(64 / read.last for read in reads))
+        say(f"{scheme}: first byte of 64 MiB {when} the loss, ms", (read.first * 1000 for read in reads))
+        say(f"{scheme}: MiB/s {when} the loss", (64 / read.last for read in reads))
 
 
 @pytest.mark.parametrize("scheme", ["2 copies", "4+2"])
@@ -127,8 +116,8 @@ def test_cost_of_a_put(scratch, scheme, size, connections):
         cluster.create("plain")
         count = 2000 if size < MIB else 16
         pairs = [[fill(cluster, size, count, connections, bucket) for bucket in ("plain", "b")] for _ in range(ROUNDS)]
-    say(f"{scheme}, {size >> 10} KiB: p50 relative to no protection", *(p50(b) / p50(plain) for plain, b in pairs))
-    say(f"{scheme}, {size >> 10} KiB: rate relative to no protection", *(plain["seconds"] / b["seconds"] for plain, b in pairs))
+    say(f"{scheme}, {size >> 10} KiB: p50 relative to no protection", (p50(b) / p50(plain) for plain, b in pairs))
+    say(f"{scheme}, {size >> 10} KiB: rate relative to no protection", (plain["seconds"] / b["seconds"] for plain, b in pairs))
 
 
 def p50(report):

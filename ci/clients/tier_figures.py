@@ -13,6 +13,7 @@ import time
 
 import pytest
 from harness.data import MIB
+from harness.figures import say
 from harness.node import binary
 from harness.origin import Origin
 from harness.readers import Read, together, wait_for
@@ -53,10 +54,6 @@ def load(mode, url, prefix, count, size, connections=16, more=None):
 
 def weir(url, *words):
     return subprocess.run([binary(), *words, "--endpoint", url], capture_output=True, text=True, check=True).stdout
-
-
-def say(what, values):
-    print(f"\n{what}: {statistics.median(values):.2f} ({min(values):.2f}-{max(values):.2f})")
 
 
 def test_puts(node, origin):

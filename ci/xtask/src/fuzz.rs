@@ -1,6 +1,6 @@
 //! Fuzzes the parsers of `ci/fuzz` with libFuzzer, on the pinned toolchain.
 
-use crate::steps::{Steps, cargo, host, program, target};
+use crate::steps::{Count, Steps, cargo, host, program, target};
 
 /// The instrumentation that tells libFuzzer which branches an input took, and which values it compared. The parsers
 /// have no `unsafe` code, so they need no sanitizer.
@@ -27,6 +27,16 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String], seconds: u64) {
     let listed = String::from_utf8_lossy(&listed);
     let named: Vec<&str> =
         listed.lines().filter(|name| arguments.iter().any(|given| given == name)).collect();
+    // The value of `--seconds` is a number, and no target's name is one.
+    let is_name = |given: &&String| !given.starts_with('-') && given.parse::<u64>().is_err();
+    if let Some(unknown) = arguments.iter().filter(is_name).find(|given| !named.contains(&given.as_str())) {
+        let why = format!(
+            "there is no target {unknown}: expected one of {}",
+            Vec::from_iter(listed.lines()).join(", ")
+        );
+        steps.function("the names of the targets", || (Count { failed: 1, ..Count::default() }, vec![why]));
+        return;
+    }
     for name in if named.is_empty() { listed.lines().collect() } else { named } {
         let corpus = dir.join("corpus").join(name);
         // If this fails, the fuzzer reports that it cannot write its seeds.

@@ -11,7 +11,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use weir_store::{DiskError, DiskErrorKind};
+use weir_store::{DiskError, DiskErrorKind, Identity};
 use weir_types::limits::{HEALTH_FILE_BYTES_MAX, HEALTH_FILES_MAX};
 
 /// Alignment of transfers past the page cache, in bytes.
@@ -76,7 +76,7 @@ pub fn check_disk(root: &Path, uuid: &str, bounds: HealthBounds) -> Result<(), S
 
 /// Checks that the right mountpath is mounted there.
 fn is_the_one(root: &Path, uuid: &str) -> Result<(), String> {
-    let path = root.join(".weir/identity");
+    let path = root.join(Identity::PATH);
     match fs::read_to_string(&path) {
         Ok(text) if text.contains(uuid) => Ok(()),
         Ok(_) => Err(format!("{}: it is another mountpath", path.display())),

@@ -294,18 +294,22 @@ impl Registry {
 
     /// Writes the registry durably. The new file replaces the old one atomically.
     pub(crate) fn write(&self, dir: &Path) -> Result<(), NodeError> {
-        let (path, new): (PathBuf, PathBuf) = (dir.join(FILE), dir.join("mountpaths.toml.new"));
+        let path = dir.join(FILE);
         let text = toml::to_string_pretty(self)
             .map_err(|e| NodeError::Config { place: path.display().to_string(), got: e.to_string() })?;
-        let write = || {
-            let mut file = File::create(&new)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&new, &path)?;
-            File::open(dir)?.sync_all()
-        };
-        write().map_err(|error| NodeError::Io { what: path.display().to_string(), error })
+        replace(&path, &text).map_err(|error| NodeError::Io { what: path.display().to_string(), error })
     }
+}
+
+/// Replaces a small file atomically and durably.
+pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<()> {
+    let mut new = path.as_os_str().to_owned();
+    new.push(".new");
+    let mut file = File::create(&new)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(&new, path)?;
+    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 /// The path exactly as written. Placement hashes its bytes, so `/m/` differs from `/m`.
@@ -314,7 +318,7 @@ fn key(path: &Path) -> String {
 }
 
 fn is_marked(path: &Path) -> bool {
-    path.join(".weir/identity").exists()
+    path.join(Identity::PATH).exists()
 }
 
 /// Whether there is any file below a bucket's directory. Only the directories of buckets begin with `@`

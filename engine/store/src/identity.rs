@@ -261,6 +261,9 @@ fn exists_ok(made: Result<(), DiskError>) -> Result<(), DiskError> {
 }
 
 impl Identity {
+    /// The path of its file, relative to the mountpath.
+    pub const PATH: &str = ".weir/identity";
+
     /// The text of the identity file.
     pub fn text(&self) -> String {
         self.text_with(&[])

@@ -1,17 +1,16 @@
 //! Watches the identity files of the disks in service: they must exist, and name the format that the cluster needs.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
 use std::path::Path;
+use std::{fs, io};
 
 use weir_disks::{DiskId, DiskSet};
 use weir_store::Identity;
 
-const FILE: &str = ".weir/identity";
+use crate::registry;
 
 /// Why a disk must go out of service, if it has lost its identity. It would answer that its objects do not exist.
 pub(super) fn missing(root: &Path) -> Option<String> {
-    let is_gone = matches!(root.join(FILE).try_exists(), Ok(false));
+    let is_gone = matches!(root.join(Identity::PATH).try_exists(), Ok(false));
     is_gone.then(|| "its identity file is gone: it was emptied or unmounted".into())
 }
 
@@ -23,7 +22,7 @@ impl Formats {
     /// Makes earlier versions refuse the disks while the cluster has protected buckets, and only then.
     pub(super) fn follow(&mut self, set: &DiskSet, has_replicas: bool) {
         for disk in set.disks.iter().filter(|disk| !self.0.contains(&(disk.id, has_replicas))) {
-            if let Err(error) = rewrite(&disk.path.join(FILE), has_replicas) {
+            if let Err(error) = rewrite(&disk.path.join(Identity::PATH), has_replicas) {
                 tracing::warn!(
                     "{}: the format in the identity file was not set: {error}",
                     disk.path.display()
@@ -37,13 +36,5 @@ impl Formats {
 fn rewrite(path: &Path, has_replicas: bool) -> io::Result<()> {
     let old = fs::read_to_string(path)?;
     let text = Identity::text_for(&old, has_replicas).map_err(io::Error::other)?;
-    if text == old {
-        return Ok(());
-    }
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()
+    if text == old { Ok(()) } else { registry::replace(path, &text) }
 }

@@ -80,7 +80,7 @@ fn unfinished(counted: u64) -> Loss {
 
 /// Fails unless the mountpath `uuid` is at `root`.
 fn is_mounted(root: &Path, uuid: &str) -> io::Result<()> {
-    let text = fs::read_to_string(root.join(".weir/identity"))?;
+    let text = fs::read_to_string(root.join(Identity::PATH))?;
     let identity = Identity::parse(&text).map_err(io::Error::other)?;
     match identity.mountpath == uuid {
         true => Ok(()),
