@@ -3,9 +3,12 @@
 
 mod serve;
 
+use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures_channel::oneshot;
+use futures_util::future::{Either, select};
 use weir_auth::Grant;
 use weir_cluster::hrw;
 use weir_conn::full;
@@ -21,6 +24,9 @@ use crate::object::source;
 use crate::peers::relay::{Replica, Sending, Sent, Taking};
 use crate::shard::{Inbound, Shard};
 pub(crate) use serve::serve;
+
+/// A target that has had no lease for this long gives up its messages. The cluster has marked it away by then.
+const CUT_OFF: Duration = Duration::from_secs(2);
 
 /// Sends messages to other targets through the shards.
 pub struct ReplicaPort(Vec<Sender<Inbound>>);
@@ -49,7 +55,17 @@ impl TargetPort for ReplicaPort {
 }
 
 async fn delivered(shard: &Shard, letter: Letter) -> Result<Answer, Undelivered> {
-    deliver(shard, letter).await.map_err(|failure| match failure {
+    // A target that is cut off never hears that the receiver is away, or that its own names have another owner.
+    let cut_off = async {
+        while shard.shared.lease.stale_for(shard.handle.now()).is_none_or(|over| over < CUT_OFF) {
+            shard.handle.sleep(CUT_OFF / 4).await;
+        }
+    };
+    let (delivery, cut_off) = (pin!(deliver(shard, letter)), pin!(cut_off));
+    let Either::Left((answer, _)) = select(delivery, cut_off).await else {
+        return Err(Undelivered::Never("this target has lost contact with the cluster".into()));
+    };
+    answer.map_err(|failure| match failure {
         Failure::Full(why) => Undelivered::Never(why),
         Failure::Store(error) if error.is_damage() => Undelivered::Damaged(error),
         other => Undelivered::Later(other.to_string()),
