@@ -35,7 +35,9 @@ impl Comparison {
         if self.done == Some(mark) {
             return;
         }
-        let running = view.jobs.iter().find(|job| job.runs() && job.order.syncs().is_some());
+        // A sync that was stopped still runs until its last part has ended, but it compares nothing any more.
+        let running =
+            view.jobs.iter().find(|job| job.runs() && job.stopped.is_none() && job.order.syncs().is_some());
         let running = running.map(|job| &job.id);
         self.seen.take_if(|(seen, _)| *seen != mark);
         let (_, too_early) = self.seen.get_or_insert_with(|| (mark, running.cloned()));

@@ -78,7 +78,10 @@ impl Seen {
             return Ok(());
         }
         let view = view.clone();
-        trace(format_args!("index {}, map {}: {:?}", view.index, view.smap.version, view.bmd.replicas()));
+        let running: Vec<_> =
+            view.jobs.iter().filter(|job| job.runs()).map(|job| (&job.id, &job.order)).collect();
+        let (index, map, replicas) = (view.index, view.smap.version, view.bmd.replicas());
+        trace(format_args!("index {index}, map {map}: {running:?}, {replicas:?}"));
         if let Some(before) = self.newest.replace(view.clone()) {
             let gone = before.smap.targets.keys().filter(|id| !view.smap.targets.contains_key(*id));
             let holding: Vec<_> =
