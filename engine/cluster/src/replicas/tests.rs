@@ -95,6 +95,7 @@ fn an_existing_bucket_has_one_replica_of_each_object_at_first() {
     assert!(replicas.synced(6, 7));
     replicas.release(&set(&[1, 2, 3]));
     assert!(replicas.has(1), "former witnesses keep their replicas during the first sync");
+    replicas.is_handing_over = false;
     assert!(!replicas.synced(7, 8));
     replicas.release(&set(&[1, 2, 3]));
     assert!(replicas.is_empty());
