@@ -2,7 +2,11 @@
 
 use crate::RigError;
 use crate::replay::Tears;
+use nix::fcntl::OFlag;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use std::fs::OpenOptions;
+use std::io::ErrorKind;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -62,7 +66,7 @@ pub fn missing(fs: Fs) -> Option<String> {
         return Some("root".into());
     }
     for device in ["/dev/fuse", "/dev/loop-control"] {
-        if std::fs::OpenOptions::new().read(true).write(true).open(device).is_err() {
+        if OpenOptions::new().read(true).write(true).open(device).is_err() {
             return Some(format!("access to {device}"));
         }
     }
@@ -125,6 +129,7 @@ const BUSY_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Mounted {
     at: PathBuf,
+    device: PathBuf,
     live: bool,
 }
 
@@ -136,7 +141,7 @@ impl Mounted {
         run(Command::new("blockdev").arg("--flushbufs").arg(device))?;
         mount(Some(device), at, Some(fs.name()), MsFlags::empty(), Some(fs.mount_options()))
             .map_err(RigError::io("mount", at))?;
-        Ok(Self { at: at.to_owned(), live: true })
+        Ok(Self { at: at.to_owned(), device: device.to_owned(), live: true })
     }
 
     /// Unmounts completely. When this returns, nothing uses the device.
@@ -146,7 +151,7 @@ impl Mounted {
             match umount2(&self.at, MntFlags::empty()) {
                 Ok(()) => {
                     self.live = false;
-                    return Ok(());
+                    return self.end_copies();
                 }
                 // A process that was just killed may still hold the file system.
                 Err(nix::errno::Errno::EBUSY) if start.elapsed() < BUSY_MAX => {
@@ -155,6 +160,26 @@ impl Mounted {
                 Err(e) => return Err(RigError::io("unmount", &self.at)(e)),
             }
         }
+    }
+
+    /// A process that has entered a mount namespace of its own meanwhile has a copy of the mount. The next mount of the
+    /// device would then get this file system from memory, instead of the next image.
+    fn end_copies(&self) -> Result<(), RigError> {
+        let start = Instant::now();
+        let open = || OpenOptions::new().read(true).custom_flags(OFlag::O_EXCL.bits()).open(&self.device);
+        while let Err(busy) = open().map(drop)
+            && busy.kind() == ErrorKind::ResourceBusy
+        {
+            if start.elapsed() >= BUSY_MAX {
+                return Err(RigError::io("release", &self.device)(busy));
+            }
+            // Removing a directory detaches the mounts on it in all other namespaces.
+            std::fs::remove_dir(&self.at)
+                .and_then(|()| std::fs::create_dir(&self.at))
+                .map_err(RigError::io("renew", &self.at))?;
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        Ok(())
     }
 }
 
@@ -206,4 +231,38 @@ fn unique() -> u64 {
     use std::sync::atomic::{AtomicU64, Ordering};
     static NEXT: AtomicU64 = AtomicU64::new(0);
     NEXT.fetch_add(1, Ordering::Relaxed)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+    use std::process::Stdio;
+
+    use super::*;
+
+    #[test]
+    fn a_mount_in_another_namespace_does_not_outlive_its_image() {
+        if missing(Fs::Ext4).is_some() {
+            return;
+        }
+        let scratch = Scratch::new(&std::env::temp_dir()).unwrap();
+        let (image, at) = (scratch.path().join("image"), scratch.dir("mnt").unwrap());
+        std::fs::File::create(&image).unwrap().set_len(16 << 20).unwrap();
+        let device = Loop::attach(&image).unwrap();
+        device.format(Fs::Ext4).unwrap();
+        let empty = std::fs::read(&image).unwrap();
+        let mounted = Mounted::new(device.device(), &at, Fs::Ext4).unwrap();
+        std::fs::write(at.join("old"), "").unwrap();
+        let mut other = Command::new("unshare");
+        other.args(["--mount", "sh", "-c", "echo; read end"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut other = other.spawn().unwrap();
+        other.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        mounted.unmount().unwrap();
+        std::fs::write(&image, empty).unwrap();
+        let mounted = Mounted::new(device.device(), &at, Fs::Ext4).unwrap();
+        let is_old = at.join("old").exists();
+        other.wait().unwrap();
+        mounted.unmount().unwrap();
+        assert!(!is_old);
+    }
 }
