@@ -11,7 +11,8 @@ pub(super) fn try_out(dir: &Path, command: &str, input: &[u8], more: &[&str]) ->
 }
 
 fn trial(dir: &Path, command: &str, input: &[u8]) -> Command {
-    trial_within(dir, command, input, "3s")
+    // Only a command that hangs may reach this limit, however busy the host is.
+    trial_within(dir, command, input, "120s")
 }
 
 fn trial_within(dir: &Path, command: &str, input: &[u8], timeout: &str) -> Command {
@@ -45,8 +46,7 @@ fn results_and_errors_are_those_of_the_program() {
         ("echo half; echo why >&2; exit 3", b"x", Err("why\n\nexit status 3")),
         ("kill -9 $$", b"x", Err("stopped by SIGKILL")),
         ("no-such-program", b"x", Err("not found")),
-        ("sleep 100", b"x", Err("timeout")),
-        ("kill 1; sleep 5", b"x", Err("it died")),
+        ("kill 1; sleep 100", b"x", Err("it died")),
     ] {
         let got = try_out(dir.path(), command, input, &[]);
         match expected {
@@ -62,6 +62,8 @@ fn results_and_errors_are_those_of_the_program() {
             }
         }
     }
+    let late = trial_within(dir.path(), "sleep 100", b"x", "1s").output().unwrap();
+    assert!(!late.status.success() && text(&late.stderr).contains("timeout"), "{late:?}");
 }
 
 #[test]
@@ -132,7 +134,9 @@ fn memory_and_processes_are_limited() {
     assert_ne!(text(&got.stdout).trim(), "400000000");
     assert!(!text(&got.stderr).contains("its sandbox ended"), "{}", text(&got.stderr));
     // 100 MB is within the limit of a single process, but beyond the limit of the whole sandbox.
-    let got = try_out(dir.path(), "(head -c 100000000 /dev/zero; sleep 2) | tail -c 100000000", b"", &more);
+    // The writer goes on until its reader is stopped.
+    let hold = "(head -c 100000000 /dev/zero; while echo; do sleep 0.1; done) | tail -c 100000000";
+    let got = try_out(dir.path(), hold, b"", &more);
     assert!(text(&got.stderr).contains("is stopped: all use"), "{}", text(&got.stderr));
     let got = try_out(dir.path(), "head -c 20000000 /dev/zero > /tmp/x", b"", &more);
     assert!(!got.status.success() && text(&got.stderr).contains("No space left"), "{}", text(&got.stderr));
@@ -177,7 +181,7 @@ fn a_control_group_limits_memory_that_no_process_has_mapped() {
         let (config, node) = (dir.path().join("weir.toml"), dir.path().join("node"));
         let etl = format!("commands = true\nmemory_mib = 64\ntmp_mib = 8\nworkers = 1\ncgroup = {group:?}");
         fs::write(&config, format!("dir = {node:?}\n[etl]\n{etl}\n")).unwrap();
-        let mut weir = trial_within(dir.path(), HOLD, mib.as_bytes(), "60s");
+        let mut weir = trial(dir.path(), HOLD, mib.as_bytes());
         weir.arg("--config").arg(config).output().unwrap()
     };
     let (small, large, no_group) = (hold("20", &group), hold("300", &group), hold("20", dir.path()));
