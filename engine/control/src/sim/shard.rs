@@ -322,6 +322,10 @@ impl Shard {
         if matches!(change, Change::Put(_) | Change::Move(_)) && view.bmd.takes_objects(&key.0).is_err() {
             return Err(Failed::Later("the bucket takes no objects".into()));
         }
+        // The real committer hands such a change back, and it begins again with all targets of the name.
+        if !matches!(change, Change::Move(_)) && view.bmd.is_protected(&key.0) {
+            return Err(Failed::Later("the bucket became protected meanwhile".into()));
+        }
         let present = self.disks.object(key);
         match (change, present) {
             (Change::Delete | Change::Release(..), None) => return Err(Failed::NotThere),
