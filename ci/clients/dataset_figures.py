@@ -23,7 +23,7 @@ from harness import shards
 from harness.cluster import Cluster
 from harness.data import MIB
 from harness.disks import disk
-from harness.figures import say
+from harness.figures import say, timed
 from harness.node import Node
 from harness.origin import Origin
 from harness.programs import program
@@ -37,12 +37,6 @@ SMALL = 10 << 10
 ROUNDS = 3
 SERVER_CPU, CLIENT_CPU = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
 ARCH_DIR = 8
-
-
-def seconds(call, *arguments, **options):
-    begin = time.perf_counter()
-    call(*arguments, **options)
-    return time.perf_counter() - begin
 
 
 def p99(values):
@@ -127,7 +121,7 @@ def test_a_shard_of_a_million_members(tmp_path):
     # The disk has no room for a second copy, so the appends must share the blocks.
     with on_xfs(tmp_path, 14 * GIB) as (node, (device,)):
         bucket = filled(node.url, "large", 1, len(all_), SMALL)
-        say("last member right after the PUT, s", seconds(bucket.get, "0.tar", archpath=all_[-1]))
+        say("last member right after the PUT, s", timed(bucket.get, "0.tar", archpath=all_[-1]))
         bucket.index()
         restart(node)
         bucket = bucket.again()
@@ -136,7 +130,7 @@ def test_a_shard_of_a_million_members(tmp_path):
         with device.counting() as grown:
             for i in range(500):
                 for end, name in ((0, all_[2 * i]), (-1, all_[-1 - 2 * i])):
-                    times[end].append(seconds(bucket.get, "0.tar", archpath=name))
+                    times[end].append(timed(bucket.get, "0.tar", archpath=name))
         assert bucket.get("0.tar", archpath=all_[-1]) == sample(all_[-1], SMALL)
         say("cold member, time of the last relative to the first", statistics.median(times[-1]) / statistics.median(times[0]))
         say("reads for each", grown[0] / 1000)
@@ -149,11 +143,11 @@ def test_a_shard_of_a_million_members(tmp_path):
             say(f"1 % by {mode}, request {turn + 1}, bytes read relative to the answer", grown[1] / len(answer))
         os.sync()
         with device.counting() as grown:
-            times = [1e3 * seconds(bucket.append, "0.tar", f"more-{i}", sample("more", SMALL)) for i in range(20)]
+            times = [1e3 * timed(bucket.append, "0.tar", f"more-{i}", sample("more", SMALL)) for i in range(20)]
             os.sync()
         say("append of 10 KiB, ms", times)
         say("MiB written for each", grown[2] / 20 / MIB)
-        say("last member after the appends, s", seconds(bucket.get, "0.tar", archpath="more-19"))
+        say("last member after the appends, s", timed(bucket.get, "0.tar", archpath="more-19"))
 
 
 def hot(node, tmp_path, wanted):
@@ -180,9 +174,9 @@ def test_members_are_listed(three):
         return sum(int(re.search(r"read_bytes: (\d+)", open(f"/proc/{n.pid}/io").read())[1]) for n in three.targets)
 
     before = read()
-    say("members listed/s, cold", 1e6 / seconds(lambda: found.extend(bucket.names(ARCH_DIR))))
+    say("members listed/s, cold", 1e6 / timed(lambda: found.extend(bucket.names(ARCH_DIR))))
     say("percent of the shards' bytes read", 100 * (read() - before) / 1000 / shards.tar_bytes(1000, 8 << 10))
-    say("members listed/s, again", (1e6 / seconds(bucket.names, ARCH_DIR) for _ in range(ROUNDS)))
+    say("members listed/s, again", (1e6 / timed(bucket.names, ARCH_DIR) for _ in range(ROUNDS)))
     assert len(found) == 1_001_000
 
 
@@ -195,7 +189,7 @@ def test_the_index_costs_a_put_little(tmp_path):
             def put(magic, body=body):
                 # A tar is known by its magic, whatever its name.
                 body[257:262] = magic
-                return seconds(bucket.put, "object", body)
+                return timed(bucket.put, "object", body)
 
             say(f"PUT of a tar of 1 GiB with members of {size >> 10} KiB, speed relative to other bytes",
                 (put(b"other") / put(b"ustar") for _ in range(9)))
@@ -228,9 +222,9 @@ def test_small_batches(urls):
 
             measured = {
                 "objects/s in batches": 256 / statistics.mean(wholes),
-                "objects/s one by one": 1 / statistics.mean(seconds(bucket.get, name) for name in objects),
-                "objects/s in batches, SDK": 256 / statistics.mean(seconds(by_sdk) for _ in range(20)),
-                "objects/s one by one, SDK": 1 / statistics.mean(seconds(one_by_sdk, name) for name in objects[:256]),
+                "objects/s one by one": 1 / statistics.mean(timed(bucket.get, name) for name in objects),
+                "objects/s in batches, SDK": 256 / statistics.mean(timed(by_sdk) for _ in range(20)),
+                "objects/s one by one, SDK": 1 / statistics.mean(timed(one_by_sdk, name) for name in objects[:256]),
                 "first byte, ms": 1e3 * statistics.median(firsts),
                 "p99 of whole batches, ms": 1e3 * p99(wholes),
             }
@@ -254,7 +248,7 @@ def test_a_slow_client_of_a_large_batch(three):
             assert answer.read(100_000)
 
     def slowest():
-        return max(together([lambda: seconds(lambda: drain(bucket.again().batch(objects)))] * 7))
+        return max(together([lambda: timed(lambda: drain(bucket.again().batch(objects)))] * 7))
 
     ratios = []
     slowest()
@@ -277,9 +271,9 @@ def test_items_that_only_the_origin_has(three, origin):
             origin.make("cold", f"{size}-{turn}/", size, count=256)
             objects = [f"{size}-{turn}/{i:08}" for i in range(256)]
             readers = [lambda part=objects[i::16]: [once(origin.port, "GET", f"/cold/{name}") for name in part] for i in range(16)]
-            direct, got = seconds(together, readers), []
+            direct, got = timed(together, readers), []
             origin.reset()
-            ratios.append(direct / seconds(lambda got=got, objects=objects: got.append(bucket.batch(objects).read())))
+            ratios.append(direct / timed(lambda got=got, objects=objects: got.append(bucket.batch(objects).read())))
             assert [(name, len(body)) for name, body in members(got[0])] == [(name, size) for name in objects]
             assert origin.counts()["get_total"] == 256
         say(f"256 cold items of {size >> 10} KiB, speed relative to 16 direct readers", ratios)
@@ -301,11 +295,11 @@ def test_random_samples_beside_whole_shards(three):
                 restart(*three.targets)
                 three.wait()
                 bucket = bucket.again()
-                whole = sum(seconds(lambda s=s: take(bucket.ask("GET", f"objects/{bucket.name}/{s}.tar"))) for s in range(6))  # noqa: B023
+                whole = sum(timed(lambda s=s: take(bucket.ask("GET", f"objects/{bucket.name}/{s}.tar"))) for s in range(6))  # noqa: B023
                 drawn = [[(f"{s}.tar", name) for name in names(s, samples)] for s in range(6, 12)]
                 drawn = rng.sample(sum(drawn, []), 6 * samples)
                 batches = [drawn[at : at + 256] for at in range(0, len(drawn), 256)]
-                ratios.append(whole / sum(seconds(lambda b=b: take(bucket.batch(b))) for b in batches))  # noqa: B023
+                ratios.append(whole / sum(timed(lambda b=b: take(bucket.batch(b))) for b in batches))  # noqa: B023
             say(f"random samples of {size >> 10} KiB, {how}, rate relative to whole shards", ratios)
 
 
@@ -326,7 +320,7 @@ def test_a_sort_beside_another_server(urls):
         for server, bucket in buckets.items():
             to = Bucket(bucket.url, "sorted").create()
             os.sync()
-            times[server].append(seconds(lambda b=bucket, to=to: b.sorted(b.sort("{0..9}", to, output_shard_size="100MiB"))))
+            times[server].append(timed(lambda b=bucket, to=to: b.sorted(b.sort("{0..9}", to, output_shard_size="100MiB"))))
             check_sorted(to, 10, 10_000, SMALL)
             to.destroy()
     for server, bucket in buckets.items():
@@ -340,7 +334,7 @@ def sort_memory(what, three, bucket, count, **fields):
     three.wait()
     bucket, to = bucket.again(), Bucket(three.url, "sorted").create()
     before = [node.rss() for node in three.targets]
-    say(f"{what}, s", seconds(lambda: bucket.sorted(bucket.sort(f"{{0..{count - 1}}}", to, output_shard_size="100MiB", **fields))))
+    say(f"{what}, s", timed(lambda: bucket.sorted(bucket.sort(f"{{0..{count - 1}}}", to, output_shard_size="100MiB", **fields))))
     say("most MiB that a target has grown", max(n.rss("VmHWM") - was for n, was in zip(three.targets, before, strict=True)) / MIB)
     say("MiB of an idle target", max(before) / MIB)
     return to
@@ -366,7 +360,7 @@ def test_a_sort_on_slow_disks(tmp_path, count):
         for device in disks:
             device.limit(rate)
             undo.callback(device.limit, 0)
-        taken = seconds(lambda: bucket.sorted(bucket.sort(f"{{0..{40 * count - 1}}}", to, output_shard_size=str(samples * size))))
+        taken = timed(lambda: bucket.sorted(bucket.sort(f"{{0..{40 * count - 1}}}", to, output_shard_size=str(samples * size))))
         undo.close()
         payload = 40 * count * samples * size
         say(f"sort on {count} disks that read and write 50 MB/s each, share of their bandwidth", payload / taken / count / rate)

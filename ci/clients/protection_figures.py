@@ -2,7 +2,7 @@
 
     pytest ci/clients/protection_figures.py -s
 
-The tests print their figures, and assert only counts and bytes.
+The tests print their figures, and assert only counts and bytes. perf/README.md has the results.
 """
 
 import json

@@ -12,8 +12,8 @@ def say(what, values):
     print(f"\n{what}: {statistics.median(values):,.{digits}f}{spread}", end=" ", flush=True)
 
 
-def timed(call, *arguments):
+def timed(call, *arguments, **options):
     """The seconds that a call takes."""
     begin = time.monotonic()
-    call(*arguments)
+    call(*arguments, **options)
     return time.monotonic() - begin
