@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use futures_channel::oneshot;
 use parking_lot::Mutex;
-use weir_cluster::{ClusterView, hrw};
+use weir_cluster::{ClusterView, Lease, hrw};
 use weir_ring::Mailbox;
 use weir_store::Put;
 use weir_types::Bucket;
@@ -60,11 +60,11 @@ impl NameLocks {
         self.turn(hrw::mix(!digest)).await
     }
 
-    /// Supplies the published views, which say how many copies a bucket's objects have. Until this call,
-    /// every object has one copy.
-    pub fn heed(&self, views: Arc<ArcSwap<ClusterView>>) {
-        // A second call would bring the same views.
-        let _ = self.views.set(views);
+    /// Supplies the published views, which say how many copies a bucket's objects have, and the node's lease. Until
+    /// this call, every object has one copy.
+    pub fn heed(&self, views: Arc<ArcSwap<ClusterView>>, lease: Lease) {
+        // A second call would bring the same values.
+        let _ = (self.views.set(views), self.replicas.lease.set(lease));
     }
 
     /// Whether all copies of all objects are in sync, as far as is known.

@@ -136,7 +136,7 @@ impl Node {
         starting.iter().try_for_each(StartingShard::until_it_listens)?;
         let control = Control::start(control_config, Arc::new(backend)).map_err(control_error)?;
         closed.heed(control.views(), control.lease(), disks.clone());
-        walker.port.moves().heed(control.views());
+        walker.port.moves().heed(control.views(), control.lease());
         walker.port.moves().replicas.connect(Arc::new(ReplicaPort::new(senders.clone())));
         let shared = Arc::new(Shared {
             view: control.views(),

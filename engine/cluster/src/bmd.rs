@@ -143,6 +143,11 @@ impl Bmd {
         self.replicas.as_deref()
     }
 
+    /// Whether changes of protected names must wait, because a former owner may still answer reads.
+    pub fn is_handing_over(&self) -> bool {
+        self.replicas().is_some_and(|replicas| replicas.is_handing_over)
+    }
+
     /// Whether the objects of the bucket are on several targets.
     pub fn is_protected(&self, bucket: &Bucket) -> bool {
         self.replicas().is_some_and(|replicas| self.get(bucket).is_some_and(|info| replicas.has(info.bid)))

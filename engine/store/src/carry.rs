@@ -10,7 +10,7 @@ impl<D: Disk> Volume<D> {
     /// The part sizes are copied too.
     pub async fn carry(&self, object: &Object<D>) -> Result<Prepared<D::File>, StoreError> {
         let parts = object.parts().await?;
-        if object.record().slices().is_some() {
+        if object.record().is_stub() {
             return self.stub(object.record(), parts).await;
         }
         let options = WriteOptions {

@@ -23,6 +23,11 @@ impl Record {
         SlicesId::parse(&self.spans.first()?.file)
     }
 
+    /// Whether the object's bytes are in slices on other targets, and not in its file.
+    pub fn is_stub(&self) -> bool {
+        self.slices().is_some()
+    }
+
     /// A copy of this record for a stub that refers to `slices`, or for the whole object if `slices` is `None`.
     #[must_use]
     pub fn with_slices(&self, slices: Option<SlicesId>) -> Self {

@@ -186,7 +186,7 @@ impl<D: Disk> Volume<D> {
         let Located { file, path, stat, record } = located;
         let error = |error| StoreError::Record { path: path.to_string(), error };
         let Some(record) = record.transpose().map_err(error)? else { return Ok(None) };
-        if !record.spans.is_empty() && record.slices().is_none() {
+        if !record.spans.is_empty() && !record.is_stub() {
             return Err(error(RecordError::Unsupported { what: "spans in other files" }));
         }
         let doubtful = record.boot.is_some_and(|boot| boot != self.mountpath.options().boot)

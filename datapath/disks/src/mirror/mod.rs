@@ -147,6 +147,8 @@ pub fn change<'a>(
         };
         let mut old_slices = None;
         if let Some(others) = &others {
+            // The committer checks the lease too, but only after the other targets have the change.
+            moves.replicas.require_lease(volumes.handle().now())?;
             if others.wait_for_hand_over().await? {
                 return Ok(Outcome::Misplaced(Box::new(change)));
             }

@@ -20,8 +20,9 @@ mod slices;
 mod sync;
 
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
-use weir_cluster::ClusterView;
+use weir_cluster::{ClusterView, Lease};
 use weir_store::{AmongTargets, StoreError};
 use weir_types::Bucket;
 
@@ -37,6 +38,7 @@ pub use sync::{settle_doubt, sync};
 #[derive(Clone, Default)]
 pub struct ReplicaState {
     port: Arc<OnceLock<Arc<dyn TargetPort>>>,
+    pub(crate) lease: Arc<OnceLock<Lease>>,
     /// The changes in progress that the owners of names have sent to this target.
     pub arrivals: Arrivals,
     /// Whether this node has lost objects and the cluster does not know that yet. Until the cluster does, this node
@@ -49,6 +51,11 @@ impl ReplicaState {
     pub fn connect(&self, port: Arc<dyn TargetPort>) {
         // A second call would bring the same port.
         let _ = self.port.set(port);
+    }
+
+    /// Fails unless this node has a lease at `now`. Without one, another target may own its names.
+    pub(crate) fn require_lease(&self, now: Instant) -> Result<(), StoreError> {
+        self.lease.get().is_some_and(|lease| lease.holds(now)).then_some(()).ok_or(StoreError::NoLease)
     }
 
     /// Fails while this node may own names whose objects it has lost.

@@ -70,14 +70,12 @@ impl<'o> Others<'o> {
     /// Waits while a former owner may still answer reads of the name. Returns whether it has waited: this value is then
     /// out of date.
     pub(crate) async fn wait_for_hand_over(&self) -> Result<bool, StoreError> {
-        let is_due =
-            |view: &ClusterView| view.bmd.replicas().is_some_and(|replicas| replicas.is_handing_over);
-        if !is_due(&self.view) {
+        if !self.view.bmd.is_handing_over() {
             return Ok(false);
         }
         let handle = self.volumes.handle();
         let give_up = handle.now() + Duration::from_secs(limits::REPLICA_SECONDS_MAX);
-        while self.moves.view().is_some_and(|view| is_due(&view)) {
+        while self.moves.view().is_some_and(|view| view.bmd.is_handing_over()) {
             if handle.now() >= give_up {
                 return Err(StoreError::Replicas(
                     "not every node knows the new owners yet: try again".into(),

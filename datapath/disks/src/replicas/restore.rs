@@ -33,7 +33,7 @@ pub fn restore<'a>(
         as_owner(volumes, moves, object, async |others, set, copies| {
             others.settle_doubt(set, copies).await?;
             let here = others.present(set, copies).await?;
-            match here.filter(|here| here.commit == bad || here.slices().is_some()) {
+            match here.filter(|here| here.commit == bad || here.is_stub()) {
                 Some(here) => others.restore(set, copies, &here).await.map(drop),
                 None => Ok(()),
             }
@@ -65,7 +65,7 @@ impl Others<'_> {
             }
         }
         let slices = slices.and_then(|id| self.slices(id));
-        if here.slices().is_none()
+        if !here.is_stub()
             && let Ok(patched) = Box::pin(self.patched(set, here, &whole, slices.as_ref())).await
         {
             return Ok(patched);

@@ -219,8 +219,7 @@ impl Others<'_> {
         let there: There<'_> = looks.into_iter().collect::<Result<_, _>>()?;
         let mut here = self.present(set, copies).await?;
         let objects = there.iter().filter_map(|(target, record)| Some((*target, record.as_deref()?)));
-        if let Some((from, greatest)) =
-            objects.max_by_key(|(_, record)| (record.commit, record.slices().is_none()))
+        if let Some((from, greatest)) = objects.max_by_key(|(_, record)| (record.commit, !record.is_stub()))
             && Some(greatest.commit) > here.as_ref().map(|record| record.commit)
         {
             here = match here {

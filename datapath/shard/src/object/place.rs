@@ -202,10 +202,6 @@ impl Place {
             // This target asked the holders under an older map. The current map may have further holders.
             return Err(CommitError::Store(StoreError::NotOwner));
         }
-        // The committer checks the lease too, but only after the other targets have the change.
-        if !shard.shared.lease.holds(shard.handle.now()) && self.protected().is_some() {
-            return Err(CommitError::Store(StoreError::NoLease));
-        }
         let moves = shard.shared.walker.moves();
         change::change(&shard.volumes, moves, self.named(), &self.home, change, None).await
     }

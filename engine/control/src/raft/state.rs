@@ -58,7 +58,7 @@ impl State {
                 view.smap.domains.clone(),
                 replicas.map(|replicas| replicas.domains.clone()).unwrap_or_default(),
             );
-            let is_handing_over = replicas.is_some_and(|replicas| replicas.is_handing_over);
+            let is_handing_over = view.bmd.is_handing_over();
             let parts = [
                 (removing.is_empty(), postcard::to_stdvec(removing)?),
                 (view.jobs.is_empty(), postcard::to_stdvec(view.jobs.as_ref())?),

@@ -74,8 +74,7 @@ impl Shard {
     /// The view under which this target may change the name.
     pub(super) fn view_to_change(&self, key: &Key) -> Result<Arc<ClusterView>, Later> {
         let view = self.own_view(key)?;
-        let waits = view.bmd.replicas().is_some_and(|replicas| replicas.is_handing_over);
-        (!waits || injected(Bug::HandOverSkipped))
+        (!view.bmd.is_handing_over() || injected(Bug::HandOverSkipped))
             .then_some(view)
             .ok_or_else(|| "a former owner may still read".into())
     }

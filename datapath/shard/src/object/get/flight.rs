@@ -112,7 +112,7 @@ pub(super) async fn rest_from_origin(
     record: &Record,
     range: ByteRange,
 ) -> Result<(), Failure> {
-    let rest = ByteRange { start: range.start + out.sent, len: range.len - out.sent };
+    let rest = out.rest_of(range);
     if rest.len == 0 {
         return Ok(());
     }

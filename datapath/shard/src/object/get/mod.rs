@@ -196,7 +196,7 @@ pub async fn rest_of_copy(
 ) -> Result<(), Failure> {
     tracing::warn!(bucket = %place.bucket, name = %place.name, "a copy cannot be read: {error}");
     let Some(other) = opened::another(shard, place, bad).await else { return Err(error.into()) };
-    let rest = ByteRange { start: range.start + out.sent, len: range.len - out.sent };
+    let rest = out.rest_of(range);
     body(shard, out, &other, false, rest).await
 }
 

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use weir_conn::{BULK_BYTES_MIN, Conn};
 use weir_disks::uring::RingBuf;
+use weir_types::ByteRange;
 
 use crate::fail::Failure;
 
@@ -19,6 +20,11 @@ impl<'c> Outgoing<'c> {
     /// An answer that begins with this head.
     pub fn new(conn: &'c Conn, head: Vec<u8>) -> Self {
         Self { conn, head: Some(head), sent: 0 }
+    }
+
+    /// The part of the body's range that is not sent yet.
+    pub(super) fn rest_of(&self, range: ByteRange) -> ByteRange {
+        ByteRange { start: range.start + self.sent, len: range.len - self.sent }
     }
 
     /// An answer whose head is already sent.

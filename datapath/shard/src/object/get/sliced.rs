@@ -31,7 +31,7 @@ pub(super) async fn body(
     if opened.object.record().content_id() != stub.content_id() {
         return Err(StoreError::Contended("the object was replaced while its slices were read").into());
     }
-    let rest = ByteRange { start: range.start + out.sent, len: range.len - out.sent };
+    let rest = out.rest_of(range);
     super::body(shard, out, &opened, false, rest).await
 }
 

@@ -35,7 +35,7 @@ pub async fn open_whole<'s>(shard: &'s Rc<Shard>, place: &Place) -> Result<Whole
             }
             open().await?
         }
-        Ok(stub) if stub.record().slices().is_some() => {
+        Ok(stub) if stub.record().is_stub() => {
             Box::pin(opened::restored(shard, place, stub.record().commit)).await?;
             open().await?
         }

@@ -120,7 +120,7 @@ async fn give(
     let shard = request.shard;
     let readable = get::open(shard, place, None).await?;
     let record = readable.record.clone();
-    let opened = readable.opened().filter(|_| record.slices().is_none()).ok_or(Failure::NotHeld)?;
+    let opened = readable.opened().filter(|_| !record.is_stub()).ok_or(Failure::NotHeld)?;
     let slices = place.bucket.slices_of().and_then(|_| SlicesId::of_name(&place.name));
     let (range, sizes) = match (range, slices) {
         (None, _) => (opened.object.all(), opened.object.parts().await?),

@@ -119,7 +119,7 @@ async fn put(
     sending: Sending<'_>,
     content: &Content<RingFile>,
 ) -> Result<Sent, Failure> {
-    if sending.record.slices().is_some() {
+    if sending.record.is_stub() {
         return replica.put(sending, &[]).await;
     }
     if let Some(bytes) = content.in_memory().filter(|bytes| bytes.len() <= limits::IO_BUFFER_BYTES) {
@@ -147,7 +147,7 @@ async fn put_own(
     }
     let parts = object.parts().await?;
     let sending = Sending { record, parts: &parts, crc32c: None };
-    if sending.record.slices().is_some() {
+    if sending.record.is_stub() {
         return replica.put(sending, &[]).await;
     }
     if let Some(bytes) = object.content().filter(|bytes| bytes.len() <= limits::IO_BUFFER_BYTES) {

@@ -108,7 +108,7 @@ async fn receive(
     let number = |name: &str| request.head.header(name).and_then(|text| text.parse::<u32>().ok());
     let count = number(PARTS_HEADER).unwrap_or(0).min(limits::PARTS_MAX) as usize;
     let parts = if count > 0 { sizes(conn, body, count).await? } else { Vec::new() };
-    if record.slices().is_some() {
+    if record.is_stub() {
         return Ok(place.volume().stub(record, parts).await?);
     }
     let crc32c = number(CRC_HEADER);
