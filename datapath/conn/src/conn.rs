@@ -35,6 +35,9 @@ pub enum ConnError {
     /// A record is invalid, or the handshake failed.
     #[error("{0}")]
     Tls(#[from] rustls::Error),
+    /// The other end is not the node that it should be.
+    #[error("{0}")]
+    Node(#[from] weir_auth::PeerDenied),
 }
 
 /// A connection, with the bytes that are received but not consumed yet.
@@ -45,7 +48,7 @@ pub struct Conn {
     pub sock: Fd,
     watch: Watch,
     /// `None` if the connection is not encrypted.
-    tls: Option<Box<Tls>>,
+    pub(crate) tls: Option<Box<Tls>>,
     /// Whether the socket's send buffer was limited for sendfile.
     bounded: Cell<bool>,
     /// `None` until something is received.

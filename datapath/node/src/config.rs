@@ -43,6 +43,8 @@ pub struct NodeConfig {
     pub seeds: Vec<String>,
     /// File with the secret that all nodes of the cluster share. It has at least 16 bytes.
     pub join_secret: PathBuf,
+    /// TLS between nodes: `off`; `on`, which still accepts plain connections; or `required`.
+    pub intra_tls: weir_auth::IntraTls,
     /// ID as a gateway. If empty, the node creates one at its first start.
     pub gateway_id: String,
     /// ID as a target. If empty, the node creates one at its first start.
@@ -111,6 +113,7 @@ impl Default for NodeConfig {
             advertise: Advertise::default(),
             seeds: Vec::new(),
             join_secret: PathBuf::new(),
+            intra_tls: weir_auth::IntraTls::Off,
             gateway_id: String::new(),
             target_id: String::new(),
             mountpaths: Vec::new(),

@@ -1,12 +1,14 @@
-//! The keys of a node. It creates the key of bearer tokens at its first start, and only its own user can read
-//! it. The key that nodes share comes from a file.
+//! The keys of a node. It creates the key of bearer tokens and its own key at its first start, and only its own
+//! user can read them. The key that nodes share comes from a file.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use weir_auth::{Credentials, Gate, Opener, PeerKey, PeerVerifier, Secret, SharedDirectory, Vouching};
+use weir_auth::{
+    Credentials, Gate, NodeKey, Opener, PeerKey, PeerVerifier, Secret, SharedDirectory, Vouching,
+};
 use weir_control::Identity;
 
 use crate::{NodeConfig, NodeError, owner};
@@ -27,7 +29,7 @@ pub(crate) fn gate(
     let keys = &config.auth.access_keys;
     let credentials = Credentials {
         access_keys: keys.iter().map(|k| (k.id.clone(), Secret::new(k.secret.as_bytes()))).collect(),
-        token_key: Some(token_key(&config.dir.join("token.key"))?),
+        token_key: Some(key_file(&config.dir.join("token.key"))?),
     };
     let bad = |e: weir_auth::AuthError| NodeError::Config { place: "auth".into(), got: e.to_string() };
     Ok(Gate::new(credentials).map_err(bad)?.for_cluster(cluster).with_users(users.clone()))
@@ -39,7 +41,7 @@ pub(crate) fn openers(config: &NodeConfig) -> Result<Vec<Opener>, NodeError> {
     if !config.has_credentials() {
         return Ok(Vec::new());
     }
-    let of_node = Opener::new(&token_key(&config.dir.join("token.key"))?);
+    let of_node = Opener::new(&key_file(&config.dir.join("token.key"))?);
     Ok(match config.intra_control {
         Some(_) => vec![Opener::new(&join_secret(config)?), of_node],
         None => vec![of_node],
@@ -53,16 +55,31 @@ fn hosts(config: &NodeConfig) -> Vec<String> {
     config.auth.hosts.iter().cloned().chain(buckets.into_iter().flatten()).collect()
 }
 
-fn token_key(path: &Path) -> Result<Secret, NodeError> {
+/// Reads a key, and first creates it if the file is absent. A crash leaves either no file or the whole key.
+fn key_file(path: &Path) -> Result<Secret, NodeError> {
+    let create = || {
+        let mut bytes = [0; KEY_BYTES];
+        File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+        let text: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
+        let new = path.with_extension("new");
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(new, path)?;
+        File::open(path.with_file_name("."))?.sync_all()
+    };
     let io = |error| NodeError::Io { what: path.display().to_string(), error };
     if !path.exists() {
-        let mut bytes = [0; KEY_BYTES];
-        File::open("/dev/urandom").and_then(|mut f| f.read_exact(&mut bytes)).map_err(io)?;
-        let text: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(path).map_err(io)?;
-        file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(io)?;
+        create().map_err(io)?;
     }
     Ok(Secret::new(fs::read(path).map_err(io)?.trim_ascii()))
+}
+
+/// The key by which other nodes know this process.
+pub(crate) fn node_key(config: &NodeConfig) -> Result<NodeKey, NodeError> {
+    let path = config.dir.join("node.key");
+    let key = NodeKey::new(&key_file(&path)?);
+    key.map_err(|error| NodeError::Unreadable { path: path.display().to_string(), why: error.to_string() })
 }
 
 /// Signs the requests that this node passes to other nodes. `None` in a cluster of one node.

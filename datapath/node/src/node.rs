@@ -78,7 +78,7 @@ impl Node {
         let open_files = raise_limits(&config);
         let mut control_config = control_config(&config, &cpus)?;
         control_config.certificate = certificates.as_ref().map(|found| found.keeper.clone() as Arc<_>);
-        let users = control_config.users.clone();
+        let (users, peers) = (control_config.users.clone(), control_config.peers.clone());
         let identity = Control::identity(&control_config).map_err(control_error)?;
         let closed = Admission::until_heeded();
         let boot = sys::boot_id().map_err(|error| NodeError::Io { what: "boot ID".into(), error })?;
@@ -138,7 +138,10 @@ impl Node {
         closed.heed(control.views(), control.lease(), disks.clone());
         walker.port.moves().heed(control.views(), control.lease());
         walker.port.moves().replicas.connect(Arc::new(ReplicaPort::new(senders.clone())));
+        let views = control.views();
+        let mapped_key = move |id: &str| views.load().smap.key_of(id);
         let shared = Arc::new(Shared {
+            peer_tls: peers.and_then(|peers| peers.tls(&identity.me(config.role), mapped_key)),
             view: control.views(),
             lease: control.lease(),
             gate: issuers::widen(keys::gate(&config, &identity, &users)?, &config, issuers.as_ref())?,
@@ -344,7 +347,8 @@ fn control_config(config: &NodeConfig, cpus: &Cpus) -> Result<ControlConfig, Nod
     let peers = match config.intra_control {
         None => None,
         Some(listen) => {
-            Some(PeersConfig { listen, seeds: config.seeds.clone(), key: keys::peer_key(config)? })
+            let tls = Some((keys::node_key(config)?, config.intra_tls));
+            Some(PeersConfig { listen, seeds: config.seeds.clone(), key: keys::peer_key(config)?, tls })
         }
     };
     Ok(ControlConfig {

@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use weir_ais::AisOp;
 use weir_auth::{Denied, Gate, Grant, Vouching};
 use weir_cluster::{ClusterView, Lease, NodeId};
-use weir_conn::{Handshakes, TlsSettings};
+use weir_conn::{Handshakes, PeerConns, TlsSettings};
 use weir_disks::{Disks, Role, StartError, WalkerPort, committer::now_ns, handles::Volumes};
 use weir_etl::Transformers;
 use weir_http::{DateText, OwnedHead, ResponseHead};
@@ -141,6 +141,8 @@ pub struct Shared {
     pub gate: Gate,
     /// Signs and checks the requests that nodes relay to each other. `None` in a cluster of one.
     pub vouching: Option<Vouching>,
+    /// The key and rules for connections between nodes. `None` in a cluster of one.
+    pub peer_tls: Option<weir_auth::PeerTls>,
     /// Certificate and rules of the public listener. `None` if it speaks plain HTTP.
     pub tls: Option<TlsSettings>,
     /// The audit log, if there is one.
@@ -366,12 +368,12 @@ fn begin(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>) -> Result<S
         handle: handle.clone(),
         gate: shared.gate.clone(),
         handshakes: shared.tls.clone().map(Handshakes::new),
+        links: Links::new(shared.peer_tls.clone().map(PeerConns::new).unwrap_or_default()),
         shared,
         volumes,
         metrics,
         opened: RefCell::new(OpenCache::new(reading.open_files, reading.hot_bytes)),
         routes: RefCell::new(Routes::new()),
-        links: Links::default(),
         zero_copy: Cell::new(reading.zero_copy),
         promotion: crate::object::get::Promotion::new(reading.page_cache_bytes),
         scans: Rc::default(),

@@ -177,6 +177,9 @@ pub struct Smap {
     /// Their failure domains. The snapshot stores them separately, so that older snapshots can still be read.
     #[serde(skip)]
     pub domains: crate::Domains,
+    /// The public keys of the nodes that encrypt their traffic. The snapshot stores them separately too.
+    #[serde(skip)]
+    pub keys: BTreeMap<NodeId, [u8; 32]>,
 }
 
 impl Smap {
@@ -192,6 +195,7 @@ impl Smap {
             gateways,
             targets: BTreeMap::new(),
             domains: crate::Domains::default(),
+            keys: BTreeMap::new(),
         }
     }
 
@@ -233,7 +237,10 @@ impl Smap {
         let is_primary = self.primary.as_str() == id;
         let removed =
             !is_primary && (self.targets.remove(id).is_some() || self.gateways.remove(id).is_some());
-        self.version += u64::from(removed);
+        if removed {
+            self.keys.remove(id);
+            self.version += 1;
+        }
         removed
     }
 
@@ -250,6 +257,11 @@ impl Smap {
     /// The node with this ID, whatever its role.
     pub fn node(&self, id: &str) -> Option<&Node> {
         self.targets.get(id).or_else(|| self.gateways.get(id))
+    }
+
+    /// The public key of a node, if it has told one.
+    pub fn key_of(&self, id: &str) -> Option<[u8; 32]> {
+        self.keys.get(id).copied()
     }
 
     /// The leader.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use weir_auth::{Opener, PeerKey, SharedDirectory};
+use weir_auth::{IntraTls, NodeKey, Opener, PeerKey, PeerTls, PublicKey, SharedDirectory};
 use weir_cluster::{ClusterConfig, ClusterUuid, Me, NetInfo, NodeId, Roles};
 use weir_s3::S3Config;
 
@@ -84,6 +84,20 @@ pub struct PeersConfig {
     pub seeds: Vec<String>,
     /// Key derived from the join secret.
     pub key: PeerKey,
+    /// The key of this process, and whether it encrypts. `None` if it neither opens nor accepts encrypted connections.
+    pub tls: Option<(NodeKey, IntraTls)>,
+}
+
+impl PeersConfig {
+    /// The settings of TLS for the process `me`. `mapped` finds the key of an ID in the current cluster map.
+    pub fn tls(
+        &self,
+        me: &Me,
+        mapped: impl Fn(&str) -> Option<PublicKey> + Send + Sync + 'static,
+    ) -> Option<PeerTls> {
+        let (own, mode) = self.tls.as_ref()?;
+        Some(PeerTls::new(*mode, own, &self.key, me.ids(), mapped))
+    }
 }
 
 /// The IDs of a node. They stay the same for the life of its state directory.

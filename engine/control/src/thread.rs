@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
-use weir_auth::PeerVerifier;
+use weir_auth::{IntraTls, PeerVerifier};
 use weir_types::limits::CONTROL_QUEUE_MAX;
 
 use crate::core::Core;
@@ -149,7 +149,10 @@ async fn begin_company(
     let ids: Vec<String> = identity.me(config.roles).ids().map(ToString::to_string).collect();
     let verifier = PeerVerifier::new(peers_config.key.clone(), identity.cluster.as_str(), ids);
     let listener = peers::listen(peers_config.listen).await?;
-    tokio::spawn(peers::serve(listener, verifier, hub));
+    tokio::spawn(peers::serve(listener, verifier, raft.published().peer_tls(peers_config), hub));
+    // A cluster that never encrypts has no keys in its log, so versions that know none can read it.
+    let own = peers_config.tls.as_ref().filter(|(_, mode)| *mode != IntraTls::Off);
+    tokio::spawn(raft.clone().publish_key_forever(own.map(|(key, _)| key.public())));
     raft.take_turns();
     Ok(())
 }

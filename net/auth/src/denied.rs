@@ -189,6 +189,12 @@ pub enum AuthError {
         /// Its length in bytes.
         got: usize,
     },
+    /// The secret of a node's own key is too short.
+    #[error("the key has {got} bytes: expected at least {}", crate::peer_tls::NODE_SECRET_BYTES_MIN)]
+    ShortNodeKey {
+        /// Its length in bytes.
+        got: usize,
+    },
     /// A public key for tokens is malformed or too short.
     #[error("public key of tokens: {0}")]
     PublicKey(String),

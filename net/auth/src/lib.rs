@@ -15,6 +15,7 @@ mod gate;
 mod grant;
 mod issuers;
 mod peer;
+mod peer_tls;
 mod rights;
 mod sealed;
 mod secret;
@@ -30,7 +31,8 @@ pub use directory::{Directory, SharedDirectory, TokenDigest, UserKey, token_dige
 pub use gate::{Arrival, Credentials, Gate};
 pub use grant::{Grant, Permit, Principal};
 pub use issuers::TokenIssuers;
-pub use peer::{NOT_KNOWN, PEER_HEADER, Peer, PeerDenied, PeerKey, PeerVerifier, Statement};
+pub use peer::{NOT_KNOWN, PEER_HEADER, Peer, PeerDenied, PeerKey, PeerVerifier, Statement, sender_of};
+pub use peer_tls::{IntraTls, NodeCertificate, NodeKey, PeerTls, PublicKey};
 pub use sealed::{Opener, SecretsKey, generate_access_key};
 pub use secret::Secret;
 pub use sigv4::ChunkSigner;

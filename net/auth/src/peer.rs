@@ -6,7 +6,7 @@
 //! cluster use this field; a public listener neither demands nor reads it.
 //!
 //! This protects against attackers who can reach the listeners but do not have the secret. It does not
-//! encrypt anything. An attacker who reads the traffic can repeat a request for up to
+//! encrypt anything. Without [`crate::PeerTls`], an attacker who reads the traffic can repeat a request for up to
 //! [`PEER_SKEW_SECONDS_MAX`].
 
 use std::fmt;
@@ -77,6 +77,11 @@ impl PeerKey {
         is_tag(&self.answer_tag(proof, status, content), came)
     }
 
+    /// The MAC of a node's certificate.
+    pub(crate) fn certificate_tag(&self, content: &[u8]) -> [u8; 32] {
+        mac(&self.0, &[b"certificate", content])
+    }
+
     fn tag(&self, s: &Statement<'_>) -> [u8; 32] {
         let at = s.at_ms.to_le_bytes();
         let content = Sha256::digest(s.content);
@@ -124,7 +129,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// The ID that the node claims. Every node with the secret is trusted to give its true ID.
+    /// The ID that the node claims. Only [`crate::PeerTls::check`] proves it.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -211,6 +216,30 @@ pub enum PeerDenied {
         /// The ID in the request.
         got: String,
     },
+    /// The connection is not encrypted, and this node demands that.
+    #[error("this node takes only encrypted connections of other nodes: set intra_tls = \"required\"")]
+    Plain,
+    /// The certificate at the other end of the connection is not for this ID.
+    #[error("expected node {expected} at the other end, got [{got}]")]
+    OtherNode {
+        /// The ID that was wanted or claimed.
+        expected: String,
+        /// The IDs in the certificate.
+        got: String,
+    },
+    /// The cluster map has another key for the ID.
+    #[error(
+        "node {id} has another key than the map has for it: restore its node.key, or set intra_tls = \"off\" everywhere to clear the keys"
+    )]
+    OtherKey {
+        /// The ID.
+        id: String,
+    },
+}
+
+/// The sender that a value of [`PEER_HEADER`] names, without any check. Empty if the value is malformed.
+pub fn sender_of(header: &str) -> &str {
+    parse(header, "", "", b"").map_or("", |(statement, _)| statement.from)
 }
 
 /// Splits the field's value into the statement and its tag.

@@ -10,6 +10,7 @@ use weir_ring::{Fd, sys};
 use weir_types::limits;
 
 use super::TlsSettings;
+use super::session::Session;
 use super::stream::{Scratch, Tls};
 use crate::conn::{Conn, ConnError};
 
@@ -49,6 +50,11 @@ impl Handshakes {
         Self { settings, scratch: Rc::default(), open: RefCell::default(), begun: Cell::new(0) }
     }
 
+    /// The buffers that its connections share.
+    pub(super) fn scratch(&self) -> Rc<RefCell<Scratch>> {
+        self.scratch.clone()
+    }
+
     /// Begins a handshake. If there are too many, the oldest one ends: a client that takes that long is slow,
     /// or does not mean to finish.
     fn begin(&self, sock: &Fd) -> Turn<'_> {
@@ -76,7 +82,7 @@ impl Handshakes {
         if conn.pending().first().is_some_and(u8::is_ascii_alphabetic) {
             return Ok(Spoken::Http);
         }
-        let tls = Tls::new(self.settings.load_full(), self.scratch.clone(), conn.take_inbox())?;
+        let tls = Tls::new(Session::server(self.settings.load_full())?, self.scratch(), conn.take_inbox());
         tls.shake_hands(conn, within).await?;
         conn.encrypt(tls);
         Ok(Spoken::Tls)

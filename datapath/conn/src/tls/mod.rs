@@ -1,6 +1,7 @@
-//! TLS on the public listener. The shard runs rustls on its own buffers, because rustls needs no socket.
+//! TLS with clients and with other nodes. The shard runs rustls on its own buffers, because rustls needs no socket.
 //!
 //! * [`Handshakes`] makes the handshakes with new clients, of which only some are in progress at a time.
+//! * [`PeerConns`] opens and accepts the connections between nodes.
 //! * `Tls` moves records between the socket and the session. A connection calls it in place of the socket.
 //! * `Session` turns records into bytes and bytes into records. It does no I/O.
 //!
@@ -8,6 +9,7 @@
 
 mod handshake;
 mod outbox;
+mod peers;
 mod session;
 mod stream;
 
@@ -17,6 +19,7 @@ use arc_swap::ArcSwap;
 use rustls::ServerConfig;
 
 pub use handshake::{Handshakes, Spoken};
+pub use peers::PeerConns;
 pub(crate) use stream::Tls;
 
 /// Certificate, key and rules for new connections. The node replaces them while the shards run. Open

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use rustls::server::UnbufferedServerConnection;
+use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
+use rustls::pki_types::ServerName;
+use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{ConnectionState, EncodeError, EncryptError, UnbufferedStatus, WriteTraffic};
-use rustls::{Error, ProtocolVersion, ServerConfig};
+use rustls::{ClientConfig, CommonState, Error, ProtocolVersion, ServerConfig};
 use weir_types::limits;
 
 use super::outbox::Outbox;
@@ -33,51 +35,116 @@ pub(super) struct Done {
 
 /// The state of one TLS connection.
 pub(super) struct Session {
-    tls: UnbufferedServerConnection,
+    end: End,
+    progress: Progress,
+}
+
+/// The end of the connection that this process is.
+enum End {
+    Server(UnbufferedServerConnection),
+    Client(UnbufferedClientConnection),
+}
+
+/// rustls has this call for each end, but no trait for it.
+trait Records {
+    type Data;
+    fn process<'c, 'i>(&'c mut self, received: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data>;
+}
+
+impl Records for UnbufferedServerConnection {
+    type Data = ServerConnectionData;
+    fn process<'c, 'i>(&'c mut self, received: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
+        self.process_tls_records(received)
+    }
+}
+
+impl Records for UnbufferedClientConnection {
+    type Data = ClientConnectionData;
+    fn process<'c, 'i>(&'c mut self, received: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
+        self.process_tls_records(received)
+    }
+}
+
+/// How far the bytes of both directions have come.
+#[derive(Default)]
+struct Progress {
     /// Decrypted bytes from `taken` on, which the connection has not read yet. They are the rest of a record,
     /// or arrived while it was sending.
     plain: Vec<u8>,
     taken: usize,
     /// Records encrypted so far.
     records: u64,
-    /// Whether the client has said that nothing follows.
+    /// Whether the other end has said that nothing follows.
     ended: bool,
 }
 
 impl Session {
-    pub(super) fn new(settings: Arc<ServerConfig>) -> Result<Self, Error> {
-        let tls = UnbufferedServerConnection::new(settings)?;
-        Ok(Self { tls, plain: Vec::new(), taken: 0, records: 0, ended: false })
+    /// The session of a connection that was accepted.
+    pub(super) fn server(settings: Arc<ServerConfig>) -> Result<Self, Error> {
+        Ok(Self {
+            end: End::Server(UnbufferedServerConnection::new(settings)?),
+            progress: Progress::default(),
+        })
     }
 
-    pub(super) fn is_handshaking(&self) -> bool {
-        self.tls.is_handshaking()
+    /// The session of a connection that this process has opened.
+    pub(super) fn client(settings: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Self, Error> {
+        let end = End::Client(UnbufferedClientConnection::new(settings, name)?);
+        Ok(Self { end, progress: Progress::default() })
     }
 
-    /// Whether the client sends nothing more, and all of it was read.
+    /// The state of the handshake.
+    pub(super) fn state(&self) -> &CommonState {
+        match &self.end {
+            End::Server(tls) => tls,
+            End::Client(tls) => tls,
+        }
+    }
+
+    /// Whether the other end sends nothing more, and all of it was read.
     pub(super) fn has_ended(&self) -> bool {
-        self.ended && self.taken == self.plain.len()
+        self.progress.ended && self.progress.is_all_read()
     }
 
     /// Whether the connection must end soon, because its key may not encrypt many more records. TLS 1.3
     /// replaces the key instead.
     pub(super) fn is_worn_out(&self) -> bool {
-        self.records >= limits::TLS12_RECORDS_MAX
-            && self.tls.protocol_version() != Some(ProtocolVersion::TLSv1_3)
+        self.progress.records >= limits::TLS12_RECORDS_MAX
+            && self.state().protocol_version() != Some(ProtocolVersion::TLSv1_3)
     }
 
     /// Frees memory that an idle connection does not need.
     pub(super) fn rest(&mut self) {
-        if self.taken == self.plain.len() {
-            (self.plain, self.taken) = (Vec::new(), 0);
+        if self.progress.is_all_read() {
+            (self.progress.plain, self.progress.taken) = (Vec::new(), 0);
         }
     }
 
     /// Handles `received` records and decrypts them into `into`, until `into` is full or no complete record
     /// is left. Then encrypts the content in `send`. Records to send go to `outbox`, even after an error,
-    /// because they tell the client the reason.
+    /// because they tell the other end the reason.
     pub(super) fn run(
         &mut self,
+        received: &mut [u8],
+        into: &mut [u8],
+        send: &Send<'_>,
+        outbox: &mut Outbox,
+    ) -> Result<Done, Error> {
+        match &mut self.end {
+            End::Server(tls) => self.progress.run(tls, received, into, send, outbox),
+            End::Client(tls) => self.progress.run(tls, received, into, send, outbox),
+        }
+    }
+}
+
+impl Progress {
+    fn is_all_read(&self) -> bool {
+        self.taken == self.plain.len()
+    }
+
+    fn run(
+        &mut self,
+        tls: &mut impl Records,
         received: &mut [u8],
         into: &mut [u8],
         send: &Send<'_>,
@@ -86,7 +153,7 @@ impl Session {
         let mut done = Done { used: 0, read: self.take(into) };
         while into.is_empty() || done.read < into.len() {
             let rest = received.get_mut(done.used..).unwrap_or_default();
-            let UnbufferedStatus { discard, state } = self.tls.process_tls_records(rest);
+            let UnbufferedStatus { discard, state } = tls.process(rest);
             let mut more = true;
             match state {
                 Ok(ConnectionState::ReadTraffic(mut traffic)) => {
@@ -113,12 +180,12 @@ impl Session {
                     self.records += encrypt(traffic, send, outbox)?;
                     more = false;
                 }
-                // The handshake waits for the client, or both sides have closed. Early data is switched off.
+                // The handshake waits for the other end, or both sides have closed. Early data is switched off.
                 Ok(_) if matches!(send, Send::Nothing) => more = false,
                 Ok(_) => return Err(Error::HandshakeNotComplete),
                 Err(error) => {
                     done.used += discard;
-                    self.last_words(received.get_mut(done.used..).unwrap_or_default(), outbox);
+                    last_words(tls, received.get_mut(done.used..).unwrap_or_default(), outbox);
                     return Err(error);
                 }
             }
@@ -136,25 +203,25 @@ impl Session {
         let n = held.len().min(into.len());
         into[..n].copy_from_slice(&held[..n]);
         self.taken += n;
-        if self.taken == self.plain.len() {
+        if self.is_all_read() {
             self.plain.clear();
             self.taken = 0;
         }
         n
     }
+}
 
-    /// Collects the alert that tells the client about an error.
-    fn last_words(&mut self, mut received: &mut [u8], outbox: &mut Outbox) {
-        loop {
-            let UnbufferedStatus { discard, state } = self.tls.process_tls_records(received);
-            let Ok(ConnectionState::EncodeTlsData(mut data)) = state else { return };
-            let _ = outbox.add(|room| match data.encode(room) {
-                Ok(used) => Ok(Ok(used)),
-                Err(EncodeError::InsufficientSize(short)) => Ok(Err(short.required_size)),
-                Err(error) => Err(error),
-            });
-            received = received.get_mut(discard..).unwrap_or_default();
-        }
+/// Collects the alert that tells the other end about an error.
+fn last_words(tls: &mut impl Records, mut received: &mut [u8], outbox: &mut Outbox) {
+    loop {
+        let UnbufferedStatus { discard, state } = tls.process(received);
+        let Ok(ConnectionState::EncodeTlsData(mut data)) = state else { return };
+        let _ = outbox.add(|room| match data.encode(room) {
+            Ok(used) => Ok(Ok(used)),
+            Err(EncodeError::InsufficientSize(short)) => Ok(Err(short.required_size)),
+            Err(error) => Err(error),
+        });
+        received = received.get_mut(discard..).unwrap_or_default();
     }
 }
 

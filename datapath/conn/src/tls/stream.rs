@@ -3,10 +3,10 @@
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ServerConfig;
+use rustls::CommonState;
+use weir_auth::NodeCertificate;
 use weir_ring::{Buf, Fd, sys};
 
 use super::outbox::Outbox;
@@ -41,6 +41,8 @@ pub(super) struct Scratch {
 pub(crate) struct Tls {
     state: RefCell<State>,
     scratch: Rc<RefCell<Scratch>>,
+    /// The certificate of the other end, if that is a node.
+    pub(super) node: Option<NodeCertificate>,
 }
 
 struct State {
@@ -61,16 +63,16 @@ enum Read {
 }
 
 impl Tls {
-    /// The state for a new client, whose first bytes are in `received`.
-    pub(super) fn new(
-        settings: Arc<ServerConfig>,
-        scratch: Rc<RefCell<Scratch>>,
-        received: (Buf, usize),
-    ) -> Result<Self, ConnError> {
-        let session = Session::new(settings)?;
+    /// The state of a new connection, whose first bytes are in `received`.
+    pub(super) fn new(session: Session, scratch: Rc<RefCell<Scratch>>, received: (Buf, usize)) -> Self {
         let (received, end) = received;
         let state = State { session, received: Some(received), start: 0, end, unsent: None };
-        Ok(Self { state: RefCell::new(state), scratch })
+        Self { state: RefCell::new(state), scratch, node: None }
+    }
+
+    /// Lets `look` see the results of the handshake.
+    pub(super) fn with_state<T>(&self, look: impl FnOnce(&CommonState) -> T) -> T {
+        look(self.state.borrow().session.state())
     }
 
     /// Makes the handshake.
@@ -78,7 +80,7 @@ impl Tls {
         loop {
             self.run(conn, &mut [], &Send::Nothing, false)?;
             self.flush(conn).await?;
-            if !self.state.borrow().session.is_handshaking() {
+            if !self.state.borrow().session.state().is_handshaking() {
                 return Ok(());
             }
             self.receive(conn, 0, within).await?;

@@ -1,43 +1,51 @@
-//! Makes the TLS handshake of a new connection, and answers clients that speak plain HTTP instead.
+//! Makes the TLS handshake of a new connection, and refuses connections that are not as secure as they must be.
 
 use std::time::Duration;
 
-use weir_conn::{Conn, ConnError, Handshakes, Spoken};
-use weir_http::Method;
+use weir_auth::{PEER_HEADER, PeerDenied, sender_of};
+use weir_conn::{Conn, ConnError, Spoken};
+use weir_http::{Head, Method};
 use weir_types::limits;
 
 use crate::http::answer::Answer;
-use crate::shard::Shard;
+use crate::shard::{Shard, Side};
 
-/// Makes the handshake, after which `conn` is encrypted. Returns `false` if the connection has ended instead.
-pub(super) async fn accept(shard: &Shard, handshakes: &Handshakes, conn: &mut Conn) -> bool {
+/// Makes the handshake. Only another node may go on without one. Returns `false` if the connection has ended instead.
+pub(super) async fn accept(shard: &Shard, side: Side, conn: &mut Conn) -> bool {
     let within = Duration::from_secs(limits::HANDSHAKE_SECONDS_MAX);
-    let handle = conn.handle.clone();
-    match handle.timeout(within, handshakes.shake_hands(conn, within)).await {
-        Ok(Ok(Spoken::Tls)) => true,
-        Ok(Ok(Spoken::Http)) => {
-            answer_plain(shard, conn).await;
-            false
+    let handshake = async {
+        match (side, &shard.handshakes) {
+            (Side::Public, Some(handshakes)) => {
+                Ok(handshakes.shake_hands(conn, within).await? == Spoken::Tls)
+            }
+            _ => shard.links.conns.accept(conn, within).await.map(|()| true),
         }
-        Ok(Err(error)) => {
+    };
+    match shard.handle.timeout(within, handshake).await.unwrap_or(Err(ConnError::Stalled(within))) {
+        Ok(true) => return true,
+        // The client would not understand a TLS alert.
+        Ok(false) => {
+            refuse(shard, conn, 400, "this address speaks HTTPS: begin its URL with https://".into()).await
+        }
+        Err(error) => {
             tracing::debug!(shard = shard.index, "TLS handshake: {error}");
             if matches!(error, ConnError::Tls(_)) {
                 // The client may already be sending its request. After a reset, it could not read the TLS alert.
                 conn.close_after_answer().await;
             }
-            false
-        }
-        Err(_) => {
-            tracing::debug!(shard = shard.index, "TLS handshake: not finished after {within:?}");
-            false
         }
     }
+    false
 }
 
-/// Answers a client that speaks plain HTTP with a plain error, because it would not understand a TLS alert.
-async fn answer_plain(shard: &Shard, conn: &mut Conn) {
-    const WHY: &str = "this address speaks HTTPS: begin its URL with https://\n";
-    let answer = Answer::new(400).body("text/plain; charset=utf-8", WHY);
+/// Checks that a request between nodes came over a connection of the node that it names as its sender.
+pub(super) fn check_sender(shard: &Shard, conn: &Conn, head: &Head<'_>) -> Result<(), PeerDenied> {
+    shard.links.conns.check(conn, sender_of(head.header(PEER_HEADER).unwrap_or_default()))
+}
+
+/// Answers with a line of text, and ends the connection.
+pub(super) async fn refuse(shard: &Shard, conn: &mut Conn, status: u16, why: String) {
+    let answer = Answer::new(status).body("text/plain; charset=utf-8", why + "\n");
     if answer.send(conn, Method::Get, &shard.date(), false).await.is_ok() {
         conn.close_after_answer().await;
     }

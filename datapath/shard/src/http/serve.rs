@@ -205,9 +205,8 @@ pub trait Handlers: 'static {
 /// Serves a connection until either side closes it.
 pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: SocketAddr, side: Side) {
     let mut conn = Conn::new(shard.handle.clone(), sock);
-    if side == Side::Public
-        && let Some(handshakes) = &shard.handshakes
-        && !Box::pin(secure::accept(shard, handshakes, &mut conn)).await
+    if (side == Side::Peers || shard.handshakes.is_some())
+        && !Box::pin(secure::accept(shard, side, &mut conn)).await
     {
         return;
     }
@@ -230,6 +229,11 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
         let bytes = head.filled();
         conn.unread(bytes.get(parsed.bytes()..).unwrap_or_default());
         let Some(parsed) = parsed.head(bytes, &slots) else { return };
+        if side == Side::Peers
+            && let Err(denied) = secure::check_sender(shard, &conn, &parsed)
+        {
+            return Box::pin(secure::refuse(shard, &mut conn, 403, denied.to_string())).await;
+        }
         next.set_reachable(true);
         let keep = Keep { shard, allowed: parsed.keep_alive() && !conn.is_worn_out(), next: &next };
         let request =

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use weir_auth::NOT_KNOWN;
-use weir_cluster::ClusterUuid;
+use weir_cluster::{ClusterUuid, Me};
 
 use crate::peers::{PeerAnswer, PeerCall, PeerError, Peers};
 use crate::{ControlConfig, ControlError, PeersConfig, runtime};
@@ -24,7 +24,8 @@ pub(crate) async fn meet(
     let own = [config.intra_control.authority(), peers.listen.to_string()];
     let is_first = peers.seeds.first().is_none_or(|first| own.contains(first));
     let others: Vec<&String> = peers.seeds.iter().filter(|seed| !own.contains(seed)).collect();
-    search(&Peers::joining(peers.key.clone()), &others, is_first).await
+    let tls = peers.tls(&Me::default(), |_| None);
+    search(&Peers::joining(peers.key.clone(), tls), &others, is_first).await
 }
 
 async fn search(

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `peers_state` | state that a process keeps about itself and the others |
 //! | `join` | discovery: a new process asks its seeds for the cluster |
+//! | `own_key` | keeps the key of this process on the map |
 //! | `keepalive_client` | sends keepalives to the leader, and receives leases |
 //! | `leader_loop` | the leader's periodic work: majority, away flags, voters |
 //! | `leader_state` | the leader's table of the other processes, without I/O |
@@ -21,6 +22,7 @@ mod keepalive_client;
 mod keepalive_server;
 mod leader_loop;
 mod leader_state;
+mod own_key;
 mod peers_state;
 mod primary;
 mod process;

@@ -66,6 +66,7 @@ fn config(dir: &Path, roles: Roles, at: &NetInfo, seeds: &[String], secret: &str
         listen: at.authority().parse().unwrap(),
         seeds: seeds.to_vec(),
         key: PeerKey::new(&Secret::new(secret)).unwrap(),
+        tls: None,
     };
     ControlConfig { roles, peers: Some(peers), ..ControlConfig::new(dir, at.clone()) }
 }

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use weir_auth::{NOT_KNOWN, PEER_HEADER, PeerKey, Statement};
-use weir_types::limits::{PEER_BODY_BYTES_MAX, PEER_CALL_MILLIS_MAX};
+use weir_auth::{NOT_KNOWN, PEER_HEADER, PeerDenied, PeerKey, PeerTls, Statement};
+use weir_types::limits::PEER_BODY_BYTES_MAX;
 
+use super::connector::Connector;
 use super::{PATH, PeerAnswer, PeerCall, now_ms};
 use crate::runtime;
 
@@ -21,7 +21,7 @@ const IDLE_SECONDS_MAX: u64 = 30;
 
 /// The client for requests to other nodes. It stores no addresses: each call has its own.
 pub(crate) struct Peers {
-    client: Client<HttpConnector, Full<Bytes>>,
+    client: Client<Connector, Full<Bytes>>,
     key: PeerKey,
     cluster: String,
     from: String,
@@ -29,21 +29,18 @@ pub(crate) struct Peers {
 
 impl Peers {
     /// A client for the node `from` of `cluster`.
-    pub(crate) fn new(key: PeerKey, cluster: &str, from: &str) -> Self {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(Duration::from_millis(PEER_CALL_MILLIS_MAX)));
+    pub(crate) fn new(key: PeerKey, tls: Option<PeerTls>, cluster: &str, from: &str) -> Self {
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(Duration::from_secs(IDLE_SECONDS_MAX))
             .pool_max_idle_per_host(IDLE_MAX)
-            .build(connector);
+            .build(Connector::new(tls));
         Self { client, key, cluster: cluster.into(), from: from.into() }
     }
 
     /// A client for a node without a cluster. It can only ask for one.
-    pub(crate) fn joining(key: PeerKey) -> Self {
-        Self::new(key, NOT_KNOWN, NOT_KNOWN)
+    pub(crate) fn joining(key: PeerKey, tls: Option<PeerTls>) -> Self {
+        Self::new(key, tls, NOT_KNOWN, NOT_KNOWN)
     }
 
     /// Sends a request to the node `to` at `endpoint` (`host:port`). `to` is [`NOT_KNOWN`] if the ID is not
@@ -80,13 +77,14 @@ impl Peers {
         });
         let request = Request::builder()
             .method(Method::POST)
-            .uri(format!("http://{endpoint}{PATH}"))
+            .uri(Connector::url(endpoint, to))
             .header(PEER_HEADER, &proof)
             .body(Full::new(Bytes::from(body)))
             .map_err(|e| PeerError::Unreachable(at(&e)))?;
-        let response = self.client.request(request).await.map_err(|e| {
-            let text = at(&reason(&e));
-            if e.is_connect() { PeerError::Unreachable(text) } else { PeerError::Failed(text) }
+        let response = self.client.request(request).await.map_err(|e| match reason(&e) {
+            why if why.is::<PeerDenied>() => PeerError::Refused(at(&why)),
+            why if e.is_connect() => PeerError::Unreachable(at(&why)),
+            why => PeerError::Failed(at(&why)),
         })?;
         let status = response.status();
         let came = response.headers().get(PEER_HEADER).and_then(|v| v.to_str().ok()).unwrap_or("").to_owned();
@@ -108,12 +106,12 @@ impl Peers {
 }
 
 /// The innermost cause, which is the most specific one.
-fn reason(error: &dyn std::error::Error) -> String {
+fn reason<'e>(error: &'e (dyn std::error::Error + 'static)) -> &'e (dyn std::error::Error + 'static) {
     let mut cause = error;
     while let Some(inner) = cause.source() {
         cause = inner;
     }
-    cause.to_string()
+    cause
 }
 
 /// Why a request to another node failed.
@@ -125,7 +123,7 @@ pub(crate) enum PeerError {
     /// It is unknown whether the request was carried out.
     #[error("{0}")]
     Failed(String),
-    /// The node does not accept this one as a peer.
+    /// One of the two nodes does not accept the other as a peer. The request was not carried out.
     #[error("{0}")]
     Refused(String),
 }

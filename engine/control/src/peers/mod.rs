@@ -2,10 +2,11 @@
 //!
 //! Each request is one [`PeerCall`] in postcard. It is sent by POST to [`PATH`], with a proof that the sender
 //! knows the join secret ([`weir_auth::PEER_HEADER`]). The answer has a proof of its own. Bodies, connections
-//! and times are limited.
+//! and times are limited. Connections may be encrypted ([`weir_auth::PeerTls`]).
 
 mod answer;
 mod client;
+mod connector;
 mod refusals;
 mod server;
 mod wire;

@@ -1,24 +1,33 @@
 //! The listener for requests of other nodes.
 
+use std::convert::Infallible;
+use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use weir_auth::{PEER_HEADER, PeerVerifier};
-use weir_types::limits::{HEAD_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_CALL_MILLIS_MAX, PEER_CONNECTIONS_MAX};
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use weir_auth::{NodeCertificate, PEER_HEADER, PeerDenied, PeerTls, PeerVerifier};
+use weir_types::limits::{
+    HANDSHAKE_SECONDS_MAX, HEAD_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_CALL_MILLIS_MAX, PEER_CONNECTIONS_MAX,
+};
 
 use super::refusals::Refusals;
 use super::{PATH, PeerCall, PeerService, now_ms};
 use crate::ControlError;
+use crate::raft::command::Command;
 
 /// How long an open connection may take to send a request's head, in seconds. It is long because peers keep
 /// idle connections.
@@ -30,9 +39,29 @@ pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, ControlEr
     bound.map_err(|e| ControlError::Peers(format!("listen on {address}: {e}")))
 }
 
+/// The first byte of a connection with TLS: the type of its first record.
+const TLS_HANDSHAKE: u8 = 22;
+
+/// A connection, encrypted or not.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// The state that all connections of the listener share.
+struct Server {
+    verifier: PeerVerifier,
+    tls: Option<PeerTls>,
+    hub: PeerService,
+    refusals: Refusals,
+}
+
 /// Serves peers until the future is dropped.
-pub(crate) async fn serve(listener: TcpListener, verifier: PeerVerifier, hub: PeerService) {
-    let (verifier, hub, refusals) = (Arc::new(verifier), Arc::new(hub), Arc::new(Refusals::default()));
+pub(crate) async fn serve(
+    listener: TcpListener,
+    verifier: PeerVerifier,
+    tls: Option<PeerTls>,
+    hub: PeerService,
+) {
+    let server = Arc::new(Server { verifier, tls, hub, refusals: Refusals::default() });
     let room = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
     // The semaphore is never closed.
     while let Ok(permit) = room.clone().acquire_owned().await {
@@ -45,89 +74,126 @@ pub(crate) async fn serve(listener: TcpListener, verifier: PeerVerifier, hub: Pe
                 continue;
             }
         };
-        let (verifier, hub, refusals) = (verifier.clone(), hub.clone(), refusals.clone());
+        let server = server.clone();
         tokio::spawn(async move {
-            connection(socket, verifier, hub, refusals).await;
+            if let Err(error) = server.connection(socket).await {
+                tracing::debug!("a peer's connection ended: {error}");
+            }
             drop(permit);
         });
     }
 }
 
-async fn connection(
-    socket: TcpStream,
-    verifier: Arc<PeerVerifier>,
-    hub: Arc<PeerService>,
-    refusals: Arc<Refusals>,
-) {
-    // If this fails, the connection is slower, but correct.
-    let _ = socket.set_nodelay(true);
-    let service = service_fn(move |request| {
-        let (verifier, hub, refusals) = (verifier.clone(), hub.clone(), refusals.clone());
-        async move { Ok::<_, std::convert::Infallible>(answer(&verifier, &hub, &refusals, request).await) }
-    });
-    let served = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(Duration::from_secs(HEAD_SECONDS_MAX))
-        .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(socket), service);
-    if let Err(error) = served.await {
-        tracing::debug!("a peer's connection ended: {error}");
-    }
-}
-
-async fn answer(
-    verifier: &PeerVerifier,
-    hub: &PeerService,
-    refusals: &Refusals,
-    request: Request<Incoming>,
-) -> Response<Full<Bytes>> {
-    let proof = request.headers().get(PEER_HEADER).and_then(|v| v.to_str().ok()).unwrap_or("").to_owned();
-    let (status, body) = served(verifier, hub, &proof, request).await.unwrap_or_else(|refused| {
-        if refused.0 == StatusCode::FORBIDDEN
-            && let Some(more) = refusals.count(&refused.1, Instant::now())
-        {
-            let before =
-                if more > 0 { format!(" ({more} more since the last such line)") } else { String::new() };
-            tracing::warn!("a request on the intra-control listener was refused: {}{before}", refused.1);
-        }
-        (refused.0, refused.1.into_bytes())
-    });
-    let signed = verifier.key().sign_answer(&proof, status.as_u16(), &body);
-    let mut response = Response::new(Full::new(Bytes::from(body)));
-    *response.status_mut() = status;
-    if let Ok(value) = signed.parse() {
-        response.headers_mut().insert(PEER_HEADER, value);
-    }
-    response
-}
-
 type Refusal = (StatusCode, String);
 
-async fn served(
-    verifier: &PeerVerifier,
-    hub: &PeerService,
-    proof: &str,
-    request: Request<Incoming>,
-) -> Result<(StatusCode, Vec<u8>), Refusal> {
-    let bad = |what: String| (StatusCode::BAD_REQUEST, what);
-    let (method, target) = (request.method().clone(), request.uri().to_string());
-    // Check this before reading the body: a sender without a proof gets no memory.
-    if proof.is_empty() || target != PATH {
-        return Err((StatusCode::FORBIDDEN, weir_auth::PeerDenied::Malformed.to_string()));
+fn forbidden(why: impl ToString) -> Refusal {
+    (StatusCode::FORBIDDEN, why.to_string())
+}
+
+impl Server {
+    async fn connection(&self, socket: TcpStream) -> Result<(), Box<dyn Error + Send + Sync>> {
+        // If this fails, the connection is slower, but correct.
+        let _ = socket.set_nodelay(true);
+        let (within, mut first) = (Duration::from_secs(HEAD_SECONDS_MAX), [0]);
+        timeout(within, socket.peek(&mut first)).await??;
+        let (stream, other) = match self.tls.as_ref().filter(|_| first == [TLS_HANDSHAKE]) {
+            None => (Box::new(socket) as Box<dyn Stream>, None),
+            Some(tls) => {
+                let handshake = TlsAcceptor::from(tls.server()).accept(socket);
+                let stream = timeout(Duration::from_secs(HANDSHAKE_SECONDS_MAX), handshake).await?;
+                let stream = stream.inspect_err(|error| self.note_refusal(&format!("TLS: {error}")))?;
+                let other = tls.certificate(stream.get_ref().1)?;
+                (Box::new(stream) as _, Some(other))
+            }
+        };
+        let service = service_fn(|request| self.answer(other.as_ref(), request).map(Ok::<_, Infallible>));
+        let served = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(within)
+            .max_buf_size(HEAD_BYTES_MAX)
+            .serve_connection(TokioIo::new(stream), service);
+        Ok(served.await?)
     }
-    let within = Duration::from_millis(PEER_CALL_MILLIS_MAX);
-    let body = Limited::new(request.into_body(), PEER_BODY_BYTES_MAX).collect();
-    let body =
-        tokio::time::timeout(within, body).await.map_err(|_| bad("the body came too slowly".into()))?;
-    let body = body.map_err(|e| bad(e.to_string()))?.to_bytes();
-    let peer = verifier
-        .verify(proof, method.as_str(), &target, &body, now_ms())
-        .map_err(|denied| (StatusCode::FORBIDDEN, denied.to_string()))?;
-    let call: PeerCall = postcard::from_bytes(&body).map_err(|e| bad(format!("request of a node: {e}")))?;
-    if peer.is_joining() && !matches!(call, PeerCall::Who) {
-        return Err((StatusCode::FORBIDDEN, format!("{}: expected a member of the cluster", call.name())));
+
+    fn note_refusal(&self, why: &str) {
+        if let Some(more) = self.refusals.count(why, Instant::now()) {
+            let before =
+                if more > 0 { format!(" ({more} more since the last such line)") } else { String::new() };
+            tracing::warn!("a request on the intra-control listener was refused: {why}{before}");
+        }
     }
-    let answer = hub.answer(call).await;
-    let body = postcard::to_stdvec(&answer).map_err(|e| bad(format!("answer to a node: {e}")))?;
-    Ok((StatusCode::OK, body))
+
+    async fn answer(
+        &self,
+        other: Option<&NodeCertificate>,
+        request: Request<Incoming>,
+    ) -> Response<Full<Bytes>> {
+        let proof = request.headers().get(PEER_HEADER).and_then(|v| v.to_str().ok()).unwrap_or("").to_owned();
+        let (status, body) = self.served(other, &proof, request).await.unwrap_or_else(|(status, why)| {
+            if status == StatusCode::FORBIDDEN {
+                self.note_refusal(&why);
+            }
+            (status, why.into_bytes())
+        });
+        let signed = self.verifier.key().sign_answer(&proof, status.as_u16(), &body);
+        let mut response = Response::new(Full::new(Bytes::from(body)));
+        *response.status_mut() = status;
+        if let Ok(value) = signed.parse() {
+            response.headers_mut().insert(PEER_HEADER, value);
+        }
+        response
+    }
+
+    async fn served(
+        &self,
+        other: Option<&NodeCertificate>,
+        proof: &str,
+        request: Request<Incoming>,
+    ) -> Result<(StatusCode, Vec<u8>), Refusal> {
+        let bad = |what: String| (StatusCode::BAD_REQUEST, what);
+        let (method, target) = (request.method().clone(), request.uri().to_string());
+        // Check this before reading the body: a sender without a proof gets no memory.
+        if proof.is_empty() || target != PATH {
+            return Err(forbidden(PeerDenied::Malformed));
+        }
+        self.tls.iter().try_for_each(|tls| tls.admit(other)).map_err(forbidden)?;
+        let body = Limited::new(request.into_body(), PEER_BODY_BYTES_MAX).collect();
+        let body = timeout(Duration::from_millis(PEER_CALL_MILLIS_MAX), body).await;
+        let body = body.map_err(|_| bad("the body came too slowly".into()))?;
+        let body = body.map_err(|e| bad(e.to_string()))?.to_bytes();
+        let peer =
+            self.verifier.verify(proof, method.as_str(), &target, &body, now_ms()).map_err(forbidden)?;
+        let call: PeerCall =
+            postcard::from_bytes(&body).map_err(|e| bad(format!("request of a node: {e}")))?;
+        if !peer.is_joining() {
+            self.check_ids(other, peer.id(), &call).map_err(forbidden)?;
+        } else if !matches!(call, PeerCall::Who) {
+            return Err(forbidden(format!("{}: expected a member of the cluster", call.name())));
+        }
+        let answer = self.hub.answer(call).await;
+        let body = postcard::to_stdvec(&answer).map_err(|e| bad(format!("answer to a node: {e}")))?;
+        Ok((StatusCode::OK, body))
+    }
+
+    /// Checks that the other end is the sender, and every node for which the request speaks.
+    fn check_ids(
+        &self,
+        other: Option<&NodeCertificate>,
+        sender: &str,
+        call: &PeerCall,
+    ) -> Result<(), PeerDenied> {
+        let Some(tls) = &self.tls else { return Ok(()) };
+        match call {
+            PeerCall::Keepalive(hello) => {
+                hello.nodes.iter().try_for_each(|node| tls.check(other, node.id.as_str()))?
+            }
+            PeerCall::Propose(command) => {
+                if let Command::SetKey { node, .. } = &**command {
+                    tls.check(other, node.as_str())?;
+                }
+            }
+            _ => {}
+        }
+        tls.check(other, sender)
+    }
 }

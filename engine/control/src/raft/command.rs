@@ -201,6 +201,13 @@ pub enum Command {
         /// The version of these owners ([`weir_cluster::Replicas::changed`]).
         owners: u64,
     },
+    /// Notes the public key of a node, unless it has one, or removes it.
+    SetKey {
+        /// The node.
+        node: NodeId,
+        /// Its key.
+        key: Option<weir_auth::PublicKey>,
+    },
 }
 
 /// The result of applying a log entry. It is public because openraft's types must be; nothing outside the

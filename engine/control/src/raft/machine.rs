@@ -61,6 +61,12 @@ impl Published {
         self.views.get()
     }
 
+    /// The settings of TLS between nodes, with the keys of the views that are published here.
+    pub(crate) fn peer_tls(&self, config: &crate::PeersConfig) -> Option<weir_auth::PeerTls> {
+        let views = self.views.clone();
+        config.tls(&self.me, move |id| views.get()?.load().smap.key_of(id))
+    }
+
     /// How long nodes have been silent, according to the views published here.
     pub(crate) fn absences(&self) -> &Absences {
         &self.absences

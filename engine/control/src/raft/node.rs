@@ -100,7 +100,8 @@ impl RaftNode {
             Some(peers) => {
                 let joins = db.value_now::<bool>(key::JOINS).map_err(failed)?.unwrap_or(false);
                 let member = db.value_now::<bool>(key::MEMBER).map_err(failed)?.unwrap_or(false);
-                let way = Peers::new(peers.key.clone(), identity.cluster.as_str(), id.as_str());
+                let tls = published.peer_tls(peers);
+                let way = Peers::new(peers.key.clone(), tls, identity.cluster.as_str(), id.as_str());
                 let nodes = roles(&identity, config);
                 Some(Arc::new(PeersState::new(
                     Arc::new(way),

@@ -69,6 +69,7 @@ impl State {
                 (view.budgets.is_empty(), postcard::to_stdvec(view.budgets.as_ref())?),
                 (domains == Default::default(), postcard::to_stdvec(&domains)?),
                 (!is_handing_over, postcard::to_stdvec(&is_handing_over)?),
+                (view.smap.keys.is_empty(), postcard::to_stdvec(&view.smap.keys)?),
             ];
             let written = parts.iter().rposition(|(is_empty, _)| !is_empty).map_or(0, |last| last + 1);
             bytes.extend(parts.into_iter().take(written).flat_map(|(_, part)| part));
@@ -89,6 +90,7 @@ impl State {
         let domains;
         (domains, replicas.domains) = part(&mut rest)?;
         replicas.is_handing_over = part(&mut rest)?;
+        let keys = part(&mut rest)?;
         let replicas = Some(replicas).filter(|replicas| *replicas != Replicas::default());
         let bmd = |bmd: Bmd| {
             let mut bmd = bmd.with_removing(removing);
@@ -97,7 +99,7 @@ impl State {
         };
         let view = image.map(|i| ClusterView {
             index: i.index,
-            smap: Arc::new(Smap { domains, ..i.smap }),
+            smap: Arc::new(Smap { domains, keys, ..i.smap }),
             bmd: bmd(i.bmd),
             config: Arc::new(i.config),
             config_version: i.config_version,
@@ -185,6 +187,13 @@ impl State {
             }
             (Some(view), Command::SetDomain { node, domain }) => change_map(view, &node, |smap| {
                 smap.domains.set(&node, domain);
+                true
+            })?,
+            (Some(view), Command::SetKey { node, key }) => change_map(view, &node, |smap| {
+                match key {
+                    Some(key) => _ = smap.keys.entry(node.clone()).or_insert(key),
+                    None => _ = smap.keys.remove(&node),
+                }
                 true
             })?,
             (Some(view), Command::SetPrimary { gateway }) => {

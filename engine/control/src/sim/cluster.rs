@@ -154,6 +154,7 @@ impl Cluster {
                 listen: "127.0.0.1:1".parse().unwrap(),
                 seeds: seeds.clone(),
                 key: key.clone(),
+                tls: None,
             };
             let roles = if i < gateways { Roles::Gateway } else { Roles::Target };
             // Frequent snapshots, so that a process that was away needs one.

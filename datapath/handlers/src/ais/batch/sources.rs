@@ -5,7 +5,6 @@
 //! that is marked away cannot give its items, and a node that does not answer is given up after a bounded time.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -19,8 +18,8 @@ use weir_cluster::NodeId;
 use weir_conn::{Conn, ConnError, full};
 use weir_disks::committer::now_ns;
 use weir_http::{Framing, HeaderSlots, HttpError, Method, RequestHead, parse_reply};
-use weir_ring::sys;
 use weir_shard::object::place::There;
+use weir_shard::peers::relay::{self, LinkError};
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
 use weir_types::limits;
@@ -259,6 +258,8 @@ enum StreamError {
     Conn(#[from] ConnError),
     #[error("{0}")]
     Http(#[from] HttpError),
+    #[error("{0}")]
+    Link(#[from] LinkError),
     #[error("it answered {0}")]
     Answered(u16),
     #[error("{0}")]
@@ -301,15 +302,7 @@ impl Stream {
         body: &[u8],
         mode: Mode,
     ) -> Result<Self, StreamError> {
-        let away = || StreamError::Other("it has no data endpoint");
-        let net = &there.node().ok_or_else(away)?.intra_data;
-        let to = SocketAddr::new(net.host.parse().map_err(|_| away())?, net.port);
-        let within = Duration::from_secs(limits::PEER_CONNECT_SECONDS_MAX);
-        let sock = shard.handle.timeout(within, shard.handle.connect(to)).await;
-        let sock = sock.map_err(|_| StreamError::Other("no connection in time"))?.map_err(ConnError::from)?;
-        // If the system refuses this, the connection is only slower.
-        let _ = sys::nodelay(&sock, true);
-        let conn = Conn::new(shard.handle.clone(), sock);
+        let (conn, to) = relay::connect(shard, there).await?;
         let query = format!("{MODE}={}", mode.as_str());
         let target = format!("{PATH}?{query}");
         let passed = RelayedRequest {

@@ -268,7 +268,7 @@ pub(super) async fn ask(
 ) -> Result<(Link, Reply), Failure> {
     let failed = |error| failed(there, error);
     let to = address(there).map_err(failed)?;
-    let head = head_of(shard, grant, there, asked, &to.to_string()).map_err(|e| failed(e.into()))?;
+    let head = head_of(shard, grant, there, asked, &to.0.to_string()).map_err(|e| failed(e.into()))?;
     let again = matches!(asked.method, Method::Get | Method::Head);
     let asking = shard.links.ask(&shard.handle, to, &head, Some(answer_within(&asked.query)), again);
     let (link, reply) = while_here(shard, there, asking).await.map_err(failed)?;

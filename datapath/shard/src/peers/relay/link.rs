@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use weir_cluster::NodeId;
-use weir_conn::{Conn, ConnError};
+use weir_conn::{Conn, ConnError, PeerConns};
 use weir_http::{HeaderSlots, HttpError, Reply, parse_reply};
 use weir_ring::{Handle, sys};
 use weir_types::limits;
@@ -35,9 +35,13 @@ pub enum LinkError {
     Answered(u16),
 }
 
+/// The address of a peer, and its ID.
+pub(super) type Address<'a> = (SocketAddr, &'a str);
+
 /// A shard's connections to its peers.
 #[derive(Default)]
 pub(crate) struct Links {
+    pub(crate) conns: PeerConns,
     idle: RefCell<HashMap<SocketAddr, Vec<(Instant, Conn)>>>,
     under_way: RefCell<HashMap<NodeId, usize>>,
 }
@@ -59,6 +63,10 @@ impl Drop for Turn<'_> {
 }
 
 impl Links {
+    pub(crate) fn new(conns: PeerConns) -> Self {
+        Self { conns, ..Self::default() }
+    }
+
     /// Counts a request to a peer. Fails if too many are in progress.
     pub(crate) fn turn(&self, to: &NodeId) -> Result<Turn<'_>, Failure> {
         let mut under_way = self.under_way.borrow_mut();
@@ -71,11 +79,11 @@ impl Links {
     }
 
     /// An idle connection to the peer that is still open.
-    fn used(&self, to: SocketAddr, now: Instant) -> Option<Link> {
+    fn used(&self, (to, id): Address<'_>, now: Instant) -> Option<Link> {
         let mut idle = self.idle.borrow_mut();
         let kept = idle.get_mut(&to)?;
         while let Some((since, conn)) = kept.pop() {
-            if is_young(since, now) && sys::is_quiet(&conn.sock) {
+            if is_young(since, now) && sys::is_quiet(&conn.sock) && self.conns.check(&conn, id).is_ok() {
                 return Some(Link::new(to, conn));
             }
         }
@@ -92,15 +100,9 @@ impl Links {
     }
 
     /// Opens a new connection.
-    async fn fresh(&self, handle: &Handle, to: SocketAddr) -> Result<Link, LinkError> {
-        let within = Duration::from_secs(limits::PEER_CONNECT_SECONDS_MAX);
-        let connected = handle.timeout(within, handle.connect(to)).await;
-        let away = |why: String| LinkError::Away(format!("{to}: {why}"));
-        let sock = connected.map_err(|_| away(format!("no connection in {within:?}")))?;
-        let sock = sock.map_err(|e| away(e.to_string()))?;
-        // If the system refuses this, the connection is only slower.
-        let _ = sys::nodelay(&sock, true);
-        Ok(Link::new(to, Conn::new(handle.clone(), sock)))
+    async fn fresh(&self, handle: &Handle, (to, id): Address<'_>) -> Result<Link, LinkError> {
+        let conn = self.conns.open(handle, to, id).await;
+        Ok(Link::new(to, conn.map_err(|why| LinkError::Away(format!("{to}: {why}")))?))
     }
 
     /// Sends a head, on an idle connection if there is one. If `first` is set, waits that long for an answer.
@@ -111,7 +113,7 @@ impl Links {
     pub(super) async fn ask(
         &self,
         handle: &Handle,
-        to: SocketAddr,
+        to: Address<'_>,
         head: &[u8],
         first: Option<Duration>,
         again: bool,
@@ -197,15 +199,15 @@ mod tests {
     const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
 
     /// A reactor, and a peer that accepts connections only when the test says so.
-    fn with_peer() -> (Reactor, TcpListener, SocketAddr) {
+    fn with_peer() -> (Reactor, TcpListener, Address<'static>) {
         let config = ReactorConfig { buffers: 16, spin: Duration::ZERO, ..ReactorConfig::default() };
         let peer = TcpListener::bind("127.0.0.1:0").unwrap();
-        let to = peer.local_addr().unwrap();
+        let to = (peer.local_addr().unwrap(), "node0001");
         (Reactor::new(&config).unwrap(), peer, to)
     }
 
     /// An idle connection, and the peer's end of it.
-    async fn kept(links: &Links, handle: &Handle, peer: &TcpListener, to: SocketAddr) -> TcpStream {
+    async fn kept(links: &Links, handle: &Handle, peer: &TcpListener, to: Address<'_>) -> TcpStream {
         let link = links.fresh(handle, to).await.unwrap();
         let end = peer.accept().unwrap().0;
         links.keep(link, handle.now());

@@ -43,7 +43,7 @@ use crate::peers::moves;
 use crate::shard::Shard;
 use body::Outcome;
 use head::{Carried, To};
-use link::Link;
+use link::{Address, Link};
 
 pub use fetch::{Fetched, have_copied, record_text};
 pub(crate) use fetch::{have_transformed, record_of};
@@ -171,7 +171,7 @@ impl Relay<'_, '_> {
             Carried::Bytes(n) => n > AT_ONCE_BYTES_MAX,
             Carried::Chunks | Carried::AwsChunks => true,
         };
-        let head = self.head(to, carried, waits).map_err(|e| self.failed(e.into()))?;
+        let head = self.head(to.0, carried, waits).map_err(|e| self.failed(e.into()))?;
         let first = (waits || carried == Carried::Nothing).then(|| answer_within(self.request.head.query));
         let again = is_read(self.request.head.method);
         let asked = shard.links.ask(&shard.handle, to, &head, first, again);
@@ -331,12 +331,18 @@ async fn while_here<T>(
 }
 
 /// The address at which a node accepts relayed requests.
-fn address(there: &There) -> Result<SocketAddr, LinkError> {
+fn address(there: &There) -> Result<Address<'_>, LinkError> {
     let away = |why: &str| LinkError::Away(why.into());
     let node = there.node().filter(|n| n.is_here()).ok_or_else(|| away("it has not been heard of"))?;
     let net = &node.intra_data;
     let ip: IpAddr = net.host.parse().map_err(|_| away("its data endpoint is not an address"))?;
-    Ok(SocketAddr::new(ip, net.port))
+    Ok((SocketAddr::new(ip, net.port), there.owner.as_str()))
+}
+
+/// Opens a connection to a target for one long request.
+pub async fn connect(shard: &Shard, there: &There) -> Result<(Conn, SocketAddr), LinkError> {
+    let (to, id) = address(there)?;
+    Ok((shard.links.conns.open(&shard.handle, to, id).await?, to))
 }
 
 fn failed(there: &There, error: LinkError) -> Failure {

@@ -1,7 +1,5 @@
 //! Sends the changes of a protected object to another target that has a replica of it.
 
-use std::net::SocketAddr;
-
 use weir_auth::Grant;
 use weir_http::{HttpError, Method, Reply};
 use weir_ring::Buf;
@@ -102,14 +100,14 @@ impl<'r> Replica<'r> {
         method: Method,
         mut fields: Vec<(&'static str, String)>,
         body_bytes: u64,
-    ) -> Result<(SocketAddr, Vec<u8>), Failure> {
+    ) -> Result<(super::Address<'_>, Vec<u8>), Failure> {
         fields.push((HELD_HEADER, HELD_REPLICA.to_owned()));
         fields.push((TURN_HEADER, format!("{} {}", self.plan, self.turn)));
         let to = address(self.there).map_err(|e| self.failed(e))?;
         let bucket = &self.there.bucket;
         let (path, query) = (path_of(bucket, self.name), query_of(bucket));
         let asked = Asked { method, path, query, fields: &fields, body_bytes };
-        let head = head_of(self.shard, self.grant, self.there, &asked, &to.to_string());
+        let head = head_of(self.shard, self.grant, self.there, &asked, &to.0.to_string());
         Ok((to, head.map_err(|e| self.failed(e.into()))?))
     }
 

@@ -1,0 +1,78 @@
+//! Opens and accepts the connections between nodes, encrypted or not.
+
+use std::cell::RefCell;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use weir_auth::{NodeCertificate, PeerDenied, PeerTls};
+use weir_ring::{Handle, sys};
+use weir_types::limits;
+
+use super::session::Session;
+use super::stream::{Scratch, Tls};
+use super::{Handshakes, Spoken, TlsSettings};
+use crate::conn::{Conn, ConnError};
+
+/// A shard's end of the connections between nodes. The default has plain ones only.
+#[derive(Default)]
+pub struct PeerConns {
+    tls: Option<(PeerTls, Handshakes)>,
+    scratch: Rc<RefCell<Scratch>>,
+}
+
+impl PeerConns {
+    /// Uses these settings for all connections.
+    pub fn new(tls: PeerTls) -> Self {
+        let handshakes = Handshakes::new(TlsSettings::new(tls.server().into()));
+        Self { scratch: handshakes.scratch(), tls: Some((tls, handshakes)) }
+    }
+
+    /// Opens a connection to the node `id`. An encrypted one is checked to end there.
+    pub async fn open(&self, handle: &Handle, to: SocketAddr, id: &str) -> Result<Conn, ConnError> {
+        let within = Duration::from_secs(limits::PEER_CONNECT_SECONDS_MAX);
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no connection in {within:?}"));
+        let sock = handle.timeout(within, handle.connect(to)).await.map_err(late)??;
+        // If the system refuses this, the connection is only slower.
+        let _ = sys::nodelay(&sock, true);
+        let mut conn = Conn::new(handle.clone(), sock);
+        if let Some((settings, name)) = self.tls.as_ref().and_then(|(tls, _)| tls.client()) {
+            let tls = Tls::new(Session::client(settings, name)?, self.scratch.clone(), conn.take_inbox());
+            let within = Duration::from_secs(limits::HANDSHAKE_SECONDS_MAX);
+            // Boxed: most clusters do not take this path, and each relay would hold the state of its future.
+            let handshake = Box::pin(tls.shake_hands(&conn, within));
+            handle.timeout(within, handshake).await.map_err(|_| ConnError::Stalled(within))??;
+            conn.encrypt(tls);
+            self.note_certificate(&mut conn)?;
+            self.check(&conn, id)?;
+        }
+        Ok(conn)
+    }
+
+    /// Makes the handshake if the other end begins one. The caller limits the whole time; `within` limits each wait.
+    pub async fn accept(&self, conn: &mut Conn, within: Duration) -> Result<(), ConnError> {
+        if let Some((_, handshakes)) = &self.tls
+            && handshakes.shake_hands(conn, within).await? == Spoken::Tls
+        {
+            self.note_certificate(conn)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the other end may speak as the node `id`.
+    pub fn check(&self, conn: &Conn, id: &str) -> Result<(), PeerDenied> {
+        self.tls.as_ref().map_or(Ok(()), |(tls, _)| tls.check(certificate(conn), id))
+    }
+
+    fn note_certificate(&self, conn: &mut Conn) -> Result<(), PeerDenied> {
+        if let (Some((settings, _)), Some(tls)) = (&self.tls, conn.tls.as_mut()) {
+            tls.node = Some(tls.with_state(|state| settings.certificate(state))?);
+        }
+        Ok(())
+    }
+}
+
+fn certificate(conn: &Conn) -> Option<&NodeCertificate> {
+    conn.tls.as_ref()?.node.as_ref()
+}

@@ -1,0 +1,28 @@
+//! Keeps the key of this process on the cluster map. While it is there, other nodes accept no other key for its IDs.
+
+use std::time::Duration;
+
+use weir_auth::PublicKey;
+
+use crate::raft::command::Command;
+use crate::raft::node::RaftNode;
+use crate::runtime;
+
+/// Pause between two looks at the map.
+const LOOK: Duration = Duration::from_millis(250);
+
+impl RaftNode {
+    /// Gives the key to each node of this process that is on the map. With `None`, takes their keys off the map.
+    pub(crate) async fn publish_key_forever(self, key: Option<PublicKey>) {
+        loop {
+            for node in self.published().me().ids() {
+                let Ok(map) = self.view().map(|view| view.smap.clone()) else { continue };
+                if map.node(node.as_str()).is_some() && map.key_of(node.as_str()).is_some() != key.is_some() {
+                    // If this fails, the next round tries again.
+                    let _ = self.propose(Command::SetKey { node: node.clone(), key }).await;
+                }
+            }
+            runtime::sleep(LOOK).await;
+        }
+    }
+}
