@@ -7,6 +7,7 @@ mod audit;
 mod backend;
 mod certificates;
 mod cleanup;
+mod cluster_https;
 mod config;
 mod config_file;
 mod disk_thread;

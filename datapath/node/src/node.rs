@@ -30,7 +30,7 @@ use crate::memory_bounds::MemoryBounds;
 use crate::port::Port;
 use crate::signals::StopSignals;
 use crate::starting_shard::{StartingShard, shard_error};
-use crate::{NodeConfig, NodeError, OriginConfig, etl, keys, memory, preflight};
+use crate::{NodeConfig, NodeError, OriginConfig, cluster_https, etl, keys, memory, preflight};
 
 /// Number of files that one shard may keep open besides its connections.
 const FILES_PER_SHARD: u64 = 512;
@@ -65,7 +65,27 @@ pub struct Node {
 
 impl Node {
     /// Starts every part. When this returns, the node listens and is ready.
-    pub fn start(config: NodeConfig) -> Result<Self, NodeError> {
+    pub fn start(mut config: NodeConfig) -> Result<Self, NodeError> {
+        let follows_cluster = config.tls.is_none();
+        if follows_cluster {
+            config.tls = cluster_https::remembered(&config);
+        }
+        loop {
+            let (node, shards) = Self::join(config.clone())?;
+            let wanted = cluster_https::wanted(&node.control.views().load().config);
+            if !follows_cluster || wanted == config.tls {
+                return node.serve(shards);
+            }
+            tracing::info!("net.http of the cluster has changed since the last start: starting with it");
+            shards.into_iter().for_each(StartingShard::cancel);
+            node.stop(Duration::ZERO);
+            cluster_https::remember(&config, wanted.as_ref())?;
+            config.tls = wanted;
+        }
+    }
+
+    /// Starts all parts and joins the cluster. The shards listen, but answer nobody yet.
+    fn join(config: NodeConfig) -> Result<(Self, Vec<StartingShard>), NodeError> {
         let stop_signals = StopSignals::listen()?;
         for doubt in preflight::before_start(&config)? {
             tracing::warn!("{doubt}");
@@ -162,8 +182,8 @@ impl Node {
             promote,
             etl: transformers.clone(),
         });
-        let mut node = Self {
-            shared: Some(shared.clone()),
+        let node = Self {
+            shared: Some(shared),
             shards: Vec::new(),
             control,
             disk_manager: Some(disk_manager),
@@ -179,19 +199,23 @@ impl Node {
             _locks: locks,
             config,
         };
-        for shard in starting {
-            match shard.begin(shared.clone()) {
-                Ok(thread) => node.shards.push(thread),
+        Ok((node, starting))
+    }
+
+    /// Lets the shards answer.
+    fn serve(mut self, shards: Vec<StartingShard>) -> Result<Self, NodeError> {
+        for shard in shards {
+            match shard.begin(self.shared.clone().expect("only a stop takes it")) {
+                Ok(thread) => self.shards.push(thread),
                 Err(error) => {
-                    drop(shared);
-                    node.stop(Duration::ZERO);
+                    self.stop(Duration::ZERO);
                     return Err(error);
                 }
             }
         }
-        node.ready.store(true, Ordering::Relaxed);
-        node.print_limits();
-        Ok(node)
+        self.ready.store(true, Ordering::Relaxed);
+        self.print_limits();
+        Ok(self)
     }
 
     /// The node's URLs.

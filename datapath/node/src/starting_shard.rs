@@ -56,6 +56,13 @@ impl StartingShard {
         Ok(self.thread)
     }
 
+    /// Ends the shard, and waits until it has closed its listeners.
+    pub(crate) fn cancel(self) {
+        drop(self.shared);
+        // A shard that has panicked has closed them too.
+        let _ = self.thread.join();
+    }
+
     fn until_it_serves(&self) -> Result<(), NodeError> {
         match self.started.recv() {
             Ok(Ok(())) => Ok(()),

@@ -98,6 +98,23 @@ section!(NetHttp {
     skip_verify: bool = false;
     chunked_transfer: bool = true;
 });
+impl NetHttp {
+    /// Refuses settings with which no node could start.
+    pub(crate) fn validate(&self) -> Result<(), ClusterError> {
+        let files = [&self.server_crt, &self.server_key, &self.client_ca_tls];
+        expect(files.iter().all(|path| path.is_empty() || path.starts_with('/')), || {
+            "net.http: expected absolute paths of files that every node has".into()
+        })?;
+        expect(!self.use_https || !(self.server_crt.is_empty() || self.server_key.is_empty()), || {
+            "net.http.use_https: set net.http.server_crt and net.http.server_key first".into()
+        })?;
+        expect(
+            self.client_auth_tls == 0
+                || (matches!(self.client_auth_tls, 3 | 4) && !self.client_ca_tls.is_empty()),
+            || "net.http.client_auth_tls: expected 0, or 3 or 4 after net.http.client_ca_tls is set".into(),
+        )
+    }
+}
 section!(Net { l4: L4 = Default::default(); http: NetHttp = Default::default(); use_ipv6: bool = false; });
 section!(Fshc {
     test_files: i64 = 4;

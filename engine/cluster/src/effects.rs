@@ -81,6 +81,8 @@ const OF_CLUSTER: &[Rule] = &[
     ("rebalance", STREAMS),
     ("resilver.enabled", Obeyed),
     ("space.batch_size", Nothing("evictions choose the size of their batches")),
+    // Above this mark AIS removes deleted objects and work files. Here they never wait for that.
+    ("space.cleanupwm", Always),
     ("space", Obeyed),
     ("fshc.test_files", Obeyed),
     ("fshc.error_limit", Obeyed),
@@ -107,6 +109,13 @@ const OF_CLUSTER: &[Rule] = &[
         "backend",
         Nothing("list the origins in the configuration file of each node, or run `weir remote attach`"),
     ),
+    ("net.http.use_https", Obeyed),
+    ("net.http.server_crt", Obeyed),
+    ("net.http.server_key", Obeyed),
+    ("net.http.client_ca_tls", Obeyed),
+    ("net.http.client_auth_tls", Obeyed),
+    // Nodes do not look at each other's public certificates. They have keys of their own.
+    ("net.http.skip_verify", Always),
     ("net", Nothing("set addresses and [tls] in the configuration file of each node")),
     ("auth", Nothing("the credentials that a node is started with decide who has to prove who they are")),
 ];
@@ -118,7 +127,9 @@ pub(crate) fn of_bucket(before: &BucketProps, after: &BucketProps) -> Result<(),
 
 /// Checks a change of the cluster's configuration.
 pub(crate) fn of_cluster(before: &ClusterConfig, after: &ClusterConfig) -> Result<(), ClusterError> {
-    check(before, after, &[OF_CLUSTER, SHARED])
+    check(before, after, &[OF_CLUSTER, SHARED])?;
+    // Earlier versions stored any values here. They must not stand in the way of other changes.
+    if before.net.http == after.net.http { Ok(()) } else { after.net.http.validate() }
 }
 
 fn check<T: Settings + Default>(before: &T, after: &T, rules: &[&[Rule]]) -> Result<(), ClusterError> {
@@ -247,13 +258,34 @@ mod tests {
     }
 
     #[test]
+    fn https_needs_its_files() {
+        let files = [("net.http.server_crt", "/c"), ("net.http.server_key", "/k")];
+        let check = |before: &[_], key: &str, value| {
+            let patch = ConfigPatch::new(pairs(&[before, &[(key, value)]].concat()), false).unwrap();
+            ClusterConfig::default().expect_effect(&patch).is_ok()
+        };
+        assert!(
+            check(&files, "net.http.use_https", "true") && !check(&files[..1], "net.http.use_https", "true")
+        );
+        assert!(
+            !check(&[], "net.http.server_crt", "relative") && !check(&files, "net.http.client_auth_tls", "4")
+        );
+        for (value, is_taken) in [("1", false), ("2", false), ("3", true), ("4", true), ("5", false)] {
+            assert_eq!(
+                check(&[("net.http.client_ca_tls", "/a")], "net.http.client_auth_tls", value),
+                is_taken
+            );
+        }
+    }
+
+    #[test]
     fn configuration_without_effect_is_refused_by_name() {
         let check = |set: &[(&str, &str)]| {
             let patch = ConfigPatch::new(pairs(set), false).unwrap();
             ClusterConfig::default().expect_effect(&patch).map_err(|error| error.to_string())
         };
         for (key, value) in [
-            ("net.http.use_https", "true"),
+            ("net.http.idle_conns", "7"),
             ("auth.client_auth_required", "true"),
             ("auth.required_claims.aud", "a"),
             ("mirror.enabled", "true"),

@@ -10,11 +10,12 @@ use weir_cluster::{
 const PAGE: &str = include_str!("../../../docs/SETTINGS.md");
 
 /// For each type, values that differ from every default.
-const OTHERS: [(&str, &str); 5] = [
+const OTHERS: [(&str, &str); 6] = [
     ("boolean", "true false"),
     ("number", "7"),
     ("percent", "71"),
     ("duration", "77s"),
+    ("path", "/a/file"),
     ("text", "ro http://h:1"),
 ];
 /// Values to try if the page gives no type. A setting without effect must refuse each one that is valid for
@@ -145,6 +146,10 @@ fn bucket_properties_are_documented() {
 fn cluster_settings_are_documented() {
     compare::<ClusterConfig>("Cluster settings", |name, value| {
         let patch = ConfigPatch::new([(name.to_owned(), value.to_owned())], false)?;
-        ClusterConfig::default().expect_effect(&patch)
+        // HTTPS can be switched on only after its files are named.
+        let mut config = ClusterConfig::default();
+        let http = &mut config.net.http;
+        (http.server_crt, http.server_key, http.client_ca_tls) = ("/c".into(), "/k".into(), "/a".into());
+        config.expect_effect(&patch)
     });
 }

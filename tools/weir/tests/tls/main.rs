@@ -22,6 +22,55 @@ fn make_bucket(client: &mut Client) {
 }
 
 #[test]
+fn a_node_follows_the_clusters_settings_from_its_next_start_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::new(dir.path());
+    authority.sign("node", 2090);
+    authority.sign("client", 2090);
+    let (port, own) = (free_ports(1), authority.client(&[&TLS13], Some("client")));
+    let started = || {
+        let mut node =
+            Node::new(dir.path(), port, &format!("mountpaths = ['{}']", authority.path("mp1")), "");
+        node.start();
+        node
+    };
+    let plain = |line: &str| nodes::ask(port, line, &[], b"").map(|answer| answer.status);
+    let is_plain = || until("plain HTTP", || (plain("GET /v1/health?prr=true")? == 200).then_some(()));
+    let set = "PUT /v1/cluster/set-config?net.http.use_https";
+    let files = [("server_crt", "node.pem"), ("server_key", "node.key"), ("client_ca_tls", "ca.pem")];
+    let files = files.map(|(key, file)| format!("&net.http.{key}={}", authority.path(file))).concat();
+    let node = started();
+    is_plain();
+    assert_eq!(plain(&format!("{set}=true")), Some(400));
+    assert_eq!(plain(&format!("{set}=true&net.http.client_auth_tls=4{files}")), Some(200));
+    drop(node);
+
+    for learns_it in [true, false] {
+        let node = started();
+        node.answers(&own);
+        assert_eq!(node.has_logged("has changed since the last start"), learns_it);
+        assert_eq!(plain("GET /v1/health"), Some(400));
+        assert!(ask(port, &authority.any_client(), "GET /v1/health", b"").is_err());
+        assert!(ask(port, &own, "GET /v1/daemon?what=smap", b"").unwrap().text().contains("https://"));
+    }
+
+    fs::remove_file(authority.path("node.key")).unwrap();
+    let node = started();
+    until("it names the file", || node.has_logged("node.key").then_some(()));
+    assert_eq!(plain("GET /v1/health"), None);
+    drop(node);
+
+    authority.sign("node", 2090);
+    let node = started();
+    node.answers(&own);
+    assert_eq!(ask(port, &own, &format!("{set}=false"), b"").unwrap().status, 200);
+    drop(node);
+    fs::remove_file(authority.path("node.key")).unwrap();
+    let _node = started();
+    is_plain();
+}
+
+#[test]
 fn objects_of_every_size_pass_both_ways() {
     let dir = tempfile::tempdir().unwrap();
     let authority = Authority::new(dir.path());

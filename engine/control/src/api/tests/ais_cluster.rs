@@ -69,7 +69,8 @@ fn configuration_is_set_and_kept() {
         ("PUT /v1/cluster/set-config?rate_limit.frontend.enabled=true", "", 501),
         ("PUT /v1/cluster/set-config?rate_limit.backend.enabled=yes", "", 501),
         ("PUT /v1/cluster/set-config?auth.client_auth_required=true", "", 501),
-        ("PUT /v1/cluster/set-config?net.http.use_https=true", "", 501),
+        ("PUT /v1/cluster/set-config?net.http.use_https=true", "", 400),
+        ("PUT /v1/cluster/set-config?net.use_ipv6=true", "", 501),
         ("PUT /v1/cluster/set-config?fshc.enabled=false", "", 501),
         ("PUT /v1/cluster", &action("set-config", r#"{"timeout":{"send_file_time":"10m"}}"#), 501),
         ("PUT /v1/cluster", &action("set-config", r#"{"backend":{"ais":{"a":["http://h:1"]}}}"#), 501),
@@ -93,11 +94,8 @@ fn configuration_is_set_and_kept() {
     assert_eq!(config(&node)["config_version"], version);
     let (_, said) = node.get("PUT /v1/cluster/set-config?rebalance.enable=false", "");
     assert!(said.contains(r#"did you mean \"rebalance.enabled\"?"#), "{said}");
-    let (_, said) = node.get("PUT /v1/cluster/set-config?net.http.use_https=true", "");
-    assert!(
-        said.contains("net.http.use_https") && said.contains("no effect") && said.contains("[tls]"),
-        "{said}"
-    );
+    let (_, said) = node.get("PUT /v1/cluster/set-config?net.use_ipv6=true", "");
+    assert!(said.contains("net.use_ipv6") && said.contains("no effect") && said.contains("[tls]"), "{said}");
     // Clients send back the whole document that they were shown, of the cluster or of one node.
     for what in ["cluster?what=cluster_config", "daemon?what=config"] {
         let shown = node.json(&format!("GET /v1/{what}"), "");
