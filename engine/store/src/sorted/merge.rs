@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
+
 use crate::Disk;
 use crate::object::read_full;
 
@@ -152,9 +154,11 @@ impl<D: Disk> Merge<D> {
     /// Moves forward to the first row whose key is not below `key`.
     pub(crate) async fn seek(&mut self, key: &[u8]) -> Result<(), ReadError> {
         self.order.clear();
-        for source in &mut self.sources {
-            source.seek(key).await?;
-        }
+        // All runs read at once, so a cold page waits for the disk once and not for each run.
+        join_all(self.sources.iter_mut().map(|source| source.seek(key)))
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
         for source in 0..self.sources.len() {
             self.order.insert(0, source);
             self.sink(0);
