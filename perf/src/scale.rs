@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::json;
@@ -29,6 +29,8 @@ const ROUNDS: u64 = 5;
 const SAMPLE: u64 = 200;
 /// Pages of 1,000 names that are requested at scattered places.
 const PAGES: u64 = 200;
+/// The time in which a node must have written its journal back.
+const WRITE_BACK_MAX: Duration = Duration::from_secs(600);
 
 /// The flags of `scale`
 #[derive(Args, Debug, Clone)]
@@ -131,38 +133,59 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Kills the node while its journal is in use, starts it with empty caches, and lists the bucket.
+    /// Kills the node while its journal is in use, and starts it with empty caches. Lists the bucket at once, and
+    /// again with empty caches when the node has written its journal back.
     fn crash(&mut self, node: Node) -> Result<Node> {
         let peak_before = node.server.peak_resident();
         node.server.kill();
         drop_caches(Caches::All)?;
         let (node, start_ms) = timed(|| self.single.start())?;
-        let first_ms = page_ms(&node, "")?;
-        let places = (0..PAGES).map(|page| Layout::ALL[(page % 2) as usize].name(page * self.next / PAGES));
-        let pages_ms = places.map(|after| page_ms(&node, &after)).collect::<Result<Vec<_>>>()?;
-        let (whole_ms, half_ms) = (self.count_ms(&node, "", 2)?, self.count_ms(&node, "train/", 1)?);
-        let listed = pages::list_all(&node.url, BUCKET, &node.server.pids(), 10_000, 2 * self.next)?;
+        let waiting = waiting_names(&node)?;
+        let at_once = self.list(&node)?;
+        let give_up = Instant::now() + WRITE_BACK_MAX;
+        while waiting_names(&node)? > 0 {
+            if Instant::now() > give_up {
+                return Err(PerfError::Server { name: node.url, got: "the write-back does not end".into() });
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        drop_caches(Caches::All)?;
+        let later = self.list(&node)?;
         let mib = |bytes: u64| figure(bytes as f64 / f64::from(1 << 20));
-        let rows = [
+        let others = [
             ("start until the node is ready, ms", figure(start_ms)),
+            ("names in the journal then", waiting.to_string()),
+            ("greatest resident memory before the kill, MiB", mib(peak_before)),
+            ("greatest resident memory after it, MiB", mib(node.server.peak_resident())),
+        ];
+        self.report.row(json!({ "case": "crash", "figures": others, "at_once": at_once, "later": later }));
+        self.report.text(format!("## After `kill -9`, with empty caches and {} objects", 2 * self.next));
+        self.report.text(table(&["", ""], 1, &others.map(|(what, value)| vec![what.to_owned(), value])));
+        let both = at_once
+            .into_iter()
+            .zip(later)
+            .map(|((what, first), (_, then))| vec![what.to_owned(), first, then]);
+        self.report.text(table(&["", "at once", "after the write-back"], 1, &both.collect::<Vec<_>>()));
+        Ok(node)
+    }
+
+    /// Measures pages, counts and a whole listing.
+    fn list(&self, node: &Node) -> Result<[(&'static str, String); 5]> {
+        let first_ms = page_ms(node, "")?;
+        let places = (0..PAGES).map(|page| Layout::ALL[(page % 2) as usize].name(page * self.next / PAGES));
+        let pages_ms = places.map(|after| page_ms(node, &after)).collect::<Result<Vec<_>>>()?;
+        let (whole_ms, half_ms) = (self.count_ms(node, "", 2)?, self.count_ms(node, "train/", 1)?);
+        let listed = pages::list_all(&node.url, BUCKET, &node.server.pids(), 10_000, 2 * self.next)?;
+        Ok([
             ("first page of 1,000 names by S3, ms", figure(first_ms)),
-            (
-                "200 pages at scattered places, ms: median (range)",
-                range(Spread::of(pages_ms.iter().copied())),
-            ),
+            ("200 pages at scattered places, ms: median (range)", range(Spread::of(pages_ms))),
             ("`weir summary` of the bucket, ms", figure(whole_ms)),
             ("`weir summary` of a prefix with half of the objects, ms", figure(half_ms)),
             (
                 "whole listing in pages of 10,000, names per CPU second",
                 figure((2 * self.next) as f64 / listed.cpu_seconds),
             ),
-            ("greatest resident memory before the kill, MiB", mib(peak_before)),
-            ("greatest resident memory after it, MiB", mib(node.server.peak_resident())),
-        ];
-        self.report.row(json!({ "case": "crash", "figures": rows, "pages_ms": pages_ms }));
-        self.report.text(format!("## After `kill -9`, with empty caches and {} objects", 2 * self.next));
-        self.report.text(table(&["", ""], 1, &rows.map(|(what, value)| vec![what.to_owned(), value])));
-        Ok(node)
+        ])
     }
 
     /// Time to count the objects below a prefix that contains so many layouts. Fails if the count is wrong.
@@ -192,6 +215,14 @@ impl Bench<'_> {
         self.report.text(table(&["layout", "/s", "CPU us", "p99 ms"], 1, &rows));
         Ok(())
     }
+}
+
+/// The number of names that wait for write-back.
+fn waiting_names(node: &Node) -> Result<u64> {
+    let metrics = http::get_text(&format!("{}/metrics", node.url))?;
+    let line = metrics.lines().find(|line| line.starts_with("weir_disk_unfiled{"));
+    let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
+    value.ok_or_else(|| PerfError::parse("/metrics", "weir_disk_unfiled", &metrics))
 }
 
 /// Time of one page of ListObjectsV2.
