@@ -5,6 +5,7 @@
 The node has the first core and the client the second. The tests print medians with their ranges, and assert only counts.
 """
 
+import contextlib
 import json
 import os
 import re
@@ -15,6 +16,7 @@ import subprocess
 import pytest
 from harness import data
 from harness.authority import Authority
+from harness.cluster import Cluster
 from harness.figures import say
 from harness.programs import program
 from harness.wire import once
@@ -30,12 +32,20 @@ def authority(tmp_path_factory):
     return Authority(tmp_path_factory.mktemp("authority"))
 
 
+def pin(node):
+    for thread in os.listdir(f"/proc/{node.pid}/task"):
+        os.sched_setaffinity(int(thread), {SERVER_CPU})
+
+
 def filled(start, name, **options):
     """A node with one object of each size. All its threads share one core."""
     node = start(name, mountpaths=1, shards=1, buffers=512, **options)
-    node.headers = [("Authorization", f"Bearer {node.token()}")] if options.get("tokens") else []
-    for thread in os.listdir(f"/proc/{node.pid}/task"):
-        os.sched_setaffinity(int(thread), {SERVER_CPU})
+    pin(node)
+    return fill(node, [("Authorization", f"Bearer {node.token()}")] if options.get("tokens") else [])
+
+
+def fill(node, headers):
+    node.headers = headers
     assert once(node.port, "PUT", "/figures", headers=node.headers).status == 200
     for key, size in SIZES.items():
         assert once(node.port, "PUT", f"/figures/{key}", data.content(key, size), node.headers).status == 200
@@ -64,6 +74,23 @@ def test_https_beside_http(start, authority):
     say("HTTP, 4 KiB: requests/s", (http["rate"] for http, _ in pairs))
     say("HTTPS to HTTP, 4 KiB: requests/s", (https["rate"] / http["rate"] for http, https in pairs))
     say("HTTPS to HTTP, 4 KiB: requests per CPU second of the node", (http["cpu"] / https["cpu"] for http, https in pairs))
+
+
+def test_relayed_reads_with_tls_between_nodes(tmp_path):
+    """S3 GETs through a gateway. It shares the first core with the target."""
+    with contextlib.ExitStack() as running:
+        gateways = []
+        for mode in ("off", "required"):
+            cluster = Cluster(tmp_path / mode, targets=1, mountpaths=1, shards=1, buffers=512, intra_tls=mode)
+            for node in cluster.nodes:
+                running.callback(node.kill)
+            cluster.start()
+            for node in cluster.nodes:
+                pin(node)
+            gateways.append(fill(cluster.gateways[0], []))
+        for key in SIZES:
+            pairs = [[wrk(gateway, key, 16)["rate"] for gateway in gateways] for _ in range(ROUNDS)]
+            say(f"intra_tls required to off, {key}: requests/s", (secured / plain for plain, secured in pairs))
 
 
 def test_clients_beside_connections_that_say_nothing(start, authority):

@@ -1,4 +1,4 @@
-//! TLS between real nodes: what travels on the wire, who is refused, and how a running cluster switches.
+//! TLS between real nodes: the bytes on the wire, refusals, and the switch of a running cluster.
 
 mod nodes;
 
