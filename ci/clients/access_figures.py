@@ -82,8 +82,7 @@ def test_relayed_reads_with_tls_between_nodes(tmp_path):
         gateways = []
         for mode in ("off", "required"):
             cluster = Cluster(tmp_path / mode, targets=1, mountpaths=1, shards=1, buffers=512, intra_tls=mode)
-            for node in cluster.nodes:
-                running.callback(node.kill)
+            running.callback(cluster.stop)
             cluster.start()
             for node in cluster.nodes:
                 pin(node)

@@ -116,7 +116,7 @@ fn calls(bug: Option<Bug>) -> u64 {
 
 #[test]
 fn no_name_is_missing_or_extra() {
-    // More seeds take longer and find more. A release is tested with 10, which makes 20,000 images.
+    // More seeds take longer and find more. A release is tested with 25, which makes over 20,000 images.
     let seeds = std::env::var("WEIR_NAMES_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(1);
     let images: u64 = (1..=calls(None)).step_by(stride(4)).map(|at| death(at, seeds, None).unwrap()).sum();
     eprintln!("{images} crash images");
