@@ -2,8 +2,7 @@
 //! user can read them. The key that nodes share comes from a file.
 
 use std::fs::{self, File};
-use std::io::{Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::Read as _;
 use std::path::Path;
 
 use weir_auth::{
@@ -11,7 +10,7 @@ use weir_auth::{
 };
 use weir_control::Identity;
 
-use crate::{NodeConfig, NodeError, owner};
+use crate::{NodeConfig, NodeError, owner, registry};
 
 /// Length of a new key in random bytes. The file has them in hex.
 const KEY_BYTES: usize = 32;
@@ -61,12 +60,7 @@ fn key_file(path: &Path) -> Result<Secret, NodeError> {
         let mut bytes = [0; KEY_BYTES];
         File::open("/dev/urandom")?.read_exact(&mut bytes)?;
         let text: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
-        let new = path.with_extension("new");
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(new, path)?;
-        File::open(path.with_file_name("."))?.sync_all()
+        registry::replace_with_mode(path, &text, 0o600)
     };
     let io = |error| NodeError::Io { what: path.display().to_string(), error };
     if !path.exists() {

@@ -42,6 +42,8 @@ const FILES_MIN: u64 = 1024;
 const UPLOADS: &str = "origin-uploads";
 /// The time that a stop may take after open requests have ended or timed out.
 const STOP_MAX: Duration = Duration::from_secs(1);
+/// The time that the parts may take to end before they start again. A part that is late keeps the node's locks.
+const RESTART_MAX: Duration = Duration::from_secs(60);
 
 /// A running node.
 pub struct Node {
@@ -78,7 +80,7 @@ impl Node {
             }
             tracing::info!("net.http of the cluster has changed since the last start: starting with it");
             shards.into_iter().for_each(StartingShard::cancel);
-            node.stop(Duration::ZERO);
+            node.stop(RESTART_MAX);
             cluster_https::remember(&config, wanted.as_ref())?;
             config.tls = wanted;
         }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -303,9 +304,14 @@ impl Registry {
 
 /// Replaces a small file atomically and durably.
 pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<()> {
+    replace_with_mode(path, text, 0o666)
+}
+
+/// Like [`replace`], for a file with these permissions.
+pub(crate) fn replace_with_mode(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
-    let mut file = File::create(&new)?;
+    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&new)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&new, path)?;
