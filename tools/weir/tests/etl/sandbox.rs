@@ -5,17 +5,19 @@ use std::process::Output;
 
 use super::*;
 
+/// The time for an object. Only a command that hangs may reach it, however busy the host is.
+pub(super) const LIMIT: &str = "100s";
+
 /// Runs a shell command as a transformer on a file.
-pub(super) fn try_out(dir: &Path, command: &str, input: &[u8], more: &[&str]) -> Output {
+fn try_out(dir: &Path, command: &str, input: &[u8], more: &[&str]) -> Output {
     trial(dir, command, input).args(more).output().unwrap()
 }
 
 fn trial(dir: &Path, command: &str, input: &[u8]) -> Command {
-    // Only a command that hangs may reach this limit, however busy the host is.
-    trial_within(dir, command, input, "120s")
+    trial_within(dir, command, input, LIMIT)
 }
 
-fn trial_within(dir: &Path, command: &str, input: &[u8], timeout: &str) -> Command {
+pub(super) fn trial_within(dir: &Path, command: &str, input: &[u8], timeout: &str) -> Command {
     let (spec, file) = (dir.join("spec.json"), dir.join("file"));
     let runtime = json!({ "image": "local/command", "command": ["sh", "-c", command] });
     fs::write(&spec, json!({ "name": "etl-test", "obj_timeout": timeout, "runtime": runtime }).to_string())
@@ -46,7 +48,7 @@ fn results_and_errors_are_those_of_the_program() {
         ("echo half; echo why >&2; exit 3", b"x", Err("why\n\nexit status 3")),
         ("kill -9 $$", b"x", Err("stopped by SIGKILL")),
         ("no-such-program", b"x", Err("not found")),
-        ("kill 1; sleep 100", b"x", Err("it died")),
+        ("kill 1; sleep 1000", b"x", Err("it died")),
     ] {
         let got = try_out(dir.path(), command, input, &[]);
         match expected {
