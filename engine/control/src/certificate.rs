@@ -6,6 +6,7 @@ use std::fmt::Debug;
 use weir_ais::{NodeStateFlags, rfc3339};
 
 use crate::core::Core;
+use crate::metrics_text::gauge;
 
 /// The node warns about a certificate that ends within this time, in seconds.
 pub const CERTIFICATE_SOON_SECONDS: u64 = 14 * 24 * 3600;
@@ -71,9 +72,6 @@ impl CertificateFacts {
 
     /// Metrics, in Prometheus text.
     pub(crate) fn figures(&self) -> String {
-        let gauge = |name: &str, help: &str, value: u64| {
-            format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n")
-        };
         let refused = u64::from(self.refused.is_some());
         gauge("weir_certificate_end_timestamp_seconds", "End of the certificate in use.", self.ends)
             + &gauge("weir_certificate_refused", "1: new files are refused, and the old ones stay.", refused)

@@ -18,6 +18,11 @@ pub fn metric_label(value: &str) -> String {
     format!("\"{escaped}\"")
 }
 
+/// A gauge without labels, in Prometheus text.
+pub(crate) fn gauge(name: &str, help: &str, value: u64) -> String {
+    format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n")
+}
+
 /// Counters of the control thread's answers, and the earlier readings from which rates are calculated.
 #[derive(Default)]
 pub(crate) struct Figures {

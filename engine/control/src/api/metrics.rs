@@ -7,13 +7,10 @@ mod replicas;
 use super::space;
 use crate::ControlResponse;
 use crate::core::Core;
+use crate::metrics_text::gauge;
 
 /// Content type of the exposition format.
 const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
-
-/// A metric up to its value.
-const KEY_ON_MAP: &str = "# HELP weir_node_key_on_map Whether the cluster map has a key for this process.\n\
-                          # TYPE weir_node_key_on_map gauge\nweir_node_key_on_map ";
 
 /// Returns all metrics of this node.
 pub(super) async fn answer(core: &Core, under_way: usize) -> ControlResponse {
@@ -26,9 +23,9 @@ pub(super) async fn answer(core: &Core, under_way: usize) -> ControlResponse {
     text.extend(core.config.certificate.iter().map(|certificate| certificate.facts().figures()));
     if let Ok(view) = core.view() {
         text.push_str(&replicas::figures(&view, core.parts.underprotected.objects()));
-        text.push_str(KEY_ON_MAP);
         let has_key = view.me.ids().any(|id| view.smap.key_of(id.as_str()).is_some());
-        text.push_str(if has_key { "1\n" } else { "0\n" });
+        let help = "Whether the cluster map has a key for this process.";
+        text.push_str(&gauge("weir_node_key_on_map", help, has_key.into()));
     }
     if let (Ok(view), Ok(mountpaths)) = (core.view(), core.backend.mountpaths().await) {
         text.push_str(&space::figures(&view.config, &mountpaths));

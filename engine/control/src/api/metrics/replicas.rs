@@ -1,8 +1,8 @@
 //! Metrics of protected buckets.
 
-use std::fmt::Write as _;
-
 use weir_cluster::ClusterView;
+
+use crate::metrics_text::gauge;
 
 /// Whether replicas are in sync, and the number of this target's objects that lack some.
 pub(super) fn figures(view: &ClusterView, underprotected: u64) -> String {
@@ -19,10 +19,5 @@ pub(super) fn figures(view: &ClusterView, underprotected: u64) -> String {
             underprotected,
         ),
     ];
-    let mut out = String::new();
-    for (name, help, value) in all {
-        // Writing to a `String` cannot fail.
-        let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n");
-    }
-    out
+    all.map(|(name, help, value)| gauge(name, help, value)).concat()
 }
