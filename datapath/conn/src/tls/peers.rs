@@ -1,9 +1,7 @@
 //! Opens and accepts the connections between nodes, encrypted or not.
 
-use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
 use weir_auth::{NodeCertificate, PeerDenied, PeerTls};
@@ -11,7 +9,7 @@ use weir_ring::{Handle, sys};
 use weir_types::limits;
 
 use super::session::Session;
-use super::stream::{Scratch, Tls};
+use super::stream::Tls;
 use super::{Handshakes, Spoken, TlsSettings};
 use crate::conn::{Conn, ConnError};
 
@@ -19,14 +17,13 @@ use crate::conn::{Conn, ConnError};
 #[derive(Default)]
 pub struct PeerConns {
     tls: Option<(PeerTls, Handshakes)>,
-    scratch: Rc<RefCell<Scratch>>,
 }
 
 impl PeerConns {
     /// Uses these settings for all connections.
     pub fn new(tls: PeerTls) -> Self {
         let handshakes = Handshakes::new(TlsSettings::new(tls.server().into()));
-        Self { scratch: handshakes.scratch(), tls: Some((tls, handshakes)) }
+        Self { tls: Some((tls, handshakes)) }
     }
 
     /// Opens a connection to the node `id`. An encrypted one is checked to end there.
@@ -37,8 +34,10 @@ impl PeerConns {
         // If the system refuses this, the connection is only slower.
         let _ = sys::nodelay(&sock, true);
         let mut conn = Conn::new(handle.clone(), sock);
-        if let Some((settings, name)) = self.tls.as_ref().and_then(|(tls, _)| tls.client()) {
-            let tls = Tls::new(Session::client(settings, name)?, self.scratch.clone(), conn.take_inbox());
+        if let Some((tls, handshakes)) = &self.tls
+            && let Some((settings, name)) = tls.client()
+        {
+            let tls = Tls::new(Session::client(settings, name)?, handshakes.scratch(), conn.take_inbox());
             let within = Duration::from_secs(limits::HANDSHAKE_SECONDS_MAX);
             // Boxed: most clusters do not take this path, and each relay would hold the state of its future.
             let handshake = Box::pin(tls.shake_hands(&conn, within));
