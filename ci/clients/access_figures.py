@@ -19,7 +19,7 @@ from harness.authority import Authority
 from harness.cluster import Cluster
 from harness.figures import say
 from harness.programs import program
-from harness.wire import once
+from harness.wire import metric, once
 
 ROUNDS = 3
 SECONDS = int(os.environ.get("WEIR_SECONDS", "5"))
@@ -66,7 +66,7 @@ def wrk(node, key, connections):
 
 
 def test_https_beside_http(start, authority):
-    plain, secured = filled(start, "plain"), filled(start, "secured", authority=authority)
+    plain, secured = filled(start, "plain"), filled(start, "secured", authority=authority, tls={"kernel": "never"})
     large = [wrk(secured, "1M", 16) for _ in range(ROUNDS)]
     say("HTTPS, 1 MiB: GB/s", (run["rate"] * data.MIB / 1e9 for run in large))
     say("HTTPS, 1 MiB: GB per CPU second of the node", (data.MIB / run["cpu"] / 1e9 for run in large))
@@ -74,6 +74,15 @@ def test_https_beside_http(start, authority):
     say("HTTP, 4 KiB: requests/s", (http["rate"] for http, _ in pairs))
     say("HTTPS to HTTP, 4 KiB: requests/s", (https["rate"] / http["rate"] for http, https in pairs))
     say("HTTPS to HTTP, 4 KiB: requests per CPU second of the node", (http["cpu"] / https["cpu"] for http, https in pairs))
+
+
+def test_the_kernel_beside_user_space(start, authority):
+    own, kernel = (filled(start, wish, authority=authority, tls={"kernel": wish}) for wish in ("never", "always"))
+    if not metric(kernel.port, "weir_tls_kernel_connections_total"):
+        pytest.skip("the kernel has no TLS")
+    for key in SIZES:
+        ratios = (wrk(own, key, 16)["cpu"] / wrk(kernel, key, 16)["cpu"] for _ in range(ROUNDS))
+        say(f"kTLS to user space, {key}: bytes per CPU second of the node", ratios)
 
 
 def test_relayed_reads_with_tls_between_nodes(tmp_path):

@@ -13,10 +13,10 @@ import time
 import pytest
 from harness.data import MIB, content
 from harness.figures import say, timed
-from harness.losses import Losses, metric, until
+from harness.losses import Losses, until
 from harness.node import binary
 from harness.readers import Read
-from harness.wire import once
+from harness.wire import metric, once
 
 pytestmark = pytest.mark.timeout(1800)
 GIB = 1 << 30

@@ -12,9 +12,9 @@ import threading
 
 import pytest
 from harness.data import MIB, content
-from harness.losses import Losses, metric, until
+from harness.losses import Losses, until
 from harness.readers import Read, together
-from harness.wire import once
+from harness.wire import metric, once
 
 big = pytest.mark.big
 pytestmark = pytest.mark.timeout(3600)

@@ -10,7 +10,7 @@ import time
 import pytest
 from harness import data
 from harness.node import Node, binary
-from harness.wire import once
+from harness.wire import metric, once
 
 MIB = 1 << 20
 DELAY_MS = 200
@@ -78,13 +78,6 @@ def node(tmp_path):
             node.stop()
 
 
-def metric(node, name):
-    text = once(node.port, "GET", "/metrics").body.decode()
-    values = [float(line.split()[1]) for line in text.splitlines() if line.startswith(name + "{")]
-    assert values, f"{name} is there"
-    return sum(values)
-
-
 def test_no_shard_waits_for_a_slow_disk(node):
     node, slow = node
     assert once(node.port, "PUT", "/slow").status == 200
@@ -136,7 +129,7 @@ def test_no_shard_waits_for_a_slow_disk(node):
     stop.set()
     background.join()
     assert not failures, failures[:3]
-    stalls, longest = metric(node, "weir_stalls_slept_total"), metric(node, "weir_stall_slept_longest_us")
+    stalls, longest = metric(node.port, "weir_stalls_slept_total"), metric(node.port, "weir_stall_slept_longest_us")
     print(f"{len(on_slow)} objects on the slow disk, {healthy_done[0]} reads beside them, {stalls:.0f} stalls, longest {longest:.0f} us")
     # Another thread may keep a lock for milliseconds on a busy machine; an operation of the slow disk takes 200. What waited for
     # pages of the program itself, which a host without memory reads again from its own disk, is counted apart.

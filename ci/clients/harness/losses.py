@@ -10,7 +10,7 @@ import urllib.parse
 
 from .cluster import Cluster
 from .node import binary
-from .wire import Closed, Wire, once
+from .wire import Closed, Wire, metric, once
 
 # The `ec` properties of each scheme, and the targets that it needs.
 SCHEMES = {
@@ -141,9 +141,3 @@ class Losses(Cluster):
         """The size and the used bytes of each object, stub and slice, by path."""
         paths = (p for target in self.targets for disk in target.mountpaths for p in disk.glob("@ais/**/%ob/**/*"))
         return {path: (stat.st_size, stat.st_blocks * 512) for path in paths if path.is_file() and (stat := path.stat())}
-
-
-def metric(port, name):
-    """The sum of a metric over its labels."""
-    lines = once(port, "GET", "/metrics").body.decode().splitlines()
-    return sum(float(line.rsplit(" ", 1)[1]) for line in lines if line.startswith((f"{name} ", f"{name}{{")))

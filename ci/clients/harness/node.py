@@ -49,7 +49,7 @@ class Node:
         self.scheme = "https" if authority else "http"
         CONTEXTS[self.port] = authority and authority.context()
         if authority:
-            more["tls"] = authority.section(client_auth)
+            more["tls"] = authority.section(client_auth) | more.get("tls", {})
         self.environment = ORIGIN_KEYS if environment is None else environment
         self.origin_fields = origin_fields or {}
         self.state = self.base / "node"

@@ -136,3 +136,11 @@ def once(port, method, target, body=None, headers=(), timeout=60):
     """One request on a connection of its own."""
     with Wire(port, timeout) as wire:
         return wire.request(method, target, body, headers)
+
+
+def metric(port, name):
+    """The sum of a metric over its labels."""
+    lines = once(port, "GET", "/metrics").body.decode().splitlines()
+    values = [float(line.rsplit(" ", 1)[1]) for line in lines if line.startswith((f"{name} ", f"{name}{{"))]
+    assert values, f"{name} is there"
+    return sum(values)

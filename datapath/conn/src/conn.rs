@@ -7,7 +7,7 @@ use std::time::Duration;
 use weir_ring::{Buf, Fd, Handle, Watch, sys};
 use weir_types::limits;
 
-use crate::tls::Tls;
+use crate::tls::{Offloaded, Tls};
 
 /// A send of more bytes than this waits for its turn in the reactor. So a small answer waits for at most one
 /// large send.
@@ -47,8 +47,10 @@ pub struct Conn {
     /// Its socket.
     pub sock: Fd,
     watch: Watch,
-    /// `None` if the connection is not encrypted.
+    /// The session, if this process encrypts the connection.
     pub(crate) tls: Option<Box<Tls>>,
+    /// The state that is left if the kernel encrypts it. The paths of plain connections then move its bytes.
+    offloaded: Option<Box<Offloaded>>,
     /// Whether the socket's send buffer was limited for sendfile.
     bounded: Cell<bool>,
     /// `None` until something is received.
@@ -61,7 +63,8 @@ impl Conn {
     /// A connection that is not encrypted.
     pub fn new(handle: Handle, sock: Fd) -> Self {
         let watch = Watch::new(&handle);
-        Self { handle, sock, watch, tls: None, bounded: Cell::new(false), inbox: None, start: 0, end: 0 }
+        let bounded = Cell::new(false);
+        Self { handle, sock, watch, tls: None, offloaded: None, bounded, inbox: None, start: 0, end: 0 }
     }
 
     /// Encrypts the connection from here on.
@@ -69,28 +72,42 @@ impl Conn {
         self.tls = Some(Box::new(tls));
     }
 
+    /// Notes that the kernel encrypts the connection from here on.
+    pub(crate) fn offload(&mut self, offloaded: Offloaded) {
+        self.offloaded = Some(Box::new(offloaded));
+    }
+
     /// Whether TLS encrypts it.
     pub fn is_encrypted(&self) -> bool {
-        self.tls.is_some()
+        self.tls.is_some() || self.is_offloaded()
+    }
+
+    /// Whether the kernel encrypts it.
+    pub fn is_offloaded(&self) -> bool {
+        self.offloaded.is_some()
     }
 
     /// Whether the connection must end after the present answer, because its TLS key is close to its limit of records.
     pub fn is_worn_out(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_worn_out())
+            || self.offloaded.as_ref().is_some_and(|offloaded| offloaded.is_worn_out())
     }
 
     /// Waits until the socket has taken everything that was sent.
     pub async fn flush(&self) -> Result<(), ConnError> {
-        match &self.tls {
-            Some(tls) => tls.flush(self).await,
-            None => Ok(()),
+        match (&self.tls, &self.offloaded) {
+            (Some(tls), _) => tls.flush(self).await,
+            (_, Some(offloaded)) => offloaded.flush(self).await,
+            _ => Ok(()),
         }
     }
 
     /// Tells an encrypted client that nothing follows.
     pub fn say_end(&self) {
-        if let Some(tls) = &self.tls {
-            tls.say_end(self);
+        match (&self.tls, &self.offloaded) {
+            (Some(tls), _) => tls.say_end(self),
+            (_, Some(offloaded)) => offloaded.say_end(&self.sock),
+            _ => {}
         }
     }
 
@@ -181,9 +198,10 @@ impl Conn {
         len: usize,
         within: Duration,
     ) -> Result<(usize, Buf), ConnError> {
-        match &self.tls {
-            Some(tls) => tls.recv(self, buf, at, len, within).await,
-            None => self.recv_plain(buf, at, len, within).await,
+        match (&self.tls, &self.offloaded) {
+            (Some(tls), _) => tls.recv(self, buf, at, len, within).await,
+            (_, Some(offloaded)) => offloaded.recv(self, buf, at, len, within).await,
+            _ => self.recv_plain(buf, at, len, within).await,
         }
     }
 
@@ -195,17 +213,28 @@ impl Conn {
         len: usize,
         within: Duration,
     ) -> Result<(usize, Buf), ConnError> {
+        let (received, buf) = self.try_recv(buf, at, len, within).await?;
+        Ok((received?, buf))
+    }
+
+    /// Like [`Conn::recv_plain`], but returns the buffer after an error of the socket too.
+    pub(crate) async fn try_recv(
+        &self,
+        buf: Buf,
+        at: usize,
+        len: usize,
+        within: Duration,
+    ) -> Result<(io::Result<usize>, Buf), ConnError> {
         let whole = buf.len();
         let op = self.handle.recv(&self.sock, buf, at, len);
         match self.watch.run(within, op).await {
             Err(_) => Err(ConnError::Stalled(within)),
-            Ok((Err(e), _)) => Err(e.into()),
             Ok((Ok(0), _)) => Err(ConnError::Closed),
-            Ok((Ok(n), mut buf)) => {
+            Ok((received, mut buf)) => {
                 // The reactor shortens the buffer to the received bytes. The caller continues to fill the
                 // same buffer.
                 buf.set_len(whole);
-                Ok((n, buf))
+                Ok((received, buf))
             }
         }
     }
@@ -236,6 +265,9 @@ impl Conn {
             if piece.len() > BULK_BYTES_MIN {
                 self.handle.bulk_turn().await;
             }
+            while !self.may_send(piece.len())? {
+                self.has_room().await?;
+            }
             let op = if more {
                 self.handle.send_more(&self.sock, buf, piece)
             } else {
@@ -246,7 +278,7 @@ impl Conn {
                 Ok((Err(e), _)) => return Err(e.into()),
                 Ok((Ok(0), _)) => return Err(ConnError::Closed),
                 Ok((Ok(n), back)) => {
-                    at += n;
+                    at += self.counted(n);
                     buf = back;
                 }
             }
@@ -270,10 +302,26 @@ impl Conn {
         if let Some(tls) = &self.tls {
             return tls.send_now(self, head, body, more);
         }
+        if !self.may_send(head.len() + body.len())? {
+            return Ok(0);
+        }
         match sys::send_now(&self.sock, &[IoSlice::new(head), IoSlice::new(body)], more) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
-            sent => Ok(sent?),
+            sent => Ok(self.counted(sent?)),
         }
+    }
+
+    /// Whether the socket may get `len` bytes now. If not, it must have room first.
+    fn may_send(&self, len: usize) -> Result<bool, ConnError> {
+        self.offloaded.as_ref().map_or(Ok(true), |offloaded| offloaded.may_send(&self.sock, len))
+    }
+
+    /// Notes that the socket has taken `sent` bytes, and returns their number.
+    fn counted(&self, sent: usize) -> usize {
+        if let Some(offloaded) = &self.offloaded {
+            offloaded.count(sent);
+        }
+        sent
     }
 
     /// Sends a head and its body without copying them first. Copies only the bytes that the socket does not
@@ -339,17 +387,26 @@ impl Conn {
             // If the system refuses this, sending is only slower.
             let _ = sys::send_buffer_bytes(&self.sock, SENDFILE_BUFFER_BYTES);
         }
-        match sys::sendfile(&self.sock, file, offset, usize::try_from(len).unwrap_or(usize::MAX)) {
+        let len = usize::try_from(len).unwrap_or(usize::MAX);
+        if !self.may_send(len)? {
+            return Ok(None);
+        }
+        match sys::sendfile(&self.sock, file, offset, len) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
-            sent => Ok(Some(sent?)),
+            sent => Ok(Some(self.counted(sent?))),
         }
     }
 
     /// Waits until the socket can take bytes.
     pub async fn writable(&self) -> Result<(), ConnError> {
-        if self.is_encrypted() {
-            return self.flush().await;
+        match &self.tls {
+            Some(tls) => tls.flush(self).await,
+            None => self.has_room().await,
         }
+    }
+
+    /// Waits until the socket's send buffer has room.
+    pub(crate) async fn has_room(&self) -> Result<(), ConnError> {
         let within = Duration::from_secs(limits::STALL_SECONDS_MAX);
         match self.watch.run(within, self.handle.poll_writable(&self.sock)).await {
             Err(_) => Err(ConnError::Stalled(within)),
@@ -379,13 +436,12 @@ impl Conn {
     /// discards what still arrives, for a bounded time. Without this the client would get a reset in the
     /// middle of an upload, and some clients then send a shorter one.
     pub async fn close_after_answer(&mut self) {
-        if let Some(tls) = self.tls.take() {
-            // The rest is discarded, so nobody decrypts it.
-            if tls.flush(self).await.is_err() {
-                return;
-            }
-            tls.say_end(self);
+        if self.flush().await.is_err() {
+            return;
         }
+        self.say_end();
+        // The rest is discarded, so no session needs to decrypt it.
+        self.tls = None;
         let _ = self.handle.shutdown(&self.sock, std::net::Shutdown::Write).await;
         let give_up = self.handle.now() + Duration::from_secs(limits::STALL_SECONDS_MAX);
         while self.handle.now() < give_up {

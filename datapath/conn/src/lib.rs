@@ -9,4 +9,4 @@ mod tls;
 
 pub use conn::{BULK_BYTES_MIN, Conn, ConnError, full};
 pub use pace::Pace;
-pub use tls::{Handshakes, PeerConns, Spoken, TlsSettings};
+pub use tls::{Handshakes, KernelTls, PeerConns, Spoken, TlsSettings};

@@ -24,7 +24,7 @@ use weir_control::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};
 use weir_shard::TlsSettings;
 use weir_types::limits;
 
-use crate::config::{ClientAuth, TlsVersion};
+use crate::config::{ClientAuth, KernelUse, TlsVersion};
 use crate::{NodeError, TlsConfig, owner};
 
 /// How often the node repeats a warning about its certificate.
@@ -213,6 +213,7 @@ fn load(config: &TlsConfig) -> Result<(ServerConfig, CertificateFacts), NodeErro
     settings.alpn_protocols = vec![b"http/1.1".to_vec()];
     // Clients list the ciphers by their nominal strength. The server prefers the fastest.
     settings.ignore_client_order = true;
+    settings.enable_secret_extraction = config.kernel != KernelUse::Never;
     // Any shard can resume a session, because the client keeps its state.
     settings.ticketer = ring::Ticketer::new()
         .map_err(|error| NodeError::Config { place: "tls".into(), got: error.to_string() })?;

@@ -31,8 +31,23 @@ pub(crate) fn wanted(cluster: &ClusterConfig) -> Option<TlsConfig> {
 
 /// The settings of the last start, if their files are still valid.
 pub(crate) fn remembered(config: &NodeConfig) -> Option<TlsConfig> {
-    let tls = toml::from_str(&fs::read_to_string(config.dir.join(FILE)).ok()?).ok()?;
-    certificates::check(&tls, &config.public_host()).is_ok().then_some(tls)
+    read(config).filter(|tls| certificates::check(tls, &config.public_host()).is_ok())
+}
+
+/// Warnings about the files of the last start. They are no error, because the cluster may have changed its settings.
+pub(crate) fn doubts(config: &NodeConfig) -> Vec<String> {
+    let Some(tls) = read(config).filter(|_| config.tls.is_none()) else { return Vec::new() };
+    certificates::check(&tls, &config.public_host()).unwrap_or_else(|why| {
+        vec![format!(
+            "net.http of the cluster, as at the last start: {why}. A start fails unless it has changed"
+        )]
+    })
+}
+
+/// The settings of the last start. After a start with plain HTTP, the file is empty.
+fn read(config: &NodeConfig) -> Option<TlsConfig> {
+    let text = fs::read_to_string(config.dir.join(FILE)).ok()?;
+    toml::from_str(&text).ok().filter(|_| !text.is_empty())
 }
 
 /// Keeps the settings for the next start. Fails if this host lacks their files, because a node must not speak plain

@@ -18,7 +18,7 @@ mod tls;
 pub use audit::{AuditConfig, AuditLog};
 pub use auth::{AccessKey, AuthConfig, NetworkAccess, Open, TrustedNetworkConfig};
 pub use origins::OriginConfig;
-pub use tls::{ClientAuth, TlsConfig, TlsVersion};
+pub use tls::{ClientAuth, KernelUse, TlsConfig, TlsVersion};
 
 /// A node's configuration, as read from TOML.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -374,6 +374,7 @@ mod tests {
         check(&format!("{pair}client_auth = 'optional'"), "tls.client_ca");
         check(&format!("{pair}client_ca = '/a'"), "optional or required");
         check(&format!("{pair}min_version = '1.1'"), "`1.2`");
+        check(&format!("{pair}kernel = 'on'"), "`always`");
         check(&format!("{pair}client_auth = 'ask'"), "`optional`");
     }
 

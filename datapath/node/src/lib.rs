@@ -16,6 +16,7 @@ mod etl;
 mod failures;
 mod health;
 mod issuers;
+mod kernel_tls;
 mod keys;
 mod lock;
 mod memory;
@@ -31,8 +32,8 @@ mod signals;
 mod starting_shard;
 
 pub use config::{
-    AccessKey, Advertise, AuditConfig, AuditLog, AuthConfig, ClientAuth, NetworkAccess, NodeConfig, Open,
-    OriginConfig, TlsConfig, TlsVersion, TrustedNetworkConfig,
+    AccessKey, Advertise, AuditConfig, AuditLog, AuthConfig, ClientAuth, KernelUse, NetworkAccess,
+    NodeConfig, Open, OriginConfig, TlsConfig, TlsVersion, TrustedNetworkConfig,
 };
 pub use config_file::{parse_address, read_config};
 pub use error::NodeError;

@@ -30,7 +30,7 @@ use crate::memory_bounds::MemoryBounds;
 use crate::port::Port;
 use crate::signals::StopSignals;
 use crate::starting_shard::{StartingShard, shard_error};
-use crate::{NodeConfig, NodeError, OriginConfig, cluster_https, etl, keys, memory, preflight};
+use crate::{NodeConfig, NodeError, OriginConfig, cluster_https, etl, kernel_tls, keys, memory, preflight};
 
 /// Number of files that one shard may keep open besides its connections.
 const FILES_PER_SHARD: u64 = 512;
@@ -169,6 +169,7 @@ impl Node {
             gate: issuers::widen(keys::gate(&config, &identity, &users)?, &config, issuers.as_ref())?,
             vouching: keys::vouching(&config, &identity, &users)?,
             tls: certificates.as_ref().map(|certificates| certificates.settings.clone()),
+            kernel_tls: config.tls.as_ref().and_then(|tls| kernel_tls::choose(tls.kernel)),
             audit: audit.as_ref().map(|audit| audit.queue.clone()),
             control: Arc::new(Port(control.clone())),
             origins: origins.handle(),

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::registry::Registry;
-use crate::{NodeConfig, NodeError, certificates, issuers, keys, mounts, owner};
+use crate::{NodeConfig, NodeError, certificates, cluster_https, issuers, keys, mounts, owner};
 
 /// The byte-order mark of UTF-8. Some editors write it, and it is invisible.
 const MARK: &[u8] = b"\xef\xbb\xbf";
@@ -18,6 +18,7 @@ const DISKS: &str = "/disks";
 /// for each setting that is allowed but probably a mistake.
 pub fn check(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
     let mut doubts = before_start(config)?;
+    doubts.extend(cluster_https::doubts(config));
     let there: Vec<&Path> =
         config.mountpaths.iter().map(PathBuf::as_path).filter(|path| path.exists()).collect();
     doubts.extend(doubts_of_disks(&config.dir, &there));

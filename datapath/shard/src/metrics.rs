@@ -96,6 +96,10 @@ pub struct ShardMetrics {
     pub connections: AtomicU64,
     /// Connections accepted since the start.
     pub accepted: AtomicU64,
+    /// Completed TLS handshakes.
+    pub encrypted: AtomicU64,
+    /// Those after which the kernel took over.
+    pub offloaded: AtomicU64,
     /// Bytes of bodies received.
     pub bytes_in: AtomicU64,
     /// Bytes of bodies sent.
@@ -137,6 +141,8 @@ impl Default for ShardMetrics {
             assigned_out: AtomicU64::new(0),
             connections: AtomicU64::new(0),
             accepted: AtomicU64::new(0),
+            encrypted: AtomicU64::new(0),
+            offloaded: AtomicU64::new(0),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
             open_objects: AtomicU64::new(0),
@@ -269,9 +275,11 @@ pub fn render(shards: &[std::sync::Arc<ShardMetrics>]) -> String {
         }
     });
     type Gauge = (&'static str, &'static str, &'static str, fn(&ShardMetrics) -> &AtomicU64);
-    let singles: [Gauge; 12] = [
+    let singles: [Gauge; 14] = [
         ("weir_connections", "gauge", "Connections open.", |m| &m.connections),
         ("weir_connections_accepted_total", "counter", "Connections accepted.", |m| &m.accepted),
+        ("weir_tls_connections_total", "counter", "Connections accepted with TLS.", |m| &m.encrypted),
+        ("weir_tls_kernel_connections_total", "counter", "Those that the kernel encrypts.", |m| &m.offloaded),
         ("weir_received_bytes_total", "counter", "Bytes of bodies received.", |m| &m.bytes_in),
         ("weir_sent_bytes_total", "counter", "Bytes of bodies sent.", |m| &m.bytes_out),
         ("weir_open_objects", "gauge", "Objects whose files are kept open.", |m| &m.open_objects),

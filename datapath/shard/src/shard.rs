@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use weir_ais::AisOp;
 use weir_auth::{Denied, Gate, Grant, Vouching};
 use weir_cluster::{ClusterView, Lease, NodeId};
-use weir_conn::{Handshakes, PeerConns, TlsSettings};
+use weir_conn::{Handshakes, KernelTls, PeerConns, TlsSettings};
 use weir_disks::{Disks, Role, StartError, WalkerPort, committer::now_ns, handles::Volumes};
 use weir_etl::Transformers;
 use weir_http::{DateText, OwnedHead, ResponseHead};
@@ -145,6 +145,8 @@ pub struct Shared {
     pub peer_tls: Option<weir_auth::PeerTls>,
     /// Certificate and rules of the public listener. `None` if it speaks plain HTTP.
     pub tls: Option<TlsSettings>,
+    /// The kernel's TLS, if it takes over the connections of that listener after their handshakes.
+    pub kernel_tls: Option<KernelTls>,
     /// The audit log, if there is one.
     pub audit: Option<AuditQueue>,
     /// Sends requests to the control core.
@@ -367,7 +369,7 @@ fn begin(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>) -> Result<S
         index,
         handle: handle.clone(),
         gate: shared.gate.clone(),
-        handshakes: shared.tls.clone().map(Handshakes::new),
+        handshakes: shared.tls.clone().map(|settings| Handshakes::new(settings, shared.kernel_tls)),
         links: Links::new(shared.peer_tls.clone().map(PeerConns::new).unwrap_or_default()),
         shared,
         volumes,

@@ -9,9 +9,9 @@ use std::time::Duration;
 use weir_ring::{Fd, sys};
 use weir_types::limits;
 
-use super::TlsSettings;
 use super::session::Session;
 use super::stream::{Scratch, Tls};
+use super::{KernelTls, Offloaded, TlsSettings};
 use crate::conn::{Conn, ConnError};
 
 /// Bytes to receive at first. The first message of most clients fits.
@@ -29,6 +29,7 @@ pub enum Spoken {
 /// The TLS state of one shard: its settings, its shared buffers and the handshakes in progress.
 pub struct Handshakes {
     settings: TlsSettings,
+    kernel: Option<KernelTls>,
     scratch: Rc<RefCell<Scratch>>,
     /// The number and the socket of each handshake in progress, the oldest first.
     open: RefCell<VecDeque<(u64, Fd)>>,
@@ -45,9 +46,10 @@ impl Drop for Turn<'_> {
 }
 
 impl Handshakes {
-    /// Starts with no handshakes. Each handshake uses the settings that are current when it begins.
-    pub fn new(settings: TlsSettings) -> Self {
-        Self { settings, scratch: Rc::default(), open: RefCell::default(), begun: Cell::new(0) }
+    /// Starts with no handshakes. Each handshake uses the settings that are current when it begins. With
+    /// `kernel`, the settings must allow the extraction of secrets.
+    pub fn new(settings: TlsSettings, kernel: Option<KernelTls>) -> Self {
+        Self { settings, kernel, scratch: Rc::default(), open: RefCell::default(), begun: Cell::new(0) }
     }
 
     /// The buffers that its connections share.
@@ -84,7 +86,12 @@ impl Handshakes {
         }
         let tls = Tls::new(Session::server(self.settings.load_full())?, self.scratch(), conn.take_inbox());
         tls.shake_hands(conn, within).await?;
-        conn.encrypt(tls);
+        // The kernel may refuse a socket, for example if the client has closed its side. The session then goes on.
+        let kernel = self.kernel.filter(|kernel| tls.suits(kernel) && sys::attach_tls(&conn.sock).is_ok());
+        match kernel {
+            Some(kernel) => conn.offload(Offloaded::new(tls.into_server()?, &conn.sock, &kernel)?),
+            None => conn.encrypt(tls),
+        }
         Ok(Spoken::Tls)
     }
 }

@@ -22,7 +22,7 @@ pub struct PeerConns {
 impl PeerConns {
     /// Uses these settings for all connections.
     pub fn new(tls: PeerTls) -> Self {
-        let handshakes = Handshakes::new(TlsSettings::new(tls.server().into()));
+        let handshakes = Handshakes::new(TlsSettings::new(tls.server().into()), None);
         Self { tls: Some((tls, handshakes)) }
     }
 

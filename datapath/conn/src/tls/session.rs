@@ -45,10 +45,11 @@ enum End {
     Client(UnbufferedClientConnection),
 }
 
-/// rustls has this call for each end, but no trait for it.
+/// rustls has these calls for each end, but no trait for it.
 trait Records {
     type Data;
     fn process<'c, 'i>(&'c mut self, received: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data>;
+    fn has_records_to_send(&self) -> bool;
 }
 
 impl Records for UnbufferedServerConnection {
@@ -56,12 +57,18 @@ impl Records for UnbufferedServerConnection {
     fn process<'c, 'i>(&'c mut self, received: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
         self.process_tls_records(received)
     }
+    fn has_records_to_send(&self) -> bool {
+        self.wants_write()
+    }
 }
 
 impl Records for UnbufferedClientConnection {
     type Data = ClientConnectionData;
     fn process<'c, 'i>(&'c mut self, received: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
         self.process_tls_records(received)
+    }
+    fn has_records_to_send(&self) -> bool {
+        self.wants_write()
     }
 }
 
@@ -76,6 +83,8 @@ struct Progress {
     records: u64,
     /// Whether the other end has said that nothing follows.
     ended: bool,
+    /// The error that has ended the session. rustls would take the invalid record again, and send another alert.
+    failure: Option<Error>,
 }
 
 impl Session {
@@ -98,6 +107,14 @@ impl Session {
         match &self.end {
             End::Server(tls) => tls,
             End::Client(tls) => tls,
+        }
+    }
+
+    /// rustls's part of an accepted connection.
+    pub(super) fn into_server(self) -> Result<UnbufferedServerConnection, Error> {
+        match self.end {
+            End::Server(tls) => Ok(tls),
+            End::Client(_) => Err(Error::General("this end is the client".into())),
         }
     }
 
@@ -130,10 +147,14 @@ impl Session {
         send: &Send<'_>,
         outbox: &mut Outbox,
     ) -> Result<Done, Error> {
-        match &mut self.end {
+        if let Some(failure) = &self.progress.failure {
+            return Err(failure.clone());
+        }
+        let done = match &mut self.end {
             End::Server(tls) => self.progress.run(tls, received, into, send, outbox),
             End::Client(tls) => self.progress.run(tls, received, into, send, outbox),
-        }
+        };
+        done.inspect_err(|error| self.progress.failure = Some(error.clone()))
     }
 }
 
@@ -213,7 +234,7 @@ impl Progress {
 
 /// Collects the alert that tells the other end about an error.
 fn last_words(tls: &mut impl Records, mut received: &mut [u8], outbox: &mut Outbox) {
-    loop {
+    while tls.has_records_to_send() {
         let UnbufferedStatus { discard, state } = tls.process(received);
         let Ok(ConnectionState::EncodeTlsData(mut data)) = state else { return };
         let _ = outbox.add(|room| match data.encode(room) {

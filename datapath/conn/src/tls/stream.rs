@@ -6,9 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use rustls::CommonState;
+use rustls::server::UnbufferedServerConnection;
 use weir_auth::NodeCertificate;
 use weir_ring::{Buf, Fd, sys};
 
+use super::KernelTls;
 use super::outbox::Outbox;
 use super::session::{Done, RECORD_BYTES_MAX, Send, Session};
 use crate::conn::{BULK_BYTES_MIN, Conn, ConnError, full};
@@ -75,16 +77,33 @@ impl Tls {
         look(self.state.borrow().session.state())
     }
 
-    /// Makes the handshake.
+    /// Makes the handshake. It receives one record at a time, so the records after its last one stay in the socket.
+    /// The kernel could not decrypt them otherwise.
     pub(super) async fn shake_hands(&self, conn: &Conn, within: Duration) -> Result<(), ConnError> {
+        let mut tail = self.state.borrow().end;
         loop {
+            // rustls overwrites complete records, so find the incomplete one first.
+            let missing;
+            (tail, missing) = incomplete_record(self.state.borrow().last(tail));
             self.run(conn, &mut [], &Send::Nothing, false)?;
             self.flush(conn).await?;
             if !self.state.borrow().session.state().is_handshaking() {
                 return Ok(());
             }
-            self.receive(conn, 0, within).await?;
+            tail += self.receive(conn, 0, missing, within).await?;
         }
+    }
+
+    /// Whether the kernel can take over after the handshake.
+    pub(super) fn suits(&self, kernel: &KernelTls) -> bool {
+        let state = self.state.borrow();
+        let suite = state.session.state().negotiated_cipher_suite();
+        state.start == state.end && suite.is_some_and(|suite| kernel.has(suite))
+    }
+
+    /// Gives up everything but rustls's part of an accepted connection.
+    pub(super) fn into_server(self) -> Result<UnbufferedServerConnection, rustls::Error> {
+        self.state.into_inner().session.into_server()
     }
 
     /// Like [`Conn::recv`].
@@ -105,7 +124,7 @@ impl Tls {
                 Read::Waits => {}
             }
             self.flush(conn).await?;
-            self.receive(conn, len, end.saturating_duration_since(conn.handle.now())).await?;
+            self.receive(conn, len, usize::MAX, end.saturating_duration_since(conn.handle.now())).await?;
         }
     }
 
@@ -251,19 +270,32 @@ impl Tls {
         Ok(done)
     }
 
-    /// Receives more records. `wanted` is how many bytes the connection wants to read.
-    async fn receive(&self, conn: &Conn, wanted: usize, within: Duration) -> Result<(), ConnError> {
+    /// Receives up to `most` bytes of records, and returns their number. `wanted` is how many bytes the connection
+    /// wants to read.
+    async fn receive(
+        &self,
+        conn: &Conn,
+        wanted: usize,
+        most: usize,
+        within: Duration,
+    ) -> Result<usize, ConnError> {
         let (buf, at) = self.state.borrow_mut().room(conn, wanted);
-        let room = buf.len() - at;
+        let room = most.min(buf.len() - at);
         let (n, buf) = conn.recv_plain(buf, at, room, within).await?;
         let mut state = self.state.borrow_mut();
         state.received = Some(buf);
         state.end += n;
-        Ok(())
+        Ok(n)
     }
 }
 
 impl State {
+    /// The last `n` bytes that were received.
+    fn last(&self, n: usize) -> &[u8] {
+        let received = self.received.as_deref().unwrap_or_default();
+        received.get(self.end.saturating_sub(n)..self.end).unwrap_or_default()
+    }
+
     /// Sends records, as much as the socket takes at once, and keeps the rest.
     fn send(&mut self, conn: &Conn, records: &[u8], more: bool) -> Result<(), ConnError> {
         if records.is_empty() {
@@ -313,5 +345,31 @@ fn record_bytes(begin: &[u8]) -> usize {
     match begin.get(RECORD_HEADER_BYTES - 2..RECORD_HEADER_BYTES) {
         Some(&[high, low]) => RECORD_HEADER_BYTES + usize::from(u16::from_be_bytes([high, low])),
         _ => 0,
+    }
+}
+
+/// Skips complete records. Returns how many bytes of the next one are there, and how many more it has at least.
+fn incomplete_record(mut records: &[u8]) -> (usize, usize) {
+    loop {
+        let whole = record_bytes(records).max(RECORD_HEADER_BYTES);
+        match records.get(whole..) {
+            Some(rest) => records = rest,
+            None => return (records.len(), whole - records.len()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_missing_bytes_end_with_a_header_or_a_record() {
+        let records = [22, 3, 3, 0, 2, 7, 7, 23, 3, 3, 0, 0, 23, 3, 3, 1, 0, 7];
+        for (len, expected) in
+            [(0, (0, 5)), (3, (3, 2)), (5, (5, 2)), (6, (6, 1)), (7, (0, 5)), (12, (0, 5)), (18, (6, 255))]
+        {
+            assert_eq!(incomplete_record(&records[..len]), expected, "{len}");
+        }
     }
 }

@@ -22,6 +22,21 @@ pub struct TlsConfig {
     pub client_auth: ClientAuth,
     /// The oldest version of TLS that clients may use.
     pub min_version: TlsVersion,
+    /// When the kernel encrypts a connection after its handshake (kTLS).
+    pub kernel: KernelUse,
+}
+
+/// When the kernel encrypts. The node does it itself if the kernel cannot.
+#[derive(Clone, Copy, Default, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum KernelUse {
+    /// If it can replace the keys of a connection, as Linux can from 6.14 on.
+    #[default]
+    Auto,
+    /// On older kernels too. A connection then ends when one of its keys would have to be replaced.
+    Always,
+    /// Never.
+    Never,
 }
 
 /// Whether clients must present a certificate.

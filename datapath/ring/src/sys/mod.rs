@@ -7,6 +7,7 @@ mod file;
 mod names;
 mod process;
 mod socket;
+mod tls;
 mod xattr;
 
 pub use entries::{DirItem, ReadDir, read_dir};
@@ -20,6 +21,10 @@ pub use process::{Limits, boot_id, cpus_allowed, pin_to_cpu, raise_limits, set_t
 pub use socket::{
     is_quiet, listen, local_address, nodelay, peer_address, pipe, receive_low_water, send_buffer_bytes,
     send_now, set_linger_reset, shutdown, tcp_socket, user_timeout,
+};
+pub use tls::{
+    TlsCipher, TlsKey, TlsRecord, attach_tls, is_other_record, receive_record, send_record, set_receive_key,
+    set_send_key,
 };
 pub use xattr::{fgetxattr, fremovexattr, fsetxattr};
 

@@ -1,5 +1,6 @@
 //! Makes the TLS handshake of a new connection, and refuses connections that are not as secure as they must be.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use weir_auth::{PEER_HEADER, PeerDenied, sender_of};
@@ -22,7 +23,11 @@ pub(super) async fn accept(shard: &Shard, side: Side, conn: &mut Conn) -> bool {
         }
     };
     match shard.handle.timeout(within, handshake).await.unwrap_or(Err(ConnError::Stalled(within))) {
-        Ok(true) => return true,
+        Ok(true) => {
+            shard.metrics.encrypted.fetch_add(conn.is_encrypted().into(), Relaxed);
+            shard.metrics.offloaded.fetch_add(conn.is_offloaded().into(), Relaxed);
+            return true;
+        }
         // The client would not understand a TLS alert.
         Ok(false) => {
             refuse(shard, conn, 400, "this address speaks HTTPS: begin its URL with https://".into()).await

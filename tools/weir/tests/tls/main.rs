@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nodes::{WEIR, connect, content, free_ports, head, until};
 use rustls::version::{TLS12, TLS13};
-use world::{Authority, Client, Node, ask};
+use world::{Authority, Client, Node, ask, kernel_tls};
 
 /// Creates bucket `b`.
 fn make_bucket(client: &mut Client) {
@@ -58,6 +58,7 @@ fn a_node_follows_the_clusters_settings_from_its_next_start_on() {
     let node = started();
     until("it names the file", || node.has_logged("node.key").then_some(()));
     assert_eq!(plain("GET /v1/health"), None);
+    assert!(String::from_utf8_lossy(&node.check().stderr).contains("node.key"));
     drop(node);
 
     authority.sign("node", 2090);
@@ -106,6 +107,26 @@ fn objects_of_every_size_pass_both_ways() {
             both.extend_from_slice(&piece[..n]);
         }
         assert_eq!(String::from_utf8_lossy(&both).matches("HTTP/1.1 200").count(), 2);
+    }
+}
+
+#[test]
+fn the_log_and_the_metrics_say_whether_the_kernel_encrypts() {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::new(dir.path());
+    authority.sign("node", 2090);
+    let (settings, section) = (authority.any_client(), authority.section("node", ""));
+    let but_kernel = section.split("kernel = ").next().unwrap();
+    for wish in ["auto", "always", "never"] {
+        let node = Node::started(dir.path(), &format!("{but_kernel}kernel = '{wish}'"), &settings);
+        let metrics = ask(node.port, &settings, "GET /metrics", b"").unwrap().text();
+        let is_zero = |name: &str| metrics.contains(&format!("weir_{name}_total{{shard=\"0\"}} 0\n"));
+        let does = node.has_logged("the kernel encrypts");
+        assert!(!is_zero("tls_connections") && is_zero("tls_kernel_connections") != does, "{wish}");
+        assert_eq!(node.has_logged("the node encrypts, because"), !does && wish != "never");
+        if let Some(kind) = kernel_tls() {
+            assert_eq!(does, wish == "always" || wish == "auto" && kind == "new", "{wish}");
+        }
     }
 }
 

@@ -16,6 +16,11 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, Support
 
 use crate::nodes::{Answer, WEIR, connect, free_ports, head, until};
 
+/// The kind of kernel, if it is known to have TLS: `new` from Linux 6.14 on, otherwise `stable`.
+pub(crate) fn kernel_tls() -> Option<String> {
+    std::env::var("WEIR_KERNEL_TLS").ok()
+}
+
 /// An authority and the certificates that it has signed, below one directory.
 pub(crate) struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -52,7 +57,8 @@ impl Authority {
     /// The `[tls]` section for a certificate.
     pub(crate) fn section(&self, name: &str, more: &str) -> String {
         let (certificate, key) = (self.path(&format!("{name}.pem")), self.path(&format!("{name}.key")));
-        format!("[tls]\ncertificate = '{certificate}'\nkey = '{key}'\n{more}\n")
+        let kernel = if kernel_tls().is_some_and(|kind| kind == "stable") { "always" } else { "auto" };
+        format!("[tls]\ncertificate = '{certificate}'\nkey = '{key}'\nkernel = '{kernel}'\n{more}\n")
     }
 
     /// Settings of a client that trusts this authority, with its own certificate if `own` names one.
@@ -102,10 +108,11 @@ impl Client {
         let mut bytes = Vec::new();
         let mut piece = [0; 16 << 10];
         loop {
-            if let Some(answer) = Answer::parse(&bytes)
-                && answer.is_whole()
-            {
-                return Ok(answer);
+            if let Some(mut answer) = Answer::parse(&bytes) {
+                let (had, length) =
+                    (answer.body.len(), answer.field("content-length").unwrap().parse().unwrap());
+                answer.body.resize(length, 0);
+                return self.0.read_exact(&mut answer.body[had..]).map(|()| answer);
             }
             match self.0.read(&mut piece)? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
