@@ -61,7 +61,7 @@ pub use lease::Lease;
 pub use ledger::{Ledger, Usage};
 pub use me::{Me, Roles};
 pub use moving::PendingMoves;
-pub use on_demand::{Amount, BatchCounts, Demand, DemandedJob, OnDemand};
+pub use on_demand::{Amount, BatchCounts, Demand, DemandedJob, OnDemand, Transformed};
 pub use prefetch_order::{PrefetchKind, PrefetchOrder};
 pub use promote_order::{FileState, Promotable, PromoteOrder};
 pub use replicas::{Protected, Replicas};

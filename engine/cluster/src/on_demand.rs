@@ -18,12 +18,25 @@ const IDLE_NS_MAX: u64 = 60_000_000_000;
 /// Jobs that are remembered. A new one replaces the oldest.
 const KEPT_MAX: usize = 128;
 
-/// The jobs of this process, and sums over all its batches.
+/// The jobs of this process, and sums over all its batches and transformed objects.
 #[derive(Default, Debug)]
 pub struct OnDemand {
     jobs: Mutex<VecDeque<Arc<DemandedJob>>>,
-    /// The sums.
+    /// The sums over batches.
     pub batches: BatchCounts,
+    /// Objects that were transformed for a reading client.
+    pub etl_inline: Transformed,
+    /// Objects that were transformed for a job.
+    pub etl_offline: Transformed,
+}
+
+/// Sums over objects that have passed a pipeline of transformers.
+#[derive(Default, Debug)]
+pub struct Transformed {
+    /// The results.
+    pub results: Amount,
+    /// Their time in nanoseconds.
+    pub nanos: AtomicU64,
 }
 
 /// Sums over the batches that this process has assembled.

@@ -56,6 +56,15 @@ fn buckets_are_transformed() {
         let got = stored(&cluster, "dst", &format!("new/d/{i}.up")).unwrap();
         assert_eq!(got.trim_end(), expected);
     }
+    let sum = |name: &str| -> usize {
+        let pages: String =
+            cluster.running().map(|node| cluster.of(node, "GET /metrics", &[], b"").text()).collect();
+        let lines = pages.lines().filter(|line| line.starts_with(&format!("ais_target_etl_{name}{{")));
+        lines.map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap()).sum()
+    };
+    assert_eq!(get(&cluster, "d/0.txt", "etl_name=etl-upper").status, 200);
+    until("the read is counted", || (sum("inline_ns_total") > 0).then_some(()));
+    assert_eq!([sum("inline_count"), sum("inline_bytes"), sum("offline_count")], [1, 6, OBJECTS]);
     // Results go to other targets in several pieces.
     let long = |i: u64| if i == 0 { Vec::new() } else { content(i, 5 << 20) };
     (0..4).for_each(|i| put(&cluster, &format!("long/{i}"), &long(i)));

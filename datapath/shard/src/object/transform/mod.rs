@@ -15,6 +15,7 @@ mod store;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -76,10 +77,23 @@ pub(crate) async fn transform(
     job: &str,
     (bucket, name): (&Bucket, &ObjectName),
     object: Object<'_>,
-    sink: impl AsyncFnMut(Part<'_>) -> Result<(), Failure>,
+    mut sink: impl AsyncFnMut(Part<'_>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let stages = stages(shard, pipeline).await?;
-    let done = through(shard, &stages, &pipeline.args, (bucket, name), object, sink).await;
+    let (began, mut bytes) = (shard.handle.now(), 0);
+    let counting = async |part: Part<'_>| {
+        if let Part::Data(data) = &part {
+            bytes += data.len() as u64;
+        }
+        sink(part).await
+    };
+    let done = through(shard, &stages, &pipeline.args, (bucket, name), object, counting).await;
+    if done.is_ok() {
+        let sums = &shard.view().ledger.on_demand;
+        let sums = if job.is_empty() { &sums.etl_inline } else { &sums.etl_offline };
+        sums.results.add(bytes);
+        sums.nanos.fetch_add((shard.handle.now() - began).as_nanos() as u64, Relaxed);
+    }
     if let (Err(Failure::Transform(error)), Some(first)) = (&done, stages.first())
         && !matches!(error, EtlError::Busy(_))
     {

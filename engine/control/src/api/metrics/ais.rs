@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
 use weir_ais::{DiskStat, NodeStateFlags};
-use weir_cluster::{ClusterView, NodeFlags, NodeId};
+use weir_cluster::{ClusterView, NodeFlags, NodeId, OnDemand};
 
 use crate::api::space;
 use crate::core::Core;
@@ -86,7 +86,7 @@ pub(super) fn figures(
         for (name, suffix, help) in OF_TARGETS {
             target.add(suffix, "counter", help, count(name));
         }
-        let batches = &view.ledger.on_demand.batches;
+        let OnDemand { batches, etl_inline: inline, etl_offline: offline, .. } = &view.ledger.on_demand;
         for (suffix, help, count) in [
             ("getbatch_count", "Batches sent.", &batches.sent),
             ("getbatch_obj_count", "Objects in batches.", &batches.objects.count),
@@ -95,6 +95,12 @@ pub(super) fn figures(
             ("getbatch_file_bytes", "Bytes of members in batches.", &batches.members.bytes),
             ("err_getbatch_count", "Batches that were cut off.", &batches.failed),
             ("err_soft_getbatch_count", "Items of batches that were sent as missing.", &batches.missing),
+            ("etl_inline_count", "Objects transformed for a read.", &inline.results.count),
+            ("etl_inline_bytes", "Bytes of their results.", &inline.results.bytes),
+            ("etl_inline_ns_total", "Their time, in nanoseconds.", &inline.nanos),
+            ("etl_offline_count", "Objects transformed by jobs.", &offline.results.count),
+            ("etl_offline_bytes", "Bytes of their results.", &offline.results.bytes),
+            ("etl_offline_ns_total", "Their time, in nanoseconds.", &offline.nanos),
         ] {
             target.add(suffix, "counter", help, count.load(std::sync::atomic::Ordering::Relaxed));
         }
