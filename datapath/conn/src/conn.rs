@@ -102,13 +102,15 @@ impl Conn {
         }
     }
 
-    /// Tells an encrypted client that nothing follows.
-    pub fn say_end(&self) {
-        match (&self.tls, &self.offloaded) {
-            (Some(tls), _) => tls.say_end(self),
-            (_, Some(offloaded)) => offloaded.say_end(&self.sock),
-            _ => {}
-        }
+    /// Tells an encrypted client that nothing follows, and waits until the socket has taken that. Without it a
+    /// client could not tell the end from an attacker's cut.
+    pub async fn say_end(&self) {
+        // Whether the client learns it or not, the connection ends.
+        let _ = match (&self.tls, &self.offloaded) {
+            (Some(tls), _) => tls.say_end(self).await,
+            (_, Some(offloaded)) => offloaded.say_end(self).await,
+            _ => Ok(()),
+        };
     }
 
     /// Takes the pending bytes out, in a buffer that may be longer, and returns their number.
@@ -436,10 +438,7 @@ impl Conn {
     /// discards what still arrives, for a bounded time. Without this the client would get a reset in the
     /// middle of an upload, and some clients then send a shorter one.
     pub async fn close_after_answer(&mut self) {
-        if self.flush().await.is_err() {
-            return;
-        }
-        self.say_end();
+        self.say_end().await;
         // The rest is discarded, so no session needs to decrypt it.
         self.tls = None;
         let _ = self.handle.shutdown(&self.sock, std::net::Shutdown::Write).await;

@@ -141,10 +141,11 @@ impl Offloaded {
         Ok(())
     }
 
-    /// Tells the client that nothing follows, if the socket takes the record at once.
-    pub(crate) fn say_end(&self, sock: &Fd) {
-        // Whether the client learns it or not, the connection ends.
-        let _ = sys::send_record(sock, TlsRecord::Alert, &CLOSE_NOTIFY);
+    /// Like [`Conn::say_end`].
+    pub(crate) async fn say_end(&self, conn: &Conn) -> Result<(), ConnError> {
+        // In a socket with room, neither this record nor one before it is kept back.
+        conn.has_room().await?;
+        Ok(sys::send_record(&conn.sock, TlsRecord::Alert, &CLOSE_NOTIFY)?)
     }
 
     /// Whether the connection must end after the present answer.

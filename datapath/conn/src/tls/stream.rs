@@ -227,11 +227,10 @@ impl Tls {
         }
     }
 
-    /// Tells the client that nothing follows, if the socket takes the record at once. Without it a client
-    /// could not tell the end from an attacker's cut.
-    pub(crate) fn say_end(&self, conn: &Conn) {
-        // Whether the client learns it or not, the connection ends.
-        let _ = self.run(conn, &mut [], &Send::Close, false);
+    /// Like [`Conn::say_end`].
+    pub(crate) async fn say_end(&self, conn: &Conn) -> Result<(), ConnError> {
+        self.run(conn, &mut [], &Send::Close, false)?;
+        self.flush(conn).await
     }
 
     /// Whether the connection must end after the present answer.

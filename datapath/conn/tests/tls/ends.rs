@@ -44,7 +44,10 @@ async fn serve(conn: &mut Conn) -> Result<(), ConnError> {
     let file = Fd::from(OwnedFd::from(file));
     while !conn.is_worn_out() {
         while conn.pending().len() < 5 {
-            conn.more(WAIT, 4096).await.inspect_err(|_| conn.say_end())?;
+            if let Err(error) = conn.more(WAIT, 4096).await {
+                conn.say_end().await;
+                return Err(error);
+            }
         }
         let [order, len @ ..] = <[u8; 5]>::try_from(&conn.pending()[..5]).unwrap();
         let len = u32::from_be_bytes(len) as usize;

@@ -107,7 +107,7 @@ fn no_nonce_of_tls_1_2_is_used_twice() {
 #[test]
 fn the_last_answer_is_whole_when_the_server_closes_a_full_socket() {
     for kernel in ways() {
-        for (order, len) in ORDERS[1..].iter().flat_map(|order| [(*order, 200_000), (*order, BYTES_MAX)]) {
+        for (order, len) in ORDERS[1..].iter().flat_map(|order| (8..16).map(|n| (*order, n * 16_000))) {
             let mut ends = Ends::new(TLS13_AES_128_GCM_SHA256, kernel);
             ends.order(Order::Two, 1);
             ends.expect(1).unwrap();
@@ -116,10 +116,14 @@ fn the_last_answer_is_whole_when_the_server_closes_a_full_socket() {
             ends.client.flush().unwrap();
             let mut all = Vec::new();
             // The client is slower than the server, so the last send meets a full socket.
-            while (&mut ends.client).take(16 << 10).read_to_end(&mut all).unwrap() > 0 {
-                std::thread::sleep(std::time::Duration::from_millis(3));
-            }
-            assert!(all == ends::content()[..len], "{order:?}: {} of {len} bytes", all.len());
+            let end = loop {
+                match (&mut ends.client).take(16 << 10).read_to_end(&mut all) {
+                    Ok(1..) => std::thread::sleep(std::time::Duration::from_millis(10)),
+                    end => break end,
+                }
+            };
+            let is_whole = end.is_ok() && all == ends::content()[..len];
+            assert!(is_whole, "{kernel:?}, {order:?}: {} of {len} bytes, {end:?}", all.len());
         }
     }
 }

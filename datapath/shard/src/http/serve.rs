@@ -216,7 +216,7 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
     loop {
         let parsed = match head.receive(&mut conn, &mut slots).await {
             Ok(parsed) => parsed,
-            Err(HeadError::Conn(_)) => return conn.say_end(),
+            Err(HeadError::Conn(_)) => return conn.say_end().await,
             Err(HeadError::Http(error)) => {
                 let mut out = Vec::new();
                 error.answer(&mut out, &shard.date(), &ids::unread(shard));
