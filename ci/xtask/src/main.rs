@@ -11,6 +11,7 @@ mod crash;
 mod fuzz;
 mod language;
 mod linters;
+mod machine;
 mod package;
 mod python;
 mod steps;
@@ -58,7 +59,10 @@ const HELP: &str = "usage: cargo xtask COMMAND
   package archive|deb|image|helm [--out DIR] [--binary FILE] [--fast]
                         make a package: an archive for every Linux, a package for Debian, a container image, a Helm
                         chart. Without FILE it builds the program, statically linked, for release. --fast compresses less
-  package check         make all packages from a debug build, and run them. Compare the chart with the schema of Kubernetes";
+  package check         make all packages from a debug build, and run them. Compare the chart with the schema of Kubernetes
+  machine [--binary FILE] [-- ARGS]
+                        in a virtual machine with a clean Debian: the .deb under systemd, the image under podman, and
+                        TLS in two kernels. Needs root, qemu and mmdebstrap. ARGS go to pytest";
 
 /// Seeds of the simulation in a night.
 const NIGHT_SEEDS: &str = "200";
@@ -103,6 +107,7 @@ fn main() -> ExitCode {
         Some("loom") => loom(&mut steps),
         Some("injected") => injected(&mut steps),
         Some("browser") => browser::run(&mut steps),
+        Some("machine") => machine::run(&mut steps, &arguments[1..]),
         Some("upgrade") => upgrade::run(&mut steps, &arguments[1..]),
         Some("package") if arguments.get(1).is_some_and(|kind| kind == "check") => package::check(&mut steps),
         Some("package") => package::run(&mut steps, &arguments[1..]),

@@ -8,21 +8,21 @@ use std::thread;
 use crate::steps::{Outcome, Steps, cargo, root, say};
 
 /// Tests that run at a time. More would make timeouts meet busy processors.
-const AT_ONCE: usize = 3;
+const AT_ONCE: usize = 4;
 /// Parts of the names of tests that measure how long a node waits. They run alone, because others keep the disk and
 /// the processors busy.
 const ALONE: [&str; 2] = ["test_slow_disk", "datapath/node: allocations"];
 /// Parts of the names of the longest tests, the longest first. They begin first, so the last ones to end are short.
 const LONG: [&str; 9] = [
     "lints",
-    "weir_control",
     "tools/weir: rebalance",
-    "tools/weir: tls",
-    "engine/store: all",
-    "mirror",
+    "weir_control",
+    "tools/weir: answers",
     "test_hostile_names",
+    "test_cluster",
     "test_awscli",
-    "linearize",
+    "test_protection",
+    "test_etl.py",
 ];
 /// The number of tests whose times are printed at the end.
 const TIMES_SHOWN: usize = 15;
@@ -74,16 +74,22 @@ impl Steps {
 
     /// Builds the tests of the workspace, and runs each program with tests.
     pub(crate) fn workspace(&mut self) {
+        self.build_tests().into_iter().for_each(|(name, program)| self.test(&name, program));
+    }
+
+    /// Builds the tests of the workspace. Returns their programs with names, or none if the build fails.
+    pub(crate) fn build_tests(&mut self) -> Vec<(String, Command)> {
         // The injected bugs of the store and of the caches are tested by the workspace's own tests.
         let mut build = cargo(&["test", "--workspace", "--no-run", "--lib", "--bins", "--tests"]);
         build.args(["--message-format", "json-render-diagnostics"]);
         say("== build of all tests");
         let mut programs = Vec::new();
         let outcome = Outcome::of(build, &mut |message| programs.extend(program_with_tests(message)));
-        if self.end("build of all tests", outcome) {
-            assert!(!programs.is_empty(), "cargo has built no program with tests");
-            programs.into_iter().for_each(|(name, program)| self.test(&name, program));
+        if !self.end("build of all tests", outcome) {
+            return Vec::new();
         }
+        assert!(!programs.is_empty(), "cargo has built no program with tests");
+        programs
     }
 }
 

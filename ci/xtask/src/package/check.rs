@@ -7,6 +7,8 @@ use crate::python;
 use crate::steps::{Build, Steps, program, target};
 
 const SUITE: &str = "ci/xtask/packages";
+/// The Python packages of that suite.
+pub(crate) const REQUIREMENTS: &str = "ci/xtask/packages/requirements.txt";
 
 /// Makes the packages from the program under test, and runs the suite. It needs Helm, and root for its namespaces.
 pub(crate) fn check(steps: &mut Steps) {
@@ -19,7 +21,7 @@ pub(crate) fn check(steps: &mut Steps) {
     if !isolated().arg("true").output().is_ok_and(|output| output.status.success()) {
         return steps.skip("packages: expected the right to make namespaces, as root has it");
     }
-    let Some(pytest) = python::pytest(steps, "packages", format!("{SUITE}/requirements.txt")) else { return };
+    let Some(pytest) = python::pytest(steps, "packages", REQUIREMENTS) else { return };
     if Build::asked().make(steps, &["weir"]) {
         let mut command = isolated();
         command.arg(pytest).args(["-p", "no:cacheprovider", SUITE]);

@@ -14,7 +14,7 @@ use std::process::Command;
 
 use flate2::Compression;
 
-pub(crate) use check::check;
+pub(crate) use check::{REQUIREMENTS, check};
 
 use crate::steps::{Count, Steps, cargo, host, root, say, target};
 
@@ -43,11 +43,7 @@ struct Parts {
 
 /// Makes one package. `arguments` follow the word `package`.
 pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
-    let value = |flag: &str| {
-        let at = arguments.iter().position(|argument| argument == flag)?;
-        arguments.get(at + 1).cloned()
-    };
-    let out = value("--out").map_or_else(|| target().join("package"), PathBuf::from);
+    let out = value(arguments, "--out").map_or_else(|| target().join("package"), PathBuf::from);
     let kind = arguments.first().map(String::as_str).unwrap_or_default();
     if kind == "helm" {
         steps.function("helm chart", || report(version().and_then(|version| helm::make(&version, &out))));
@@ -63,11 +59,19 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
             return;
         }
     };
-    let built = value("--binary").map(PathBuf::from).or_else(|| build(steps));
-    let Some(binary) = built else { return };
+    let Some(binary) = binary(steps, arguments) else { return };
     let is_trial = arguments.iter().any(|argument| argument == "--fast");
     let level = if is_trial { Compression::fast() } else { Compression::best() };
     steps.function(kind, || report(parts(&binary, out, level).and_then(|parts| make(&parts))));
+}
+
+fn value<'a>(arguments: &'a [String], flag: &str) -> Option<&'a String> {
+    arguments.get(arguments.iter().position(|argument| argument == flag)? + 1)
+}
+
+/// The program of the packages. It is built unless `--binary` names one.
+pub(crate) fn binary(steps: &mut Steps, arguments: &[String]) -> Option<PathBuf> {
+    value(arguments, "--binary").map(PathBuf::from).or_else(|| build(steps))
 }
 
 fn report(made: Result<PathBuf, String>) -> (Count, Vec<String>) {
