@@ -10,6 +10,7 @@ import pytest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 from harness.authority import Authority  # noqa: E402
 from harness.cluster import Cluster  # noqa: E402
+from harness.data import SHORT  # noqa: E402
 from harness.node import Node, binary  # noqa: E402
 from harness.origin import Origin  # noqa: E402
 
@@ -171,7 +172,7 @@ class S3:
 
 
 # The cluster is asked at "/", so the short form leaves that root of the node out.
-@pytest.fixture(scope="session", params=["/s3", "cluster"] if os.environ.get("WEIR_SHORT") else ["/", "/s3", "cluster"])
+@pytest.fixture(scope="session", params=["/s3", "cluster"] if SHORT else ["/", "/s3", "cluster"])
 def s3(request):
     other = request.config.getoption("--s3")
     if other:

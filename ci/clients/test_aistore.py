@@ -362,13 +362,15 @@ def test_many_objects_are_deleted_by_one_job(c, bucket):
     assert names(bucket.list_all_objects()) == ["stays"]
 
 
-def test_listing_of_25000_names_over_pages(c, wire_port):
+def test_listing_of_many_names_over_pages(c, wire_port):
     from concurrent.futures import ThreadPoolExecutor
 
     from harness.wire import Wire
 
     b = c.bucket("many").create(exist_ok=True)
-    expected = sorted(f"d{i % 17}/n{i:05}" for i in range(25_000))
+    # A page has at most 10,000 names. In the short form only the older SDK, which has the single shard, asks for more.
+    count = 25_000 if not data.SHORT else 10_100 if V1 else 2_500
+    expected = sorted(f"d{i % 17}/n{i:05}" for i in range(count))
 
     def fill(part):
         with Wire(wire_port) as wire:

@@ -6,7 +6,7 @@ import pytest
 from harness import data, programs
 
 # Each command takes a second to start. The short form asks a cluster only, whose target owns some names and relays others.
-if os.environ.get("WEIR_SHORT"):
+if data.SHORT:
     pytestmark = pytest.mark.parametrize("s3", ["cluster"], indirect=True)
 
 

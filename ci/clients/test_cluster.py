@@ -116,11 +116,11 @@ def test_logs_of_the_nodes(cluster):
             assert archive.extractfile("weir.INFO").read().startswith((b"Started up", b"Rotated"))
 
 
-def test_listing_of_12000_names_over_pages(cluster):
+def test_listing_of_many_names_over_pages(cluster):
     """Every name once, in order, in pages of both APIs, through a gateway and through a target."""
     bucket = ais_client(cluster).bucket("many-names")
     bucket.create(exist_ok=True)
-    names = sorted(f"d{i % 7}/n{i:05}" for i in range(12_000))
+    names = sorted(f"d{i % 7}/n{i:05}" for i in range(2_500 if data.SHORT else 12_000))
     for worker in range(4):
         with Wire(cluster.targets[worker % 3].port) as wire:
             for name in names[worker::4]:

@@ -15,13 +15,14 @@ from urllib.parse import quote, unquote_to_bytes
 
 import pytest
 from harness import names
+from harness.data import SHORT
 from harness.watch import Opens
 from harness.wire import Closed, Wire, once
 
 CANARY = b"canary-5c1e77f0"
 NAMES = names.hostile()
 # Each name takes some fifty requests in the other places of a request. The short run tries a part of them there.
-SOME = NAMES[::7] if os.environ.get("WEIR_SHORT") else NAMES
+SOME = NAMES[::7] if SHORT else NAMES
 
 
 def test_there_are_enough():

@@ -2,9 +2,12 @@
 
 import base64
 import hashlib
+import os
 import random
 
 MIB = 1 << 20
+# Whether this is `cargo xtask test`, which runs the short form of long tests.
+SHORT = bool(os.environ.get("WEIR_SHORT"))
 _POOLS = {}
 
 

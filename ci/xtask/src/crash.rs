@@ -34,10 +34,9 @@ pub(crate) fn store(steps: &mut Steps, images: u64, seed: u64) {
     on_both(steps, images, seed, [&BUGS, &BUGS]);
 }
 
-/// Checks a few images, and one bug on each file system, as a part of `cargo xtask test`.
+/// Checks a few images, and one injected bug, as a part of `cargo xtask test`.
 pub(crate) fn short(steps: &mut Steps) {
-    let [first, second] = BUGS;
-    on_both(steps, SHORT_IMAGES, 1, [&[first], &[second]]);
+    on_both(steps, SHORT_IMAGES, 1, [&BUGS[..1], &[]]);
 }
 
 fn on_both(steps: &mut Steps, images: u64, seed: u64, bugs: [&[&str]; 2]) {

@@ -102,6 +102,8 @@ pub(crate) fn host() -> String {
 pub(crate) fn program(name: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> Command {
     let mut command = Command::new(name);
     command.args(arguments).current_dir(root());
+    // Many container images set this. Each start of a Python client would then compile its packages again.
+    command.env_remove("PYTHONDONTWRITEBYTECODE");
     command
 }
 

@@ -85,20 +85,21 @@ mod tests {
     /// reads that brought one in.
     fn shares(names: u64, room: usize, reads: u32, remembers: bool) -> (f64, f64) {
         let (promotion, mut cache) = (Promotion::new(room as u64), VecDeque::new());
-        let mut dropped = HashSet::new();
+        let (mut cached, mut dropped) = (HashSet::new(), HashSet::new());
         let (mut state, mut found, mut brought) = (1u64, 0, 0);
         for read in 0..reads {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             let name = (state >> 33) % names;
             let counts = u32::from(read >= reads / 2);
-            if cache.contains(&name) {
+            if cached.contains(&name) {
                 promotion.found();
                 found += counts;
             } else if promotion.admits(1, remembers && dropped.contains(&name)) {
                 if cache.len() == room {
-                    dropped.extend(cache.pop_front());
+                    dropped.extend(cache.pop_front().and_then(|oldest| cached.take(&oldest)));
                 }
                 cache.push_back(name);
+                cached.insert(name);
                 brought += counts;
             }
         }
