@@ -28,9 +28,13 @@ pub(crate) enum Order {
     File,
     /// from a buffer,
     Buffer,
-    /// or as a head and a body.
+    /// as a head and a body in one call,
     Two,
+    /// or in two calls, of which the first leaves its record open.
+    HeadFirst,
 }
+
+pub(crate) const ORDERS: [Order; 5] = [Order::Echo, Order::File, Order::Buffer, Order::Two, Order::HeadFirst];
 
 pub(crate) fn content() -> &'static [u8] {
     static CONTENT: std::sync::OnceLock<Vec<u8>> = std::sync::OnceLock::new();
@@ -52,7 +56,7 @@ async fn serve(conn: &mut Conn) -> Result<(), ConnError> {
         let [order, len @ ..] = <[u8; 5]>::try_from(&conn.pending()[..5]).unwrap();
         let len = u32::from_be_bytes(len) as usize;
         conn.consume(5);
-        match [Order::Echo, Order::File, Order::Buffer, Order::Two][usize::from(order)] {
+        match ORDERS[usize::from(order)] {
             Order::Echo => {
                 while conn.pending().len() < len {
                     conn.more(WAIT, len).await?;
@@ -75,6 +79,10 @@ async fn serve(conn: &mut Conn) -> Result<(), ConnError> {
                 conn.send_zero_copy(buf, 0..len).await?;
             }
             Order::Two => conn.send_two(&content()[..1], &content()[1..len]).await?,
+            Order::HeadFirst => {
+                conn.send_head(&content()[..len / 2]).await?;
+                conn.send_bytes(&content()[len / 2..len]).await?;
+            }
         }
         conn.flush().await?;
     }

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::io::{Read, Write};
 use std::net::Shutdown;
 
-use ends::{BYTES_MAX, Ends, Order};
+use ends::{BYTES_MAX, Ends, ORDERS, Order};
 use rustls::SupportedCipherSuite;
 use rustls::crypto::ring::cipher_suite::{
     TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
@@ -18,7 +18,6 @@ use rustls::crypto::ring::cipher_suite::{
 };
 use weir_conn::{ConnError, KernelTls};
 
-const ORDERS: [Order; 4] = [Order::Echo, Order::File, Order::Buffer, Order::Two];
 /// The encrypted size of a key update: its 5 bytes, the record's type, and the tag.
 const KEY_UPDATE_BYTES: usize = 5 + 1 + 16;
 
@@ -144,13 +143,13 @@ fn the_client_may_replace_the_keys() {
             assert!(error.contains("UnexpectedMessage"), "{error}");
             continue;
         }
-        for order in ORDERS.repeat(3) {
+        for order in ORDERS.repeat(2) {
             ends.client.conn.refresh_traffic_keys().unwrap();
             ends.order(order, 70_001);
             ends.expect(70_001).unwrap();
         }
         // rustls asks for an update in return each time.
-        assert_eq!(ends.records().iter().filter(|record| record.len() == KEY_UPDATE_BYTES).count(), 12);
+        assert_eq!(ends.records().iter().filter(|record| record.len() == KEY_UPDATE_BYTES).count(), 10);
     }
 }
 
@@ -175,6 +174,18 @@ fn no_key_encrypts_too_many_records() {
             assert_eq!(ends.end().1.is_ok(), !goes_on, "{order:?}");
         }
     }
+}
+
+#[test]
+fn a_key_may_be_replaced_between_a_head_and_its_body() {
+    let Some(kernel) = kernel().filter(|kernel| kernel.replaces_keys) else { return };
+    // The key is due after 15 sends, so every second update follows a head.
+    let mut ends = Ends::new(TLS13_AES_128_GCM_SHA256, Some(KernelTls { records_max: 20, ..kernel }));
+    for _ in 0..40 {
+        ends.order(Order::HeadFirst, 100);
+        ends.expect(100).unwrap();
+    }
+    assert!(ends.records().iter().filter(|record| record.len() == KEY_UPDATE_BYTES).count() >= 4);
 }
 
 #[test]
