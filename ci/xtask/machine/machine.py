@@ -76,7 +76,8 @@ def run(place, kernel, script, files, seconds=1800):
         for name, path in files.items():
             shutil.copy(path, job / name)
         disk(job, f"{base}/job.img")
-        command = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-smp", "2", "-m", "4G"]
+        # With a thread for each processor, the emulator now and then misses a change that the kernel makes to its own code.
+        command = ["qemu-system-x86_64", "-accel", "tcg,thread=single", "-cpu", "max", "-smp", "2", "-m", "4G"]
         command += ["-nodefaults", "-nic", "none", "-display", "none", "-serial", "stdio", "-no-reboot"]
         command += ["-kernel", place / f"{kernel}.kernel", "-initrd", place / f"{kernel}.initramfs"]
         command += ["-append", "root=/dev/vda rw console=ttyS0 quiet panic=-1 mitigations=off systemd.show_status=0"]

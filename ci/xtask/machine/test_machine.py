@@ -14,18 +14,23 @@ PLACE, WEIR, XTASK = (pathlib.Path(os.environ[name]) for name in ("WEIR_MACHINE"
 CONN_TESTS, NODE_TESTS, BUILT_WEIR = (os.environ[f"WEIR_{name}"] for name in ("CONN_TESTS", "NODE_TESTS", "BUILT"))
 
 COMMON = """
-ready() { timeout 300 sh -c 'until curl -sf http://127.0.0.1:8080/v1/health?prr=true; do sleep 1; done'; }
+ready() { timeout 120 sh -c 'until curl -sf http://127.0.0.1:8080/v1/health?prr=true; do sleep 1; done'; }
 store() { weir create ais://b; head -c 5000000 /dev/urandom > object; weir put object ais://b/o; }
 compare() { weir get ais://b/o - | cmp - object; }
 """
 # The directories that are left out change whenever apt or a service runs.
 DEB = """
 list() { find / -xdev -regex '/tmp\\|/var/tmp\\|/var/log\\|/var/cache\\|/var/lib/apt' -prune -o -print; cat /etc/passwd /etc/group; }
-trap 'journalctl -u weir --no-pager' ERR
+trap 'journalctl -u weir --no-pager | tail -n 40' EXIT
 list | sort > before
-apt-get install --yes ./weir.deb
+DEBIAN_FRONTEND=noninteractive apt-get install -qq ./weir.deb
 mkdir -p /disks/0 && chown weir: /disks/0
+# Earlier versions of the unit had this restriction. The node names it.
+systemd-run --pipe --property RestrictSUIDSGID=yes weir serve --check --config /etc/weir/weir.toml 2>&1 | grep RestrictSUIDSGID
 systemctl enable --now weir; ready; store
+# These need further system calls, which the unit must allow.
+mkdir /disks/1 && chown weir: /disks/1 && weir mountpath attach /disks/1
+weir cp ais://b/o ais://b/copy; weir ls ais://b; weir mountpath detach /disks/1; weir top --json > /dev/null
 systemctl restart weir; ready; compare
 # systemd starts a node that has died.
 systemctl kill --signal KILL weir; ready; compare
@@ -33,13 +38,13 @@ test "$(systemctl show weir --property NRestarts --value)" = 1
 systemctl stop weir
 test "$(systemctl show weir --property Result --value)" = success
 systemctl start weir; ready
-apt-get purge --yes weir
+apt-get purge -qq weir
 test "$(systemctl is-active weir)" = inactive
 rm -r /disks
 list | sort | diff before -
 """
 IMAGE = """
-trap 'podman logs weir' ERR
+trap 'podman logs weir || true' EXIT
 weir() { podman exec -i weir weir "$@"; }
 podman load -i image.tar
 podman tag "$(podman images --quiet)" weir

@@ -2,8 +2,11 @@
 //! creates any file.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+
+use weir_ring::{OpenHow, sys};
 
 use crate::registry::Registry;
 use crate::{NodeConfig, NodeError, certificates, cluster_https, issuers, keys, mounts, owner};
@@ -29,6 +32,9 @@ pub fn check(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
 /// directories.
 pub(crate) fn before_start(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
     config.check()?;
+    if !config.mountpaths.is_empty() {
+        may_open_files()?;
+    }
     let mut doubts: Vec<String> = doubt_of_dir(&config.dir)?.into_iter().collect();
     if config.intra_control.is_some() {
         keys::peer_key(config)?;
@@ -49,6 +55,19 @@ pub(crate) fn before_start(config: &NodeConfig) -> Result<Vec<String>, NodeError
         }
     }
     Ok(doubts)
+}
+
+/// Refuses a host that filters the call by which disks open their files. Each disk would seem to have failed.
+fn may_open_files() -> Result<(), NodeError> {
+    let opened = sys::open_dir(Path::new("/")).and_then(|root| sys::openat2(&root, c".", OpenHow::default()));
+    match opened {
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            let what = "openat2 is refused: remove RestrictSUIDSGID from the systemd unit, or allow the call in the \
+                        seccomp profile";
+            Err(NodeError::Io { what: what.into(), error })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Whether the directory of a new mountpath exists or may be created. It may be created if its parent exists.
