@@ -22,6 +22,11 @@ pub(crate) fn build(steps: &mut Steps) {
     Build::asked().make(steps, &["weir", "weir-faultdisk"]);
 }
 
+/// Creates the environments of both SDKs.
+pub(crate) fn install(steps: &mut Steps) {
+    SDKS.into_iter().for_each(|sdk| drop(pytest(steps, sdk)));
+}
+
 /// Runs the suites against nodes with `shards` shards, with both SDKs.
 pub(crate) fn run(steps: &mut Steps, shards: &str, arguments: &[String]) {
     SDKS.into_iter().for_each(|sdk| run_with(steps, sdk, shards, arguments));

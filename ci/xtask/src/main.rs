@@ -134,7 +134,13 @@ fn test(steps: &mut Steps, parts: &[String]) {
         if parts.is_empty() {
             check(steps);
         }
-        steps.workspace();
+        // Downloads leave the processors idle. If one fails here, its suite tries again and reports that.
+        std::thread::scope(|scope| {
+            if parts.is_empty() {
+                scope.spawn(|| clients::install(&mut Steps::new()));
+            }
+            steps.workspace();
+        });
         steps.all_built = true;
         clients::build(steps);
         clients::short(steps);

@@ -281,7 +281,8 @@ fn returning_target_restores_no_deleted_object() {
 
 /// Runs each test with the injected bug that it must find. The test must then fail.
 #[test]
-fn injected_bugs_are_found() {
+#[ignore = "slow: cargo xtask night"]
+fn finds_injected_bugs() {
     for (bug, test) in [
         ("change-unasked", "changes_at_the_owner_survive_a_rebalance"),
         ("move-anything", "changes_at_the_owner_survive_a_rebalance"),
