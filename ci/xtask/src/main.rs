@@ -29,7 +29,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
   test [PART...]        check, all tests, clients, power loss on 60 images, and a few chaos rounds, several at a time.
                         With PARTs: only the tests whose names contain one of them, such as engine/store or boto3
   night                 the same tests in full: death at every disk call, more seeds, both client generations on one and
-                        on four shards, power loss on 200 images, injected bugs of the reactor, and loom
+                        on four shards, power loss on 200 images, injected bugs of the reactor, loom, and machine
   clients [-- ARGS]     real clients against a real node. ARGS go to pytest (for example -m big)
   kill9 [--rounds N]    kill a node with SIGKILL under load, restart it, compare its objects. Default: 50 rounds
   crash [--images N] [--seed S]
@@ -171,6 +171,7 @@ fn night(steps: &mut Steps) {
     for scheme in ["replicas", "slices"] {
         chaos::run(steps, &["--protection".into(), scheme.into()], 1, 0);
     }
+    machine::run(steps, &[]);
 }
 
 fn injected(steps: &mut Steps) {
