@@ -27,6 +27,7 @@ DEBIAN_FRONTEND=noninteractive apt-get install -qq ./weir.deb
 mkdir -p /disks/0 && chown weir: /disks/0
 # Earlier versions of the unit had this restriction. The node names it.
 systemd-run --pipe --property RestrictSUIDSGID=yes weir serve --check --config /etc/weir/weir.toml 2>&1 | grep RestrictSUIDSGID
+systemd-analyze verify weir.service
 systemctl enable --now weir; ready; store
 # These need further system calls, which the unit must allow.
 mkdir /disks/1 && chown weir: /disks/1 && weir mountpath attach /disks/1
