@@ -1,13 +1,13 @@
 //! Opens the live page of a real cluster in a real browser.
 
 use crate::python;
-use crate::steps::{Build, Steps, program, target};
+use crate::steps::{Build, Steps, program, runs, target};
 
 const SUITE: &str = "ci/xtask/browser";
 
 /// Runs the suite, where a browser is installed. Its screenshots go to `target/page`.
 pub(crate) fn run(steps: &mut Steps) {
-    if !program("chromium", &["--version"]).output().is_ok_and(|output| output.status.success()) {
+    if !runs("chromium", &["--version"]) {
         return steps.skip("the live page in a browser: chromium is not installed");
     }
     let requirements = format!("{SUITE}/requirements.txt");

@@ -1,9 +1,8 @@
 //! Checks the dependencies, the Python programs and the shell scripts with linters that not every machine has.
 
 use std::path::PathBuf;
-use std::process::Command;
 
-use crate::steps::{Steps, program, target};
+use crate::steps::{Steps, program, runs, target};
 
 /// The subject of each linter, its program, its arguments, and the patterns of files that it gets besides.
 const LINTERS: [(&str, &str, &[&str], &[&str]); 3] = [
@@ -31,7 +30,5 @@ pub(crate) fn run(steps: &mut Steps) {
 /// A linter that `.ci/run` has installed, or that the system has.
 fn installed(name: &str) -> Option<PathBuf> {
     let candidates = [target().join("linters/bin").join(name), name.into()];
-    let runs =
-        |path: &PathBuf| Command::new(path).arg("--version").output().is_ok_and(|o| o.status.success());
-    candidates.into_iter().find(runs)
+    candidates.into_iter().find(|path| runs(path, &["--version"]))
 }

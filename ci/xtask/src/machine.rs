@@ -1,14 +1,14 @@
 //! Runs the tests that need a virtual machine: the packages under systemd and podman, and TLS in the kernel.
 
-use crate::steps::{Build, Steps, program, target};
-use crate::{package, python};
+use crate::steps::{Build, Steps, program, runs, target};
+use crate::{flags, package, python};
 
 const SUITE: &str = "ci/xtask/machine";
 
 /// Runs the suite with the program of the packages, or with the one that `--binary` names. Arguments after `--` go to
 /// pytest.
 pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
-    let is_installed = |name| program(name, &["--version"]).output().is_ok_and(|out| out.status.success());
+    let is_installed = |name| runs(name, &["--version"]);
     if std::env::consts::ARCH != "x86_64"
         || !["qemu-system-x86_64", "mmdebstrap"].into_iter().all(is_installed)
     {
@@ -18,7 +18,7 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     let Some(binary) = package::binary(steps, arguments) else { return };
     let tests = steps.build_tests();
     let mut command = program(pytest, &["-p", "no:cacheprovider", "-s", SUITE]);
-    command.args(arguments.iter().skip_while(|argument| *argument != "--").skip(1));
+    command.args(flags::after(arguments, "--"));
     for (variable, name) in
         [("WEIR_CONN_TESTS", "datapath/conn: tls"), ("WEIR_NODE_TESTS", "tools/weir: tls")]
     {

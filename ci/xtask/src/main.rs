@@ -8,6 +8,7 @@ mod browser;
 mod chaos;
 mod clients;
 mod crash;
+mod flags;
 mod fuzz;
 mod language;
 mod linters;
@@ -70,8 +71,7 @@ const NIGHT_SEEDS: &str = "200";
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let number = |flag: &str, otherwise: u64| -> u64 {
-        let at = arguments.iter().position(|a| a == flag);
-        at.and_then(|i| arguments.get(i + 1)).and_then(|n| n.parse().ok()).unwrap_or(otherwise)
+        flags::value(&arguments, flag).and_then(|n| n.parse().ok()).unwrap_or(otherwise)
     };
     let mut steps = Steps::new();
     match arguments.first().map(String::as_str) {
@@ -79,9 +79,8 @@ fn main() -> ExitCode {
         Some("test") => test(&mut steps, &arguments[1..]),
         Some("night") => night(&mut steps),
         Some("clients") => {
-            let rest = arguments.iter().position(|a| a == "--").map_or(arguments.len(), |i| i + 1);
             clients::build(&mut steps);
-            clients::run(&mut steps, "1", &arguments[rest..]);
+            clients::run(&mut steps, "1", flags::after(&arguments, "--"));
         }
         Some("kill9") => {
             clients::build(&mut steps);

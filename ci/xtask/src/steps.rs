@@ -107,6 +107,11 @@ pub(crate) fn program(name: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> 
     command
 }
 
+/// Whether a program is installed and succeeds with these arguments.
+pub(crate) fn runs(name: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> bool {
+    program(name, arguments).output().is_ok_and(|output| output.status.success())
+}
+
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
     let mut command = program(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), arguments);
     // `cargo xtask` sets these for this program. The build script of `ring` reads them, so calls with and without them

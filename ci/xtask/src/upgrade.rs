@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::flags;
 use crate::steps::{Steps, cargo, program, root, target};
 
 /// The first version whose data and state every later one must open.
@@ -10,10 +11,7 @@ const FIRST: &str = "d10e579";
 
 /// Runs the test with the program of the older version, which it builds unless `--program` names one.
 pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
-    let value = |flag: &str| {
-        let at = arguments.iter().position(|argument| argument == flag)?;
-        arguments.get(at + 1).map(String::as_str)
-    };
+    let value = |flag| flags::value(arguments, flag);
     let from = value("--from").unwrap_or(FIRST);
     let name: String = from.chars().filter(char::is_ascii_alphanumeric).collect();
     let Some(older) = value("--program")

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use crate::python;
-use crate::steps::{Build, Steps, program, target};
+use crate::steps::{Build, Steps, program, runs, target};
 
 const SUITE: &str = "ci/xtask/packages";
 /// The Python packages of that suite.
@@ -12,9 +12,8 @@ pub(crate) const REQUIREMENTS: &str = "ci/xtask/packages/requirements.txt";
 
 /// Makes the packages from the program under test, and runs the suite. It needs Helm, and root for its namespaces.
 pub(crate) fn check(steps: &mut Steps) {
-    let runs =
-        |name: &PathBuf| program(name, &["version"]).output().is_ok_and(|output| output.status.success());
-    let Some(helm) = [target().join("linters/bin/helm"), "helm".into()].into_iter().find(runs) else {
+    let is_installed = |name: &PathBuf| runs(name, &["version"]);
+    let Some(helm) = [target().join("linters/bin/helm"), "helm".into()].into_iter().find(is_installed) else {
         return steps.skip("packages: helm is not installed");
     };
     let isolated = || program("unshare", &["--net", "--mount"]);

@@ -16,6 +16,7 @@ use flate2::Compression;
 
 pub(crate) use check::{REQUIREMENTS, check};
 
+use crate::flags::value;
 use crate::steps::{Count, Steps, cargo, host, root, say, target};
 
 /// Documents for people who run nodes.
@@ -63,10 +64,6 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     let is_trial = arguments.iter().any(|argument| argument == "--fast");
     let level = if is_trial { Compression::fast() } else { Compression::best() };
     steps.function(kind, || report(parts(&binary, out, level).and_then(|parts| make(&parts))));
-}
-
-fn value<'a>(arguments: &'a [String], flag: &str) -> Option<&'a String> {
-    arguments.get(arguments.iter().position(|argument| argument == flag)? + 1)
 }
 
 /// The program of the packages. It is built unless `--binary` names one.
