@@ -1,4 +1,4 @@
-//! Bodies of control requests: S3's XML, and AIS's JSON with the small languages in its texts.
+//! Bodies of control requests: S3's XML, and AIS's JSON with the templates, sizes and durations in its strings.
 
 use weir_ais::{
     BatchRequest, BucketDelete, BucketGet, BucketPatch, BucketPost, BucketPut, ClusterPut, EtlMessage,

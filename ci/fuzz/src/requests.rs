@@ -1,4 +1,4 @@
-//! Heads of requests with both routers, and the two encodings of chunked bodies.
+//! Request heads, which go through the S3 and the AIS router, and the two encodings of chunked bodies.
 
 use weir_http::{ChunkDecoder, HeaderSlots, parse_head, parse_reply};
 use weir_s3::S3Config;

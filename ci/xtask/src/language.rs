@@ -48,7 +48,7 @@ pub(crate) fn run() -> (Count, Vec<String>) {
 fn tracked() -> Vec<String> {
     let listed = Command::new("git").args(["ls-files", "*.rs", "*.md"]).current_dir(root()).output();
     let listed = listed.map(|o| o.stdout).unwrap_or_default();
-    // This file is a list of what must not be said.
+    // Skip this file, because it lists the forbidden forms.
     String::from_utf8_lossy(&listed)
         .lines()
         .filter(|p| !p.ends_with("language.rs"))
@@ -91,7 +91,8 @@ fn prose(text: &str) -> Vec<String> {
     for clause in clauses {
         let mut words = clause.split(' ');
         let (Some(first), Some(next)) = (words.next(), words.next()) else { continue };
-        // A wrapped line may go on with these words; only a capital begins a sentence there.
+        // A wrapped line may begin with one of `OPENERS` in the middle of a sentence. So the first word of a line
+        // counts only if it is capitalised.
         let begins = std::ptr::eq(clause, start) && !first.starts_with(char::is_uppercase);
         if !begins && OPENERS.contains(&first.to_lowercase().as_str()) && next.starts_with(char::is_lowercase)
         {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::steps::{Steps, program, runs, target};
 
-/// The subject of each linter, its program, its arguments, and the patterns of files that it gets besides.
+/// Each linter: its subject, its program, its arguments, and patterns of files to append to the arguments.
 const LINTERS: [(&str, &str, &[&str], &[&str]); 3] = [
     ("licences, bans and sources", "cargo-deny", &["--locked", "check", "bans", "licenses", "sources"], &[]),
     ("Python programs", "ruff", &["check", "--no-cache", "ci"], &[]),

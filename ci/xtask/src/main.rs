@@ -150,8 +150,8 @@ fn test(steps: &mut Steps, parts: &[String]) {
     });
 }
 
-/// Runs in full what [`test`] shortens or leaves out. Each line here has a shorter one there, or takes a build of
-/// its own.
+/// Runs in full the checks that [`test`] shortens or leaves out. Each step here has a shorter version in `test`, or
+/// needs a build of its own.
 fn night(steps: &mut Steps) {
     let mut all = cargo(&["test", "--workspace", "--no-fail-fast"]);
     all.env("WEIR_NIGHT", "1").env("WEIR_SIMULATE_SEEDS", NIGHT_SEEDS);

@@ -114,8 +114,8 @@ pub(crate) fn runs(name: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> boo
 
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
     let mut command = program(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), arguments);
-    // `cargo xtask` sets these for this program. The build script of `ring` reads them, so calls with and without them
-    // would each compile half of the workspace anew.
+    // `cargo xtask` sets these variables for this program, and the build script of `ring` reads them. Builds with and
+    // without them would each recompile half of the workspace.
     for (name, _) in std::env::vars_os() {
         if name
             .to_str()

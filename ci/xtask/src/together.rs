@@ -7,7 +7,7 @@ use std::thread;
 
 use crate::steps::{Outcome, Steps, cargo, root, say};
 
-/// Tests that run at a time. More would make timeouts meet busy processors.
+/// Number of tests that run at a time. With more, the processors would be so busy that timeouts expire.
 const AT_ONCE: usize = 4;
 /// Parts of the names of tests that measure how long a node waits. They run alone, because others keep the disk and
 /// the processors busy.
@@ -29,7 +29,7 @@ const TIMES_SHOWN: usize = 15;
 
 impl Steps {
     /// Collects the tests that `collect` would run, and runs several at a time. The output of each is printed when it
-    /// ends. With `parts`, only tests run whose names contain one of them.
+    /// ends. If `parts` is not empty, a test runs only if its name contains one of the parts.
     pub(crate) fn together(&mut self, parts: &[String], collect: impl FnOnce(&mut Self)) {
         self.collected = Some(Vec::new());
         collect(self);

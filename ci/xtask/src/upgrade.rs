@@ -1,5 +1,5 @@
-//! `cargo xtask upgrade`: a cluster of an older version gets this one node by node, and goes back. With `--record` the
-//! older version stores data for `tools/weir/tests/stored` instead.
+//! `cargo xtask upgrade`: upgrades a cluster from an older version to this version node by node, and then downgrades
+//! it. With `--record` the older version stores data for `tools/weir/tests/stored` instead.
 
 use std::path::{Path, PathBuf};
 
@@ -31,7 +31,7 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     steps.command(&what, command);
 }
 
-/// Builds the program of the older version in a work tree of its own, which goes afterwards.
+/// Builds the program of the older version in a separate work tree, and removes the tree afterwards.
 fn build(steps: &mut Steps, from: &str, name: &str) -> Option<PathBuf> {
     let (tree, build) = (target().join("upgrade").join(name), target().join("upgrade/target"));
     if !tree.exists() {

@@ -49,7 +49,8 @@ pub struct Conn {
     watch: Watch,
     /// The session, if this process encrypts the connection.
     pub(crate) tls: Option<Box<Tls>>,
-    /// The state that is left if the kernel encrypts it. The paths of plain connections then move its bytes.
+    /// The remaining TLS state, if the kernel encrypts the connection. The code for plain connections then moves the
+    /// bytes.
     offloaded: Option<Box<Offloaded>>,
     /// Whether the socket's send buffer was limited for sendfile.
     bounded: Cell<bool>,
@@ -102,8 +103,8 @@ impl Conn {
         }
     }
 
-    /// Tells an encrypted client that nothing follows, and waits until the socket has taken that. Without it a
-    /// client could not tell the end from an attacker's cut.
+    /// Sends TLS's `close_notify` if the connection is encrypted, and waits until the socket has accepted it. Without
+    /// this alert, a client could not tell the regular end from a truncation attack.
     pub async fn say_end(&self) {
         // Whether the client learns it or not, the connection ends.
         let _ = match (&self.tls, &self.offloaded) {
@@ -171,8 +172,8 @@ impl Conn {
         Ok(n)
     }
 
-    /// Takes the inbox out, with the `pending` bytes in it. It has room for at least `bytes` in all, and for
-    /// one byte more than is pending.
+    /// Takes the inbox out, with the `pending` bytes in it. The returned buffer has room for at least `bytes` in all,
+    /// and for one byte more than is pending.
     fn inbox_of(&mut self, bytes: usize, pending: usize) -> Buf {
         match self.inbox.take() {
             Some(inbox) if inbox.len() >= bytes && self.end < inbox.len() => inbox,
@@ -313,7 +314,7 @@ impl Conn {
         }
     }
 
-    /// Whether the socket may get `len` bytes now. If not, it must have room first.
+    /// Whether `len` bytes may be sent now. If not, the caller must first wait for room in the socket.
     fn may_send(&self, len: usize) -> Result<bool, ConnError> {
         self.offloaded.as_ref().map_or(Ok(true), |offloaded| offloaded.may_send(&self.sock, len))
     }
@@ -434,9 +435,9 @@ impl Conn {
         false
     }
 
-    /// Closes a connection whose client may still be sending. First closes the sending direction, then
-    /// discards what still arrives, for a bounded time. Without this the client would get a reset in the
-    /// middle of an upload, and some clients then send a shorter one.
+    /// Closes a connection whose client may still be sending. First closes the sending direction, then discards
+    /// incoming bytes for a bounded time. Without this the client would get a reset in the middle of an upload, and
+    /// some clients then send a shorter upload.
     pub async fn close_after_answer(&mut self) {
         self.say_end().await;
         // The rest is discarded, so no session needs to decrypt it.

@@ -236,8 +236,8 @@ impl Cluster {
         serde_json::from_slice(&answer.body).ok()
     }
 
-    /// Sends a command to the gateways until one of them carries it out. `done` returns true for a refusal
-    /// that means that an earlier try had succeeded.
+    /// Sends a command to the gateways until one of them carries it out. `done` returns true if a refusal shows that an
+    /// earlier try has succeeded.
     pub fn command(
         &self,
         method: &str,

@@ -1,8 +1,8 @@
 //! Loopback ports for nodes under test.
 //!
-//! A port that is free is not yet safe: another test program may take it while its node is killed. So a process claims
-//! blocks of ports by abstract Unix sockets, which the kernel frees when the process ends. `ci/clients/harness/ports.py`
-//! claims blocks by the same names.
+//! A free port is not enough: another test program may take the port while the node that uses it is down. So a process
+//! claims blocks of ports by binding abstract Unix sockets, which the kernel frees when the process ends.
+//! `ci/clients/harness/ports.py` claims blocks by the same names.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
@@ -16,7 +16,7 @@ pub(crate) const PORTS: Range<u16> = 11_000..32_000;
 /// Ports that are claimed at a time.
 const BLOCK: u16 = 100;
 
-/// The claims of this process, and the ports of the last one that are not given out yet.
+/// The claims of this process, and the ports of the latest block that are not given out yet.
 static CLAIMED: Mutex<(Vec<UnixDatagram>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
 
 /// The first of `count` consecutive free ports that no other test gets while this process runs.

@@ -1,5 +1,4 @@
-//! Measures how long reads fail that should succeed: reads of objects whose owner is healthy, through healthy
-//! gateways.
+//! Measures how long reads fail although the object's owner and the gateway are both healthy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

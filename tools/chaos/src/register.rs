@@ -149,8 +149,8 @@ pub fn judge(name: &str, records: &[Record]) -> Judged {
                 continue;
             }
         };
-        // If a value was read before its write began, the end would be before the start. The search needs
-        // them in order, and still finds the violation.
+        // If a value was read before its write began, the write would end before it starts. The search requires that no
+        // end precedes its start, so the end is moved. The search still finds the violation.
         history.push(Operation { begun, ended: ended.max(begun), what });
         origins.push(i);
     }

@@ -7,9 +7,9 @@ use crate::events::Kind;
 use crate::findings::Finding;
 use crate::round::Outcome;
 
-/// Target for the longest time during which reads fail although their nodes are healthy.
+/// Goal for the longest time during which reads fail although their nodes are healthy.
 const UNREAD_AIM: Duration = Duration::from_secs(1);
-/// Target for the time until another gateway leads.
+/// Goal for the time until another gateway leads.
 const LED_AIM: Duration = Duration::from_secs(3);
 
 /// Totals of the rounds of one kind.
@@ -64,7 +64,7 @@ impl Total {
     }
 }
 
-/// Counts the times that missed the target. A busy machine can cause that, so it does not fail a round.
+/// Counts the times that exceed `aim`. A busy machine can cause such a miss, so it does not fail a round.
 fn over(times: &[Duration], aim: Duration) -> String {
     let missed = times.iter().filter(|time| **time > aim).count();
     format!(" (aim {} ms, missed in {missed} of {})", aim.as_millis(), times.len())

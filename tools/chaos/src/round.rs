@@ -30,9 +30,9 @@ pub struct Manner {
     pub writers: usize,
     /// Contended names.
     pub names: usize,
-    /// Minimum number of operations on them in each phase: before, during and after the event.
+    /// Minimum number of operations on contended names in each phase: before, during and after the event.
     pub phase: u64,
-    /// Minimum number of operations on them in the whole round.
+    /// Minimum number of operations on contended names in the whole round.
     pub operations: u64,
     /// Whether targets and mountpaths also change during the event.
     pub overlap: bool,
@@ -154,7 +154,7 @@ impl Round<'_, '_> {
         let (happened, records) = self.clients(&names, ledger);
         self.watch.judge(scene);
         let settled = self.judge(&names, records);
-        // The findings are recorded at this point, so an error may end the round.
+        // All findings are already recorded, so returning the event's error here loses none.
         happened?;
         scene.cluster.whole()?;
         scene.cluster.at_rest()?;

@@ -24,7 +24,7 @@ pub struct Word {
     pub answered: u64,
     /// Whether the gateway says that it leads.
     pub leads: bool,
-    /// Number of the process start. It tells the answers of restarted processes apart.
+    /// How often the gateway's process has been started. This tells answers before and after a restart apart.
     pub life: u64,
 }
 

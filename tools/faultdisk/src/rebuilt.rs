@@ -1,9 +1,9 @@
 //! The disk of earlier moments, in memory. The loop device uses it directly, without a server.
 //!
-//! The base has the durable writes and only grows with the crash point. After each crash image, the disk is
-//! compared with the base and restored. This undoes the surviving writes of the crash, the recovery of the
-//! file system and the writes of the checker. The rig therefore need not track changed blocks, and it never
-//! copies a whole image.
+//! The base is a second image that has only the durable writes. It gains writes as the crash point advances, and never
+//! loses any. After each crash image, the disk is compared with the base and restored. This undoes the surviving writes
+//! of the crash, the recovery of the file system and the writes of the checker. The rig therefore need not track
+//! changed blocks, and it never copies a whole image.
 
 use crate::RigError;
 use nix::errno::Errno;
@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 const CHUNK_BYTES: u64 = 64 << 10;
 static ZEROS: [u8; CHUNK_BYTES as usize] = [0; CHUNK_BYTES as usize];
 
-/// A rebuilt disk. It needs memory for all parts that are not zero, twice.
+/// A rebuilt disk. All parts that are not zero are in memory twice: in the disk and in its base.
 #[derive(Debug)]
 pub struct Rebuilt {
     image: File,

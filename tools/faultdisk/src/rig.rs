@@ -162,8 +162,9 @@ impl Mounted {
         }
     }
 
-    /// A process that has entered a mount namespace of its own meanwhile has a copy of the mount. The next mount of the
-    /// device would then get this file system from memory, instead of the next image.
+    /// Detaches copies of the mount. A process gets such a copy if it creates a mount namespace while the disk is
+    /// mounted. With a copy left, the next mount of the device would get this file system from memory, instead of the
+    /// next image.
     fn end_copies(&self) -> Result<(), RigError> {
         let start = Instant::now();
         let open = || OpenOptions::new().read(true).custom_flags(OFlag::O_EXCL.bits()).open(&self.device);

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use crate::{Model, Operation, Verdict};
 
-/// Possible states that are kept, of up to a kilobyte each. A history that needs more stays undecided.
+/// Maximum number of possible states that are kept, each of up to a kilobyte. A history that needs more stays
+/// undecided.
 const POSSIBLE_MAX: usize = 1 << 20;
 
 /// A possible state, with the stage of each operation in progress.
@@ -90,8 +91,8 @@ fn add<M: Model>(all: &mut All<M>, possible: &Of<M>, used: usize) -> bool {
     }
 }
 
-/// The possible states after the end of operation `i`. Only as many other steps are done as that needs.
-/// `None` if there are too many states.
+/// The possible states after the end of operation `i`. Other operations advance only until `i` is complete. `None` if
+/// there are too many states.
 fn end_operation<M: Model>(
     history: &[Operation<M::What>],
     possible: All<M>,

@@ -1,9 +1,9 @@
-//! The litmus profile: small objects, a working set that no memory holds, writes and reads mixed, on clusters of two
-//! sizes.
+//! The litmus profile: mixed writes and reads of small objects on clusters of two sizes, with a working set that
+//! exceeds their memory.
 //!
 //! The working set of a node is the greater of 60 % of its capacity and five times its memory. Each group of endpoints
-//! is one cluster, or nodes that stand side by side: names are spread over them by hash, and redirects are followed.
-//! The first phase writes the set, the others mix writes and reads of it.
+//! is one cluster, or a set of independent nodes. Names are spread over the endpoints by hash, and redirects are
+//! followed. The first phase writes the working set, and the others mix writes and reads of it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

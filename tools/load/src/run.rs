@@ -168,7 +168,7 @@ fn watch(
     first.unwrap_or_else(|| Ok(last.clone())).map(|first| last.since(&first))
 }
 
-/// Length of a second of the measurement: the last one may be shorter.
+/// The actual length of the interval `number` of the measurement, in seconds. It is 1, but the last may be shorter.
 fn width(number: u64, from: Instant, until: Instant) -> f64 {
     let begun = from + Duration::from_secs(number.saturating_sub(1));
     let end = until.min(begun + Duration::from_secs(1)).min(Instant::now().max(begun));

@@ -341,8 +341,8 @@ impl Slot {
     }
 }
 
-/// Returns `Ok` if the request may be retried, because a connection broke that had answered before. The server has
-/// closed it between two requests, which is not a failure. Any other failure is returned.
+/// Returns `Ok` if the request may be retried: its connection broke, but had carried an answer before. The server has
+/// then closed the connection between two requests, which is not a failure. Any other failure is returned.
 fn stale(conn: &Conn, failure: Failure) -> Result<(), Failure> {
     if failure.kind == FailureKind::Broken && conn.answers > 0 { Ok(()) } else { Err(failure) }
 }

@@ -1,9 +1,9 @@
 //! Completion of words at a shell's prompt.
 //!
-//! The script of each shell runs `weir __complete WORD...` at every TAB and shows the answer, one candidate a line: the
-//! value, a tab, and its meaning. So the scripts stay valid when commands change, and names come from the cluster: its
-//! buckets, settings, nodes and jobs. The node is the one of the environment, and a node that does not answer at once
-//! completes nothing.
+//! At every TAB, the shell's script runs `weir __complete WORD...` and shows the answer. Each line is one candidate:
+//! the value, a tab, and its meaning. So the scripts stay valid when commands change, and the names of buckets,
+//! settings, nodes and jobs come from the cluster. The environment says which node to ask. If that node does not answer
+//! at once, it contributes no candidates.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};

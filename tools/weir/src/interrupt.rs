@@ -1,8 +1,8 @@
-//! Files that are half written: removed when a signal ends the process.
+//! Removes half-written files when a signal ends the process.
 //!
-//! A download is written beside its destination and renamed at its end. [`PartFile`] removes the file when the download
-//! fails, and a thread removes all of them on SIGINT, SIGTERM and SIGHUP, then lets the signal do what it does by
-//! default.
+//! A download goes to a temporary file beside its destination, which is renamed at the end. [`PartFile`] removes the
+//! file if the download fails. On SIGINT, SIGTERM and SIGHUP, a thread removes all such files and then runs the
+//! signal's default action.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,5 +1,5 @@
 //! `ais://bucket/object`, `s3://bucket/object`, `ais://@uuid#namespace/bucket/object`: the names that commands take.
-//! `hf://`, `hdfs://`, `ht://` and the URLs of web servers are other spellings of names with an alias.
+//! `hf://`, `hdfs://`, `ht://` and the URLs of web servers are short for names of the form `ais://@ALIAS/...`.
 
 use std::fmt;
 use std::str::FromStr;

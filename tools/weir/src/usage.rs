@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::cli::Cli;
 
-/// Commands of other tools, with the ones that do the same here.
+/// Commands of other tools, each with its equivalent in `weir`.
 const KNOWN_ELSEWHERE: [(&[&str], &str); 10] = [
     (
         &["copy", "sync"],

@@ -211,11 +211,11 @@ fn members_are_added() {
         let member = follow(&cluster, &format!("GET /v1/objects/b/{shard}?archpath=d/b"), &[], b"");
         assert!(member.body == content(9, 300_000), "{shard}: {}", member.status);
     }
-    // The first of two members with one name counts.
+    // If two members have the same name, a read returns the first.
     assert_eq!(follow(&cluster, "GET /v1/objects/b/new.tar?archpath=a", &[], b"").body, b"one");
     assert_eq!(put("new.tar", "only", "0", b"alone").status, 200);
     assert_eq!(follow(&cluster, "GET /v1/objects/b/new.tar?archpath=a", &[], b"").status, 404);
-    // Archives of the other formats, new ones and those of other programs.
+    // Appends to archives of the other formats, both new archives and those that other programs made.
     for (shard, kind, before) in [
         ("new.tgz", ".tgz", 0),
         ("new.tar.lz4", ".tar.lz4", 0),

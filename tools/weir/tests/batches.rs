@@ -218,8 +218,8 @@ fn a_target_that_dies_leaves_no_batch_that_looks_complete() {
     // If the target dies in the middle of a large item, the answer is cut short.
     check(&Answer::parse(&bytes).unwrap());
 
-    // All others can still be read. Until the dead target is marked away, the gateway may choose it if it owns as many
-    // items as another.
+    // The objects of the other targets can still be read. Until the dead target is marked away, the gateway may
+    // redirect to it, if it owns as many items as another target.
     let dead = cluster.nodes[dying].port;
     let ask_the_living = |request: &str| {
         let line = "GET /v1/ml/moss/b?provider=ais";

@@ -85,8 +85,8 @@ fn a_bucket_is_copied_over_targets_and_again() {
     }
 }
 
-/// Runs a client command. Returns its exit status, its standard output, and its standard error for messages
-/// of the test.
+/// Runs a client command. Returns its exit status, its standard output and its standard error. The test quotes the last
+/// in its failure messages.
 fn weir(cluster: &Cluster, args: &[&str]) -> (i32, String, String) {
     let url = format!("http://127.0.0.1:{}", cluster.nodes[0].port);
     let output =
@@ -138,8 +138,8 @@ fn a_rename_goes_on_when_a_target_was_killed() {
     let mut cluster = Cluster::start(dir.path(), 1, 2, false);
     cluster.create(0, "old");
     fill(&cluster, "old");
-    // One target is away when the job starts. Its part of the job waits for it, and so do copies that belong
-    // to it.
+    // One target is away when the job starts. Its part of the job waits for its return, and so do the copies whose new
+    // names it owns.
     cluster.nodes[2].kill();
     let begun = post(&cluster, "old", "new", "move-bck", &Value::Null);
     assert_eq!(begun.status, 200, "{begun:?}");

@@ -4,7 +4,7 @@ mod nodes;
 
 use nodes::{Cluster, content};
 
-/// A name with this prefix that a node owns, different from all other names in the test.
+/// A name that has this prefix and belongs to the node `owner`. It differs from all other names in the test.
 fn another(cluster: &Cluster, owner: usize, prefix: &str) -> String {
     (0..).map(|i| format!("{prefix}{i}")).find(|name| cluster.owner("bkt", name) == owner).unwrap()
 }

@@ -11,7 +11,7 @@ use nodes::{ask, content, until};
 use origin::Origin;
 use serde_json::{Value, json};
 
-/// Larger than several pieces that a shard gets at a time.
+/// Large enough that a shard receives the file in several pieces.
 const LARGE_BYTES: usize = (5 << 20) + 7;
 /// Allows the addresses of this host.
 const ALLOWED: &str = "Dload-Allow-Private-Egress: true";
@@ -62,14 +62,14 @@ fn files_become_objects() {
     let why = refused["download_errors"][0]["error"].as_str().unwrap();
     assert!(why.contains("not allowed"), "{why}");
 
-    // The connection breaks in the middle, and the file is continued there.
+    // The connection breaks in the middle, and the download resumes at that offset.
     server.cut_next(LARGE_BYTES / 2);
     let job = ended(&cluster, &begin(&cluster, &[ALLOWED], single.clone()));
     assert_eq!((counts(&job), server.counts().gets, server.counts().ranges), ([1, 0, 0], 2, 1), "{job}");
     expect(&cluster, "d/large", &large);
     assert_eq!(job["finished_tasks"][0]["downloaded"], LARGE_BYTES.to_string());
 
-    // The same file is not read again, and a new version is.
+    // An unchanged file is not downloaded again, but a new version is.
     let job = ended(&cluster, &begin(&cluster, &[ALLOWED], single.clone()));
     assert_eq!((counts(&job), server.counts().gets), ([1, 1, 0], 2), "{job}");
     server.put("large.bin", b"new".to_vec(), "e2");

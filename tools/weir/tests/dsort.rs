@@ -100,7 +100,7 @@ fn objects(cluster: &Cluster, bucket: &str, kind: &str) -> Vec<(String, Vec<u8>)
     names.map(shard).collect()
 }
 
-/// Fails unless the shards have exactly these members, and no sample is parted.
+/// Fails unless the shards have exactly these members, and the members of each sample are adjacent.
 fn expect_all(shards: &[Members], all: &BTreeMap<String, Vec<u8>>) {
     for shard in shards {
         assert!(
@@ -273,7 +273,7 @@ fn faults_end_a_sort_before_it_writes() {
     }
     let list = cluster.of(0, "GET /v1/buckets/out", &[], br#"{"action":"list","value":{}}"#).text();
     assert!(!list.contains("new-"), "{list}");
-    // A dry run tells the same plan and writes nothing, not even the bucket.
+    // A dry run reports the same plan and writes nothing. It does not even create the bucket.
     let done = ended(
         &cluster,
         &begin(&cluster, &spec(".tar", json!({"dry_run": true, "output_bck": {"name": "dry"}}))),
@@ -299,7 +299,7 @@ fn a_sort_reads_small_samples_without_their_neighbours() {
     run("tar", &["-cf", "s.tar", "d"], dir.path());
     let tar = fs::read(dir.path().join("s.tar")).unwrap();
     put(&cluster, "in/shard-0.tar", &tar);
-    // A filling after one sample is damaged. A sort that read whole checksum blocks would fail on it.
+    // Damage the tar padding after one sample. A sort that read whole checksum blocks would fail on it.
     let stored = run("find", &[".", "-type", "f", "-path", "*%ob/shard-0.tar"], dir.path());
     let mut damaged = tar.clone();
     damaged[512 + 512 + 20_000] ^= 1;
@@ -320,7 +320,8 @@ fn a_damaged_block_ends_a_sort() {
     let mut cluster = Cluster::start(dir.path(), 1, 2, false);
     cluster.create(0, "in");
     cluster.create(0, "out");
-    // A small sample is read before it is sent, and a large one meanwhile. The last byte of each is damaged.
+    // The target reads a small sample before it sends it, and a large sample while it sends it. The last byte of each
+    // is damaged.
     for (name, size) in [("small", 20_000), ("large", 1 << 20)] {
         fs::write(dir.path().join(name), content(1, size)).unwrap();
         fs::write(dir.path().join("more"), content(2, 9 << 20)).unwrap();

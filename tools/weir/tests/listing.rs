@@ -145,7 +145,7 @@ fn many_are_removed_and_counted_wherever_they_are() {
         let deleted = all_of(&answer, "Key");
         assert!(gone.iter().all(|name| deleted.contains(name)), "{answer:?}");
         if node > 0 {
-            // The first request deleted it, and an absent object counts as deleted whatever the ETag.
+            // The first request deleted `a/0/n000`, and an absent object counts as deleted whatever the ETag.
             assert!(!answer.text().contains("<Error>"), "{}", answer.text());
         }
         all.retain(|name| !gone.contains(name));

@@ -10,7 +10,7 @@ use serde_json::Value;
 use weir_chaos::ports::free_ports;
 
 const WEIR: &str = env!("CARGO_BIN_EXE_weir");
-/// An event that has not happened after this time is taken as missing.
+/// Longest wait for an event before the test fails.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// A running node with the bucket `b`. It is killed when dropped.
@@ -174,8 +174,8 @@ fn a_planted_wrong_byte_is_found_where_it_is() {
     let set = "--bucket b --size 64KiB --names 8 --order sequential --operations 8 --connections 2";
     assert_eq!(node.load(&format!("put {set}")).0, 0);
     assert_eq!(node.load(&format!("get {set} --verify")).0, 0);
-    // The client writes the changed byte as new content. If the file were changed on the disk, the node's own
-    // checksums would find it.
+    // Change the byte with a PUT. If the test changed the file on the disk, the node's own checksums would find the
+    // damage first.
     let object = "ais://b/load-1/00000003";
     let file = dir.path().join("object");
     assert!(node.weir(&["get", object, file.to_str().unwrap()]).status.success());

@@ -140,7 +140,7 @@ fn a_mountpath_that_is_wiped_without_notice_loses_nothing() {
     for wiped in ["mp1", "mp2", "mp3"] {
         fs::remove_dir_all(dir.path().join(wiped).join("@ais")).unwrap();
         check(&node, 0..24);
-        // A read restores the copies that it misses. A job restores the others.
+        // A read restores a copy if it finds the copy missing. A job restores the others.
         until("some copies are there again", || {
             check(&node, 0..24);
             (!node.files(wiped).is_empty()).then_some(())
@@ -364,7 +364,7 @@ fn copies_are_made_after_the_answer_where_the_bucket_says_so() {
     fill(&node, 0..24);
     even(&node, 24);
     check(&node, 0..24);
-    // The queue has one place. A PUT that finds it full waits until its copies are made.
+    // The queue has room for one entry. A PUT that finds it full waits until its copies are made.
     set(&node, json!({"mirror": {"burst_buffer": 1}}));
     std::thread::scope(|scope| {
         for thread in 0..4 {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use weir_chaos::ports::free_ports;
 
 const WEIR: &str = env!("CARGO_BIN_EXE_weir");
-/// An event that has not happened after this time is taken as missing.
+/// Longest wait for an event before the test fails.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// A running node. It is killed when dropped.
@@ -38,7 +38,7 @@ impl Node {
 
     fn run(mut command: Command, port: u16, dir: &Path) -> Self {
         let said = dir.join("said");
-        // Written to a file, because the requested panics look like failures.
+        // Standard error goes to a file, because the panics that the tests provoke would look like failures.
         let stderr = File::create(&said).unwrap();
         let child = command.stdin(Stdio::null()).stderr(stderr).spawn().unwrap();
         let node = Self { child, port, said };

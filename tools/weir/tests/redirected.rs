@@ -31,7 +31,7 @@ fn a_redirect_is_true_to_its_word_about_the_connection() {
     let port = cluster.nodes[0].port;
     let mut stream = connect(port).unwrap();
     let mut kept = 0;
-    // Some bodies are larger than the gateway reads and drops, and some are smaller.
+    // The gateway reads and discards bodies of up to 1 MiB. These sizes are on both sides of that limit.
     for (i, size) in [6 << 20, 100, 700 << 10, 2 << 20, 0, 6 << 20, 5].into_iter().enumerate() {
         let line = format!("PUT /v1/objects/b/o-{i}?provider=ais");
         let (answer, goes_on) = put(&mut stream, &line, &content(1, size));

@@ -214,8 +214,8 @@ fn an_owner_that_stands_still_keeps_nobody_waiting_for_long() {
     assert_eq!(cluster.of(2, &format!("GET /s3/b/{still}"), &[], b"").body, b"hello");
 }
 
-/// A fake owner that refuses bodies before they are sent. After that, the connection still owes a body. The
-/// result becomes true if another request is sent on it, which a real owner would take for the body.
+/// A fake owner that refuses bodies before they are sent. A real owner would then still expect the body, and would take
+/// the next request on that connection for it. The returned flag becomes true if such a request arrives.
 fn refuse_bodies(port: u16) -> Arc<AtomicBool> {
     // The kernel closes the listeners of a killed process a moment after its end.
     let owner = until("the port is free", || TcpListener::bind(("127.0.0.1", port)).ok());

@@ -1,5 +1,6 @@
-//! A rolling upgrade: the nodes of an older version are replaced one by one while clients read and write, and then go
-//! back. Everything that the older version stored stays readable. `cargo xtask upgrade` builds the older program.
+//! A rolling upgrade: the test upgrades the nodes of an older version one by one while clients read and write. Then it
+//! downgrades them. Everything that the older version stored stays readable. `cargo xtask upgrade` builds the older
+//! program.
 
 mod nodes;
 
@@ -33,7 +34,7 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// Sends a request until it is neither refused for a moment nor cut off, as clients do.
+/// Repeats a request, as clients do, until it gets a complete answer with a status below 500.
 fn steadily(port: u16, line: &str, fields: &[&str], body: &[u8]) -> Answer {
     until(line, || ask(port, line, fields, body).filter(|answer| answer.is_whole() && answer.status < 500))
 }
@@ -63,7 +64,7 @@ fn load(ports: &[u16], stored: &Mutex<BTreeMap<String, u64>>, next: &AtomicU64, 
     written
 }
 
-/// Stops a node, and starts it as another program. Waits until all nodes agree again.
+/// Stops a node, and restarts it with `program`. Waits until all nodes agree again.
 fn replace(cluster: &mut Cluster, node: usize, program: &Path) {
     let running = &mut cluster.nodes[node];
     running.signal("TERM");

@@ -1,5 +1,5 @@
-//! Users of a cluster of real processes: their keys sign for S3 and AIS, reach as far as their rights, and are refused
-//! by every node as soon as one has withdrawn them.
+//! Users of a cluster of real processes. Their keys sign S3 and AIS requests, and allow only as much as their rights.
+//! Once a key is withdrawn at one node, every node refuses it.
 
 mod nodes;
 mod signed;
@@ -259,7 +259,8 @@ fn a_target_that_is_away_counts_for_quotas_under_a_new_leader() {
     until("another leader", || {
         run(&cluster, 0, &format!("cluster set-primary {next}")).status.success().then_some(())
     });
-    // Nodes keep their last totals for a while. Only totals of the new leader include this object.
+    // Nodes keep their last usage totals for a while. Write one more object, so that only totals from the new leader
+    // can match.
     let mut names = 40..;
     until("a name of a target that is present", || {
         let line = format!("PUT /plain/{}", names.next()?);

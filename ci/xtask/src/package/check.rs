@@ -1,5 +1,5 @@
-//! Tests of the packages. They unpack them and run their programs, and run the pods of the Helm chart in namespaces of
-//! this host, because not every machine has a container engine or a cluster.
+//! Tests of the packages. The tests unpack each package and run its program. They run the pods of the Helm chart in
+//! namespaces of this host, because not every machine has a container engine or a cluster.
 
 use std::path::PathBuf;
 
@@ -25,7 +25,7 @@ pub(crate) fn check(steps: &mut Steps) {
         let mut command = isolated();
         command.arg(pytest).args(["-p", "no:cacheprovider", SUITE]);
         command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_HELM", helm);
-        // Not the path of this process: the build of the workspace has replaced its file.
+        // The path of this process cannot be used, because the build of the workspace has replaced that file.
         command.env("WEIR_XTASK", Build::Debug.binary("xtask"));
         steps.test("packages", command);
     }

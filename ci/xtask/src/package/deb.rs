@@ -101,7 +101,7 @@ pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
     save(parts, &format!("weir_{}_{}.deb", parts.version, parts.debian), &ar(&members, time()))
 }
 
-/// An archive of the format `ar`: a header of 60 bytes before each member, which begins at an even place.
+/// Builds an `ar` archive. Each member has a header of 60 bytes and begins at an even offset.
 fn ar(members: &[(&str, Vec<u8>)], time: u64) -> Vec<u8> {
     let mut out = b"!<arch>\n".to_vec();
     for (name, content) in members {

@@ -1,4 +1,4 @@
-//! Archives that are the same for the same tree: files in a fixed order, of root, with the time of the commit.
+//! Reproducible archives: the files are in a fixed order, belong to root, and have the time of the commit.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -35,7 +35,7 @@ impl Files {
         self.entry(path, mode, 0, tar::EntryType::Regular, content)
     }
 
-    /// A directory that belongs to a user and a group of this number.
+    /// Adds a directory. `owner` is both its user ID and its group ID.
     pub(super) fn directory(&mut self, path: &str, mode: u32, owner: u64) -> Result<(), String> {
         self.directories.insert(path.to_owned());
         self.entry(&format!("{path}/"), mode, owner, tar::EntryType::Directory, &[])

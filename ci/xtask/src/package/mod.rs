@@ -28,13 +28,13 @@ const DEPLOY: [&str; 2] = ["grafana.json", "alerts.yml"];
 /// The parts that several packages have.
 struct Parts {
     version: String,
-    /// The processor, by the names of the kernel and of Debian. OCI has the latter, too.
+    /// The CPU architecture as the kernel names it, and as Debian names it. OCI uses Debian's name.
     machine: &'static str,
     debian: &'static str,
     binary: Vec<u8>,
     /// Whether the program needs no C library of the host.
     is_static: bool,
-    /// Paths of the libraries that it needs, with those that load them.
+    /// Paths of the shared libraries that the program needs, including the dynamic loader.
     libraries: Vec<PathBuf>,
     /// Completion scripts by shell.
     completions: Vec<(&'static str, Vec<u8>)>,
@@ -116,7 +116,7 @@ fn parts(binary: &Path, out: PathBuf, level: Compression) -> Result<Parts, Strin
     }
     let mut completions = Vec::new();
     for shell in ["bash", "zsh", "fish"] {
-        // The scripts call the program by the name by which it was called.
+        // The completion scripts run the program under its `argv[0]`, so set that to `weir`.
         let output = Command::new(binary).arg0("weir").args(["completion", shell]).output();
         let output = output.map_err(|e| format!("{}: {e}", binary.display()))?;
         completions.push((shell, output.stdout));
@@ -141,7 +141,7 @@ fn is_static(elf: &[u8]) -> bool {
         let field = elf.get(at..at.checked_add(bytes)?)?;
         Some(field.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     };
-    // 64 bits, little end first: all machines that packages are made for.
+    // These offsets are for 64-bit little-endian ELF. Packages are made only for such machines.
     let (Some(table), Some(size), Some(count)) = (number(32, 8), number(54, 2), number(56, 2)) else {
         return false;
     };

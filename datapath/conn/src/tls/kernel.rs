@@ -19,8 +19,8 @@ pub struct KernelTls {
 }
 
 impl KernelTls {
-    /// Tries keys on loopback connections. A real connection cannot try, because rustls ends its session when it
-    /// hands out the keys.
+    /// Probes the kernel by installing keys on loopback connections. A real connection cannot serve as the probe,
+    /// because rustls ends its session when it hands out the keys.
     pub fn probe() -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let with = |cipher| -> io::Result<(TcpStream, TlsKey)> {
@@ -64,8 +64,9 @@ pub(super) fn key(
     };
     let mut iv: [u8; 12] = array(iv)?;
     if version == ProtocolVersion::TLSv1_2 && !matches!(cipher, TlsCipher::ChaCha20(_)) {
-        // The sender chooses these nonces. rustls has used this very one for its Finished message, and the kernel
-        // would use it again, which lets an attacker forge records. So the kernel starts 2^63 away from it.
+        // With AES-GCM in TLS 1.2, the sender chooses the nonces. rustls has already used this nonce for its Finished
+        // message. If the kernel used it again, an attacker could forge records. So the kernel starts 2^63 away from
+        // it.
         iv[4] ^= 0x80;
     }
     Ok(TlsKey { version: version.into(), cipher, iv, sequence })

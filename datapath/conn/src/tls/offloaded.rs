@@ -82,7 +82,7 @@ impl Offloaded {
 
     /// Takes the record without application data that is next on the socket.
     fn handle_record(&self, sock: &Fd) -> Result<(), ConnError> {
-        // Longer than every valid record, so that a longer one does not match.
+        // The buffer is longer than every valid message, so an oversized record cannot be cut down to a valid one.
         let mut room = [0; KEY_UPDATE.len() + 1];
         match sys::receive_record(sock, &mut room)? {
             (Some(TlsRecord::Alert), &[_, description]) => match AlertDescription::from(description) {
@@ -106,7 +106,7 @@ impl Offloaded {
     }
 
     /// Call this before sending up to `len` bytes. It replaces the key if that is due. Returns `false` if the socket
-    /// has no room for the message that announces it.
+    /// has no room for the `KeyUpdate` message.
     pub(crate) fn may_send(&self, sock: &Fd, len: usize) -> Result<bool, ConnError> {
         if self.replaces_keys && (self.is_update_asked.get() || self.is_key_old()) {
             match sys::send_record(sock, TlsRecord::Handshake, &KEY_UPDATE) {
@@ -131,8 +131,9 @@ impl Offloaded {
         self.unflushed.set(self.unflushed.get().saturating_add(sent));
     }
 
-    /// Waits until closing the socket would lose nothing. A full socket keeps the last record back although its send
-    /// has succeeded, and drops it when it is closed. A socket with room passes it on, and has room for one more.
+    /// Waits until closing the socket would lose nothing. If the socket is full, the kernel holds the last record back
+    /// although the send has succeeded, and drops the record on close. Once the socket has room, the kernel has passed
+    /// that record on and can accept one more.
     pub(crate) async fn flush(&self, conn: &Conn) -> Result<(), ConnError> {
         if self.unflushed.get() >= RECORD_BYTES_MAX {
             conn.has_room().await?;

@@ -13,7 +13,7 @@ use super::stream::Tls;
 use super::{Handshakes, Spoken, TlsSettings};
 use crate::conn::{Conn, ConnError};
 
-/// A shard's end of the connections between nodes. The default has plain ones only.
+/// A shard's end of the connections between nodes. The default value does not encrypt.
 #[derive(Default)]
 pub struct PeerConns {
     tls: Option<(PeerTls, Handshakes)>,
@@ -26,7 +26,7 @@ impl PeerConns {
         Self { tls: Some((tls, handshakes)) }
     }
 
-    /// Opens a connection to the node `id`. An encrypted one is checked to end there.
+    /// Opens a connection to the node `id`. With TLS, it checks that the other end is that node.
     pub async fn open(&self, handle: &Handle, to: SocketAddr, id: &str) -> Result<Conn, ConnError> {
         let within = Duration::from_secs(limits::PEER_CONNECT_SECONDS_MAX);
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no connection in {within:?}"));

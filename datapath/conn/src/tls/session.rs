@@ -72,7 +72,7 @@ impl Records for UnbufferedClientConnection {
     }
 }
 
-/// How far the bytes of both directions have come.
+/// The progress of the session in both directions.
 #[derive(Default)]
 struct Progress {
     /// Decrypted bytes from `taken` on, which the connection has not read yet. They are the rest of a record,
@@ -83,7 +83,8 @@ struct Progress {
     records: u64,
     /// Whether the other end has said that nothing follows.
     ended: bool,
-    /// The error that has ended the session. rustls would take the invalid record again, and send another alert.
+    /// The error that has ended the session. It is kept because rustls would process the invalid record again, and send
+    /// another alert.
     failure: Option<Error>,
 }
 
@@ -118,7 +119,7 @@ impl Session {
         }
     }
 
-    /// Whether the other end sends nothing more, and all of it was read.
+    /// Whether the other end has finished sending, and the connection has read all bytes.
     pub(super) fn has_ended(&self) -> bool {
         self.progress.ended && self.progress.is_all_read()
     }

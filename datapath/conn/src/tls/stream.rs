@@ -77,8 +77,8 @@ impl Tls {
         look(self.state.borrow().session.state())
     }
 
-    /// Makes the handshake. It receives one record at a time, so the records after its last one stay in the socket.
-    /// The kernel could not decrypt them otherwise.
+    /// Makes the handshake. It receives one record at a time, so the records that follow the handshake stay in the
+    /// socket. The kernel could not decrypt them otherwise.
     pub(super) async fn shake_hands(&self, conn: &Conn, within: Duration) -> Result<(), ConnError> {
         let mut tail = self.state.borrow().end;
         loop {
@@ -101,7 +101,7 @@ impl Tls {
         state.start == state.end && suite.is_some_and(|suite| kernel.has(suite))
     }
 
-    /// Gives up everything but rustls's part of an accepted connection.
+    /// Returns the rustls state of an accepted connection, and drops everything else.
     pub(super) fn into_server(self) -> Result<UnbufferedServerConnection, rustls::Error> {
         self.state.into_inner().session.into_server()
     }
@@ -347,7 +347,8 @@ fn record_bytes(begin: &[u8]) -> usize {
     }
 }
 
-/// Skips complete records. Returns how many bytes of the next one are there, and how many more it has at least.
+/// Skips complete records. Returns how many bytes of the next record have arrived, and the least number that is still
+/// missing.
 fn incomplete_record(mut records: &[u8]) -> (usize, usize) {
     loop {
         let whole = record_bytes(records).max(RECORD_HEADER_BYTES);

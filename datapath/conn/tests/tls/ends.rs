@@ -162,7 +162,7 @@ impl Ends {
         Self { client: StreamOwned::new(client, Wire { socket, received: Vec::new() }), server }
     }
 
-    /// Sends an order. Before the handshake, it is sent together with the client's last message.
+    /// Sends an order. The first order travels together with the client's last handshake message.
     pub(crate) fn order(&mut self, order: Order, len: usize) {
         let mut bytes = [&[order as u8][..], &(len as u32).to_be_bytes()].concat();
         if matches!(order, Order::Echo) {

@@ -61,7 +61,7 @@ pub(super) fn enter(cluster: &Cluster, spare: usize) -> Result<(), ChaosError> {
     cluster.rebalanced(&before)
 }
 
-/// Decommissions a target. After that its place holds a new, empty target, which is the spare one.
+/// Decommissions a target. A new, empty target then takes over its index and becomes the spare target.
 pub(super) fn decommission(cluster: &Cluster, target: usize) -> Result<(), ChaosError> {
     let id = cluster.node(target).id();
     act(cluster, "decommission-node", &id, |flags| flags & 8 != 0)?;

@@ -105,7 +105,7 @@ impl Kind {
         }
     }
 
-    /// The tool or privilege that this machine lacks for it, if any.
+    /// The tool or privilege that this machine lacks for this kind of event, if any.
     pub fn missing(self) -> Option<String> {
         match self {
             Self::Disk => weir_faultdisk::rig::missing(disk::FILE_SYSTEM),

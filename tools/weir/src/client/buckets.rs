@@ -65,7 +65,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// Bits of `flags`: in the cluster, and a directory.
+    /// Bits of `flags`: the object is cached in the cluster; the entry is a directory.
     const CACHED: u64 = 1 << 6;
     const DIR: u64 = 1 << 8;
     /// Differences from the origin.

@@ -172,7 +172,7 @@ fn mismatch(what: String, expected: &Checksum, got: &Checksum) -> ToolError {
     ToolError::Checksum { what, kind: expected.kind.as_str(), got: got.hex(), expected: expected.hex() }
 }
 
-/// The body of a PUT. When the request drops it, it stores the number of bytes read and their checksum in `sums`.
+/// The body of a PUT. When it is dropped, it stores the number of bytes read and their checksum in `sums`.
 struct Source {
     counted: Counted<Box<dyn Read>>,
     sums: std::sync::Arc<std::sync::Mutex<Option<(u64, Checksum)>>>,

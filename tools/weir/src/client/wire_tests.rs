@@ -12,7 +12,7 @@ use crate::error::ToolError;
 use crate::progress::Progress;
 use crate::uri::ObjectUri;
 
-/// Answers the n-th request with the n-th text; the channel brings the requests, head and body.
+/// Answers the n-th request with the n-th text. The returned channel receives each request, head and body.
 fn node(answers: Vec<String>) -> (Client, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

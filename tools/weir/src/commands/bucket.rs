@@ -1,4 +1,4 @@
-//! Properties of buckets: shown, changed, and given their defaults.
+//! Shows, changes and resets the properties of buckets.
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;

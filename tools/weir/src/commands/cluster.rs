@@ -71,7 +71,7 @@ enum NewRole {
     Both,
 }
 
-/// Printed after the configuration of a new target where the cluster reads remote buckets.
+/// Printed after the configuration of a new target if the cluster has remote buckets.
 const ORIGINS: &str = "
 # This cluster has remote buckets, and each target reads them by itself. Copy [[origins]] from the weir.toml of another node:
 # without it, the objects that this target gets to own cannot be read.

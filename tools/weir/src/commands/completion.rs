@@ -13,8 +13,8 @@ pub(crate) struct CompletionArgs {
     shell: Shell,
 }
 
-/// Bash splits words at `:` and `=`, so addresses and settings are joined again. It replaces only the part after the
-/// last of these signs, so the candidates lose the part before.
+/// Bash splits words at `:` and `=`, so the script joins addresses and settings again. Bash replaces only the text
+/// after the last of these characters, so the script strips the text up to there from each candidate.
 const BASH: &str = r#"_weir() {
     local word words=() last current kept
     for word in "${COMP_WORDS[@]:0:COMP_CWORD+1}"; do
@@ -73,8 +73,8 @@ pub(crate) fn run(args: CompletionArgs) -> Result<(), ToolError> {
     std::io::Write::write_all(&mut std::io::stdout(), &script).map_err(ToolError::Output)
 }
 
-/// Inserts the program into a script. If the program was called by a path, the script uses its path too, because `weir`
-/// may not be on the PATH.
+/// Inserts the program's name into a script. If the program was called by a path, the script gets the program's full
+/// path, because `weir` may not be on the PATH.
 fn named(script: &str) -> Vec<u8> {
     let called = std::env::args().next().unwrap_or_default();
     let path = match called.contains('/') {

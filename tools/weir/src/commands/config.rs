@@ -1,4 +1,4 @@
-//! Settings of the cluster: shown, changed, and given their defaults.
+//! Shows, changes and resets the settings of the cluster.
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;

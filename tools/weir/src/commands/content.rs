@@ -75,8 +75,8 @@ impl Content {
     }
 }
 
-/// A file in the length that was announced. Bytes that are appended meanwhile are left out, and a file that becomes
-/// shorter is an error: the request would wait for the missing bytes forever.
+/// Reads exactly the announced length of a file. Bytes that are appended meanwhile are left out. A file that becomes
+/// shorter is an error, because the request would wait for the missing bytes forever.
 struct Exactly {
     file: Arc<File>,
     left: u64,

@@ -117,7 +117,7 @@ fn matching(context: &Context, from: &Uri, to: &Uri, follow: Follow) -> Result<O
     context.client.begin(Method::POST, &bucket_target(&from.bucket), &body)
 }
 
-/// Copies objects one by one, each to the name that is given or under its own one.
+/// Copies objects one by one. [`named`] gives the name of each copy.
 fn objects(
     context: &Context,
     from: Vec<Uri>,

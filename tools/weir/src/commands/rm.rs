@@ -89,8 +89,8 @@ fn consent(context: &Context, uri: &Uri, found: &[ObjectUri]) -> Result<(), Tool
     }
 }
 
-/// For a prefix without a trailing slash that matches a directory and other names: the number of objects outside the
-/// directory, and the first of them.
+/// Finds the objects that a prefix without a trailing slash matches outside the directory of that name. Returns their
+/// number and the first of them. `None` unless the prefix matches both the directory and other names.
 fn neighbours<'o>(prefix: &str, found: &'o [ObjectUri]) -> Option<(usize, &'o ObjectUri)> {
     let rest = |object: &ObjectUri| object.name.as_str().get(prefix.len()..).unwrap_or_default().to_owned();
     if prefix.ends_with('/') || !found.iter().any(|object| rest(object).starts_with('/')) {
@@ -123,8 +123,8 @@ pub(super) fn objects(
     names.iter().map(|name| ObjectUri::new(&uri.bucket, name).map_err(ToolError::Usage)).collect()
 }
 
-/// Parses a URI and requires an object name, so that a forgotten name cannot empty a whole bucket. `weir rmb` does
-/// that.
+/// Parses a URI and requires an object name, so that a forgotten name cannot empty a whole bucket. The command for
+/// whole buckets is `weir rmb`.
 fn named(text: &str) -> Result<Uri, String> {
     let uri: Uri = text.parse()?;
     match uri.name.as_str() {

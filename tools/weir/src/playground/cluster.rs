@@ -1,8 +1,8 @@
 //! `weir playground --gateways G --targets T`: a process for each node, on loopback.
 //!
-//! Node `i`, gateways first, is at `--port` + i for clients. Behind the ports of all nodes come those of their control
-//! listeners, then those of their data listeners. Everything is below `--dir`: `cluster/secret`, and for each node
-//! `cluster/p1`, `cluster/t1`, … with its mountpaths. The processes end with this one.
+//! Node `i` listens for clients at `--port` + i; the gateways come first. The control ports of all nodes follow the
+//! client ports, and the data ports follow the control ports. Everything is below `--dir`: `cluster/secret`, and for
+//! each node `cluster/p1`, `cluster/t1`, … with its mountpaths. The nodes end when this process ends.
 
 use std::fs;
 use std::io::Write;
@@ -50,7 +50,8 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts all nodes at once. `origin` is the arguments and the environment that lead to the origin.
+    /// Starts all nodes at once. `origins` has the URLs of their origins, and `keys` the access key ID and the secret
+    /// for these.
     pub(super) fn start(
         args: &PlaygroundArgs,
         dir: &Path,

@@ -1,5 +1,5 @@
-//! `weir playground`: one node on loopback, or a process for each of several. Without `--origin`, a second node behind
-//! them is the origin of a sample dataset.
+//! `weir playground`: runs one node on loopback, or several nodes with a process each. Without `--origin`, one more
+//! node acts as the origin of a sample dataset.
 //!
 //! Everything is below `--dir`: `node/` is the node's state, `mp1/`, `mp2/`, … are its mountpaths, and `origin-node/`
 //! belongs to the origin. `weir serve` with the same paths continues where the playground stopped.
@@ -21,7 +21,7 @@ use crate::client::Client;
 use crate::error::ToolError;
 use crate::{logging, node, output, serve};
 
-/// A node that is not ready after this never will be.
+/// Longest wait for a node to become ready.
 const READY_MAX: Duration = Duration::from_secs(30);
 /// Mountpaths that one directory may be divided into.
 const MOUNTPATHS_MAX: usize = 64;

@@ -50,7 +50,7 @@ pub(crate) struct Expected {
     pub(crate) body: Body,
 }
 
-/// The answer to a request for this object; `None` if it does not exist.
+/// The expected answer to a request. `object` is `None` if the object does not exist.
 pub(crate) fn expected(request: &Request, object: Option<&Object>) -> Expected {
     match (object, request.api) {
         (None, Api::S3) => error(404, "NoSuchKey"),

@@ -118,7 +118,7 @@ impl State for Fetched<'_> {
             // The answer does not need bytes that are still at the origin, so it must come at once.
             return answer.begin(0);
         }
-        // If a reader that arrives later gets its answer, this reader has joined the download.
+        // Send a second request. Once it is answered, the request under test has joined the download too.
         let one = ["If-Match: *".into(), "Range: bytes=0-0".into()];
         let line = format!("GET /s3/remote/{}", self.name());
         let after = Connection::open(self.world.port).ask(&line, &one);

@@ -65,7 +65,7 @@ impl World {
     /// The names that `weir ls` prints.
     fn names(&self, arguments: &[&str]) -> Vec<String> {
         let listed = self.weir(&[&["ls"], arguments].concat());
-        // A line has a size, its unit, for remote objects their place, and the name.
+        // A line has a size, its unit, and the name. For a remote object, `origin` or `here` precedes the name.
         let name = |line: &str| {
             let rest = line.split_once("B ")?.1.trim_start();
             Some(rest.trim_start_matches("origin ").trim_start_matches("here ").trim().to_owned())
@@ -123,7 +123,7 @@ fn google_cloud_storage_behind_a_node() {
     assert_eq!(node.ask(create, &[], br#"{"action":"create-bck"}"#).status, 200);
     assert_eq!(node.ask("GET /v1/objects/private/o?provider=gcp", &[], b"").status, 403);
 
-    // Writes reach the origin first, and the copy is the new object.
+    // Writes reach the origin first, and the node caches the new object.
     for (name, body) in [("new", &b"written"[..]), ("dir/small", &large)] {
         let put =
             node.ask(&format!("PUT /s3/data/{name}"), &["Content-Type: text/x", "x-amz-meta-a: b"], body);
@@ -204,7 +204,7 @@ fn azure_blob_storage_behind_a_node() {
     let latest = node.ask("GET /v1/objects/data/dir/old?provider=azure&latest-ver=true", &[], b"");
     assert_eq!((latest.status, latest.text().as_str()), (200, "changed"));
 
-    // Small objects are one request. Large ones go there in blocks.
+    // The node uploads a small object to the origin in one request, and a large object in blocks.
     for size in [5, (64 << 20) + 5] {
         let (name, body) = (format!("new{size}"), content(2, size));
         let put = node.ask(&format!("PUT /s3/data/{name}"), &["x-amz-meta-a-b: c"], &body);

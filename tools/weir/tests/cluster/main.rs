@@ -108,7 +108,7 @@ fn suspended_nodes_do_not_act_on_old_state() {
     let target = &cluster.nodes[3];
     assert_eq!(ask(target.port, "PUT /s3/gone/o", "x").unwrap().0, 200);
 
-    // A bucket is deleted while its target is suspended. The target continues with requests that arrived
+    // A bucket is deleted while its target is suspended. When the target resumes, it handles the requests that arrived
     // meanwhile, and still believes that the bucket exists.
     target.signal("STOP");
     let gone =

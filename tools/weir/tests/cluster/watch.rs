@@ -47,7 +47,7 @@ pub(crate) fn waiting_at(port: u16) -> usize {
     table.lines().filter(waits).count()
 }
 
-/// Asks all gateways continuously which one leads. There were two leaders at once if one claims it, then
+/// Asks all gateways continuously which one leads. There were two leaders at once if one gateway claims to lead, then
 /// another, and then the first again.
 pub(crate) struct Watch {
     over: Arc<AtomicBool>,

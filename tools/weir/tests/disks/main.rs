@@ -97,7 +97,7 @@ fn starts_with_more_and_with_fewer_mountpaths_find_every_object() {
     until("what they held is gone from them", || {
         (["mp1", "mp2"].map(|mountpath| node.files(mountpath).len()) == [0, 0]).then_some(())
     });
-    // A detached disk does not become the node's again because a start names it.
+    // A detached disk stays detached, even if the node's configuration names it at the next start.
     node.stop();
     node.start(&["mp1", "mp3"]);
     assert_eq!(node.mountpaths(), [vec!["mp3".to_owned()], vec![], vec![]]);
@@ -105,7 +105,7 @@ fn starts_with_more_and_with_fewer_mountpaths_find_every_object() {
     node.settled();
     check(&node);
     node.kill();
-    // A disk that was attached at run time belongs to the node, even if a start does not name it.
+    // A disk that was attached at run time stays attached, even if the configuration does not name it.
     node.start(&["mp3"]);
     assert_eq!(node.mountpaths()[0], ["mp1", "mp3"]);
     check(&node);

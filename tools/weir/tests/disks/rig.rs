@@ -21,7 +21,7 @@ impl LoopMount {
         let ran = |command: &mut Command| {
             command.stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|status| status.success())
         };
-        // Smaller blocks, the default of small file systems, do not hold all metadata of an object.
+        // Small file systems get smaller blocks by default, and those cannot hold all metadata of an object.
         let made = ran(Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image))
             && ran(Command::new("mount").args(["-o", "loop"]).args([&image, &at]));
         made.then_some(Self(at))

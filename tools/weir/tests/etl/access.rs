@@ -1,4 +1,5 @@
-//! Rights: administrators define transformers, and readers of an object may read it through them. Targets that join.
+//! Rights: administrators define transformers, and readers of an object may read it through them. This file also tests
+//! reads while a target joins.
 
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -45,7 +46,7 @@ fn administrators_define_and_readers_use() {
         let status = |fields: &[&str]| nodes::ask(cluster.nodes[0].port, line, fields, b"").unwrap().status;
         assert_eq!((status(&[]), status(&[&reader])), (401, 403), "{line}");
     }
-    // The gateway vouches for the reader towards the target.
+    // The gateway's redirect carries a voucher, so the target accepts the reader.
     let asked = |fields: &[&str]| {
         let line = "GET /v1/objects/src/a?provider=ais&etl_name=etl-upper";
         follow(nodes::ask(cluster.nodes[0].port, line, fields, b"").unwrap())

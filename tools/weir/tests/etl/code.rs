@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use super::sandbox::text;
 use super::*;
 
-/// Stands for `wasmtime`: its programs are shell scripts after a first line with the mark of WebAssembly.
+/// A fake `wasmtime`. Its programs are shell scripts with one extra first line, which has the WebAssembly magic.
 const RUNTIME: &str = r#"#!/bin/sh
 if [ "$1" = compile ]; then
     grep -q 'no program' "$4" && { echo 'it is malformed' >&2; exit 1; }

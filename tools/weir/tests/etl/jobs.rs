@@ -76,7 +76,7 @@ fn buckets_are_transformed() {
         let got = cluster.of(1, &format!("GET /s3/dst/xlong/{i}"), &[], b"");
         assert!(got.status == 200 && got.body == long(i), "long/{i}: {}", got.head);
     }
-    // A job that continues transforms the rest, and lists those that failed.
+    // A job that continues on errors transforms the other objects, and lists those that failed.
     let job = post(&cluster, "rest", "etl-bck", json!({ "id": "etl-picky", "prefix": "d/", "coer": true }));
     assert_ne!(ended(&cluster, &job)["err"], "");
     let failed: Vec<usize> = (0..OBJECTS).filter(|i| i.to_string().contains('7')).collect();

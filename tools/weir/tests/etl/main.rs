@@ -24,8 +24,8 @@ use serde_json::{Value, json};
 
 const SETTINGS: &str = "[etl]\nenable = true\ncommands = true\nworkers = 3\n";
 
-/// Whether this host forbids sandboxes, as some containers and kernels do. Then there is nothing to test.
-/// The question goes to util-linux, so that a fault of Weir's own sandbox cannot skip a test.
+/// Whether this host forbids sandboxes, as some containers and kernels do. Then there is nothing to test. The probe
+/// uses `unshare` from util-linux, so that a fault of Weir's own sandbox cannot skip a test.
 fn is_forbidden() -> bool {
     let mut probe = Command::new("unshare");
     probe.args(["--mount", "--pid", "--net", "--ipc", "--uts", "--fork", "--mount-proc"]);
@@ -165,7 +165,7 @@ fn long_results_arrive_whole_or_visibly_broken() {
     assert_eq!(define_with(&cluster, "etl-hangs", "sleep 1000", "1s").status, 200);
     let pipeline = "etl_name=etl-twice&etl_pipeline=etl-twice";
     assert_eq!(unchunked(&get(&cluster, "long", pipeline)).unwrap(), [&body[..], b"end\nend\n"].concat());
-    // A node passes on an answer without a length as well.
+    // A node also relays an answer that has no Content-Length.
     for node in 0..3 {
         let answer = cluster.of(node, "GET /s3/src/long?etl_name=etl-twice", &[], b"");
         assert_eq!(unchunked(&answer).unwrap(), [&body[..], b"end\n"].concat(), "n{node}");
@@ -205,7 +205,7 @@ fn transformers_outlive_targets_and_end_with_them() {
         Some(get(&cluster, &name, "etl_name=etl-upper")).filter(|answer| answer.status != 503)
     });
     assert_eq!((answer.status, answer.text().as_str()), (200, "HELLO"));
-    // A transformer that ends process 1 of its sandbox ends everywhere.
+    // If a transformer kills process 1 of its sandbox, it is aborted on all targets.
     assert_eq!(define(&cluster, "etl-suicide", "kill 1; sleep 5").status, 200);
     assert_ne!(get(&cluster, &name, "etl_name=etl-suicide").status, 200);
     until("it is over", || (stage(&cluster, "etl-suicide")? == "Aborted").then_some(()));

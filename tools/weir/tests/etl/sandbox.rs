@@ -5,7 +5,7 @@ use std::process::Output;
 
 use super::*;
 
-/// The time for an object. Only a command that hangs may reach it, however busy the host is.
+/// The time limit for one object. It is so long that only a hanging command reaches it, even on a busy host.
 pub(super) const LIMIT: &str = "100s";
 
 /// Runs a shell command as a transformer on a file.
@@ -150,7 +150,7 @@ fn memory_and_processes_are_limited() {
     assert!(limit("Max data size").is_some_and(|most| (64 << 20..160 << 20).contains(&most)), "{limits}");
 }
 
-/// Creates a control group for memory below that of this process, or beside it in version 2. `None` if the host does not
+/// Creates a memory cgroup: a child of this process's group in cgroup v1, a sibling in v2. `None` if the host does not
 /// allow it.
 fn own_cgroup() -> Option<PathBuf> {
     let own = fs::read_to_string("/proc/self/cgroup").ok()?;

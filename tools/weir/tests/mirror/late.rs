@@ -53,8 +53,7 @@ fn a_mountpath_that_returns_keeps_what_is_newer_than_the_copy() {
     node.start(&all);
     put(&node, 2);
     node.stop();
-    // This is the state after a PUT that was answered when only the first mountpath had the new version, and
-    // that mountpath then failed.
+    // Simulate PUTs that were answered while only the first mountpath had the new version. That mountpath then fails.
     (0..NAMES).for_each(|n| fs::rename(aside(n), at(n)).unwrap());
     node.start(&all);
     assert_eq!(node.change("POST", "disable-mp", "mp1", "?dntres=true").status, 200);

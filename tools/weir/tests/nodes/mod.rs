@@ -15,7 +15,7 @@ use serde_json::Value;
 pub(crate) use weir_chaos::ports::free_ports;
 
 pub(crate) const WEIR: &str = env!("CARGO_BIN_EXE_weir");
-/// An event that has not happened after this time is taken as missing.
+/// Longest wait for an event before the test fails.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Calls `look` until it returns a value.
@@ -109,9 +109,8 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// A node with its own directory and mountpath below `dir`. If `dir` has a file `weir.toml`, it is the
-    /// configuration of all its nodes. Its ports are the public one and two for
-    /// other nodes: control and data.
+    /// A node with its own directory and mountpath below `dir`. If `dir` has a file `weir.toml`, that file configures
+    /// all nodes below `dir`. `ports` has the public port, the control port and the data port.
     pub(crate) fn new(
         dir: &Path,
         name: &str,
@@ -198,7 +197,7 @@ impl Node {
         let id = self.child.as_ref().unwrap().id().to_string();
         assert!(Command::new("kill").args(["-s", name, &id]).status().unwrap().success());
         if name == "STOP" {
-            // One thread receives the signal and stops the others. They continue until it runs.
+            // One thread receives the signal and stops the others, so they keep running until that thread is scheduled.
             until("it stands still", || threads_states(&id).iter().all(|s| *s == 'T').then_some(()));
         }
     }
@@ -367,7 +366,7 @@ impl Cluster {
     }
 }
 
-/// A map without the times at which its node lost contact with others, because they differ between nodes.
+/// Removes `silent_since` from a map, because each node has its own times of lost contact.
 fn agreed_part(mut map: Value) -> Value {
     for part in ["pmap", "tmap"] {
         let nodes = map.get_mut(part).and_then(Value::as_object_mut).into_iter().flatten();
@@ -378,8 +377,8 @@ fn agreed_part(mut map: Value) -> Value {
 
 /// Bytes that depend on seed and position.
 pub(crate) fn content(seed: u64, len: usize) -> Vec<u8> {
-    /// A block repeats, because single bytes are slow in a debug build. Its length is prime, and beyond the window of
-    /// gzip and lz4.
+    /// The content repeats one block, because generating each byte is slow in a debug build. The block's length is
+    /// prime, and exceeds the windows of gzip and lz4.
     const BLOCK: usize = 65_539;
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut out = Vec::new();

@@ -120,7 +120,7 @@ fn a_full_tier_loses_the_objects_that_were_read_least_recently() {
         origin.counts().gets - before
     };
     assert_eq!(fetched("even/"), 100);
-    // From now on the disk counts as too full, although it takes objects.
+    // From here on the disk is above its high watermark, but it still accepts objects.
     let config =
         json!({"space": {"cleanupwm": 1, "lowwm": 1, "highwm": 1}, "lru": {"dont_evict_time": "0s"}});
     cluster.ok("PUT /v1/cluster", &json!({"action": "set-config", "value": config}));

@@ -178,7 +178,7 @@ impl Shared {
             return stream.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n");
         };
         let etag = format!("\"{etag}\"");
-        // A range of another version than the client has is no help to it, so it gets the whole object.
+        // If `If-Range` names another version, a range is useless to the client, so send the whole object.
         let is_other = fields.get("if-range").is_some_and(|expected| *expected != etag);
         let range = range.filter(|_| !is_other).and_then(|range| bytes(range, content.len()));
         let cut = state.cut.take_if(|_| method == "GET" && range.is_none());

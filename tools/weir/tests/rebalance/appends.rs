@@ -58,7 +58,7 @@ fn appends_go_on_when_a_target_joins() {
     let mut world = World::new(2, 20);
     let mut open: Vec<Open> = (0..APPENDS).map(|number| Open::begin(&world, number)).collect();
     let added = world.add();
-    // Some appends continue before any object has moved, and some in the middle.
+    // Some appends continue before any object has moved, and some during the rebalance.
     world.target(added, 0);
     open.iter_mut().take(APPENDS / 2).for_each(|open| open.add(&world, 5));
     world.rebalanced(1);

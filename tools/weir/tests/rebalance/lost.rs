@@ -59,7 +59,7 @@ fn no_acknowledged_change_is_lost_with_its_owner() {
     });
     let versions = clients.end();
     all_there(&world, &versions);
-    // It comes back empty, as a new target. Then the next one is lost.
+    // The erased target comes back empty, as a new target. Then another target is lost.
     world.cluster.nodes[1].start();
     world.target(1, 0);
     let removed = world.act("rm-unsafe", &first);

@@ -63,7 +63,7 @@ fn damage(cluster: &Cluster, dir: &Path) -> PathBuf {
     file
 }
 
-/// A single GET must not notice a damaged block.
+/// Even the first GET after a block is damaged must return the right bytes, and the file must be repaired.
 fn damage_is_repaired(cluster: &Cluster, dir: &Path, version: u64) {
     let (object, file) = (LARGE[11], damage(cluster, dir));
     assert!(cluster.of(0, &format!("GET {}", path(object)), &[], b"").body == body(object, version));

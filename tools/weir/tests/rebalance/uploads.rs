@@ -127,7 +127,7 @@ fn uploads_go_on_when_a_target_joins() {
     let mut world = World::new(2, 20);
     let mut open = begun(&world);
     let added = world.add();
-    // Some uploads continue before any has moved, and some in the middle. The new target is killed meanwhile.
+    // Some uploads continue before any has moved, and some during the rebalance. The new target is killed meanwhile.
     world.target(added, 0);
     for (number, upload) in open.iter_mut().enumerate().take(UPLOADS / 2) {
         upload.send(&world, number % 3, 2, bytes(number, 2, 1));

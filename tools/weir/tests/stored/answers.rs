@@ -1,4 +1,5 @@
-//! Compares answers of this version with those of the older one. They may contain more, but must not differ otherwise.
+//! Compares the answers of this version with those of the older one. The new answers may contain more, but must not
+//! differ otherwise.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
 //! Checks that this version opens the data and state of released versions, with every object, listing, property and
 //! setting.
 //!
-//! Each archive here has the directories of four nodes, killed while small changes were in their journals only, and
-//! the answers that the version gave when it started again. `cargo xtask upgrade --record REVISION` makes one.
+//! Each archive here has the directories of four nodes, which were killed while small changes were only in their
+//! journals. It also has the answers that the older version gave after a restart.
+//! `cargo xtask upgrade --record REVISION` makes such an archive.
 
 mod answers;
 #[path = "../nodes/mod.rs"]

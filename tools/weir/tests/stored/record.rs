@@ -38,8 +38,8 @@ const OBJECTS: [(&str, usize); 19] = [
     ("changed", 18),
 ];
 
-/// Buckets of each cluster, with properties that are set when they have their objects. Some have no effect in the
-/// first version.
+/// Buckets of each cluster: the name, the properties at creation, and the properties that are set after the objects are
+/// stored. Some properties have no effect in the first version.
 fn buckets() -> [(&'static str, Value, Value); 6] {
     let none = || json!({});
     [

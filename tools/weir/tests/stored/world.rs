@@ -123,7 +123,7 @@ impl World {
         ask(self.ports[node], line, &[fields, &lines(&credential)].concat(), body)
     }
 
-    /// Sends a request until the node answers it: a cluster that starts refuses some for a moment.
+    /// Repeats a request until it gets a complete answer other than 503. A starting cluster refuses some requests.
     pub(crate) fn of(&self, node: usize, line: &str, fields: &[&str], body: &[u8]) -> Answer {
         until(line, || {
             self.ask(node, line, fields, body).filter(|answer| answer.status != 503 && is_whole(line, answer))

@@ -329,7 +329,7 @@ fn gateways_redirect_to_https() {
     });
     let to = answer.field("location").unwrap();
     assert!(to.starts_with(&format!("https://127.0.0.1:{}/", nodes[1].port)), "{to}");
-    // The command follows the redirect with both methods. S3 requests are relayed between the nodes.
+    // The command follows the redirect for both PUT and GET. S3 requests are relayed between the nodes.
     let file = dir.path().join("file");
     fs::write(&file, content(1, 3_000_000)).unwrap();
     for arguments in [["put", "FILE", "ais://b/o"], ["get", "ais://b/o", "COPY"]] {

@@ -41,7 +41,7 @@ fn an_ais_bucket_can_stand_for_a_remote_one() {
         let line = |method: &str| format!("{method} {path}{name}{query}");
         let gets = world.origin.count("GET");
         assert!((0..3).all(|_| ok(&world, &line("GET"), b"").body == old), "{name}");
-        // There is one copy, whatever the name of the bucket is.
+        // The node caches one copy, whichever of the two bucket names a client uses.
         assert_eq!((world.origin.count("GET") - gets, world.copy(&name)), (1, Copy::Current), "{name}");
         ok(&world, &line("PUT"), &new);
         assert!(world.origin.object(&name).unwrap().body == new, "{name}");

@@ -26,8 +26,8 @@ fn a_job_deletes_objects_at_their_origin() {
     ["d/0001", "d/0002", "kept", "gone"].iter().for_each(|name| world.cached(name, b"x"));
     (0..2100).for_each(|i| world.origin.put(&format!("d/{i:04}"), b"x"));
     let requests = || ["DELETES", "DELETE"].map(|kind| world.origin.count(kind));
-    // The origin refuses one key, and sends all names of the bucket whatever the prefix is.
-    // The requests arrive in any order, so each of them meets the refusal.
+    // The origin refuses to delete one key, and lists all names of the bucket whatever the prefix is. The delete
+    // requests arrive in any order, so the refusal is set up for each of them.
     let refusal = Fault::RefuseKey("d/0001");
     world.origin.fail("DELETES", &[Fault::Refuse(503, "SlowDown"), refusal, refusal, refusal]);
     let error = delete(&world, &json!({ "template": "d/" }));

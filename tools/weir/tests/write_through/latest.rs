@@ -44,7 +44,7 @@ fn an_object_that_is_gone_at_the_origin_is_not_found() {
     world.cached("o", b"old");
     world.origin.remove("o");
     assert_eq!(latest(&world, "o", &[]).status, 404);
-    // Only reads that ask for the latest version notice it.
+    // Only reads that ask for the latest version notice that the object is gone.
     assert_eq!(ask(world.port, "GET /s3/remote/o", &[], b"").unwrap().body, b"old");
 }
 

@@ -152,7 +152,7 @@ fn an_origin_that_never_answers_leaves_no_copy() {
     let answer = ask(world.port, "PUT /s3/remote/o", &[], b"new").unwrap();
     assert_eq!((answer.status, answer.field("retry-after")), (503, Some("1")), "{answer:?}");
     world.origin.heal();
-    // The last request may still take effect, so nothing that is read now is kept.
+    // The lost PUT may still take effect at the origin, so the node caches nothing that it reads at this point.
     world.reads_as_the_origin("o");
     assert_eq!(world.copy("o"), Copy::None);
 }
@@ -296,8 +296,8 @@ fn the_origin_encrypts() {
     }
     assert_eq!((put.status, put.field("x-amz-server-side-encryption")), (200, Some("aws:kms")));
     assert_eq!(world.copy("o"), Copy::Current);
-    // Keys of clients are refused, because the node would serve the object without the key. Buckets of the cluster
-    // encrypt nothing.
+    // The node refuses encryption keys from clients (SSE-C), because it would serve the object without the key. It also
+    // refuses encryption for the cluster's own buckets, which encrypt nothing.
     let own = ["algorithm: AES256", "key: a2V5", "key-MD5: bWQ1"]
         .map(|field| format!("x-amz-server-side-encryption-customer-{field}"));
     let own: Vec<&str> = own.iter().map(String::as_str).collect();

@@ -113,8 +113,8 @@ impl Client {
         Ok(id)
     }
 
-    /// Prints the acknowledgement, except for a relaxed operation. A relaxed one is never acknowledged as
-    /// durable: after a crash, it or any operation before it may be the last one.
+    /// Prints the acknowledgement, except for a relaxed operation, which is never acknowledged as durable. After a
+    /// crash, the name may have the value of that operation or of any earlier one.
     fn ack(&self, id: &str, relaxed: bool) -> Result<(), Failure> {
         if !relaxed {
             say(&format!("ack {id} {}", read_seq(&self.seq)?));
