@@ -137,7 +137,8 @@ impl Scene {
         self.written.each_ref().map(|count| count.load(Relaxed))
     }
 
-    /// Returns when each round lost its target, and when all objects were protected again.
+    /// Runs all rounds. Returns the number of each round and two times: the loss of its target, and the moment at which
+    /// all objects were protected again.
     fn rounds(&self, args: &EraseArgs, run: &std::path::Path) -> Result<Vec<(String, f64, f64)>> {
         let (mut marks, mut replacements, mut compared) = (Vec::new(), Vec::new(), [0; WRITERS]);
         for round in 1..=args.rounds {
@@ -186,7 +187,8 @@ impl Scene {
         }
     }
 
-    /// Compares the objects of each writer from these numbers on. Returns how far it came.
+    /// Compares the objects of each writer, starting at its object number in `from`. Returns the numbers at which the
+    /// next comparison starts.
     fn compare_written(&self, from: [u64; WRITERS]) -> Result<[u64; WRITERS]> {
         let until = self.counts();
         let objects = (0..WRITERS)

@@ -22,8 +22,8 @@ use crate::stats::{Evidence, Spread, marks};
 const SMALL: u64 = 4 << 10;
 const LARGE: u64 = 1 << 30;
 const BUCKET: &str = "perf-fairness";
-/// Names of the small objects that are read from memory. They are so few that far less than one read in a
-/// hundred is a first read, which goes to the disk.
+/// Number of small objects that are read from memory. The first read of each goes to the disk. With so few objects,
+/// such reads are far less than 1% of all reads.
 const HOT_NAMES: u64 = 64;
 /// Number of large objects. They take more space than the memory that is left for page cache.
 const LARGE_NAMES: u64 = 4;

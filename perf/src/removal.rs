@@ -134,7 +134,7 @@ fn reads_p99(
         ..Load::reads(&single.weir, &node.url, BUCKETS[2])
     };
     let seconds = loader::parse(&command::run(&mut load.command())?)?.per_second;
-    // One pause of the host would decide the p99 of the whole run.
+    // Take the median of each second's p99. Otherwise one pause of the host would determine the p99 of the whole run.
     let each = seconds.iter().map(|second| second.latency_us.p99).filter(|p99| *p99 > 0.0);
     Ok(Spread::of(each).map_or(f64::NAN, |spread| spread.median))
 }

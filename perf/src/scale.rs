@@ -21,11 +21,11 @@ use crate::rig::{command, http, pages};
 use crate::stats::Spread;
 
 const BUCKET: &str = "perf-scale";
-/// The bucket is filled in so many steps. Each adds the same number of objects in each layout.
+/// Number of steps in which the bucket is filled. Each step adds the same number of objects in each layout.
 const STEPS: u64 = 10;
 /// Rounds that compare PUTs into the full bucket with PUTs into an empty one.
 const ROUNDS: u64 = 5;
-/// Each PUT run of a round writes this fraction of the objects, and each run of cold GETs reads it.
+/// One in this many objects is written by each PUT run of a round, and read by each run of cold GETs.
 const SAMPLE: u64 = 200;
 /// Pages of 1,000 names that are requested at scattered places.
 const PAGES: u64 = 200;
@@ -111,7 +111,8 @@ impl Bench<'_> {
         [rate, cpu_us, outcome.latency_us.p99 / 1e3].map(figure)
     }
 
-    /// Writes the same names to a new bucket and to the full one, in turns. The full one comes last.
+    /// Compares the PUT rates of a new bucket and the full one. Each round writes the same names to the new bucket
+    /// first and then to the full one.
     fn compare_with_empty(&mut self, node: &Node, each: u64) -> Result<()> {
         let mut ratios = Vec::new();
         for round in 0..ROUNDS {
@@ -188,7 +189,8 @@ impl Bench<'_> {
         ])
     }
 
-    /// Time to count the objects below a prefix that contains so many layouts. Fails if the count is wrong.
+    /// Milliseconds to count the objects below `prefix`. `layouts` is the number of layouts whose names have that
+    /// prefix. Fails if the count is wrong.
     fn count_ms(&self, node: &Node, prefix: &str, layouts: u64) -> Result<f64> {
         let mut summary = Command::new(&self.single.weir);
         summary.args(["summary", "--json", "--endpoint", &node.url, &format!("ais://{BUCKET}/{prefix}")]);

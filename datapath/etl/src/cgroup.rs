@@ -10,7 +10,8 @@ use std::{fs, io, thread};
 
 use crate::launch::Launch;
 
-/// Memory for process 1 and the kernel's tables, and for growth between two of process 1's samples.
+/// Extra memory in bytes: for process 1, for the kernel's tables, and for growth between two memory samples of process
+/// 1.
 const SPARE_BYTES: u64 = 128 << 20;
 /// The beginning of a group's name. The ID of the node's process and a number follow.
 const PREFIX: &str = "weir-etl-";
@@ -48,7 +49,7 @@ impl Group {
         Ok(group)
     }
 
-    /// Moves a process into the group. Its later children are born there.
+    /// Moves a process into the group. Children that the process starts afterwards belong to the group too.
     pub(crate) fn add(&self, process: u32) -> io::Result<()> {
         fs::write(self.0.join("cgroup.procs"), process.to_string())
     }

@@ -106,7 +106,8 @@ impl Destination {
     }
 }
 
-/// In the sandbox: listens for each server, and sends the listeners over the node's first connection.
+/// Runs in the sandbox. Opens a listener for each server, and sends the listeners to the node over the first connection
+/// that the node makes.
 pub(crate) fn listen(destinations: &[Destination], node: &UnixListener) -> io::Result<()> {
     let listeners =
         destinations.iter().map(|to| TcpListener::bind(to.inside)).collect::<io::Result<Vec<_>>>()?;
@@ -120,7 +121,7 @@ pub(crate) fn listen(destinations: &[Destination], node: &UnixListener) -> io::R
     Ok(())
 }
 
-/// In the node: passes on the connections of one sandbox. Dropping this closes them all.
+/// The node's side: forwards the outgoing connections of one sandbox. Dropping this value closes them all.
 pub(crate) struct Egress {
     _stop: UnixStream,
 }

@@ -13,7 +13,7 @@ use crate::egress::Destination;
 /// Everything that a sandbox gets. It has no other path, variable or secret of its host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Launch {
-    /// Directory of the host for the socket and for the place where the private root is mounted.
+    /// Directory on the host that contains the socket and the mount point of the private root.
     pub(crate) state_dir: PathBuf,
     pub(crate) program: Program,
     /// The image whose files the sandbox shows instead of the host's.
@@ -32,12 +32,12 @@ pub(crate) struct Launch {
     pub(crate) user: Option<(u32, u32)>,
     pub(crate) workers: usize,
     pub(crate) memory_bytes: u64,
-    /// The control group in which the sandbox gets one of its own. Only the node needs it.
+    /// The parent of the sandbox's own control group. Only the node needs this field.
     #[serde(skip)]
     pub(crate) cgroup: Option<PathBuf>,
     pub(crate) tmp_bytes: u64,
     pub(crate) result_bytes_max: u64,
-    /// How long the program may take to start, and for one object.
+    /// Time limits of the program: for its startup, and for one object.
     pub(crate) start_max: Duration,
     pub(crate) object_max: Duration,
     /// Servers outside the sandbox that the program may connect to.

@@ -22,7 +22,8 @@ const PYTHON_IMAGE: &str = "local/python";
 const WASM_IMAGE: &str = "local/wasm";
 /// The variable with a program, in base64.
 const CODE: &str = "ETL_CODE";
-/// The variable with the class. It is longer than a variable may be, so it becomes a file.
+/// The variable with the Python class. Its value is too long for an environment variable, so the sandbox gets it as a
+/// file.
 const CLASS: &str = "ETL_CLASS_PAYLOAD";
 /// The program that runs a class.
 const CLASS_RUNNER: &str = include_str!("class_runner.py");
@@ -135,8 +136,8 @@ impl Launch {
         Ok(())
     }
 
-    /// A Python class of AIStore's SDK, or functions in a file. Their directory of programs has nothing but Python and
-    /// the packages that they asked for, as in AIS's image.
+    /// Sets up a Python class of AIStore's SDK, or functions in a file. As in AIS's image, `PATH` offers only Python
+    /// and the packages that the definition asks for.
     fn run_class(&mut self, spec: &EtlSpec, config: &EtlConfig, version: &str) -> Result<(), EtlError> {
         let python = config.python.get(version).ok_or_else(|| {
             let text = format!(

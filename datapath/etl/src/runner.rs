@@ -108,7 +108,7 @@ impl Runner {
         self.changed.notify_all();
     }
 
-    /// Waits until it takes objects or has failed, but not longer than `most`.
+    /// Waits until the transformer is ready or has failed, but not longer than `most`.
     pub(crate) fn wait_ready(&self, most: Duration) -> EtlState {
         let mut state = self.state.lock();
         let end = Instant::now() + most;
@@ -141,7 +141,7 @@ impl Runner {
 
     /// Connects to a worker, which must be free.
     pub(crate) fn connect(&self) -> std::io::Result<UnixStream> {
-        // Addresses of sockets are short, and the path of the node's directory may be long.
+        // The address of a Unix socket has a short length limit, and the path of the node's directory may exceed it.
         let path = self.launch.state_dir.join(SOCKET);
         if path.as_os_str().len() <= ADDRESS_BYTES_MAX {
             return UnixStream::connect(path);
@@ -154,7 +154,8 @@ impl Runner {
         self.launch.result_bytes_max
     }
 
-    /// Stops a worker that does not answer. The transformer starts another one. 0 is a worker without an ID.
+    /// Stops a worker that does not answer. The transformer starts another one. `worker` is 0 if the node does not know
+    /// the worker's ID.
     pub(crate) fn kill(&self, worker: u32) {
         if let Some(control) = &mut self.process.lock().control {
             // If this fails, everything has ended already.

@@ -163,7 +163,7 @@ impl Running {
         &self.name
     }
 
-    /// Waits for free workers: as many as a pipeline uses of this transformer at the same time.
+    /// Waits for `count` free workers. `count` is the number of stages in the pipeline that use this transformer.
     async fn turn(&self, count: usize) -> Result<(Arc<Runner>, Arc<Turn>), EtlError> {
         let (runner, turns) = self.runner.as_ref().map_err(Clone::clone)?;
         match runner.state() {
@@ -209,7 +209,7 @@ impl Running {
         self.errors.lock().of(job)
     }
 
-    /// Waits until it takes objects or has failed, but not longer than `most`.
+    /// Waits until the transformer is ready or has failed, but not longer than `most`.
     pub(crate) fn wait_ready(&self, most: Duration) -> EtlState {
         match &self.runner {
             Ok((runner, _)) => runner.wait_ready(most),

@@ -43,9 +43,9 @@ impl Turns {
         self.workers
     }
 
-    /// Waits for `count` workers, which must not be more than there are. A pipeline that uses a transformer
-    /// twice needs two at once: two such pipelines with one worker each would wait for each other. Returns
-    /// `None` if too many wait.
+    /// Waits for `count` workers; `count` must not exceed the number of workers. A pipeline that uses a transformer
+    /// twice must take both workers at once, or two such pipelines could take one each and deadlock. Returns `None` if
+    /// too many tasks are waiting.
     pub(crate) async fn take(self: &Arc<Self>, count: usize) -> Option<Turn> {
         debug_assert!(count <= self.workers, "more workers than there are");
         let turn = {

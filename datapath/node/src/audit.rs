@@ -149,7 +149,7 @@ mod tests {
         for files in [1, 3] {
             let config = AuditConfig { file_mib: 1, files, ..AuditConfig::default() };
             let path = dir.path().join(files.to_string());
-            // Each time a new process continues the newest file.
+            // Each round acts as a new process, which appends to the newest file.
             for _ in 0..3 {
                 Files::open(path.clone(), &config).unwrap().write(lines.as_bytes()).unwrap();
             }

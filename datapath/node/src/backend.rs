@@ -124,8 +124,8 @@ impl NodeBackend {
         done.await.map_err(commit_error)?.map_err(|error| BackendError::Failed(error.to_string()))
     }
 
-    /// Takes an object that this node owns, or an upload of it, from other targets that may hold it. Returns
-    /// the size of the object that was taken, if there was one.
+    /// Fetches an object that this node owns, or an upload of that object, from other targets that may hold it. Returns
+    /// the size of the object if one was fetched.
     async fn own(
         &self,
         bucket: &Bucket,
@@ -162,8 +162,8 @@ impl Backend for NodeBackend {
                 let set = self.disks.now();
                 let mut page = self.page(&set, bucket, query).await;
                 if !set.settled && page.is_ok() {
-                    // While objects move, a name may move from a disk that was not asked yet to one that was.
-                    // The second pass finds it.
+                    // During a resilver, a name may move from a disk that is not listed yet to a disk that is already
+                    // listed. The second pass finds such a name.
                     let again = self.page(&set, bucket, query).await;
                     page = page.and_then(|page| Ok(union(&[page, again?], query.limit)?));
                 }

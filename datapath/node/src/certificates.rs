@@ -33,7 +33,7 @@ const REMIND: Duration = Duration::from_secs(24 * 3600);
 /// The files of the certificate as they were at one time: device, inode, size and change time of each.
 type Stamps = [Option<[i64; 5]>; 3];
 
-/// Keeps the settings of the shards up to date, until it is dropped.
+/// Keeps the TLS settings of the shards up to date, until this value is dropped.
 pub(crate) struct Certificates {
     pub(crate) settings: TlsSettings,
     pub(crate) keeper: Arc<Keeper>,
@@ -94,7 +94,7 @@ pub(crate) struct Keeper {
 
 #[derive(Debug)]
 struct Checks {
-    /// The files that are in use, or were refused and reported.
+    /// The stamps of the files that are in use, or of files that were refused and already reported.
     seen: Stamps,
     /// Files that were refused and not reported yet.
     failed: Option<Stamps>,
@@ -122,7 +122,8 @@ impl Keeper {
         }
     }
 
-    /// Gives new connections the certificate of the files. Returns the reason if it refuses them.
+    /// Loads the certificate from its files and uses it for new connections. If the files are refused, the error has
+    /// the reason.
     fn replace(&self, checks: &mut Checks, found: Stamps) -> Result<(), String> {
         let (settings, facts) = load(&self.config).map_err(|error| error.to_string())?;
         if facts.ends <= now() {
@@ -220,7 +221,7 @@ fn load(config: &TlsConfig) -> Result<(ServerConfig, CertificateFacts), NodeErro
     Ok((settings, facts))
 }
 
-/// The ciphers of ring, with AES-128 first. It is as safe here as AES-256, and a third faster.
+/// The cipher suites of the `ring` crate, with AES-128 first. AES-128 is as safe here as AES-256, and a third faster.
 fn provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
     provider.cipher_suites.sort_by_key(|suite| match suite.suite() {
@@ -278,7 +279,7 @@ fn refused(path: &Path, why: &str) -> NodeError {
     NodeError::Unreadable { path: path.display().to_string(), why: why.to_owned() }
 }
 
-/// Reads the facts of a certificate (RFC 5280, 4.1). rustls checks those of peers only.
+/// Parses the facts of a certificate (RFC 5280, 4.1). rustls checks only the certificates of peers, not the node's own.
 fn facts(certificate: &[u8]) -> Option<CertificateFacts> {
     let signed = members(AnyRef::from_der(certificate).ok()?).next()?;
     // The version is absent in version 1.

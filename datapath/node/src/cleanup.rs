@@ -42,8 +42,9 @@ pub(crate) async fn coldest(
 
 /// Like [`coldest`], for one bucket. The whole scan runs on the walker, which does other work in between.
 ///
-/// Only its file knows when an object was last read. But that was after its arrival, which the index of names knows. So
-/// the scan opens only objects that arrived before the last read of a candidate.
+/// The time of an object's last read is only in its file. But that time is never before the object was written, and the
+/// index of names has the write time. So the scan opens only objects written before the cutoff. The cutoff is
+/// `unread_since_ns`, or the latest read among the candidates once their list is full.
 async fn coldest_of(
     volume: &Volume<RingDisk>,
     bucket: &Bucket,
@@ -83,8 +84,9 @@ async fn last_read(
         Err(error) if error.is_not_found() || error.is_damage() => return Ok(None),
         Err(error) => return Err(error.into()),
     };
-    // An object without a file of its own was written a moment ago, so it counts as just read. A new object may use
-    // a work file that was created long before. So the change time counts too, because the rename sets it.
+    // An object without a file of its own was written a moment ago, so it counts as just read. A new object may reuse a
+    // work file that was created long before, with an old access time. So the change time, which the rename sets,
+    // counts too.
     let stat = object.file().and_then(|file| weir_ring::sys::fstat(file.fd()).ok());
     let last = |stat: weir_ring::sys::Stat| stat.atime_ns.max(stat.ctime_ns);
     let read = stat.map_or(u64::MAX, |stat| u64::try_from(last(stat)).unwrap_or(0));
@@ -122,8 +124,8 @@ pub(crate) async fn drop_idle_appends(
     Ok(dropped)
 }
 
-/// Makes every committer start its housekeeping. Housekeeping follows any change, and this change does
-/// nothing else.
+/// Makes every committer start its housekeeping. A committer does housekeeping after any change, so this function sends
+/// a change that has no other effect.
 pub(crate) async fn keep_house(disks: &[Disk]) -> Result<(), BackendError> {
     let nobodys = BucketName::new("housekeeping").map_err(|e| BackendError::Failed(e.to_string()))?;
     let bucket = Bucket::global(Provider::Ais, nobodys);

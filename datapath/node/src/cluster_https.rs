@@ -1,7 +1,8 @@
 //! AIS's `net.http.*` settings: HTTPS for all nodes of a cluster that have no `[tls]` of their own.
 //!
-//! A node must know whether it speaks HTTPS before it tells the cluster its address, and only then learns the
-//! cluster's settings. So it keeps those of its last start in a file, and starts again if they have changed.
+//! A node must know whether it speaks HTTPS before it tells the cluster its address. But it learns the cluster's
+//! settings only afterwards. So the node keeps the settings of its last start in a file, and restarts if the cluster's
+//! settings differ.
 
 use std::fs;
 
@@ -34,7 +35,8 @@ pub(crate) fn remembered(config: &NodeConfig) -> Option<TlsConfig> {
     read(config).filter(|tls| certificates::check(tls, &config.public_host()).is_ok())
 }
 
-/// Warnings about the files of the last start. They are no error, because the cluster may have changed its settings.
+/// Warnings about the certificate files that the last start used. A bad file is not an error here, because the cluster
+/// may have changed its settings.
 pub(crate) fn doubts(config: &NodeConfig) -> Vec<String> {
     let Some(tls) = read(config).filter(|_| config.tls.is_none()) else { return Vec::new() };
     certificates::check(&tls, &config.public_host()).unwrap_or_else(|why| {

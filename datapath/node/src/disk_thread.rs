@@ -74,7 +74,7 @@ pub(crate) struct DiskManager {
     registry: Registry,
     /// Whether all copies of all objects were in sync when the node last stopped.
     was_even: bool,
-    /// Whether the node may have lost objects, or may have outdated objects again.
+    /// Whether the node may have lost objects, or outdated objects may have reappeared on it.
     has_lost: bool,
     disks: Disks,
     clock: Arc<CommitClock>,
@@ -275,8 +275,8 @@ impl DiskManager {
         }
     }
 
-    /// Publishes the set without some disks and waits until nothing uses them. Objects that were removed from
-    /// these disks are then gone from their files as well.
+    /// Publishes the disk set without the disks at `paths`, and waits until nothing uses those disks. By then,
+    /// deletions in their journals have reached their files as well.
     fn part(&mut self, paths: &[&Path], walker: &WalkerPort) -> Result<(), BackendError> {
         let now = self.disks.now();
         let (gone, stay): (Vec<_>, Vec<_>) =
@@ -314,8 +314,8 @@ impl DiskManager {
         }
     }
 
-    /// Handles the report that every name is on the right disk: disks that are leaving leave, and returning
-    /// disks serve. Returns whether there is more to move.
+    /// Handles the report that every name is on the right disk. Removes the leaving disks from the set, and puts the
+    /// returning disks into service. Returns whether more objects must move.
     fn settled(&mut self, version: u64, walker: &WalkerPort) -> Result<bool, BackendError> {
         let now = self.disks.now();
         if now.version != version {
@@ -326,9 +326,9 @@ impl DiskManager {
             now.disks.iter().filter(|d| d.duty == Duty::Leaving).map(|d| d.path.clone()).collect();
         drop(now);
         if !leaving.is_empty() {
-            // These disks belong to the node until they are closed in order. If the node dies before that,
-            // its next start applies their journals. Otherwise objects that were moved away would still be
-            // there.
+            // The registry keeps these disks until they are closed cleanly. If the node dies before that, its next
+            // start applies their journals. Without that step, objects that were moved away would remain on these
+            // disks.
             let paths: Vec<&Path> = leaving.iter().map(|path| path.as_path()).collect();
             self.part(&paths, walker)?;
         }

@@ -123,12 +123,12 @@ pub fn etl_definition(text: &str) -> Result<Value, String> {
 
 /// Runs a stage of a sandbox in this process. Returns only with an error.
 pub fn enter_sandbox(stage: &str) -> String {
-    // Without this the transformers work too, and requests wait a little longer for a core.
+    // If this call fails, transformers still work, but requests wait a little longer for a core.
     let _ = weir_ring::sys::set_time_slice(TIME_SLICE);
     weir_etl::enter(stage)
 }
 
-/// Text in base64, as the API has it in JSON. Bytes that are no text are replaced.
+/// Decodes text that the API's JSON carries in base64. Bytes that are not valid UTF-8 are replaced.
 pub fn from_base64(text: &str) -> String {
     let bytes = base64::engine::general_purpose::STANDARD.decode(text).unwrap_or_default();
     String::from_utf8_lossy(&bytes).into_owned()

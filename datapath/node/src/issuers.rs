@@ -68,7 +68,7 @@ pub(crate) fn configured(config: &NodeConfig) -> Result<Option<TokenIssuers>, No
         .map_err(|error| NodeError::Config { place: "auth.token_public_key".into(), got: error.to_string() })
 }
 
-/// Adds the other ways of admission to the gate: other issuers, trusted networks, and open routes.
+/// Adds more ways to pass the gate: tokens of other issuers, trusted networks, and open routes.
 pub(crate) fn widen(gate: Gate, config: &NodeConfig, issuers: Option<&Issuers>) -> Result<Gate, NodeError> {
     let domain = &config.s3_domain;
     let own = [config.public_host(), domain.clone(), format!(".{domain}")];

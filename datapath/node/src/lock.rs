@@ -25,8 +25,8 @@ pub(crate) struct ProcessLocks {
 }
 
 impl ProcessLocks {
-    /// Takes the locks on both, or names the setting to change. Creates a missing directory, but only after
-    /// the addresses were free.
+    /// Locks the directory and the addresses. An error names the setting to change. A missing directory is created only
+    /// after the addresses are locked.
     pub(crate) fn take(dir: &Path, listen: impl IntoIterator<Item = SocketAddr>) -> Result<Self, NodeError> {
         let there = dir.is_dir().then(|| directory(dir)).transpose()?;
         let ports = listen.into_iter().map(port).collect::<Result<_, _>>()?;

@@ -26,8 +26,8 @@ pub(crate) fn bytes_max() -> Option<u64> {
     machine.into_iter().chain(groups).min()
 }
 
-/// The lowest limit of a control group and its parents. In a namespace of its own, a process sees a path that
-/// is not below `top`. In that case `top` is its group.
+/// The lowest limit of a control group and its parents. In a container, the path of the process's group may not exist
+/// below `top`. In that case `top` itself is the process's group.
 fn limit_of(group: &str, top: &Path, file: &str) -> Option<u64> {
     let own: PathBuf = top.join(group.trim_start_matches('/'));
     let up = own.ancestors().take_while(|dir| dir.starts_with(top));

@@ -10,9 +10,9 @@ use weir_control::metric_label;
 use weir_disks::{Disk, DiskSet};
 use weir_shard::{Op, ShardMetrics, render_metrics};
 
-/// Requests, errors, bytes and times of all shards, under AIS's names and with AIS's meaning: an operation counts where
-/// it was served, an absent object is no error, and times are sums in nanoseconds. AIS has no name for cold reads over
-/// all its backends (`cold.get`) and for redirected requests (`redir`).
+/// Requests, errors, bytes and times of all shards, under AIS's names and with AIS's meaning. An operation counts on
+/// the node that served it, an absent object is no error, and times are sums in nanoseconds. Two names do not exist in
+/// AIS: `cold.get` for cold reads from all backends, and `redir` for redirected requests.
 pub(crate) fn counters(shards: &[Arc<ShardMetrics>]) -> BTreeMap<String, i64> {
     let sum = |of: &dyn Fn(&ShardMetrics) -> u64| shards.iter().map(|m| of(m)).sum::<u64>() as i64;
     let mut all = BTreeMap::from([

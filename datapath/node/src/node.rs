@@ -42,7 +42,8 @@ const FILES_MIN: u64 = 1024;
 const UPLOADS: &str = "origin-uploads";
 /// The time that a stop may take after open requests have ended or timed out.
 const STOP_MAX: Duration = Duration::from_secs(1);
-/// The time that the parts may take to end before they start again. A part that is late keeps the node's locks.
+/// Time limit for the node's parts to end when the node restarts itself. If a part takes longer, the node's locks are
+/// not released.
 const RESTART_MAX: Duration = Duration::from_secs(60);
 
 /// A running node.
@@ -143,7 +144,7 @@ impl Node {
             health: HealthChecks::default(),
             etl: etl::Host::new(&transformers),
         };
-        // The shards listen before the cluster counts on this node, because from then on the node owns names.
+        // The shards must listen before the node joins the cluster, because the node owns names from then on.
         let mut starting = Vec::with_capacity(inbound.len());
         for (index, inbound) in inbound.into_iter().enumerate() {
             starting.push(StartingShard::spawn(ShardConfig {

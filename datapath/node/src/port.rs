@@ -60,7 +60,7 @@ impl ControlPort for Port {
     }
 }
 
-/// Whether the error says that the bucket does not exist, and not that the answer is unknown.
+/// Whether the error says that the bucket does not exist. Other errors leave open whether it exists.
 fn is_absence(error: &ControlError) -> bool {
     matches!(
         error,

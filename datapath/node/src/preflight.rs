@@ -57,7 +57,8 @@ pub(crate) fn before_start(config: &NodeConfig) -> Result<Vec<String>, NodeError
     Ok(doubts)
 }
 
-/// Refuses a host that filters the call by which disks open their files. Each disk would seem to have failed.
+/// Refuses a host that blocks `openat2`, which opens the files on the disks. On such a host, every disk would seem to
+/// have failed.
 fn may_open_files() -> Result<(), NodeError> {
     let opened = sys::open_dir(Path::new("/")).and_then(|root| sys::openat2(&root, c".", OpenHow::default()));
     match opened {
@@ -101,8 +102,9 @@ pub(crate) fn make_mountpath(path: &Path) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Warns about a relative directory. It depends on where the node is started, and `~` and `$HOME` are not
-/// replaced. If the directory exists, it may belong to a node in use, so the start only warns.
+/// Checks that `dir` is absolute. A relative path depends on where the node is started, and `~` and `$HOME` are not
+/// expanded. A relative path is an error unless the directory exists. An existing directory may belong to a node in
+/// use, so it causes only a warning.
 fn doubt_of_dir(dir: &Path) -> Result<Option<String>, NodeError> {
     if dir.is_absolute() {
         return Ok(None);

@@ -75,8 +75,8 @@ pub(crate) enum Standing {
     /// Placement assigns names to the disk.
     #[default]
     Attached,
-    /// The disk was out of service and returns. First its objects are removed if other disks have the same or
-    /// a newer version.
+    /// The disk is returning to service. First, the node removes each of its objects for which another disk has the
+    /// same or a newer version.
     Returning,
     /// Objects are moved away from the disk. Then it leaves the node.
     Detaching,
@@ -288,7 +288,7 @@ impl Registry {
         }
     }
 
-    /// Whether the registry has the disk, so that the disk can go out of service.
+    /// Whether the registry has the disk. Only such a disk can be taken out of service.
     pub(crate) fn knows(&self, path: &Path) -> bool {
         self.mountpaths.get(&key(path)).is_some_and(|known| !known.replaced)
     }

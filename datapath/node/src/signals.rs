@@ -25,7 +25,7 @@ impl StopSignals {
     /// Installs the handlers if the process does not have them.
     pub fn listen() -> Result<Self, NodeError> {
         let failed = |error| NodeError::Io { what: "signal handlers".into(), error };
-        // Create this before the handlers can set the flag. A listener then learns of each signal from the
+        // Create `signals` before the handlers can set the flag `ASKED`. The caller then learns of each signal from the
         // flag, from `signals` or from both.
         let signals = Signals::new([SIGINT, SIGTERM]).map_err(failed)?;
         let mut installed = INSTALLED.lock();

@@ -14,7 +14,8 @@ static COUNTED: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const READS: usize = 2_000;
 /// Allocations that the node's other threads (Raft, clocks) may make meanwhile: far less than one per read.
 const OTHERS_MAX: usize = READS / 10;
-/// Other threads allocate in bursts, such as after the start. An allocation of the reads would show in every attempt.
+/// Number of attempts. Other threads allocate in bursts, such as after startup, and may spoil one attempt. An
+/// allocation caused by the reads would show in every attempt.
 const ATTEMPTS_MAX: usize = 5;
 
 #[test]

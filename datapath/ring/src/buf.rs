@@ -114,8 +114,8 @@ impl Deref for Buf {
 
 impl DerefMut for Buf {
     fn deref_mut(&mut self) -> &mut [u8] {
-        // SAFETY: as in `deref`. `&mut self` makes the access exclusive, and a buffer that a caller holds is
-        // in no operation.
+        // SAFETY: as in `deref`. `&mut self` makes the access exclusive, and no operation uses a buffer while a caller
+        // holds it.
         unsafe { std::slice::from_raw_parts_mut(self.start.as_ptr(), self.len) }
     }
 }

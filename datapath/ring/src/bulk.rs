@@ -64,7 +64,7 @@ impl Future for BulkTurn {
         let bulk = &self.core.bulk;
         match ticket {
             Some(ticket) if bulk.served.get() >= ticket => Poll::Ready(()),
-            // The task was woken for another reason than its turn. At most its waker has changed.
+            // The task was woken before its turn, for another reason. Only its waker may need an update.
             Some(ticket) => {
                 if let Some(place) = bulk.waiting.borrow_mut().iter_mut().find(|(t, _)| *t == ticket) {
                     place.1.clone_from(cx.waker());

@@ -24,7 +24,7 @@ use crate::task::{ROOT, Ready, TaskFuture, TaskRef, Tasks};
 use crate::timers::Timers;
 use crate::{ReactorConfig, ReactorStats, RingError};
 
-/// Index of the ring for sockets and the bell.
+/// Index of the ring for sockets and for the bell, the eventfd that wakes this reactor.
 pub(crate) const SOCKETS: usize = 0;
 /// User data of the read that waits for the bell.
 const BELL: u64 = u64::MAX;
@@ -205,7 +205,7 @@ impl Core {
         }
     }
 
-    /// Whether the root was woken. The call clears the mark.
+    /// Whether the root, the future given to `block_on`, was woken. The call clears the mark.
     pub(crate) fn take_root_ready(&self) -> bool {
         let ready = self.root_ready.replace(false);
         if ready {
@@ -359,9 +359,9 @@ impl Core {
         self.park(&mut rings, timeout);
     }
 
-    /// Sleeps on the socket ring. Disk rings and other threads wake the reactor through the bell, which they
-    /// ring only after the flags are set. Work that arrived earlier is found by one more check between
-    /// setting the flags and sleeping.
+    /// Sleeps on the socket ring. Disk rings and other threads wake the reactor through the bell. They ring it only
+    /// after this function has set the sleeping flag and switched on the signals of the disk rings. One more check just
+    /// before the sleep finds work that arrived earlier.
     fn park(&self, rings: &mut [Ring], timeout: Duration) {
         count(&self.counters.parks);
         let (sockets, disks) = rings.split_at_mut(1);

@@ -53,7 +53,8 @@ impl Doorbell {
                     }
                     return;
                 }
-                // Never reached if the size above is right. If it ever is, waiting prevents a lost wake-up.
+                // The queue is never full if `new` sized it correctly. If it is full anyway, retry so that no wake-up
+                // is lost.
                 Err(back) => {
                     task = back;
                     self.ring();

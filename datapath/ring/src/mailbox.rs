@@ -98,7 +98,7 @@ impl<T> Mailbox<T> {
 
     /// Whether no message is waiting and none can come, because every sender is gone.
     pub fn is_over(&self) -> bool {
-        // The order matters: a sender may send its last message and go between the two checks.
+        // Check the senders first: a sender may send its last message and be dropped between the two checks.
         self.0.senders.load(Ordering::Acquire) == 0 && self.0.queue.is_empty()
     }
 
@@ -123,8 +123,8 @@ impl<T> Mailbox<T> {
             return Poll::Ready(Some(message));
         }
         self.0.receiver.register(cx.waker());
-        // Count the senders before the last check of the queue. This finds the message of a sender that sends
-        // and goes in between.
+        // Count the senders before the last check of the queue. In the other order, a sender could send and be dropped
+        // in between, and its message would be missed.
         let senders = self.0.senders.load(Ordering::Acquire);
         match self.0.queue.pop() {
             Some(message) => Poll::Ready(Some(message)),
@@ -137,8 +137,8 @@ impl<T> Mailbox<T> {
 impl<T> Drop for Mailbox<T> {
     fn drop(&mut self) {
         self.0.closed.store(true, Ordering::Release);
-        // A message that is sent after this point stays until the last sender goes. Messages own all their
-        // data.
+        // A message that is sent after this point stays in the queue until the last sender is dropped. That is safe,
+        // because messages own all their data.
         while self.0.queue.pop().is_some() {}
     }
 }

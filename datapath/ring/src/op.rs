@@ -52,8 +52,8 @@ impl fmt::Debug for Memory {
 /// How the table must treat an operation.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Kind {
-    /// The operation may wait forever for a peer, so the table cancels it when its future is dropped. Other
-    /// operations end by themselves, in the disk's time.
+    /// The operation may wait forever for a peer, so the table cancels it when its future is dropped. Other operations
+    /// end by themselves when the disk answers.
     pub(crate) cancel: bool,
     /// The result is a descriptor. It is closed if the caller does not fetch it.
     pub(crate) fd: bool,

@@ -38,9 +38,9 @@ pub(crate) struct Ring {
     backlog: VecDeque<squeue::Entry>,
     /// Number of entries whose last completion has not arrived.
     in_flight: usize,
-    /// Whether the kernel's flag for deferred work stayed set although the work was done. Another processor queues
-    /// work first and sets the flag afterwards, so this thread may do the work in between. Only the next work clears
-    /// the flag then, and a reactor that trusted it would never sleep.
+    /// Whether the kernel's flag for deferred work stayed set although the work was done. Another processor queues work
+    /// first and sets the flag afterwards, so this thread may do the work in between. The flag then stays set until
+    /// more work arrives, and a reactor that trusted the flag would never sleep.
     is_flag_stale: bool,
     pub(crate) mode: RingMode,
     /// Whether the pool's buffers are registered with this ring.
@@ -147,8 +147,8 @@ impl Ring {
         }
     }
 
-    /// Submits the queued entries and lets the kernel process deferred completions. Without any of them, it
-    /// makes no system call.
+    /// Submits the queued entries and lets the kernel process deferred completions. If there are neither entries nor
+    /// such completions, it makes no system call.
     pub(crate) fn flush(&mut self) {
         self.is_flag_stale = false;
         loop {

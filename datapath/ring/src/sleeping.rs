@@ -6,9 +6,9 @@
 //! sees the other. Either the sleeper finds the message and stays awake, or the sender finds the flag and
 //! rings the bell.
 //!
-//! The sender that clears the flag rings, so any number of senders ring once. Every change of the flag is an
-//! exchange with acquire and release, so each change sees the one before it. A sender therefore never takes
-//! an earlier sleep that has ended for the present one.
+//! Only the sender that clears the flag rings the bell, so the bell rings once for any number of senders. Every change
+//! of the flag is an exchange with acquire and release, so each change sees the one before it. A sender therefore never
+//! confuses an earlier, finished sleep with the current sleep.
 
 #[cfg(loom)]
 use loom::sync::atomic::{AtomicBool, Ordering, fence};

@@ -185,10 +185,10 @@ impl Handle {
         )
     }
 
-    /// Sends without copying. The future is ready when the kernel has released the buffer. With a real
-    /// network card, that is when the peer has acknowledged the data, so start the next send in the meantime.
-    /// Registered buffers are used as such. A peer that stops acknowledging keeps the buffer until the kernel
-    /// gives up the connection, so limit that time with [`sys::user_timeout`].
+    /// Sends without copying. The future is ready when the kernel has released the buffer. With a real network card,
+    /// that is when the peer has acknowledged the data, so start the next send in the meantime. A registered buffer is
+    /// passed to the kernel by its index. If the peer stops acknowledging, the kernel keeps the buffer until it gives
+    /// up the connection. Limit that time with [`sys::user_timeout`].
     pub fn send_zc(
         &self,
         socket: &Fd,

@@ -21,7 +21,7 @@ pub struct ReactorStats {
     pub enters: u64,
     /// Times the reactor slept in the kernel.
     pub parks: u64,
-    /// Times that polling for work before a sleep found some.
+    /// Times that the reactor found work while it polled before a sleep.
     pub spins_won: u64,
     /// Times that a completion queue had overflowed. No completion was lost.
     pub cq_overflows: u64,

@@ -50,7 +50,8 @@ fn full_connection() -> (Fd, TcpStream) {
     let (socket, plain) = connection();
     let filler = vec![0u8; 1 << 16];
     let mut stream = TcpStream::from(std::os::fd::AsFd::as_fd(&socket).try_clone_to_owned().unwrap());
-    // The peer receives data with a delay of up to 200 ms, which makes new space in the buffer.
+    // The peer's kernel may take more data up to 200 ms later, which frees space in the send buffer. So write until the
+    // socket has refused data for longer than that.
     let mut refused = 0;
     while refused < 50 {
         if stream.write(&filler).is_ok() {
@@ -139,8 +140,7 @@ fn sends_that_wait() {
 #[test]
 fn send_zc_keeps_its_buffer_until_the_notification() {
     everywhere(async |handle| {
-        // The operation has its result, but the peer reads nothing. Only the kernel's use of the buffer
-        // remains.
+        // The send has completed, but the peer reads nothing, so the kernel still uses the buffer.
         let (socket, mut plain) = connection();
         let sent = pattern(30_000, 5);
         let keep = socket.clone();

@@ -16,7 +16,7 @@ use nix::libc;
 use weir_ring::{Buf, DiskRing, Fd, Handle, OpenHow, Reactor, ReactorConfig, sys};
 use weir_types::limits::DISK_CALLS_MAX;
 
-/// An event that has not happened after this time is taken as missing.
+/// Time limit for an expected event. After it, the test fails.
 const NEVER: Duration = Duration::from_secs(20);
 
 fn name(text: &str) -> CString {

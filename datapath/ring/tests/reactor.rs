@@ -140,7 +140,8 @@ fn a_watch_bounds_what_waits_and_keeps_its_timer_between() {
             assert_eq!((count.unwrap(), buf[0]), (1, round));
             assert!(handle.stats().timers <= 1);
         }
-        // A limit that ends before the watch's timer, but lasts for several checks.
+        // This limit expires before the timer that the watch has already set. It is long enough for several checks of
+        // the time.
         let begun = handle.now();
         let buf = handle.buffers().take().await;
         let bound = Duration::from_millis(40);

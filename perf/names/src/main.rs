@@ -1,8 +1,7 @@
 //! Compares stores for the index of names: our sorted runs, redb and fjall.
 //!
-//! Each store gets the same rows in random order, 15,000 at a time, each time durably. That is about as many
-//! as one segment of the journal has. Then it answers pages of 1000 rows at random positions, and all rows page
-//! by page.
+//! Each store gets the same rows in random order, in durable batches of 15,000. One segment of the journal has about
+//! that many rows. Then the store answers pages of 1000 rows at random positions, and all rows page by page.
 
 use std::error::Error;
 use std::path::Path;
@@ -142,7 +141,7 @@ fn main() -> Done<()> {
             "| store | us per row, wall | CPU | MiB written | MiB on disk | reopen and first page, ms | page, ms, p50 / p99.9 | us CPU per listed row | peak MiB |"
         );
         println!("|---|---|---|---|---|---|---|---|---|");
-        // A process for each, so that none pays for the memory of another.
+        // Run each store in its own process, so that the memory of one store does not count for another.
         for store in ["runs", "redb", "fjall"] {
             let own = std::env::current_exe()?;
             let done = std::process::Command::new(own).args([&dir, &rows.to_string(), store]).status()?;

@@ -1,4 +1,4 @@
-//! Sorted runs, with the blocks of the store and its rule for merges, but with plain calls.
+//! Sorted runs with the block format and the merge rule of Weir's store, but with ordinary blocking file I/O.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -27,7 +27,7 @@ pub(crate) struct Runs {
 }
 
 impl Run {
-    /// The table of blocks is at the end of the file, and after it its length.
+    /// The file ends with the table of blocks, followed by the length of that table.
     fn open(path: PathBuf) -> Done<Self> {
         let file = File::open(&path)?;
         let end = file.metadata()?.len() - 8;

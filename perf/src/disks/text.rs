@@ -130,7 +130,7 @@ fn shape_table(shape: Shape, points: &[&Point]) -> String {
 }
 
 fn line(point: &Point, all: &[&Point]) -> Vec<String> {
-    // The smallest number of disks in the series serves as the single disk.
+    // The baseline for efficiency is the point of the same series with the fewest disks.
     let single = all.iter().filter(|p| p.is_same_series(point)).min_by_key(|p| p.count);
     let efficiency =
         single.map_or(f64::NAN, |s| point.rate() / s.rate() * s.count as f64 / point.count as f64);

@@ -35,8 +35,8 @@ const SIZE: usize = 4096;
 const DIR: &str = "/dev/shm/weir-perf-instructions";
 /// Number of names. Requests use them in turn, so that no request has the same name as the one before.
 const NAMES: usize = 16;
-/// Largest median relative to the lower decile. Above it, most of the requests include the work of timers. A
-/// durable PUT takes seconds when stepped, and reaches up to 1.25.
+/// Largest allowed ratio of the median to the lower decile. Above it, most requests include the work of timers. A
+/// durable PUT takes seconds when stepped, and its ratio reaches 1.25.
 const CLEAN_MAX: f64 = 1.3;
 const START_LIMIT: Duration = Duration::from_secs(60);
 /// Threads that serve requests. The others depend on the clock and run freely.

@@ -140,7 +140,7 @@ impl Drop for Stepper {
     fn drop(&mut self) {
         let _ = kill(self.process, Signal::SIGKILL);
         for thread in &self.threads {
-            // The process cannot end for its parent before the tracer has collected the end of each thread.
+            // The parent cannot reap the process until the tracer has reaped each of its threads.
             while let Ok(WaitStatus::Stopped(..) | WaitStatus::PtraceEvent(..)) =
                 waitpid(thread.id, Some(WaitPidFlag::__WALL))
             {}
@@ -152,7 +152,8 @@ fn failed(what: &'static str) -> impl FnOnce(Errno) -> PerfError {
     move |error| PerfError::Io { what: format!("ptrace {what}"), error: error.into() }
 }
 
-/// The address at which a stopped thread is, and the result of its wait if it has just returned from one.
+/// The instruction pointer of a stopped thread, and the result of `io_uring_enter` if the thread has just returned from
+/// that call.
 #[cfg(target_arch = "x86_64")]
 fn state(thread: Pid) -> Result<(u64, Option<i64>)> {
     let regs = ptrace::getregs(thread).map_err(failed("registers"))?;

@@ -158,7 +158,8 @@ struct Steps<'r> {
 }
 
 impl Steps<'_> {
-    /// Returns the events, and the seconds until another gateway led.
+    /// Runs the events and returns them. Also returns the seconds until another gateway became the leader, if the
+    /// leader was killed.
     fn of(mut self, show: Show) -> Result<(Vec<Step>, Option<f64>)> {
         let (all, mut led_again) = (self.args.disks(), None);
         match show {

@@ -186,7 +186,8 @@ impl Bench<'_> {
                     if case == Case::GetColdInodes {
                         drop_caches(Caches::Inodes)?;
                     }
-                    // Otherwise this run would share the disk with the page cache that the last one has left dirty.
+                    // Write back the dirty pages of the previous run, so that they do not compete with this run for the
+                    // disk.
                     nix::unistd::sync();
                     row.runs.push(match row.contender {
                         Contender::Fio => self.fio(case, fio_file, &timing)?,

@@ -141,8 +141,8 @@ impl Sets {
         }
     }
 
-    /// Memory in bytes that a server may use in cold cases, in addition to its needs after the start: page
-    /// cache for a twentieth of the set, and buffers for all connections.
+    /// Extra memory in bytes for a server in cold cases, on top of its use after startup. It covers page cache for a
+    /// twentieth of the set, and buffers for all connections.
     pub(crate) fn cold_slack(&self, connections: usize) -> u64 {
         self.cold * self.size / 20 + connections as u64 * (2 * self.size).min(1 << 20)
     }

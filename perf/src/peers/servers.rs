@@ -13,16 +13,16 @@ use crate::rig::node::{Node, NodeSpec, bucket_dir};
 use crate::rig::peer::Peer;
 use crate::rig::place::Place;
 
-/// Memory in bytes that a peer gets in cold cases, in addition to its needs after the start and the slack of
-/// the case. `limit=` overrides it.
+/// Extra memory in bytes for a peer in cold cases, on top of its use after startup and the case's `cold_slack`.
+/// `limit=` overrides it.
 const PEER_SLACK: u64 = 256 << 20;
 
-/// Memory limit in bytes under which Weir starts for cold cases. It uses a sixteenth of it for objects in
-/// demand.
+/// Memory limit in bytes under which Weir starts for cold cases. Weir uses a sixteenth of the limit for its cache of
+/// small objects.
 const START_BYTES: u64 = 512 << 20;
 
-/// Memory in bytes that Weir gets in cold cases for objects in demand and for open objects, in addition to
-/// its needs after the start.
+/// Extra memory in bytes for Weir in cold cases, on top of its use after startup. It covers the caches of small objects
+/// and of open objects.
 const OWN_SLACK: u64 = 64 << 20;
 
 /// Running servers. Rust drops the fields in this order, so each cgroup goes after its processes.
@@ -53,8 +53,8 @@ impl Setting<'_> {
         self.place.base().join("node")
     }
 
-    /// Starts Weir and the peers, and nginx if the objects have been written. With `cold`, each server gets a
-    /// memory cgroup that allows its needs after the start and `cold` bytes more.
+    /// Starts Weir and the peers, and nginx if the objects have been written. With `cold`, each server gets a memory
+    /// cgroup whose limit is the server's use after startup plus `cold` bytes.
     pub(crate) fn start(&self, nginx: bool, cold: Option<u64>) -> Result<Servers> {
         let run = self.place.dir("run")?;
         let cpus = self.common.server_cpu.to_string();
@@ -74,7 +74,7 @@ impl Setting<'_> {
             pin: true,
         };
         let own = group("weir")?;
-        // Weir computes its memory for objects in demand from the limit at its start.
+        // Weir sizes its cache of small objects from the memory limit at startup.
         own.as_ref().map_or(Ok(()), |group| group.limit(Some(START_BYTES)))?;
         let weir = spec.start(self.weir, &run, own.as_ref())?;
         limit(own.as_ref(), cold.map(|bytes| bytes + OWN_SLACK))?;

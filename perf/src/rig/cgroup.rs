@@ -53,7 +53,7 @@ impl Cgroup {
         self.dir.join("cgroup.procs")
     }
 
-    /// Moves a process into the group that this tool did not start. It returns to the root group at the end.
+    /// Moves a process that this tool did not start into the group. The process returns to the root group at the end.
     pub(crate) fn take_in(&self, pid: u32) -> Result<()> {
         self.guests.borrow_mut().push(pid);
         write(&self.procs(), &pid.to_string())

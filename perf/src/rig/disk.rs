@@ -82,7 +82,8 @@ impl Disk {
         let mount = place.dir(name)?;
         command::run(&mut words(&format!("fallocate -l {bytes} {}", image.display())))?;
         if backing.medium == Medium::Disk {
-            // The first write of a block would change the metadata of the host's file system too.
+            // Write the whole image once. Otherwise the first write of each block would also change the metadata of the
+            // host's file system.
             let count = bytes >> 22;
             command::run(&mut words(&format!(
                 "dd if=/dev/zero of={} bs=4M count={count} oflag=direct conv=notrunc,fsync",
@@ -110,7 +111,8 @@ impl Disk {
         format(&self.device, &self.mount)
     }
 
-    /// Sets the read-ahead of the page cache, and returns the one before. It outlasts the use of the device.
+    /// Sets the device's read-ahead in KiB and returns the previous value. The setting remains after the loop device is
+    /// detached.
     pub(crate) fn read_ahead(&self, kib: &str) -> Result<String> {
         let path = format!("/sys/block/{}/queue/read_ahead_kb", self.name());
         let before = std::fs::read_to_string(&path).map_err(PerfError::io(&path))?;

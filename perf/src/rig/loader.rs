@@ -364,7 +364,7 @@ mod tests {
         let got = measured(outcome.clone(), 1.0, &samples);
         assert_eq!(got.device_per_second, (200.0, 0.0));
         assert!((got.softirq_seconds - 4.8).abs() < 1e-9, "{got:?}");
-        // A short burst does not give a high rate: the rate is over the measured time at least.
+        // A short burst does not give a high rate, because the bytes are divided by at least the measured time.
         let samples = [sample(0, 0), sample(50, 1000), sample(6000, 1000)];
         assert_eq!(measured(outcome, 1.0, &samples).device_per_second, (250.0, 0.0));
     }

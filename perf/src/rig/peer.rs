@@ -30,8 +30,8 @@ pub(crate) struct PeerSpec {
     /// Process ID of a server that already runs. The CPU time of it and its descendants is measured. Its
     /// owner must put it on the right core.
     pub(crate) pid: Option<u32>,
-    /// Memory limit for cold cases in MiB. By default the server gets 256 MiB in addition to its needs after
-    /// the start and the slack of the case.
+    /// Memory limit for cold cases in MiB. The default is the server's use after startup, plus the case's `cold_slack`,
+    /// plus 256 MiB.
     pub(crate) limit_mib: Option<u64>,
 }
 

@@ -42,7 +42,7 @@ impl Layout {
 
     /// The name of an object. Consecutive numbers are far apart in the order of names, as hashes of samples are.
     pub(crate) fn name(self, number: u64) -> String {
-        // An odd factor maps the numbers below 2^40 onto each other.
+        // Multiplying by an odd factor permutes the numbers below 2^40.
         let scattered = number.wrapping_mul(0x9e_3779_b97f) % (1 << 40);
         match self {
             Self::Flat => format!("flat/{scattered:010x}.jpg"),

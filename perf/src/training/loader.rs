@@ -24,7 +24,7 @@ pub(super) struct Workload {
     pub(super) batch: u64,
     pub(super) sample_bytes: u64,
     pub(super) step_seconds: f64,
-    /// Whether a batch has samples from everywhere, instead of neighbours.
+    /// Whether the samples of a batch are chosen at random instead of in sequence.
     pub(super) is_random: bool,
     /// The share of its time in which an accelerator must compute.
     pub(super) utilisation_min: f64,
@@ -54,9 +54,9 @@ impl Workload {
 pub(super) enum Store<'s> {
     /// A gateway with the AIS API.
     Server(&'s str),
-    /// The same, asked for one random sample at a time.
+    /// A gateway with the AIS API, from which the loader requests one random sample at a time.
     SingleGets(&'s str),
-    /// A directory. Its files are read past the page cache, and the loader knows where each sample is.
+    /// A directory. The loader bypasses the page cache, and knows where each sample is in the files.
     Files(&'s Path),
 }
 

@@ -96,7 +96,8 @@ impl TrainingArgs {
 #[derive(Clone, serde::Serialize)]
 struct Search {
     trials: Vec<Trial>,
-    /// The greatest trial that reached its utilisation. It has no accelerators if none did.
+    /// The trial with the most accelerators that reached the required utilisation. If no trial reached it, this one has
+    /// 0 accelerators.
     best: Trial,
     /// The first batch of one accelerator before the search, in milliseconds. In the first round the caches are cold.
     first_batch_ms: f64,
@@ -146,7 +147,7 @@ fn measure(
         (place.dir("run")?, common.server_cpu.to_string(), [disk.mount().join("mp")]);
     let names: Vec<&str> = std::iter::once("weir").chain(args.peers.iter().map(|peer| &*peer.name)).collect();
     let groups: Vec<Cgroup> = names.iter().copied().map(Cgroup::make).collect::<Result<_>>()?;
-    // Weir computes its memory for objects in demand from the limit at its start.
+    // Weir sizes its cache of small objects from the memory limit at startup.
     groups[0].limit(Some(512 << 20))?;
     let spec = NodeSpec {
         name: "weir",
@@ -209,7 +210,8 @@ fn store(url: &str, load: Workload, shards: u64) -> Result<()> {
 
 /// Doubles the number of accelerators until they wait, then bisects.
 fn search(loader: &Loader<'_>, pids: &[u32], seconds: f64, round: u64) -> Result<Search> {
-    // The host takes back memory that was free for a while, so the first use of the page cache is slow.
+    // Warm up first. The host of a virtual machine takes back memory that was free for a while, so the first use of the
+    // page cache is slow.
     let first_batch_ms = loader.trial(1, 0.1, round << 8 | 254)?.first_batch_ms;
     loader.trial(WARMING_ACCELERATORS, 1.0, round << 8 | 255)?;
     let (mut trials, mut best, mut too_many, used) = (Vec::new(), Trial::default(), None, cpu_seconds(pids));

@@ -13,8 +13,8 @@ const PIECE_BYTES: usize = weir_types::limits::ETL_PIECE_BYTES_MAX;
 pub(super) struct Answer<R> {
     pub(super) status: u16,
     pub(super) body: Length,
-    /// Whether the connection can take another request. Only uvicorn's are trusted: a simple server may leave a body
-    /// unread, and would take it for the next request.
+    /// Whether the connection can take another request. Only connections to uvicorn are reused: a simple server may
+    /// leave a body unread, and would mistake that body for the next request.
     is_reusable: bool,
     pub(super) from: R,
     /// Bytes that came with the head.
@@ -26,7 +26,7 @@ pub(super) struct Answer<R> {
 pub(super) enum Length {
     Known(u64),
     Chunked,
-    /// The body ends with the connection, so a broken one looks complete.
+    /// The body ends when the connection closes, so a truncated body looks complete.
     Unknown,
 }
 

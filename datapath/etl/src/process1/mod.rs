@@ -46,11 +46,11 @@ use children::Children;
 
 /// The line that says that objects can come.
 pub(crate) const READY: &str = "ready";
-/// The first word of the line with the use of resources.
+/// The first word of the line that reports processor time and memory.
 pub(crate) const USAGE: &str = "usage";
-/// The first word of the line with the reason for the end.
+/// The first word of the line that reports why process 1 ends.
 pub(crate) const OVER: &str = "over";
-/// The reason if the transformer itself asked process 1 to end. It is not started again.
+/// The reported reason if the transformer itself asked process 1 to end. The node does not restart such a transformer.
 pub(crate) const BY_SIGNAL: &str = "process 1 was asked to end by a signal";
 
 /// Runs the transformer until it ends.
@@ -83,7 +83,8 @@ pub(crate) fn run(launch: Launch, listener: UnixListener, control: impl Read + S
 fn obey(control: impl Read, late: &SyncSender<()>) {
     for line in BufReader::new(control).lines().map_while(Result::ok) {
         match line.strip_prefix("kill ").and_then(|id| id.parse::<i32>().ok()) {
-            // A worker leads a group with the programs that it has started. They may all have ended.
+            // A worker leads a process group, which includes the programs that it started. All of them may have ended
+            // already.
             Some(id @ 2..) => _ = killpg(Pid::from_raw(id), Signal::SIGKILL),
             // If the channel is full, a check of the server is due anyway.
             _ => _ = late.try_send(()),

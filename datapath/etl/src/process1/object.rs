@@ -11,14 +11,14 @@ use rustix::pipe::{SpliceFlags, splice};
 
 use crate::frames::{Frame, HEAD_BYTES, Order, read_frame};
 
-/// Bytes to receive with the order. A small object then takes one system call.
+/// Size of the first read in bytes. One system call then receives both the `Order` frame and a small object.
 const BEGUN_BYTES: usize = 36 << 10;
 
 /// An object without its frames. Reading it waits for the node, and fails if the object is incomplete.
 pub(super) struct Object {
     /// The node's connection, or the file that the object was saved in.
     from: File,
-    /// Bytes that came with the order, still in frames.
+    /// Bytes that arrived together with the `Order` frame. They still include the heads of their frames.
     begun: VecDeque<u8>,
     /// Bytes that are left of the present frame, or of the file.
     left: u64,

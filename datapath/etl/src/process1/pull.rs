@@ -1,6 +1,5 @@
-//! Answers transformers that ask for their objects (AIS: `hpull`). They ask in the place of a target, whose
-//! address they get in `AIS_TARGET_URL`. Only objects that are being transformed can be read, and nothing can
-//! be written.
+//! Serves transformers that fetch their objects (AIS: `hpull`). They expect a target at `AIS_TARGET_URL`, and this
+//! server answers there instead. Only objects that are being transformed can be read, and nothing can be written.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -40,7 +39,7 @@ struct Offered {
 pub(super) enum Content {
     /// The path of a copy.
     File(String),
-    /// They still come from the node. `None` after they were read.
+    /// The bytes still arrive from the node, so they can be read only once. `None` after that read.
     Once(Option<Object>),
 }
 
@@ -73,7 +72,8 @@ impl Pulls {
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let pulls = serving.clone();
-                // At the sandbox's limit of processes there is no thread, and the connection closes.
+                // If the sandbox has reached its limit of processes, the thread does not start and the connection
+                // closes.
                 let _ = thread::Builder::new().spawn(move || {
                     if let Err(error) = pulls.answer(client) {
                         eprintln!("an object was not read completely: {error}");
@@ -84,8 +84,9 @@ impl Pulls {
         Ok((pulls, url))
     }
 
-    /// Lets the transformer read an object. Its request has only the path, and two objects with one path may differ:
-    /// in their version, their provider, or their stage of a pipeline. So the second one waits.
+    /// Lets the transformer read an object. The transformer's request names only the path. Two objects with the same
+    /// path may differ in version, provider or pipeline stage, so the second offer of a path waits for the first to
+    /// end.
     pub(super) fn offer<'p>(
         &'p self,
         path: &'p str,

@@ -17,7 +17,8 @@ use weir_types::limits::{ETL_ERROR_BYTES_MAX, ETL_PIECE_BYTES_MAX};
 use super::object::Object;
 use crate::frames::{Frame, write_frame};
 
-/// Longest part of a result that is copied, in bytes. For a longer one a pipe is cheaper.
+/// Longest part of a result that is copied through a buffer, in bytes. Splicing through a pipe is cheaper for longer
+/// parts.
 const COPIED_BYTES_MAX: u64 = 32 << 10;
 
 /// One object on its way to a program.
@@ -86,7 +87,8 @@ impl<'n> Pump<'n> {
 
     /// The last messages of a program that has ended.
     pub(super) fn complaint(&mut self) -> String {
-        // A pipe holds 16 pieces. A process that the program left behind might write for ever.
+        // Sixteen reads empty a full pipe. The limit is needed because a process that the program left behind might
+        // write forever.
         (0..16).for_each(|_| self.log());
         String::from_utf8_lossy(&self.complaint).into_owned()
     }

@@ -30,7 +30,8 @@ use crate::frames::{Frame, Order, write_failure, write_frame};
 
 /// Longest idle time after which a connection is still reused. uvicorn closes idle connections after 5 s.
 const IDLE_MAX: Duration = Duration::from_millis(500);
-/// Largest object that is saved for a server that asks for it, in bytes. A larger one can be read only once.
+/// Largest object, in bytes, that is saved to a file for a server that fetches its objects. The server can read a
+/// larger object only once.
 const PULLED_BYTES_MAX: u64 = 16 << 20;
 /// Bytes of a result that leave for the node in one call.
 const GATHER_BYTES: usize = 64 << 10;
@@ -121,7 +122,8 @@ impl Server {
         if object.as_ref().is_some_and(|object| !object.is_over()) {
             return send(server, request, object, node);
         }
-        // The server may close the idle connection just now. A request that is still in memory is then sent again.
+        // The server may close the idle connection at this very moment. In that case, send the request again: all of it
+        // is still in memory.
         let mut asked = send(server, request.clone(), None, node)?;
         asked.pump.until_readable(asked.from.as_fd())?;
         match asked.from.peek(&mut [0]) {

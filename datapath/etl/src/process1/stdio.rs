@@ -20,8 +20,8 @@ use super::{Children, READY, accept_forever, command_of, report};
 use crate::frames::{Frame, write_failure, write_frame};
 use crate::launch::{Launch, Program, TMP_DIR};
 
-/// Results up to this size are held back until the program has ended. So they have a length, and an error of
-/// the program is answered instead of them.
+/// Results up to this size are held back until the program has ended. The node then learns their length in advance, and
+/// gets only the error if the program fails.
 const HELD_BYTES_MAX: usize = 64 << 10;
 
 pub(super) fn serve(launch: &Launch, listener: &UnixListener, children: &Children) -> String {
@@ -35,7 +35,7 @@ pub(super) fn serve(launch: &Launch, listener: &UnixListener, children: &Childre
     "its socket is closed".into()
 }
 
-/// Compiles a program before the first object comes, because that may take longer than an object may.
+/// Compiles a program before the first object arrives, because compiling may exceed the time limit for one object.
 fn compiled(launch: &Launch, words: &[String], children: &Children) -> Result<(), String> {
     let mut command = command_of(launch, words);
     // Messages go to the log. Standard output belongs to this process.
@@ -45,7 +45,7 @@ fn compiled(launch: &Launch, words: &[String], children: &Children) -> Result<()
     if ended.is_success() { Ok(()) } else { Err(ended.to_string()) }
 }
 
-/// The command for one object, which needs these variables.
+/// The command line for one object. A WebAssembly runtime gets `variables` as `--env` options.
 fn words(program: &Program, variables: &[(&str, &str)]) -> Vec<String> {
     match program {
         Program::Workers(words) | Program::Stdio(words) | Program::Server { command: words, .. } => {
@@ -81,7 +81,8 @@ fn object(launch: &Launch, node: &UnixStream, children: &Children) -> io::Result
     };
     let passed = connect(&mut child, object, node).and_then(|mut program| {
         let held = pass(&mut program, &mut output)?;
-        // A program may close its output and go on. If it has ended already, there is no process to open.
+        // A program may close its output and keep running, so wait for its end. `pidfd_open` fails if the program has
+        // ended already.
         if let Ok(process) = pidfd_open(rustix::process::Pid::from_child(&child), PidfdFlags::empty()) {
             program.pump.until_readable(process.as_fd())?;
         }

@@ -69,7 +69,7 @@ pub(super) fn serve(launch: &Launch, listener: &UnixListener, children: &Childre
                 });
             });
             for () in late {
-                // New objects wait, because they would be lost with the server.
+                // Block new objects during the check: they would be lost if the server is replaced.
                 let _closed = gate.lock();
                 if hangs(&server, &health, &busy, launch.object_max) {
                     eprintln!("the server does not answer after a timeout: it is replaced");
@@ -108,10 +108,11 @@ fn run(
     }
 }
 
-/// Whether the server fails a health check. It may be `busy` with other objects for `object_max` first.
+/// Whether the server fails to answer its health check. While the server is `busy` with other objects, the check is
+/// repeated for up to `object_max`.
 fn hangs(server: &Server, health: &[u8], busy: &AtomicUsize, object_max: Duration) -> bool {
     let end = Instant::now() + object_max;
-    // The worker of the late object needs a moment to notice that the node has gone.
+    // The worker whose object timed out needs a moment to notice that the node has closed the connection.
     thread::sleep(LOOK);
     loop {
         let is_last = busy.load(Ordering::SeqCst) == 0 || Instant::now() > end;

@@ -33,7 +33,7 @@ pub(crate) const COMMAND: &str = "__etl";
 pub(crate) const OUTER: &str = "outer";
 const INNER: &str = "inner";
 
-/// How much less processor time transformers get than other processes when both want it, in steps of `nice`.
+/// The `nice` increment of transformers. They get less processor time than other processes when both compete for it.
 const NICE: i32 = 10;
 
 /// A step that failed. The text names it.
@@ -72,8 +72,8 @@ fn close_others() {
 fn outer() -> Step<()> {
     close_others();
     let launch = step("its description", Launch::receive(&mut input()?))?;
-    // A session of its own is also a scheduling group of its own. Inside a control group, such as that of a service,
-    // the priority of each process counts instead.
+    // A new session gets its own scheduling group (autogroup), so set the priority of that group. Inside a control
+    // group, such as that of a service, the kernel uses the priority of each process instead.
     let _ = setsid();
     let _ = fs::write("/proc/self/autogroup", NICE.to_string());
     let _ = rustix::process::nice(NICE);
@@ -101,7 +101,7 @@ fn outer() -> Step<()> {
     std::process::exit(ended.code().unwrap_or(1))
 }
 
-/// Has the kernel stop this process when its parent ends. Changes of the user and of namespaces reset this.
+/// Makes the kernel kill this process when its parent ends. A change of the user or of namespaces clears this setting.
 fn end_with_parent() -> Step<()> {
     step("the signal at the end of its parent", prctl::set_pdeathsig(Signal::SIGKILL))
 }
@@ -110,7 +110,7 @@ fn inner() -> Step<()> {
     end_with_parent()?;
     let mut control = input()?;
     let launch = step("its description", Launch::receive(&mut control))?;
-    // A relative path, because addresses of sockets are short.
+    // Bind to a relative path, because the address of a Unix socket has a short length limit.
     step("its directory", std::env::set_current_dir(&launch.state_dir))?;
     let listener = step("its socket", UnixListener::bind(SOCKET))?;
     root::enter(&launch)?;

@@ -56,8 +56,8 @@ pub(super) fn give_up(launch: &Launch) -> Step<()> {
         step("its files in /proc", prctl::set_dumpable(true))?;
     }
     let (user, group) = ids();
-    // In one more user namespace this process owns nothing, not even the mounts that it has made. A program
-    // that it starts loses all capabilities, because its user is not root.
+    // Enter one more user namespace. There this process owns nothing, not even the mounts that it has made. Programs
+    // that it starts lose all capabilities, because their user is not root.
     let own = if launch.user.is_some() { (user, group) } else { (OWN_USER, OWN_USER) };
     match step("a namespace without rights", unshare(CloneFlags::CLONE_NEWUSER)) {
         Ok(()) => {
@@ -70,7 +70,7 @@ pub(super) fn give_up(launch: &Launch) -> Step<()> {
         Err(error) if launch.user.is_some() => eprintln!("{error}"),
         Err(error) => return Err(error),
     }
-    // After the new namespace, so that the processes of other transformers do not count.
+    // Set this limit after entering the new namespace, so that the processes of other transformers do not count.
     limit("limit of processes", Resource::RLIMIT_NPROC, ETL_PROCESSES_MAX)?;
     step("no new rights", prctl::set_no_new_privs())
 }

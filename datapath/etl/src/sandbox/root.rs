@@ -57,7 +57,8 @@ pub(super) fn enter(launch: &Launch) -> Step<()> {
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     step("its /proc", mount(Some("proc"), &proc, Some("proc"), flags, NOTHING))?;
     if let Some(container) = &launch.container {
-        // Last, so that nothing is created through a link of the image, which could lead to a file of the host.
+        // Mount the image last. Otherwise an earlier step could create a file through a symbolic link of the image, and
+        // that link could lead to a file of the host.
         show_image(&container.files, &root)?;
         if container.files.join("etc").symlink_metadata().is_ok_and(|etc| etc.is_dir()) {
             show_image(&container.files.join("etc"), &root.join("etc"))?;

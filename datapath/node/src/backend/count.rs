@@ -8,8 +8,8 @@ use weir_store::{CountQuery, Counted};
 use super::NodeBackend;
 use crate::failures::commit_error;
 
-/// Each disk counts the names whose first copy belongs to it. While objects or copies are not where they belong, the
-/// listing is counted instead, because it has every name once.
+/// Counts objects. Each disk counts the names whose first copy belongs on that disk. While objects or copies are
+/// misplaced, this function counts the entries of a listing instead, because a listing has every name once.
 pub(super) async fn count(node: &NodeBackend, call: CountCall) -> Result<Counted, BackendError> {
     node.refuse_away(&call.bucket)?;
     loop {
@@ -32,8 +32,8 @@ pub(super) async fn count(node: &NodeBackend, call: CountCall) -> Result<Counted
                 Ok::<_, BackendError>(counted.await.map_err(commit_error)??)
             }
         };
-        // The first disk decides at which name this call stops. Names are spread evenly, so the other disks
-        // have about as many names up to there.
+        // Disk 0 determines the last name that this call counts. Names are spread evenly, so each other disk has about
+        // as many names up to that name.
         let (mut sizes, next) = at_disk(0, call.query.clone()).await?;
         let last = next.clone().or_else(|| call.query.last.clone());
         let rest = CountQuery { last, names_max: u64::MAX, ..call.query.clone() };

@@ -8,18 +8,20 @@ use weir_store::Identity;
 
 use crate::registry;
 
-/// Why a disk must go out of service, if it has lost its identity. It would answer that its objects do not exist.
+/// The reason to take a disk out of service if its identity file is gone. Such a disk would report its objects as
+/// absent.
 pub(super) fn missing(root: &Path) -> Option<String> {
     let is_gone = matches!(root.join(Identity::PATH).try_exists(), Ok(false));
     is_gone.then(|| "its identity file is gone: it was emptied or unmounted".into())
 }
 
-/// The disks whose format was set, and whether it is the one for protected buckets.
+/// The disks whose format was set, each with a flag: whether it has the format for protected buckets.
 #[derive(Default)]
 pub(super) struct Formats(Vec<(DiskId, bool)>);
 
 impl Formats {
-    /// Makes earlier versions refuse the disks while the cluster has protected buckets, and only then.
+    /// Sets the format of each disk. Earlier versions of Weir must refuse the disks while the cluster has protected
+    /// buckets, and only then.
     pub(super) fn follow(&mut self, set: &DiskSet, has_replicas: bool) {
         for disk in set.disks.iter().filter(|disk| !self.0.contains(&(disk.id, has_replicas))) {
             if let Err(error) = rewrite(&disk.path.join(Identity::PATH), has_replicas) {

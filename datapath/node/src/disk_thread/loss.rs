@@ -13,8 +13,8 @@ use weir_store::Identity;
 
 /// Time limit for a count. The disk thread waits for it, and a failed disk may never answer.
 const COUNT_MAX: Duration = Duration::from_secs(5);
-/// Directory of the provider whose objects have no origin. Cached copies of remote objects can be read from
-/// their origin again.
+/// Directory of the provider whose objects have no origin. Only these objects can be lost: cached copies of remote
+/// objects can be read from their origin again.
 const OWN: &str = "@ais";
 /// Directories with objects below a bucket's directory (docs/FORMAT.md).
 const OBJECTS: [&str; 2] = ["%ob", "%nm"];

@@ -36,8 +36,8 @@ impl DiskManagerPort {
         done.await.map_err(|_| stopped())?
     }
 
-    /// Reports that every name is on the right disk under the set of this version. Disks that are leaving can
-    /// then leave, and returning disks can serve. Returns whether there is more to move.
+    /// Reports that every name is on the right disk in this version of the disk set. The disk thread can then remove
+    /// leaving disks and put returning disks into service. Returns whether more objects must move.
     pub(crate) async fn settled(&self, version: u64) -> Result<bool, BackendError> {
         let (tell, done) = oneshot::channel();
         self.ask(Ask::Settled(version, tell))?;

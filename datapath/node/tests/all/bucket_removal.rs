@@ -53,7 +53,7 @@ fn a_bucket_removed_as_empty_takes_no_acknowledged_object_along() {
                     let (node, combined, bucket) = (&node, &combined, &bucket);
                     scope.spawn(move || {
                         combined.wait();
-                        // Each round waits longer, so that the writers meet every step of the deletion.
+                        // The delay varies with the round, so that the PUTs race with every step of the deletion.
                         for _ in 0..round % LATER {
                             assert_eq!(node.ask("GET /", b"").0, 200);
                         }

@@ -10,7 +10,7 @@ use crate::support::{Running, start};
 /// Number of objects in the bucket, and their size in bytes, which is more than one block.
 const OBJECTS: usize = 40;
 const BYTES: usize = 300_000;
-/// An event that has not happened after this time is taken as missing.
+/// Time limit for an expected event. After it, the test fails.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 fn objects_on(dir: &Path) -> Vec<String> {

@@ -1,4 +1,5 @@
-//! The tests of a node within the process. They are one program, because each program would link the whole node.
+//! Tests that run a node inside the test process. They form one program, because each separate program would link the
+//! whole node.
 
 mod appends;
 mod bucket_removal;

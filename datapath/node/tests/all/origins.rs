@@ -49,8 +49,8 @@ fn a_bucket_is_listed_where_its_properties_say() {
     let set = format!(r#"{{"action":"set-bprops","value":{}}}"#, to(&second));
     let (status, text) = node.ask("PATCH /v1/buckets/same?provider=aws", set.as_bytes());
     assert_eq!(status, 200, "{text}");
-    // First evict the object of the other endpoint that was cached above. The node would serve it whatever
-    // the new origin has.
+    // First evict the object that was cached above from the old endpoint. Otherwise the node would serve it regardless
+    // of the new origin's content.
     let evict = br#"{"action":"evict-remote-bck"}"#;
     assert_eq!(node.ask("DELETE /v1/buckets/same?provider=aws&keep_bck_md=true", evict).0, 200);
     check(&node, "object-2", "object-1");

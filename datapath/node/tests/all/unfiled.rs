@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{Running, start};
 
-/// An event that has not happened after this time is taken as missing.
+/// Time limit for an expected event. After it, the test fails.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// `weir_disk_unfiled` and `weir_disk_unfiled_bytes` of the only disk.
@@ -32,7 +32,7 @@ fn journaled_objects_without_a_file_are_counted() {
         assert_eq!(node.ask(&format!("PUT /kept/{n}"), &[7; 1000]).0, 200);
         Some(pending_write_back(&node)).filter(|(names, bytes)| *names > 0 && *bytes > 0)
     });
-    // The node reads the bytes after the names, and write-back may have finished some of them in between.
+    // The node samples the byte count after the name count, and write-back may finish some objects in between.
     let (names, bytes) = seen.unwrap();
     assert!(bytes <= 1000 * names && bytes.is_multiple_of(1000), "{bytes} bytes of {names} names");
     while pending_write_back(&node) != (0, 0) {

@@ -57,7 +57,7 @@ fn renames() {
     let neither =
         [(0, 1, put(7, 1)), (2, 9, rename(true)), (3, 4, gone), (5, 6, What::Read { name: 1, got: None })];
     assert_eq!(judge(&neither), Violation(3));
-    // A write to the source after the rename has read it must stay.
+    // If a client writes the source after the rename has read it, the rename must not remove that write.
     let meanwhile =
         |last| judge(&[(0, 1, put(7, 1)), (2, 9, rename(true)), (3, 4, there(1)), (5, 6, put(8, 2)), last]);
     assert_eq!(meanwhile((10, 11, read(8, 2))), Linearizable);

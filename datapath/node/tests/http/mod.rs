@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use weir_node::{Node, NodeConfig};
 
-/// An event that has not happened after this time is taken as missing.
+/// Time limit for an expected event. After it, the test fails.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A running node with one or more directories. It stops when dropped.

@@ -67,8 +67,8 @@ impl TlsKey {
     }
 }
 
-/// Prepares a connected socket for keys. Until it has them, it works as before. `NotFound` means that the kernel has
-/// no TLS, or that its module is not loaded.
+/// Prepares a connected socket for TLS keys. The socket works as before until the keys are set. `NotFound` means that
+/// the kernel has no TLS, or that its TLS module is not loaded.
 pub fn attach_tls(socket: &impl AsFd) -> io::Result<()> {
     Ok(setsockopt(socket, TcpUlp::default(), b"tls")?)
 }
@@ -106,12 +106,13 @@ pub fn send_record(socket: &impl AsFd, kind: TlsRecord, content: &[u8]) -> io::R
     if sent == content.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
 }
 
-/// Whether a receive has failed because the next record has no application data. [`receive_record`] takes it.
+/// Whether a receive failed because the next record is not application data. Read that record with [`receive_record`].
 pub fn is_other_record(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EIO)
 }
 
-/// Receives the record that is waiting. Returns its type, unless that is another one, and its content.
+/// Receives the record that is waiting. Returns its type and its content. The type is `None` unless the record is an
+/// alert or a handshake message.
 pub fn receive_record<'b>(
     socket: &impl AsFd,
     into: &'b mut [u8],

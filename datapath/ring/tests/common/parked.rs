@@ -17,7 +17,8 @@ pub fn identity(number: i32) -> Option<PathBuf> {
 pub enum Drop {
     /// Before its entry is submitted.
     Early,
-    /// After the kernel has it. Only for operations that wait for something that the test holds back.
+    /// After the kernel has received the operation. Use this only if the operation waits for an event that the test
+    /// withholds.
     Waiting,
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use weir_node::{Node, NodeConfig, NodeError, OriginConfig};
 
-/// An event that has not happened after this time is taken as missing.
+/// Time limit for an expected event. After it, the test fails.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A running node. It stops when dropped.
@@ -47,8 +47,7 @@ pub(crate) fn start_with_origin(dir: &Path, endpoint: String) -> Running {
     start(dir, &["mp1"], |config| config.origins = vec![origin]).unwrap()
 }
 
-/// An address outside the range from which clients get theirs, so none of them can take it before the node
-/// does.
+/// A free address with a port outside the ephemeral range, so that no client can take the port before the node does.
 fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let first = 12_000 + (std::process::id() % 500) as u16 * 16;
