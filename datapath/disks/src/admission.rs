@@ -69,12 +69,13 @@ impl Admission {
         let batch = keep_with_copies(&view, self.keep_placed(&disks.load(), plan, batch));
         version(view.smap.version);
         let refusal = |Request { change, combined, .. }: &Request<F>| match is_clients(change) {
-            // The target that owns the name has already checked its lease and its ownership.
+            // The sender owns the name, and has already checked its own lease and ownership.
             _ if is_ordered(combined) => refusal(&view, change),
             true if !has_lease => Some(StoreError::NoLease),
             true if !is_owners(&view, change) => Some(StoreError::NotOwner),
             false if is_taken_back(&view, change) => Some(StoreError::NotOwner),
-            // The owner may be writing the object through to its origin, and this copy may be older.
+            // Another target owns the name and may be writing a newer object to the origin, so this download may be
+            // stale.
             false if is_download(change) && !is_owners(&view, change) => Some(StoreError::NotOwner),
             _ => refusal(&view, change),
         };
@@ -121,8 +122,8 @@ fn give_back<F>(Request { change, reply, .. }: Request<F>) -> Option<Request<F>>
     None
 }
 
-/// Gives back requests that change a single copy of an object whose copies must change together, on disks or
-/// on targets, and returns the others.
+/// Gives back each request that changes only one copy of an object with mirror copies or replicas, because those must
+/// change together. Returns the other requests.
 ///
 /// This applies also to changes that began under an earlier view. So once those are done, every object of the
 /// bucket has all its copies.
@@ -151,8 +152,8 @@ fn keep_with_copies<F>(view: &ClusterView, batch: Vec<Request<F>>) -> Vec<Reques
     batch.into_iter().filter_map(keep).collect()
 }
 
-/// Whether this disk must carry out the change. Every disk carries out changes that move a name between
-/// disks. It carries out its part of a combined change if the disks were chosen under this disk set.
+/// Whether this disk must carry out the change. Every disk carries out changes that move a name between disks. A disk
+/// carries out its part of a combined change only if the sender chose the disks under this disk set.
 fn is_placed<F>(set: &DiskSet, disk: DiskId, Request { change, combined, .. }: &Request<F>) -> bool {
     if let Some(combined) = combined {
         return combined.set == set.version && set.has(disk);
@@ -187,9 +188,9 @@ fn admitted<F>(
     batch.into_iter().filter_map(admit).collect()
 }
 
-/// Whether a client asked for the change. Only such a change needs the lease and the ownership of the name,
-/// because the client may ask another node next. Changes that the node makes by itself or for the leader do
-/// not, nor do cached copies of remote objects.
+/// Whether a client asked for the change. Only such a change needs the lease and the ownership of the name, because the
+/// client may ask another node next. The node needs neither to make a change by itself or for the leader, or to cache a
+/// remote object.
 fn is_clients<F>(change: &Change<F>) -> bool {
     match change {
         Change::Put(put) => put.flight.is_none(),
@@ -215,8 +216,7 @@ fn is_owners<F>(view: &ClusterView, change: &Change<F>) -> bool {
     view.smap.targets.len() <= 1 || name.is_none_or(|name| view.is_own(bucket, name.as_str()))
 }
 
-/// Whether the change removes an object that another target took, although that target may have lost it
-/// since.
+/// Whether the change removes the local copy of a moved object that the receiving target may have lost since.
 ///
 /// That is possible if this target owns the name again, or if the owners have changed. Then the copy here may
 /// be the only one.

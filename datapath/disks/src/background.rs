@@ -27,7 +27,7 @@ use crate::set::{Disk, Disks};
 use crate::uring::{RingDisk, RingFile, Role};
 use crate::{relocate, replicas};
 
-/// Buffers of its reactor. Each copy in progress uses two.
+/// Buffers of the walker's reactor. Each file copy in progress uses two.
 const BUFFERS: usize = 64;
 
 type Work = Box<dyn FnOnce(Rc<Volumes>) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
@@ -73,7 +73,7 @@ impl WalkerPort {
         Ok(self.run(find).await??)
     }
 
-    /// Carries out a change of a name, as a shard would. The change must have no bytes on a disk.
+    /// Carries out a change of a name, as a shard would. The change must not bring a work file.
     pub async fn change(&self, change: Change<RingFile>) -> Result<Outcome<RingFile>, CommitError> {
         let moves = self.moves.clone();
         let work = move |volumes: Rc<Volumes>| async move { change_by_name(&volumes, &moves, change).await };

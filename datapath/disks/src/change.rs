@@ -79,9 +79,9 @@ impl Home {
     }
 }
 
-/// Carries out a change of a name. The bytes of the change are on the disk of `home`. If the name has moved
-/// to another disk meanwhile, the bytes are copied there. `arrival` is set if another target owns the name
-/// and has sent this change for the replica on this target.
+/// Carries out a change of a name. Its work file, if any, is on the disk of `home`. If the name has moved to another
+/// disk meanwhile, the file is copied there. `arrival` is set if another target owns the name and has sent this change
+/// for the replica on this target.
 pub async fn change(
     volumes: &Volumes,
     moves: &NameLocks,
@@ -139,7 +139,7 @@ pub async fn change(
     }
 }
 
-/// Like [`change()`], for a change that has no bytes on a disk.
+/// Like [`change()`], for a change that brings no work file.
 pub async fn change_by_name(
     volumes: &Volumes,
     moves: &NameLocks,
@@ -245,8 +245,7 @@ fn remove_stayed<'a>(
     })
 }
 
-/// Deletes an object whose record or size is damaged. Its commit cannot be read, so the deletion cannot name
-/// one.
+/// Deletes an object whose record or size is damaged. Its commit ID cannot be read, so the deletion is unconditional.
 async fn remove_unreadable(from: &End<'_>, set: &DiskSet, named: Named<'_>) -> Result<bool, CommitError> {
     let removal = Change::Delete {
         bucket: named.bucket.clone(),
@@ -254,8 +253,7 @@ async fn remove_unreadable(from: &End<'_>, set: &DiskSet, named: Named<'_>) -> R
         terms: Terms::default(),
         durability: Durability::Durable,
     };
-    // A disk that does not own the name accepts a deletion without a commit only as part of a combined
-    // change.
+    // The name belongs to another disk, so this disk accepts an unconditional deletion only as a combined change.
     let (set, commit) = (set.version, CommitId::default());
     let combined = CombinedChange { set, commit, created_ns: 0, copies: 1, targets: None };
     match from.commits().change_together(removal, combined, now_ns()).await {

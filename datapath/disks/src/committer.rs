@@ -130,7 +130,7 @@ type Started = std::sync::mpsc::SyncSender<Result<(Disk, Recovered), StartError>
 fn run(config: CommitterConfig, tell: &Started) {
     let reactor = ReactorConfig {
         buffers: BUFFERS,
-        // It sleeps between batches, because it shares its core with the control core.
+        // The committer sleeps between batches instead of spinning, because it shares its CPU with the control core.
         spin: Duration::ZERO,
         cpu: config.cpu,
         ..ReactorConfig::default()
@@ -244,7 +244,7 @@ pub async fn serve_changes<D: weir_store::Disk>(
     close(&handle, &mut committer, closed.closes_by()).await;
 }
 
-/// Writes back all changes and empties the journal, until time `by`.
+/// Writes back all changes and empties the journal. Gives up at the deadline `by`, if there is one.
 async fn close<D: weir_store::Disk>(
     handle: &weir_ring::Handle,
     committer: &mut Committer<D>,
@@ -253,8 +253,8 @@ async fn close<D: weir_store::Disk>(
     let closed = match by {
         None => committer.close(|| true).await,
         Some(by) => {
-            // The committer checks the clock between names. Only the timeout can end the sync of the file
-            // system.
+            // The committer checks the deadline between names, but not during a sync of the file system. Hence the
+            // timeout.
             let left = || by.saturating_duration_since(Instant::now());
             let late = StoreError::Unavailable("the disk did not sync in time");
             handle.timeout(left(), committer.close(|| !left().is_zero())).await.unwrap_or(Err(late))
@@ -344,8 +344,8 @@ impl Chores {
     }
 }
 
-/// Waits for the next change. Meanwhile it writes back changes that are due or have waited for a pause, and
-/// does housekeeping. `None` if every sender is dropped.
+/// Waits for the next change. Meanwhile the committer does housekeeping and writes back the changes that are due. After
+/// `IDLE` without a request, it writes back the other changes too. `None` if every sender is dropped.
 async fn wait<D: weir_store::Disk>(
     handle: &weir_ring::Handle,
     clock: &mut Clock,

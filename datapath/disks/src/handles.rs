@@ -72,7 +72,7 @@ impl Volumes {
             disk.buffered_only.clone(),
         );
         let volume = Volume::new(own.map_err(io)?, disk.mountpath.clone());
-        // A disk that has left the set is not kept: only this caller uses it.
+        // Do not cache the volume of a disk that has left the set: only this caller uses it.
         if self.disks.load().has(disk.id) {
             self.open.borrow_mut().push((disk.id, volume.clone()));
         }

@@ -1,5 +1,5 @@
-//! Bugs that tests ask for, to show that they would be found. Only builds with debug assertions have them, and
-//! only where the environment names one: `WEIR_INJECTED=NAME`.
+//! Injected bugs, for tests that prove that such bugs are found. They exist only in builds with debug assertions, and
+//! only if the environment names one: `WEIR_INJECTED=NAME`.
 
 use std::sync::OnceLock;
 

@@ -1,7 +1,7 @@
-//! All disks of a node as one store: which disk has a name, and the one way to change it.
+//! Makes one store of all disks of a node: finds the disk of an object name, and carries out changes of the name.
 //!
-//! [`change::change`] is that way. A committer owns the names of each disk, and the background thread moves objects
-//! between disks and repairs copies. This crate knows no HTTP, no credentials and no origin.
+//! Every such change goes through [`change::change`]. A committer owns the names of each disk, and the walker moves
+//! objects between disks and repairs copies. This crate knows no HTTP, no credentials and no origin.
 
 pub mod admission;
 pub mod background;

@@ -45,8 +45,8 @@ pub struct Moved {
 }
 
 impl NameLocks {
-    /// Waits until a name may be changed, and moves it to its disk. Returns the disk set under which this
-    /// holds. There is nothing to move once the set is settled.
+    /// Waits until a name may be changed, and moves it to its disk. Returns the disk set that was used to choose the
+    /// disk. There is nothing to move once the set is settled.
     pub async fn settle(
         &self,
         volumes: &Volumes,
@@ -354,7 +354,7 @@ pub async fn look<T>(
             }
         }
         if copies > 1 {
-            // A change in progress makes its copies before they may be read: wait until it is done.
+            // A change in progress writes copies that readers must not see yet. Take the name's lock to wait for it.
             let _turn = moves.turn(digest).await;
             let named = Named { bucket, name, digest };
             if let Some(at) = mirror::find(volumes, moves, &set, named, copies).await? {

@@ -32,7 +32,7 @@ pub const TRIES: u32 = 100;
 /// How a pass over the disks ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pass {
-    /// Every name is on its disk under the set of this version.
+    /// Every name is on the disk that it belongs to, under the disk set with this version.
     Settled(u64),
     /// The disk set changed during the pass: start again.
     Changed,
@@ -158,8 +158,8 @@ impl Walk<'_> {
         let mut tries = 0;
         while self.goes_on() {
             match self.try_one(at, bucket, name, what).await {
-                // Clients' requests have priority, so wait and retry. The removal of a bucket may still be
-                // refused, so do not skip its objects.
+                // Clients' requests have priority, so wait and retry. Also retry in a bucket that is being removed: the
+                // removal may still be refused, and then its objects stay.
                 Err(
                     CommitError::Overloaded
                     | CommitError::Store(StoreError::NoLease | StoreError::BucketClosed { removing: true, .. }),

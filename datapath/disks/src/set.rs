@@ -110,7 +110,7 @@ impl DiskSet {
         hrw::pick(here.map(|(at, disk)| (disk.digest, at)), object)
     }
 
-    /// The disk out of service that may hold a name that no disk in service has.
+    /// For a name that was not found on the disks in service: the out-of-service disk that may hold it, if any.
     pub fn away_of(&self, object: u64) -> Option<&Away> {
         if self.away.is_empty() {
             return None;
@@ -155,8 +155,9 @@ impl DiskSet {
         hrw::pick_many(now, object, copies) != hrw::pick_many(next.iter().copied(), object, copies)
     }
 
-    /// Whether a reader may rely on the copy on the first disk of a name. While names move, that disk may have been the
-    /// second one of a change in progress. Its copy is then not visible yet, and the change may still be undone.
+    /// Whether a reader may rely on the copy on the first disk of a name. While names move, a change in progress may
+    /// have written to that disk as a secondary disk, under an earlier set. That copy must not be visible yet, because
+    /// the change may still be undone.
     #[inline]
     pub fn first_decides(&self, copies: usize) -> bool {
         self.settled || copies <= 1

@@ -33,7 +33,7 @@ pub struct MakeTask {
     pub form: Form,
     /// Whether to add the pieces to an archive that exists.
     pub append: bool,
-    /// The pieces, some at a time. An empty list ends the object. If the channel closes before, nothing is stored.
+    /// The pieces, in batches. An empty batch ends the object. If the channel closes before that, nothing is stored.
     pub pieces: mpsc::Receiver<Vec<Piece>>,
     /// Whether to unpack the objects, which are compressed archives.
     pub unpack: bool,
@@ -330,8 +330,9 @@ impl Making<'_> {
         Ok(())
     }
 
-    /// The problem of a piece that was read in part. An owner can only close its stream, whether it shuts down or has met
-    /// a damaged block. A stream that ends twice at the same byte would do so in every retry.
+    /// Classifies the failure of a piece that was read only in part. An owner that shuts down and an owner that finds a
+    /// damaged block both just close the stream. So read the piece twice more: if both reads end at the same byte,
+    /// every retry would.
     async fn broken(&self, of: &PieceOf, failure: Failure) -> Problem {
         if matches!(failure, Failure::Conn(_))
             && let Some(at) = self.breaks_at(of).await
@@ -345,7 +346,7 @@ impl Making<'_> {
         failure.into()
     }
 
-    /// Reads a piece alone. If it begins and does not end, returns the number of bytes that came.
+    /// Reads one piece in a request of its own. If its content breaks off, returns the number of bytes received.
     async fn breaks_at(&self, of: &PieceOf) -> Option<usize> {
         let request = Rc::new(request_of(std::iter::once(of)));
         let (grant, mut came) = (grant_of(&request), 0);

@@ -45,8 +45,7 @@ pub(crate) async fn accept<H: Handlers>(shard: Rc<Shard>, side: Side, listener: 
             }
         };
         shard.metrics.accepted.fetch_add(1, Ordering::Relaxed);
-        // Peers have extra places that clients cannot take, because peers relay the requests of other
-        // clients.
+        // Peers get extra connection slots that clients cannot take, because peers relay the requests of other clients.
         let most = match side {
             Side::Public => limits::CONNECTIONS_MAX,
             Side::Peers => limits::CONNECTIONS_MAX + limits::RELAYED_CONNECTIONS_MAX,
@@ -88,8 +87,8 @@ pub(crate) async fn receive<H: Handlers>(shard: Rc<Shard>, mut inbound: Mailbox<
 
 fn start<H: Handlers>(shard: &Rc<Shard>, NewConnection(sock, peer, side): NewConnection) {
     let open = OpenConnection::new(shard.clone());
-    // Without this, the last piece of an answer waits for the client's acknowledgement. If the system
-    // refuses, the connection is only slower.
+    // Without TCP_NODELAY, the last piece of an answer waits for the client's acknowledgement. If the system refuses
+    // the option, the connection is only slower.
     if let Err(error) = sys::nodelay(&sock, true) {
         tracing::debug!("TCP_NODELAY: {error}");
     }

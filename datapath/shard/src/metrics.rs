@@ -42,8 +42,8 @@ impl Op {
     ];
 }
 
-/// Upper ends of the classes of the latency histogram, in microseconds. They reach from an object in memory to a
-/// large body on a slow connection, at most 2.5 times apart.
+/// Upper bounds of the classes of the latency histogram, in microseconds. They range from an object in memory to a
+/// large body on a slow connection. Up to 10 s, each bound is at most 2.5 times the one before.
 const BOUNDS_US: [u64; 18] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000, 60_000_000,

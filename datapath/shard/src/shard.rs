@@ -170,7 +170,7 @@ pub struct Shared {
     pub drain: Drain,
     /// Base domain of virtual-hosted S3 requests. Empty if there is none.
     pub s3_domain: String,
-    /// Whether requests for whole URLs are requests for the files of web servers.
+    /// Whether the node acts as an HTTP proxy: a request with an absolute URL then reads that file of a web server.
     pub http_proxy: bool,
     /// The directories whose files may be turned into objects.
     pub promote: PromoteDirs,

@@ -25,8 +25,8 @@ impl OutOfSync {
         self.0.made.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// The number of marks so far. A pass that begins now passes it to [`OutOfSync::seen_to`] when it has
-    /// finished. `None` if all copies are in sync as far as is known.
+    /// The number of marks so far. A repair pass reads this number when it begins, and gives it to
+    /// [`OutOfSync::seen_to`] when it has finished. `None` if all copies are in sync as far as is known.
     pub fn due(&self) -> Option<u64> {
         let made = self.0.made.load(Ordering::Acquire);
         (self.0.seen_to.load(Ordering::Acquire) < made).then_some(made)

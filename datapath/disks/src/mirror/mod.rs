@@ -63,7 +63,7 @@ pub struct Named<'n> {
     pub bucket: &'n Bucket,
     /// Its name there.
     pub name: &'n ObjectName,
-    /// The hash of both, by which disks are ranked.
+    /// The hash of bucket and name, by which placement ranks the disks.
     pub digest: u64,
 }
 
@@ -128,7 +128,8 @@ pub fn change<'a>(
         let heeds_away =
             arrival.is_none() && !set.away.is_empty() && !moves.ignores_away(&bucket, named.digest);
         if removes && heeds_away && set.away_of_copies(named.digest, copies).is_some() {
-            // The disk that is away may bring its copy back later.
+            // Refuse the removal: a disk that is out of service may have a copy, and bring the object back when it
+            // returns.
             let disk = set.away.first().map(|away| away.path.display().to_string()).unwrap_or_default();
             return Err(StoreError::Away { name, disk }.into());
         }

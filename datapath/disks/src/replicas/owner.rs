@@ -1,6 +1,6 @@
 //! The owner's side of a change: the other targets must have it before the owner commits it.
 //!
-//! A target that does not answer holds the change up until the cluster has marked it away. Then the plan of targets
+//! A target that does not answer holds the change up until the cluster has marked it away. Then the replica plan
 //! changes, and the change begins again with other targets. So the loss of a target fails no request.
 
 use std::cell::Cell;
@@ -67,8 +67,8 @@ impl<'o> Others<'o> {
         }))
     }
 
-    /// Waits while a former owner may still answer reads of the name. Returns whether it has waited: this value is then
-    /// out of date.
+    /// Waits while a former owner may still answer reads of the name. Returns `true` if it had to wait. In that case
+    /// `self` is out of date.
     pub(crate) async fn wait_for_hand_over(&self) -> Result<bool, StoreError> {
         if !self.view.bmd.is_handing_over() {
             return Ok(false);
@@ -113,7 +113,7 @@ impl<'o> Others<'o> {
         AmongTargets { plan: self.plan, given: None }
     }
 
-    /// Takes a failed change back from the other targets, with its slices. Returns whether nothing of it is left.
+    /// Undoes a failed change on the other targets, and removes its slices. Returns whether the cleanup is complete.
     pub(crate) async fn take_back(&self, set: &DiskSet, copies: usize) -> bool {
         if !self.were_told.get() {
             return true;
@@ -125,7 +125,7 @@ impl<'o> Others<'o> {
         }
         let Some(slices) = self.cut.get().and_then(|id| self.slices(id)) else { return true };
         match self.present(set, copies).await {
-            // A change can fail after its commit. Then it needs its slices.
+            // A change can fail after it was committed here. The committed object then needs its slices, so keep them.
             Ok(here) => here.is_some_and(|here| slices.are_of(&here)) || slices.discard(set).await,
             Err(_) => false,
         }
@@ -136,7 +136,7 @@ impl<'o> Others<'o> {
         name.ok_or(StoreError::Bug("a protected bucket is not protected in the same view"))
     }
 
-    /// Has the other targets make a change. Returns `false` if the plan of targets has changed meanwhile.
+    /// Tells the other targets to make a change. Returns `false` if the replica plan has changed meanwhile.
     pub(crate) async fn replicate(
         &self,
         volume: &Volume<RingDisk>,
@@ -206,8 +206,8 @@ impl<'o> Others<'o> {
         }
     }
 
-    /// Has one target make a change, and tries again while the target does not answer. Returns `false` if the plan of
-    /// targets has changed meanwhile.
+    /// Tells one target to make a change, and retries while the target does not answer. Returns `false` if the replica
+    /// plan has changed meanwhile.
     pub(super) async fn tell(
         &self,
         to: &NodeId,

@@ -11,7 +11,7 @@ use crate::uring::RingFile;
 
 /// Sends messages to other targets. Any thread may use it.
 pub trait TargetPort: Send + Sync {
-    /// Sends a message. The sender of the result is dropped if too many messages are on their way.
+    /// Sends a message. If too many messages are in flight, the returned [`Delivery`] is cancelled.
     fn send(&self, letter: Letter) -> Delivery;
 }
 
@@ -82,7 +82,7 @@ pub enum Answer {
     Differs,
     /// The record of the object there; `None` if there is none.
     Record(Option<Box<Record>>),
-    /// The object, written to the disk of its name; `None` if there is none.
+    /// The object, in a work file on the disk that its name belongs to; `None` if the other target has no object.
     Fetched(Option<Box<(Prepared<RingFile>, Record)>>),
     /// The record of the object or slice there, and the bytes that were asked for; `None` if there is none.
     Bytes(Option<Box<(Record, Vec<u8>)>>),

@@ -83,8 +83,8 @@ impl Others<'_> {
         slices.join(&self.volume(set)?, here, parts).await
     }
 
-    /// Writes a damaged object again. Only the damaged blocks come from the targets with a `whole` replica, or from
-    /// the data slices.
+    /// Rewrites a damaged object into a work file. Good blocks come from the local copy. Damaged blocks come from the
+    /// targets in `whole`, which have full replicas, or from the data slices.
     async fn patched(
         &self,
         set: &DiskSet,

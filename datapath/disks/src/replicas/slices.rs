@@ -64,7 +64,7 @@ impl<'s> Slices<'s> {
         self.id.content == record.content_id()
     }
 
-    /// Cuts a new object and stores all its slices. Returns `false` if the plan of targets has changed meanwhile.
+    /// Cuts a new object into slices and stores them all. Returns `false` if the replica plan has changed meanwhile.
     pub(super) async fn store(
         &self,
         volume: &Volume<RingDisk>,
@@ -86,7 +86,7 @@ impl<'s> Slices<'s> {
         self.send(cutter, &all, turn).await
     }
 
-    /// Sends the slices that a cutter has made. Returns `false` if the plan of targets has changed meanwhile.
+    /// Sends the slices that a cutter has made. Returns `false` if the replica plan has changed meanwhile.
     pub(super) async fn send(
         &self,
         cutter: Cutter<RingDisk>,
@@ -164,7 +164,7 @@ impl<'s> Slices<'s> {
         Ok(pieces.ok_or_else(|| StoreError::Replicas("a data slice is missing".into()))?.concat())
     }
 
-    /// Removes the slice of one target. Returns `false` if the plan of targets has changed meanwhile.
+    /// Removes the slice of one target. Returns `false` if the replica plan has changed meanwhile.
     pub(super) async fn remove_at(&self, target: &NodeId, turn: CommitId) -> Result<bool, StoreError> {
         self.port().tell(target, turn, Order::Remove).await
     }

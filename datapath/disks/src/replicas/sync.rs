@@ -1,8 +1,9 @@
 //! Brings the other targets of a name in line with its owner: after a failed change, after the owner changed, and in
 //! a sync of all replicas.
 //!
-//! The owner gives each target its own object, or has it remove the one there. If another target has a greater commit
-//! ID, the owner first gives its object a new one. So the commit IDs of a name only grow, at every target.
+//! The owner sends its version of the object to each target, or tells the target to remove its replica. If another
+//! target has a greater commit ID, the owner first gives its own object a new commit ID. So the commit IDs of a name
+//! only grow, at every target.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -159,7 +160,8 @@ impl Others<'_> {
         if here.slices().is_some_and(|id| needs_bytes || name.owner().and_then(form) != Some(id)) {
             here = self.restore(set, copies, &here).await?;
         } else if has_other_form {
-            // A target replaces its replica only with a later commit, so changing its form needs a new commit ID.
+            // A target replaces its replica only with a later commit. So turning a whole replica into a stub, or back,
+            // needs a new commit ID.
             here = self.renew(set, copies).await?;
         }
         let mut bytes = 0;

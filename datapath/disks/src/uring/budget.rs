@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 const SMALL_BYTES_MAX: usize = 64 << 10;
 /// A disk that was not read for this long has no reader that a long queue would delay.
 const UNREAD: Duration = Duration::from_secs(1);
-/// Writes to such a disk may have this many times the budget in flight. That hides the latency of network disks.
+/// After [`UNREAD`] without a read, writes may have this many times the budget in flight. That hides the latency of
+/// network disks.
 const UNREAD_FACTOR: usize = 8;
 
 /// The budget of one thread on one disk.

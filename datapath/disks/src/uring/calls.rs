@@ -46,7 +46,7 @@ pub(super) fn at(operation: &'static str, path: &DiskPath, e: &io::Error) -> Dis
     }
 }
 
-/// Makes a call that io_uring lacks, and that may take long, on a thread of its own.
+/// Runs a system call on a new thread. For calls that io_uring lacks and that may take long.
 pub(super) async fn on_thread(
     name: &str,
     call: impl FnOnce() -> io::Result<()> + Send + 'static,

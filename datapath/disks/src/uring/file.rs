@@ -10,7 +10,7 @@ use super::calls::at;
 
 /// Page size of the page cache, in bytes.
 const PAGE_BYTES: u64 = 4096;
-/// For ranges of at least this many bytes, the page cache is asked about the first page first.
+/// For ranges of at least this many bytes, [`RingFile::residency`] checks the first page before the whole range.
 const LONG_BYTES_MIN: u64 = 128 << 10;
 
 /// A file of a [`RingDisk`](super::RingDisk).
@@ -37,7 +37,7 @@ pub enum Residency {
     Whole,
     /// Not all of it, or the kernel cannot tell.
     Part,
-    /// Not all of it, and some of what is missing was there before.
+    /// Part of the range is missing, and some of the missing pages were evicted from the page cache.
     Evicted,
 }
 
@@ -53,8 +53,8 @@ impl RingFile {
         &self.0.fd
     }
 
-    /// Chooses how later transfers go: past the page cache, or through it. Only a file that was opened for
-    /// direct I/O can bypass it.
+    /// Switches later reads and writes to direct I/O, or back to the page cache. Has no effect unless the file was
+    /// opened for direct I/O.
     pub fn set_direct(&self, direct: bool) -> Result<(), DiskError> {
         let file = &self.0;
         if file.aligned && file.direct.load(Ordering::Relaxed) != direct {

@@ -38,8 +38,8 @@ const ATTRIBUTE_BYTES: usize = 1024;
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 /// Directory entries to read before the thread's other tasks get a turn.
 const LIST_STEP: usize = 1024;
-/// The committer writes up to this many durable bytes by plain system calls: it has nothing else to do while
-/// it waits.
+/// Largest durable write that the committer makes with a blocking system call instead of the ring, in bytes. The
+/// committer has nothing else to do while it waits.
 const WAITED_FOR_BYTES_MAX: usize = 1 << 20;
 /// Directory into which removed directories are renamed.
 const WORK_DIR: &[u8] = b"%wk";
@@ -56,8 +56,8 @@ pub enum Role {
     },
     /// The walker. It may block, so it opens files by a system call.
     Background,
-    /// The committer; a mountpath has one. It may block too. Nobody else renames or removes directories, so
-    /// it keeps those open in which it works.
+    /// The committer; a mountpath has one. It may block too. No other thread renames or removes directories, so the
+    /// committer keeps open the directories in which it works.
     Committer,
 }
 
@@ -73,7 +73,7 @@ struct Inner {
     ration: Rc<Ration>,
     /// Limits the calls that wait in the kernel's worker threads, which all disks of a shard share.
     calls: Rc<Ration>,
-    /// Files that a background thread has opened in this turn of its reactor.
+    /// Number of files that the walker has opened since it last yielded to its other tasks.
     opened: Cell<u32>,
     /// Directories that the committer keeps open, by path. Most name operations are in few directories.
     dirs: RefCell<HashMap<DiskPath, Fd>>,

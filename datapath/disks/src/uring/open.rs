@@ -12,7 +12,7 @@ use super::calls::{at, c_path};
 use super::file::OpenFile;
 use super::{FILE_MODE, RingDisk, Role};
 
-/// Files that a background thread opens in one turn of its reactor.
+/// Number of files that the walker opens before it yields to its other tasks.
 const OPENS_PER_TURN: u32 = 32;
 
 impl RingDisk {
@@ -128,7 +128,8 @@ impl RingDisk {
                     // the error would be EEXIST.
                     flags &= !libc::O_EXCL;
                     let opened = self.open_fd(path, flags).await?;
-                    // Every file system refuses O_DIRECT for a directory, which may have the name of an object.
+                    // The path of an object may be a directory. Every file system refuses O_DIRECT for directories, so
+                    // that refusal says nothing about files.
                     let is_dir = sys::fstat(&opened.0)?.kind == sys::FileKind::Directory;
                     if !is_dir && !self.0.buffered_only.swap(true, Ordering::Relaxed) {
                         tracing::warn!(

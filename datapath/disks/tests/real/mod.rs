@@ -1,4 +1,4 @@
-//! A mountpath in a real directory, through the disk of production. One thread drives it.
+//! A mountpath in a real directory, accessed through the production `RingDisk`. One thread drives it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

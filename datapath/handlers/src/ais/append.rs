@@ -7,8 +7,8 @@
 //! of their content. So **a flush makes an object of exactly the acknowledged data, or fails**. A repeated
 //! append replaces the part of its first try. If several clients use the same handle, the flush is refused.
 //!
-//! The object remembers the flushed handle. So if a client missed the answer and repeats the flush, it can be
-//! told from a flush with another handle.
+//! The object remembers the flushed handle. A client that missed the answer may repeat the flush, and the handle
+//! distinguishes that retry from a flush of another append.
 
 use weir_ais::headers::names::APPEND_HANDLE;
 use weir_ais::{AisError, AppendHandle, PutHeaders};
@@ -30,11 +30,11 @@ use weir_types::{ByteRange, Checksum, ChecksumKind, reserved};
 use super::Ais;
 use super::errors::{Refusal, about};
 
-/// The kind of part checksum that the digest uses. This checksum moves together with the part.
+/// The kind of part checksum that the handle's digest uses. A part keeps this checksum when it is moved.
 const DIGESTED: ChecksumKind = ChecksumKind::Crc32c;
 
 impl Ais<'_, '_> {
-    /// Adds the next part. Without a handle, first begins with the object's present content.
+    /// Adds the next part. Without a handle, first creates an upload that starts with the object's current content.
     pub(super) async fn append(
         &self,
         conn: &mut Conn,
@@ -119,8 +119,8 @@ impl Ais<'_, '_> {
             Box::pin(flush_through(self, place, handle, prepared, attrs)).await.map_err(named)?;
             return self.answer(conn, Op::Put, Answer::new(200)).await;
         }
-        // If the client's own metadata leaves no room for the handle, a repeated flush fails because its
-        // append is unknown.
+        // The handle may not fit beside the client's own metadata. Then the object does not remember this flush, and a
+        // retry of the flush fails.
         let _ = attrs.custom.set(reserved::APPENDED, handle.acknowledged());
         let id = handle.upload;
         put::commit(shard, place, prepared, attrs, Terms::default(), Some(id)).await.map_err(named)?;
@@ -192,7 +192,7 @@ impl Ais<'_, '_> {
     async fn acknowledged(&self, place: &Place, handle: &AppendHandle) -> Result<Vec<PartInfo>, Refusal> {
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         let mut parts = uploads::parts(self.request.shard, place, &handle.upload).await.map_err(named)?;
-        // Later parts were not acknowledged, or the client does not count on them.
+        // Ignore parts beyond the handle's count: they were not acknowledged, or the client does not rely on them.
         parts.retain(|part| part.number <= handle.parts);
         let begun = AppendHandle::new(handle.node.clone(), handle.upload.clone());
         let there = parts.iter().fold(begun, |seen, part| {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use weir_http::Method;
 use weir_shard::http::serve::Request;
 
-/// Requests whose messages have no secrets. Access keys, tokens and transformers have some.
+/// Paths whose request bodies contain no secrets. Requests about access keys, tokens and transformers do have secrets.
 const PLAIN: [&str; 6] =
     ["/v1/buckets", "/v1/objects", "/v1/cluster", "/v1/users", "/v1/quotas", "/v1/rates"];
 /// The settings of AIS's configuration include secrets.

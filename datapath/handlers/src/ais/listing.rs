@@ -1,7 +1,6 @@
 //! Adds the members of archives to a page of a listing (AIS: flag `arch-dir`).
 //!
-//! The control core lists the objects. The owners of those that are archives list the members, up to as many as the
-//! page has room for.
+//! The control core lists the objects. The owner of each archive then lists its members, as many as fit on the page.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Members of archives: GET of one or of all that fit, and HEAD.
+//! Members of archives: GET of one member or of all that match a pattern, and HEAD.
 
 use weir_ais::headers::names;
 use weir_ais::{AisError, Cname, Members, Pick, Unsupported};

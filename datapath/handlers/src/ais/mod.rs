@@ -166,8 +166,8 @@ impl Ais<'_, '_> {
                         around => was_here = matches!(around, Around::Here),
                     }
                 }
-                // Only a PUT may ignore a damaged object at a holder. A DELETE may not, because its action is
-                // in the body, which is not read yet.
+                // Only a PUT may ignore a damaged object at a holder. A DELETE may not: its body says whether to delete
+                // or to evict, and is not read yet.
                 ObjectOp::Put { .. } => {
                     moves::own_for(self.request.shard, &place, moves::Fate::Replaced).await?;
                 }

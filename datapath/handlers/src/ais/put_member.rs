@@ -21,7 +21,8 @@ use crate::archive::{self, ArchiveFile, Commit, MemberError, Old};
 
 /// Bytes of a member to receive at a time.
 const PIECE_BYTES: usize = 64 << 10;
-/// Tells the lock on adding members from the other locks of a name. The commit takes those while this one is held.
+/// Mixed into a name's digest to get a separate lock for adding members. The commit takes the name's other locks while
+/// this lock is held.
 const ADDING: u64 = u64::from_le_bytes(*b"add file");
 
 impl Ais<'_, '_> {
@@ -44,7 +45,7 @@ impl Ais<'_, '_> {
             let extension = place.name.as_str().rsplit('.').next().unwrap_or_default();
             bad(format!("unknown filename extension ({:?}, {extension:?})", place.name.as_str()))
         })?;
-        // Clients add to one archive over many connections. Without turns, all commits but the first would fail.
+        // Clients add to one archive over many connections. Without this lock, all commits but the first would fail.
         let digest = hrw::object_digest(&place.bucket, place.name.as_str());
         let _turn = shard.shared.walker.moves().turn(hrw::mix(digest ^ ADDING)).await;
         let old = match append {

@@ -1,4 +1,4 @@
-//! Objects through transformers (ETL): for clients that read them, and for copies.
+//! Sends objects through transformers (ETL), for reads by clients and for copies.
 
 use weir_ais::{GetArgs, Pipeline};
 use weir_conn::Conn;

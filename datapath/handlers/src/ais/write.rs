@@ -284,7 +284,8 @@ impl Ais<'_, '_> {
                     Err(Failure::Store(StoreError::Precondition { .. })) => {}
                     Err(failure) => return Err(failure.into()),
                 }
-                // A repair gives a protected object a new commit ID. Only a client's change keeps the old name.
+                // The old name has another commit ID. If only a repair of the protected object caused that, retry the
+                // deletion. If a client changed the object, keep it.
                 match head().await {
                     Ok(now) if now.commit != copied && now.is_same_as(&before) => copied = now.commit,
                     _ => break,

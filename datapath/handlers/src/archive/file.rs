@@ -25,7 +25,7 @@ use super::{Archive, MemberError, Packing, open};
 pub(crate) struct Old<'s> {
     archive: Archive,
     whole: Whole<'s>,
-    /// Where its end mark or its directory begins, in bytes of the unpacked archive.
+    /// Offset of the tar's end mark or of the zip directory, in bytes of the unpacked archive.
     end: u64,
     dialect: Dialect,
 }
@@ -48,7 +48,7 @@ impl<'s> Old<'s> {
     }
 }
 
-/// An archive that is being written, through a thread that packs it if it is compressed.
+/// An archive that is being written. If it is compressed, a separate thread compresses it.
 pub(crate) struct ArchiveFile {
     form: Layout,
     packing: Option<Packing>,
@@ -85,7 +85,7 @@ impl ArchiveFile {
         };
         let volume = place.volume();
         let writer = volume.writer(&put::options(None, place.durability(), &kinds)).await?;
-        // From the heap: the members may take long to come.
+        // Use a heap buffer instead of holding a pool buffer, because the members may take long to arrive.
         let buf = Some(volume.disk().heap(limits::IO_BUFFER_BYTES));
         let (packing, file) = (codec.map(Packing::begin).transpose()?, Aligned { writer, buf });
         Ok(Self { form: layout, packing, file, header: Vec::new(), now_s: now_ns() / 1_000_000_000 })
@@ -122,7 +122,8 @@ impl ArchiveFile {
         Ok(())
     }
 
-    /// Copies an archive from `start` to the end of its members. The bytes before `start` need no room on the disk.
+    /// Copies an archive from `start` to the end of its members. The new file already has the bytes before `start`, so
+    /// they need no more room on the disk.
     async fn copy_bytes(&mut self, place: &Place, old: &Old<'_>, start: u64) -> Result<(), Failure> {
         let stop = old.end.min(old.bytes());
         let range = ByteRange { start, len: stop - start };
@@ -134,7 +135,7 @@ impl ArchiveFile {
         self.write(&vec![0; (old.end - stop) as usize]).await
     }
 
-    /// The form of the file's records. `None` if it has none.
+    /// The record format of the file. `None` if it is not a file of records.
     pub(crate) fn records(&self) -> Option<Records> {
         match &self.form {
             Layout::Records(records) => Some(records.form()),
@@ -155,7 +156,7 @@ impl ArchiveFile {
         Ok(self.write(&head).await?)
     }
 
-    /// Begins a record of `size` bytes that is copied as it is. It ends like a member.
+    /// Begins a record of `size` bytes that is copied unchanged. End it with [`ArchiveFile::end_member`].
     pub(crate) async fn begin_record(&mut self, size: u64) -> Result<(), Failure> {
         let mut head = Vec::new();
         if let Layout::Records(records) = &mut self.form {
@@ -164,7 +165,7 @@ impl ArchiveFile {
         self.write(&head).await
     }
 
-    /// Adds the sample `name` out of a record in another format.
+    /// Adds the sample `name`, converting it from a record in the format `from`.
     pub(crate) async fn convert(
         &mut self,
         from: Records,
@@ -298,7 +299,7 @@ pub(crate) async fn commit(
     put::commit(shard, place, prepared, attrs, terms, None).await.map(|committed| committed.record)
 }
 
-/// The work file of an archive. Its pieces have any size, and writes must be aligned.
+/// The work file of an archive. It collects pieces of any size in a buffer, because writes must be aligned.
 struct Aligned {
     writer: Writer<RingDisk>,
     buf: Option<RingBuf>,

@@ -1,7 +1,8 @@
 //! Members of archives.
 //!
-//! A member of a plain tar, a record, or a member that a zip archive stores as it is, is a range of the object and is
-//! sent like any range. All other members come out of a stream that a thread of its own unpacks.
+//! Uncompressed members are ranges of the object, and are sent like any range. These are members of a plain tar,
+//! records, and uncompressed members of a zip archive. All other members come from a stream that a separate thread
+//! unpacks.
 
 mod file;
 mod list;
@@ -120,8 +121,8 @@ pub(crate) async fn bytes_of(opened: &Opened, range: ByteRange) -> Result<Vec<u8
     Ok(bytes)
 }
 
-/// Tells one content of an object from another. Unlike the commit, it stays if only the metadata changes, or if a
-/// remote object is fetched again.
+/// A string that identifies the content of an object. Unlike the commit ID, it stays the same if only the metadata
+/// changes, or if a remote object is fetched again.
 pub(crate) fn version_of(record: &Record) -> String {
     match record.remote.as_ref().and_then(|remote| remote.etag.as_ref()) {
         Some(etag) => etag.to_string(),
@@ -192,8 +193,8 @@ impl Archive {
         Ok(Some((bytes_of(&self.opened, range).await?, self.members.index().len() as u64)))
     }
 
-    /// The files from number `first` on, in the order of the archive, as [`weir_archive::listed`] reads them. Empty
-    /// if there are no more.
+    /// Lists the files from number `first` on, in the order of the archive. [`weir_archive::listed`] decodes the
+    /// result. Empty if there are no more files.
     pub(crate) async fn entries(&self, first: u64, most: Option<u64>) -> Result<Vec<u8>, MemberError> {
         self.all().await?;
         let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);

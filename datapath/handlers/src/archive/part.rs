@@ -25,7 +25,7 @@ const PAGE_BYTES: u64 = 4096;
 pub(super) enum Content {
     /// In the object, from this position on.
     Range(u64),
-    /// Unpacked bytes from `from` on, out of a range of the object.
+    /// The result of unpacking the range `packed` of the object, without its first `from` bytes.
     Packed { codec: Codec, packed: ByteRange, from: u64 },
 }
 
@@ -79,7 +79,7 @@ impl Part {
         self.reader_with(shard, Slot::of_stream)
     }
 
-    /// `slot` gives the thread, if the bytes must be unpacked.
+    /// Creates the reader. If the bytes must be unpacked, calls `slot` for permission to run a thread.
     fn reader_with(
         &self,
         shard: &Rc<Shard>,
@@ -97,7 +97,8 @@ impl Part {
         })
     }
 
-    /// Sends the bytes as the rest of an answer whose head is sent, from another copy if this one is damaged.
+    /// Sends the bytes as the rest of an answer whose head is already sent. Falls back to another copy of the object if
+    /// this copy is damaged.
     pub(crate) async fn send_rest(
         &self,
         shard: &Rc<Shard>,
@@ -163,9 +164,9 @@ impl Part {
         }
     }
 
-    /// Reads a small member from its own pages, and verifies it by its own checksum. The blocks that cover it
-    /// may be many times as large. `None` if it has no checksum, is in memory already, or does not match;
-    /// then the usual ways read it.
+    /// Reads only the pages that hold a small member, and verifies the member by its own checksum. The checksum blocks
+    /// that cover it may be many times as large. `None` if the member has no checksum, is in memory already, or fails
+    /// the check. The caller then takes the normal read path.
     async fn alone(&self, shard: &Shard, place: &Place) -> Option<(RingBuf, Range<usize>)> {
         let Content::Range(start) = self.content else { return None };
         let (sum, file) = (self.sum?, self.opened.object.file()?);

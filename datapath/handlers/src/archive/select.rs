@@ -32,7 +32,7 @@ impl Archive {
         self.all().await?;
         let index = self.members.index();
         let (mut ranges, mut numbers, mut bytes) = (Vec::<ByteRange>::new(), Vec::new(), END_BYTES as u64);
-        // Global headers that stand before a chosen member belong to it.
+        // A global tar header applies to the members after it, so it is sent with the next chosen member.
         let mut globals = Vec::new();
         for (number, entry) in index.entries().enumerate() {
             let end = entry.data + entry.size + tar::padding(entry.size);

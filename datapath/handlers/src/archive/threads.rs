@@ -1,8 +1,8 @@
 //! Limits the threads that pack, unpack and sort for the shards.
 //!
-//! A thread that serves a stream runs as long as its client likes, so a request beyond their limit is refused. Other
-//! threads end by themselves, so work beyond their limit waits. The two kinds have separate limits, because a stream
-//! may wait for work of the second kind.
+//! A stream thread runs as long as its client likes, so a request is refused if all stream threads are in use. A short
+//! thread ends by itself, so work waits if all short threads are in use. The two kinds have separate limits, because a
+//! stream may wait for a short thread.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -48,12 +48,12 @@ impl Slot {
         STREAMS.take(&mut STREAMS.places())
     }
 
-    /// For the thread of a scan that has its turn.
+    /// A slot for a scan that is already within its shard's limit of scans.
     pub(crate) fn of_scan() -> Result<Self, Failure> {
         SCANS.take(&mut SCANS.places())
     }
 
-    /// For a thread whose result goes into memory. Waits for its turn.
+    /// A slot for a short thread, whose result goes into memory. Waits until a slot is free.
     pub(crate) async fn short() -> Result<Self, Failure> {
         let (give, given) = oneshot::channel();
         {
@@ -85,7 +85,7 @@ impl Drop for Slot {
             return;
         };
         drop(places);
-        // If that task has just ended, the slot is dropped again and goes to the next one.
+        // If the waiting task has just ended, the slot is dropped again and goes to the next waiting task.
         drop(next.send(Self(self.0)));
     }
 }

@@ -65,8 +65,8 @@ impl S3<'_, '_> {
         self.answer(conn, Op::Copy, Answer::new(200).body("application/xml", body)).await
     }
 
-    /// Opens the source of a copy, on whichever node it is, if the caller may read it. If `range` is given,
-    /// another node sends only the bytes from its first to its last.
+    /// Opens the source of a copy, on whichever node it is, if the caller may read it. If `range` is given, another
+    /// node sends only that range (first and last byte, inclusive).
     pub(super) async fn source(
         &self,
         source: &CopySource,

@@ -191,7 +191,7 @@ pub(crate) fn part_view(part: &PartInfo, kind: Option<FlexibleKind>) -> PartView
     }
 }
 
-/// The checksum for which the creation of the upload asked. The reserved metadata holds it.
+/// The kind and type of checksum that the client chose when it created the upload, from the reserved metadata.
 pub(crate) fn upload_checksum(record: &Record) -> Option<(FlexibleKind, ChecksumType)> {
     let (kind, form) = reserved::value(&record.custom, reserved::UPLOAD_CHECKSUM)?.split_once(':')?;
     Some((FlexibleKind::parse(kind)?, ChecksumType::parse(form)?))

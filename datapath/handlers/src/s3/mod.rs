@@ -201,7 +201,7 @@ impl<'h> S3<'_, 'h> {
     /// The URL of the object, as the client addressed it.
     fn location(&self) -> String {
         let head = &self.request.head;
-        // Use the last one: the client may have sent this field too.
+        // Use the last field of this name: the relaying node appends its own, and the client may have sent one too.
         if let Some(reached) =
             head.headers(REACHED_HEADER).last().filter(|_| self.request.side == Side::Peers)
         {

@@ -54,7 +54,7 @@ impl S3<'_, '_> {
         self.answer(conn, Op::Put, answer).await
     }
 
-    /// Begins a write with these attributes. Also returns them in the form that the copy gets.
+    /// Begins a write-through with these attributes. Also returns the attributes to store with the cached copy.
     pub(super) fn begin_through(
         &self,
         place: &Place,

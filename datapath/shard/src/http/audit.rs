@@ -1,7 +1,7 @@
 //! The audit log: one line of JSON for each change, with the caller and the outcome.
 //!
-//! The node that answers the client writes the line. A gateway that redirects a client to a target writes none: the
-//! target does. Neither do owners to which another node relays a request.
+//! The node that answers the client writes the line. After a redirect, that node is the target and not the gateway. For
+//! a relayed request, it is the relaying node and not the owner.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -38,7 +38,8 @@ pub struct AuditQueue {
     audited: Audited,
     lines: Arc<Mutex<Vec<u8>>>,
     left_out: Arc<AtomicU64>,
-    /// Refusals of unknown callers: the second of the latest one (upper 44 bits), and the count in that second.
+    /// Refusals of unknown callers: the time of the latest one in seconds (upper 44 bits), and the count in that
+    /// second.
     strangers: Arc<AtomicU64>,
 }
 
@@ -46,7 +47,7 @@ pub struct AuditQueue {
 #[derive(Default)]
 struct Draft {
     line: Vec<u8>,
-    /// The second of the last line, and its text without the time zone.
+    /// The time of the last line in whole seconds, and that time as text without the time zone.
     second: (u64, String),
 }
 
@@ -54,7 +55,7 @@ thread_local! {
     static DRAFT: RefCell<Draft> = RefCell::default();
 }
 
-/// The facts about a request that its head does not have. Handlers note them for the line.
+/// Facts about a request that are not in its head. Handlers record them for the request's line in the audit log.
 #[derive(Default)]
 pub struct Trail {
     caller: RefCell<Option<Principal>>,

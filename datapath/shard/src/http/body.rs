@@ -19,9 +19,8 @@ const INBOX_BYTES: usize = 64 << 10;
 /// connection is closed.
 const DISCARD_BYTES_MAX: u64 = 1 << 20;
 
-/// Whether the next request on a connection can be reached. It can if the current body is at its end, or so
-/// close that the rest can be read and dropped. The body keeps this value up to date. Answers say
-/// `Connection: close` if it is `false`.
+/// Whether the connection can serve another request. It can if the current body is fully read, or if the rest is short
+/// enough to read and drop. The body keeps this value up to date. Answers say `Connection: close` if it is `false`.
 #[derive(Clone, Debug)]
 pub(crate) struct NextRequest(Rc<Cell<bool>>);
 
@@ -245,7 +244,7 @@ impl Body {
         Ok(Some(all))
     }
 
-    /// Reads and drops the rest of the body. Call it only if the next request can be reached.
+    /// Reads and drops the rest of the body. Call it only if [`NextRequest`] says that the rest is short enough.
     pub(crate) async fn discard(&mut self, conn: &mut Conn) -> Result<(), BodyError> {
         self.aws = None;
         while !self.at_end() {

@@ -11,7 +11,7 @@ use weir_types::limits;
 use crate::http::answer::Answer;
 use crate::shard::{Shard, Side};
 
-/// Makes the handshake. Only another node may go on without one. Returns `false` if the connection has ended instead.
+/// Makes the TLS handshake. Only a peer may continue without TLS. Returns `false` if the connection has ended instead.
 pub(super) async fn accept(shard: &Shard, side: Side, conn: &mut Conn) -> bool {
     let within = Duration::from_secs(limits::HANDSHAKE_SECONDS_MAX);
     let handshake = async {

@@ -11,7 +11,8 @@ pub(crate) struct Streamed<'c> {
     conn: &'c Conn,
     /// Bytes to send before the next piece: the head, or the framing of chunks.
     before: Vec<u8>,
-    /// The framing. `Absent` until the end means that the client takes a closed connection for a complete body.
+    /// The framing. While it is `Absent`, a drop resets the connection: the client would take a normal close for the
+    /// end of a complete body.
     length: BodyLength,
 }
 

@@ -69,8 +69,8 @@ pub(crate) fn remote_bucket(place: &Place) -> RemoteBucket {
     bucket.in_region(props.origin().region.unwrap_or_default())
 }
 
-/// Finds the remote bucket that an S3 bucket name stands for, if the cluster does not know it. An access key
-/// that may only read objects cannot look up buckets. Then a successful read of the object shows that its
+/// Finds the remote bucket that an S3 bucket name stands for, if the cluster does not know it. An access key that may
+/// only read objects cannot look up buckets. So if the lookup fails, a successful read of `object` shows that the
 /// bucket exists. If the bucket belongs to another account, its name stays free in the cluster.
 pub async fn find_bucket(
     shard: &Shard,
@@ -111,7 +111,7 @@ pub async fn head_origin(shard: &Shard, place: &Place) -> Result<Record, Failure
 /// does not know them.
 pub async fn tags(shard: &Shard, place: &Place) -> Result<Vec<(String, String)>, Failure> {
     match origins(shard, place)?.tags(&remote_bucket(place), &place.name).await {
-        // This error code means that the server has no tags.
+        // With this error code, the origin says that it does not support tags.
         Err(error) if error.refusal().is_some_and(|(_, code)| code == "NotImplemented") => Ok(Vec::new()),
         tags => Ok(tags?),
     }

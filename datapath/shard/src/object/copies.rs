@@ -121,8 +121,8 @@ pub async fn keep(shard: &Rc<Shard>, source: Source<'_>, to: &Place, if_absent: 
     }
 }
 
-/// Says when a copy can be skipped: if any object exists, or if the object there has this size and one of
-/// these checksums.
+/// The value of the `weir-copy` field, which says when the copy can be skipped. With `if_absent`, any existing object
+/// suffices. Otherwise the existing object must have the size and one of the checksums of `record`.
 fn need(record: &Record, if_absent: bool) -> String {
     if if_absent {
         return IF_ABSENT.to_owned();
@@ -136,7 +136,7 @@ pub fn is_if_absent(need: &str) -> bool {
     need == IF_ABSENT
 }
 
-/// Whether the existing object makes the copy unnecessary. An object that cannot be read does not.
+/// Whether the object at `to` makes the copy unnecessary. `false` if its metadata cannot be read.
 pub async fn is_needless(shard: &Shard, to: &Place, need: &str) -> bool {
     let present = get::head(shard, to);
     !need.is_empty() && present.await.is_ok_and(|record| is_if_absent(need) || has_content(&record, need))

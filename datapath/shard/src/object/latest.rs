@@ -20,8 +20,8 @@ pub fn is_always_asked(place: &Place) -> bool {
     place.bucket.is_remote() && place.info().props.versioning.follows_origin()
 }
 
-/// Evicts the cached copy of a remote object if its origin has another version, and begins to download that. Fails if
-/// the origin does not have the object. The copy then stays, unless the bucket has `versioning.synchronize`.
+/// Evicts the cached copy of a remote object if its origin has another version, and begins to download that version.
+/// Fails if the origin lacks the object. The copy then stays, unless the bucket has `versioning.synchronize`.
 pub async fn refresh(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
     if !place.bucket.is_remote() {
         return Ok(());

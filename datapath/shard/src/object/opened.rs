@@ -268,8 +268,8 @@ async fn balanced(shard: &Shard, place: &Place, first: Rc<Opened>) -> Rc<Opened>
     }
 }
 
-/// Opens the same object on another disk. The copy takes over the generation of the first disk from `like`,
-/// because its commit was compared with that of `like`.
+/// Opens the same object as `like` on another disk. The copy's commit ID is checked only against `like`, so the copy
+/// inherits the first disk's generation from `like`.
 async fn copy_at(shard: &Shard, place: &Place, at: usize, like: &Opened) -> Option<Rc<Opened>> {
     let disk = place.set().disks.get(at)?.id;
     let copy = open_at(place, disk, &shard.volumes.at(place.set(), at)?).await.ok()?;

@@ -139,14 +139,14 @@ impl Place {
         record.copies > 1 || self.protected().is_some()
     }
 
-    /// Whether the other targets are to have slices of an object of this size.
+    /// Whether an object of this size must be stored as slices on the other targets.
     pub fn has_slices(&self, size: u64) -> bool {
         self.protected()
             .zip(self.info().props.scheme(size))
             .is_some_and(|(name, scheme)| name.slice_holders(scheme).is_some())
     }
 
-    /// The other targets that may hold the object. None for remote objects: their origin has them.
+    /// The other targets that may hold the object. Empty for a remote object, because its origin has it.
     pub fn holders(&self) -> Vec<There> {
         if self.bucket.is_remote() { Vec::new() } else { self.former_owners() }
     }

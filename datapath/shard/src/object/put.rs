@@ -126,7 +126,7 @@ pub async fn commit(
     terms: Terms,
     upload: Option<String>,
 ) -> Result<Committed, Failure> {
-    // Other objects may have come since the request was admitted, and its size may not have been known then.
+    // Check the quota again: the bucket may have grown since admission, and this object's size may have been unknown.
     place.within_quota(prepared.size)?;
     let put = Put {
         bucket: place.bucket.clone(),

@@ -31,13 +31,13 @@ pub(crate) const UPLOAD_HEADER: &str = "weir-upload";
 pub(crate) const PART_HEADER: &str = "weir-part";
 /// Number of parts of a multipart object. Their sizes (u64, little-endian) precede the object's bytes.
 pub(crate) const PARTS_HEADER: &str = "weir-parts";
-/// A node asks for an object's record with this field, and the answer has the record in it.
+/// In a request: asks for the object's record. In the answer: holds that record.
 pub const RECORD_HEADER: &str = "weir-record";
 /// Path, in hex, of the file that an owner asks another target for.
 pub(crate) const FILE_HEADER: &str = "weir-file";
 /// In a request for a copy: the condition under which the receiver may skip the copy.
 pub const NEED_HEADER: &str = "weir-copy";
-/// In a relayed S3 request: the bucket is that of a web server, which the client has asked for through the proxy.
+/// In a relayed S3 request: the client used the HTTP proxy, so the bucket stands for a web server.
 pub const PROXIED_HEADER: &str = "weir-proxied";
 /// In a relayed request: the URL with which the client addressed the object.
 pub const REACHED_HEADER: &str = "weir-reached";

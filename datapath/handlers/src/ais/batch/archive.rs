@@ -21,10 +21,10 @@ const GATHER_BYTES: usize = 64 << 10;
 /// A body of unknown length.
 pub(super) struct Chunks<'c> {
     conn: &'c Conn,
-    /// The head of the answer, or the end of the chunk before.
+    /// Bytes to send before the next chunk: the head of the answer, or the end of the previous chunk.
     before: Vec<u8>,
     gathered: Vec<u8>,
-    /// Without chunks, the end of the connection ends the body.
+    /// Whether the body is chunked. If not, closing the connection ends the body.
     chunked: bool,
     /// The shard's counter of sent bytes.
     sent: &'c AtomicU64,
@@ -70,7 +70,7 @@ impl<'c> Chunks<'c> {
         }
     }
 
-    /// Sends everything, then the head of a chunk whose bytes the caller sends.
+    /// Sends all buffered bytes, then the head of a chunk. The caller sends the bytes of that chunk.
     async fn begin_raw(&mut self, bytes: u64) -> Result<&'c Conn, Failure> {
         self.flush().await?;
         self.begin_chunk(bytes);

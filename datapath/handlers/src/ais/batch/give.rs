@@ -19,7 +19,7 @@ use crate::ais::errors::Refusal;
 
 /// Small items are sent together, up to this many bytes.
 const GATHER_BYTES: usize = 64 << 10;
-/// How often the other node is told that an item takes longer.
+/// Interval at which this node tells the assembling target to keep waiting for a slow item.
 const WAIT_TICK: Duration = Duration::from_secs(5);
 
 impl Ais<'_, '_> {

@@ -24,7 +24,7 @@ pub(crate) enum Mode {
     Sizes,
     /// The names of their members, if they are archives. The range of an item counts members, not bytes.
     Members,
-    /// Their members in the order of the archive, with their places. The range counts members, too.
+    /// Their members with their offsets, in the order of the archive. The range counts members, too.
     Entries,
     /// Their bytes when unpacked. They are compressed archives.
     Unpacked,
@@ -33,7 +33,7 @@ pub(crate) enum Mode {
 }
 
 impl Mode {
-    /// Its name in requests between nodes; empty for bytes.
+    /// The name of the mode in requests between nodes. Empty for [`Mode::Content`].
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Content => "",
@@ -53,13 +53,13 @@ impl Mode {
 
 /// An item that can be sent.
 pub(crate) enum Found {
-    /// A small one, whose bytes are in memory, or a list of members.
+    /// The bytes of a small item, or a list of members, in memory.
     Bytes(Vec<u8>),
-    /// A large one, which is read while it is sent.
+    /// A large item, which is read while it is sent.
     Part(Box<(Part, Place)>),
     /// Only its size was asked for.
     Size(u64),
-    /// A large one of another node, whose bytes come next in that node's stream.
+    /// A large item of another node. Its bytes come next in that node's stream.
     Arriving(u64),
 }
 

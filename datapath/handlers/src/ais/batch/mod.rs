@@ -41,7 +41,7 @@ use archive::{ArchiveOut, Chunks};
 pub(crate) use item::{Mode, Unread, Why};
 pub(crate) use sources::Sources;
 
-/// Status of the redirect. Unlike that of an object's GET, it makes clients repeat the body.
+/// Status of the redirect. It makes clients send the request body again, unlike the status for an object's GET.
 const REDIRECT: u16 = 307;
 
 /// Sizes of the items, or why they cannot be read.
@@ -117,8 +117,9 @@ impl Ais<'_, '_> {
             "" => Format::Tar,
             mime => Format::of_mime(mime).map_err(|error| AisError::Bad(error.to_string()))?,
         };
-        // Two kinds of request need all sizes before the first byte is sent. One is not streamed, so a description of
-        // the items precedes the archive. The other does not skip errors, so a missing item must refuse the request.
+        // All sizes are needed before the first byte is sent in two cases. If the request is not streamed, a
+        // description of the items precedes the archive. If it does not skip errors, a missing item must fail the whole
+        // request.
         let known = match !request.streamed || !request.skips_errors {
             true => Some(self.look(&request).await?),
             false => None,
@@ -251,7 +252,8 @@ fn changed() -> Failure {
     weir_store::StoreError::GivenUp("an item of the batch changed while the batch was sent").into()
 }
 
-/// The description of the items, and the head of the part with the archive. The client's parser wants CR LF.
+/// The multipart body up to the archive: the description of the items, then the head of the archive's part. The
+/// client's parser requires CR LF.
 fn before_archive(
     request: &BatchRequest,
     known: &[Result<u64, Unread>],

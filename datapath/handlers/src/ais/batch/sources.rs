@@ -168,7 +168,8 @@ impl<'s> Sources<'s> {
         }
     }
 
-    /// Plans the items of a broken source again, or gives them up.
+    /// Requests the outstanding items of a broken source again, under the current cluster map. Gives them up once
+    /// failures have lasted for `BATCH_RECOVERY_SECONDS_MAX`.
     async fn again(&mut self, at: usize, error: String) {
         let now = self.shard.handle.now();
         let since = *self.failing_since.get_or_insert(now);

@@ -18,9 +18,9 @@ use crate::shard::Shard;
 /// their first bytes before one of them has many.
 const FIRST_BYTES: u64 = 16 << 10;
 
-/// A range waits for the bytes before it if they are at most this many times its own length. So parallel
-/// downloads, which ask for 10 parts at once, share one stream. And a client that reads a footer does not
-/// wait for the rest of the object.
+/// A request for a range waits for the download if the gap before the range is at most this many times its length. So
+/// clients that ask for 10 parts at once share one stream. And a client that reads a footer does not wait for the rest
+/// of the object.
 const AHEAD_TIMES_MAX: u64 = 16;
 /// A range always waits if at most this many bytes are missing before it. A separate request would take as long.
 const AHEAD_BYTES_MIN: u64 = 1 << 20;

@@ -71,7 +71,7 @@ impl<'c> Outgoing<'c> {
         Ok(copied)
     }
 
-    /// Sends bytes without copying them first, as many as the socket takes at once. Copies the rest.
+    /// Sends as many bytes as the socket takes at once straight from `bytes`. Only the rest is copied to a buffer.
     pub async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let head = self.head.take().unwrap_or_default();
         self.conn.send_two(&head, bytes).await?;

@@ -1,5 +1,5 @@
-//! Sends bytes that pass through our buffers and are verified, read through the page cache or past it. The
-//! next piece is read while the last one is sent.
+//! Sends bytes by reading them into buffers and verifying them, with or without the page cache. The next piece is read
+//! while the previous one is sent.
 
 use futures_util::future::join;
 use weir_disks::uring::Residency;
@@ -74,8 +74,8 @@ pub(super) async fn zero_copy(
     Ok(())
 }
 
-/// Chooses how to read a range that is not sent to a client directly: through the page cache if all of it is
-/// there.
+/// Chooses how to read a range that is not sent to a client directly. Reads use the page cache only if the whole range
+/// is cached.
 pub fn choose_way(opened: &Opened, range: ByteRange) -> Result<(), Failure> {
     let Some(file) = opened.object.file() else { return Ok(()) };
     let there = range.len > 0 && file.residency(range.start, range.len) == Residency::Whole;

@@ -56,7 +56,7 @@ async fn from_data_slices(
     let found = join_all(asked).await.into_iter().flatten().flatten();
     let mut slices: BTreeMap<usize, Fetched<'_>> =
         found.map(|slice| (slice.record().slice_number(), slice)).collect();
-    // Find that out before the head is sent, so that the client gets a status if the object cannot be restored.
+    // Check for missing slices before the head is sent, so that the client gets a status if the restore fails too.
     if (0..id.scheme.slices())
         .any(|number| of.in_slice(id.scheme, number).len > 0 && !slices.contains_key(&number))
     {

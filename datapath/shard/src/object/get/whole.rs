@@ -1,4 +1,4 @@
-//! An object that is read to be copied elsewhere. If one of its own copies is damaged, another copy is read.
+//! Reads an object in order to copy it elsewhere. If the copy on one disk is damaged, another copy is read.
 
 use std::ops::Range;
 use std::rc::Rc;

@@ -257,7 +257,7 @@ fn as_remote(place: &Place, mut attrs: Attrs, written: Written) -> Attrs {
     }
 }
 
-/// Writes the copy of an object to an origin. With `if_absent`, an existing object stays.
+/// Writes the result of a copy or a transform to a remote bucket. With `if_absent`, an existing object stays.
 pub(crate) async fn store(
     shard: &Rc<Shard>,
     place: &Place,
@@ -296,8 +296,8 @@ async fn receive(
     Ok((writer, outgoing))
 }
 
-/// The checksums to compute for a body that goes to an origin. Its MD5 shows after a lost answer whether the
-/// origin has the object.
+/// The checksums to compute for a body that goes to an origin. If the origin's answer is lost, the MD5 shows whether
+/// the origin has stored the object.
 pub fn kinds(place: &Place, more: impl IntoIterator<Item = ChecksumKind>) -> Vec<ChecksumKind> {
     put::kinds(place, more.into_iter().chain([ChecksumKind::Md5]))
 }

@@ -1,5 +1,5 @@
-//! Writes for which the disk has no room: the body goes to the origin alone. It cannot be sent again, so a request
-//! that fails on the way is not repeated.
+//! Writes for which the disk has no room: the body goes to the origin without a local copy. The body cannot be sent
+//! again, so a request that fails on the way is not repeated.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub fn is_passed(place: &Place, size: Option<u64>) -> Result<bool, Failure> {
     }
 }
 
-/// A body that the origin has, except its last piece.
+/// A body that has been sent to the origin, except for its last piece.
 pub struct Passing {
     through: Through,
     tries: BodyTries,

@@ -143,7 +143,7 @@ impl Destination<'_> {
     /// known to be correct.
     async fn put(&self, source: &Source, start: u64, call: PutCall, held: bool) -> Result<Written, Failure> {
         let range = ByteRange { start, len: call.bytes };
-        // The request begins with the first bytes, because origins close connections on which none come.
+        // Start the request only once the first bytes are ready, because origins close idle connections.
         source.wait_for(range, held).await?;
         let (mut tries, answer) = self.origins.put(&self.bucket, self.name, call);
         let feed = async {
@@ -213,7 +213,7 @@ impl Source {
         Ok(())
     }
 
-    /// Sends a range to one try of a request. Returns when it is sent or the try is over.
+    /// Sends a range as the body of one attempt of a request. Returns when the range is sent or the attempt has ended.
     async fn feed(
         &self,
         disk: &RingDisk,

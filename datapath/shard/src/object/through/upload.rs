@@ -60,7 +60,7 @@ pub async fn receive_part(
     receive(shard, conn, body, place, kinds, |size| Target::Part { size, of: part.clone() }).await
 }
 
-/// Sends a correct part, or the rest of it. Returns the ETag that the origin gave.
+/// Sends a verified part, or its unsent rest, to the origin. Returns the ETag that the origin gave.
 pub async fn finish_part(
     shard: &Shard,
     place: &Place,
@@ -76,7 +76,8 @@ pub async fn finish_part(
     Ok(written.map_err(|failure| of_upload(failure, id))?.etag.map(Etag::Text))
 }
 
-/// Completes an upload at the origin, then joins the same parts to the copy. Returns the object's metadata.
+/// Completes an upload at the origin, then assembles the cached copy from the same parts. Returns the object's
+/// metadata.
 pub async fn complete(
     shard: &Rc<Shard>,
     place: &Place,

@@ -14,9 +14,9 @@ use crate::shard::Shard;
 /// Bytes to request at a time.
 const PIECE_BYTES: u64 = 4 << 20;
 
-/// An object of another node, which is received in pieces. The other node closes a connection on which nothing
-/// moves. An object may wait longer than that for a free worker, and a transformer may pause. So each piece is
-/// here before the transformer gets any of it.
+/// An object of another node, fetched with one request per piece. The other node closes idle connections, and the
+/// transformer may pause or have no free worker for longer than that timeout. So each piece is received completely
+/// before the transformer gets any of it.
 pub struct Elsewhere<'s> {
     shard: &'s Shard,
     grant: &'s Grant,

@@ -69,8 +69,8 @@ pub enum Part<'p> {
     Data(&'p [u8]),
 }
 
-/// Sends an object through a pipeline, and its result to `sink`. A failure is noted for `job`, which is empty
-/// for the read of a client.
+/// Sends an object through a pipeline, and its result to `sink`. Failures are recorded under the job ID `job`, which is
+/// empty for a client's read.
 pub(crate) async fn transform(
     shard: &Shard,
     pipeline: &Pipeline,

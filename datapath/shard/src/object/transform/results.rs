@@ -110,8 +110,8 @@ impl Results {
         Ok(())
     }
 
-    /// Waits until this many bytes are there. Only the waiting counts as time of the transformer, so a slow
-    /// client costs it nothing.
+    /// Waits until `bytes` bytes have arrived. Only this wait counts against the transformer's time limit, so a slow
+    /// client does not use up that limit.
     async fn receive(&mut self, bytes: usize, is_long: bool) -> Result<(), Failure> {
         let room = if is_long { ETL_PIECE_BYTES_MAX } else { PIECE_BYTES };
         while self.conn.pending().len() < bytes {

@@ -106,8 +106,8 @@ pub enum Fate {
     Removed,
 }
 
-/// Like [`own`], for a change with a known [`Fate`]. A damaged object cannot be taken from its holder. It
-/// does not block a PUT, which makes a newer object, and a DELETE removes it where it is.
+/// Like [`own`], for a change with a known [`Fate`]. A damaged object cannot be taken from its holder. A PUT goes ahead
+/// anyway, because it makes a newer object. A DELETE removes the damaged object at the holder.
 pub async fn own_for(shard: &Shard, place: &Place, fate: Fate) -> Result<(), Failure> {
     match own(shard, place).await {
         // Boxed: this path is rare, and each connection would hold the state of its future.
@@ -148,8 +148,8 @@ async fn gather(shard: &Shard, place: &Place) -> Result<Option<u64>, Failure> {
     if holders.is_empty() {
         return Ok(None);
     }
-    // Only one task at a time. Otherwise a slow task could store again what another task has taken and a
-    // client has then deleted.
+    // Only one task at a time. Otherwise a slow task could bring back an object that another task has already taken and
+    // a client has then deleted.
     let _turn = shard.shared.walker.moves().turn_to_take(place.digest()).await;
     let grant = own_grant(&place.bucket);
     let mut given = None;

@@ -153,7 +153,7 @@ fn heeds_maps() -> bool {
     heeds
 }
 
-/// The map version by which the asker owns the name.
+/// The version of the cluster map under which the requesting target owns the name.
 pub(super) fn version_of(request: &Request<'_>) -> u64 {
     if heeds_maps() { request.asker_map().unwrap_or(0) } else { u64::MAX }
 }

@@ -26,8 +26,7 @@ pub(crate) struct Taking<'t> {
     pub(crate) name: &'t ObjectName,
 }
 
-/// A piece of an upload at another target: one part, or without `part` its metadata and the numbers of its
-/// parts.
+/// Names one part of an upload at another target. If `part` is `None`, it names the upload's metadata and part numbers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UploadPiece<'u> {
     pub(crate) id: &'u str,
@@ -125,7 +124,7 @@ impl<'t> Taking<'t> {
         self.remove(commit.to_string(), Vec::new()).await
     }
 
-    /// Has the owner delete its copy of a remote object, which may be outdated.
+    /// Tells the owner to delete its copy of a remote object, because that copy may be outdated.
     pub(crate) async fn forget(&self) -> Result<(), Failure> {
         self.remove(HELD_FORGET.into(), Vec::new()).await
     }

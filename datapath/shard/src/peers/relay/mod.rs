@@ -93,8 +93,8 @@ pub struct Held<'r, 'h> {
 pub enum Around {
     /// A target that holds the object has answered the client.
     Answered(Handled),
-    /// This target had the object. But another target may be removing it, because that target owned the name
-    /// for a time. If the object vanishes now, that does not prove that it does not exist.
+    /// This target had the object when it looked. But another target that owned the name for a time may be removing
+    /// this copy. So if the copy vanishes, the object may still exist elsewhere.
     Here,
     /// No other target has the object.
     Nowhere,
@@ -384,8 +384,8 @@ fn answer_within(query: &str) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Whether a request changes nothing, so that it may be sent twice. A DELETE may not. The second one could
-/// delete an object that was written in between, or report that the object did not exist.
+/// Whether a request changes nothing, so that it may be sent twice. A DELETE must not be repeated: it could delete an
+/// object that was written in between, or report that the object did not exist.
 fn is_read(method: Method) -> bool {
     matches!(method, Method::Get | Method::Head)
 }

@@ -79,7 +79,7 @@ impl<'r> Replica<'r> {
         Ok(Putting { replica: self, link, _turn: turn })
     }
 
-    /// Sends a whole request. The other target may carry it out twice.
+    /// Sends head and body in one write. The request may be retried, so the other target may carry it out twice.
     async fn at_once(
         &self,
         method: Method,

@@ -55,7 +55,8 @@ impl TargetPort for ReplicaPort {
 }
 
 async fn delivered(shard: &Shard, letter: Letter) -> Result<Answer, Undelivered> {
-    // A target that is cut off never hears that the receiver is away, or that its own names have another owner.
+    // Give up after `CUT_OFF` without a lease. A target that is cut off from the cluster never learns that the receiver
+    // is away, or that its own names have another owner.
     let cut_off = async {
         while shard.shared.lease.stale_for(shard.handle.now()).is_none_or(|over| over < CUT_OFF) {
             shard.handle.sleep(CUT_OFF / 4).await;
