@@ -10,7 +10,7 @@ use weir_types::limits::MEMBER_NAME_BYTES_MAX;
 
 use crate::ArchiveError;
 
-/// The kind of a member. Stored indexes have its number.
+/// The kind of a member. Indexes on disk store the variant's number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Kind {
@@ -76,7 +76,7 @@ pub struct Index {
     names: Vec<u8>,
     /// Packed sizes of a zip archive's members. Empty for others.
     packed: Vec<u64>,
-    /// Numbers of rows, by name. The first of several members with one name counts.
+    /// Row numbers by member name. If several members have the same name, the table has the first one.
     table: HashTable<u32>,
     hasher: RandomState,
     bytes_max: usize,

@@ -17,7 +17,7 @@ pub struct Listed<'b> {
 
 /// The offset of a file whose content is not a plain byte range of the object.
 const NO_OFFSET: u64 = u64::MAX;
-/// The bit of a size that says that a checksum follows.
+/// A flag in the size field: if it is set, a checksum follows the size.
 const CHECKED: u64 = 1 << 63;
 
 /// Lists the readable files among at most `most` members, starting at member number `first`. `version` is the object's

@@ -1,7 +1,7 @@
 //! The index of a shard as pages for the disk. docs/FORMAT.md describes them.
 //!
-//! Page 0 is the head. The *list* follows, with all members in the order of the archive. The *table* comes last. It has
-//! the members by the hash of their names, so one page tells where a member is, however many there are.
+//! Page 0 is the head. The *list* follows, with all members in the order of the archive. The *table* comes last. It is
+//! a hash table of the members' names, so a lookup usually reads one page, however many members the archive has.
 //!
 //! The same archive always gives the same pages. So two threads may write them at the same time.
 
@@ -13,7 +13,7 @@ use crate::{Entry, Format, Index, Kind};
 /// Bytes of a page. With its checksum it has 4 KiB.
 pub const PAGE_BYTES: usize = 4092;
 const MAGIC: &[u8; 8] = b"WEIRIX01";
-/// Bytes of a member without its name or hash.
+/// Bytes of a member's entry, without its name or hash.
 const ENTRY_BYTES: usize = 38;
 /// Members that fit into a page of the table.
 const ROWS_MAX: usize = (PAGE_BYTES - size_of::<u16>()) / (size_of::<u128>() + ENTRY_BYTES);
@@ -21,7 +21,7 @@ const ROWS_MAX: usize = (PAGE_BYTES - size_of::<u16>()) / (size_of::<u128>() + E
 const ROWS_MEAN: usize = 56;
 const KINDS: [Kind; 5] = [Kind::File, Kind::Deflated, Kind::Directory, Kind::Global, Kind::Other];
 
-/// The number of a format on the disk. It is a part of each page's checksum.
+/// The number that identifies a shard's format on disk. Each page's checksum includes this number.
 pub fn stamp(format: Format) -> u32 {
     match format {
         Format::Tar => 1,

@@ -65,7 +65,8 @@ pub struct PieceOf {
     pub range: Option<ByteRange>,
     /// The version that the object must still have.
     pub version: Option<String>,
-    /// The crc32c of the range, if it is known. The owner then reads no whole checksum blocks to verify it.
+    /// The crc32c of the range, if it is known. The object's owner can then verify the range without reading whole
+    /// checksum blocks.
     pub crc32c: Option<u32>,
 }
 

@@ -321,7 +321,7 @@ fn damaged_archives_end_in_errors() {
             match random(4) {
                 0 => bytes.truncate(at),
                 1 => bytes.extend_from_within(at..),
-                // A digit in the place of another keeps more of the structure.
+                // Replacing a digit by another digit leaves more of the archive's structure intact.
                 _ => bytes[at..].iter_mut().take(1).for_each(|byte| *byte = [b'7', 0xff, 0, 0x80][random(4)]),
             }
             if bytes.is_empty() {

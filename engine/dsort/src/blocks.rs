@@ -1,7 +1,7 @@
 //! Files of the sort: values in compressed blocks, which a reader decodes one after the other.
 //!
-//! A block is its packed and its unpacked length (32 bits each, little-endian), then an lz4 block of postcard
-//! values. Names of members resemble each other, so a block takes about a fifth of its values.
+//! A block is its packed and its unpacked length (32 bits each, little-endian), then an lz4 block of postcard values.
+//! Names of members resemble each other, so compression shrinks the values to about a fifth of their size.
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;

@@ -19,7 +19,7 @@ pub struct KeyMap {
     /// For each key, the number of its template.
     group_of: Vec<u32>,
     templates: Vec<String>,
-    /// The first line that is malformed, and how many there are.
+    /// The first malformed line, and the total number of malformed lines.
     malformed: Option<(String, u64)>,
 }
 

@@ -18,7 +18,7 @@ pub fn sort(samples: &mut [Sample], decreasing: bool) {
     samples.sort_unstable_by(|a, b| compare(a, b, decreasing));
 }
 
-/// The first sample of a run that is not merged yet.
+/// A run's first unmerged sample.
 struct Head {
     sample: Sample,
     run: usize,

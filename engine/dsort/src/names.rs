@@ -1,4 +1,5 @@
-//! Names of new shards, in three ways of writing: `shard-{0000..1000}`, `shard-@1000` and `shard-%06d`.
+//! Names of new shards, from a template in one of three notations: `shard-{0000..1000}`, `shard-@1000` and
+//! `shard-%06d`.
 
 use weir_types::Template;
 

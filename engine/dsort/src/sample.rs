@@ -16,7 +16,8 @@ pub struct Member {
     pub size: u64,
 }
 
-/// The place of a member's content in its shard. The files of running sorts depend on the order of the variants.
+/// The place of a member's content in its shard. Keep the order of the variants: the files of sorts in progress depend
+/// on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Position {
     /// The member must be read by name.

@@ -1,5 +1,5 @@
-//! The writes of one object that the disk has not finished yet. With several of them, a single upload does not wait
-//! for the disk after each piece.
+//! The writes of one object that the disk has not finished yet. Several writes can be in progress, so an upload need
+//! not wait for the disk after each piece.
 
 use std::future::poll_fn;
 use std::pin::pin;

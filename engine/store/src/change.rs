@@ -280,8 +280,8 @@ pub enum Change<F> {
         /// Its name.
         name: ObjectName,
     },
-    /// Removes an object durably, because its owner has it, if it still has this commit ID. `NotFound` if
-    /// there is no object.
+    /// Durably removes an object that has moved to its owner, if the object here still has this commit ID. `NotFound`
+    /// if there is no object.
     Release {
         /// Its bucket.
         bucket: Bucket,
@@ -289,8 +289,8 @@ pub enum Change<F> {
         name: ObjectName,
         /// The commit ID of the owner's object.
         commit: CommitId,
-        /// The version of the cluster map under which that target is the owner. If the owners changed after
-        /// that version, it may no longer have the object.
+        /// The version of the cluster map under which the receiving target owns the name. If the owners changed after
+        /// that version, the receiving target may have given the object away.
         map_version: u64,
     },
     /// Removes everything that this mountpath has of a bucket, durably. It is no error if there is nothing.
@@ -359,8 +359,8 @@ pub enum Change<F> {
         name: ObjectName,
         /// ID of the upload.
         upload: String,
-        /// The version of the cluster map under which the target with the upload owns its name. `None` if
-        /// another mountpath of this target has the upload, or if it is to be discarded.
+        /// The version of the cluster map under which the target that received the upload owns the object's name.
+        /// `None` if the upload moved to another mountpath of this target, or is to be discarded.
         map_version: Option<u64>,
     },
     /// Asks to lead or follow the download of a remote object.

@@ -97,8 +97,8 @@ impl<T> Clock<T> {
         }
     }
 
-    /// Moves the hand by one entry. The cache is not empty: adding an entry would exceed a limit, and no
-    /// single entry does.
+    /// Moves the hand by one entry. The cache cannot be empty here: the new entry exceeds a limit together with the
+    /// cached ones, but not alone.
     fn turn(&mut self) {
         assert!(!self.index.is_empty(), "a bound exceeded by nothing");
         self.hand = if self.hand + 1 < self.places.len() { self.hand + 1 } else { 0 };

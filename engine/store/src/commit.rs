@@ -1,8 +1,8 @@
 //! The committer: the only writer of a mountpath's names.
 //!
-//! An answered change survives whatever its durability promises: a power loss, or only the death of the
-//! process. Until then, readers see the old state or the new one, never a mixture. A round carries out
-//! changes of different names side by side:
+//! Once answered, a durable change survives a power loss, and a relaxed change only the death of the process. Before
+//! the answer, readers see the old state or the new one, never a mixture. A round carries out changes of different
+//! names side by side:
 //!
 //! | step | call | afterwards durable | dying here leaves |
 //! |---|---|---|---|
@@ -13,7 +13,7 @@
 //! | 5 | directories (and changed files) synced | the new state | new state |
 //! | 6 | answer; then files that are no longer needed are removed | | new state; leftovers swept |
 //!
-//! A relaxed change skips step 2, the sync in step 3, and step 5. Its record names the boot. After a power
+//! A relaxed change skips step 2, the sync in step 3, and step 5. Its record has the host's boot ID. After a power
 //! loss, readers therefore trust the object only once all its bytes were read and checked.
 
 use std::collections::{HashMap, HashSet};
@@ -432,7 +432,7 @@ impl<D: Disk> Committer<D> {
     }
 }
 
-/// The generations that are odd while the changes of a round become visible.
+/// The generation counters that a round affects. They are odd while the round's changes become visible.
 #[derive(Default)]
 struct Changing {
     slots: HashSet<Slot>,

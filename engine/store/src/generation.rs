@@ -37,9 +37,9 @@ impl Generations {
         Self { slots: (0..SLOTS).map(|_| AtomicU64::new(0)).collect(), all: AtomicU64::new(0) }
     }
 
-    /// The generation of a slot; `None` while a change becomes visible. Two equal answers mean that nothing
-    /// changed from the first to the second. This holds because the common counter is read before the slot's:
-    /// between the two reads there was a moment at which both had these values.
+    /// The generation of a slot; `None` while a change becomes visible. Two equal answers mean that nothing changed
+    /// from the first to the second. This holds because the counter for all names is read before the slot's counter. At
+    /// some moment between the two reads, both counters had the values that were read.
     pub(crate) fn load(&self, slot: Slot) -> Option<u64> {
         let all = self.all.load(Ordering::Acquire);
         let own = self.slots.get(slot.0)?.load(Ordering::Acquire);

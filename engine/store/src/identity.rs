@@ -11,12 +11,13 @@ use crate::{
 
 const FILE: &str = "identity";
 const NEW_FILE: &str = "identity.new";
-/// A line of the file. It says that the process with this epoch keeps the index of names up to date. Versions
-/// without an index write the file without this line, so the next start does not trust the index.
+/// A line of the identity file: the process with the file's epoch keeps the index of names up to date. Versions of Weir
+/// without an index drop this line, so the next startup does not trust the index.
 const NAMES_LINE: &str = "names = 1";
 /// The format of a mountpath without protected objects.
 const FORMAT_PLAIN: u16 = 1;
-/// The format while the cluster has protected buckets. An earlier version would change objects without their replicas.
+/// The format while the cluster has protected buckets. It locks out earlier versions of Weir, which would change
+/// objects without changing their replicas.
 const FORMAT_REPLICAS: u16 = 2;
 /// Upper bound for the size of an identity file, in bytes.
 const FILE_BYTES_MAX: usize = 4096;
@@ -152,12 +153,12 @@ pub(crate) async fn attach<D: Disk>(
         max if is_new && max < RECORD_BYTES_MAX => {
             return Err(IdentityError::Attributes { got: format!("at most {max} bytes") }.into());
         }
-        // The disk stored records before. A used-up quota says nothing about their largest size.
+        // The probe found no space, which says nothing about the size limit. This disk has stored records before.
         0 => RECORD_BYTES_MAX,
         max => max,
     };
     if !has_names {
-        // Remove the index before the new identity says that it is up to date.
+        // Remove the index before the new identity says that the index is up to date.
         sorted::discard(disk).await?;
     }
     identity.epoch = (identity.epoch + 1).max(epoch_min);

@@ -50,12 +50,12 @@ pub(crate) struct Bugs {
 struct Segment<F> {
     file: F,
     bytes: u64,
-    /// The number of the current use.
+    /// The use number. A segment gets a new, greater one each time it is emptied.
     number: u64,
-    /// Names with valid entries in this segment, each with the commit of the object that its last entry
-    /// makes. `None` is a removal.
+    /// Names with valid entries in this segment. The value is the commit ID of the object in the name's last entry, or
+    /// `None` if that entry is a removal.
     names: HashMap<Arc<Key>, Option<CommitId>>,
-    /// Void entries in this segment, which only name changes that bypassed the journal.
+    /// The number of `Void` entries in this segment. Each only records the name of a change that bypassed the journal.
     mentions: usize,
 }
 
@@ -247,8 +247,8 @@ impl<D: Disk> Journal<D> {
         self.append(entries, sync).await
     }
 
-    /// Notes that a name has an entry in the segment in use, and the commit of the object that it makes.
-    /// `None` is a removal.
+    /// Notes that a name has an entry in the segment in use. `made` is the commit ID of the entry's object, or `None`
+    /// for a removal.
     pub(crate) fn note_live(&mut self, key: &Arc<Key>, made: Option<CommitId>) {
         let names = &mut self.segment().names;
         match names.get_mut(key) {
@@ -281,8 +281,8 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Switches to the other segment if that one is empty. The segment in use until then is emptied once all
-    /// its names are written back.
+    /// Switches to the other segment if that one is empty. The previous segment is emptied once all its names are
+    /// written back.
     pub(crate) fn switch(&mut self) -> bool {
         if !matches!(self.other, Other::Free) {
             return false;

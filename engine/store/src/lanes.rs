@@ -21,8 +21,8 @@ const TURNS_MAX: u32 = 4;
 const PASS_BYTES: usize = 64 << 10;
 
 thread_local! {
-    /// The waiting streams of this thread, in order of arrival. A thread is a shard, so no other writers
-    /// could join.
+    /// The waiting streams of this thread, in order of arrival. Each shard is one thread, so the queue covers all
+    /// writers of the shard.
     static WAITING: RefCell<VecDeque<Rc<dyn Stream>>> = const { RefCell::new(VecDeque::new()) };
     /// The number of this thread's writers that compute an MD5.
     static MEMBERS: Cell<usize> = const { Cell::new(0) };
@@ -70,8 +70,8 @@ impl<B: Buffer> Stream for Job<B> {
     }
 }
 
-/// Adds the buffer's content to `md5`, and returns the buffer. If the future is dropped early, `md5` is
-/// reset, so the caller must abandon what it hashed.
+/// Adds the buffer's content to `md5`, and returns the buffer. If the future is dropped early, `md5` is reset, so the
+/// caller must abandon the stream.
 pub(crate) async fn update<B: Buffer>(md5: &mut Md5, buf: B) -> B {
     if MEMBERS.get() < LANES_MIN {
         md5.update(&buf);
@@ -117,7 +117,7 @@ fn most_are_away() -> bool {
     WAITING.with_borrow(|waiting| 2 * waiting.len() < MEMBERS.get().min(LANES))
 }
 
-/// Hashes one piece of each of the first streams.
+/// Hashes one piece of each stream at the front of the queue, one stream per lane.
 fn pass() {
     WAITING.with_borrow_mut(|waiting| {
         let count = waiting.len().min(LANES);

@@ -56,9 +56,9 @@ impl<D: Disk> Volume<D> {
     /// Returns one page of a bucket. The page includes every change that was answered before the call.
     ///
     /// The page comes from the index of names, if the mountpath keeps one. Without it, or while it is built, the
-    /// committer keeps an index in memory. That index begins with the bucket's first object, or the first listing
-    /// walks the bucket once to build it. A bucket that is too large for an index in memory is walked for each
-    /// page, in bounded memory.
+    /// committer keeps an index in memory. A new bucket gets that index with its first object. For other buckets, the
+    /// first listing builds it by one walk. A bucket that is too large for an index in memory is walked for each page,
+    /// in bounded memory.
     pub async fn list(&self, bucket: &Bucket, query: &ListQuery) -> Result<Page, StoreError> {
         if query.limit == 0 {
             return Ok(Page::default());
@@ -81,9 +81,9 @@ impl<D: Disk> Volume<D> {
         }
     }
 
-    /// Copies the waiting names that a page may need. Tens of thousands may wait, and a copy of all would cost many
-    /// times as much as the page. Other rows only make a page end earlier. So the copy ends where a page of
-    /// the waiting objects alone would end.
+    /// Copies the names that wait for write-back, as far as the page may need them. Tens of thousands may wait, and
+    /// copying all would cost many times as much as the page. The copy stops once the waiting objects alone would fill
+    /// the page, because further rows can only make the page end earlier.
     ///
     /// Call this before the index is read. A name that is written back in between is then found in at least one of the
     /// two.

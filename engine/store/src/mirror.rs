@@ -12,9 +12,9 @@
 //!
 //! (*) If the first holder is lost as well, readers see the old state or the new one.
 //!
-//! A removal takes the same order: the first holder loses the object last. If another holder has an object
-//! that the first holder lacks, the first holder lost it. Copies that a crash left out of sync are repaired
-//! by commit ID: the greatest one wins.
+//! A removal takes the same order: the first holder removes its copy last. So if only the other holders have an object,
+//! the first holder's copy counts as lost, not as removed. Copies that a crash left out of sync are repaired by commit
+//! ID: the greatest one wins.
 //!
 //! A PUT may be answered when only its first copy exists (`put_first`), if the caller asks for that.
 //! Until the other copies are made, they are out of sync, as after a crash.
@@ -69,8 +69,8 @@ pub struct Copies<'c, H> {
     pub holders: &'c [H],
     /// How many of the holders should have a copy; at least 1.
     pub wanted: usize,
-    /// Whether any holder may have a copy. If `false`, the number of copies in the object's record limits the holders
-    /// that can have one.
+    /// Whether a copy may be on any of the holders. If `false`, only the first `wanted` entries of `holders` are asked,
+    /// or more if a record states more copies.
     pub anywhere: bool,
     /// The version of the disk set.
     pub set: u64,
@@ -405,8 +405,8 @@ impl<H> Copies<'_, H> {
         H: CopyHolder<D>,
     {
         if seen.best().is_some() && seen.of(0).is_none() {
-            // The first holder lacks the previous state, and the others may have replaced theirs. Keep the
-            // new state; the next read completes it.
+            // The first holder lacks the previous state, and the others may have overwritten their copies of it. Keep
+            // the new state; the next read brings the copies in sync.
             return Ok(());
         }
         for at in done {
@@ -462,7 +462,8 @@ impl<H> Copies<'_, H> {
     }
 }
 
-/// A copy with another commit ID would count as out of sync from the start.
+/// Asserts that a new copy has the commit ID and the number of copies of the combined change. With another commit ID,
+/// the copy would be out of sync from the start.
 fn assert_together<F>(outcome: &Outcome<F>, combined: CombinedChange) {
     if let Outcome::Committed(committed) = outcome {
         let record = &committed.record;

@@ -62,8 +62,8 @@ pub struct MountpathOptions {
     pub ready_files: usize,
     /// Memory limit for this mountpath's listing indexes, in bytes.
     pub index_bytes_max: usize,
-    /// Size of each of the journal's two segments, in bytes. With 0 there is no journal, and small changes
-    /// take the path of large ones.
+    /// Size of each of the journal's two segments, in bytes. With 0 there is no journal, and small changes go directly
+    /// to their files, as large ones do.
     pub journal_bytes: u64,
     /// Whether the mountpath keeps an index of its names on the disk. It needs the journal.
     pub keeps_names: bool,

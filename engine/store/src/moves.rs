@@ -7,9 +7,9 @@
 //! | 2 | the copy adopted there, with the same record and commit ID | the copy | the same object at both places |
 //! | 3 | the original removed, if its commit ID is unchanged | the move | the object at its new place |
 //!
-//! The caller must ensure two things. A name that another holder may have is moved before any
-//! other change of it. Moves of one name run one after the other. Then two copies of a name always have the
-//! same commit ID. A name that was changed or removed at its new place exists nowhere else.
+//! The caller must ensure two things. First, if another holder may have a name, the caller moves the object before any
+//! other change of that name. Second, it runs the moves of one name one after the other. Then two copies of a name
+//! always have the same commit ID. A name that was changed or removed at its new place exists nowhere else.
 
 use weir_types::{Bucket, ObjectName};
 

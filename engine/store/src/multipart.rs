@@ -160,7 +160,8 @@ impl<D: Disk> Volume<D> {
     /// and copies bytes otherwise. Commit the result with a `Put` that has `upload` set. The object keeps its
     /// part sizes, and gets an ETag if every part has an MD5.
     ///
-    /// Checksums: only crc32c after sharing, and those of `options.kinds` after a copy.
+    /// If extents were shared, the result has only a crc32c. If bytes were copied, it has the checksums of
+    /// `options.kinds`.
     pub async fn assemble(
         &self,
         bucket: &Bucket,
@@ -354,8 +355,8 @@ fn multipart_etag<D: Disk>(parts: &[Object<D>]) -> Option<Etag> {
     Some(Etag::Multipart(md5, u32::try_from(parts.len()).ok()?))
 }
 
-/// The block checksums of the joined sources, computed from their own. `None` if a source other than the last
-/// does not end on the block grid.
+/// The block checksums of the joined object, computed from the block checksums of its sources. `None` if a source other
+/// than the last does not end at a block boundary.
 async fn joined_sums<D: Disk>(sources: &[Object<D>]) -> Result<Option<Sums>, StoreError> {
     let size = sources.iter().fold(0u64, |all, s| all.saturating_add(s.size()));
     let largest = sources.iter().map(|s| s.record().blocks.block_bytes()).max().unwrap_or(0);

@@ -1,5 +1,5 @@
-//! Tests whether a file system can store the metadata of objects. This runs when a mountpath is attached.
-//! Otherwise the first object would be acknowledged before its file shows the problem.
+//! Tests whether a file system can store the metadata of objects. This runs when a mountpath is attached. Without the
+//! test, the store would acknowledge the first object and only later fail to write its record.
 
 use crate::record::RECORD_XATTR;
 use crate::{Disk, DiskError, DiskErrorKind, DiskPath, IdentityError, RECORD_BYTES_MAX, StoreError};

@@ -1,7 +1,7 @@
 //! Keeps the index of a shard's members at the end of the shard's sidecar.
 //!
-//! The index is therefore replaced and removed with the content, and is never out of date. It holds nothing that the
-//! content does not. If a page of the index is missing or damaged, the reader scans the shard and stores the index
+//! The index is therefore replaced and removed with the content, and is never out of date. It can always be rebuilt
+//! from the content. If a page of the index is missing or damaged, the reader scans the shard and stores the index
 //! again.
 //!
 //! Every plain tar gets its index while it is written. Objects without a sidecar are small enough to scan.

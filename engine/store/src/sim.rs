@@ -1,9 +1,9 @@
 //! Disks for tests: one in memory with a volatile cache, and a wrapper that fails at a chosen call.
 //!
-//! The model promises less than any journalling file system, so code that is correct on it is correct on
-//! those. Until a file is synced, its writes and attributes may be lost, torn at 512 bytes, or kept out of
-//! order. Until a directory is synced, each of its names may be in any state since the last sync. That state
-//! is independent of other names and of the files.
+//! The model promises less than any journalling file system, so code that is correct on it is correct on those. Until a
+//! file is synced, its writes and attributes may be lost, be torn at 512 bytes, or reach the disk out of order. Until a
+//! directory is synced, each of its names may be in any state since the last sync. That state is independent of other
+//! names and of the files.
 
 mod disk;
 mod faulty;

@@ -80,7 +80,8 @@ impl SlicedRange {
         ByteRange { start, len: offset(self.range.start + self.range.len) - start }
     }
 
-    /// The pieces of the range, in order: the number of a slice, and how many of its next bytes follow.
+    /// The pieces of the range, in order. Each is the number of a slice, and the number of bytes to take next from that
+    /// slice.
     pub fn pieces(self, scheme: Scheme) -> impl Iterator<Item = (usize, usize)> {
         let (mut at, end) = (self.range.start, self.range.start + self.range.len);
         std::iter::from_fn(move || {

@@ -1,8 +1,8 @@
 //! The index of names: the rows of all listings of a mountpath, in sorted files on the mountpath itself.
 //!
-//! The index is never the only source of a name: it repeats what the objects' files say. Changes go to a table
-//! in memory first. From time to time the committer writes the table to a new *run*, a sorted file, and merges
-//! older runs. A *manifest* names the runs that count.
+//! The index is never the only source of a name: it repeats what the objects' files say. Changes go to a table in
+//! memory first. From time to time the committer writes the table to a new *run*, a sorted file, and merges older runs.
+//! A *manifest* lists the valid runs.
 //!
 //! **The journal names every durable change that the runs lack.** A segment of the journal is emptied only after
 //! the changes in it are in a run. So recovery looks at the names in the journal, and at no other. Relaxed changes
@@ -43,7 +43,7 @@ pub(crate) use upkeep::{Merging, flush};
 
 /// The most runs that one merge replaces.
 const MERGED_MAX: usize = 8;
-/// Memory of a row in the table in addition to its bytes: two counted slices and their place in a tree node.
+/// Memory of a row in the table in addition to its bytes: two reference-counted slices and their place in a tree node.
 const ROW_OVERHEAD_BYTES: usize = 96;
 
 /// The facts (listing metadata) of a file that is not a valid object. Listings omit the name, but it does not count as
@@ -348,7 +348,8 @@ impl<F> NameIndex<F> {
         }
     }
 
-    /// An empty filter for a new run with up to `rows` rows, which replaces these runs.
+    /// An empty filter for a new run with up to `rows` rows. The new run will replace the runs in `replaced`, so the
+    /// filter may use their share of the memory limit.
     fn new_filter(&self, rows: u64, replaced: &[Arc<Run<F>>]) -> Filter {
         let state = self.state.lock();
         let stays = |run: &&Arc<Run<F>>| !replaced.iter().any(|old| old.number == run.number);

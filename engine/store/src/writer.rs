@@ -17,13 +17,13 @@ use crate::{Disk, Etag, Mountpath, Object, Span, StoreError, lanes, record, side
 
 /// Durable objects up to this size in bytes are written through the page cache, which is faster for small ones.
 const BUFFERED_BYTES_MAX: u64 = 32 << 10;
-/// A durable object above this size in bytes is synced by its writer. For a smaller one the committer's sync is enough:
-/// its bytes went past the page cache, or are few.
+/// A durable object above this size in bytes is synced by its writer. For a smaller object the committer's sync is
+/// enough: the object bypassed the page cache, or has few bytes.
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 /// Pieces of one object that may be on their way to the disk.
 const AHEAD_MAX: usize = 8;
-/// Pieces that all objects of a disk may have on their way together, if each has more than one. It bounds the
-/// buffers that a slow disk ties up.
+/// Writes in progress that all objects of a disk share. Each object may have one write in progress, even beyond this
+/// limit. The limit bounds the buffers that a slow disk ties up.
 const AHEAD_OF_DISK_MAX: usize = 32;
 
 /// The failures that an acknowledged change survives.

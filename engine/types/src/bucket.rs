@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::BUCKET_NAME_BYTES_MAX;
 
-/// The system that holds a bucket's data of record.
+/// The system that holds the authoritative copy of a bucket's objects.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub enum Provider {
     /// This cluster, or another one when the namespace names it.
@@ -126,7 +126,7 @@ impl Namespace {
 /// Bucket identity: provider, namespace and name.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Bucket {
-    /// The system that holds the data of record.
+    /// The system that holds the authoritative copy of the bucket's objects.
     pub provider: Provider,
     /// The namespace, usually the global one.
     pub namespace: Namespace,

@@ -27,8 +27,8 @@ pub const BUCKET_NAME_BYTES_MAX: usize = 64;
 pub const FILE_COMPONENT_BYTES_MAX: usize = 255;
 /// Custom metadata of one object, keys and values together, in bytes (AIS and S3: 2 KiB).
 pub const CUSTOM_META_BYTES_MAX: usize = 2048;
-/// Checksums of the parts of a multipart object, as text, in bytes: 24 of the longest kind. Longer lists are
-/// not stored.
+/// Length of a multipart object's part checksums as text, in bytes: enough for 24 checksums of the longest kind. Longer
+/// lists are not stored.
 pub const PART_CHECKSUMS_BYTES_MAX: usize = 1024;
 /// Buckets of one cluster.
 pub const BUCKETS_MAX: usize = 10_000;
@@ -120,8 +120,8 @@ pub const CHECKSUM_BLOCK_BYTES_MAX: u32 = 256 << 10;
 /// Block checksums stored inside the metadata record. An object with more of them has a sidecar file.
 pub const CHECKSUM_BLOCKS_INLINE_MAX: usize = 32;
 
-/// Objects that a node keeps open, all shards together. If a quarter of the open-file limit is less, that is
-/// the limit.
+/// Objects that a node keeps open, all shards together. The node also uses at most a quarter of its open-file limit for
+/// them.
 pub const OPEN_OBJECTS_MAX: usize = 16 << 10;
 /// Largest object that is kept in memory once it is read again, in bytes.
 pub const HOT_OBJECT_BYTES_MAX: u64 = 64 << 10;

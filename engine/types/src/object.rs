@@ -67,7 +67,7 @@ impl ObjectName {
     }
 }
 
-/// Names compare and hash as their text does, so maps of names can be searched from any text on.
+/// Names compare and hash as their text does, so a search in a map of names can start at any string.
 impl std::borrow::Borrow<str> for ObjectName {
     fn borrow(&self) -> &str {
         &self.0

@@ -70,7 +70,7 @@ impl Bucket {
         }
     }
 
-    /// Whether the data of record is outside this cluster.
+    /// Whether the authoritative copy of the bucket's objects is outside this cluster.
     pub fn is_remote(&self) -> bool {
         self.provider != Provider::Ais || !self.namespace.uuid.is_empty()
     }
@@ -105,7 +105,7 @@ pub fn web_bucket(scheme: &str, authority: &str) -> Option<Bucket> {
     Some(Bucket::aliased(OriginKind::Web.as_str(), BucketName::new(name).ok()?))
 }
 
-/// The URL of the server that a name of [`web_bucket`] stands for.
+/// The URL of a web bucket's server. This is the inverse of [`web_bucket`].
 pub fn web_server(name: &BucketName) -> Option<String> {
     let (scheme, authority) = match name.as_str().split_once('_') {
         None => ("https", name.to_string()),

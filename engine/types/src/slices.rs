@@ -61,7 +61,7 @@ impl SlicesId {
 }
 
 impl Bucket {
-    /// The bucket with the slices of the bucket that has this ID.
+    /// The internal bucket that holds the slices of bucket `bid`.
     pub fn of_slices(bid: u64) -> Self {
         let name = BucketName::new(format!("{bid:016x}")).expect("hex digits are a bucket name");
         Self {

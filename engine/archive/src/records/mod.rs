@@ -1,4 +1,5 @@
-//! Files of records: TFRecord and MessagePack. A record is a sample with named fields, where an archive has members.
+//! Files of records: TFRecord and MessagePack. A record is one sample. Its named fields correspond to the members of a
+//! sample in an archive.
 //!
 //! | | frame of a record | the record |
 //! |---|---|---|

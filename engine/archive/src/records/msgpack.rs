@@ -22,7 +22,7 @@ struct Token {
 /// Reads the beginning of a value. `None` if more bytes are needed.
 fn token(bytes: &[u8]) -> Option<Result<Token, &'static str>> {
     let marker = Marker::from_u8(*bytes.first()?);
-    // A number of `size` bytes after the marker: a length.
+    // Reads the length field of `size` bytes that follows the marker.
     let stated = |size: usize| {
         let digits = bytes.get(1..=size)?;
         Some((1 + size as u64, digits.iter().fold(0, |n, byte| n << 8 | u64::from(*byte))))
@@ -110,7 +110,7 @@ pub(super) fn is_map(bytes: &[u8]) -> bool {
 }
 
 /// Calls `each` with the name and the value of every field, until it returns `false`. Returns `None` if the record is
-/// no map with names.
+/// not a map with text keys.
 pub(super) fn fields<'b>(record: &'b [u8], mut each: impl FnMut(&'b str, &'b [u8]) -> bool) -> Option<()> {
     let map = token(record)?.ok().filter(|_| is_map(record))?;
     let mut rest = record.get(map.head as usize..)?;

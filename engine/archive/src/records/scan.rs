@@ -13,7 +13,8 @@ const SUM_BYTES: u64 = 4;
 
 /// A scan in progress.
 ///
-/// A record becomes an entry with the name of its sample, or without a name. Its place in the index is its number.
+/// Each record becomes an index entry, named after its sample if the sample has a name. The entry's position in the
+/// index is the record's number.
 pub struct Scanner {
     form: Records,
     at: u64,

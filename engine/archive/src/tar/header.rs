@@ -12,8 +12,8 @@ const CHECKSUM: Range<usize> = 148..156;
 const TYPE: usize = 156;
 const MAGIC: Range<usize> = 257..263;
 const PREFIX: Range<usize> = 345..500;
-/// Offset of the flag that says that another block of an old GNU sparse map follows: in the header, and
-/// (`SPARSE_MORE_AGAIN`) in each block of the map.
+/// Offset in the header of the flag "another block of an old GNU sparse map follows". `SPARSE_MORE_AGAIN` is the offset
+/// of the same flag in each block of the map.
 pub(super) const SPARSE_MORE: usize = 482;
 pub(super) const SPARSE_MORE_AGAIN: usize = 504;
 
@@ -48,8 +48,8 @@ pub(super) fn until_nul(bytes: &[u8]) -> &[u8] {
     bytes.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
-/// The kind of a member, and whether content follows its header. Links and devices may state a size, and
-/// nothing follows.
+/// The kind of a member, and whether content follows its header. Links and devices have no content, even if their
+/// header states a size.
 pub(super) fn kind(of: u8, name: &[u8]) -> (Kind, bool) {
     match of {
         0 if name.ends_with(b"/") => (Kind::Directory, false),

@@ -21,7 +21,7 @@ pub struct Scanner {
     filled: usize,
     /// Where the first header of the next member begins, once one was read.
     first: Option<u64>,
-    /// The content of a header that extends the next one.
+    /// The content of an extension header (PAX or GNU) that is being read.
     extension: Vec<u8>,
     next: Pax,
     /// Checksum of the current member's content so far. `None` if some content was skipped, or if the member is too

@@ -17,7 +17,7 @@ pub enum Dialect {
     /// In a PAX header.
     #[default]
     Pax,
-    /// In a member of type `L`, and as a binary number.
+    /// A name in a member of type `L`, a size as a binary number.
     Gnu,
 }
 
@@ -28,7 +28,7 @@ pub fn padding(size: u64) -> u64 {
 
 /// Appends the header of a regular file. `changed_s` is its time in seconds since 1970.
 pub fn header(out: &mut Vec<u8>, name: &str, size: u64, changed_s: u64, dialect: Dialect) {
-    // Readers guess the encoding of a plain header, and know that of a PAX header.
+    // Readers must guess the encoding of a name in a plain header. In a PAX header, the encoding is defined.
     let plain = name.len() <= NAME_BYTES && (name.is_ascii() || dialect == Dialect::Gnu);
     match dialect {
         Dialect::Pax => {

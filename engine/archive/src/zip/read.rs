@@ -3,8 +3,8 @@
 use super::{CENTRAL, DEFLATED, END, END_64, END_64_LOCATOR, EXTRA_64, IN_EXTRA, IN_EXTRA_16, LOCAL, STORED};
 use crate::{ArchiveError, Entry, Index, Kind};
 
-/// Bytes at the end of an archive in which [`Directory::locate`] finds the directory: the end record with
-/// the longest comment, and before it the record and locator of large archives.
+/// Bytes that [`Directory::locate`] needs from the end of an archive. They cover the end record with the longest
+/// possible comment, and the zip64 end record and locator before it.
 pub const TAIL_BYTES_MAX: u64 = 22 + 65_535 + 20 + 56;
 /// Size of a member's local header without its name and extra fields, in bytes.
 pub const LOCAL_HEADER_BYTES: usize = 30;
@@ -66,8 +66,8 @@ impl Directory {
     }
 }
 
-/// Size and position of the directory of a large archive, and where their record is. `at` is the position of
-/// the end record.
+/// Size and position of a zip64 archive's directory, and the offset of the zip64 end record in `tail`. `at` is the
+/// offset of the ordinary end record.
 fn large(tail: &[u8], at: usize) -> Option<((u64, u64), usize)> {
     let is_locator = Fields(tail).u32(at.checked_sub(20)?)? == END_64_LOCATOR;
     let record = at.checked_sub(20 + 56).filter(|_| is_locator)?;
@@ -142,7 +142,7 @@ fn entry_of<'b>(fields: Fields<'b>, name: &'b [u8], extra: &'b [u8]) -> Option<E
     let (flags, method) = (fields.u16(8)?, fields.u16(10)?);
     let large = numbers_of_64_bits(extra);
     let mut taken = 0;
-    // The extra field has the numbers that do not fit, in this order.
+    // The extra field has the numbers that do not fit into 32 bits, in the order in which they are read below.
     let mut number = |at: usize| {
         let small = fields.u32(at)?;
         if small != IN_EXTRA {

@@ -29,8 +29,8 @@ impl ToSync {
 }
 
 impl<D: Disk> Committer<D> {
-    /// Adds the directory of `path`. For every directory above whose own entry may not be durable, also adds
-    /// its parent.
+    /// Adds the directory of `path` to `to`. If that directory or one of its ancestors may not be durable in its
+    /// parent, adds that parent too.
     pub(super) fn add_parents(&self, to: &mut ToSync, path: &DiskPath) {
         let Some(dir) = path.parent() else { return };
         to.dirs.insert(dir.clone());

@@ -183,7 +183,7 @@ impl<D: Disk> Committer<D> {
         true
     }
 
-    /// Whether the object that the sidecar names refers back to this sidecar.
+    /// Whether this sidecar is in use. Its record names an object, whose own record must refer back to the sidecar.
     async fn is_named(&self, dirs: &BucketDirs, path: &DiskPath, id: CommitId) -> Result<bool, StoreError> {
         let Look::Here(located) = self.volume.locate_at(path.clone(), Access::Buffered).await? else {
             return Ok(true);

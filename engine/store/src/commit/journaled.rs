@@ -337,7 +337,7 @@ impl<D: Disk> Committer<D> {
             plan.outcome = Some(Err(absent));
             return Ok(plan);
         }
-        // A caller that names the commit is moving the object, and takes care of the copies itself.
+        // A caller that sets `if_commit` is moving the object, and takes care of the copies itself.
         if alone && terms.if_commit.is_none() && before.record.as_ref().is_some_and(|p| p.copies > 1) {
             let (bucket, name) = plan.key.as_ref().clone();
             let durability = if durable { Durability::Durable } else { Durability::Relaxed };

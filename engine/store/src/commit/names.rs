@@ -1,9 +1,9 @@
 //! Keeps the index of names up to date ([`crate::sorted`]).
 //!
-//! The journal must name every durable change that the runs of the index lack. Changes that go through the journal
-//! do that anyway. Before any other durable change, the committer appends a void entry for its name: versions
-//! without an index ignore it, and recovery looks at the file. The rows of relaxed changes go to a log in the page
-//! cache instead.
+//! The journal must name every durable change that the runs of the index lack. Changes that go through the journal do
+//! that anyway. Before any other durable change, the committer appends a [`Kind::Void`] entry for its name. Recovery
+//! then reads the name's row from its file. Versions of Weir without an index ignore the entry. The rows of relaxed
+//! changes go to a log in the page cache instead.
 
 use futures_util::future::{LocalBoxFuture, join};
 use weir_types::{Bucket, ObjectName};
@@ -76,8 +76,8 @@ impl<D: Disk> Committer<D> {
         self.upkeep = Upkeep { rebuilds: self.upkeep.rebuilds, ..Upkeep::default() };
         let removed = sorted::discard(&self.volume.disk).await;
         if let Err(error) = &removed {
-            // The next startup must not trust the remaining files. Refusing all further changes keeps the journal as it
-            // is, which ensures that.
+            // The next startup must not trust the remaining files. To ensure this, refuse all further changes, so that
+            // the journal stays as it is.
             self.mountpath().fail(error.to_string());
         }
         self.mountpath().names.stop();
@@ -213,8 +213,8 @@ impl<D: Disk> Committer<D> {
         Some((self.mountpath().names.key_of(bucket, name.as_ref()?)?, row))
     }
 
-    /// Updates the indexes after a failed change whose outcome is unknown: it may have taken effect, and may not
-    /// survive a crash.
+    /// Updates the indexes after a failed change whose outcome is unknown: the change may have taken effect, but may
+    /// not be durable.
     pub(super) async fn doubt(&mut self, (bucket, name): &(Bucket, Option<ObjectName>)) {
         self.mountpath().index.forget(bucket);
         let found = match (self.mountpath().poisoned(), name) {

@@ -116,7 +116,8 @@ impl<D: Disk> Committer<D> {
         };
         let rows: Vec<Changed> = found.iter().filter_map(row).collect();
         self.log_rows(&rows).await;
-        // Every startup checks the files of all rows in the log's last append, so end with an append of one row.
+        // Every startup checks the files of all rows in the log's last append, so keep that check short: end with an
+        // append of one row.
         self.log_rows(rows.get(..1).unwrap_or_default()).await;
     }
 }

@@ -245,8 +245,7 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Step 1: sets the record on the work file, and on the sidecar a record that names the object it belongs
-    /// to.
+    /// Step 1: sets the record on the work file. A sidecar gets a record of its own, which names its object.
     pub(super) async fn file_action(
         &self,
         prepared: Prepared<D::File>,
@@ -307,8 +306,8 @@ impl<D: Disk> Committer<D> {
         })
     }
 
-    /// The record of the present object. Set `sure` when a decision depends on the record. The object is then
-    /// read and checked whole if its record is in doubt, and an unreadable record is an error.
+    /// The record of the present object. Set `sure` when a decision depends on the record. A relaxed object from an
+    /// earlier boot is then verified completely, and an unreadable record is an error.
     pub(super) async fn present(
         &self,
         dirs: &BucketDirs,
@@ -343,7 +342,7 @@ impl<D: Disk> Committer<D> {
         }
         let located = located.filter(|l| l.record.is_some()).ok_or_else(absent)?;
         let present = self.present(&dirs, &name, Some(&located), !terms.is_empty()).await?;
-        // A caller that names the commit is moving the object, and takes care of the copies itself.
+        // A caller that sets `if_commit` is moving the object, and takes care of the copies itself.
         let alone = !with_copies && terms.if_commit.is_none();
         if alone && present.as_ref().is_some_and(|p| p.copies > 1) {
             let durability = if durable { Durability::Durable } else { Durability::Relaxed };
@@ -411,7 +410,7 @@ impl<D: Disk> Committer<D> {
         Ok(new_record_of((bucket, name), file, record, bytes, true))
     }
 
-    /// The file and the record of an object, or `NotFound`. The record is checked if it is in doubt.
+    /// The file and the record of an object, or `NotFound`. A relaxed object from an earlier boot is verified first.
     async fn present_file(
         &self,
         bucket: &Bucket,

@@ -16,8 +16,8 @@ use crate::{CommitId, Disk, DiskErrorKind, PendingWriteBack, Record, RecordError
 
 /// On a small mountpath, a segment is at most this fraction of its space (1/64), in whole MiB.
 const SEGMENT_OF_SPACE: u64 = 64;
-/// A segment that is made smaller to fit a small mountpath is a multiple of this, in bytes. Below one step
-/// there is no journal.
+/// On a small mountpath, the segment size is rounded down to a multiple of this, in bytes. If the result is 0, the
+/// mountpath has no journal.
 const SEGMENT_STEP_BYTES: u64 = 1 << 20;
 /// The largest object that goes through the journal is this fraction of a segment (1/4).
 const OBJECT_OF_SEGMENT: u64 = 4;
@@ -111,7 +111,7 @@ impl<D: Disk> Committer<D> {
         for Last { key, commit, same_boot, state, .. } in names {
             let state = state?;
             self.file_located(&key, &state, commit, same_boot).await?;
-            // The bucket has an index only if the write-back created its directory.
+            // At this point, a bucket has an in-memory index only if this write-back created the bucket's directory.
             self.mountpath().index.set(&key.0, &key.1, state.listed());
         }
         let epoch = self.mountpath().identity().epoch;
@@ -130,7 +130,7 @@ impl<D: Disk> Committer<D> {
         }
         match Journal::begin(disk.clone(), earlier, bytes, epoch, boot, bugs).await {
             Ok(journal) => self.use_journal(journal, bytes),
-            // A full disk has no journal: every change takes the path of large objects.
+            // A full disk has no journal: the committer writes every change directly to its file, as for large objects.
             Err(e) if e.kind == DiskErrorKind::NoSpace => {
                 self.drop_names().await?;
                 journal::read_earlier(&disk, boot, bugs).await?.remove(&disk).await?;
@@ -158,7 +158,7 @@ struct Last {
     state: Result<PendingWriteBack, StoreError>,
 }
 
-/// The last state of each name, ordered by the entries that made it.
+/// The last state of each name, in the order of the journal entries that set these states.
 fn latest(entries: Vec<Found>) -> Vec<Last> {
     let mut last: Vec<Option<Last>> = Vec::new();
     let mut places: HashMap<Arc<Key>, usize> = HashMap::new();

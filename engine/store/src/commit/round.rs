@@ -32,8 +32,8 @@ pub(super) fn split<F>(waiting: Vec<Request<F>>) -> (Vec<Request<F>>, Vec<Reques
     })
 }
 
-/// Splits a batch into requests that go through the journal (`true`) and requests that do not. If no name or
-/// bucket is touched by both kinds, there is one run of each. Otherwise the runs are neighbours in the batch,
+/// Splits a batch into requests that go through the journal (`true`) and requests that do not. If no name or bucket is
+/// touched by both kinds, there is one run of each. Otherwise each run consists of consecutive requests of the batch,
 /// so that changes of one name keep their order.
 pub(super) fn runs<F>(
     batch: Vec<Request<F>>,

@@ -48,12 +48,12 @@ pub(crate) struct Backlog {
     names: HashMap<Arc<Key>, Waiting>,
     /// The queue, ordered by position. An entry is stale unless its name still has that position.
     line: VecDeque<(u64, Arc<Key>)>,
-    /// Names that did not fit on the disk. Their places come before those of the queue.
+    /// Names that did not fit on the disk. They have waited longer than all names in the queue.
     stuck: Vec<(u64, Arc<Key>)>,
     entered: u64,
     bytes: usize,
-    /// Memory that the previous process's changes took at startup. If that exceeds the usual limit, it is the limit
-    /// until write-back has brought the memory below the usual one.
+    /// Memory that the previous process's changes took at startup. If this amount exceeds the usual limit, it replaces
+    /// that limit until write-back has brought memory use down to the usual limit.
     bytes_at_start: usize,
 }
 

@@ -120,7 +120,7 @@ impl<F: Clone> Earlier<F> {
         self.entries.get(self.entries.len() - self.last_batch..).unwrap_or_default()
     }
 
-    /// Makes the files durable that were written from these entries.
+    /// Syncs the files that write-back wrote from these entries.
     pub(crate) async fn sync_files<D: Disk<File = F>>(&self, disk: &D, epoch: u64) -> Result<(), DiskError> {
         match self.files.first() {
             Some(left) => sync_files(disk, &left.file, epoch << USE_BITS).await,

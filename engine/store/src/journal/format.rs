@@ -1,8 +1,8 @@
 //! The bytes of a journal segment: a header block, then batches. Pure functions, without I/O.
 //!
-//! A batch counts as a whole or not at all. One checksum covers it, and it names the use of the segment to
-//! which it belongs. A torn batch, or one from an earlier use, is therefore never taken for entries.
-//! `docs/FORMAT.md` has the layout.
+//! A batch is valid as a whole or not at all: one checksum covers it. A segment gets a new *use number* each time it is
+//! emptied, and every batch carries that number. A torn batch, or one from an earlier use, is therefore never taken for
+//! entries. `docs/FORMAT.md` has the layout.
 
 use weir_types::{Bucket, BucketName, Namespace, ObjectName, Provider};
 

@@ -13,8 +13,8 @@ impl<D: Disk> Journal<D> {
     /// Continues a journal that is [usable](Earlier::is_usable). The caller then enters the names that wait for
     /// write-back, and calls [`begin_write_back`](Self::begin_write_back).
     ///
-    /// After a power loss, a segment may have batches behind its end: the disk wrote them, but not the batch before
-    /// them. They must not follow a new batch, so they are removed first.
+    /// After a power loss, a segment may have batches beyond its valid end: the disk wrote them, but lost an earlier
+    /// batch. A new batch in the gap could make them look valid, so this function erases them first.
     pub(crate) async fn resume(
         disk: D,
         earlier: &mut Earlier<D::File>,
@@ -83,7 +83,7 @@ impl<D: Disk> Journal<D> {
         self.backlog.allow_present();
     }
 
-    /// Whether a segment is the older one of two that have changes.
+    /// Whether both segments hold changes, and `segment` is the older one.
     pub(crate) fn is_full(&self, segment: usize) -> bool {
         segment != self.active && matches!(self.other, Other::Full { .. })
     }

@@ -53,12 +53,12 @@ pub(super) async fn write_zeros<D: Disk>(
     disk.sync(file).await
 }
 
-/// Makes every file durable whose change is in a segment. The segment can be reused after that.
+/// Syncs the files of all changes in a segment. The segment can be reused after that.
 ///
-/// After an error, a file system may have given up; one example is ext4 whose log could not be written. It
-/// then answers a sync of everything with success, writes nothing, and still lets the segment be overwritten.
-/// But it refuses to set an attribute, because that needs its log. So this function sets an attribute of the
-/// segment after the files, and syncs it. If that fails, the segment keeps the changes.
+/// After an error, a file system may stop working, as ext4 does when it cannot write its log. It then reports success
+/// for [`Disk::sync_all`], writes nothing, and still lets the segment be overwritten. But it refuses to set an
+/// attribute, because that needs its log. So after syncing the files, this function sets an attribute on the segment
+/// and syncs the segment. If that fails, the segment keeps the changes.
 pub(super) async fn sync_files<D: Disk>(disk: &D, segment: &D::File, number: u64) -> Result<(), DiskError> {
     disk.sync_all().await.map_err(unknown)?;
     let set = disk.xattr_set(segment, SYNCED_XATTR, &number.to_le_bytes()).await;

@@ -1,5 +1,5 @@
-//! Indexes: the names of whole buckets in memory, bounded in size. An index begins with the bucket's first
-//! directory, or one walk builds it. The committer keeps it up to date.
+//! Indexes: the names of whole buckets in memory, bounded in size. A new bucket gets an empty index when its directory
+//! is created. For other buckets, one walk builds the index. The committer keeps the indexes up to date.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, btree_set};
 use std::task::{Poll, Waker};
@@ -172,7 +172,7 @@ impl Index {
                 let more = row.as_ref().map_or(0, row_bytes);
                 *bytes += name.as_str().len() + ROW_OVERHEAD_BYTES + more;
                 overlay.insert(name.clone(), row);
-                // The total of all buckets includes this one only when its build ends.
+                // This bucket's bytes are added to the total of all buckets only when its build ends.
                 (*bytes > self.bytes_max, 0, 0)
             }
             Some(Names::Ready { rows, bytes, .. }) => {

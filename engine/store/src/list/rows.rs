@@ -199,7 +199,7 @@ impl Rows {
         })
     }
 
-    /// The index of the first row whose name `is_wanted` accepts. It must accept all names after that.
+    /// The index of the first row whose name `is_wanted` accepts. `is_wanted` must also accept all later names.
     pub(crate) fn first(&self, is_wanted: impl Fn(&[u8]) -> bool) -> usize {
         let name = |start: &usize| self.bytes.get(*start..).and_then(name_of).unwrap_or_default();
         self.starts.partition_point(|start| !is_wanted(name(start)))

@@ -1,7 +1,7 @@
 //! The replicas of a protected object on other targets, as its owner describes them.
 //!
-//! This crate knows no targets. It says what each of them must store, and the holder of the first copy passes that
-//! on ([`CopyHolder::replicate`]).
+//! This crate does not contact targets. It only describes the change that they must make, and the holder of the first
+//! copy sends that change to them ([`CopyHolder::replicate`]).
 
 use std::sync::Arc;
 

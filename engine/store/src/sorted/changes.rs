@@ -1,8 +1,8 @@
 //! The log of changed rows: rows of relaxed changes that are in no run yet, in files beside the runs.
 //!
-//! The committer appends a row before it changes the file of a name. The append goes to the page cache, so it costs
-//! no disk access, and it survives the death of the process. A power loss may take it; then the rows of buckets with
-//! relaxed changes are built anew.
+//! The committer appends a row before it changes the file of a name. The append goes to the page cache, so it costs no
+//! disk access, and it survives the death of the process. A power loss may destroy the log; then the rows of buckets
+//! with relaxed changes are built anew.
 //!
 //! A log belongs to a table in memory. When that table is in a run, the log is no longer needed.
 

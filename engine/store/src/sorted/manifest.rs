@@ -341,8 +341,8 @@ impl<F> State<F> {
         unknown
     }
 
-    /// Decides for each bucket whether its rows are complete or must be rebuilt. `known` says whether the manifest was
-    /// written during the current boot, and has the manifest's buckets.
+    /// Decides for each bucket whether its rows are complete or must be rebuilt. `known` describes the manifest, if
+    /// there is one: whether it was written during the current boot, and its buckets.
     fn take_buckets(
         &mut self,
         buckets: &[Bucket],

@@ -138,8 +138,8 @@ impl<D: Disk> Scan<D> {
 pub(crate) struct Merge<D: Disk> {
     /// Newest first.
     sources: Vec<Source<D>>,
-    /// The sources that have rows left, by their present keys. Of equal keys, the newest comes first. The largest run has
-    /// most rows and so mostly stays in front, which takes one comparison to see.
+    /// The sources that have rows left, sorted by their present keys. If keys are equal, the newest source comes first.
+    /// The largest run has most rows, so it usually stays in front, and one comparison confirms the order.
     order: Vec<usize>,
 }
 
@@ -175,7 +175,7 @@ impl<D: Disk> Merge<D> {
     /// Moves to the next key.
     pub(crate) async fn advance(&mut self) -> Result<(), ReadError> {
         loop {
-            // Older rows of the same key no longer count. They come next in the order, and go first.
+            // Older rows of the same key are superseded. Their sources come next in `order`: advance them first.
             let place = usize::from(self.order.len() > 1 && self.key(1) == self.key(0));
             let Some(source) = self.order.get(place).and_then(|at| self.sources.get_mut(*at)) else {
                 return Ok(());
@@ -193,7 +193,8 @@ impl<D: Disk> Merge<D> {
         self.sources.get(*self.order.get(place)?)?.key()
     }
 
-    /// Moves the source at a place of the order back to where its present key belongs. Removes it if it has ended.
+    /// Moves the source at `order[place]` towards the end until `order` is sorted again. Removes the source if it has
+    /// no rows left.
     fn sink(&mut self, mut place: usize) {
         if self.key(place).is_none() {
             self.order.remove(place);

@@ -242,7 +242,7 @@ fn an_upload_keeps_its_id_at_another_node() {
     there.put_part("b", "o", &ids[0], 1, b"part").unwrap();
     there.complete("b", "o", &ids[0], &[1]).unwrap();
     assert_eq!(there.content("b", "o").as_deref(), Some(&b"part"[..]));
-    // An upload with this ID exists here for another name, and must keep it.
+    // This node already has an upload with this ID for another name. That upload must not be replaced.
     let refused = adopt(&mut here, "other");
     assert!(matches!(refused, Err(StoreError::NoSuchUpload { .. })), "it took the place of an upload");
     here.put_part("b", "o", &ids[0], 1, b"kept").unwrap();

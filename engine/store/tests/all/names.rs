@@ -22,7 +22,7 @@ fn start(disk: SimDisk, options: MountpathOptions) -> Node {
     Node::start_with(Faulty::new(disk, 0, Fault::NoSpace), options).unwrap()
 }
 
-/// An older version on the same disk: it keeps no index, and knows nothing of the files of one.
+/// Options that imitate an older version of Weir, which keeps no index and does not know the index's files.
 fn earlier_version() -> MountpathOptions {
     MountpathOptions { keeps_names: false, ..kept() }
 }

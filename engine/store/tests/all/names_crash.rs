@@ -13,7 +13,7 @@ use weir_store::{InjectedBug as Bug, MountpathOptions};
 const LARGE: usize = 7000;
 
 fn options(boot: u8) -> MountpathOptions {
-    // Without an index in memory, no listing can hide a mistake of the one on the disk.
+    // Turn off the in-memory index, so that it cannot hide a mistake of the index on the disk.
     let common = crate::common::options(boot);
     MountpathOptions { keeps_names: true, journal_bytes: 24 << 10, index_bytes_max: 0, ..common }
 }
@@ -123,7 +123,8 @@ fn no_name_is_missing_or_extra() {
     assert!(images as usize > 2000 / stride(4), "{images}");
 }
 
-/// One disk call fails, and the process goes on. Listings stay right, and so does the index that it leaves.
+/// One disk call fails, and the process goes on. Listings stay correct, and so does the index that the process leaves
+/// on the disk.
 #[test]
 fn faults_leave_no_wrong_index() {
     for fault in [Fault::NoSpace, Fault::Short, Fault::Io { applied: false }, Fault::Io { applied: true }] {

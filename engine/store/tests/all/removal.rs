@@ -30,7 +30,7 @@ fn cost(dirs: u64) -> (u64, u64) {
 fn removing_a_bucket_reads_each_entry_once() {
     let dirs = 2000;
     let (entries, calls) = cost(dirs);
-    // One directory and one object each, and a few directories above them.
+    // Each directory accounts for two entries: itself and its object. A few parent directories add the rest.
     assert!(entries <= 2 * dirs + 20, "{entries} entries read for {dirs} directories");
     let (_, half) = cost(dirs / 2);
     assert!(calls <= 2 * half + 20, "{half} calls for half of them, {calls} for all");

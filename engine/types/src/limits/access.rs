@@ -14,8 +14,9 @@ pub const KEY_TEXT_BYTES_MAX: usize = 128;
 pub const KEY_SECRET_BYTES_MIN: usize = 8;
 /// Rules of one user or of one key.
 pub const RULES_MAX: usize = 32;
-/// Buckets and prefixes in these rules together, as text in bytes. A redirect carries the rules of the user and of the
-/// key in its URL, and [`super::REQUEST_LINE_BYTES_MAX`] must hold them beside the longest object name.
+/// Total length of the bucket names and prefixes in the rules of one user or key, in bytes. A redirect carries the
+/// rules of the user and of the key in its URL, and [`super::REQUEST_LINE_BYTES_MAX`] must hold them beside the longest
+/// object name.
 pub const RULES_BYTES_MAX: usize = 1 << 10;
 /// Days that a key is kept after it expires, so that its user can see why it is refused.
 pub const ENDED_KEY_DAYS: u64 = 30;

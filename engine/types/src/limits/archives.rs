@@ -28,15 +28,17 @@ pub const SHORT_THREADS_MAX: usize = 32;
 /// Largest item of a batch that is read into memory before it is sent, in bytes. If the item's node dies during the
 /// read, another node can still supply the item.
 pub const BATCH_SMALL_BYTES_MAX: u64 = 128 << 10;
-/// Items of one batch that a node reads at a time. With small ones, that is at most 4 MiB.
+/// Items of one batch that a node reads at a time. Small items then take at most 4 MiB of memory.
 pub const BATCH_AHEAD_MAX: usize = 32;
 /// Items that a node reads ahead for all batches together. At this limit, each further batch reads one item at a time.
 pub const BATCHES_AHEAD_MAX: usize = 1024;
-/// Total bytes of the members that a job reads into memory with one request. Jobs ask for less.
+/// Total bytes of the members that a job reads into memory with one request. The requests that jobs make stay below
+/// this limit.
 pub const JOB_READ_BYTES_MAX: u64 = 256 << 20;
 /// Samples that a sort keeps in memory before it writes them to a run, in bytes.
 pub const SORT_RUN_BYTES: usize = 64 << 20;
-/// Shards that a target reads, or creates, at a time for one sort. With many disks it creates more.
+/// Shards that a target reads, or creates, at a time for one sort. A target with many disks creates more at a time: see
+/// [`SORT_SHARDS_PER_DISK`].
 pub const SORT_SHARDS_TOGETHER: usize = 4;
 /// Fewest shards that a sort creates at a time on each disk: one is written while the other is committed.
 pub const SORT_SHARDS_PER_DISK: usize = 2;

@@ -39,8 +39,8 @@ pub const ORIGIN_DOUBT_SECONDS: u64 = 60;
 pub const ORIGIN_DOUBTS_MAX: usize = 16 << 10;
 /// Largest body that is sent to an origin in one request, in bytes. A larger object is sent in parts.
 pub const ORIGIN_PUT_BYTES_MAX: u64 = 64 << 20;
-/// Size of such a part in bytes, if the object does not need larger ones. It is short enough that little is
-/// left to send when the client has sent its last byte.
+/// Part size of a multipart upload to an origin, in bytes, unless the object needs larger parts. Parts are small, so
+/// that the node has little left to send after the client's last byte.
 pub const ORIGIN_PART_BYTES: u64 = 16 << 20;
 /// Parts of one object that are sent at a time.
 pub const ORIGIN_PARTS_TOGETHER_MAX: usize = 4;

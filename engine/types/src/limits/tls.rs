@@ -9,10 +9,10 @@ pub const HANDSHAKES_MAX: usize = 2_000;
 /// Memory of an encrypted connection in addition to that of a plain one, in bytes: received records, records
 /// that its socket has not taken yet, and rustls's state.
 pub const TLS_CONNECTION_BYTES_MAX: usize = 192 << 10;
-/// Records for which one key of AES-GCM is safe. Full ones make 256 GiB.
+/// TLS records that one AES-GCM key can safely encrypt. With records of full size, that is 256 GiB.
 pub const KEY_RECORDS_MAX: u64 = 1 << 24;
-/// Records that a connection of TLS 1.2 encrypts before it closes after the present answer: 192 GiB. TLS 1.3
-/// replaces its keys instead.
+/// Records that a TLS 1.2 connection may encrypt: 192 GiB. The connection then finishes the current answer and closes.
+/// TLS 1.3 replaces its keys instead.
 pub const TLS12_RECORDS_MAX: u64 = KEY_RECORDS_MAX / 4 * 3;
 /// Seconds between two checks whether the files of the certificate have changed.
 pub const CERTIFICATE_CHECK_SECONDS: u64 = 10;

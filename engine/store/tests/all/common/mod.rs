@@ -66,7 +66,8 @@ pub fn pairs(list: &[(&str, &str)]) -> CustomMeta {
 /// Pseudorandom bytes from a seed.
 pub fn bytes(seed: u64, size: usize) -> Vec<u8> {
     let mut random = sim::Random::new(seed);
-    // A block of prime length repeats, so no two aligned pieces are equal. Single bytes are slow in a debug build.
+    // A block of prime length repeats, so no two aligned pieces are equal. Generating every byte would be slow in a
+    // debug build.
     let block: Vec<u8> = (0..size.min(4099)).map(|_| random.any() as u8).collect();
     let mut all = block.repeat(size.div_ceil(4099));
     all.truncate(size);

@@ -220,8 +220,8 @@ impl Oracle {
                 Some((change, named(key(b, n), Effect::Put(fingerprint(&content), size), true, true)))
             }
             Op::Destroy(b) => {
-                // The removal counts as a removal of one name, so the script keeps only one name in this
-                // bucket.
+                // The oracle treats the bucket's removal as the removal of one name, so the script keeps only one name
+                // in this bucket.
                 let change = Change::DestroyBucket { bucket: bucket(b) };
                 Some((change, named(key(b, "only"), Effect::Delete, false, false)))
             }

@@ -28,7 +28,7 @@ pub fn script() -> Vec<Vec<Op>> {
         ],
         vec![GiveUp, Delete("b", "d/e/g", Durable), Delete("b", "d/h", Durable)],
         vec![Put("b", "d", 41, Durable)],
-        // The escaped name is removed, and returns to the path where a directory was.
+        // The escaped name is removed and stored again. It then gets its plain path, which a directory had blocked.
         vec![Delete("b", "d", Durable)],
         vec![Put("b", "d", 42, Durable)],
         // Relaxed and durable changes of the same name and directory.

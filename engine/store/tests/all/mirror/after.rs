@@ -29,7 +29,7 @@ fn the_first_copy_is_durable_and_the_others_follow() {
         for n in ["a", "b"] {
             assert_eq!(content(&disks, n, None), Some(new.clone()), "{n} of {size} after {crash:?}");
         }
-        // Until then, the loss of the first disk brings back the old state.
+        // Until the other copy is made, the loss of the first disk brings back the old state.
         assert_eq!(content(&disks, "a", Some(0)), Some(old.clone()));
         assert_eq!(content(&disks, "b", Some(0)), None);
         for n in ["a", "b"] {
