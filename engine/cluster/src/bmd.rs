@@ -81,7 +81,8 @@ impl Bmd {
 
     /// Adds a bucket.
     pub fn create(&mut self, bucket: Bucket, props: BucketProps, now_ns: u64) -> Result<(), ClusterError> {
-        // A bucket at an origin has its name already, and clients can reach it below `/s3` and `/v1`.
+        // Remote buckets are exempt: the origin has chosen their names, and clients can reach them below
+        // `/s3` and `/v1`.
         if !bucket.is_remote() && RESERVED_BUCKET_NAMES.contains(&bucket.name.as_str()) {
             return Err(ClusterError::ReservedName { name: bucket.name.to_string() });
         }
@@ -175,7 +176,7 @@ impl Bmd {
         self.replicas = replicas.map(Arc::new);
     }
 
-    /// The name with this digest in a bucket. `None` if the bucket is not protected.
+    /// The placement of the name with this digest in a bucket. `None` if the bucket is not protected.
     pub fn protected(&self, bucket: &Bucket, digest: u64) -> Option<Protected<'_>> {
         self.replicas()?.of(self.get(bucket)?.bid, digest)
     }

@@ -185,7 +185,7 @@ section!(Auth {
 pub struct Backends {
     /// Providers other than AIS.
     pub providers: BTreeSet<Provider>,
-    /// URLs of other clusters by alias. The last text is `@UUID` if the cluster answered when it was attached.
+    /// URLs of other clusters by alias. A list ends with `@UUID` if the cluster answered when it was attached.
     pub clusters: BTreeMap<String, Vec<String>>,
 }
 

@@ -23,7 +23,7 @@ pub struct DownloadOrder {
     pub timeout_ms: u64,
     /// Files that each target downloads concurrently. 0 stands for the maximum.
     pub connections: u32,
-    /// Bytes that the whole cluster may download per hour. 0 stands for any number.
+    /// Bytes that the whole cluster may download per hour. 0 means no limit.
     pub bytes_per_hour: u64,
     /// The addresses that may be contacted.
     pub reach: Reach,

@@ -81,7 +81,7 @@ const OF_CLUSTER: &[Rule] = &[
     ("rebalance", STREAMS),
     ("resilver.enabled", Obeyed),
     ("space.batch_size", Nothing("evictions choose the size of their batches")),
-    // Above this mark AIS removes deleted objects and work files. Here they never wait for that.
+    // Above this watermark AIS removes deleted objects and work files. Weir removes them at any fill level.
     ("space.cleanupwm", Always),
     ("space", Obeyed),
     ("fshc.test_files", Obeyed),
@@ -93,7 +93,7 @@ const OF_CLUSTER: &[Rule] = &[
     ("tco", STREAMS),
     ("arch", STREAMS),
     ("lso", STREAMS),
-    // Users of AIS raise it so that a batch passes missing items. Here a batch passes any number.
+    // Users of AIS raise this limit so that a batch skips more missing items. Weir sets no such limit.
     ("get_batch.max_soft_errs", Always),
     ("get_batch", STREAMS),
     ("transport", STREAMS),
@@ -128,7 +128,8 @@ pub(crate) fn of_bucket(before: &BucketProps, after: &BucketProps) -> Result<(),
 /// Checks a change of the cluster's configuration.
 pub(crate) fn of_cluster(before: &ClusterConfig, after: &ClusterConfig) -> Result<(), ClusterError> {
     check(before, after, &[OF_CLUSTER, SHARED])?;
-    // Earlier versions stored any values here. They must not stand in the way of other changes.
+    // Validate `net.http` only if it changes. Earlier versions stored it unchecked, and an invalid old value
+    // must not block changes of other settings.
     if before.net.http == after.net.http { Ok(()) } else { after.net.http.validate() }
 }
 

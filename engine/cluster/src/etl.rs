@@ -17,7 +17,7 @@ const DRAFTS_MAX: usize = 4;
 /// A change of the transformers. New variants may only be added at the end.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum EtlChange {
-    /// Adds a piece to the definition that this run will have.
+    /// Appends a piece to the draft definition for the run `run`.
     Draft {
         /// ID of the run.
         run: JobId,
@@ -196,7 +196,7 @@ impl Etls {
         Ok(())
     }
 
-    /// Changes the transformer whose latest run this is, unless the run has ended.
+    /// Changes the transformer whose latest run is `run`, unless that run has ended.
     fn of_run(&mut self, run: &JobId, change: impl FnOnce(&mut Etl)) {
         if let Some(etl) =
             self.etls.values_mut().find(|etl| etl.run == *run && etl.stage != EtlStage::Aborted)

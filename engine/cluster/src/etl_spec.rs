@@ -29,7 +29,7 @@ pub struct EtlSpec {
     pub port: u16,
     /// Path under which an HTTP server says that it is ready.
     pub health: String,
-    /// Most memory in bytes, if the user limits it.
+    /// Memory limit in bytes, if the user sets one.
     pub memory_bytes: Option<u64>,
 }
 

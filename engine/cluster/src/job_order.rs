@@ -65,8 +65,8 @@ pub enum JobOrder {
     Prefetch(Box<PrefetchOrder>),
     /// Create objects from URLs.
     Download(Box<DownloadOrder>),
-    /// Bring the replicas of protected buckets to the targets where they belong. The job ends as soon as these
-    /// change again.
+    /// Bring the replicas of protected buckets to the targets where they belong. The job ends as soon as the
+    /// replica plan changes again.
     SyncReplicas {
         /// The plan that the job carries out: the value of [`Replicas::plan`](crate::Replicas::plan) at its start.
         plan: u64,

@@ -2,7 +2,7 @@
 
 use crate::settings::Settings;
 
-/// Longer names are not compared, to limit the work. In bytes; the longest known name has half of that.
+/// Maximum length of a name to compare, in bytes, to limit the work. The longest known name is half as long.
 const NAME_BYTES_MAX: usize = 96;
 
 /// The name among the settings of `T` that is most similar to `key`, if any is similar enough.
@@ -22,8 +22,8 @@ pub(crate) fn nearest<T: Settings>(key: &str) -> Option<String> {
     best.map(|(_, name)| name)
 }
 
-/// The distance between two names; `None` if they differ too much. A section is close to its members, and so
-/// is a member without its section.
+/// The distance between two names; `None` if they differ too much. The distance is 1 if `key` is a section
+/// that contains `name`, or is `name` without its leading sections.
 fn distance(key: &str, name: &str) -> Option<usize> {
     let is_part = name.strip_prefix(key).is_some_and(|rest| rest.starts_with('.'))
         || name.strip_suffix(key).is_some_and(|rest| rest.ends_with('.'));

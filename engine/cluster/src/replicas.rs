@@ -37,7 +37,8 @@ pub struct Replicas {
     wanted: BTreeSet<NodeId>,
     /// The protected buckets by ID.
     buckets: BTreeMap<u64, Count>,
-    /// The map version at which the last sync began. Every older version of an object has all its replicas.
+    /// The map version at which the last sync began. Every object that was committed under an older map has
+    /// all its replicas.
     synced: u64,
     /// The map version with which owners last changed.
     changed: u64,
@@ -125,8 +126,8 @@ impl Replicas {
         }
     }
 
-    /// Whether some name with `count` replicas may have had all of them on the first `lost` entries of `self.lost`.
-    /// That takes enough lost members, and they must span as many domains as the replicas of a name do.
+    /// Whether the first `lost` entries of `self.lost` may have held all `count` replicas of some name. There
+    /// must be enough of these members, and they must span as many domains as the replicas of a name do.
     fn may_be_all(&self, lost: usize, count: u8) -> bool {
         let spread = self.domains.0.sizes(&self.members).len().min(count.into());
         lost >= self.members.len().min(count.into())
@@ -184,7 +185,7 @@ impl Replicas {
     pub fn may_own(&self, bid: u64, target: &str) -> bool {
         let Some(count) = self.buckets.get(&bid) else { return true };
         match self.lost.iter().position(|lost| lost.as_str() == target) {
-            // A name without a witness goes to a wanted target, if the one that was lost last is gone.
+            // A name without a witness goes to a wanted target, if the name's last lost target is in `gone`.
             Some(_) if self.wanted.contains(target) && !self.gone.is_empty() && self.may_have_lost_all() => {
                 true
             }
@@ -245,14 +246,14 @@ impl Replicas {
         // If all targets of a name are lost, the one that was lost last owns it. So a lost member may own
         // names only if it and the members lost before it may have held all `least` replicas of a name.
         let mut may_own = self.lost.iter().zip(1..).filter(|(_, lost)| self.may_be_all(*lost, least));
-        // If that one is gone, the members that were lost before it may have the objects.
+        // If such an owner is in `gone`, the members that were lost before it may have the objects.
         may_own.any(|(id, lost)| {
             is_absent(id) || self.gone.contains(id) && self.lost.iter().take(lost).any(&is_absent)
         })
     }
 
-    /// Notes that a sync of this plan ended at all targets. It began at map version `begun`. `map_version` is the
-    /// version of the map that is published with this change, if owners change. Returns whether they do.
+    /// Notes that a sync of this plan ended at all targets, and returns whether owners change. The sync began at map
+    /// version `begun`. If owners change, `map_version` is the version of the map that is published with the change.
     pub fn synced(&mut self, begun: u64, map_version: u64) -> bool {
         // A former witness keeps its replica during this sync. The next one removes it.
         let leaves_replicas = self.domains.0 != self.domains.1
@@ -339,7 +340,7 @@ impl<'r> Protected<'r> {
         (is_safe && holders.len() == scheme.slices()).then_some(holders)
     }
 
-    /// The targets that held the slices after the last sync. Slices that were cut since may be on other ones.
+    /// The targets that held the slices after the last sync. Slices that were cut later may be on other targets.
     pub fn synced_slice_holders(&self, scheme: Scheme) -> Vec<&'r NodeId> {
         let owner = self.placed().first().copied();
         let others = self.replicas.members.iter().filter(|id| Some(*id) != owner);

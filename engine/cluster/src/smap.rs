@@ -259,7 +259,7 @@ impl Smap {
         self.targets.get(id).or_else(|| self.gateways.get(id))
     }
 
-    /// The public key of a node, if it has told one.
+    /// The public key of a node, if the node has published one.
     pub fn key_of(&self, id: &str) -> Option<[u8; 32]> {
         self.keys.get(id).copied()
     }

@@ -26,9 +26,10 @@ pub struct SortOrder {
     pub work: Bucket,
     /// The shards.
     pub input: Selection,
-    /// The extension of the shards, with its dot. Names without it get it. Empty if the names have theirs.
+    /// The extension of the input shards, with its dot. It is appended to names that lack it. Empty if the
+    /// names are used as given.
     pub input_extension: String,
-    /// The names of the new shards, with ranges. Empty if a key map has them.
+    /// The template for the names of the new shards, with ranges. Empty if a key map supplies the names.
     pub output: String,
     /// The extension of the new shards, with its dot.
     pub output_extension: String,
@@ -186,7 +187,7 @@ pub struct SortPhase {
 pub struct SortPlan {
     /// The object with the samples of all new shards.
     pub samples: String,
-    /// The object with the names of the new shards, and their parts of that object.
+    /// The object that lists the new shards: the name of each, and its range in the object `samples`.
     pub directory: String,
     /// Number of new shards.
     pub shards: u64,

@@ -34,7 +34,8 @@ pub struct UserKey {
     pub created_ns: u64,
     /// From this time on the key is refused, in seconds since 1970. `None`: it has no end.
     pub ends: Option<u64>,
-    /// Rights to which the key is limited. It never has more than its user. `None`: all of the user's.
+    /// The rights to which the key is limited. A key never has more rights than its user. `None` means all of
+    /// the user's rights.
     pub rules: Option<Vec<Rule>>,
     /// The encrypted secret.
     pub secret: Vec<u8>,
@@ -42,8 +43,8 @@ pub struct UserKey {
     pub serial: u64,
 }
 
-/// The key for secrets, encrypted with a key that nodes read from a file. The key for secrets encrypts the
-/// secrets of all access keys.
+/// An encrypted copy of the *key for secrets*, which encrypts the secrets of all access keys. Nodes decrypt
+/// the seal with a key that they read from a file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Seal {
     /// Identifies the key that decrypts this seal, without revealing that key.
@@ -52,7 +53,7 @@ pub struct Seal {
     pub sealed: Vec<u8>,
 }
 
-/// All users of the cluster, with what belongs to them.
+/// All users of the cluster, with their access keys, the withdrawn tokens and the seals.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Users {
     users: BTreeMap<String, User>,

@@ -38,7 +38,7 @@ pub struct ClusterView {
     pub budgets: Arc<Budgets>,
     /// The node IDs of this process.
     pub me: Arc<Me>,
-    /// The counts of this process: for the budgets, and of requests that clients see as jobs.
+    /// This process's counters: usage and requests for the budgets, and the requests that clients see as jobs.
     pub ledger: Arc<Ledger>,
 }
 

@@ -165,8 +165,9 @@ pub trait Backend: Send + Sync + 'static {
         Box::pin(async { Err(BackendError::Unsupported("replicas on other targets".into())) })
     }
 
-    /// Returns a mark (a number that identifies the loss) if this node has lost objects or has outdated ones again, and
-    /// the cluster does not know that yet. Until it does, the node does not serve its names in protected buckets.
+    /// Returns a mark (a number that identifies the loss) if this node has a loss that the cluster does not
+    /// know yet. A loss means that objects are missing, or that outdated objects have returned with a disk.
+    /// Until the cluster knows, the node does not serve its names in protected buckets.
     fn lost_data(&self) -> Option<u64> {
         None
     }
@@ -343,7 +344,7 @@ pub struct DiskCounters {
 /// One page of the objects of a disk, a node or the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalPage {
-    /// Objects in byte order, each with the number of its place in `places`.
+    /// Objects in byte order. Each row has an index into `places`.
     pub rows: Rows,
     /// The places of the objects.
     pub places: Vec<Place>,

@@ -37,7 +37,7 @@ type Used = BTreeMap<u64, Usage>;
 pub(crate) struct BudgetsReport {
     /// ID of the process.
     from: NodeId,
-    /// The objects that it has, for buckets with a quota. Buckets that it has not counted yet are absent.
+    /// The usage of each bucket with a quota at this process. Buckets that the process has not counted yet are absent.
     used: Used,
     /// Requests in the last second, for callers with a rate.
     asked: BTreeMap<String, u32>,
@@ -75,7 +75,7 @@ impl Reports {
         heard.asked_at.retain(|id, _| is_here(id));
         let mut total = BudgetsTotal { heard: heard.asked_at.len(), ..BudgetsTotal::default() };
         for (id, used) in &heard.used_at {
-            // Other targets own and count the objects that an absent target has of a protected bucket.
+            // In a protected bucket, other targets take over an absent target's names and count those objects.
             let is_taken_over = |bid| !is_here(id) && view.bmd.replicas().is_some_and(|all| all.has(bid));
             for (bid, usage) in used.iter().filter(|(bid, _)| !is_taken_over(**bid)) {
                 let sum = total.used.entry(*bid).or_default();
@@ -92,8 +92,8 @@ impl Reports {
         total
     }
 
-    /// Notes the usage at processes. A process that has restarted keeps its earlier usage until it has counted. Forgets
-    /// processes that left the map, and buckets without a quota.
+    /// Records the usage that processes report. After a restart, a process keeps its earlier usage here until
+    /// it reports a new count. Forgets processes that left the map, and buckets without a quota.
     fn merge(&self, view: &ClusterView, used_at: impl IntoIterator<Item = (NodeId, Used)>) {
         let (mut heard, limited) = (self.0.lock(), limited(view));
         for (id, used) in used_at {
@@ -117,8 +117,8 @@ struct Count {
     owners: Owners,
 }
 
-/// Differs whenever this target may own other names in a protected bucket. Such names come and go without a change of
-/// an object, so only a count finds them.
+/// A value that changes whenever this target may have gained or lost names in a protected bucket. No object
+/// is written or deleted then, so only a new count corrects the usage.
 type Owners = Option<(u64, bool)>;
 
 fn owners(view: &ClusterView, bid: u64) -> Owners {

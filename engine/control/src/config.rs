@@ -44,7 +44,7 @@ pub struct ControlConfig {
     pub s3: S3Config,
     /// The directory from which this process's gates read the cluster's users.
     pub users: SharedDirectory,
-    /// Keys that open the secrets of the users' access keys. Empty if this process asks nobody for a credential.
+    /// Keys that decrypt the secrets of the users' access keys. Empty if this process requires no credentials.
     pub openers: Vec<Opener>,
     /// Log entries between two snapshots; [`SNAPSHOT_ENTRIES`] by default.
     pub snapshot_entries: u64,

@@ -43,7 +43,7 @@ pub(crate) struct Core {
     pub(crate) received: Received,
     /// Lock for evictions: one job at a time frees space.
     pub(crate) evicting: tokio::sync::Mutex<()>,
-    /// Reports of all processes on what budgets limit, while this process leads.
+    /// The usage and request counts that all processes report for the budgets, while this process leads.
     pub(crate) reports: Reports,
     /// Time at which this control core was ready.
     pub(crate) started: Instant,
@@ -268,7 +268,7 @@ impl Core {
     }
 }
 
-/// Whether the bucket does not exist at the origin, or the origin does not tell.
+/// Whether an error counts as a missing bucket: the origin lacks the bucket, is not configured, or denies access.
 fn is_absence(error: &ControlError) -> bool {
     matches!(
         error,

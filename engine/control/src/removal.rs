@@ -25,7 +25,8 @@ use crate::raft::command::Command;
 use crate::raft::node::RaftNode;
 use crate::{Backend, BackendError, ControlError, runtime};
 
-/// How long a target may take to delete a bucket's data or to answer about it. A deletion is requested again.
+/// How long a target may take to delete a bucket's data or to answer a request about the bucket. After a
+/// timeout, the leader requests the deletion again.
 const TARGET_MAX: Duration = Duration::from_secs(120);
 /// Pause between two checks of the leader for removals.
 const LOOK: Duration = Duration::from_millis(100);

@@ -138,7 +138,7 @@ pub(crate) enum Bug {
     /// A simulated target confirms a replica before it is synced.
     #[cfg(test)]
     ConfirmedUnsynced,
-    /// A simulated target takes replicas from a former owner, and late ones.
+    /// A simulated target accepts replicas from a former owner, and replicas that a newer change has overtaken.
     #[cfg(test)]
     FormerOwnerObeyed,
     /// A simulated owner shows the state that a former owner left, although other targets may have an older one.
@@ -159,7 +159,7 @@ pub(crate) enum Bug {
     /// A simulated owner leaves the slices of failed changes in place.
     #[cfg(test)]
     StraySliceKept,
-    /// A simulated owner numbers slices by the order of their holders, so that one new holder moves many.
+    /// A simulated owner numbers slices by the order of their holders, so that one new holder makes many slices move.
     #[cfg(test)]
     SlicesInOrder,
     /// A simulated owner takes an object over and leaves the holder's copy in place.

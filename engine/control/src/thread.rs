@@ -23,8 +23,8 @@ use crate::{
     Backend, ControlConfig, ControlError, ControlHandle, ControlOp, ControlRequest, Identity, api, peers,
 };
 
-/// The thread's stack. Without optimisation each arm of a router has its own room for its future, which together
-/// exceeds the default of 2 MiB. Pages that are never touched cost nothing.
+/// Size of the thread's stack. Without optimisation, each arm of a router reserves its own stack space for
+/// its future, and the total exceeds the default of 2 MiB. Pages that are never touched cost nothing.
 const STACK_BYTES: usize = 8 << 20;
 
 /// Maximum number of worker threads of the control core, for redb, merges of listings, and encodings.
@@ -61,8 +61,8 @@ impl Control {
             match result {
                 Ok((runtime, core)) => {
                     let first = (core.raft.published().views().cloned(), core.raft.lease().clone());
-                    // The starter waits for this. If it is gone, so is the sender of the messages, and the
-                    // loop below ends at once.
+                    // `start` waits for this message. If the receiver is gone, the sender of `incoming` is
+                    // gone too, and `serve` ends at once.
                     let _ = ready.send(Ok((core.identity().clone(), first)));
                     runtime.block_on(serve(core, incoming, permits));
                     runtime.shutdown_timeout(Duration::from_secs(STOP_SECONDS_MAX));
@@ -150,7 +150,7 @@ async fn begin_company(
     let verifier = PeerVerifier::new(peers_config.key.clone(), identity.cluster.as_str(), ids);
     let listener = peers::listen(peers_config.listen).await?;
     tokio::spawn(peers::serve(listener, verifier, raft.published().peer_tls(peers_config), hub));
-    // A cluster that never encrypts has no keys in its log, so versions that know none can read it.
+    // A cluster that never encrypts writes no keys to its log, so versions without support for keys can read the log.
     let own = peers_config.tls.as_ref().filter(|(_, mode)| *mode != IntraTls::Off);
     tokio::spawn(raft.clone().publish_key_forever(own.map(|(key, _)| key.public())));
     raft.take_turns();

@@ -32,7 +32,7 @@ fn names_of_a_lost_target_belong_to_the_next_until_a_sync_has_ended() {
     }
     let is_back = |back: bool| move |target: &NodeId| *target == id(1) && !back;
     assert!(replicas.waits_for_return(is_back(false)) && !replicas.waits_for_return(is_back(true)));
-    // It returns: changes reach it, and it owns nothing before a sync.
+    // Target 1 returns. It receives changes, but owns no names until a sync ends.
     replicas.want(set(&[1, 2, 3, 4]));
     assert!(names(&replicas, |name| name.owner() == Some(&id(1))).is_empty());
     for digest in &lost {

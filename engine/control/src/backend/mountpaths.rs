@@ -46,7 +46,7 @@ pub(crate) fn percent(part: u64, whole: u64) -> u64 {
 /// A change of a mountpath.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MountpathAction {
-    /// Adds it to the node, so that it gets names.
+    /// Adds the mountpath to the node, so that placement assigns names to it.
     Attach,
     /// Puts it back in service.
     Enable,

@@ -80,8 +80,8 @@ async fn all(work: &Work<'_>, plan: &SortPlan) -> Result<(), Stop> {
     }
 }
 
-/// Sorts new shards into one queue for each disk, so that no disk is idle. Also returns how many shards of each queue are
-/// created at a time. A job with a limit of its own has one queue.
+/// Sorts new shards into one queue for each disk, so that no disk is idle. Also returns how many shards of
+/// each queue are created at a time. If the job sets `workers`, all shards go into one queue.
 fn queues(work: &Work<'_>, shards: Vec<Planned>) -> (Vec<Vec<Planned>>, usize) {
     if work.order.workers > 0 {
         return (vec![shards], usize::from(work.order.workers).min(SORT_SHARDS_TOGETHER));

@@ -1,4 +1,4 @@
-//! The job's own files, and the pieces of shards: read and written through the node's shards.
+//! Reads and writes the job's own files, and reads pieces of input shards. The node's shard threads do the I/O.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,8 +32,8 @@ pub(super) struct FileOut<'w> {
 }
 
 impl Work<'_> {
-    /// Returns a name for the file that this target owns, so that it can write the object itself. The name is
-    /// `path` with a numbered directory inserted before the last component.
+    /// Chooses an object name that this target owns, so that the target can write the file itself. The name
+    /// is `path` with a numbered directory inserted before the last component.
     pub(super) fn own_name(&self, path: &str) -> Result<ObjectName, Stop> {
         let view = self.core.view().map_err(|error| Stop::Failed(error.to_string()))?;
         // With N targets, this takes N tries on average.

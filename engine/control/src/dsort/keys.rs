@@ -15,7 +15,7 @@ const KEYS: usize = 256;
 const RECORDS_BYTES: u64 = 8 << 20;
 
 impl Work<'_> {
-    /// The keys of a shard's samples. Empty if the order does not depend on a content.
+    /// The keys of a shard's samples. Empty if the sort key does not come from the samples' content.
     pub(super) async fn contents(&self, source: &PieceOf, samples: &[Sample]) -> Result<Vec<Vec<u8>>, Stop> {
         let SortKey::Content { extension, .. } = &self.order.algorithm.key else { return Ok(Vec::new()) };
         if let Some(form) = records_of(source) {

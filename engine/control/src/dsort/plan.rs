@@ -85,7 +85,7 @@ async fn runs(work: &Work<'_>) -> Result<Vec<Run>, Stop> {
             work.goes_on()?;
             let page = match work.core.list_page(&order.work, &query).await {
                 Ok(page) => page,
-                // A target is away. The runs that it has are needed.
+                // A target is away. Wait for it, because the merge needs its sorted runs.
                 Err(error) => {
                     work.pause(&error.to_string()).await;
                     continue;

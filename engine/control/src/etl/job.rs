@@ -28,7 +28,7 @@ impl Transform<'_> {
     }
 
     /// Transforms one object, and returns its size. An object that cannot be transformed ends the job, unless
-    /// the job continues on errors. Its target keeps the reason.
+    /// the job continues on errors. The target that tried the object records the error.
     pub(crate) async fn object(&self, call: &CopyCall) -> Result<Option<u64>, BackendError> {
         let EtlOrder { copy, stages, args, continue_on_error } = self.etl;
         let call = TransformCall {

@@ -28,8 +28,8 @@ pub(crate) use job::Transform;
 const LOOK: Duration = Duration::from_millis(50);
 
 impl Core {
-    /// Keeps this target's transformers. Returns at once if the process is not a target, or if its
-    /// configuration allows no transformers.
+    /// Starts and stops this target's transformers to match the replicated state, and reports their status.
+    /// Returns at once if the process is not a target, or if its configuration allows no transformers.
     pub(crate) async fn keep_etls_forever(self: Arc<Self>) {
         let Some(own) = self.raft.published().me().target.clone() else { return };
         let Some(host) = self.backend.etls() else { return };

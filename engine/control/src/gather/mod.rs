@@ -189,8 +189,8 @@ impl Core {
     }
 }
 
-/// The targets that may own objects of the bucket. Others are not asked, so that a listing of a protected bucket does
-/// not need a target whose names have other owners.
+/// The targets that may own objects of the bucket. A listing asks only these. So a protected bucket can be
+/// listed without a lost target whose names have new owners.
 fn owners<'v>(view: &'v ClusterView, bucket: &Bucket) -> impl Iterator<Item = &'v Node> + use<'v> {
     let info = view.bmd.get(bucket).map(|info| info.bid);
     let may_own = move |target: &&Node| match (view.bmd.replicas(), info) {

@@ -334,7 +334,7 @@ mod tests {
         *memory.while_asked.lock() = Some(Box::new(move || published.store(after)));
         assert!(matches!(&remove()[..], [Removed::Later(_), Removed::Later(_)]));
         assert_eq!(memory.names(&bucket()).len(), 2);
-        // The view is current again. The second object is not this target's in any view.
+        // This time the owners do not change during the removal. This target owns the second object in neither view.
         assert!(matches!(&remove()[..], [Removed::Gone(true), Removed::Later(_)]));
         assert_eq!(memory.names(&bucket()), [other.as_str()]);
     }

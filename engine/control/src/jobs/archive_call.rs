@@ -1,4 +1,4 @@
-//! Requests from jobs on archives to their node: to write an object that is made of pieces, and to read pieces.
+//! The requests that jobs on archives send to their node: write an object from pieces, and read pieces.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub struct MakeCall {
     pub form: Form,
     /// Whether to add the pieces to an archive that exists.
     pub append: bool,
-    /// The pieces, some at a time. An empty list ends the object. If the channel closes before, nothing is stored.
+    /// The pieces, in batches. An empty batch ends the object. If the channel closes before that, nothing is stored.
     pub pieces: mpsc::Receiver<Vec<Piece>>,
     /// Whether to unpack the objects, which are compressed archives.
     pub unpack: bool,
@@ -56,9 +56,10 @@ pub enum ReadWhat {
     Content,
     /// Its size, as 8 bytes, little-endian.
     Size,
-    /// The members of an archive, in its order: see [`weir_archive::listed`]. The range of the piece counts members.
+    /// The members of an archive, in archive order: see [`weir_archive::listed`]. The range of the piece
+    /// selects members, not bytes.
     Members,
-    /// The number of files in the index of an archive, as 8 bytes, little-endian. Empty if it lacks its index.
+    /// The number of files in the index of an archive, as 8 bytes, little-endian. Empty if the archive has no index.
     Indexed,
 }
 

@@ -106,7 +106,7 @@ impl<'n> Names<'n> {
     }
 }
 
-/// Whether `name` can be the name of an object. No object can have any other.
+/// Converts `name` into an object name. Fails if no object can have this name.
 pub(crate) fn object_name(name: String) -> Result<ObjectName, BackendError> {
     ObjectName::new(name).map_err(|error| BackendError::Failed(error.to_string()))
 }

@@ -95,7 +95,8 @@ async fn selected(
             } else {
                 work.all_under(prefix).await;
             }
-            // One target is enough for this. If it leaves the cluster, the job fails.
+            // Only the job's first target removes objects that the source lacks. If that target leaves the
+            // cluster, the job fails.
             if order.synchronizes() && !order.dry_run && job.parts.keys().next() == Some(own) {
                 work.remove_gone(prefix).await;
             }

@@ -37,8 +37,8 @@ pub(super) async fn copies(core: &Core, bucket: &Bucket, bid: u64, thorough: boo
     }
 }
 
-/// Repairs copies that may be out of sync, in all buckets with copies. A process of this target that died or
-/// a disk that failed may have left them.
+/// Repairs copies that may be out of sync, in all buckets with copies. Copies can get out of sync when this
+/// target's process dies or a disk fails.
 pub(super) async fn even(core: &Core, progress: &Arc<Progress>) {
     let (Some(mark), Ok(view)) = (core.backend.out_of_sync(), core.view()) else { return };
     let mut all = true;

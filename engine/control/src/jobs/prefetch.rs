@@ -1,7 +1,7 @@
 //! Downloads objects of a remote bucket before clients read them.
 //!
-//! Each target downloads the objects that it owns. A cached object costs no request to the origin, so a part
-//! can be repeated from its beginning. A name that was not given one by one may be missing at the origin.
+//! Each target downloads the objects that it owns. A cached object costs no request to the origin, so a part can be
+//! repeated from its beginning. An object that the origin lacks is an error only if the user gave a list of names.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -20,17 +20,18 @@ const LOOK: Duration = Duration::from_millis(200);
 /// Names per page of the listing.
 const PAGE: usize = 1000;
 
-/// Sees to it that a sync of replicas begins after each new out-of-sync mark of the backend.
+/// Ensures that a sync of replicas begins after each new mark from the backend's `out_of_sync`.
 #[derive(Default)]
 pub(super) struct Comparison {
     /// The last mark that has its sync.
     done: Option<u64>,
-    /// The newest mark, and the sync that ran when it appeared. That sync may be past the object already.
+    /// The newest mark, and the sync that was running when the mark appeared. That sync does not count,
+    /// because it may have passed the affected object already.
     seen: Option<(u64, Option<JobId>)>,
 }
 
 impl Comparison {
-    /// If no sync can begin, the next call tries again.
+    /// Starts a sync for `mark` if one is needed. If no sync can begin, the next call tries again.
     pub(super) async fn tend(&mut self, core: &Core, view: &ClusterView, mark: u64) {
         if self.done == Some(mark) {
             return;

@@ -55,7 +55,7 @@ pub(super) enum Found {
     Page(NamesPage),
     /// The page is not listed yet: ask again.
     Wait,
-    /// The page will not be here: list it at the origin.
+    /// This target will never have the page. The asking target must list it at the origin.
     Absent,
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct Listings(Mutex<BTreeMap<JobId, Listing>>);
 enum Listing {
     /// This target lists the origin for all targets of the job.
     Shared(Window),
-    /// This target does not list, or does so no longer.
+    /// This target does not list for the job, or has stopped listing.
     Closed,
 }
 
@@ -94,7 +94,7 @@ struct Window {
     bucket: Bucket,
     pages: VecDeque<Kept>,
     bytes: usize,
-    /// The place to which the listing has come; `None` at its end.
+    /// The position of the next page to list; `None` at the end of the listing.
     next: Option<Position>,
 }
 

@@ -37,7 +37,8 @@ use crate::{Backend, BackendError, ControlError, LocalPage};
 const PAGE: usize = 256;
 /// The longest pause after a page that had work, while this target has clients. A pause takes as long as the page did.
 const REST_MAX: Duration = Duration::from_millis(500);
-/// Objects that are brought in sync at once while this target has no clients. Each waits for a sync of another disk.
+/// Number of objects to bring in sync concurrently while this target has no clients. Each of them waits for
+/// an fsync on another target's disk.
 const TOGETHER_IDLE: usize = 64;
 /// Backoff between rounds, from the first value to the last. It doubles after a round without progress.
 const AGAIN: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(5)];
@@ -126,8 +127,8 @@ impl Work<'_> {
         }
     }
 
-    /// Keeps the sync from ending while a disk is out of service. After the end, the objects that only this disk has
-    /// would count as deleted.
+    /// Keeps the sync from ending while a disk is out of service. Once the sync ended, objects that exist
+    /// only on that disk would count as deleted.
     async fn expect_all_disks(&self) {
         let why = "it is out of service and may have the only replicas of objects: enable it, or detach it";
         match self.core.backend.mountpaths().await {

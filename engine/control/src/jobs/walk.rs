@@ -57,9 +57,8 @@ fn is_left(view: &ClusterView) -> bool {
     jobs().all(|job| !job.runs()) && jobs().any(|job| job.stopped.is_some())
 }
 
-/// Waits until no object is moving to its owner, or the job is over. Returns the map version for which this
-/// holds. A job on a bucket's objects asks only their owners. So if a user stopped the rebalance, this begins
-/// one more.
+/// Waits until no object is moving to its owner, or the job is over. Returns the map version at that time. A job on a
+/// bucket's objects asks only their owners. So if a user stopped the rebalance, this function begins a new one.
 pub(crate) async fn at_rest(core: &Core, goes_on: impl Fn() -> bool) -> u64 {
     let mut has_asked = false;
     loop {

@@ -37,8 +37,8 @@ impl RaftNode {
         }
         let is_member = self.membership().1.contains_key(&main.id.digest());
         let settled = is_member && hello.nodes.iter().filter(|n| is_new || known(n)).all(|n| is_on(&view, n));
-        // A delayed message of a process that was new once may arrive after its removal, while its old lease
-        // still runs. The challenge tells such a replay from a live process.
+        // A delayed keepalive from the time when a process was new may arrive after the process was removed,
+        // while its old lease still runs. The challenge distinguishes such a replay from a live process.
         if let Some(nonce) = leading.challenge(id, hello.fresh && !settled, hello.nonce, now) {
             return KeepaliveAnswer::Challenge { nonce };
         }

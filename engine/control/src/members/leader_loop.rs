@@ -85,8 +85,8 @@ impl RaftNode {
             let applied = self.progress().applied;
             if let Some(leading) = peers_state.leading.lock().as_mut() {
                 leading.confirmed(asked);
-                // After a restart, a new leader may not yet know that the end of its log was committed and
-                // acknowledged. It gets no lease before it has applied all of that.
+                // After a restart, a new leader may not yet know that the last entries of its log were
+                // committed and acknowledged. It gets no lease until it has applied all of them.
                 if leading.has_all(applied) {
                     self.lease().extend(asked + leader_state::LEASE);
                 }

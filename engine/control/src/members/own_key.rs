@@ -1,4 +1,5 @@
-//! Keeps the key of this process on the cluster map. While it is there, other nodes accept no other key for its IDs.
+//! Keeps this process's public key on the cluster map. While the map has the key, other nodes accept no other
+//! key for this process's IDs.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Hands the leadership to a chosen gateway. The leader falls silent until the voters may vote again, and the
-//! chosen gateway stands for election meanwhile. No other voter has waited long enough by then.
+//! Hands the leadership to a chosen gateway. The leader stops its heartbeats, and the chosen gateway stands
+//! for election as soon as the voters may vote again. The election timeouts of the other voters have not
+//! expired at that point.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::runtime;
 const STAND_MAX: Duration = Duration::from_secs(4);
 /// How long the chosen gateway may take to become a voter.
 const VOTE_MAX: Duration = Duration::from_secs(3);
-/// Delay before the first attempt. Until then the voters stay with the leader that fell silent.
+/// Delay before the first attempt. Until then the voters refuse to vote, because they heard the old leader
+/// too recently.
 const STAND_AFTER: Duration = Duration::from_millis(1250);
 /// How long the first attempt waits for votes. A new attempt invalidates the votes for the one before, so
 /// each attempt waits 1.5 times as long as the last.

@@ -14,8 +14,9 @@ use crate::runtime;
 
 /// Pause after the first rebalance that could not move everything.
 const REST_MIN: Duration = Duration::from_secs(60);
-/// How long an absent target may take to return before its replicas are made again on others. A restart of its host
-/// then costs a comparison instead of a copy of all its objects. The simulation has no time for that.
+/// How long an absent target may take to return before its replicas are rebuilt on other targets. A restart
+/// of its host then costs a comparison instead of a copy of all its objects. Tests use a short time, because
+/// simulated runs are short.
 const REBUILD_AFTER: Duration = Duration::from_secs(if cfg!(test) { 8 } else { 600 });
 /// How long one round of the leader waits for every process to learn of new owners. The next round waits again.
 const HAND_OVER_WAIT: Duration = Duration::from_millis(200);

@@ -129,7 +129,7 @@ impl History {
     fn add(&self, readings: Vec<(NodeId, Work)>, now_seconds: u64) {
         let mut kept = self.kept.lock();
         let Kept { steps, last, by_target, ended } = &mut *kept;
-        // The first reading of a target has the work since its start, at an unknown time.
+        // A target's first reading gives no step: it covers an unknown time since the target started.
         let step = |(id, work): &(NodeId, Work)| Some((id.clone(), work.since(last.get(id)?)));
         *by_target = readings.iter().filter_map(step).collect();
         let all = by_target.values().fold(Work::default(), |sum, work| sum.plus(work));

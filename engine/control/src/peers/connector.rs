@@ -37,8 +37,8 @@ impl Connector {
         Self { tcp, tls }
     }
 
-    /// The URL for requests to the node `to`. It has the ID as its user, so that the pool never gives a request
-    /// a connection that was checked for another ID.
+    /// The URL for requests to the node `to`. The node's ID is the user part of the URL, so the pool never
+    /// reuses a connection that was verified for another ID.
     pub(super) fn url(endpoint: &str, to: &str) -> String {
         format!("http://{to}@{endpoint}{PATH}")
     }

@@ -11,7 +11,8 @@ const REPEAT: Duration = Duration::from_secs(600);
 /// Number of kinds that are remembered. Peers choose a part of the text, so the number must be limited.
 const KINDS_MAX: usize = 64;
 
-/// The logged refusals by their text without digits. A message about clocks has another number each time.
+/// The logged refusals, keyed by their text without digits. Digits are dropped because a message about clocks
+/// has a different number each time.
 #[derive(Default)]
 pub(super) struct Refusals(Mutex<BTreeMap<String, Told>>);
 

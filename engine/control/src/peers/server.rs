@@ -68,7 +68,7 @@ pub(crate) async fn serve(
         let socket = match listener.accept().await {
             Ok((socket, _)) => socket,
             Err(error) => {
-                // Usually the process has no free file descriptors, which passes.
+                // The usual cause is a temporary lack of file descriptors.
                 tracing::warn!("intra-control listener: {error}");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
@@ -175,7 +175,8 @@ impl Server {
         Ok((StatusCode::OK, body))
     }
 
-    /// Checks that the other end is the sender, and every node for which the request speaks.
+    /// With TLS, checks the peer's certificate against the sender's ID, and against each node ID that the
+    /// request claims.
     fn check_ids(
         &self,
         other: Option<&NodeCertificate>,

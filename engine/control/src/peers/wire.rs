@@ -54,7 +54,7 @@ pub(crate) enum PeerCall {
     DropCopies(Bucket),
     /// Shut the process down cleanly.
     Stop,
-    /// The answer to an AIS client's query about one of the process's nodes.
+    /// Asks for the answer to an AIS client's query about one of the receiver's nodes.
     About {
         /// The node's ID.
         node: NodeId,

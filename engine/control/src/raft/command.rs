@@ -99,8 +99,7 @@ pub enum Command {
         /// The gateway's ID.
         gateway: NodeId,
     },
-    /// Puts a node on the map after the node itself reported. Its flags stay as they were, except that it is
-    /// not away.
+    /// Puts a node on the map as the node describes itself. Clears its away flag, and keeps its other flags.
     Admit(Box<Node>),
     /// Removes a bucket that is marked as being removed. A bucket whose mark was cleared meanwhile stays.
     DestroyMarked {
@@ -201,7 +200,7 @@ pub enum Command {
         /// The version of these owners ([`weir_cluster::Replicas::changed`]).
         owners: u64,
     },
-    /// Notes the public key of a node, unless it has one, or removes it.
+    /// Records the public key of a node, unless the node has one already. With `None`, removes the node's key.
     SetKey {
         /// The node.
         node: NodeId,

@@ -1,9 +1,8 @@
-//! The only file in a node's state directory. It holds Raft's log, vote and snapshot, and the node's
-//! identity.
+//! The only file in a node's state directory. It holds Raft's log, vote and snapshot, and the node's identity.
 //!
-//! Every access runs on a blocking worker, so that Raft's thread never waits for a disk. A write transaction
-//! is durable when its future resolves, because redb syncs before it returns. The hint of the last commit is
-//! the exception: Raft can find it again by itself, so it becomes durable with the next durable transaction.
+//! Every access runs on a blocking worker, so that Raft's thread never waits for a disk. A write transaction is durable
+//! when its future resolves, because redb syncs before it returns. The exception is the ID of the last committed entry,
+//! which becomes durable with the next durable transaction. That ID is only a hint: Raft can find it again by itself.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;

@@ -1,5 +1,5 @@
-//! Transformers (ETL) in the replicated state. One runs when every target that is in service has it. So a
-//! report of a target and a change of the map can both start it.
+//! Transformers (ETL) in the replicated state. A transformer counts as running once every active target has
+//! reported it ready. So either a target's report or a change of the map can complete its start.
 
 use std::sync::Arc;
 

@@ -82,8 +82,8 @@ fn state_error(config: &ControlConfig, error: &DbError) -> ControlError {
 }
 
 impl RaftNode {
-    /// Starts Raft over `db`. In a cluster of several processes the member takes part from here on, as soon
-    /// as it is given the messages of the others.
+    /// Starts Raft over `db`. In a cluster of several processes, this member takes part as soon as the
+    /// listener passes it the messages of the other members.
     pub(crate) async fn begin(
         db: Db,
         identity: Identity,
@@ -321,8 +321,8 @@ fn raft_config(config: &ControlConfig) -> Result<Arc<Config>, ControlError> {
     let raft = Config {
         cluster_name: "weir".into(),
         heartbeat_interval: 250,
-        // A voter waits for the larger value before it votes for another candidate. A candidate waits for the
-        // sum of both.
+        // A voter votes for a new candidate only after `election_timeout_max` without a leader. A process
+        // stands for election only after the sum of both timeouts.
         election_timeout_min: 900,
         election_timeout_max: 1200,
         max_payload_entries: COMMANDS_PER_REQUEST_MAX,

@@ -16,7 +16,7 @@ pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
     }
     let asked = |bmd: &Bmd, bucket: &Bucket| {
         let info = bmd.get(bucket)?;
-        // The origin of a remote bucket has its objects.
+        // A remote bucket needs no further replicas, because its origin has the objects.
         let count = if bucket.is_remote() { 1 } else { info.props.replicas() };
         Some((info.bid, count))
     };
@@ -63,7 +63,8 @@ pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
         let mut parts = job.parts.iter().filter(|(_, part)| part.ended_ns.is_none());
         job.order.syncs() == Some(replicas.plan) && parts.any(|(target, _)| !is_here(target))
     };
-    // A target that was away in maintenance has missed the sync that removes its replicas.
+    // A target that was away while in maintenance has missed the sync that removes its replicas. Its return
+    // requires another sync.
     let is_back = |id: &NodeId| is_here(id) && smap.targets.get(id).is_some_and(|before| !before.is_here());
     let is_idle_back = view.smap.targets.keys().any(|id| !active.contains(id) && is_back(id));
     if is_idle_back || view.jobs.iter().any(|job| is_stuck(job)) {
@@ -138,7 +139,8 @@ pub(super) fn lose(view: &mut ClusterView, node: &NodeId, has_lost_data: bool) {
     let version = view.smap.version + 1;
     replicas.lose(node, version);
     if has_lost_data {
-        // Otherwise it may own names as the last of their targets, and have the other replicas deleted.
+        // Without this, the target could still own names as the last lost of their targets. It would then
+        // have the other replicas of its lost objects deleted.
         if !injected(Bug::EmptiedOwnerTrusted) {
             replicas.give_up(node, version);
         }

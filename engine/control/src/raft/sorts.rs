@@ -1,4 +1,5 @@
-//! How a sort changes the replicated state. Its own bucket exists as long as the job runs, however the job ends.
+//! How a sort changes the replicated state. The sort's work bucket exists only while the job runs, no matter
+//! how the job ends.
 
 use std::sync::Arc;
 

@@ -250,7 +250,7 @@ impl State {
                 None
             }
             (Some(view), Command::Users(change)) => {
-                // Copy the users only if the change succeeds, because readers share the present ones.
+                // Change a copy, and keep it only if the change succeeds, because readers share the current users.
                 let mut users = Users::clone(&view.users);
                 users.apply(index, *change)?;
                 view.users = Arc::new(users);
@@ -268,7 +268,7 @@ impl State {
                 None
             }
             (Some(view), Command::ResetConfig { now_ns }) => {
-                // Clusters stay attached: their buckets would be left without an origin.
+                // A reset keeps the attached clusters. Otherwise their buckets would have no origin.
                 let backend = view.config.backend.clone();
                 set_config(view, ClusterConfig { backend, ..ClusterConfig::default() }, now_ns);
                 None

@@ -1,5 +1,4 @@
-//! The state file of a simulated process, in memory. If the process dies with the power, all writes since the
-//! last sync are lost.
+//! The state file of a simulated process, in memory. A power loss discards all writes since the last sync.
 
 use std::io;
 use std::sync::Arc;

@@ -36,7 +36,7 @@ struct Name {
     writes: BTreeMap<u64, CommitId>,
     /// The commit IDs of deletions, each with the moment at which its owner chose it.
     deletions: Vec<(CommitId, u64)>,
-    /// The greatest commit ID that the answers until a moment have shown.
+    /// For each moment, the greatest commit ID that any answer had shown up to then.
     shown: Vec<(u64, CommitId)>,
 }
 
@@ -52,7 +52,7 @@ impl Name {
     }
 
     /// The commit ID that an answer shows; `None` if the name never had an object. Fails if an earlier answer
-    /// showed a later one.
+    /// showed a greater commit ID.
     fn judge(&self, op: Op, begun: u64, found: Option<u64>) -> Result<Option<CommitId>, Wrong> {
         let least = self.shown_before(begun);
         let write = match (op, found) {

@@ -24,8 +24,8 @@ pub(super) const LOST_AFTER: Duration = Duration::from_secs(7);
 /// Names of the objects that clients use.
 pub(super) const NAMES: usize = 12;
 
-/// Runs one seed. The objects have two or three replicas, or slices. With 7 targets, one absence often leaves too
-/// few for slices.
+/// Runs one seed. The objects have two or three replicas, or slices. With 7 targets, one absent target often
+/// leaves too few targets for the slices.
 pub(super) fn run_losses(seed: u64) -> Result<Outcome, Wrong> {
     let schemes = [(5, 2, None), (5, 3, None), (7, 3, Some(3)), (8, 3, Some(3))];
     let (targets, replicas, data) = schemes[usize::try_from(seed % 4).unwrap()];
@@ -121,7 +121,7 @@ impl Cluster {
         self.pass(Duration::from_secs(1))?;
         self.kill(first, true);
         self.world.net.heal();
-        // Otherwise the sync completes the change before anybody reads it.
+        // Without this cut, the sync would complete the change before any client reads it.
         self.world.net.cut(second, third);
         for owner in [second, third] {
             self.pass(LOST_AFTER)?;

@@ -116,7 +116,7 @@ impl Shard {
         Ok((here, there))
     }
 
-    /// Sends the object to the targets that have another commit. Unwanted replicas go last.
+    /// Sends the object to the targets that have another commit. Unwanted replicas are removed last.
     async fn give(
         &self,
         view: &Arc<ClusterView>,

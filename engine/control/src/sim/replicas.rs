@@ -29,7 +29,7 @@ pub(super) struct Replicate {
     object: Option<Object>,
 }
 
-/// The memory that one run of a process has of protected names.
+/// The in-memory state of protected names, for one run of a process.
 #[derive(Default)]
 pub(super) struct Replicating {
     /// The last change of each name.

@@ -109,7 +109,8 @@ impl Cluster {
         (0..self.len()).flat_map(of).collect()
     }
 
-    /// Runs until the cluster has settled. After each change on a disk, every object must outlive any two targets.
+    /// Runs until the cluster has settled. After each change on a disk, every object must survive the loss of
+    /// any two targets.
     fn rest_protected(&mut self) -> Result<(), Wrong> {
         let (begin, mut checked) = (self.world.elapsed(), 0);
         while self.world.elapsed() < begin + Duration::from_secs(2) || unrest(self).is_some() {

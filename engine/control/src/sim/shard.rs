@@ -221,7 +221,8 @@ impl Shard {
         }
         runtime::sleep(by_chance(SYNC_MAX)).await;
         match self.disks.object(key) {
-            // This target may have been deleting its copy for a target that owned the name in between.
+            // This target may have deleted its copy because another target owned the name for a while and
+            // took the object.
             None if was_here => Err("it was here".into()),
             found => Ok(found.map(|object| object.write)),
         }
@@ -322,7 +323,7 @@ impl Shard {
         if matches!(change, Change::Put(_) | Change::Move(_)) && view.bmd.takes_objects(&key.0).is_err() {
             return Err(Failed::Later("the bucket takes no objects".into()));
         }
-        // The real committer hands such a change back, and it begins again with all targets of the name.
+        // The real committer rejects such a change, and the change restarts with all targets of the name.
         if !matches!(change, Change::Move(_)) && view.bmd.is_protected(&key.0) {
             return Err(Failed::Later("the bucket became protected meanwhile".into()));
         }

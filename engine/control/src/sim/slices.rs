@@ -13,7 +13,7 @@ use super::shard::{Later, Shard};
 use super::store::{Form, Key, Object};
 use crate::runtime::{Bug, injected};
 
-/// The content that slices of different writes give when they are joined. No client writes it.
+/// The write number that results from joining slices of different writes. No client's write has this number.
 const GARBAGE: u64 = u64::MAX;
 
 /// The slices of one write.

@@ -137,8 +137,8 @@ fn finds(story: Story, bug: Bug) {
     println!("{bug:?}: {wrong}");
 }
 
-/// One test for each bug, so that they run in parallel. Each searches through seeds, so they run at night. The bugs that
-/// have a scenario show in every run that the checks can fail.
+/// Defines one test for each bug, so that the tests run in parallel. Each searches through many seeds, so
+/// they run only at night. In normal test runs, the bugs that have a scenario prove that the checks can fail.
 macro_rules! injected {
     ($story:ident: $($test:ident $bug:ident,)*) => {$(
         #[test]

@@ -46,8 +46,9 @@ impl Follower {
         *last = users.clone();
     }
 
-    /// Makes this process's gates refuse tokens at once. AIS's AuthN server answers a logout before it tells the
-    /// cluster, so the client's next request would otherwise overtake the agreement, which waits for disks.
+    /// Makes this process's gates refuse tokens at once. AIS's AuthN server answers a logout before it tells
+    /// the cluster. The client's next request could otherwise arrive before Raft has committed the
+    /// withdrawal, which waits for disks.
     pub(crate) fn refuse_ahead(&self, tokens: Arc<[TokenDigest]>) -> Withdrawing<'_> {
         let last = self.last.lock();
         self.withdrawing.lock().push(tokens.clone());

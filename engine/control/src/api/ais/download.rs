@@ -20,7 +20,7 @@ use crate::core::Core;
 use crate::jobs::{Piece, custom};
 use crate::raft::command::Command;
 
-/// The first bytes of a question for a target's part of a job. The job's ID follows.
+/// Prefix of the request body by which a node asks a target for its part of a job. The job's ID follows.
 const MARK: &[u8] = b"\0downloads ";
 
 pub(super) async fn answer(core: &Arc<Core>, op: DownloadOp, asked: &Asked<'_>) -> Answer {
@@ -88,7 +88,8 @@ fn bucket(core: &Core, bucket: &Bucket) -> Result<Option<BucketInfo>, AisError> 
     Ok(core.view().map_err(error::of)?.bmd.get(bucket).cloned())
 }
 
-/// The addresses that the download may contact. Only an administrator may allow this host and its networks by a header.
+/// The addresses that the download may contact. A request header can add this host and private networks, but
+/// only an administrator may use it.
 fn reach(core: &Core, asked: &Asked<'_>) -> Result<Reach, AisError> {
     match asked.head.header(ALLOW_PRIVATE) {
         Some("true") => on_cluster(asked, Access::ADMIN).map(|()| Reach::Host),
@@ -155,7 +156,7 @@ async fn state(core: &Core, view: &ClusterView, job: &Job) -> DownloadJob {
     for (target, part) in &job.parts {
         let is_here = view.smap.targets.get(target).is_some_and(|target| target.is_here());
         let told = if is_here { told(core, target, &job.id).await } else { None };
-        // The process of the target has restarted since, or cannot be asked.
+        // Fall back to the job's record if the target has restarted or cannot be asked.
         shown.part.add(told.unwrap_or_else(|| counted(&part.done, part.ended_ns.is_some())));
     }
     shown.total = match &job.order {
@@ -210,7 +211,7 @@ fn description(order: &JobOrder) -> String {
     }
 }
 
-/// Gives a shard of this process the next piece of a file. `fetch.rs` there reads these answers.
+/// Gives a shard of this process the next piece of a file. The shard's `fetch.rs` reads these answers.
 async fn next(core: &Core, bucket: Bucket, name: ObjectName, ticket: Option<u64>) -> Answer {
     let Some((ticket, piece)) = core.parts.downloads.next(bucket, name, ticket).await else {
         return Ok(ControlResponse::new(404));

@@ -71,8 +71,8 @@ fn new_run() -> Result<JobId, AisError> {
     Ok(JobId::new(format!("etl-{}", JobId::generate(runtime::random())))?)
 }
 
-/// Defines a transformer, and waits until it runs on every target. One that cannot start stays, so that its
-/// log can be read.
+/// Defines a transformer, and waits until it runs on every target. A transformer that cannot start stays
+/// defined, so that users can read its log.
 async fn init(core: &Core, body: &[u8]) -> Answer {
     let message = EtlMessage::read(body)?;
     let name = message.spec.name.clone();
@@ -98,7 +98,7 @@ async fn start(core: &Core, name: &str) -> Answer {
     started(core, name, run, message.spec.start_max).await
 }
 
-/// Waits until a run takes objects on every target. Returns its ID.
+/// Waits until the transformer's run accepts objects on every target. Returns the run's ID.
 async fn started(core: &Core, name: &str, run: JobId, most: Duration) -> Answer {
     let begun = runtime::now();
     loop {

@@ -75,9 +75,10 @@ const JOB_KINDS: [&str; 54] = [
     "warm-up-metadata",
 ];
 
-/// How long a finished job is still shown as running if AIS lets its kind wait for more work, in nanoseconds.
+/// How long a finished job is still shown as running, in nanoseconds. This applies to the kinds of jobs that
+/// wait for more work in AIS.
 const IDLE_NS: u64 = 10_000_000_000;
-/// Position of the number of workers in a snapshot's packed number, as in AIS.
+/// Bit position of the number of workers in `Snap::packed`, as in AIS.
 const WORKERS_SHIFT: u32 = 10;
 
 /// Refuses a template that stands for too many names.

@@ -20,8 +20,8 @@ use crate::api::Asked;
 use crate::core::Core;
 use crate::{BackendError, ControlError, ControlResponse, LocalPage, Place, RemoteEntry, RemotePage};
 
-/// Maximum number of local pages that are merged with one remote page. If the node has still more objects
-/// between two names of the origin, the origin does not have them any more.
+/// Maximum number of local pages that are merged with one remote page. More local objects than that fall
+/// within one remote page only if the origin has deleted them.
 const LOCAL_PAGES_MAX: usize = 64;
 
 /// Returns one page of a bucket.
@@ -44,7 +44,7 @@ pub(super) async fn objects(core: &Core, query: &BucketQuery, mut msg: LsoMsg, a
     }
     JobId::new(msg.uuid.as_str())?;
     let target = core.identity().target.to_string();
-    // The shard that serves the client adds the members of archives to the page, and reads JSON.
+    // With `ARCH_DIR` the page must be JSON: the client's shard parses it to add the members of archives.
     let msgpack =
         !has(LsoFlags::ARCH_DIR) && accepts_msgpack(asked.head.header("accept").unwrap_or_default());
     let page = if bucket.is_listed_by_origin(&msg.prefix) && !has(LsoFlags::CACHED) {

@@ -86,8 +86,8 @@ async fn act_on(core: &Arc<Core>, action: &NodeAction, id: &str) -> Result<(), A
             Err(AisError::Bad(format!("rm-unsafe {node}: it is here; decommission it")))
         }
         NodeActionKind::RemoveUnsafe => {
-            // The node may have returned since the check. First take its names away, and wait until it has
-            // applied that or has no lease. Only then may the others stop asking it.
+            // The node may have returned since the check. First take its names away, and wait until the node has
+            // applied that change or has no lease. Only then may the other targets stop asking it for objects.
             flag(core, &node, NodeFlags::DECOMMISSION, NodeFlags::default()).await?;
             propose(core, Command::RemoveNode { node: node.id }).await
         }

@@ -11,7 +11,8 @@ use crate::core::Core;
 use crate::peers::{PeerAnswer, PeerCall};
 use crate::{ControlResponse, MountpathAction, MountpathChange};
 
-/// How long another node may take. A disk that leaves at once must wait for the operations that use it.
+/// How long another node may take to change its mountpaths. Even a removal without a resilver must wait for
+/// the operations that use the disk.
 const CHANGE_MAX: Duration = Duration::from_secs(2 * STALL_SECONDS_MAX);
 
 /// Changes the mountpaths of the node that the request names.

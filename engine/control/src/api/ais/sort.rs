@@ -21,7 +21,7 @@ use crate::dsort::of_sort;
 use crate::raft::command::Command;
 use crate::{ControlResponse, now_ns};
 
-/// The first bytes of a question for a target's part of a job. The job's ID follows.
+/// Prefix of the request body by which a node asks a target for its part of a job. The job's ID follows.
 const MARK: &[u8] = b"\0sorts ";
 /// The namespace of the jobs' own buckets, so that they are apart from those of users.
 const WORK_NAMESPACE: &str = "sys-dsort";

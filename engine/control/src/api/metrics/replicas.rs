@@ -4,7 +4,7 @@ use weir_cluster::ClusterView;
 
 use crate::metrics_text::gauge;
 
-/// Whether replicas are in sync, and the number of this target's objects that lack some.
+/// Two gauges: whether replicas are in sync, and the number of this target's objects that lack replicas.
 pub(super) fn figures(view: &ClusterView, underprotected: u64) -> String {
     let is_settled = view.bmd.replicas().is_none_or(|replicas| replicas.is_settled());
     let all = [

@@ -107,7 +107,7 @@ fn a_destination_loses_what_the_source_does_not_have() {
     copied(&node, "a?provider=ais", "b", "copy-bck", r#"{"prefix":"p/","synchronize":true}"#);
     let left = node.memory.names(&ais("b"));
     assert_eq!((left.len(), left[0].as_str(), left[1].as_str()), (1601, "other", "p/0500"));
-    // The origin decides about a remote source, not its copies here.
+    // For a remote source, the origin's listing decides which objects exist. Cached copies do not count.
     node.memory.at_origin(&aws("far"), &["p/0600", "p/0700"]);
     copied(&node, "far?provider=aws", "b", "copy-bck", r#"{"prefix":"p/","synchronize":true}"#);
     assert_eq!(node.memory.names(&ais("b")), ["other", "p/0600", "p/0700"]);
@@ -185,7 +185,7 @@ fn a_rename_that_is_stopped_or_cut_off_loses_nothing() {
     assert_eq!(wait(&node, &id)["aborted"], true);
     assert_eq!(node.memory.names(&ais("a")), ["1", "2"]);
     node.ok("DELETE /v1/buckets/b?provider=ais", &action("destroy-bck", "null"));
-    // This rename runs to its end over a restart.
+    // This rename continues after a restart, and completes.
     let (status, id) = post(&node, "a?provider=ais", "b", "move-bck", "null");
     assert_eq!(status, 200, "{id}");
     let node = node.restarted();

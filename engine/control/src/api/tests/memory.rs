@@ -38,7 +38,7 @@ pub(crate) struct Memory {
     pub(crate) stop_asked: AtomicBool,
     /// Whether the deletion of data fails.
     pub(crate) stuck: AtomicBool,
-    /// Used space out of 1000 bytes, in addition to 250.
+    /// Additional used space in bytes. Each mountpath has 1000 bytes, of which 250 are always used.
     pub(crate) used: AtomicU64,
 }
 

@@ -100,7 +100,8 @@ impl Work<'_> {
         }
     }
 
-    /// Lists a bucket as its origin has it, or as the cluster does. Notes a lasting error.
+    /// Lists one page of a bucket, from its origin or from the cluster. If retries do not help, fails the
+    /// job's part and returns `None`.
     async fn listing(&self, bucket: &Bucket, prefix: &str, after: &str) -> Option<Names> {
         let query = ListQuery { start_after: after.to_owned(), ..self.query(prefix) };
         let mut patience = Patience::default();

@@ -129,8 +129,8 @@ impl Client {
         answer.map_err(|_| passing(format!("no answer in {HEAD_MAX:?}")))?.map_err(|e| passing(reason(&e)))
     }
 
-    /// Connects to a host. Only addresses within the reach are contacted. The name is not resolved again after
-    /// the check, so its owner cannot exchange the address.
+    /// Connects to a host, but only at addresses that `reach` allows. The host name is resolved only once, so
+    /// the owner of the name cannot swap the address after the check.
     async fn connect(&self, to: &Uri, reach: Reach) -> Result<SendRequest<Empty<Bytes>>, Problem> {
         let passing = |what: String| Problem::Passing(format!("{to}: {what}"));
         let lasting = |what: String| Problem::Lasting(format!("{to}: {what}"));

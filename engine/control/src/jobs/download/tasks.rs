@@ -31,7 +31,7 @@ impl Tasks {
         state.current.push(task);
     }
 
-    /// Notes the end of a file, and whether it was downloaded or the bucket had it.
+    /// Records the outcome for a file. `Ok(true)` means downloaded; `Ok(false)` means that the bucket had it already.
     pub(super) fn end(&self, task: &Arc<Task>, outcome: Result<bool, String>) {
         let mut state = self.0.lock();
         state.current.retain(|other| !Arc::ptr_eq(other, task));
