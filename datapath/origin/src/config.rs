@@ -36,7 +36,7 @@ pub struct OriginsConfig {
     pub connect_max: Duration,
     /// Time limit from the request to the response head.
     pub head_max: Duration,
-    /// Time limit between two pieces of a body, while there is room for them.
+    /// Time limit between two pieces of a body. Time spent waiting for a slow reader does not count.
     pub stall_max: Duration,
     /// Time that one call may spend in pauses while the origin asks for fewer requests.
     pub throttled_max: Duration,
@@ -83,8 +83,8 @@ pub struct OriginConfig {
     pub path_style: Option<bool>,
     /// Whether a plain `http://` endpoint is allowed.
     pub http_allowed: bool,
-    /// Whether this node pays for its requests and their traffic to buckets whose owners do not
-    /// (`x-amz-request-payer`). This needs an access key.
+    /// Whether this node agrees to pay for requests and traffic to Requester Pays buckets (`x-amz-request-payer`). This
+    /// needs an access key.
     pub requester_pays: bool,
     /// Google Cloud project: its buckets are listed, and it pays if `requester_pays` is set. If it is empty, the
     /// environment or the credentials may name one.

@@ -35,7 +35,7 @@ pub(crate) struct Endpoint {
     path_style: bool,
     /// Names per page of a listing, if a bucket's properties say so.
     pub(crate) page: Option<usize>,
-    /// The regions of buckets that are not in the endpoint's own; at most [`BUCKETS_MAX`].
+    /// The region of each bucket that is outside of the endpoint's own region; at most [`BUCKETS_MAX`] entries.
     moved: Mutex<HashMap<BucketName, Arc<str>>>,
 }
 
@@ -189,8 +189,8 @@ impl Endpoint {
     }
 }
 
-/// Whether a refusal says that a credential has ended or was replaced. An answer to HEAD has no code; S3 answers 400 to
-/// one with an old credential.
+/// Whether a refusal says that a credential has expired or was replaced. An answer to HEAD has no error code, so status
+/// 400 alone counts: S3 answers a HEAD with an expired credential that way.
 fn has_ended(status: u16, code: &str) -> bool {
     status == 400 && code.is_empty()
         || matches!(code, "ExpiredToken" | "InvalidAccessKeyId" | "InvalidToken" | "TokenRefreshRequired")

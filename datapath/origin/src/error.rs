@@ -117,8 +117,8 @@ pub enum OriginError {
         /// The value, and what was expected.
         got: String,
     },
-    /// The change may have been carried out: the origin got all of it at least once, and its answer was lost or
-    /// said that it had failed for now. The error is that of the last try.
+    /// The change may have been carried out. The origin received the whole request at least once, and its answer was
+    /// lost or reported a temporary failure. The inner error is that of the last try.
     #[error("{0}; the origin may have carried out the change")]
     Unsure(Box<OriginError>),
     /// Too many calls are waiting or running: [`weir_types::limits::ORIGIN_CALLS_MAX`].
@@ -175,7 +175,7 @@ impl OriginError {
             Self::Denied { status, code, .. } => match code.as_str() {
                 "" if matches!(status, 401 | 403) => Some((403, "AccessDenied")),
                 code if is_about_credentials(code) => Some((403, "AccessDenied")),
-                // A redirect, which this node does not follow. Its client could not either.
+                // A redirect that this node does not follow. The node's client could not follow it either.
                 _ if *status < 400 => Some((400, "InvalidRequest")),
                 code => Some((*status, code)),
             },

@@ -72,7 +72,8 @@ impl Names {
         }
     }
 
-    /// Forgets doubts that are over. If too many are left, no copy is kept for some time.
+    /// Removes the doubts that have expired. If too many names are still in doubt, the node keeps no copy of any object
+    /// for some time.
     fn forget_doubts(&mut self, now: Instant) {
         let left = |name: &Name| name.doubt_until.is_some_and(|until| until > now);
         if self.names.values().filter(|name| left(name)).count() > ORIGIN_DOUBTS_MAX / 2 {

@@ -118,8 +118,8 @@ impl Reads for Hdfs {
         &self.site
     }
 
-    /// The directories among the first entries, usually 1000. Other buckets work too, but are not shown before their
-    /// first use.
+    /// Lists the directories in the first page of the endpoint's directory, usually 1000 entries. Directories on later
+    /// pages work as buckets too, but are not shown before their first use.
     async fn buckets(&self, web: &Web) -> Result<Vec<OriginBucket>, OriginError> {
         let (entries, _) = self.entries(web, About::site(&self.site), String::new(), None).await?;
         let names = entries.iter().filter_map(|entry| BucketName::new(entry.name.strip_suffix('/')?).ok());

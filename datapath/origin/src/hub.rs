@@ -19,7 +19,7 @@ use crate::rest::{self, About, Asked, Entry, Hops, Opened, Reads, Said, Tree, We
 use crate::{ListPage, ListQuery, OriginBucket, OriginConfig, OriginError, OriginObject, RemoteBucket};
 
 const BUCKETS: [&str; 3] = ["datasets", "models", "spaces"];
-/// Signed URLs that are kept. Only downloads in progress need them.
+/// Maximum number of cached signed URLs. Only downloads in progress need them.
 const LINKS_MAX: usize = 1024;
 
 /// The hub, or a mirror of it, with one token.
@@ -27,8 +27,8 @@ const LINKS_MAX: usize = 1024;
 pub(crate) struct Hub {
     site: Site,
     tree: Tree,
-    /// Signed URLs by the path and identity of their files. The hub allows few requests, so further ranges go there
-    /// directly.
+    /// Signed URLs by the path and identity of their files. The hub allows few requests, so requests for further ranges
+    /// go directly to the signed URL.
     links: Mutex<HashMap<(String, String), Uri>>,
 }
 

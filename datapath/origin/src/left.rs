@@ -88,8 +88,8 @@ fn read_all(dir: &Path) -> io::Result<Vec<(PathBuf, String)>> {
 }
 
 impl OriginsHandle {
-    /// Notes uploads in this directory from now on, and aborts those that an earlier run of the node has left. Keep the
-    /// value until the node stops.
+    /// Starts to note uploads in this directory, and aborts the uploads that an earlier run of the node left
+    /// unfinished. Keep the returned call until the node stops: dropping it cancels the aborts.
     pub fn note_uploads_in(&self, dir: PathBuf) -> Call<()> {
         let handle = self.clone();
         self.start(move |_| async move { abort_left(&handle, dir).await })

@@ -15,7 +15,7 @@ pub type RemoteBucketName = BucketName;
 pub struct RemoteBucket {
     /// The provider in the bucket's name.
     pub provider: Provider,
-    /// The namespace of an `ais://` bucket. That of a cloud's bucket never reaches the origin, and is left out.
+    /// The namespace of an `ais://` bucket. It is left out for a cloud bucket, because the cloud never sees namespaces.
     pub namespace: Namespace,
     /// Its name at the origin.
     pub name: RemoteBucketName,
@@ -73,7 +73,7 @@ pub struct OriginBucket {
 }
 
 impl OriginBucket {
-    /// A bucket of which only the place is known.
+    /// A bucket of which only the name and the endpoint are known.
     pub(crate) fn at(site: &Site, name: RemoteBucketName) -> Self {
         let (endpoint, region) = (site.url.clone(), String::new());
         Self { provider: site.provider, name, endpoint, region, created: None }
@@ -140,7 +140,7 @@ pub struct ListQuery {
 }
 
 impl ListQuery {
-    /// The common prefix that stands for a name, if one does.
+    /// The common prefix under which the listing groups `name`. `None` if the name is not grouped.
     pub(crate) fn common_prefix<'n>(&self, name: &'n str) -> Option<&'n str> {
         let delimiter = self.delimiter.as_deref()?;
         let at = name.strip_prefix(&self.prefix)?.find(delimiter)?;

@@ -14,7 +14,8 @@ use crate::endpoint::{Redirects, Site};
 use crate::rest::{self, About, Asked, Opened, Reads, Said, Web, Writes};
 use crate::{ListPage, ListQuery, OriginBucket, OriginConfig, OriginError, OriginObject, RemoteBucket};
 
-/// Start of an identity that is made of time and size. A hyphen would make S3 clients count parts.
+/// Prefix of an identity that is made of time and size. The identity has no hyphen, because S3 clients read `-N` in an
+/// ETag as a number of parts.
 const BY_TIME: &str = "modified.";
 
 /// One server, or one directory of it.
@@ -24,7 +25,7 @@ pub(crate) struct WebServer {
 }
 
 impl WebServer {
-    /// An entry without an endpoint allows all public servers. It gets no requests itself.
+    /// A configuration entry without an endpoint allows all public servers. The value made from it serves no requests.
     pub(crate) fn new(config: &OriginConfig) -> Result<Self, OriginError> {
         let bad = |got: String| OriginError::Config { place: format!("endpoint {:?}", config.endpoint), got };
         let url = match config.endpoint.trim_end_matches('/') {
@@ -156,7 +157,7 @@ fn facts(head: &HeaderMap, size: u64) -> OriginObject {
     OriginObject { size, etag, last_modified, content: rest::content(head), ..OriginObject::default() }
 }
 
-/// The field that asks for a file unless it has this identity.
+/// The conditional header field that asks for a file only if its identity differs from `identity`.
 fn unless(identity: &str) -> (&'static str, String) {
     match identity.strip_prefix(BY_TIME).and_then(|rest| rest.split('.').next()?.parse::<u32>().ok()) {
         Some(seconds) => {

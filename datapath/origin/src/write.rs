@@ -42,7 +42,7 @@ pub type BodyDigest = Arc<OnceLock<[u8; 16]>>;
 pub struct PutCall {
     /// Length of the body in bytes.
     pub bytes: u64,
-    /// Its MD5. After a lost answer, it tells this object from another writer's.
+    /// The MD5 of the body. After a lost answer, it shows whether this call or another writer stored the object.
     pub md5: BodyDigest,
     /// The object's metadata. Ignored for a part.
     pub headers: ObjectHeaders,

@@ -92,8 +92,8 @@ impl OriginsHandle {
         })
     }
 
-    /// Copies an object within one endpoint, if it still has the ETag `if_match`. With `headers`, they replace
-    /// the source's metadata.
+    /// Copies an object within one endpoint, if it still has the ETag `if_match`. If `headers` is set, the copy gets
+    /// these headers instead of the source's metadata.
     pub fn copy(
         &self,
         (from, source): (&RemoteBucket, &ObjectName),

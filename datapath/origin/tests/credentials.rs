@@ -55,7 +55,7 @@ fn bucket() -> RemoteBucket {
     RemoteBucket::of(&Bucket::global(Provider::Aws, BucketName::new("same").unwrap()))
 }
 
-/// The ETag of the object that the bucket has for this node's key. The fake S3 makes it from the key.
+/// The ETag of a test object. The fake S3 makes the ETag from the access key that signed the request.
 fn seen(handle: &OriginsHandle, bucket: &RemoteBucket) -> Result<String, OriginError> {
     block_on(handle.head(bucket, &ObjectName::new("o").unwrap())).map(|facts| facts.etag.unwrap_or_default())
 }
@@ -134,7 +134,7 @@ fn the_key_of_each_source_arrives() {
     check(Credentials::Chain, &[("AWS_EC2_METADATA_DISABLED", "true")], Err("anonymous"));
     let foreign = [("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://credentials.example.com/x")];
     check(Credentials::Chain, &foreign, Err("expected https, or http on loopback"));
-    // A source that is configured and fails does not give way to another identity.
+    // If a configured source fails, the search fails too. It does not fall back to another identity.
     let gone = [("AWS_WEB_IDENTITY_TOKEN_FILE", "/nonexistent"), web[1]];
     check(Credentials::Chain, &gone, Err("/nonexistent"));
 }

@@ -41,8 +41,8 @@ impl AppendHandle {
         Self { parts: self.parts.saturating_add(1), digest, ..self.clone() }
     }
 
-    /// The acknowledged state, without the target's ID. Two handles of one upload with the same text stand
-    /// for the same bytes.
+    /// The number and digest of the acknowledged parts, as text. If two handles of one upload give the same text, they
+    /// stand for the same bytes.
     pub fn acknowledged(&self) -> String {
         format!("{}|{:016x}", self.parts, self.digest)
     }

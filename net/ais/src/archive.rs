@@ -30,8 +30,8 @@ pub struct Members {
 }
 
 impl Members {
-    /// The members that a query chooses of the archive `object`; `None` if it chooses none. Clients also send
-    /// empty parameters, and `archregx` without `archmode`, which AIS ignores.
+    /// The members of the archive `object` that a query selects; `None` if it selects none. Clients also send empty
+    /// parameters, and `archregx` without `archmode`, which AIS ignores.
     pub(crate) fn read(query: &Query<'_>, object: &ObjectName) -> Result<Option<Self>, AisError> {
         let (path, mode) = (query.text("archpath"), query.get("archmode"));
         let pick = match (path, mode) {

@@ -63,7 +63,7 @@ pub struct ItemRange {
 }
 
 impl ItemRange {
-    /// The range within `size` bytes. Unlike a `Range` header, it must lie inside completely.
+    /// Resolves the range for an item of `size` bytes. Unlike a `Range` header, it must not reach past the item's end.
     pub fn resolve(self, size: u64) -> Result<weir_types::ByteRange, RangeError> {
         let outside = RangeError::Unsatisfiable { size };
         let left = size.checked_sub(self.start).filter(|left| *left > 0).ok_or(outside)?;
@@ -87,7 +87,7 @@ pub struct BatchItem {
     pub opaque: Option<String>,
     /// The version that the object must still have. Only jobs ask for one.
     pub version: Option<String>,
-    /// The crc32c of the range of an object. Only jobs know one.
+    /// The crc32c of the requested range of the object. Only jobs set this field.
     pub crc32c: Option<u32>,
 }
 
@@ -212,7 +212,7 @@ impl BatchRequest {
     }
 }
 
-/// The buckets of the items. Neighbours usually share one.
+/// The buckets of the items. Consecutive items usually name the same bucket, and then share one `Arc`.
 struct Buckets<'b> {
     otherwise: Option<&'b Bucket>,
     last: Option<Arc<Bucket>>,

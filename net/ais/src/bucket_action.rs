@@ -129,7 +129,7 @@ impl BucketPost {
     }
 }
 
-/// Extends an order to copy objects with the transformers that the message names.
+/// Adds the transformers that the message names to a copy order.
 fn transform(value: &Value, copy: CopyOrder) -> Result<EtlOrder, AisError> {
     let fields = Fields::of(value, "message of an etl job")?;
     let more = fields.get("pipeline").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);

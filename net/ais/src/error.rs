@@ -144,7 +144,7 @@ pub enum AisError {
     /// Not implemented.
     #[error("cannot {} {} - operation not supported", .0.action, .0.what)]
     Unsupported(Unsupported),
-    /// ETL, which is off in this node's configuration. AIS's tools look for the first words.
+    /// An ETL request, while ETL is off in this node's configuration. AIS's tools match the first words of the text.
     #[error("the operation requires Kubernetes, or etl.enable in the configuration of this node")]
     KubernetesRequired,
     /// A transformer does not exist, or it failed.
@@ -177,7 +177,7 @@ pub enum AisError {
         /// Size of the object in bytes.
         size: u64,
     },
-    /// The content does not match the checksum in the request. AIS's tools search for this text up to the
+    /// The content does not match the checksum in the request. AIS's tools match the part of the text that precedes the
     /// object's name.
     #[error("BAD DATA CHECKSUM: {} (context: {object})", difference(.expected, .actual))]
     Checksum {

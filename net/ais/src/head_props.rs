@@ -2,7 +2,7 @@
 
 use crate::AisError;
 
-/// The properties that the second kind of HEAD(object) asks for. Name, size and presence are always sent.
+/// The properties that HEAD of an object asks for in its `props` parameter. Name, size and presence are always sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[allow(missing_docs, reason = "each is AIS's property of that name")]
 pub struct HeadProps {

@@ -142,7 +142,7 @@ impl ObjectFacts<'_> {
         self.version(sink);
     }
 
-    /// Writes the headers of the first kind of HEAD: all properties.
+    /// Writes the headers for a HEAD without the `props` parameter: all properties.
     pub fn head(&self, sink: &mut impl HeaderSink) {
         self.get(sink);
         sink.header(names::PRESENT, format_args!("{}", self.present));
@@ -165,7 +165,7 @@ impl ObjectFacts<'_> {
         self.ec(sink);
     }
 
-    /// Writes the headers of the second kind of HEAD: presence and the requested properties.
+    /// Writes the headers for a HEAD with the `props` parameter: presence and the requested properties.
     pub fn head_props(&self, props: &HeadProps, sink: &mut impl HeaderSink) {
         sink.header(names::PRESENT, format_args!("{}", self.present));
         if props.checksum {

@@ -46,7 +46,7 @@ pub struct LsoMsg {
     pub start_after: String,
     /// The last name that the client received; empty on the first page.
     pub token: String,
-    /// The archive among whose members the page begins, and the number of its members that the client
+    /// Set if the page begins inside an archive: the archive's name, and the number of its members that the client has
     /// received. The archive is the first object after `token`.
     pub within: Option<(String, usize)>,
     /// Requested properties, joined by commas; never empty.
@@ -110,7 +110,8 @@ impl LsoMsg {
         Ok(msg)
     }
 
-    /// Applies AIS's rules for requests that do not list each property.
+    /// Applies AIS's rules: fills in the default properties, and sets the flags for listings of only names or of names
+    /// and sizes.
     fn normalize_props(&mut self) {
         match self.props.as_str() {
             "" if self.flags.has(LsoFlags::CACHED) => self.props = "name,size,checksum,atime".into(),

@@ -233,7 +233,7 @@ pub struct HeadArgs {
     pub presence: Presence,
     /// Compare the object with its origin first.
     pub latest: bool,
-    /// Requested properties. `None` is the first kind of HEAD, which returns all headers.
+    /// The properties in the `props` parameter. `None` if the request has no such parameter: HEAD returns all headers.
     pub props: Option<HeadProps>,
 }
 

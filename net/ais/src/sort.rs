@@ -108,7 +108,7 @@ impl SortSpec {
             Ok(limit) if fields.get(name).and_then(Value::as_i64) != Some(-1) => Ok(limit),
             _ => Err(bad(format!("{name}: expected 0 or more"))),
         };
-        // The Python client has another name for the separator in specifications from files.
+        // In a specification that comes from a file, the Python client uses another field name for the separator.
         let separator = ["ekm_file_sep", "ekm_sep"].map(|name| fields.text(name));
         let [first, second] = separator;
         let (first, second) = (first?, second?);

@@ -7,12 +7,12 @@ use weir_types::{Access, Bucket, BucketName, Namespace, Provider, Rule, Scope};
 
 use crate::AisError;
 
-/// Longest life of a key with an end, in days.
+/// Longest lifetime of a key that expires, in days.
 const DAYS_MAX: u64 = 3650;
 /// Days that a rotated key goes on working, if the request does not say it.
 const KEPT_DAYS: u64 = 7;
 
-/// A request about users, as its head tells it.
+/// The operation that the head of a request about users asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UsersOp {
     /// List users with their keys.
@@ -81,7 +81,7 @@ pub struct KeyOrder {
 pub struct Right {
     /// `read`, `list`, `write`, `delete`, `admin`.
     pub allow: Vec<String>,
-    /// A bucket with the beginning of names, as in `ais://data/train/`, or `*`.
+    /// A bucket with an optional prefix of object names, as in `ais://data/train/`, or `*`.
     pub on: String,
 }
 

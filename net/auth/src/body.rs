@@ -19,7 +19,7 @@ pub enum BodyRule {
         /// Whether signed trailers follow the last chunk.
         trailer: bool,
     },
-    /// aws-chunked without valid signatures. Signatures on chunk lines are ignored.
+    /// aws-chunked without a chain of signatures to check. Signatures on chunk lines are ignored.
     UnsignedChunks {
         /// Whether trailers follow the last chunk.
         trailer: bool,

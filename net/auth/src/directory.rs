@@ -28,7 +28,7 @@ pub struct UserKey {
     pub user: Arc<str>,
     /// The secret.
     pub secret: Secret,
-    /// Tells this key from an earlier one with the same ID. Not zero.
+    /// Distinguishes this key from an earlier key with the same ID. Never zero.
     pub serial: u64,
     /// From this time on the key is refused, in seconds since 1970.
     pub ends: Option<u64>,

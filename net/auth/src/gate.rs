@@ -176,7 +176,7 @@ impl Gate {
                     Err(denied) => Err(denied),
                 };
                 match admitted {
-                    // S3 clients always sign. Where no key is needed, they do it with an invented one.
+                    // S3 clients always sign their requests. Where no key is needed, they sign with an invented key.
                     Err(denied @ (Denied::Missing | Denied::UnknownKey)) => {
                         exempt.admit(head, arrival.peer, &keys.users().load(), denied)
                     }
@@ -203,8 +203,8 @@ impl std::fmt::Debug for Gate {
     }
 }
 
-/// The claims of a token, if its signature is good. The header only chooses between kinds of keys, each of which
-/// has its own algorithms.
+/// The claims of a token, if its signature is valid. The token's header only selects the kind of key: the node's own or
+/// an issuer's. Each kind accepts only its own algorithms.
 fn verified(
     token: &str,
     digest: TokenDigest,

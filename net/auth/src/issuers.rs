@@ -29,9 +29,9 @@ pub struct TokenIssuers {
 struct Shared {
     /// Values of `iss`. Each has its own keys.
     issuers: Vec<String>,
-    /// Values of `aud`, one of which a token must have. Empty: any token is accepted.
+    /// Values of `aud`, one of which a token must have. If the list is empty, `aud` is not checked.
     audiences: Vec<String>,
-    /// The key of issuers that are not in the list.
+    /// The configured public key. It verifies tokens whose issuer is not in `issuers`.
     fixed: Option<DecodingKey>,
     keys: RwLock<Keys>,
     /// Whether a token has named a key that is not known.
@@ -40,7 +40,7 @@ struct Shared {
 
 #[derive(Default)]
 struct Keys {
-    /// Changes with each replacement, so that tokens of removed keys are not remembered.
+    /// Changes whenever keys are replaced. This invalidates the cache of verified tokens, whose key may be gone.
     version: u64,
     of: HashMap<String, Vec<PublicKey>>,
 }

@@ -135,7 +135,8 @@ impl PeerTls {
             .expect("the provider has TLS 1.3")
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(own);
-        // Connections are kept, so resumption would save little. A ticket would also make an idle one look broken.
+        // Connections are pooled, so resumption would save little. A session ticket that arrives on an idle connection
+        // would also make the connection look broken.
         client.resumption = Resumption::disabled();
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
@@ -168,8 +169,8 @@ impl PeerTls {
 
     /// Like [`PeerTls::admit`], and checks that the other end of an encrypted connection is the node `id`.
     ///
-    /// An ID without a key on the map passes. It is of a new node, or this process is behind. The join secret
-    /// vouches for it then.
+    /// The check passes if the cluster map has no key for the ID. Either the node is new, or this process has an old
+    /// map. In that case the join secret alone vouches for the node.
     pub fn check(&self, other: Option<&NodeCertificate>, id: &str) -> Result<(), PeerDenied> {
         match other {
             Some(other) if !other.ids.iter().any(|own| own == id) => {

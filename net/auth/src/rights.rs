@@ -1,5 +1,5 @@
-//! The one evaluator: it decides from rules what a caller may do. Tokens, access keys and trusted networks all
-//! become rules. So could the policy of a bucket: its rules would be a second list for the same request.
+//! The only code that decides from rules what a caller may do. Tokens, access keys and trusted networks all become
+//! rules. A bucket policy could be added the same way, as a second list of rules for the same request.
 
 use std::sync::Arc;
 
@@ -31,13 +31,13 @@ pub(crate) enum Rights {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Ruled {
     pub(crate) user: Vec<Rule>,
-    /// The key may do only what these allow as well. `None`: the key has all rights of its user.
+    /// A request with the key must also be allowed by these rules. `None`: the key has all rights of its user.
     pub(crate) key: Option<Vec<Rule>>,
 }
 
 impl Rights {
-    /// The rights that AIS's tokens describe: those on the cluster hold for every bucket without an entry of its
-    /// own. The first entry of a bucket counts.
+    /// The rights that an AIS token describes. The access in `cluster` applies to every bucket that has no entry in
+    /// `buckets`. If a bucket has several entries, the first one counts.
     pub(crate) fn of_entries(cluster: Access, buckets: impl IntoIterator<Item = (Bucket, Access)>) -> Self {
         let mut rules = vec![Rule::everywhere(cluster)];
         for (bucket, access) in buckets {
@@ -77,8 +77,8 @@ impl Rights {
     }
 }
 
-/// The access that rules give: all that one of them allows and none denies. An administrator of the cluster has
-/// every right on its buckets.
+/// The access that the rules give: every right that some rule allows and no rule denies. An administrator of the
+/// cluster has every right on its buckets.
 fn evaluate(rules: &[Rule], touched: Touched<'_>) -> Access {
     let (mut allowed, mut denied) = (Access(0), Access(0));
     for rule in rules.iter().filter(|rule| applies(rule, touched)) {

@@ -1,8 +1,8 @@
 //! Encrypts the secrets of users' access keys, as they are stored and sent between nodes.
 //!
 //! Signature Version 4 needs the secret itself: the server calculates the same HMAC as the client. So a one-way hash,
-//! as for passwords, is not possible. Instead one random key encrypts all secrets. The state has that key only
-//! in encrypted form, once for each [`Opener`]. An opener comes from a file that is not a part of the state.
+//! as for passwords, is not possible. Instead one random key encrypts all secrets. The cluster's state holds that key
+//! only in encrypted form, once for each [`Opener`]. An opener comes from a file that is not a part of the state.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -19,7 +19,7 @@ const NAMES: &[u8] = b"weir seal id v1";
 /// Letters of generated key IDs.
 const LETTERS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
-/// A key that nodes have in a file. It encrypts the key for secrets.
+/// A key derived from a file that the nodes have. It encrypts the [`SecretsKey`].
 #[derive(Clone)]
 pub struct Opener {
     id: [u8; 16],
@@ -122,7 +122,7 @@ pub fn generate_access_key() -> Result<(String, Secret), AuthError> {
     random(&mut *bytes)?;
     let (id, secret) = bytes.split_at(16);
     let letters = id.iter().map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()]));
-    // Without `/` and `+`, which people paste into URLs.
+    // This alphabet has no `/` and `+`, because people paste secrets into URLs.
     let secret = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(secret);
     Ok(("WEIR".chars().chain(letters).collect(), Secret::new(secret)))
 }

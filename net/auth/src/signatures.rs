@@ -1,4 +1,4 @@
-//! The signatures of tokens, by `ring`, which TLS needs anyway. The crates that `jsonwebtoken` can bring for them
+//! Signs and verifies tokens with `ring`, which TLS needs anyway. The crypto backends that `jsonwebtoken` offers
 //! support more families of algorithms, and would be a tenth of all crates in the binary.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwkUtils, JwtSigner, JwtVerifier};

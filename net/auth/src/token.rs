@@ -81,8 +81,8 @@ struct NamespaceRef {
     name: String,
 }
 
-/// Issues a token for `subject` with the rights `access` on this cluster and its buckets. Without any access, it has
-/// the rights of the cluster's user with this name, whatever they are when the token is used. The token is valid for
+/// Issues a token for `subject` with the rights `access` on this cluster and its buckets. If `access` is empty, the
+/// token gives the rights that the cluster's user `subject` has at the time of each request. The token is valid for
 /// `seconds` from `now` (seconds since 1970).
 pub fn issue_token(
     key: &Secret,

@@ -1,5 +1,5 @@
-//! Requests without a credential that a gate with credentials admits all the same: those from trusted networks,
-//! and those of monitoring.
+//! Exemptions from authentication. A gate that demands credentials still admits requests without one if they come from
+//! a trusted network, or read an open route for monitoring.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl TrustedNetwork {
         let address: IpAddr = address.parse().map_err(|_| bad())?;
         let prefix: u8 = prefix.parse().map_err(|_| bad())?;
         let bits = if address.is_ipv4() { 32 } else { 128 };
-        // A network of all addresses, or with bits behind the prefix, is a mistake.
+        // A prefix length of 0, or an address with bits set after the prefix, is a mistake.
         if !(1..=bits).contains(&prefix) || masked(address, prefix) != address || user.is_empty() {
             return Err(bad());
         }
@@ -78,7 +78,7 @@ fn masked(address: IpAddr, prefix: u8) -> IpAddr {
 }
 
 impl Exempt {
-    /// Admits a request that has no credential of this node. `denied` is the answer if it needs one.
+    /// Admits a request without a known credential, if its network or route is exempt. Otherwise returns `denied`.
     pub(crate) fn admit(
         &self,
         head: &Head<'_>,

@@ -102,8 +102,8 @@ impl Vouching {
         [(PEER_HEADER, proof), (GRANT_HEADER, text), (INDEX_HEADER, passed.index.to_string())]
     }
 
-    /// The voucher: a query parameter that the client carries to the target of a redirect. It is valid only
-    /// for this request at this target, and only as long as clocks may differ.
+    /// The voucher: a query parameter that the client carries to the target of a redirect. It is valid only for this
+    /// request at this target, and expires after the allowed clock skew (`PEER_SKEW_SECONDS_MAX`).
     pub fn voucher(&self, grant: &Grant, passed: &RelayedRequest<'_>) -> String {
         let text = encode(grant);
         let proof = self.sign(passed, &content(&text, passed.index));

@@ -131,7 +131,7 @@ fn forged_tokens_are_refused() {
         let changed = String::from_utf8(bytes).unwrap();
         assert_eq!(ask(&gate, &changed), Err(Denied::Token), "byte {at}");
     }
-    // The public key as the secret of an HMAC, in every form in which it is published.
+    // A token must not pass if its HMAC secret is the public key, in any form in which that key is published.
     let (modulus, _) = &*NUMBERS;
     for secret in [PUBLIC, PUBLIC.trim_ascii(), modulus.as_bytes(), &BASE64.decode(modulus).unwrap()] {
         for algorithm in [Algorithm::HS256, Algorithm::HS384, Algorithm::HS512] {
@@ -198,7 +198,7 @@ fn trusted_networks_and_open_routes_need_no_credential() {
             assert_eq!(denied(peer, line, host), Some(Denied::Missing), "{line}");
         }
     }
-    // Pages of other sites, in a browser of the network.
+    // Requests that a browser in the trusted network sends for pages of other sites.
     assert_eq!(denied("10.1.0.1", "GET /b/o", "Host: rebound.example\r\n"), Some(Denied::ForeignHost));
     let from = |origin: &str| format!("{host}Origin: {origin}\r\n");
     assert_eq!(denied("10.1.0.1", "GET /b/o", &from("http://10.1.0.66")), Some(Denied::CrossSite));

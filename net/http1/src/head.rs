@@ -78,7 +78,8 @@ pub struct Head<'b> {
     pub query: &'b str,
     /// Minor version: 0 or 1.
     pub minor: u8,
-    /// Set by a server that answers as a proxy: `Host` names another server then. No request can set it.
+    /// Whether the server handles this request as an HTTP proxy, so that `Host` names another server. Only the server
+    /// sets this flag; no request can.
     pub is_proxied: bool,
     text: &'b str,
     spans: &'b [Span],

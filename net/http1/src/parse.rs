@@ -21,7 +21,7 @@ impl Parsed {
         self.bytes
     }
 
-    /// The head. Pass the bytes and slots that it was parsed from; other ones give `None`.
+    /// The head. Pass the bytes and slots that it was parsed from. With others, the result is `None` or a wrong head.
     pub fn head<'b>(&self, bytes: &'b [u8], slots: &'b HeaderSlots) -> Option<Head<'b>> {
         let text = std::str::from_utf8(bytes.get(..self.bytes)?).ok()?;
         Some(Head::new(text, slots.first(self.headers)?, self.line, self.meaning))
@@ -41,7 +41,7 @@ pub fn parse_head<'b>(
     Ok(parsed.head(bytes, slots).map(|head| (head, parsed.bytes)))
 }
 
-/// Like [`parse_head`], for a caller that cannot lend its bytes yet. Call [`Parsed::head`] when it can.
+/// Like [`parse_head`], but the result does not borrow `bytes`. Call [`Parsed::head`] later to get the head.
 pub fn parse(bytes: &[u8], slots: &mut HeaderSlots) -> Result<Option<Parsed>, HttpError> {
     let found = lines::scan(bytes)?;
     let Some(first) = found.first else {

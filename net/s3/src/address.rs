@@ -1,5 +1,5 @@
-//! Decides whether a request belongs to the AIS or the S3 API, and which bucket and object its path and host
-//! name.
+//! Decides whether a request belongs to the AIS or the S3 API. Finds the bucket and the object in the request's path
+//! and host.
 
 use crate::error::{Result, S3Code, S3Error};
 use crate::names::{RESERVED, bucket_name, object_name};

@@ -113,8 +113,8 @@ impl Scope {
         })
     }
 
-    /// The position from which a listing continues after a marker. If the marker is or is inside a common
-    /// prefix of this listing, it covers all names with that prefix, as in S3.
+    /// The position from which a listing continues after a marker. If the marker equals a common prefix of this listing
+    /// or lies below one, the listing skips all names with that prefix, as in S3.
     pub(crate) fn after(&self, marker: &str) -> String {
         match self.rolled(marker) {
             // This text sorts after all names with the prefix, except names that continue with U+10FFFF,

@@ -1,4 +1,4 @@
-//! Encodes metadata that a header cannot hold as S3 does: as encoded words (RFC 2047).
+//! Encodes metadata values that a header cannot hold. Like S3, it writes them as encoded words (RFC 2047).
 //!
 //! If a client sends an encoded word itself, the server stores and returns it unchanged, as S3 does.
 

@@ -71,7 +71,7 @@ pub fn etag<'a>(parts: impl Iterator<Item = &'a str>) -> String {
     for tag in parts {
         match Checksum::from_hex(ChecksumKind::Md5, tag) {
             Some(sum) => all.extend_from_slice(&sum.value),
-            // A tag that is not an MD5 (as with fast tags) is hashed as text.
+            // An ETag that is not an MD5 (as in buckets with `etag = fast`) is hashed as text.
             None => all.extend_from_slice(tag.as_bytes()),
         }
         count += 1;

@@ -19,8 +19,8 @@ impl StorageClass {
     /// The default class.
     pub const STANDARD: Self = Self("STANDARD");
 
-    /// The classes of general purpose buckets. In these buckets, S3 refuses the others too (OUTPOSTS, SNOW,
-    /// EXPRESS_ONEZONE).
+    /// The classes of S3's general purpose buckets. This server refuses the other classes (OUTPOSTS, SNOW,
+    /// EXPRESS_ONEZONE), as S3 does in such buckets.
     const ALL: [Self; 8] = [
         Self::STANDARD,
         Self("STANDARD_IA"),

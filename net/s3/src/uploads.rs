@@ -124,8 +124,8 @@ impl ListUploads {
         w.text("Bucket", bucket);
         w.text("KeyMarker", &self.scope.show(&self.key_marker));
         w.text("UploadIdMarker", self.upload_marker.as_deref().unwrap_or_default());
-        // Like S3, the last page also names its last upload. After a page that ends with a common prefix, S3
-        // names nothing, so clients cannot continue. This server names the prefix.
+        // As in S3, even the last page has next markers, which name its last upload. If a page ends with a common
+        // prefix, S3 sends no marker, so clients cannot continue. This server sends the prefix as the marker.
         let last = page.uploads.last().map(|u| (u.key, u.upload_id));
         let (key, upload_id) = page.next.or(last).unwrap_or_default();
         w.text("NextKeyMarker", &self.scope.show(key));

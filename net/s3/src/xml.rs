@@ -208,9 +208,9 @@ impl Writer {
     }
 }
 
-/// Escapes markup. A character that XML 1.0 cannot hold becomes a numeric reference, as in S3. A strict
-/// reader then refuses the document, but any substitute would show it a wrong key. Clients avoid the problem
-/// with `encoding-type=url`.
+/// Escapes markup. A character that XML 1.0 cannot hold becomes a numeric reference, as in S3. A strict parser then
+/// refuses the document, but replacing the character would give the client a wrong key. Clients avoid the problem with
+/// `encoding-type=url`.
 fn escape_into(out: &mut String, text: &str) {
     for c in text.chars() {
         match c {

@@ -36,7 +36,7 @@ pub(super) fn facts<B>(response: &Response<B>, size: u64) -> OriginObject {
     }
 }
 
-/// The storage class for a tier, as Azure names it. None for the usual one.
+/// The storage class for the name of an Azure access tier. `None` for the usual tier, `Hot`.
 pub(super) fn class(tier: &str) -> Option<String> {
     (!matches!(tier, "" | "Hot")).then(|| tier.to_uppercase())
 }
@@ -54,7 +54,7 @@ pub(super) fn written(head: &HeaderMap) -> Written {
 pub(super) fn said(head: &HeaderMap, body: &[u8]) -> Said {
     let (mut words, _) = words(body, &[]).unwrap_or_default();
     let code = text(head, "x-ms-error-code").or_else(|| words.remove("Code")).unwrap_or_default();
-    // The second line has the ID of the request, and the third the time.
+    // Keep only the first line of the message. The second has the ID of the request, and the third the time.
     let message = words.remove("Message").unwrap_or_default().lines().next().unwrap_or_default().to_owned();
     let (code, status) = match code.as_str() {
         "ContainerNotFound" | "ContainerBeingDeleted" | "ContainerDisabled" => ("NoSuchBucket", Some(404)),

@@ -11,8 +11,8 @@ use crate::backend::Object;
 use crate::rest::{About, Bodies, Source, Web};
 use crate::{ChangeConditions, ObjectHeaders, OriginError, PutCall, Written};
 
-/// Makes the ID of a new upload. It has a random prefix for the IDs of the blocks, and the header fields to send with
-/// the final block list.
+/// Makes the ID of a new upload. The ID contains a random prefix for the IDs of the blocks, and the header fields to
+/// send with the final block list.
 pub(super) fn begin(about: About<'_>, headers: &ObjectHeaders) -> Result<String, OriginError> {
     let fields = serde_json::to_vec(&described(headers)).unwrap_or_default();
     let id = format!("{:016x}.{}", rand::random::<u64>(), URL_SAFE_NO_PAD.encode(fields));
@@ -24,7 +24,7 @@ pub(super) fn begin(about: About<'_>, headers: &ObjectHeaders) -> Result<String,
     Err(OriginError::Denied { place: about.place(), status, code, got })
 }
 
-/// Longest ID. S3 allows 2 KiB of metadata, and base64 makes them longer.
+/// Longest upload ID, in bytes. The ID contains the metadata: S3 allows 2 KiB, and base64 makes it longer.
 const ID_BYTES_MAX: usize = 4096;
 
 /// The ID of a block. All blocks of a blob need IDs of one length.
@@ -33,7 +33,7 @@ fn block(upload: &str, number: u32) -> String {
     STANDARD.encode(format!("{random}-{number:05}"))
 }
 
-/// The fields in the ID of an upload. `None` if the ID is not one of this node's kind.
+/// The header fields that an upload ID contains. `None` if the ID does not have the form that [`begin`] makes.
 fn fields(upload: &str) -> Option<Fields> {
     let (_, fields) = upload.split_once('.')?;
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(fields).ok()?).ok()

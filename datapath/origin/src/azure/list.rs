@@ -12,7 +12,8 @@ fn of<'a>(row: &'a Words, name: &str) -> &'a str {
     row.get(name).map_or("", String::as_str)
 }
 
-/// One page. Azure cannot begin after a name, so without a token the names before it are read and dropped.
+/// Lists one page. Azure cannot start a listing after a given name. So without a continuation token, this function
+/// reads the names up to `start_after` and drops them.
 pub(super) async fn page(
     origin: &Azure,
     web: &Web,

@@ -1,7 +1,8 @@
-//! Azure Blob Storage. An object's ETag is its identity; Azure changes it with the metadata, too.
+//! Azure Blob Storage. An object's ETag is its identity. Azure also changes the ETag when the metadata changes.
 //!
-//! Large objects are uploaded as blocks. Azure has no upload that begins and ends: blocks belong to the name, and a
-//! list of them makes the object. So the ID of an upload has everything that the list needs.
+//! Large objects are uploaded as blocks. Azure keeps no state for an upload: blocks belong to the blob's name, and a
+//! final block list creates the object. So the upload ID that this node makes contains everything that the block list
+//! request needs.
 
 mod answer;
 mod blocks;
@@ -58,7 +59,8 @@ impl Azure {
         Ok(Self { site })
     }
 
-    /// A request for a path below the endpoint, which is encoded. `headers` have names in lower case.
+    /// Builds a request for `path`, which is relative to the endpoint and already percent-encoded. The names in
+    /// `headers` are in lower case.
     fn request(
         &self,
         method: Method,
@@ -108,8 +110,8 @@ fn bucket_path(bucket: &RemoteBucket) -> String {
     format!("/{}", bucket.name)
 }
 
-/// The path of an object. Azure drops dots at the ends of a name's parts, and would take the name for another one
-/// (naming rules of blobs), so such names are refused.
+/// The path of an object. Fails if a segment of the name ends with a dot. Azure drops such dots (naming rules of
+/// blobs), so the request would reach another blob.
 fn object_path(about: About<'_>, (bucket, object): Object<'_>) -> Result<String, OriginError> {
     if object.as_str().split('/').any(|part| part.ends_with('.')) {
         return Err(about.unsupported("Azure has no names with a part that ends with a dot"));

@@ -76,7 +76,7 @@ impl Signable<'_> {
 mod tests {
     use super::*;
 
-    /// The example of the reference for listing a container, in the newer form of the text.
+    /// The example of Azure's reference that reads a container's metadata, in the newer form of the string to sign.
     #[test]
     fn the_text_is_the_published_one() {
         let headers = [("x-ms-date", "Fri, 26 Jun 2015 23:39:12 GMT"), ("x-ms-version", "2015-02-21")];

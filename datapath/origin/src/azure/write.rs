@@ -28,7 +28,7 @@ pub(super) fn described(headers: &ObjectHeaders) -> Fields {
     let user = user
         .map(|(name, value)| (format!("x-ms-meta-{}", names::encoded(name)).to_lowercase(), value.clone()));
     let tags = (!headers.tags.is_empty()).then(|| ("x-ms-tags".to_owned(), headers.tags.clone()));
-    // S3's classes have no exact counterparts. A tier's own name is passed on.
+    // S3's storage classes have no exact counterparts in Azure. Send the class only if it names an Azure access tier.
     let tier = headers.storage_class.as_deref().and_then(|class| {
         ["Hot", "Cool", "Cold", "Archive"].into_iter().find(|tier| tier.eq_ignore_ascii_case(class))
     });
@@ -109,7 +109,7 @@ impl Writes for Azure {
         blocks::complete(self, web, object, (upload, parts), conditions).await
     }
 
-    /// Azure deletes blocks that no list names after a week.
+    /// Sends no request: after a week, Azure itself deletes blocks that no block list has committed.
     async fn abort(&self, _: &Web, _: Object<'_>, _: &str) -> Result<(), OriginError> {
         Ok(())
     }

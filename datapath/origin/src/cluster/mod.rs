@@ -83,7 +83,7 @@ impl Cluster {
     }
 }
 
-/// Path and query of a bucket or an object. The alias of the cluster means nothing there, and is left out.
+/// Path and query of a bucket or an object. They omit the alias of the attached cluster, which only this cluster knows.
 fn target(about: About<'_>) -> Result<String, OriginError> {
     let bucket = about.bucket.ok_or_else(|| about.absent())?;
     let path = match about.object {
@@ -114,7 +114,7 @@ fn custom(head: &HeaderMap) -> impl Iterator<Item = (String, String)> {
 }
 
 fn said(head: &HeaderMap, body: &[u8]) -> Said {
-    // The answer to a HEAD has the document in a field.
+    // The answer to a HEAD has no body, so its error document is in a header field.
     let document = head.get("hdr-error").map_or(body, |field| field.as_bytes());
     let document: Value = serde_json::from_slice(document).unwrap_or_default();
     let is_bucket = document["tcode"].as_str().is_some_and(|code| code.ends_with("BckNotFound"));

@@ -74,8 +74,8 @@ impl Reads for Cluster {
         }
     }
 
-    /// This function computes the common prefixes itself. AIS orders its own differently, and gives the prefix another
-    /// meaning.
+    /// This function computes the common prefixes itself. AIS sorts its directory entries differently than S3 sorts
+    /// common prefixes, and gives the prefix another meaning.
     async fn page(
         &self,
         web: &Web,

@@ -17,7 +17,8 @@ use crate::{ChangeConditions, ContentHeaders, ObjectHeaders, OriginError, PutCal
 
 type Custom = BTreeMap<String, String>;
 
-/// An upload. Its ID for callers is this in JSON, because the API takes metadata only after the upload is complete.
+/// A multipart upload. Callers get this value, in JSON, as the upload ID. The ID carries the metadata because the AIS
+/// API takes metadata only after the upload is complete.
 #[derive(Serialize, Deserialize)]
 struct Upload {
     id: String,
@@ -30,7 +31,7 @@ impl Upload {
     }
 }
 
-/// The content headers, and the keys of custom metadata that hold them there.
+/// The content headers, each with the key of the custom metadata that stores it in the attached cluster.
 pub(super) fn fields(content: &mut ContentHeaders) -> [(&'static str, &mut Option<String>); 6] {
     [
         ("Content-Type", &mut content.content_type),
@@ -153,7 +154,7 @@ impl Writes for Cluster {
         let query = format!("{}&partNumber={number}", about.json::<Upload>(upload.as_bytes())?.query());
         let written =
             self.send(web, about, (&query, &Custom::new()), Source::stream(&mut bodies, call.bytes)).await?;
-        // Parts have no ETags there, and S3 clients need one.
+        // The attached cluster gives a part no ETag, but S3 clients need one.
         Ok(Written { etag: Some(call.md5.get().map_or_else(|| number.to_string(), hex::encode)), ..written })
     }
 

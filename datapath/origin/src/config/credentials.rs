@@ -1,5 +1,4 @@
-//! Credentials for origins: fixed keys, or those that the sources of AWS, Google or Azure give and that end after some
-//! time.
+//! Credentials for origins: fixed keys, or temporary credentials from the sources of AWS, Google or Azure.
 //!
 //! [`Renewal`] keeps one credential. `chain` goes through AWS's sources in their order, and each source has a file
 //! of its own. Only this module contacts metadata services, and their addresses never come from a client.
@@ -67,8 +66,9 @@ impl Credentials {
         Self::of(&Environment::of_process())
     }
 
-    /// The credentials that the environment of this process names for an endpoint. These are its keys. At AWS,
-    /// a profile, a web identity or a container's role counts as well. Anonymous if it names none.
+    /// The credentials that the environment of this process names for an endpoint. Access keys in the environment apply
+    /// to any endpoint. A profile, a web identity or a container's role applies only to an AWS endpoint. Anonymous if
+    /// the environment names none of these.
     ///
     /// Other services would refuse the credentials of an AWS role, so requests to them stay anonymous.
     pub fn named_for(endpoint: &str) -> Self {

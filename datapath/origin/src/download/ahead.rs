@@ -22,8 +22,8 @@ use super::version::{Reader, Version};
 use crate::OriginError;
 use crate::rest::Body;
 
-/// If one connection brings a range faster than this, further ones gain nothing: at 256 MiB/s the network or the disks
-/// are the limit.
+/// If one connection delivers a range in less than this time, more connections gain nothing. At 256 MiB/s, the network
+/// or the disks are the limit.
 const FAST: Duration = Duration::from_millis(16);
 /// Lower limit of an object's share of read-ahead ranges. An object still gets fewer if the node has no free ones.
 const SHARE_MIN: usize = 2;
@@ -177,7 +177,8 @@ impl Source {
         Ok(bytes)
     }
 
-    /// Notes how long the caller took for the last bytes. Decides after each range whether more requests are of use.
+    /// Records how long the caller took to accept the latest bytes. After each range, decides whether parallel requests
+    /// would help.
     pub(super) fn taken_after(&mut self, time: Duration) {
         self.speed.caller += time;
         if self.speed.bytes < ORIGIN_RANGE_BYTES {

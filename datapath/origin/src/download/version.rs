@@ -64,8 +64,8 @@ pub(super) struct Reader {
     pub(super) at: u64,
     pub(super) end: u64,
     resumes: u32,
-    /// Whether an answer with the whole object is an error. A server that ignores ranges would send each reader all
-    /// bytes before its position again.
+    /// Whether it is an error if the server ignores the range and sends the whole object. Each parallel reader would
+    /// otherwise download again all bytes before its own position.
     pub(super) only_range: bool,
 }
 

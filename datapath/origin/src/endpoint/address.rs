@@ -1,7 +1,8 @@
 //! The address in a bucket's properties: `https://PROFILE@HOST/?max-keys=N`.
 //!
-//! One text names the endpoint and how to use it, as URLs of databases do. So no caller can pass the endpoint on and
-//! lose the profile, which would be another account's bucket of the same name. Every part may be missing.
+//! One string names the endpoint and its options, like the URL of a database. So a caller cannot pass on the endpoint
+//! without the profile. A request without the profile could reach another account's bucket of the same name. Every part
+//! is optional.
 
 use percent_encoding::percent_decode_str;
 

@@ -1,9 +1,10 @@
 //! How fast this node sends requests to the buckets of one endpoint.
 //!
-//! A bucket has no limit until its origin asks for fewer requests (429, 503 `SlowDown`). Then its rate falls a little
-//! below the rate that the origin took, and grows again until the next refusal. Each refusal slows the growth, and time
-//! without one speeds it up. So the search for the origin's limit is coarse at first, and then stays close to it.
-//! `Retry-After` closes the bucket for that time. Other buckets, and objects that the node has, are not affected.
+//! A bucket has no rate limit until its origin asks for fewer requests (429, 503 `SlowDown`). Then the node sets the
+//! limit a little below the rate that the origin accepted, and raises it until the next refusal. Each refusal slows
+//! this growth, and time without a refusal speeds it up. So the rate changes in large steps at first, and then stays
+//! close to the origin's limit. After a `Retry-After`, the node sends no request to the bucket for that time. Other
+//! buckets and cached objects are not affected.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -14,19 +15,20 @@ use weir_types::limits::BUCKETS_MAX;
 
 /// Lowest rate in requests per second.
 const RATE_MIN: f64 = 1.0;
-/// Above this rate in requests per second a bucket has no limit. A node cannot send as many.
+/// Above this rate in requests per second, the bucket's limit is removed. A node cannot send that many requests.
 const RATE_MAX: f64 = 100_000.0;
-/// Share of the refused rate with which requests continue.
+/// After a refusal, the new rate is this fraction of the rate that the origin refused.
 const SAFE: f64 = 0.95;
-/// Fastest growth of a rate, as a share of it per second.
+/// Fastest growth of a rate per second, as a fraction of the rate.
 const GROWTH_MAX: f64 = 0.5;
-/// Slowest growth after a pause of a second. The next refusal then comes after about 20 seconds.
+/// Slowest growth, if the origin asks for pauses of at most a second. At this growth, the next refusal comes after
+/// about 20 seconds.
 const GROWTH_MIN: f64 = 0.002;
 /// A refusal divides the growth by this.
 const BRAKE: f64 = 12.0;
 /// Seconds without a refusal in which the growth doubles.
 const DOUBLING_SECONDS: f64 = 6.0;
-/// Refusals within this time after a rate was lowered are answers to requests that left before.
+/// For this time after the rate was lowered, refusals do not lower it again: they answer requests sent at the old rate.
 const ROUND: Duration = Duration::from_secs(1);
 /// Length of the periods in which requests are counted.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -36,8 +38,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(super) struct Paces(Mutex<HashMap<BucketName, Pace>>);
 
 impl Paces {
-    /// Waits for the turn of one request. If that takes longer than `wait_max`, it fails at once with the time until
-    /// the turn.
+    /// Waits until the bucket's rate allows one more request. If the wait would exceed `wait_max`, fails at once and
+    /// returns the length of the wait.
     pub(super) async fn turn(&self, bucket: &BucketName, wait_max: Duration) -> Result<(), Duration> {
         let end = Instant::now() + wait_max;
         loop {
@@ -52,8 +54,8 @@ impl Paces {
         }
     }
 
-    /// Notes that the origin refused a request, and for how long it wants none. Returns the time until the turn of the
-    /// same request.
+    /// Records that the origin refused a request. `after` is the pause that the origin asks for. Returns the time until
+    /// the request may be sent again.
     pub(super) fn refused(&self, bucket: &BucketName, after: Option<Duration>) -> Duration {
         self.with(bucket, |pace| pace.refuse(Instant::now(), after.unwrap_or_default()))
     }
@@ -70,12 +72,12 @@ impl Paces {
     }
 }
 
-/// The pace of one bucket. Its functions get the time, so tests run without waiting.
+/// The pace of one bucket. Its methods take the current time as an argument, so tests run without waiting.
 #[derive(Debug)]
 struct Pace {
     /// Requests per second. `None` without a limit.
     rate: Option<f64>,
-    /// Growth of the rate, as a share of it per second.
+    /// Growth of the rate per second, as a fraction of the rate.
     growth: f64,
     /// When the rate was last changed.
     changed: Instant,
@@ -87,7 +89,8 @@ struct Pace {
     lowered: Instant,
     /// Refusals before this time do not change the rate.
     settled: Instant,
-    /// Start of the current period, and the requests that the origin took in it and in the one before.
+    /// Start of the current period. `taken` counts the requests that the origin accepted in this period and in the
+    /// previous one.
     period: Instant,
     taken: [u32; 2],
 }
@@ -121,8 +124,8 @@ impl Pace {
         Ok(at - now)
     }
 
-    /// Lets a request leave with a turn that was reserved at `reserved`. Returns false if the origin refused a request
-    /// meanwhile, so that this one needs another turn.
+    /// Whether a request that reserved its turn at the time `reserved` may be sent. If so, counts the request. Returns
+    /// false if the origin refused a request meanwhile: the caller must then reserve another turn.
     fn leave(&mut self, reserved: Instant, now: Instant) -> bool {
         if now < self.closed_until || reserved < self.lowered {
             return false;
@@ -149,10 +152,10 @@ impl Pace {
         self.reserve(now, Duration::MAX).unwrap_or_default()
     }
 
-    /// Lowers the rate, unless the refusal is an answer to a request that left before.
+    /// Lowers the rate, unless the refused request was sent before the rate was last lowered.
     fn slow_down(&mut self, now: Instant, pause: Duration) {
         let taken = f64::from(self.taken[0].max(self.taken[1]));
-        // An origin that takes no request at all is down, and a low rate would hold it back when it returns.
+        // An origin that accepts no request at all is down. A low rate would only slow requests after it recovers.
         if now < self.settled || taken < 1.0 {
             return;
         }
@@ -160,11 +163,12 @@ impl Pace {
             Some(rate) => {
                 // The faster the rate grew, the further it has passed the limit before the origin refused.
                 let refused = rate.min(taken * (1.0 + self.growth)) / (1.0 + self.growth / 2.0);
-                // A longer pause makes each refusal dearer, so the next one must come later.
+                // A longer pause makes each refusal more costly, so the rate must grow more slowly.
                 self.growth = (self.growth / BRAKE).max(GROWTH_MIN / pause.as_secs_f64().max(1.0).powi(2));
                 refused * SAFE
             }
-            // The limit is unknown, or has fallen far. If less than a period was counted, it may be much above `taken`.
+            // The origin's limit is unknown, or has dropped sharply. If requests were counted for less than a period,
+            // the limit may be far above `taken`.
             None => {
                 let is_known = self.taken[1] > 0 || now.saturating_duration_since(self.period) >= PERIOD;
                 self.growth = if is_known { GROWTH_MAX / BRAKE } else { GROWTH_MAX };
@@ -178,8 +182,8 @@ impl Pace {
         self.settled = self.changed + ROUND;
     }
 
-    /// Raises the rate for the time since the last request, if requests wait for their turn: a rate that nobody uses
-    /// proves nothing.
+    /// Raises the rate by its growth since the last request, but only while requests wait for their turn. A rate that
+    /// the node does not reach says nothing about the origin's limit.
     fn rise(&mut self, now: Instant) {
         let Some(rate) = self.rate else { return };
         let seconds = now.saturating_duration_since(self.changed).min(PERIOD).as_secs_f64();

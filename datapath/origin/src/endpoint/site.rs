@@ -25,7 +25,7 @@ const SLOW_DOWN: [&str; 6] = [
 pub(crate) enum Redirects {
     /// Nowhere: the service has no redirects.
     Refused,
-    /// To public addresses. A client has named the origin, so it must have a public address itself.
+    /// Only to public addresses. A client chose this origin, so the origin's own address must be public too.
     OnlyPublic,
     /// To itself, and to public addresses.
     OwnOrPublic,
@@ -152,9 +152,8 @@ impl Site {
         self.renewal.replace().await
     }
 
-    /// Notes that the origin asks for fewer requests to a bucket, if that is the meaning of `error`. `after` is its
-    /// `Retry-After`. Returns the time until the same request may be repeated. Other failures say nothing about the
-    /// number of requests, and `after` stays as it is.
+    /// If `error` asks for fewer requests, lowers the bucket's rate and returns the time until the request may be
+    /// repeated. `after` is the answer's `Retry-After`. For any other error, returns `after` unchanged.
     pub(crate) fn slow_down(
         &self,
         bucket: &BucketName,

@@ -11,7 +11,7 @@ use crate::endpoint::Site;
 use crate::rest::{About, Outgoing, Web};
 use crate::{ListEntry, ListPage, ListQuery, OriginBucket, OriginError, RemoteBucket};
 
-/// The members of a page that are used. The others would be most of its bytes.
+/// The JSON fields of a page that this node requests. The other fields would make up most of the page's bytes.
 const FIELDS: &str = "nextPageToken,prefixes,items(name,size,generation,updated,storageClass)";
 
 #[derive(Default, Deserialize)]
@@ -103,7 +103,7 @@ fn read(page: Page<Resource>, start_after: &str) -> ListPage {
         ..ListPage::default()
     };
     for item in page.items {
-        // The offset is the first name of the page. The caller has seen it already.
+        // Google includes the name in `startOffset` in the page, but the caller has seen that name already.
         if item.name == start_after {
             continue;
         }

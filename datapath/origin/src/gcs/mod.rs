@@ -1,8 +1,8 @@
 //! Google Cloud Storage. Objects are read and written through the JSON API, in one request each. Large objects are
 //! uploaded in parts, which only the XML API has.
 //!
-//! An object's generation is its identity: a number that changes with its bytes. It is also the ETag that clients get,
-//! so their conditions can be passed on. Google's own ETags are accepted for reads only.
+//! An object's generation is its identity: a number that changes with its bytes. Clients get the generation as the
+//! ETag, so the node can pass their conditions on to Google. Google's own ETags of objects are not used.
 
 mod answer;
 mod list;
@@ -25,7 +25,7 @@ const ENDPOINT: &str = "https://storage.googleapis.com";
 #[derive(Debug)]
 pub(crate) struct Gcs {
     site: Site,
-    /// The project whose buckets are listed, and that pays where the requester does.
+    /// The project whose buckets are listed. Google also charges this project if `requester_pays` is set.
     project: Option<String>,
 }
 
@@ -46,7 +46,7 @@ impl Gcs {
         Ok(Self { site, project })
     }
 
-    /// A request for a path below the endpoint, which is encoded.
+    /// Builds a request for `path`, which is relative to the endpoint and already percent-encoded.
     fn request(
         &self,
         method: Method,

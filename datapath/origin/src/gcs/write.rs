@@ -166,7 +166,8 @@ fn no_tags(bucket: &RemoteBucket, tags: &str) -> Result<(), OriginError> {
     }
 }
 
-/// The parameter for the conditions of a change. `about` is for the error if an ETag cannot be one of this origin.
+/// The query parameter for the conditions of a change. An `If-Match` ETag that is not a generation can never match: the
+/// function then fails with an error made from `about`.
 pub(super) fn condition(
     about: About<'_>,
     conditions: &ChangeConditions,

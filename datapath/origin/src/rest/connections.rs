@@ -21,8 +21,8 @@ use weir_types::limits::IO_BUFFER_BYTES;
 use super::{Outgoing, chain};
 use crate::OriginsConfig;
 
-/// Header lines of an answer. 2 KiB of user metadata can be 1,024 pairs. The rest is for the server's own
-/// headers.
+/// Maximum number of header lines in an answer. 2 KiB of user metadata can take 1,024 lines. The rest is for the
+/// server's own headers.
 const ANSWER_HEADERS_MAX: usize = 1200;
 /// Time after which an idle connection is closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The connections of one thread, for one reach.
 pub(crate) type Pool = Client<HttpsConnector<HttpConnector<Resolver>>, Outgoing>;
 
-/// A new pool. Without `tls` it trusts no server, and the system's certificates may be missing.
+/// A new pool. Without `tls`, the pool trusts no certificate, and works even if the system has no root certificates.
 pub(crate) fn pool(config: &OriginsConfig, reach: Reach, tls: bool) -> std::io::Result<Pool> {
     let mut tcp = HttpConnector::new_with_resolver(Resolver(reach));
     tcp.set_nodelay(true);
@@ -73,7 +73,7 @@ impl Pools {
         reach: Reach,
         request: Request<Outgoing>,
     ) -> Result<Response<Incoming>, Unanswered> {
-        // An address in the URL does not pass the resolver.
+        // An IP address in the URL bypasses the resolver and its check, so check the address here.
         let literal = request.uri().host().and_then(|host| host.trim_matches(['[', ']']).parse().ok());
         if let Some(address) = literal.filter(|address| !reach.allows(*address)) {
             return Err(Unanswered::Barred(address));

@@ -38,5 +38,5 @@ use futures_util::future::BoxFuture;
 
 use crate::OriginError;
 
-/// The result of a call, as a trait object can return it.
+/// The result of a call as a boxed future, so that a trait object can return it.
 pub(crate) type Answer<'a, T> = BoxFuture<'a, Result<T, OriginError>>;

@@ -1,4 +1,4 @@
-//! The client for all services other than S3: it finds the origin of a bucket, and sees calls through.
+//! The client for all services other than S3: it finds the origin of a bucket and runs each call there.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ impl<S: Writes> Client<S> {
         Self { web, origins }
     }
 
-    /// The origin of a bucket, when it is a request's turn there.
+    /// Finds the origin of a bucket, and waits until a credential is ready and the bucket's rate allows a request.
     async fn route(&self, bucket: &RemoteBucket) -> Result<Arc<S>, OriginError> {
         let origin = self.origins.find(&self.web, bucket).await?;
         self.web.ready(origin.site(), About::bucket(origin.site(), bucket)).await?;

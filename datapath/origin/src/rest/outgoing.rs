@@ -1,4 +1,4 @@
-//! The body of a request: bytes in memory, or a stream from the caller, which may stand between other bytes.
+//! The body of a request: bytes in memory, or a stream from the caller with optional bytes before and after it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use crate::OriginError;
 use crate::write::BodySink;
 
-/// Chunks of a body between the caller and the connection.
+/// Capacity of the channel from the caller to the connection, in chunks of the body.
 const CHUNKS: usize = 2;
 
 /// A body of known length.
@@ -32,7 +32,7 @@ pub(crate) struct Outgoing {
 pub(crate) enum Source<'a> {
     /// Bytes in memory.
     Memory(Bytes),
-    /// A stream of `len` bytes that the caller sends for each try, between two texts.
+    /// A stream of `len` bytes that the caller sends for each try. The body is `before`, the stream, and `after`.
     Caller { bodies: &'a mut mpsc::Sender<BodySink>, len: u64, before: String, after: String },
 }
 
@@ -103,7 +103,7 @@ impl Outgoing {
         (self.before.len() + self.after.len()) as u64 + stream
     }
 
-    /// Reports when the body is taken. An empty body is taken with the head of its request.
+    /// Reports when the connection has taken the whole body. An empty body counts as taken with the request's head.
     pub(crate) fn report(&mut self) -> Taken {
         let (taken, over) = oneshot::channel();
         let is_empty = self.left() == 0;

@@ -96,10 +96,10 @@ impl<'a> About<'a> {
 /// The words of an error document.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Said {
-    /// The S3 code with the same meaning, or the origin's own. S3 clients get it if S3 has it.
+    /// The S3 code with the same meaning, or else the origin's own code. S3 clients get only codes that S3 defines.
     pub(crate) code: String,
     pub(crate) message: String,
-    /// The status that S3 has for this error, if it is another one.
+    /// The status that S3 uses for this error, if it differs from the origin's status.
     pub(crate) status: Option<u16>,
 }
 

@@ -66,8 +66,8 @@ impl Retries {
         Self { done: 0, waited: Duration::ZERO, throttled_max, until: None }
     }
 
-    /// The retries of a read. All its tries together get the time of one answer. Otherwise an origin that hangs would
-    /// hold a client for longer than the client waits.
+    /// The retries of a read. All tries together share the time limit of one response head. Otherwise an origin that
+    /// hangs would keep the read going after the node's client has given up.
     pub(crate) fn of_read(throttled_max: Duration) -> Self {
         let until = Instant::now() + Duration::from_secs(ORIGIN_HEAD_SECONDS_MAX);
         Self { until: Some(until), ..Self::new(throttled_max) }
@@ -76,9 +76,9 @@ impl Retries {
     /// The pause before the next try, or `None` to give up. `chance` is a random number from 0 to 1. It
     /// spreads the retries of many callers.
     ///
-    /// A failure is retried [`ORIGIN_RETRIES_MAX`] times. While the origin asks for fewer requests, the sum
-    /// of the pauses is limited instead. If the origin wants a longer pause than is left, the call fails at
-    /// once, so the origin gets no request before its time.
+    /// A failure is retried [`ORIGIN_RETRIES_MAX`] times. While the origin asks for fewer requests, the sum of the
+    /// pauses is limited instead. If the origin asks for a pause that would exceed this limit, the call fails at once
+    /// instead of retrying too early.
     pub(crate) fn pause(&mut self, failure: Temporary, chance: f64) -> Option<Duration> {
         let first = if failure.throttled { THROTTLED_PAUSE } else { PAUSE };
         let half = first.saturating_mul(1 << self.done.min(16)).min(PAUSE_MAX) / 2;

@@ -19,7 +19,7 @@ use crate::{
     RemoteBucket, Written,
 };
 
-/// The requests of a caller for the body of a change, one for each try.
+/// The channel that asks the caller for the body of a change. Each try sends the caller one sink to fill.
 pub(crate) type Bodies = mpsc::Sender<BodySink>;
 
 type Done<T> = Result<T, OriginError>;
@@ -131,7 +131,8 @@ pub(crate) trait Writes: Reads {
         refused(object.0)
     }
 
-    /// Copies an object, if it still has the ETag `if_match`. Other headers replace its metadata.
+    /// Copies an object, if it still has the ETag `if_match`. If headers are given, the copy gets them instead of the
+    /// source's metadata.
     fn copy(
         &self,
         _: &Web,
@@ -161,7 +162,7 @@ fn refused<T: Send>(bucket: &RemoteBucket) -> impl Future<Output = Done<T>> + Se
     ready(Err(OriginError::Denied { place: bucket.canonical(), status, code, got }))
 }
 
-/// The metadata of an object by a GET of its first byte. A signed URL to which an origin redirects allows no HEAD.
+/// Reads an object's metadata with a GET of its first byte. A HEAD would fail if the origin redirects to a signed URL.
 pub(crate) async fn first_byte(origin: &impl Reads, web: &Web, object: Object<'_>) -> Done<OriginObject> {
     let opened = match origin.open(web, object, Some(RangeSpec::From(0, Some(0))), &Accepts::All).await {
         // The object is empty.

@@ -1,4 +1,5 @@
-//! Makes pages in the byte order of whole names for origins that list directories, in any order.
+//! Builds listing pages for origins that list one directory at a time, in any order. The pages are sorted by the bytes
+//! of whole names.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -37,8 +38,8 @@ impl Entry {
 /// A directory's entries in order, and the time at which they were read.
 type Directory = Arc<(Vec<Entry>, Instant)>;
 
-/// The directories in which listings are in progress, by bucket and name. Without them, each page of a large
-/// directory would read all of it again.
+/// A cache of the directories that are being listed, by bucket and name. Without this cache, each page of a large
+/// directory would read the whole directory again.
 #[derive(Debug, Default)]
 pub(crate) struct Tree(Mutex<HashMap<(String, String), Directory>>);
 

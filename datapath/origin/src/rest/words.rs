@@ -1,15 +1,16 @@
-//! Reads simple XML documents: rows of texts by their names.
+//! Reads simple XML documents as rows. A row maps the names of elements to their texts.
 
 use std::collections::BTreeMap;
 
 use quick_xml::Reader;
 use quick_xml::events::{BytesRef, Event};
 
-/// The texts of a row by the names of their elements. The first text of a name counts.
+/// The texts of a row by the names of their elements. If a name occurs twice, the first text counts.
 pub(crate) type Words = BTreeMap<String, String>;
 
-/// Reads a document: the texts outside of all rows, and the rows, which are the elements with one of these names. The
-/// element's own name is in the row as `""`. Text is kept byte for byte, because names may begin or end with spaces.
+/// Reads a document. Each element whose name is in `rows` becomes a row, with that name under the key `""`. Returns the
+/// texts outside of all rows, and the rows. Text is kept byte for byte, because object names may begin or end with
+/// spaces.
 pub(crate) fn words(xml: &[u8], rows: &[&str]) -> Result<(Words, Vec<Words>), String> {
     let (mut reader, mut outside, mut all) = (Reader::from_reader(xml), Words::new(), Vec::new());
     let (mut row, mut text): (Option<Words>, _) = (None, String::new());

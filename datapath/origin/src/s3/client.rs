@@ -218,7 +218,7 @@ impl Client {
         let document = Element::parse(&body).map_err(|got| lasting(about.protocol(root, got)))?;
         match document.name.as_str() {
             name if name == root => Ok(document),
-            // Some servers, such as moto, call a result a response.
+            // Some servers, such as moto, end the root element's name with `Response` instead of `Result`.
             name if name.strip_suffix("Response").is_some_and(|n| root.strip_suffix("Result") == Some(n)) => {
                 Ok(document)
             }

@@ -16,7 +16,7 @@ use crate::rest::About;
 use crate::{ChangeConditions, OriginError, RemoteBucket};
 
 impl Client {
-    /// Deletes an object. It is no error if there is none, unless the conditions need one.
+    /// Deletes an object. A missing object is no error, unless the request has conditions.
     pub(crate) async fn delete(
         &self,
         bucket: &RemoteBucket,

@@ -78,8 +78,8 @@ fn stated_checksum(head: &HeaderMap) -> Option<(ChecksumKind, String)> {
     (value.contains('-') || !is_composite(head)).then_some((kind, value))
 }
 
-/// The object's MD5 in hex, if its ETag is one. It is none for objects in parts, and for those that are encrypted with
-/// other keys than S3's own (S3 API reference, "Object").
+/// The object's MD5 in hex, taken from its ETag. The ETag is not an MD5 if the object was uploaded in parts, or
+/// encrypted with keys other than S3's own (S3 API reference, "Object").
 fn md5(head: &HeaderMap) -> Option<(ChecksumKind, String)> {
     const SSE: &str = "x-amz-server-side-encryption";
     let is_encrypted = text(head, SSE).is_some_and(|kind| kind != "AES256")

@@ -125,7 +125,7 @@ impl Client {
         }
     }
 
-    /// The size of an object whose HEAD does not state it either. The answer to a range request does.
+    /// The size of an object if neither GET nor HEAD states it. The answer to a range request contains the size.
     async fn size_by_range(
         &self,
         endpoint: &Endpoint,

@@ -14,7 +14,7 @@ use crate::rest::{About, Outgoing, Temporary};
 use crate::write::BodySink;
 use crate::{ObjectHeaders, OriginError, PutCall, RemoteBucket, Written};
 
-/// Chunks of a body between the caller and the connection.
+/// Capacity of the channel from the caller to the connection, in chunks of the body.
 const CHUNKS: usize = 2;
 
 impl Client {

@@ -38,8 +38,8 @@ impl Routes {
         self.found.lock().get(bucket).cloned()
     }
 
-    /// Remembers where a bucket was found. The key has the bucket's own endpoint and region, so buckets of one name do
-    /// not decide for each other.
+    /// Remembers where a bucket was found. The map's key includes the bucket's own endpoint and region, so buckets with
+    /// the same name get separate entries.
     fn keep(&self, bucket: &RemoteBucket, endpoint: &Arc<Endpoint>) {
         let mut routes = self.found.lock();
         if routes.len() >= BUCKETS_MAX {
@@ -74,8 +74,8 @@ enum Found {
 }
 
 impl Client {
-    /// The endpoint to use for `bucket`: its own, the only one, or the one that was found to have it. Returns when it
-    /// is the request's turn there.
+    /// The endpoint to use for `bucket`: its own, the only one, or the one that was found to have it. Waits until a
+    /// credential is ready and the bucket's rate allows a request.
     pub(super) async fn route(&self, bucket: &RemoteBucket) -> Result<Arc<Endpoint>, OriginError> {
         let endpoint = self.endpoint_of(bucket).await?;
         endpoint.ready(Some(&bucket.name), self.core.shared.config.throttled_max).await?;
@@ -116,9 +116,9 @@ impl Client {
         })
     }
 
-    /// Finds a bucket by one of its objects, where the origin refuses to say whether the bucket is there: an access key
-    /// that may read objects need not be allowed to look for buckets. [`Client::head_bucket`] finds the bucket from
-    /// then on.
+    /// Finds a bucket through one of its objects, if the origin refuses to say whether the bucket exists. An access key
+    /// may be allowed to read objects but not to look up buckets. [`Client::head_bucket`] finds the bucket from then
+    /// on.
     pub(crate) async fn find_by_object(
         &self,
         bucket: &RemoteBucket,

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 use crate::config::{Keys, Signable, sigv4};
 use crate::endpoint::Target;
 
-/// Replaces the hash of a body that is unknown when its request begins.
+/// Sent in place of the body's hash if the hash is not known when the request begins.
 pub(super) const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 
 /// The hash of a body in memory.

@@ -18,7 +18,7 @@ use crate::{ChangeConditions, ObjectHeaders, OriginError, RemoteBucket, Written}
 
 /// Most abort requests for one upload. A part whose answer was lost may reach the origin after the first abort.
 const ABORTS_MAX: usize = 3;
-/// The characters that a header value may have in the path of a copy's source.
+/// The characters that are percent-encoded in the header with the path of a copy's source.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 impl Client {
@@ -78,8 +78,8 @@ impl Client {
         }
     }
 
-    /// The object, if an earlier request has completed the upload and its answer was lost. Then the upload is
-    /// gone, or a condition on the object fails.
+    /// Finds the object if an earlier request completed the upload but its answer was lost. A retry then fails with
+    /// `error`, because the upload is gone or a condition on the object does not hold.
     async fn completed_before(
         &self,
         bucket: &RemoteBucket,
@@ -174,7 +174,7 @@ impl Client {
     }
 }
 
-/// The result that a document states. Its head adds the version.
+/// The result of a write, from the XML document of its answer. The version comes from the answer's `head`.
 fn described(document: &Element, head: Written) -> Written {
     let etag = Some(plain_etag(document.word_of("ETag"))).filter(|etag| !etag.is_empty());
     let modified = OffsetDateTime::parse(document.word_of("LastModified"), &Rfc3339).ok().map(Into::into);

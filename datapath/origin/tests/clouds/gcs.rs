@@ -172,7 +172,7 @@ fn writes_return_the_generation() {
         let refused = put("c", b"new", on(&same(etag)));
         assert!(matches!(refused, Err(OriginError::Changed { .. })), "{refused:?}");
     }
-    // The answer to the first try is lost, and the second one finds its object.
+    // The answer to the first try is lost. The second try finds the object that the first one wrote.
     google.server.fail("POST", Fault::Lose);
     let written = put("lost", b"new", on(&absent)).unwrap();
     assert_eq!(google.object("data", "lost").unwrap().0["generation"].as_str(), written.etag.as_deref());

@@ -19,7 +19,7 @@ use weir_origin::{
 };
 use weir_types::{Bucket, BucketName, ChecksumKind, ObjectName, Provider, RangeSpec, checksum};
 
-/// Names that a path or a query could change.
+/// Object names that could be altered on their way through the path or query of a URL.
 const NAMES: [&str; 9] =
     [" blanks ", "%2F", "a", "a/../b", "a//b", "dir/one", "dir/two", "plus+and&=?#", "ünï/日本"];
 

@@ -133,7 +133,8 @@ pub(crate) fn aws(asked: &Asked) -> Answer {
     }
 }
 
-/// An S3 endpoint where every key has objects of its own. Their ETag is the key, and the session token after a plus.
+/// An S3 endpoint whose ETags show the request's credential: the access key ID, and then `+` and the session token if
+/// there is one.
 pub(crate) fn s3(asked: &Asked) -> Answer {
     let token = asked.header("x-amz-security-token");
     let plus = if token.is_empty() { "" } else { "+" };

@@ -56,7 +56,7 @@ struct State {
     counts: BTreeMap<&'static str, usize>,
     releases: usize,
     held: usize,
-    /// Requests that are being answered: now, and at most.
+    /// Number of requests in progress: the current number, and the highest so far.
     busy: (usize, usize),
 }
 

@@ -11,10 +11,10 @@ use super::pod;
 use crate::AisError;
 use crate::json_fields::Fields;
 
-/// Time to start, and time for one object, if the definition does not limit them. These are AIS's defaults.
+/// Default time limits for starting a transformer and for transforming one object. They are the same as in AIS.
 const START: Duration = Duration::from_secs(45);
 const OBJECT: Duration = Duration::from_secs(10);
-/// Longest time that a definition may allow for either.
+/// Largest value that a definition may set for either time limit.
 const LONGEST: Duration = Duration::from_secs(3600);
 /// Number of characters in a name.
 const NAME: std::ops::RangeInclusive<usize> = 6..=32;

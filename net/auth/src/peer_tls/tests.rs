@@ -54,7 +54,7 @@ fn a_handshake_needs_the_secret_and_the_private_key() {
     let member = process(&key("b"), "s", "second");
     let stranger = process(&key("a"), "x", "first");
     let thief = process(&NodeKey { public: key("a").public, ..key("c") }, "s", "first");
-    // This end accepts the member, so that the member's own verifier decides.
+    // `eager` is a stranger that accepts the member's certificate. So only the member's verifier can refuse.
     let mut eager = stranger.clone();
     let settings = Arc::make_mut(&mut eager.client);
     settings.dangerous().set_certificate_verifier(Arc::new(Verifier(shared("s"))));

@@ -34,7 +34,7 @@ pub(crate) enum Named<'k> {
 /// A signing key for one access key, day, region and service.
 pub(crate) struct SigningKey {
     id: Arc<str>,
-    /// Tells the access key from an earlier one with the same ID and another secret.
+    /// Distinguishes the access key from an earlier key with the same ID and another secret.
     serial: u64,
     date: String,
     region: String,
@@ -71,7 +71,7 @@ impl Named<'_> {
         }
     }
 
-    /// The time from which on the key is refused.
+    /// When the key expires, in seconds since 1970. `None` if it never does.
     pub(crate) fn ends(&self) -> Option<u64> {
         match self {
             Self::Configured(..) => None,
@@ -79,7 +79,7 @@ impl Named<'_> {
         }
     }
 
-    /// Whose key it is, with the rights that it gives.
+    /// The holder of the key, and the rights that the key gives.
     pub(crate) fn holder(&self) -> (Principal, Rights) {
         match self {
             Self::Configured(id, _) => {
@@ -122,7 +122,7 @@ impl AccessKeys {
         }
     }
 
-    /// Finds the access key with this ID. One of the configuration comes before one of a user.
+    /// Finds the access key with this ID. A key in the configuration takes precedence over a user's key.
     pub(crate) fn find<'k>(&'k self, users: &'k Directory, id: &str) -> Option<Named<'k>> {
         let configured = self.keys.get_key_value(id).map(|(id, secret)| Named::Configured(id, secret));
         configured.or_else(|| users.key(id).map(Named::OfUser))

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Beginnings of the names that are read, besides `HOME`.
+/// Prefixes of the environment variables that the node reads, besides `HOME`.
 const PREFIXES: [&str; 7] =
     ["AWS_", "GOOGLE_", "GCLOUD_", "GCE_METADATA_", "CLOUDSDK_", "AZURE_", "IDENTITY_"];
 

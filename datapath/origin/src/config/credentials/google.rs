@@ -22,9 +22,9 @@ const STORAGE: &str = "https://www.googleapis.com/auth/devstorage.read_write";
 const CLOUD: &str = "https://www.googleapis.com/auth/cloud-platform";
 /// Where a service account gets its tokens, unless its file says otherwise.
 const TOKENS: &str = "https://oauth2.googleapis.com/token";
-/// Life of a signed request for a token, in seconds. Google accepts no more.
+/// Lifetime of the signed assertion that requests a token, in seconds. Google accepts no longer lifetime.
 const ASSERTION_SECONDS: u64 = 3600;
-/// Headers that a file may set for the service which has its subject's token.
+/// Headers that a credentials file may set on the request that fetches the token of a [`Subject`].
 const SUBJECT_HEADERS: [&str; 3] = ["authorization", "metadata", "accept"];
 
 /// A credentials file. Its kinds are those of Google's libraries.
@@ -59,7 +59,7 @@ enum Identity {
     },
 }
 
-/// Where the token of an identity outside of Google is.
+/// The file or URL that provides the token of an external account, which is an identity outside of Google.
 #[derive(Deserialize)]
 struct Subject {
     file: Option<String>,

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioExecutor;
 use super::limits::ANSWER_BYTES_MAX;
 use crate::OriginError;
 
-/// A request. Each one has a connection of its own: they are hours apart.
+/// A request to a credential service. Each request opens its own connection, because such requests are hours apart.
 pub(super) struct Ask<'a> {
     pub(super) method: Method,
     pub(super) url: &'a str,

@@ -5,10 +5,11 @@ use std::time::Duration;
 /// A credential is renewed this long before it ends. AWS's metadata service has the next one 5 minutes before
 /// the end of the current one.
 pub(super) const RENEW_BEFORE: Duration = Duration::from_secs(300);
-/// Shortest time between two searches for the same credential, failed ones included. It protects the services
-/// that give credentials from a node whose every request is refused.
+/// Shortest time between two searches for the same credential, failed ones included. Without this pause, a node whose
+/// requests are all refused would flood the credential services.
 pub(super) const SEARCH_PAUSE: Duration = Duration::from_secs(2);
-/// Time limit of one search, with all roles to assume. A process that asks a person must answer within it.
+/// Time limit of one search, including all roles that it assumes. A `credential_process` that prompts a person must
+/// also finish within this time.
 pub(super) const SEARCH_MAX: Duration = Duration::from_secs(60);
 /// Time limit of one request to STS, SSO or the endpoint of a container.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(10);

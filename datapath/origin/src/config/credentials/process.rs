@@ -9,7 +9,7 @@ use tokio::net::unix::pipe;
 use super::limits::ANSWER_BYTES_MAX;
 use super::{Keys, answer};
 
-/// Time between two looks at a process that has closed its output and not ended yet.
+/// Time between two checks whether a process has exited, after it has closed its output.
 const END_PAUSE: Duration = Duration::from_millis(5);
 
 /// Runs the command without a shell, and reads its output. Its messages go to the node's own standard error. The

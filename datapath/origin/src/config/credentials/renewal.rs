@@ -12,8 +12,8 @@ use super::limits::{RENEW_BEFORE, SEARCH_MAX, SEARCH_PAUSE};
 use super::{Credentials, Keys, chain};
 use crate::OriginError;
 
-/// A credential that is found at its first use. In its last minutes the first request that uses it starts one task
-/// that looks for the next one, and no request waits while the old one is good.
+/// A credential that is fetched at its first use. In the last minutes before it expires, the first request that uses it
+/// starts a task to fetch the next credential. No request waits while the old credential is valid.
 #[derive(Debug)]
 pub(crate) struct Renewal {
     credentials: Credentials,
@@ -192,8 +192,8 @@ impl Held {
     }
 }
 
-/// Age at which a credential that lives for `life` is renewed. `chance`, from 0 to 1, spreads the nodes of a cluster
-/// that started together.
+/// Age at which a credential that lives for `life` is renewed. `chance` is a random number from 0 to 1. It keeps nodes
+/// that started together from renewing at the same time.
 fn renew_after(life: Duration, chance: f64) -> Duration {
     let before = RENEW_BEFORE.min(life / 2);
     life - before + (before / 5).mul_f64(chance)

@@ -151,7 +151,8 @@ fn public(region: Option<&str>) -> String {
     }
 }
 
-/// The texts of a document by the names of their elements. STS's answers use each name that matters once.
+/// Maps each element name of an XML document to its text. In STS's answers, each element that this node needs occurs
+/// only once.
 fn words(xml: &[u8]) -> BTreeMap<String, String> {
     let (mut reader, mut words, mut name) = (Reader::from_reader(xml), BTreeMap::new(), String::new());
     while let Ok(event) = reader.read_event() {
