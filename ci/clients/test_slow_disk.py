@@ -1,19 +1,23 @@
-"""A disk at 200 ms an operation beside a healthy one: it slows its own requests and nothing else, and no shard waits for it."""
+"""A slow disk beside a healthy one: it slows its own requests and nothing else, and no shard waits for it.
+
+The test is the slow disk's clock. An operation of that disk ends only after the node has served all objects of the
+healthy disk once more. A shard that waited for the slow disk would therefore wait forever. No time is compared,
+because a busy host also puts a shard to sleep, for example while the kernel migrates one of its pages.
+"""
 
 import contextlib
 import os
 import pathlib
 import subprocess
-import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import data
 from harness.node import Node, binary
-from harness.wire import metric, once
+from harness.wire import once
 
 MIB = 1 << 20
-DELAY_MS = 200
 
 
 def faultdisk():
@@ -53,11 +57,19 @@ class SlowDisk:
             undo.callback(run, "losetup", "-d", loop)
             run("mount", loop, self.mounted)
             undo.callback(run, "umount", self.mounted)
-            undo.callback(self.delay, 0)
+            undo.callback(self.command, "clear")
             yield self
 
-    def delay(self, ms):
-        run(faultdisk(), "ctl", self.ctl, "delay", ms)
+    def command(self, line):
+        assert run(faultdisk(), "ctl", self.ctl, line) == "ok"
+
+
+def shard_stacks(node):
+    """The kernel's stacks of the node's shards: they show the call in which a shard waits."""
+    threads = pathlib.Path(f"/proc/{node.pid}/task").iterdir()
+    with contextlib.suppress(OSError):
+        return "\n".join((t / "stack").read_text() for t in threads if "shard" in (t / "comm").read_text())
+    return "the kernel does not show stacks"
 
 
 @pytest.fixture
@@ -74,7 +86,7 @@ def node(tmp_path):
         try:
             yield node, slow
         finally:
-            slow.delay(0)
+            slow.command("clear")
             node.stop()
 
 
@@ -90,47 +102,34 @@ def test_no_shard_waits_for_a_slow_disk(node):
     # Everything cold: pages, inodes, dentries.
     run("sync")
     pathlib.Path("/proc/sys/vm/drop_caches").write_text("3")
-    slow.delay(DELAY_MS)
-    failures, healthy_done = [], [0]
-    stop = threading.Event()
+    slow.command("tick")
 
-    def attempt(what, *arguments, **more):
-        try:
-            return what(*arguments, **more)
-        except Exception as e:  # noqa: BLE001
-            failures.append(repr(e))
-
-    def read(i):
-        answer = once(node.port, "GET", f"/slow/dir{i % 5}/o{i}", timeout=120)
+    def read(i, timeout):
+        answer = once(node.port, "GET", f"/slow/dir{i % 5}/o{i}", timeout=timeout)
         assert answer.status == 200 and answer.body == data.content(f"o{i}", sizes[i]), i
 
-    def touch(i):
+    def use(i):
         path = f"/slow/dir{i % 5}/o{i}"
+        read(i, timeout=120)
         assert once(node.port, "HEAD", path, timeout=120).status == 200
         assert once(node.port, "PUT", path, data.content(f"o{i}", sizes[i]), timeout=120).status == 200
         assert once(node.port, "GET", path, headers=[("Range", "bytes=5-9")], timeout=120).status == 206
 
-    def healthy():
-        mine = [i for i, slow_one in enumerate(there) if not slow_one]
-        while not stop.is_set():
-            for i in mine:
-                attempt(read, i)
-                healthy_done[0] += 1
-
-    background = threading.Thread(target=healthy)
-    background.start()
-    on_slow = [i for i, slow_one in enumerate(there) if slow_one]
-    threads = [threading.Thread(target=lambda part=part: [attempt(read, i) or attempt(touch, i) for i in on_slow[part::8]])
-               for part in range(8)]
-    for t in threads:
-        t.start()
-    for t in threads:
-        t.join()
-    stop.set()
-    background.join()
-    assert not failures, failures[:3]
-    stalls, longest = metric(node.port, "weir_stalls_slept_total"), metric(node.port, "weir_stall_slept_longest_us")
-    print(f"{len(on_slow)} objects on the slow disk, {healthy_done[0]} reads beside them, {stalls:.0f} stalls, longest {longest:.0f} us")
-    # Another thread may keep a lock for milliseconds on a busy machine; an operation of the slow disk takes 200. What waited for
-    # pages of the program itself, which a host without memory reads again from its own disk, is counted apart.
-    assert longest < DELAY_MS * 1000, node.log()
+    ticks = 0
+    with ThreadPoolExecutor(8) as pool:
+        on_slow = [pool.submit(use, i) for i, is_slow in enumerate(there) if is_slow]
+        try:
+            while not all(work.done() for work in on_slow):
+                for i in (i for i, is_slow in enumerate(there) if not is_slow):
+                    read(i, timeout=30)
+                slow.command("tick")
+                ticks += 1
+        except TimeoutError:
+            pytest.fail(f"the shard waits for the slow disk:\n{shard_stacks(node)}\n{node.log()}")
+        finally:
+            slow.command("clear")
+    for work in on_slow:
+        work.result()
+    print(f"{len(on_slow)} objects on the slow disk, {ticks} ticks")
+    # A cold read needs a directory, an inode and data, one after the other.
+    assert ticks >= 6, "the disk has held its operations"

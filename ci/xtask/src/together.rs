@@ -9,8 +9,8 @@ use crate::steps::{Outcome, Steps, cargo, root, say};
 
 /// Number of tests that run at a time. With more, the processors would be so busy that timeouts expire.
 const AT_ONCE: usize = 4;
-/// Parts of the names of tests that measure how long a node waits. They run alone, because others keep the disk and
-/// the processors busy.
+/// Parts of the names of tests that run alone. The first one empties the page cache. The second one needs its objects
+/// to stay cached.
 const ALONE: [&str; 2] = ["test_slow_disk", "datapath/node: allocations"];
 /// Parts of the names of the longest tests, the longest first. They begin first, so the last ones to end are short.
 const LONG: [&str; 9] = [

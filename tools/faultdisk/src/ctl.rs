@@ -6,6 +6,7 @@
 //! | `eio-flush` | every flush fails with EIO |
 //! | `enospc LO HI` | writes that touch bytes LO..HI fail with ENOSPC |
 //! | `delay MS [read\|write\|flush]` | every (such) operation waits first |
+//! | `tick` | every operation waits for the second tick after its arrival: the caller is the disk's clock |
 //! | `flip OFFSET BIT` | inverts that bit of that byte, once |
 //! | `cut` | everything fails with EIO and nothing is recorded: the power is off |
 //! | `cut-at SEQ` | like `cut`, once the disk has received SEQ records |
@@ -45,6 +46,8 @@ pub struct Faults {
     enospc: Ranges,
     eio_flush: bool,
     delay: [Duration; 3],
+    /// Number of ticks since the last `clear`. While it is 0, no operation waits for a tick.
+    ticks: u64,
     cut_at: Option<u64>,
 }
 
@@ -69,6 +72,17 @@ impl Faults {
     pub fn delay(&self, access: Access) -> Duration {
         self.delay[access as usize]
     }
+
+    /// The tick that an operation must wait for if it arrives at this moment. That is the second one from here, so the
+    /// operation waits through all that the caller does between two ticks.
+    pub fn due_tick(&self) -> Option<u64> {
+        (self.ticks > 0).then_some(self.ticks + 2)
+    }
+
+    /// Whether an operation that waits for this tick must go on waiting.
+    pub fn is_before(&self, tick: u64) -> bool {
+        (1..tick).contains(&self.ticks)
+    }
 }
 
 /// The command in a line.
@@ -77,6 +91,7 @@ enum Command {
     Range(Fault, u64, u64),
     EioFlush,
     Delay(Option<Access>, Duration),
+    Tick,
     Flip(u64, u8),
     CutAt(Option<u64>),
     Clear,
@@ -111,6 +126,7 @@ fn parse(line: &str) -> Option<Command> {
             };
             Some(Command::Delay(Some(access), Duration::from_millis(ms.parse().ok()?)))
         }
+        ["tick"] => Some(Command::Tick),
         ["flip", offset, bit] => {
             let bit: u8 = bit.parse().ok()?;
             (bit < 8).then_some(Command::Flip(offset.parse().ok()?, bit))
@@ -127,8 +143,8 @@ fn parse(line: &str) -> Option<Command> {
 pub fn answer(disk: &Mutex<Recorded>, line: &str) -> String {
     let mut disk = disk.lock().unwrap_or_else(PoisonError::into_inner);
     let Some(command) = parse(line) else {
-        let expected = "eio-read|eio-write|enospc LO HI, eio-flush, delay MS [read|write|flush], flip OFFSET BIT, \
-                        cut, cut-at SEQ, clear or seq";
+        let expected = "eio-read|eio-write|enospc LO HI, eio-flush, delay MS [read|write|flush], tick, \
+                        flip OFFSET BIT, cut, cut-at SEQ, clear or seq";
         return format!("error: {}", RigError::Line { line: line.to_owned(), expected });
     };
     let seq = disk.seq();
@@ -148,6 +164,7 @@ pub fn answer(disk: &Mutex<Recorded>, line: &str) -> String {
         Command::EioFlush => faults.eio_flush = true,
         Command::Delay(None, d) => faults.delay = [d; 3],
         Command::Delay(Some(access), d) => faults.delay[access as usize] = d,
+        Command::Tick => faults.ticks += 1,
         Command::Flip(offset, bit) => {
             if let Err(e) = disk.flip(offset, bit) {
                 return format!("error: {e}");
@@ -207,6 +224,14 @@ mod tests {
         check("cut", Some(Command::CutAt(None)));
         check("cut-at 12", Some(Command::CutAt(Some(12))));
         check("", None);
+    }
+
+    #[test]
+    fn an_operation_waits_for_two_ticks_or_for_clear() {
+        let at = |ticks| Faults { ticks, ..Faults::default() };
+        assert_eq!(at(0).due_tick(), None);
+        let due = at(5).due_tick().unwrap();
+        assert_eq!([5, 6, 7, 0].map(|ticks| at(ticks).is_before(due)), [true, true, false, false]);
     }
 
     #[test]

@@ -7,7 +7,6 @@ use nix::errno::Errno;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 fn errno(e: &std::io::Error) -> Errno {
     e.raw_os_error().map_or(Errno::EIO, Errno::from_raw)
@@ -51,9 +50,9 @@ impl Recorded {
         self.size
     }
 
-    /// The delay before an operation. Call this before locking the disk.
-    pub fn delay(&self, access: Access) -> Duration {
-        self.faults.delay(access)
+    /// The current faults. An operation that they delay must wait without the disk's lock.
+    pub fn faults(&self) -> &Faults {
+        &self.faults
     }
 
     /// Reads `len` bytes at `offset`, or fewer at the end of the disk.

@@ -208,9 +208,15 @@ impl Server {
 
     /// Waits as long as the faults demand, without locking the disk.
     fn wait(&self, access: Access) {
-        let delay = self.disk().delay(access);
+        let (delay, tick) = {
+            let disk = self.disk();
+            (disk.faults().delay(access), disk.faults().due_tick())
+        };
         if !delay.is_zero() {
             std::thread::sleep(delay);
+        }
+        while tick.is_some_and(|tick| self.disk().faults().is_before(tick)) {
+            std::thread::sleep(std::time::Duration::from_millis(1));
         }
     }
 
