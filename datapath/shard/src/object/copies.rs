@@ -164,10 +164,10 @@ pub fn failure(failure: Failure) -> CopyFailure {
         Failure::Overloaded(_) | Failure::Behind | Failure::Conn(_) | Failure::NotHeld => true,
         Failure::Peer { error: LinkError::Answered(status), .. } => matches!(status, 429 | 503),
         Failure::Peer { .. } | Failure::Transform(EtlError::Busy(_)) => true,
-        Failure::Place(error) => {
-            matches!(error, PlaceError::Elsewhere(_) | PlaceError::NoTarget | PlaceError::NoDisk)
-        }
-        // The name got another owner between the placement and the commit.
+        Failure::Place(PlaceError::Elsewhere(_) | PlaceError::MarkedAway) => true,
+        Failure::Place(PlaceError::NoTarget | PlaceError::NoDisk) => true,
+        // The name got another owner between the placement and the commit. `StoreError::Replicas` is final: the
+        // owner has already retried, and a job would retry a replica's lasting refusal without end.
         Failure::Store(error) => matches!(error, StoreError::NoLease | StoreError::NotOwner),
         _ => false,
     };
@@ -188,6 +188,7 @@ mod tests {
         check(Failure::Store(StoreError::NoLease), true);
         check(Failure::NotHeld, true);
         check(Failure::Behind, true);
+        check(Failure::Place(PlaceError::MarkedAway), true);
         let answered = |status| Failure::Peer { node: "t1".into(), error: LinkError::Answered(status) };
         check(answered(503), true);
         check(answered(507), false);
