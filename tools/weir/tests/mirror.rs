@@ -157,6 +157,29 @@ fn a_mountpath_that_is_wiped_without_notice_loses_nothing() {
     assert_eq!(listed_names(&node), 24);
 }
 
+#[test]
+fn a_refused_delete_names_the_mountpath_that_has_the_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let mountpaths = ["mp1", "mp2", "mp3", "mp4"];
+    let node = Node::serving(dir.path(), &mountpaths);
+    keep(&node, 2);
+    (0..100).for_each(|n| assert_eq!(node.put(&name(n), b"small"), 200));
+    files(&node, &mountpaths, 200);
+    let only_on = |one: &str, other: &str| {
+        let has = |mountpath: &str, n: usize| file(dir.path(), mountpath, n).exists();
+        (0..100).find(|n| has(one, *n) && !has(other, *n)).unwrap()
+    };
+    let cases = [("mp3", only_on("mp3", "mp4")), ("mp4", only_on("mp4", "mp3"))];
+    for (mountpath, _) in cases {
+        assert_eq!(node.change("POST", "disable-mp", mountpath, "?dntres=true").status, 200);
+    }
+    for (mountpath, n) in cases {
+        let refused = node.of(&object("DELETE", &name(n)), b"");
+        assert_eq!(refused.status, 503, "{}", refused.text());
+        assert!(refused.text().contains(&node.path(mountpath)), "{mountpath}: {}", refused.text());
+    }
+}
+
 /// Number of names in a listing. A listing is complete only if no disk is out of service, so this detaches
 /// such disks first.
 fn listed_names(node: &Node) -> usize {

@@ -127,11 +127,13 @@ pub fn change<'a>(
         let removes = matches!(change, Change::Delete { .. } | Change::Release { .. });
         let heeds_away =
             arrival.is_none() && !set.away.is_empty() && !moves.ignores_away(&bucket, named.digest);
-        if removes && heeds_away && set.away_of_copies(named.digest, copies).is_some() {
+        if removes
+            && heeds_away
+            && let Some(away) = set.away_of_copies(named.digest, copies)
+        {
             // Refuse the removal: a disk that is out of service may have a copy, and bring the object back when it
             // returns.
-            let disk = set.away.first().map(|away| away.path.display().to_string()).unwrap_or_default();
-            return Err(StoreError::Away { name, disk }.into());
+            return Err(StoreError::Away { name, disk: away.path.display().to_string() }.into());
         }
         let turn = moves.turn(named.digest).await;
         if volumes.disks().load().version != set.version || set.are_about_to_move(named.digest, copies) {
