@@ -7,7 +7,7 @@ use std::process::Command;
 
 /// The number of these forms in comments, messages, test names and docs. A change that removes some writes the new
 /// number here; a change that adds one is refused.
-const FORMS: usize = 5;
+const FORMS: usize = 2;
 
 /// Forms that count wherever they stand, and how to say it instead.
 const ANYWHERE: &[(&str, &str)] = &[

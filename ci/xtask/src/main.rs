@@ -52,9 +52,9 @@ const HELP: &str = "usage: cargo xtask COMMAND
   hostile               use hostile object names, and check with strace every system call that has a path
   asan                  the reactor's tests under AddressSanitizer (needs a nightly toolchain)
   loom                  test all interleavings of the mailbox
-  injected               check that the tests find each injected bug
+  injected              check that the tests find each injected bug
   upgrade [--from REV] [--program FILE] [--record]
-                        a cluster of an older version gets this one node by node under load, and goes back. Default: the
+                        upgrade an older cluster node by node under load, then downgrade it. Default for REV: the
                         first release. Without FILE it builds the older version. With --record the older version stores
                         data for the test that later versions open it
   package archive|deb|image|helm [--out DIR] [--binary FILE] [--fast]

@@ -49,5 +49,5 @@ fn build(steps: &mut Steps, from: &str, name: &str) -> Option<PathBuf> {
 fn remove(steps: &mut Steps, tree: &Path) {
     let mut remove = program("git", &["worktree", "remove", "--force"]);
     remove.arg(tree);
-    steps.command("the work tree goes", remove);
+    steps.command("remove the work tree", remove);
 }

@@ -1,4 +1,5 @@
-//! Links, files and tests that the documents name must exist: a renamed test is renamed in docs/GUARANTEES.md too.
+//! Links, files, tests and messages that the documents name must exist: a renamed test is renamed in
+//! docs/GUARANTEES.md too.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -73,4 +74,36 @@ fn documents_name_files_and_tests_that_exist() {
         missing.extend(code.filter(|code| tree.is_missing(code)).map(|code| format!("{page}: {code}")));
     }
     assert!(missing.is_empty(), "documents name what is not there:\n{}", missing.join("\n"));
+}
+
+/// The messages that the first column of a table quotes, in tables that have a heading such as "message" there.
+fn quoted_messages(page: &str) -> impl Iterator<Item = &str> {
+    let tables =
+        page.split("\n\n").filter(|block| block.starts_with("| message") || block.starts_with("| line"));
+    let cells = tables.flat_map(str::lines).filter_map(|row| row.split('|').nth(1));
+    cells.flat_map(|cell| cell.split('`').skip(1).step_by(2))
+}
+
+/// The runs of three or more words in a message, between its punctuation and placeholders such as `PATH` and `N`.
+fn fixed_parts(message: &str) -> impl Iterator<Item = &str> {
+    let parts = message.split(|c: char| !c.is_ascii_lowercase() && c != ' ');
+    parts.map(str::trim).filter(|part| part.split(' ').count() >= 3)
+}
+
+/// Operators search their logs for these words.
+#[test]
+fn the_operations_guide_quotes_messages_that_exist() {
+    let tree = Tree::read();
+    let read = |file: &str| std::fs::read_to_string(tree.root.join(file)).unwrap();
+    let sources = tree.files.iter().filter(|file| file.ends_with(".rs") && !file.contains("test"));
+    let sources: Vec<String> = sources.map(|file| read(file)).collect();
+    let code = sources.iter().flat_map(|source| source.lines()).map(str::trim_start);
+    // A backslash continues a string on the next line.
+    let code: String =
+        code.filter(|line| !line.starts_with("//")).map(|line| line.trim_end_matches('\\')).collect();
+    let page = read("docs/OPERATIONS.md");
+    let parts: Vec<&str> = quoted_messages(&page).flat_map(fixed_parts).collect();
+    assert!(!parts.is_empty(), "the tables of messages were not found");
+    let missing: Vec<&str> = parts.into_iter().filter(|part| !code.contains(part)).collect();
+    assert!(missing.is_empty(), "docs/OPERATIONS.md quotes messages that no source has: {missing:?}");
 }

@@ -88,7 +88,7 @@ impl WalkerPort {
             // If the job is dropped before it runs, it releases its reservation in `repairs`.
             let job: Work = Box::new(move |volumes| Box::pin(mended.run(volumes, moves, bucket, name)));
             if self.jobs.send(job).is_err() {
-                tracing::debug!("the walker has too much under way to mend an object");
+                tracing::debug!("the walker's queue is full: an object is not repaired");
             }
         }
     }
@@ -209,7 +209,7 @@ impl WalkerThread {
                 while let Some(job) = inbound.recv().await {
                     if handle.spawn(job(volumes.clone())).is_err() {
                         // The refused job drops the sender of its answer, so its caller gets an error.
-                        tracing::warn!("the walker has too much under way");
+                        tracing::warn!("the walker's queue is full");
                     }
                 }
             });

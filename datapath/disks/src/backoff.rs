@@ -34,7 +34,7 @@ impl Skipped {
         self.again.set(self.again.get() || !is_damaged);
         match is_damaged {
             true => tracing::warn!("{what} is damaged and stays as it is: {error}"),
-            false => tracing::debug!("{what} stays as it is for now: {error}"),
+            false => tracing::debug!("{what} is skipped until the next try: {error}"),
         }
         self.first.borrow_mut().get_or_insert_with(|| format!("{what}: {error}"));
     }

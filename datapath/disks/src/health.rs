@@ -62,7 +62,10 @@ pub fn check_disk(root: &Path, uuid: &str, bounds: HealthBounds) -> Result<(), S
         write_some(root, files, &mut failed);
         let Failed { count, first: Some(first) } = failed else { return Ok(()) };
         if count < errors {
-            tracing::warn!("{}: {count} reads or writes failed, too few to count: {first}", root.display());
+            tracing::warn!(
+                "{}: {count} reads or writes failed, too few to take the disk out of service: {first}",
+                root.display()
+            );
             return Ok(());
         }
         if last {
@@ -161,7 +164,7 @@ fn write_one(path: &Path, seed: u64) -> io::Result<()> {
     let mut back = read_begin(open(path, OpenOptions::new().read(true))?)?;
     match back.bytes_mut() == block.bytes_mut() {
         true => Ok(()),
-        false => Err(io::Error::other("other bytes came back than were written")),
+        false => Err(io::Error::other("the bytes read differ from the bytes written")),
     }
 }
 

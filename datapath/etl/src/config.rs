@@ -133,7 +133,10 @@ impl EtlConfig {
                 return Err(("etl.paths", format!("{}; expected absolute paths without ..", path.display())));
             }
             if own.iter().any(|own| own.starts_with(path) || path.starts_with(own)) {
-                let got = format!("{}; expected none that holds or is in the node's own", path.display());
+                let got = format!(
+                    "{}; expected a directory that neither contains the node's own directories nor lies in one",
+                    path.display()
+                );
                 return Err(("etl.paths", got));
             }
         }

@@ -90,7 +90,7 @@ impl NodeBackend {
         }
         match self.disks.load().away.first().filter(|_| !bucket.is_remote()) {
             Some(away) => Err(BackendError::Busy(format!(
-                "mountpath {} is out of service: enable it, or detach it to give up what it holds",
+                "mountpath {} is out of service: enable it, or detach it to give up its objects",
                 away.path.display()
             ))),
             None => Ok(()),
@@ -138,8 +138,8 @@ impl NodeBackend {
         let shard = shard.ok_or_else(|| busy("no shard is in service"))?;
         let (tell, told) = oneshot::channel();
         let claim_task = ClaimTask { bucket: bucket.clone(), name: name.clone(), upload, tell };
-        shard.send(Inbound::ClaimTask(claim_task)).map_err(|_| busy("too much waits for the shard"))?;
-        told.await.map_err(|_| busy("too much waits for the shard"))?.map_err(BackendError::Busy)
+        shard.send(Inbound::ClaimTask(claim_task)).map_err(|_| busy("the shard's queue is full"))?;
+        told.await.map_err(|_| busy("the shard's queue is full"))?.map_err(BackendError::Busy)
     }
 
     /// Gives a task to the next shard.

@@ -166,7 +166,10 @@ impl NodeConfig {
         let overlaps = |one: &Path, other: &Path| one.starts_with(other) || other.starts_with(one);
         let is_own = |dir: &&PathBuf| self.mountpaths.iter().chain([&self.dir]).any(|own| overlaps(own, dir));
         match self.promote_dirs.iter().find(is_own) {
-            Some(dir) => bad(format!("{}; expected none that holds or is in the node's own", dir.display())),
+            Some(dir) => bad(format!(
+                "{}; expected a directory that neither contains the node's own directories nor lies in one",
+                dir.display()
+            )),
             None => Ok(()),
         }
     }

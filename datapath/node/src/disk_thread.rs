@@ -220,7 +220,9 @@ impl DiskManager {
         }
         self.registry.even = even && well;
         if let Err(error) = self.write() {
-            tracing::warn!("the next start takes this one for one that died: {error}");
+            tracing::warn!(
+                "the clean shutdown is not recorded, so the next start will assume a crash: {error}"
+            );
         }
     }
 

@@ -33,7 +33,7 @@ impl HealthChecks {
         }
         let (of, path) = (self.clone(), root.clone());
         let work = move || {
-            tracing::info!("the health of {} is looked at", path.display());
+            tracing::info!("checking the health of {}", path.display());
             match look(&path, uuid, bounds) {
                 Ok(()) => tracing::info!("{} is well", path.display()),
                 Err(why) => disk_manager.failed(path.clone(), format!("health check: {why}")),
@@ -54,14 +54,16 @@ fn look(root: &Path, uuid: String, bounds: HealthBounds) -> Result<(), String> {
     let path = root.to_owned();
     let work = move || drop(tell.send(check_disk(&path, &uuid, bounds)));
     if let Err(error) = std::thread::Builder::new().name("health-io".into()).spawn(work) {
-        tracing::warn!("{} is not looked at: {error}", root.display());
+        tracing::warn!("the health check of {} did not start: {error}", root.display());
         return Ok(());
     }
     match told.recv_timeout(Duration::from_secs(HEALTH_SECONDS_MAX)) {
         Ok(found) => found,
-        Err(RecvTimeoutError::Timeout) => Err(format!("no end within {HEALTH_SECONDS_MAX} s")),
+        Err(RecvTimeoutError::Timeout) => {
+            Err(format!("the health check did not end within {HEALTH_SECONDS_MAX} s"))
+        }
         Err(RecvTimeoutError::Disconnected) => {
-            tracing::error!("the look at {} panicked", root.display());
+            tracing::error!("the health check of {} panicked", root.display());
             Ok(())
         }
     }

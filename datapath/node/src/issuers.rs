@@ -140,7 +140,7 @@ fn documents(agent: &Agent, issuer: &str) -> Result<Vec<u8>, String> {
     let found: Discovery = serde_json::from_slice(&get(&url)?).map_err(|error| format!("{url}: {error}"))?;
     if found.issuer != issuer {
         return Err(format!(
-            "{url} speaks for {:?}: configure the issuer exactly as it names itself",
+            "{url} names the issuer {:?}: configure the issuer exactly as it names itself",
             found.issuer
         ));
     }

@@ -53,13 +53,13 @@ pub(crate) fn text(shards: &[Arc<ShardMetrics>], set: &DiskSet) -> String {
         ("weir_disk_bytes_free", "gauge", "Free bytes of the disk.", |d| d.mountpath.space().free),
         ("weir_disk_commits_total", "counter", "Changes committed.", |d| d.mountpath.stats().commits),
         ("weir_disk_batches_total", "counter", "Batches they came in.", |d| d.mountpath.stats().batches),
-        ("weir_disk_unfiled", "gauge", "Names whose last change is in the journal alone.", |d| {
+        ("weir_disk_unfiled", "gauge", "Names whose last change is only in the journal.", |d| {
             d.mountpath.stats().pending_write_back as u64
         }),
-        ("weir_disk_unfiled_bytes", "gauge", "Bytes of objects that are in the journal alone.", |d| {
+        ("weir_disk_unfiled_bytes", "gauge", "Bytes of objects that are only in the journal.", |d| {
             d.mountpath.stats().pending_write_back_bytes as u64
         }),
-        ("weir_disk_corrupt_blocks_total", "counter", "Blocks that did not fit their checksum.", |d| {
+        ("weir_disk_corrupt_blocks_total", "counter", "Blocks that did not match their checksum.", |d| {
             d.mountpath.stats().corrupt_blocks
         }),
         ("weir_disk_read_errors_total", "counter", "Reads that the disk failed.", |d| {

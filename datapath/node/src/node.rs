@@ -294,7 +294,7 @@ impl Node {
         }
         if let Some(address) = self.config.intra_control {
             tracing::info!(
-                "nodes are answered on {address}: {} connections, requests of up to {} MiB; a lease lasts {} ms",
+                "listening for other nodes on {address}: {} connections, requests of up to {} MiB; a lease lasts {} ms",
                 limits::PEER_CONNECTIONS_MAX,
                 limits::PEER_BODY_BYTES_MAX >> 20,
                 limits::LEASE_MILLIS,
@@ -432,13 +432,13 @@ fn ends_by(what: &'static str, by: Instant, wait: impl FnOnce() + Send + 'static
         drop(tell);
     };
     if let Err(error) = std::thread::Builder::new().name("stop".into()).spawn(work) {
-        tracing::warn!("{what}: nobody waits for their end: {error}");
+        tracing::warn!("{what}: cannot wait for these threads to end: {error}");
         return false;
     }
     let in_time =
         ended.recv_timeout(by.saturating_duration_since(Instant::now())) != Err(RecvTimeoutError::Timeout);
     if !in_time {
-        tracing::warn!("{what}: work under way did not end in time; the next start goes on with it");
+        tracing::warn!("{what}: work in progress did not end in time; the next start resumes it");
     }
     in_time
 }

@@ -85,7 +85,7 @@ fn can_be(path: &Path, dir: &Path) -> Result<(), NodeError> {
     }
     let parent = parent.display();
     refused(format!(
-        "no such directory, nor is there {parent}: correct the path, or mount the disk and make the directory"
+        "no such directory, nor {parent}: correct the path, or mount the disk and make the directory"
     ))
 }
 

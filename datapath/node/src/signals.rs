@@ -61,6 +61,6 @@ pub fn ask_to_stop() {
         return;
     }
     if let Err(error) = signal_hook::low_level::raise(SIGTERM) {
-        tracing::error!("the end of this process was asked for, and does not come: {error}");
+        tracing::error!("this process was asked to stop, but could not signal itself: {error}");
     }
 }

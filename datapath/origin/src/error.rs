@@ -122,7 +122,7 @@ pub enum OriginError {
     #[error("{0}; the origin may have carried out the change")]
     Unsure(Box<OriginError>),
     /// Too many calls are waiting or running: [`weir_types::limits::ORIGIN_CALLS_MAX`].
-    #[error("{waiting} calls on origins wait already: try later")]
+    #[error("{waiting} calls to origins are already waiting: try again later")]
     Busy {
         /// Calls that wait or run.
         waiting: usize,

@@ -38,7 +38,7 @@ impl Notes {
         if let Some(Err(error)) = removed
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::debug!("the note of an upload stays: {error}");
+            tracing::debug!("cannot remove the note of an upload: {error}");
         }
     }
 }
@@ -110,7 +110,7 @@ impl OriginsHandle {
                 let noted = tokio::task::spawn_blocking(move || write(&path, &text)).await;
                 // Continue without the note: parts then stay at the origin only if the node dies.
                 if let Ok(Err(error)) = noted {
-                    tracing::warn!("an upload is not noted: {error}");
+                    tracing::warn!("cannot write the note of an upload: {error}");
                 }
             }
             Ok(upload)
@@ -136,7 +136,9 @@ async fn abort_left(handle: &OriginsHandle, dir: PathBuf) -> Result<(), OriginEr
             match done {
                 Err(error) if error.is_passing() => again.push((path, text)),
                 // The next start tries again.
-                Err(error) => tracing::warn!("parts of a broken upload stay at their origin: {error}"),
+                Err(error) => {
+                    tracing::warn!("cannot remove the parts of a broken upload from their origin: {error}")
+                }
                 Ok(()) => drop(fs::remove_file(path)),
             }
         }

@@ -39,7 +39,7 @@ impl fmt::Display for Stall {
         let how = match self.how {
             StallCause::Ran => "ran or was preempted",
             StallCause::Slept => "slept",
-            StallCause::Paged => "had pages of the program read in",
+            StallCause::Paged => "waited for pages of the program",
         };
         write!(f, "a {step} took {:.1} ms and {how}: {}", self.took.as_secs_f64() * 1e3, self.call)
     }

@@ -279,12 +279,14 @@ pub fn render(shards: &[std::sync::Arc<ShardMetrics>]) -> String {
         ("weir_connections", "gauge", "Connections open.", |m| &m.connections),
         ("weir_connections_accepted_total", "counter", "Connections accepted.", |m| &m.accepted),
         ("weir_tls_connections_total", "counter", "Connections accepted with TLS.", |m| &m.encrypted),
-        ("weir_tls_kernel_connections_total", "counter", "Those that the kernel encrypts.", |m| &m.offloaded),
+        ("weir_tls_kernel_connections_total", "counter", "Connections that the kernel encrypts.", |m| {
+            &m.offloaded
+        }),
         ("weir_received_bytes_total", "counter", "Bytes of bodies received.", |m| &m.bytes_in),
         ("weir_sent_bytes_total", "counter", "Bytes of bodies sent.", |m| &m.bytes_out),
         ("weir_open_objects", "gauge", "Objects whose files are kept open.", |m| &m.open_objects),
         ("weir_hot_bytes", "gauge", "Bytes of objects kept in memory.", |m| &m.hot_bytes),
-        ("weir_overloaded_total", "counter", "Requests refused at a bound.", |m| &m.overloaded),
+        ("weir_overloaded_total", "counter", "Requests refused at a limit.", |m| &m.overloaded),
         ("weir_panics_total", "counter", "Panics caught.", |m| &m.panics),
         ("weir_stalls_slept_total", "counter", "Steps over 2 ms that waited for a disk.", |m| {
             &m.stalls_slept

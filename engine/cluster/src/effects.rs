@@ -101,10 +101,10 @@ const OF_CLUSTER: &[Rule] = &[
     ("timeout", Nothing("the time limits between nodes are fixed")),
     ("client", Nothing("set time limits in the client")),
     ("log", Nothing("start the node with another log setting")),
-    ("disk", Nothing("background jobs rest by themselves while clients read and write")),
+    ("disk", Nothing("background jobs slow down by themselves while clients read and write")),
     ("memsys", Nothing("set the limits of memory where the node is started")),
     ("downloader", Nothing("give each download job its own options")),
-    ("proxy", Nothing("gateways elect the one that leads; name another with set-primary")),
+    ("proxy", Nothing("gateways elect their leader; name another with set-primary")),
     (
         "backend",
         Nothing("list the origins in the configuration file of each node, or run `weir remote attach`"),
@@ -117,7 +117,10 @@ const OF_CLUSTER: &[Rule] = &[
     // Nodes do not look at each other's public certificates. They have keys of their own.
     ("net.http.skip_verify", Always),
     ("net", Nothing("set addresses and [tls] in the configuration file of each node")),
-    ("auth", Nothing("the credentials that a node is started with decide who has to prove who they are")),
+    (
+        "auth",
+        Nothing("the credentials in each node's configuration decide whether clients must authenticate"),
+    ),
 ];
 
 /// Checks a change of a bucket's properties.

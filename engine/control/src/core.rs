@@ -170,7 +170,7 @@ impl Core {
             if view.bmd.get(bucket).is_none()
                 && let Err(error) = self.backend.remove_bucket_data(bucket).await
             {
-                tracing::warn!("what is kept of the removed bucket {bucket} is not removed yet: {error}");
+                tracing::warn!("cannot delete the data of the removed bucket {bucket} yet: {error}");
                 continue;
             }
             self.raft.propose(Command::EndRemoval { bucket: bucket.clone() }).await?;

@@ -44,7 +44,7 @@ pub enum ControlError {
     #[error("intra-control: {0}")]
     Peers(String),
     /// The cluster refuses this node permanently.
-    #[error("this node is not taken into the cluster: {0}")]
+    #[error("the cluster refuses this node: {0}")]
     NotTaken(String),
     /// There is no majority or no leader. Either nothing was changed, or the outcome is unknown.
     #[error("no agreement: {0}")]

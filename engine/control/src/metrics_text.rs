@@ -76,7 +76,7 @@ impl Figures {
         figure(
             "weir_raft_voters",
             "gauge",
-            "Gateways that vote: the cluster goes on without less than half of them.",
+            "Gateways that vote. The cluster takes changes while more than half of them answer.",
             &progress.voters,
         );
         figure("weir_raft_leads", "gauge", "Whether this node leads.", &u8::from(progress.leads));

@@ -56,7 +56,7 @@ impl Removals {
             .view()
             .is_ok_and(|view| view.bmd.get(bucket).is_none() && view.bmd.removing().contains(bucket));
         if !is_due {
-            return Err(BackendError::Busy(format!("bucket \"{bucket}\" is not on its way out here")));
+            return Err(BackendError::Busy(format!("bucket \"{bucket}\" is not being removed on this node")));
         }
         backend.remove_bucket_data(bucket).await
     }
@@ -120,7 +120,7 @@ impl Core {
                     None => match self.at_targets(|| PeerCall::RemoveData(bucket.clone())).await {
                         Ok(_) => true,
                         Err(error) => {
-                            tracing::warn!("what is kept of {bucket} is not removed yet: {error}");
+                            tracing::warn!("cannot delete the data of {bucket} yet: {error}");
                             not_before = runtime::now() + AGAIN;
                             false
                         }
@@ -160,7 +160,8 @@ impl Core {
             Some(peers_state) if !self.raft.published().me().is(target) => {
                 let endpoint = target.intra_control.authority();
                 let answer = peers_state.peers.call(&endpoint, target.id.as_str(), &call, within).await;
-                answer.map_err(|e| ControlError::NoAgreement(format!("{target} is asked in vain: {e}")))?
+                answer
+                    .map_err(|e| ControlError::NoAgreement(format!("the request to {target} failed: {e}")))?
             }
             _ => match self.hub().of_target(&call).await {
                 Some(answer) => answer?,

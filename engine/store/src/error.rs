@@ -203,13 +203,13 @@ pub enum StoreError {
         removing: bool,
     },
     /// The node accepts no changes, because it has no lease.
-    #[error("no majority of gateways stands behind this node: it takes no changes")]
+    #[error("this node is read-only: it has lost contact with a majority of gateways")]
     NoLease,
     /// The name now belongs to another target.
-    #[error("the name belongs to another target by now: try again")]
+    #[error("another target has become the owner of the name: try again")]
     NotOwner,
     /// An object that was moved here is not newer than the present one.
-    #[error("what moved is no newer than what is here of {name} ({present})")]
+    #[error("{name}: the moved object is not newer than the one here (commit {present})")]
     Outdated {
         /// The object.
         name: ObjectName,

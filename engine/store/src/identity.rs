@@ -308,7 +308,7 @@ impl Identity {
             return Err(IdentityError::Format { got: format });
         }
         if check.trim_end() != format!("check = \"{:08x}\"", crc32c(body.as_bytes())) {
-            return Err(damaged("its checksum does not fit"));
+            return Err(damaged("its checksum does not match"));
         }
         Ok(Self {
             cluster: value("cluster")?,

@@ -107,8 +107,7 @@ fn order(
 }
 
 fn extensions(value: Option<&Value>) -> Result<BTreeMap<String, String>, AisError> {
-    let wrong =
-        || AisError::Bad("invalid \"ext\": expected extensions and what stands in their place".into());
+    let wrong = || AisError::Bad("invalid \"ext\": expected extensions and their replacements".into());
     let map = match value {
         None => return Ok(BTreeMap::new()),
         Some(Value::Object(map)) => map,

@@ -37,7 +37,7 @@ pub enum Denied {
     #[error("the access key ID does not exist here")]
     UnknownKey,
     /// The access key has ended.
-    #[error("the access key has ended: ask for a new one")]
+    #[error("the access key has expired: ask for a new one")]
     KeyEnded,
     /// The request's signature does not match its key.
     #[error("the request signature does not match: check the secret key and how the request is signed")]

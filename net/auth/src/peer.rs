@@ -209,7 +209,7 @@ pub enum PeerDenied {
         got: String,
     },
     /// The request is meant for another node. Addresses were assigned again, or the sender's map is old.
-    #[error("the request is for node {got}, and here is {expected}")]
+    #[error("the request is for node {got}, but this is {expected}")]
     Addressee {
         /// The IDs of this process.
         expected: String,

@@ -35,7 +35,7 @@ const PKCS8_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04
 pub type PublicKey = [u8; 32];
 
 /// Whether a node encrypts its traffic with other nodes. It accepts encrypted connections in every case, so a
-/// running cluster can take these steps node by node.
+/// running cluster can change from one value to the next node by node.
 #[derive(Clone, Copy, Default, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum IntraTls {

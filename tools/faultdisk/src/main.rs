@@ -54,15 +54,14 @@ enum Command {
         #[arg(long, default_value_t = 0)]
         head: u64,
     },
-    /// Record a workload, then check the disk of many moments; a second time with the next seed, until there
-    /// are enough
+    /// Record a workload and check its crash images. Repeat with the next seed until enough images are checked
     Crash {
         #[command(flatten)]
         run: Run,
         /// Crash images
         #[arg(long, default_value_t = 200)]
         images: u64,
-        /// Crash images of each recorded run: another run is another history
+        /// Crash images of each recorded run. Every run has a different history
         #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u64).range(1..))]
         images_of_a_run: u64,
         /// Keep the logs and histories below here, by the seed of the run
@@ -89,7 +88,7 @@ enum Command {
         #[arg(long)]
         check: OsString,
     },
-    /// Prove the rig: a right workload passes on each file system, and each injected mistake is found
+    /// Test the rig: a correct workload must pass on each file system, and each injected mistake must be found
     SelfTest {
         /// Crash images of each case
         #[arg(long, default_value_t = 60)]

@@ -391,16 +391,14 @@ impl Conn {
 
     fn broken(&self, doing: &str, error: &io::Error) -> Failure {
         match self.watch.expired.get() {
-            true => FailureKind::Timeout.with(format!("{doing}: no end within the time for a request")),
+            true => FailureKind::Timeout.with(format!("{doing}: the request timed out")),
             false => FailureKind::Broken.with(format!("{doing}: {error}")),
         }
     }
 
     fn ended(&self, place: &str) -> Failure {
         match self.watch.expired.get() {
-            true => {
-                FailureKind::Timeout.with(format!("no end within the time for a request; it stood {place}"))
-            }
+            true => FailureKind::Timeout.with(format!("the request timed out {place}")),
             false => FailureKind::Broken.with(format!("the server closed the connection {place}")),
         }
     }

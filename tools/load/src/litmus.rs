@@ -140,7 +140,7 @@ impl Litmus {
             let cluster = self.cluster(number, plan, memory, stop, progress)?;
             report.clusters.push(cluster);
             if stop.load(Ordering::Relaxed) {
-                report.notes.push("stopped early: what comes later in the profile did not run".into());
+                report.notes.push("stopped early: the rest of the profile did not run".into());
                 break;
             }
         }

@@ -191,7 +191,7 @@ impl Plan {
             return usage("plain HTTP has no listings: use --api ais or s3".into());
         }
         if self.api != Api::Ais && self.gateway.is_some() {
-            return usage("--direct is the AIS API's".into());
+            return usage("--direct needs the AIS API".into());
         }
         let writes = matches!(self.mode, Mode::Put | Mode::Mixed(_)) || self.prefill.is_some();
         if (writes || self.verify || matches!(self.mode, Mode::Range(_))) && self.sizes.is_none() {

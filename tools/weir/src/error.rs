@@ -144,7 +144,7 @@ fn hint_to(status: u16, message: &str) -> Option<&'static str> {
         409 if message.contains("already exists") => {
             "use the bucket as it is (--exists-ok), or choose another name"
         }
-        429 => "fewer requests at a time may pass (--jobs)",
+        429 => "try fewer requests at a time (--jobs)",
         507 => "the node's disks are full: delete or evict objects, or add a disk",
         _ => return None,
     })

@@ -77,7 +77,7 @@ pub(crate) struct ServeArgs {
     /// AWS_SECRET_ACCESS_KEY
     #[arg(long = "origin", value_name = "URL")]
     origins: Vec<String>,
-    /// Stop in order when standard input ends: the process at its other end is gone
+    /// Shut down cleanly when standard input ends, as it does when the parent process exits
     #[arg(long, hide = true)]
     until_stdin_ends: bool,
     /// Log level: error, warn, info, debug, trace. WEIR_LOG overrides it

@@ -223,7 +223,7 @@ fn samples_keep_their_files_in_every_format() {
     put(&cluster, "tf/bad.tfrecord", &damaged);
     let more = json!({"input_bck": {"name": "tf"}, "input_format": {"objnames": ["bad"]}});
     let why = errors(&ended(&cluster, &begin(&cluster, &spec(".tfrecord", more))));
-    let place = format!("a record does not have its checksum at byte {}", 16 + first);
+    let place = format!("a record does not match its checksum at byte {}", 16 + first);
     assert!(why.contains("bad.tfrecord") && why.contains(&place), "{why}");
 }
 

@@ -99,7 +99,7 @@ impl Offloaded {
             _ => {
                 // Whether the client learns it or not, the connection ends.
                 let _ = sys::send_record(sock, TlsRecord::Alert, &UNEXPECTED_MESSAGE);
-                return Err(Error::General("a message that the kernel's TLS cannot follow".into()).into());
+                return Err(Error::General("a message that the kernel's TLS cannot handle".into()).into());
             }
         }
         Ok(())

@@ -71,7 +71,7 @@ impl DelayedCopies {
     pub fn follow(&self, (bucket, name): (Bucket, ObjectName), room: QueueSlot, changing: Changing) {
         let waiting = Waiting { bucket, name, changing, _room: room };
         if self.queue.send(waiting).is_err() {
-            tracing::debug!("the node stops: copies are left to its next start");
+            tracing::debug!("the node is stopping: its next start makes the missing copies");
         }
     }
 }

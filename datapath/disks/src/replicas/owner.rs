@@ -179,7 +179,7 @@ impl<'o> Others<'o> {
     ) -> Result<(&'t NodeId, Option<Box<Record>>), StoreError> {
         match self.send(to, CommitId::default(), Order::Look).await {
             Ok(Answer::Record(found)) => Ok((to, found)),
-            Ok(_) => Err(failed(to, "it answers something else than it was asked")),
+            Ok(_) => Err(failed(to, "its answer does not match the request")),
             Err(why) => Err(undelivered(to, why)),
         }
     }
@@ -225,7 +225,7 @@ impl<'o> Others<'o> {
             }
             let why = match answer {
                 Ok(Answer::Done) => return Ok(true),
-                Ok(_) => "it answers something else than it was asked".into(),
+                Ok(_) => "its answer does not match the request".into(),
                 Err(Undelivered::Later(why)) => why,
                 Err(why) => return Err(undelivered(to, why)),
             };
@@ -257,7 +257,7 @@ impl<'o> Others<'o> {
             turn,
             order,
         };
-        port.send(letter).await.map_err(|_| later("too many messages to other targets are on their way"))?
+        port.send(letter).await.map_err(|_| later("too many messages to other targets are in flight"))?
     }
 }
 

@@ -77,7 +77,7 @@ impl Others<'_> {
                 return Ok(content);
             }
         }
-        let nowhere = || StoreError::Replicas(format!("no other target can give {}", self.named.name));
+        let nowhere = || StoreError::Replicas(format!("no other target can supply {}", self.named.name));
         let slices = slices.ok_or_else(nowhere)?;
         let parts = self.open(set).await?.parts().await?;
         slices.join(&self.volume(set)?, here, parts).await

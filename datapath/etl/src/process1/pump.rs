@@ -69,7 +69,7 @@ pub(super) fn has_gone(node: &UnixStream) -> bool {
 
 /// The error of an object that the node has given up.
 pub(super) fn gone() -> io::Error {
-    io::Error::other("the node does not wait any more")
+    io::Error::other("the node stopped waiting for the result")
 }
 
 impl<'n> Pump<'n> {

@@ -103,7 +103,7 @@ fn outer() -> Step<()> {
 
 /// Makes the kernel kill this process when its parent ends. A change of the user or of namespaces clears this setting.
 fn end_with_parent() -> Step<()> {
-    step("the signal at the end of its parent", prctl::set_pdeathsig(Signal::SIGKILL))
+    step("setting the signal for its parent's death", prctl::set_pdeathsig(Signal::SIGKILL))
 }
 
 fn inner() -> Step<()> {

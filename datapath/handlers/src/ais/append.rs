@@ -200,7 +200,7 @@ impl Ais<'_, '_> {
         });
         if there != *handle {
             let text = format!(
-                "what was appended is not what the handle is for: expected \"{handle}\", got \"{there}\""
+                "the appended data does not match the handle: expected \"{handle}\", got \"{there}\""
             );
             return Err(AisError::Bad(text).into());
         }
@@ -270,7 +270,7 @@ async fn add(
 /// Removes an upload whose handle was never sent to a client.
 async fn given_up(ais: &Ais<'_, '_>, place: &Place, handle: AppendHandle, why: Failure) -> Failure {
     if let Err(left) = uploads::abort(ais.request.shard, place, handle.upload).await {
-        tracing::debug!(bucket = %place.bucket, name = %place.name, "an append that failed is left: {left}");
+        tracing::debug!(bucket = %place.bucket, name = %place.name, "a failed append could not be removed: {left}");
     }
     why
 }

@@ -118,7 +118,7 @@ impl Ais<'_, '_> {
             Ok(_) if args.presence == Presence::ExistsOutside => {
                 let object = Cname::new(&place.bucket, &place.name);
                 let text = format!(
-                    "{object} is present: expected one that is outside the cluster alone (presence 5)"
+                    "{object} is present: expected an object that is only at its origin (presence 5)"
                 );
                 return Err(AisError::Bad(text).into());
             }

@@ -54,7 +54,7 @@ impl DiskManager {
         }
         let max = limits::MOUNTPATHS_MAX;
         if self.registry.count() >= max {
-            return Err(refused(path, &format!("is one too many: a node has {max} mountpaths at most")));
+            return Err(refused(path, &format!("cannot be attached: a node has at most {max} mountpaths")));
         }
         let set = self.disks.load();
         let others = set.disks.iter().map(|disk| &disk.path).chain(set.away.iter().map(|away| &away.path));
@@ -69,7 +69,7 @@ impl DiskManager {
             Ok(false) => Ok(()),
             Ok(true) => Err(refused(
                 path,
-                "holds objects from before: remove its directories @* if they are not needed, then attach it",
+                "holds objects from an earlier use: remove its directories @* if they are not needed, then attach it",
             )),
             Err(error) => Err(refused(path, &error.to_string())),
         }
@@ -148,7 +148,7 @@ impl DiskManager {
         let used = leaving.mountpath.space().used;
         if used > free && !shared {
             return Err(BackendError::NoRoom(format!(
-                "mountpath {}: {used} bytes are in use, and the others have {free} free: they cannot take what it holds",
+                "mountpath {}: {used} bytes are in use, and the others have {free} free: they cannot take its objects",
                 path.display()
             )));
         }
@@ -206,7 +206,7 @@ impl DiskManager {
     /// Gives up a disk that is out of service, with all objects on it.
     fn give_up(&mut self, path: &Path) -> Result<(), BackendError> {
         self.registry.set(path, Standing::Detached);
-        tracing::info!("{} is detached: what it held is given up", path.display());
+        tracing::info!("{} is detached: its objects are given up", path.display());
         let as_is = self.disks.now().disks.clone();
         self.publish(as_is)
     }

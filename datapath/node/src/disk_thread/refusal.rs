@@ -16,7 +16,7 @@ const DENIED: [i32; 2] = [1, 13];
 /// The reason without the mountpath's name.
 pub(super) fn why(path: &Path, error: &StartError, registry: &Registry) -> String {
     if !path.exists() {
-        return "has no identity file, nor is there the directory: is the disk mounted?".into();
+        return "has no identity file, and its directory does not exist: is the disk mounted?".into();
     }
     let StartError::Mountpath { error, .. } = error else { return error.to_string() };
     let plain = error.to_string();

@@ -67,7 +67,7 @@ impl Reads for Cluster {
         match props["backend_bck"]["namespace"]["uuid"].as_str() {
             Some(next) if !next.is_empty() && weir_types::OriginKind::with_alias(next).is_none() => {
                 Err(about.forbidden(format!(
-                    "it stands for a bucket of the cluster @{next}, and requests could go round in a circle"
+                    "it stands for a bucket of the cluster @{next}, and requests could loop"
                 )))
             }
             _ => Ok(OriginBucket::at(&self.site, bucket.name.clone())),

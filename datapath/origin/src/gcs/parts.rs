@@ -86,7 +86,7 @@ pub(super) async fn complete(
         None => Vec::new(),
         Some(("ifGenerationMatch", generation)) => vec![("x-goog-if-generation-match", generation)],
         Some(_) => {
-            return Err(about.unsupported("an upload in parts on the condition that an object is there"));
+            return Err(about.unsupported("a multipart upload on the condition that the object exists"));
         }
     };
     let part = |(number, etag): &(u32, String)| {

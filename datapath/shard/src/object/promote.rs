@@ -92,7 +92,7 @@ async fn open(shard: &Shard, place: &Place, file: &str) -> Result<(RingFile, u64
     let (dirs, path) = (shard.shared.promote.clone(), file.to_owned());
     let opened = shard.shared.walker.call(place.disk(), move |_| async move { dirs.open(&path) }).await?;
     let (fd, size) = opened.map_err(|error| {
-        tracing::debug!("a file that was to become an object: {error}");
+        tracing::debug!("cannot read a file to promote: {error}");
         Failure::NotPromoted(error.to_string())
     })?;
     Ok((RingFile::of_others(fd), size))

@@ -52,7 +52,7 @@ fn token(bytes: &[u8]) -> Option<Result<Token, &'static str>> {
         Marker::FixMap(pairs) => (1, 0, 2 * u64::from(pairs)),
         Marker::Map16 => stated(2).map(|(head, pairs)| (head, 0, 2 * pairs))?,
         Marker::Map32 => stated(4).map(|(head, pairs)| (head, 0, 2 * pairs))?,
-        Marker::Reserved => return Some(Err("a byte of MessagePack has no meaning")),
+        Marker::Reserved => return Some(Err("a type byte of MessagePack is invalid")),
     };
     Some(Ok(Token { marker, head, len, inner }))
 }
@@ -78,7 +78,7 @@ impl Walk {
             self.at += head + len;
             if inner > 0 {
                 if self.left.len() == DEPTH_MAX {
-                    return Err("maps or lists of MessagePack stand in too many others");
+                    return Err("maps or lists of MessagePack are nested too deeply");
                 }
                 self.left.push(inner);
                 continue;

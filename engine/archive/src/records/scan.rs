@@ -99,14 +99,14 @@ impl Scanner {
         };
         let (Some(length), Some(stated)) = (pending.first_chunk(), sum(8)) else { return Ok(None) };
         if masked(crc32c(length)) != stated {
-            return Err(self.damaged("the length of a record does not have its checksum", from));
+            return Err(self.damaged("the length of a record does not match its checksum", from));
         }
         let size = u64::from_le_bytes(*length);
         self.within(from, size.saturating_add(HEAD_BYTES + SUM_BYTES))?;
         let Some(stated) = sum(HEAD_BYTES + size) else { return Ok(None) };
         let record = pending.get(HEAD_BYTES as usize..(HEAD_BYTES + size) as usize).unwrap_or_default();
         if masked(crc32c(record)) != stated {
-            return Err(self.damaged("a record does not have its checksum", from));
+            return Err(self.damaged("a record does not match its checksum", from));
         }
         Ok(Some(Found { head: HEAD_BYTES, size, tail: SUM_BYTES }))
     }

@@ -183,7 +183,8 @@ impl Extraction<'_> {
         &self,
         source: &PieceOf,
     ) -> Result<(Option<String>, Vec<Member>, Option<tokio::sync::MutexGuard<'_, ()>>), Stop> {
-        let damaged = || Stop::Failed(format!("{}: its members are told in an unknown form", source.object));
+        let damaged =
+            || Stop::Failed(format!("{}: the list of its members has an unknown format", source.object));
         let (mut version, mut members, mut large) = (None, Vec::new(), None);
         for start in (0..).step_by(MEMBERS as usize) {
             let piece = PieceOf { range: Some(ByteRange { start, len: MEMBERS }), ..source.clone() };

@@ -117,7 +117,9 @@ impl Work<'_> {
             };
             match self.core.raft.propose(report).await {
                 Ok(_) => return Ok(()),
-                Err(error) => tracing::debug!("{}: a report is not agreed on yet: {error}", self.job.id),
+                Err(error) => {
+                    tracing::debug!("{}: cannot commit a progress report yet: {error}", self.job.id)
+                }
             }
             self.goes_on()?;
             runtime::sleep(AGAIN).await;

@@ -46,7 +46,7 @@ impl Transform<'_> {
         }
         let stop = Command::StopJob { id: self.job.id.clone(), why: format!("{}: {why}", call.name) };
         if let Err(error) = self.core.raft.propose(stop).await {
-            tracing::debug!("the end of {} is not agreed on yet: {error}", self.job.id);
+            tracing::debug!("cannot commit the end of {} yet: {error}", self.job.id);
         }
         done
     }

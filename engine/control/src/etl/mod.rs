@@ -52,7 +52,7 @@ impl Core {
     /// Commits a report. If that fails, the next check produces the same report again.
     async fn change_etls(&self, change: EtlChange) {
         if let Err(error) = self.raft.propose(Command::Etl(Box::new(change))).await {
-            tracing::debug!("a report about an etl is not agreed on yet: {error}");
+            tracing::debug!("cannot commit the state of an etl yet: {error}");
         }
     }
 }

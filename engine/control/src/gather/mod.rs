@@ -238,5 +238,5 @@ async fn on_worker<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
 }
 
 fn unexpected(target: &Node) -> ControlError {
-    ControlError::Elsewhere(format!("{target} answers something else than it was asked"))
+    ControlError::Elsewhere(format!("{target} sent an answer that does not match the request"))
 }

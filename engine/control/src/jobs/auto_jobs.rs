@@ -47,7 +47,7 @@ impl AutoJob {
         match start_as(core, id, order).await {
             Ok(()) => self.begin(of),
             Err(error) => {
-                tracing::debug!("a job of this target's own is not agreed on yet: {error}");
+                tracing::debug!("cannot start an automatic job of this target yet: {error}");
                 self.not_before = Some(runtime::now() + ASK_AGAIN);
             }
         }

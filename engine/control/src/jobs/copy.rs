@@ -55,7 +55,7 @@ pub(super) fn expect_same_owners(view: &ClusterView, job: &Job, progress: &Progr
         || "owners of objects changed meanwhile".to_owned(),
         |target| format!("{target} joined meanwhile"),
     );
-    progress.fail(format!("{what}, so that something may be missing: start the job again"));
+    progress.fail(format!("{what}, so objects may be missing: start the job again"));
 }
 
 /// Whether a rebalance to new owners began after the job did. A repeated rebalance to the same owners does

@@ -267,7 +267,7 @@ impl Core {
             };
             match self.raft.propose(end).await {
                 Ok(_) => break,
-                Err(error) => tracing::debug!("the end of {} is not agreed on yet: {error}", job.id),
+                Err(error) => tracing::debug!("cannot commit the end of {} yet: {error}", job.id),
             }
             runtime::sleep(AGAIN).await;
         }

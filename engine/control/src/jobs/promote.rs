@@ -124,7 +124,9 @@ impl Work<'_> {
         let within = Duration::from_secs(MOVE_SECONDS_MAX);
         match self.core.ask(owner, PeerCall::Promote { call, index: view.index }, within).await {
             Ok(PeerAnswer::Promoted(made)) => Ok(made),
-            Ok(_) => Err(BackendError::Failed("the owner answers something else than it was asked".into())),
+            Ok(_) => {
+                Err(BackendError::Failed("the owner sent an answer that does not match the request".into()))
+            }
             Err(error) => Err(busy(error.to_string())),
         }
     }
@@ -142,7 +144,8 @@ impl Work<'_> {
             && let Err(error) = self.core.backend.remove_promoted(file, was).await
             && !self.was_taken(file).await
         {
-            self.progress.fail(format!("{file} is an object now, and stays: {error}"));
+            self.progress
+                .fail(format!("{file} was stored as an object, but the file cannot be deleted: {error}"));
         }
     }
 }

@@ -50,7 +50,7 @@ pub(super) async fn objects(
             }
             // Objects may have moved to a target that has ended its part, or has none.
             if work.goes_on() && core.view().is_ok_and(|view| !job.has_owners_of(&view.smap)) {
-                let why = "owners of objects changed meanwhile, so that something may be left: remove again";
+                let why = "owners of objects changed meanwhile, so some objects may remain: remove again";
                 progress.fail(why.into());
             }
         }

@@ -218,7 +218,9 @@ impl Work<'_> {
                         differs[*at] = true;
                     }
                 }
-                Ok(_) => self.leave(bucket, &format!("{target} answers something else than it was asked")),
+                Ok(_) => {
+                    self.leave(bucket, &format!("{target} sent an answer that does not match the request"))
+                }
                 Err(error) => self.leave(bucket, &error),
             }
         }

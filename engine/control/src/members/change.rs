@@ -57,8 +57,11 @@ impl RaftNode {
     async fn caught_up(&self, applied: Applied) -> Result<Applied, ControlError> {
         let within = Some(Duration::from_millis(PEER_CALL_MILLIS_MAX));
         let here = self.raft().wait(within).applied_index_at_least(Some(applied.index), "a change").await;
-        here.map(|_| applied)
-            .map_err(|e| ControlError::NoAgreement(format!("changed, but not here yet: {e}")))
+        here.map(|_| applied).map_err(|e| {
+            ControlError::NoAgreement(format!(
+                "the change is committed, but this node has not applied it yet: {e}"
+            ))
+        })
     }
 
     /// Commits a command on the leader, and waits for all lease holders to apply it.

@@ -34,7 +34,7 @@ impl RaftNode {
             let has_lease = self.lease().holds(runtime::now());
             runtime::sleep(if has_lease { KEEPALIVE } else { EAGER }).await;
             if let Err(error) = &self.raft().metrics().borrow().running_state {
-                tracing::error!("this node takes part in no agreement any more, restart it: {error}");
+                tracing::error!("Raft has stopped on this node, restart it: {error}");
                 return;
             }
             if self.leads() {
@@ -99,7 +99,7 @@ impl RaftNode {
     fn refused(&self, peers_state: &PeersState, why: &str) {
         let mut refused = peers_state.refused.lock();
         if refused.as_deref() != Some(why) {
-            tracing::error!("the cluster does not take this node: {why}");
+            tracing::error!("the cluster refuses this node: {why}");
             *refused = Some(why.to_owned());
         }
     }
@@ -113,7 +113,7 @@ impl RaftNode {
         let noted = peers_state.db.note_membership().await;
         match &noted {
             Ok(()) => peers_state.fresh.store(false, Ordering::Relaxed),
-            Err(e) => tracing::error!("membership is not noted: {e}"),
+            Err(e) => tracing::error!("cannot record the membership: {e}"),
         }
         noted.is_ok()
     }
@@ -142,12 +142,12 @@ impl RaftNode {
             }
             if runtime::since(begin) > START_MAX && self.is_on_map(peers_state) {
                 tracing::warn!(
-                    "no majority of gateways answers: this node serves what it has, and takes no changes"
+                    "no majority of gateways answers: this node serves its objects, and takes no changes"
                 );
                 return Ok(());
             }
             if runtime::since(begin) > FIRST_START_MAX {
-                return Err(ControlError::NoAgreement("no gateway that leads was found".into()));
+                return Err(ControlError::NoAgreement("no leader was found".into()));
             }
             // The wait ends early when a lease arrives.
             let _ = runtime::timeout(EAGER, lent).await;

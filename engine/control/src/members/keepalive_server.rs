@@ -63,7 +63,7 @@ impl RaftNode {
         let node = self.clone();
         runtime::spawn(async move {
             if let Err(error) = node.admit_nodes(&hello).await {
-                tracing::warn!("{main} is not taken in: {error}");
+                tracing::warn!("cannot admit {main}: {error}");
             }
             if let Some(peers_state) = node.peers_state() {
                 peers_state.admitting.lock().remove(&main);

@@ -28,7 +28,7 @@ impl RaftNode {
     /// Makes `gateway` the leader. Works on every node: a follower forwards the request to the leader.
     pub(crate) async fn set_primary(&self, gateway: &NodeId) -> Result<(), ControlError> {
         if self.view()?.smap.targets.contains_key(gateway) {
-            let what = format!("{gateway} is a target: expected a gateway, which alone can lead");
+            let what = format!("{gateway} is a target: only a gateway can lead");
             return Err(crate::Refused::Invalid(what).into());
         }
         let Some(peers_state) = self.peers_state() else {
@@ -120,7 +120,7 @@ impl RaftNode {
         match node.is_active() && node.is_here() && !node.flags.any(NodeFlags::NON_ELECTABLE) {
             true => Ok(()),
             false => Err(crate::Refused::Invalid(format!(
-                "{node} cannot lead: it is away, leaving, or set never to"
+                "{node} cannot lead: it is away, leaving, or configured never to lead"
             ))
             .into()),
         }

@@ -98,7 +98,7 @@ fn disks(live: &Live, found: &mut Vec<Problem>) {
             )),
             ("out", why) => found.push(critical(
                 format!("Disk {path} of {node} has failed: {}", why.unwrap_or("unknown reason")),
-                format!("If the disk is well after all: weir mountpath enable {path} --node {node}. Otherwise replace it"),
+                format!("If the disk is healthy: weir mountpath enable {path} --node {node}. Otherwise replace it"),
             )),
             ("full", _) => found.push(critical(
                 format!("Disk {path} of {node} is full ({} %): it refuses writes", disk.used_percent),

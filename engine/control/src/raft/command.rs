@@ -250,10 +250,10 @@ pub enum Refused {
     #[error("{0}")]
     NotEnoughTargets(String),
     /// The cluster exists already.
-    #[error("cluster {0} exists: a node joins it, it is not made again")]
+    #[error("cluster {0} exists: a node can join it, but cannot create it again")]
     Formed(ClusterUuid),
     /// The cluster does not exist yet.
-    #[error("the cluster is not made yet")]
+    #[error("the cluster is not created yet")]
     NotFormed,
     /// The bucket is being removed.
     #[error("bucket \"{0}\" is being removed: try again shortly")]

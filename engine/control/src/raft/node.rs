@@ -181,7 +181,9 @@ impl RaftNode {
         if self.published.views().is_none() {
             let primary = nodes.first().filter(|n| n.role == Role::Gateway).cloned();
             let primary = primary.ok_or_else(|| {
-                ControlError::NotTaken("a target makes no cluster: name a gateway among the seeds".into())
+                ControlError::NotTaken(
+                    "a target cannot create a cluster: name a gateway among the seeds".into(),
+                )
             })?;
             let form = Command::Form {
                 uuid: self.identity.cluster.clone(),

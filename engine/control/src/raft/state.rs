@@ -373,7 +373,7 @@ fn apply_to_bucket(view: &mut ClusterView, command: Command) -> Result<Option<Bu
         },
         Command::DestroyMarked { bucket, .. } if !view.bmd.removing().contains(&bucket) => {
             return Err(Refused::Invalid(format!(
-                "bucket \"{bucket}\" is not on its way out any more: try again"
+                "bucket \"{bucket}\" is no longer being removed: try again"
             )));
         }
         Command::DestroyBucket { bucket, bid } | Command::DestroyMarked { bucket, bid } => {

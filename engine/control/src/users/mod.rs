@@ -144,7 +144,7 @@ async fn secrets_key(core: &Core) -> Result<SecretsKey, ControlError> {
     }
     if follower.openers().is_empty() {
         return Err(conflict(
-            "this node asks nobody for a credential, so keys would have no effect: set tokens = true in the section \
+            "this node requires no credentials, so keys would have no effect: set tokens = true in the section \
              [auth] of its configuration first",
         ));
     }

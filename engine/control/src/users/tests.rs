@@ -86,7 +86,7 @@ fn each_key_file_opens_the_secrets() {
     assert!(node.knows(id, secret));
     node.handle.join();
 
-    for (openers, words) in [(vec![other], "does not have"), (vec![], "asks nobody for a credential")] {
+    for (openers, words) in [(vec![other], "does not have"), (vec![], "requires no credentials")] {
         let node = Running::start(&dir, openers);
         assert!(!node.knows(id, secret));
         let (status, text) = node.post("/v1/keys", r#"{"user":"ann"}"#);

@@ -37,7 +37,7 @@ pub(crate) struct DownloadArgs {
     /// Allow addresses of the targets' own hosts and of private networks. Only an administrator may
     #[arg(long)]
     allow_private: bool,
-    /// Do not wait: print the ID of the download, which goes on by itself
+    /// Do not wait: print the ID of the download, which continues in the background
     #[arg(long)]
     no_wait: bool,
 }

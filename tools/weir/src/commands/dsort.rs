@@ -50,7 +50,7 @@ pub(crate) struct DsortArgs {
     /// Show the new shards without creating them
     #[arg(long)]
     dry_run: bool,
-    /// Do not wait: print the ID of the job, which goes on by itself
+    /// Do not wait: print the ID of the job, which continues in the background
     #[arg(long)]
     no_wait: bool,
 }

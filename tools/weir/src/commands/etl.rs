@@ -158,7 +158,7 @@ pub(crate) struct BucketArgs {
     /// For a remote bucket, transform only cached objects
     #[arg(long)]
     cached: bool,
-    /// The default, as `weir cp` names it
+    /// Also transform objects that are not cached. This is the default
     #[arg(long, hide = true, conflicts_with = "cached")]
     origin: bool,
     #[command(flatten)]

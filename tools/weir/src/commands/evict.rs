@@ -19,7 +19,7 @@ pub(crate) struct EvictArgs {
     /// Evict all cached objects with this prefix
     #[arg(long, short)]
     recursive: bool,
-    /// Number of objects to read in parallel
+    /// Number of objects to evict in parallel
     #[arg(long, short, value_name = "N", default_value_t = 8)]
     jobs: usize,
 }
@@ -29,7 +29,7 @@ pub(crate) fn run(context: &Context, args: EvictArgs) -> Result<(), ToolError> {
     for uri in &args.uris {
         if uri.name.is_empty() && !args.recursive {
             return Err(ToolError::Usage(format!(
-                "{}: expected BUCKET/OBJECT; -r evicts all that is here of a bucket",
+                "{}: expected BUCKET/OBJECT; -r evicts all cached objects of a bucket",
                 uri.bucket
             )));
         }
@@ -38,7 +38,7 @@ pub(crate) fn run(context: &Context, args: EvictArgs) -> Result<(), ToolError> {
     let items = objects.into_iter().map(Ok);
     let total = parallel::run(args.jobs, items, |uri| match context.client.evict(&uri) {
         // The object is not cached, but it may still exist at the origin.
-        Err(error) if error.is_missing_object() => Err(ToolError::Usage(format!("{uri} is not kept here"))),
+        Err(error) if error.is_missing_object() => Err(ToolError::Usage(format!("{uri} is not cached"))),
         evicted => evicted.map(|()| 0),
     })?;
     context

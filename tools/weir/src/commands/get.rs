@@ -19,7 +19,7 @@ use crate::progress::Progress;
 use crate::template;
 use crate::uri::{ObjectUri, Uri};
 
-/// `weir get URI... [DEST]`: the last argument is the destination unless it is an object's, too.
+/// `weir get URI... [DEST]`: the last argument is the destination, unless it is also the URI of an object.
 #[derive(Args, Debug)]
 #[command(override_usage = "weir get [OPTIONS] <URI>... [DEST]")]
 pub(crate) struct GetArgs {
@@ -72,7 +72,7 @@ pub(crate) fn run(context: &Context, mut args: GetArgs) -> Result<(), ToolError>
         (Some(uri), true) => return stdout(context, &args, uri),
         (Some(uri), false) => one(context, &args, uri, dest),
         (None, true) => {
-            let text = "many objects do not fit one standard output: give a directory";
+            let text = "cannot write several objects to standard output: give a directory";
             return Err(ToolError::Usage(text.into()));
         }
         (None, false) => many(context, &args, &uris, dest.unwrap_or(Path::new("."))),
@@ -140,7 +140,7 @@ fn one(
 /// Reads several objects into a directory.
 fn many(context: &Context, args: &GetArgs, uris: &[Uri], dir: &Path) -> Result<parallel::Total, ToolError> {
     if args.range.is_some() {
-        return Err(ToolError::Usage("a range is of one object".into()));
+        return Err(ToolError::Usage("a range needs exactly one object".into()));
     }
     let mut plan = Plan::default();
     for uri in uris {

@@ -56,7 +56,7 @@ pub(crate) struct StopArgs {
 /// How a command goes on when its job has begun.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Waiting {
-    /// Do not wait: print the ID of the job, which goes on by itself
+    /// Do not wait: print the ID of the job, which continues in the background
     #[arg(long)]
     no_wait: bool,
     /// Print progress lines even if standard error is not a terminal

@@ -9,8 +9,8 @@ use weir_load::{LoadError, Verdict};
 use crate::cli::Common;
 use crate::error::ToolError;
 
-/// The load generator reads its flags itself: some have the names of flags that all other commands share, and more to
-/// say.
+/// The load generator reads its flags itself: some have the same names as the global flags, with other
+/// meanings.
 #[derive(Args, Debug)]
 #[command(disable_help_flag = true)]
 pub(crate) struct LoadArgs {
@@ -30,7 +30,7 @@ pub(crate) fn run(common: &Common, args: LoadArgs) -> Result<(), ToolError> {
         Ok(Verdict::Good) => Ok(()),
         Ok(Verdict::Nothing) => Err(ToolError::Usage("not one request succeeded".into())),
         Ok(Verdict::WrongContent) => {
-            Err(ToolError::Usage("objects came that are not what was written".into()))
+            Err(ToolError::Usage("some objects differ from the bytes that were written".into()))
         }
         Err(LoadError::Unreachable { endpoint, error }) => {
             Err(ToolError::Unreachable { endpoint, got: error.to_string() })

@@ -19,7 +19,7 @@ use crate::error::ToolError;
 /// Interval for polling new lines.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// A node keeps the last 1 MiB of its log for this. Where the log goes besides, the host decides: `journalctl -u weir`.
+/// A node keeps the last 1 MiB of its log for this. The host keeps the whole log, as in `journalctl -u weir`.
 #[derive(Args, Debug)]
 pub(crate) struct LogsArgs {
     /// The node's ID, as shown by `weir show cluster`. The default is the node at the endpoint

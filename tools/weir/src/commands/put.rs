@@ -16,8 +16,8 @@ use crate::output::printable;
 use crate::progress::Progress;
 use crate::uri::{ObjectUri, Uri};
 
-/// `weir put SOURCE... URI`: the last argument is the destination, as with cp. A positional argument of many values
-/// before the last one would not allow flags between them.
+/// `weir put SOURCE... URI`: the last argument is the destination, as with cp. Sources and destination are one
+/// list, because clap would otherwise allow no flags between them.
 #[derive(Args, Debug)]
 #[command(override_usage = "weir put [OPTIONS] <SOURCE>... <URI>")]
 pub(crate) struct PutArgs {
@@ -162,8 +162,7 @@ fn prefix(context: &Context, args: &PutArgs, uri: &Uri, found: &Found) -> Result
         Some(false) => Ok(name.clone()),
         None => {
             context.output.note(&format!(
-                "names begin with {name} directly, as in {example}. {place}/ stores below a directory; --as-prefix says \
-                 that this is meant"
+                "names begin with {name} directly, as in {example}. {place}/ stores below a directory; --as-prefix confirms them"
             ));
             Ok(name.clone())
         }

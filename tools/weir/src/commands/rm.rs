@@ -29,7 +29,7 @@ pub(crate) struct RmArgs {
     /// Delete nothing; print the names
     #[arg(long, short = 'n')]
     dry_run: bool,
-    /// Number of objects to read in parallel
+    /// Number of objects to delete in parallel
     #[arg(long, short, value_name = "N", default_value_t = 8)]
     jobs: usize,
 }

@@ -54,7 +54,7 @@ pub(super) async fn store(shard: &Rc<Shard>, bucket: &Bucket, name: &ObjectName)
     for (key, value) in fields("custom").filter_map(|pair| pair.split_once('=')) {
         // Facts that do not fit into the record are left out. The file is then downloaded again next time.
         if let Err(error) = custom.set(key, value) {
-            tracing::debug!(%name, "a fact about the file left out: {error}");
+            tracing::debug!(%name, "metadata of the downloaded file is left out: {error}");
         }
     }
     let content_type = fields("content-type").next().map(str::to_owned);

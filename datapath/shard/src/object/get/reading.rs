@@ -66,7 +66,7 @@ pub(super) async fn zero_copy(
         if copied? && shard.zero_copy.replace(false) {
             tracing::info!(
                 shard = shard.index,
-                "the kernel copies what is sent without copying: plain sends from here on"
+                "the kernel copies the data of zero-copy sends: using plain sends from here on"
             );
         }
         piece = read?;

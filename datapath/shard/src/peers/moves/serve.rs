@@ -31,7 +31,7 @@ pub(crate) async fn serve(request: &Request<'_>, conn: &Conn, held: &str) -> Res
         Err(Failure::Conn(error)) => return Err(error),
         Err(failure) if failure.is_not_found() && !request.asker_is_behind() => 404,
         Err(failure) => {
-            tracing::debug!("an owner asks in vain for {}: {failure}", request.head.path);
+            tracing::debug!("cannot send {} to its owner: {failure}", request.head.path);
             503
         }
     };

@@ -326,14 +326,15 @@ async fn while_here<T>(
     };
     match select(pin!(answer), pin!(gone)).await {
         Either::Left((answered, _)) => answered,
-        Either::Right(_) => Err(LinkError::Away("it is not heard of any more".into())),
+        Either::Right(_) => Err(LinkError::Away("contact with it was lost".into())),
     }
 }
 
 /// The address at which a node accepts relayed requests.
 fn address(there: &There) -> Result<Address<'_>, LinkError> {
     let away = |why: &str| LinkError::Away(why.into());
-    let node = there.node().filter(|n| n.is_here()).ok_or_else(|| away("it has not been heard of"))?;
+    let node =
+        there.node().filter(|n| n.is_here()).ok_or_else(|| away("there has been no contact with it"))?;
     let net = &node.intra_data;
     let ip: IpAddr = net.host.parse().map_err(|_| away("its data endpoint is not an address"))?;
     Ok((SocketAddr::new(ip, net.port), there.owner.as_str()))

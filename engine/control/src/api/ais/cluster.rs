@@ -68,7 +68,7 @@ pub(super) async fn change(
     let now_ns = crate::now_ns();
     let command = match ClusterPut::read(assignments, &asked.body)? {
         ClusterPut::SetConfig(_) if transient => {
-            return Err(Unsupported::new("set", "configuration that a restart forgets").into());
+            return Err(Unsupported::new("set", "configuration that does not survive a restart").into());
         }
         ClusterPut::SetConfig(config) => {
             let present = core.view().map_err(error::of)?.config.clone();

@@ -211,7 +211,7 @@ pub(super) async fn of_cluster(core: &Core, what: &What, body: &[u8]) -> Answer 
         match others::about(core, target, What::JobSnaps, body).await {
             Ok(answer) if answer.status == 200 => {
                 let of_target: BTreeMap<String, serde_json::Value> = serde_json::from_slice(&answer.body)
-                    .map_err(|e| AisError::Internal(format!("{target} speaks no JSON: {e}")))?;
+                    .map_err(|e| AisError::Internal(format!("the answer of {target} is not JSON: {e}")))?;
                 all.extend(of_target);
             }
             // This target does not know the job.

@@ -83,7 +83,7 @@ async fn act_on(core: &Arc<Core>, action: &NodeAction, id: &str) -> Result<(), A
         NodeActionKind::Decommission => decommission(core, node, action.no_shutdown).await,
         NodeActionKind::Shutdown => stop(core, &node).await,
         NodeActionKind::RemoveUnsafe if node.is_here() => {
-            Err(AisError::Bad(format!("rm-unsafe {node}: it is here; decommission it")))
+            Err(AisError::Bad(format!("rm-unsafe {node}: the node is reachable; decommission it")))
         }
         NodeActionKind::RemoveUnsafe => {
             // The node may have returned since the check. First take its names away, and wait until the node has
@@ -125,7 +125,7 @@ pub(super) async fn shutdown(core: &Core) -> Answer {
     let own = core.raft.published().me().clone();
     for node in view.smap.targets.values().chain(view.smap.gateways.values()).filter(|n| !own.is(n)) {
         if let Err(error) = core.at_target(node, PeerCall::Stop).await {
-            tracing::warn!("{node} is not told to stop: {error}");
+            tracing::warn!("cannot tell {node} to stop: {error}");
         }
     }
     core.backend.request_stop();
@@ -166,7 +166,7 @@ async fn stop_when_gone(core: Arc<Core>, node: Node) {
         }
     }
     if let Err(error) = stop(&core, &node).await {
-        tracing::warn!("{node} has left and is not told to stop: {error}");
+        tracing::warn!("{node} has left, but cannot be told to stop: {error}");
     }
 }
 

@@ -140,7 +140,7 @@ async fn try_encode(core: &Core, bucket: &Bucket) -> Answer {
 /// also verifies every byte.
 pub(super) async fn start(core: &Core, buckets: &[Bucket], thorough: bool) -> Answer {
     let [bucket] = buckets else {
-        return Err(AisError::Bad("expected the one bucket whose copies are meant".into()));
+        return Err(AisError::Bad("expected exactly one bucket to mirror".into()));
     };
     if bucket.is_remote() {
         return Err(Unsupported::new("mirror", bucket.to_string()).into());

@@ -123,7 +123,7 @@ pub(super) async fn of_each(
     let asked = nodes.into_iter().map(|id| async move {
         let answer = about(core, &id, what.clone(), &[]).await?;
         let value = serde_json::from_slice(&answer.body);
-        let value = value.map_err(|e| AisError::Internal(format!("{id} speaks no JSON: {e}")))?;
+        let value = value.map_err(|e| AisError::Internal(format!("the answer of {id} is not JSON: {e}")))?;
         if answer.status != 200 {
             return Err(AisError::Internal(format!("{id} answers {}: {value}", answer.status)));
         }

@@ -32,7 +32,7 @@ pub(super) async fn checked(
 /// Starts a job that downloads a whole bucket, for an operator.
 pub(super) async fn start(core: &Core, buckets: &[Bucket]) -> Answer {
     let [bucket] = buckets else {
-        return Err(AisError::Bad("expected the one bucket whose objects to download".into()));
+        return Err(AisError::Bad("expected exactly one bucket to download".into()));
     };
     expect_remote(bucket)?;
     let order = PrefetchOrder {

@@ -90,6 +90,9 @@ async fn looked(core: &Core, target: &Node, path: &str) -> Result<Promotable, Ai
     let within = Duration::from_millis(PEER_CALL_MILLIS_MAX);
     match core.ask(target, PeerCall::Promotable { path: path.to_owned() }, within).await.map_err(error::of)? {
         PeerAnswer::Promotable(looked) => looked.map_err(refused),
-        _ => Err(AisError::Internal(format!("t[{}] answers something else than it was asked", target.id))),
+        _ => Err(AisError::Internal(format!(
+            "t[{}] sent an answer that does not match the request",
+            target.id
+        ))),
     }
 }

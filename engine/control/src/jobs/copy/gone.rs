@@ -68,7 +68,7 @@ impl Work<'_> {
         let gone = gone.into_iter().map(|name| (name, Terms::default())).collect();
         for outcome in self.core.remove_objects(&self.order.to, gone).await {
             if let Err(error) = outcome {
-                self.progress.fail(format!("an object that the source does not have stays: {error}"));
+                self.progress.fail(format!("cannot remove an object that the source does not have: {error}"));
             }
         }
     }
