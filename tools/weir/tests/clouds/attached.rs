@@ -71,5 +71,5 @@ fn circles_and_second_names_are_refused() {
     b.weir(&["create", "ais://y"]);
     a.weir(&["create", "ais://x", "-p", "backend_bck=ais://@b/y"]);
     let back = br#"{"action":"set-bprops","value":{"backend_bck":{"name":"x","provider":"ais","namespace":{"uuid":"a"}}}}"#;
-    assert!(b.ask("PATCH /v1/buckets/y", &[], back).text().contains("circle"));
+    assert!(b.ask("PATCH /v1/buckets/y", &[], back).text().contains("could loop"));
 }
