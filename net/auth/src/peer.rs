@@ -348,7 +348,7 @@ mod tests {
             (key("another secret...").sign(&statement()), NOW, "join secret"),
             (sign(statement()), NOW + far + 1, "clocks"),
             (sign(Statement { cluster: "Zx3l2Jk9p", ..statement() }), NOW, "belongs to cluster Zx3l2Jk9p"),
-            (sign(Statement { to: "t2t2t2t2", ..statement() }), NOW, "here is p0p0p0p0, t1t1t1t1"),
+            (sign(Statement { to: "t2t2t2t2", ..statement() }), NOW, "this is p0p0p0p0, t1t1t1t1"),
             (String::new(), NOW, "weir-peer"),
             (sign(statement()) + " x", NOW, "weir-peer"),
         ] {
