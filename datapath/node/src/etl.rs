@@ -121,7 +121,7 @@ pub fn etl_definition(text: &str) -> Result<Value, String> {
     EtlMessage::read_yaml(text).map(|message| message.document().clone()).map_err(|error| error.to_string())
 }
 
-/// Runs a stage of a sandbox in this process. Returns only with an error.
+/// Runs one step of a sandbox's setup in this process. Returns only on failure, with the error message.
 pub fn enter_sandbox(stage: &str) -> String {
     // If this call fails, transformers still work, but requests wait a little longer for a core.
     let _ = weir_ring::sys::set_time_slice(TIME_SLICE);

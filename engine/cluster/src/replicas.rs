@@ -246,7 +246,8 @@ impl Replicas {
         // If all targets of a name are lost, the one that was lost last owns it. So a lost member may own
         // names only if it and the members lost before it may have held all `least` replicas of a name.
         let mut may_own = self.lost.iter().zip(1..).filter(|(_, lost)| self.may_be_all(*lost, least));
-        // If such an owner is in `gone`, the members that were lost before it may have the objects.
+        // Wait for such an owner if it is absent. If it is in `gone`, also wait for the absent members that were lost
+        // before it: they may have the last replicas.
         may_own.any(|(id, lost)| {
             is_absent(id) || self.gone.contains(id) && self.lost.iter().take(lost).any(&is_absent)
         })

@@ -35,7 +35,7 @@ pub(crate) fn mountpaths_json(facts: Vec<MountpathFacts>) -> Value {
 const AGE_MIN: Duration = Duration::from_millis(200);
 /// An earlier reading must be at most this old, or the rates do not describe the present.
 const AGE_MAX: Duration = Duration::from_secs(30);
-/// Pause between two readings when the last one cannot be used.
+/// Time between two fresh readings. They are taken if the saved reading is missing, too recent or too old.
 const WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]

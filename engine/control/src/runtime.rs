@@ -132,7 +132,7 @@ pub(crate) enum Bug {
     /// A simulated owner acknowledges changes of protected objects before other targets have them.
     #[cfg(test)]
     AnsweredAlone,
-    /// A simulated target does not ask the owner about replicas that the owner may have deleted.
+    /// A simulated sync skips stray replicas, so a deleted object can reappear.
     #[cfg(test)]
     RemovalForgotten,
     /// A simulated target confirms a replica before it is synced.

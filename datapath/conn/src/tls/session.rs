@@ -195,7 +195,7 @@ impl Progress {
                         Err(error) => Err(Error::General(error.to_string())),
                     })?
                 }
-                // The outbox keeps the order, so the records count as sent.
+                // Tell rustls that the records are sent. They are only queued, but the outbox keeps their order.
                 Ok(ConnectionState::TransmitTlsData(data)) => data.done(),
                 Ok(ConnectionState::PeerClosed) => self.ended = true,
                 Ok(ConnectionState::WriteTraffic(traffic)) => {

@@ -112,7 +112,7 @@ async fn stages(shard: &Shard, pipeline: &Pipeline) -> Result<Vec<Arc<Running>>,
         stages.push(loop {
             let stage = shard.shared.view.load().etls.get(name).map(|etl| etl.stage);
             match transformers.get(name) {
-                // The gateway may have told its client that all targets are ready, before this target learns it.
+                // This target's view may still say `Initializing` when the gateway has told the client `Running`.
                 Some(running)
                     if stage == Some(EtlStage::Initializing) && running.state() == EtlState::Ready =>
                 {

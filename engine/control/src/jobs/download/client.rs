@@ -180,7 +180,7 @@ where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|e| reason(&e))?;
-    // An error also reaches the reader of the answer.
+    // A connection error can be ignored here, because the code that reads the answer gets it too.
     tokio::spawn(async move { drop(connection.await) });
     Ok(sender)
 }
