@@ -210,8 +210,11 @@ fn an_owner_that_stands_still_keeps_nobody_waiting_for_long() {
         assert_eq!(cluster.of(node, &format!("GET /s3/b/{well}"), &[], b"").body, b"hello");
     }
     cluster.nodes[1].signal("CONT");
-    until("it is back", || (status(&cluster, 0, &format!("GET /s3/b/{still}")) == 200).then_some(()));
-    assert_eq!(cluster.of(2, &format!("GET /s3/b/{still}"), &[], b"").body, b"hello");
+    // Each node learns of the return at its own time.
+    for node in [GATEWAY, 2] {
+        let read = || Some(cluster.of(node, &format!("GET /s3/b/{still}"), &[], b""));
+        assert_eq!(until("it is back", || read().filter(|answer| answer.status != 503)).body, b"hello");
+    }
 }
 
 /// A fake owner that refuses bodies before they are sent. A real owner would then still expect the body, and would take
