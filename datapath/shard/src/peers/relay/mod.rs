@@ -333,8 +333,7 @@ async fn while_here<T>(
 /// The address at which a node accepts relayed requests.
 fn address(there: &There) -> Result<Address<'_>, LinkError> {
     let away = |why: &str| LinkError::Away(why.into());
-    let node =
-        there.node().filter(|n| n.is_here()).ok_or_else(|| away("there has been no contact with it"))?;
+    let node = there.node().filter(|n| n.is_here()).ok_or_else(|| away("it is marked away"))?;
     let net = &node.intra_data;
     let ip: IpAddr = net.host.parse().map_err(|_| away("its data endpoint is not an address"))?;
     Ok((SocketAddr::new(ip, net.port), there.owner.as_str()))
