@@ -103,8 +103,11 @@ fn a_job_survives_the_target_that_writes() {
     let mut cluster = started(dir.path());
     let owner = cluster.owner("b", "all.tar");
     // The last objects are at a target that does not answer, so the archive cannot be complete.
-    let silent = (1..4).find(|node| *node != owner).unwrap();
-    let is_last = |object: &usize| cluster.owner("b", &format!("d/o{object:02}")) == silent;
+    // It has at most half of the bytes, so the others fill the buffer that precedes the work file.
+    let owners: Vec<usize> = (0..OBJECTS).map(|o| cluster.owner("b", &format!("d/o{o:02}"))).collect();
+    let bytes_at = |node: &usize| (0..OBJECTS).filter(|o| owners[*o] == *node).map(size_of).sum::<usize>();
+    let silent = (1..4).filter(|node| *node != owner).min_by_key(bytes_at).unwrap();
+    let is_last = |object: &usize| owners[*object] == silent;
     let (last, first): (Vec<usize>, Vec<usize>) = (0..OBJECTS).partition(is_last);
     let order = [first, last].concat();
     cluster.nodes[silent].signal("STOP");
