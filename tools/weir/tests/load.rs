@@ -132,7 +132,8 @@ fn bytes_of_unfinished_answers_are_counted() {
         (0, &1.into(), &0.into()),
         "{report}"
     );
-    let (_, report) = node.load(&format!("get {sizes} --duration 1s --stream-rate 1MiB"));
+    // The answer takes 8 s. The run ends long before that, and long after the first bytes.
+    let (_, report) = node.load(&format!("get {sizes} --duration 3s --stream-rate 1MiB"));
     let arrived = |row: &Value| row["arrived_bytes"].as_u64().unwrap();
     assert_eq!(report["bytes"], 0, "{report}");
     assert!((1..8 << 20).contains(&arrived(&report)), "{report}");
@@ -255,15 +256,16 @@ fn ctrl_c_ends_with_the_report_of_what_ran() {
     let node = Node::start(dir.path());
     let path = dir.path().join("report.json");
     let mut child = Command::new(WEIR)
-        .args(["load", "put", "--bucket", "b", "--size", "4KiB", "--names", "10", "--duration", "1h"])
+        .args(["load", "put", "--bucket", "b", "--size", "4KiB", "--names", "20", "--duration", "1h"])
+        .args(["--order", "sequential", "--connections", "16"])
         .args(["--endpoint", &node.url(), "--json", path.to_str().unwrap()])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    // Once an object exists, requests are running.
+    // An object exists before its answer is counted. But the 17th is sent only after an earlier answer.
     let begun = Instant::now();
-    while !node.weir(&["head", "ais://b/load-1/00000000"]).status.success() {
+    while !node.weir(&["head", "ais://b/load-1/00000016"]).status.success() {
         assert!(begun.elapsed() < WAIT_MAX, "an object is written");
     }
     let kill = format!("kill -INT {}", child.id());
