@@ -140,6 +140,8 @@ fn connections_go_to_the_shard_with_the_fewest() {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(dir.path(), shards);
         let mut asking = node.client();
+        // The node may still count the connections that asked whether it is ready.
+        until("only one is left", || asking.metric("weir_connections").iter().sum::<u64>() == 1);
         for total in [2, 9, 40, 101] {
             let others: Vec<_> = (1..total).map(|_| node.client()).collect();
             let mut counts = Vec::new();
