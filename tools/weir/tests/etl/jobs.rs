@@ -143,7 +143,11 @@ fn the_command_line_does_it_all() {
     };
     assert_eq!(weir(&["init", spec.to_str().unwrap()]), "etl etl-upper runs\n");
     assert_eq!(weir(&["get", "etl-upper", "ais://src/a"]), "HELLO");
-    assert!(weir(&["ls"]).starts_with("etl-upper  Running  1 objects"));
+    // The target counts an object after it has sent the last byte of the result.
+    let listed = until("the read is counted", || {
+        Some(weir(&["ls"])).filter(|listed| !listed.starts_with("etl-upper  Running  0 objects"))
+    });
+    assert!(listed.starts_with("etl-upper  Running  1 objects"), "{listed}");
     assert!(weir(&["bucket", "etl-upper", "ais://src", "ais://dst"]).starts_with("transformed 1 object"));
     assert_eq!(stored(&cluster, "dst", "a").unwrap(), "HELLO");
     assert!(weir(&["logs", "etl-upper"]).starts_with("--- t["));

@@ -210,7 +210,11 @@ fn transformers_outlive_targets_and_end_with_them() {
     assert_ne!(get(&cluster, &name, "etl_name=etl-suicide").status, 200);
     until("it is over", || (stage(&cluster, "etl-suicide")? == "Aborted").then_some(()));
     assert_eq!(stage(&cluster, "etl-upper").unwrap(), "Running");
-    assert_eq!(get(&cluster, &name, "etl_name=etl-suicide").status, 404);
+    // The target may learn of the end after the gateway. Until then, it reports that the transformer failed.
+    let answer = until("the target knows it", || {
+        Some(get(&cluster, &name, "etl_name=etl-suicide")).filter(|answer| answer.status != 422)
+    });
+    assert_eq!(answer.status, 404);
 }
 
 /// Number of sleeping processes whose command line has this word.
