@@ -252,9 +252,12 @@ def test_an_empty_disk_is_filled_without_a_command(scratch, is_running):
         until("all files are written", lambda: len(cluster.files()) == whole)
         if not is_running:
             target.stop()
-        for entry in target.mountpaths[0].iterdir():
+        # The rebuild begins as soon as the identity file is gone, so count the files before that.
+        own = target.mountpaths[0] / ".weir"
+        for entry in set(target.mountpaths[0].iterdir()) - {own}:
             shutil.rmtree(entry)
         assert len(cluster.files()) < whole
+        shutil.rmtree(own)
         if not is_running:
             target.start()
         until("every object has its whole scheme", lambda: len(cluster.files()) == whole)
