@@ -211,8 +211,12 @@ fn quotas_and_rates_hold_at_all_nodes_and_the_log_tells_of_them() {
     let has = |line: &Value, user: &str, path: &str, status: u64| {
         line["user"] == user && line["path"] == path && line["status"] == status
     };
+    // Each node writes its log at its own time, so wait for the last of these lines at each.
     until("the lines are written", || {
-        (lines(&|line| has(line, "ann", "/small/more", 200)) == [0, 1, 0]).then_some(())
+        let is_written = lines(&|line| has(line, "ann", "/small/more", 403))[0] > 0
+            && lines(&|line| has(line, "ann", "/small/more", 200)) == [0, 1, 0]
+            && lines(&|line| has(line, "ann", "/small/new", 204))[2] > 0;
+        is_written.then_some(())
     });
     assert_eq!(lines(&|line| has(line, "ann", "/small/more", 403)), [1; 3]);
     assert_eq!(lines(&|line| has(line, "ann", "/small/new", 204) && line["key"] == *ann.id), [0, 0, 1]);

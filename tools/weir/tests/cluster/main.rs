@@ -23,12 +23,18 @@ fn ids(map: &Value) -> Vec<String> {
     [of("pmap"), of("tmap")].concat()
 }
 
+/// Checks that exactly one gateway leads. After a stall, the leader says so only once a majority has
+/// confirmed it again.
+fn one_leads(cluster: &Cluster) {
+    assert_eq!(until("a gateway leads", || Some(leaders(cluster)).filter(|count| *count > 0)), 1);
+}
+
 #[test]
 fn nodes_are_killed_and_come_back() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(dir.path(), 3, 3, false);
     let map = cluster.agreed(None);
-    assert_eq!(leaders(&cluster), 1);
+    one_leads(&cluster);
     (0..6).for_each(|i| cluster.create(i, &format!("b{i}")));
     let watch = Watch::begin(&cluster);
 
@@ -40,7 +46,7 @@ fn nodes_are_killed_and_come_back() {
     cluster.create((leader + 1) % 3, "after-the-leader");
     tell("a change after the leader was killed", begun);
     cluster.agreed(Some(&id));
-    assert_eq!(leaders(&cluster), 1);
+    one_leads(&cluster);
     cluster.nodes[leader].start();
     cluster.agreed(Some(&id));
     cluster.create(leader, "by-the-old-leader");

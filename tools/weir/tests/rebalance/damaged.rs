@@ -78,7 +78,8 @@ fn a_damaged_object_holds_no_rebalance_up() {
 
 #[test]
 fn damaged_objects_are_replaced_and_removed_where_they_are() {
-    let world = World::new(3, 200);
+    // Enough large objects that the second target, whose ID is random, owns two of them.
+    let world = World::new(3, 300);
     let damaged = spoil(&world, 2);
     rest(&world, &damaged);
     put(world.cluster.nodes[0].port, damaged[0], 2);

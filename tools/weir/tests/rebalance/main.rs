@@ -178,22 +178,18 @@ fn targets_die_and_join_in_the_middle() {
     world.rebalanced(1);
     let versions = clients.end();
     all_there(&world, &versions);
-    let total: usize = (1..=5).map(|n| world.files(n)).sum();
-    assert_eq!(total, world.objects, "every object is at one target");
+    // Write-back creates and removes the files of the last small changes a moment later.
+    until("every object is at one target", || {
+        ((1..=5).map(|n| world.files(n)).sum::<usize>() == world.objects).then_some(())
+    });
 }
 
 /// A cluster whose last target is in maintenance but still has its objects. Returns the small objects on it.
 fn resting() -> (World, Vec<usize>) {
-    let mut world = World::new(3, 0);
-    // The large objects move first, because their names sort before those of the small ones. The small ones
-    // are therefore still there when the rebalance stops.
-    for i in 0..24 {
-        let big = content(i, 6 << 20);
-        let line = format!("PUT /s3/{BUCKET}/big{i}");
-        assert_eq!(world.cluster.of(1 + i as usize % 3, &line, &[], &big).status, 200);
-    }
-    world.objects = 60;
-    (0..world.objects).for_each(|object| put(world.cluster.nodes[0].port, object, 1));
+    let world = World::new(3, 60);
+    // With `skip_rebalance` alone, objects move from the start of the rebalance until it is stopped.
+    let set = world.cluster.of(0, "PUT /v1/cluster/set-config?rebalance.enabled=false", &[], b"");
+    assert_eq!(set.status, 200, "{set:?}");
     let held: Vec<usize> =
         (0..world.objects).filter(|o| world.cluster.owner(BUCKET, &name(*o)) == 3).collect();
     let id = world.target(3, 0);
@@ -207,7 +203,7 @@ fn resting() -> (World, Vec<usize>) {
     });
     // Write-back creates the files of small changes within about a second.
     until("every object is at one target", || {
-        ((1..=3).map(|n| world.files(n)).sum::<usize>() == 24 + world.objects).then_some(())
+        ((1..=3).map(|n| world.files(n)).sum::<usize>() == world.objects).then_some(())
     });
     let is_there =
         |o: &usize| world.dir.path().join(format!("n3/mp1/@ais/{BUCKET}/%ob/{}", name(*o))).exists();

@@ -3,7 +3,8 @@
 use crate::nodes::{Answer, content, until};
 use crate::{BUCKET, World};
 
-const UPLOADS: usize = 12;
+/// Enough that one of three targets, whose IDs are random, owns none of them less than once in 10,000 runs.
+const UPLOADS: usize = 24;
 /// S3's minimum size for every part except the last.
 const PART: usize = 5 << 20;
 

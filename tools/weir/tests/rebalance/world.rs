@@ -64,14 +64,16 @@ impl World {
         serde_json::from_slice(&answer.body).ok()
     }
 
-    /// Waits until the node's target is on the map with these flags. Returns its ID.
+    /// Waits until the node's target is on the map with these flags, and not away. Returns its ID.
     pub(crate) fn target(&self, node: usize, flags: u64) -> String {
         let port = self.cluster.nodes[node].port.to_string();
         until("the target is on the map", || {
             let map = self.json("GET /v1/cluster?what=smap", b"")?;
             let is =
                 |t: &&Value| t["public_net"]["daemon_port"].as_str() == Some(&port) && t["flags"] == flags;
-            map["tmap"].as_object()?.values().find(is)?["daemon_id"].as_str().map(str::to_owned)
+            // The flags do not show that a target is away.
+            let mut here = map["tmap"].as_object()?.values().filter(|t| t["silent_since"].is_null());
+            here.find(is)?["daemon_id"].as_str().map(str::to_owned)
         })
     }
 
