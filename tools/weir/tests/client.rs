@@ -262,9 +262,9 @@ fn a_person_is_asked(rig: &Rig) {
     assert!(rig.names("ais://b/q").is_empty());
     answered("y", "put -r s ais://b/q").ok();
     assert_eq!(rig.names("ais://b/q"), ["q/1.tar", "q/2.tar", "q/d/3"]);
-    let table = answered("", "ls --props copies,name ais://b/q/d").ok().replace('\r', "");
-    // The terminal also shows the empty answer.
-    assert_eq!(table.trim_start(), "copies  name\n1       q/d/3\n");
+    // No input: the terminal would echo it at any place in the table.
+    let table = rig.shell("script -qec \"$WEIR ls --props copies,name ais://b/q/d\" /dev/null </dev/null");
+    assert_eq!(table.ok().replace('\r', ""), "copies  name\n1       q/d/3\n");
 }
 
 fn wrong_calls_are_answered_in_words(rig: &Rig) {
