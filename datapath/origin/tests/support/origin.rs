@@ -115,9 +115,9 @@ impl FaultOrigin {
         self.state().faults.clear();
     }
 
-    /// Waits until a request is held.
+    /// Waits until a request is held. One that was released but has not woken up yet does not count.
     pub(crate) fn wait_for_held(&self) {
-        drop(self.state.1.wait_while(self.state(), |state| state.held == 0).unwrap());
+        drop(self.state.1.wait_while(self.state(), |state| state.held <= state.releases).unwrap());
     }
 
     /// Waits for the head of a request of this kind.

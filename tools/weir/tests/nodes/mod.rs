@@ -307,8 +307,8 @@ impl Cluster {
     }
 
     /// Waits until all running nodes are ready and have the same map, and returns it. The map must have every
-    /// running node, with no target away. All gateways must vote, except one if their number is even. The
-    /// leader must not be `not`.
+    /// node, with no running target away and none in maintenance. All gateways must vote, except one if their
+    /// number is even. The leader must not be `not`.
     pub(crate) fn agreed(&self, not: Option<&str>) -> Value {
         until("one map everywhere", || {
             let mut maps = Vec::new();
@@ -323,7 +323,11 @@ impl Cluster {
                 if (ready.status, map.status) != (200, 200) {
                     return None;
                 }
-                maps.push(agreed_part(serde_json::from_slice(&map.body).unwrap()));
+                let map: Value = serde_json::from_slice(&map.body).unwrap();
+                if self.running().any(|running| is_away(&map, &self.nodes[running])) {
+                    return None;
+                }
+                maps.push(agreed_part(map));
             }
             let first = maps.first()?.clone();
             let count = |name: &str| first[name].as_object().unwrap().len();
@@ -340,14 +344,18 @@ impl Cluster {
     /// running nodes know the bucket.
     pub(crate) fn create(&self, through: usize, bucket: &str) {
         let line = format!("POST /v1/buckets/{bucket}?provider=ais");
-        until("a bucket is made", || {
+        let status = until("a bucket is made", || {
             let answer = self.ask(through, &line, &[], br#"{"action":"create-bck"}"#)?;
             assert!([200, 409, 503].contains(&answer.status), "{answer:?}");
-            (answer.status != 503).then_some(())
+            (answer.status != 503).then_some(answer.status)
         });
         for node in self.running() {
-            let has = self.of(node, &format!("HEAD /v1/buckets/{bucket}?provider=ais"), &[], b"");
-            assert_eq!(has.status, 200, "{bucket} at n{node}");
+            let head = || self.of(node, &format!("HEAD /v1/buckets/{bucket}?provider=ais"), &[], b"").status;
+            // A 409 follows an earlier try that took effect. Only a 200 says that every node has the change.
+            if status == 409 {
+                until("the node knows the bucket", || (head() == 200).then_some(()));
+            }
+            assert_eq!(head(), 200, "{bucket} at n{node}");
         }
     }
 
@@ -364,6 +372,13 @@ impl Cluster {
     pub(crate) fn name_of(&self, bucket: &str, owner: usize) -> String {
         (0..).map(|i| format!("o{i}")).find(|name| self.owner(bucket, name) == owner).unwrap()
     }
+}
+
+/// Whether a map shows the node as a target that is away. The flags do not tell.
+fn is_away(map: &Value, node: &Node) -> bool {
+    let port = node.port.to_string();
+    let mut targets = map["tmap"].as_object().into_iter().flat_map(|targets| targets.values());
+    targets.any(|target| target["public_net"]["daemon_port"] == port && !target["silent_since"].is_null())
 }
 
 /// Removes `silent_since` from a map, because each node has its own times of lost contact.
