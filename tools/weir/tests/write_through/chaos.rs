@@ -72,11 +72,15 @@ fn no_copy_differs_from_the_origin_after_chaos() {
                 cluster.ask(0, &format!("GET /s3/remote/{name}"), &[], b"").filter(|read| read.status != 503)
             };
             let read = until("the owner answers", read);
+            let is_copy = origin.count("GET") == reads;
+            let stored = origin.object(&name).map(|object| object.body);
             assert!(
-                (read.status != 404).then_some(read.body) == origin.object(&name).map(|object| object.body),
-                "{name}"
+                (read.status != 404).then_some(&read.body) == stored.as_ref(),
+                "{name}, after a kill of n{victim}: the origin has {:?} bytes. From a copy: {is_copy}\n{}",
+                stored.as_ref().map(Vec::len),
+                read.head
             );
-            from_copies += usize::from(origin.count("GET") == reads);
+            from_copies += usize::from(is_copy);
         }
     }
     assert!(from_copies > 0, "the test has compared no copy");
