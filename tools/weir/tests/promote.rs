@@ -93,18 +93,18 @@ impl World {
 #[test]
 fn files_of_a_directory_become_objects_of_their_owners() {
     let world = World::new(&["in"]);
-    let content = |n: usize| nodes::content(n as u64, 100_000 * n);
-    (0..12).for_each(|n| world.write(&format!("in/set/f{n}"), &content(n)));
+    let content = |n: usize| nodes::content(n as u64, 50_000 * n);
+    (0..24).for_each(|n| world.write(&format!("in/set/f{n}"), &content(n)));
     world.write("in/set/deep/er/g", b"deep");
     std::os::unix::fs::symlink(world.path("outside"), world.path("in/set/link")).unwrap();
     world.write("outside", b"not to be read");
     let source = world.path("in/set");
     let here = |n: usize| world.object(&format!("up/f{n}"));
     // Both targets have the directory. Each object is made once, by the target that is faster.
-    assert_eq!(world.promoted(&source, &json!({ "src": source, "obj": "up/" })), (12, String::new()));
-    assert!((0..12).all(|n| here(n) == Some(content(n))));
+    assert_eq!(world.promoted(&source, &json!({ "src": source, "obj": "up/" })), (24, String::new()));
+    assert!((0..24).all(|n| here(n) == Some(content(n))));
     assert!(world.object("up/deep/er/g").is_none() && world.object("up/link").is_none());
-    let owners: Vec<usize> = (0..12).map(|n| world.cluster.owner(BUCKET, &format!("up/f{n}"))).collect();
+    let owners: Vec<usize> = (0..24).map(|n| world.cluster.owner(BUCKET, &format!("up/f{n}"))).collect();
     assert!(owners.contains(&1) && owners.contains(&2), "{owners:?}");
     // Existing objects stay, unless the request says to overwrite them.
     world.write("in/set/f1", b"another");
@@ -113,9 +113,9 @@ fn files_of_a_directory_become_objects_of_their_owners() {
     assert_eq!((here(1), world.object("up/deep/er/g")), (Some(content(1)), Some(b"deep".to_vec())));
     let one = world.id(1);
     let again = json!({ "src": source, "obj": "up/", "ovw": true, "dls": true, "tid": one });
-    assert_eq!(world.promoted(&source, &again), (12, String::new()));
+    assert_eq!(world.promoted(&source, &again), (24, String::new()));
     assert_eq!(here(1), Some(b"another".to_vec()));
-    assert!((0..12).all(|n| !Path::new(&world.path(&format!("in/set/f{n}"))).exists()));
+    assert!((0..24).all(|n| !Path::new(&world.path(&format!("in/set/f{n}"))).exists()));
     assert!(
         Path::new(&world.path("in/set/deep/er/g")).exists() && Path::new(&world.path("outside")).exists()
     );
