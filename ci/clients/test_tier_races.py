@@ -50,8 +50,10 @@ def node(start, origin):
 
 
 def assert_same(port, origin, path):
-    ours, theirs = once(port, "GET", path), once(origin.port, "GET", path)
-    assert ours.status == theirs.status and (ours.status == 404 or ours.body == theirs.body), (path, ours, theirs)
+    # The write of a killed node may take effect between two of these reads, so either answer of the origin is right.
+    before, ours, after = (once(to, "GET", path) for to in (origin.port, port, origin.port))
+    same = (ours.status == theirs.status and (ours.status == 404 or ours.body == theirs.body) for theirs in (before, after))
+    assert any(same), (path, ours, after)
 
 
 def begin(port, path):

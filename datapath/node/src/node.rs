@@ -40,6 +40,8 @@ const FILES_MIN: u64 = 1024;
 
 /// The subdirectory of the node's directory that records uploads in progress at origins.
 const UPLOADS: &str = "origin-uploads";
+/// The file in the node's directory that records writes without an answer from their origin.
+const DOUBTS: &str = "origin-doubts";
 /// The time that a stop may take after open requests have ended or timed out.
 const STOP_MAX: Duration = Duration::from_secs(1);
 /// Time limit for the node's parts to end when the node restarts itself. If a part takes longer, the node's locks are
@@ -123,6 +125,9 @@ impl Node {
         let walker = WalkerThread::start(disks.clone()).map_err(shard_error)?;
         let disk_manager = disk_manager.run(walker.port.clone())?;
         let origins = origins(&config)?;
+        let doubts = config.dir.join(DOUBTS);
+        let opened = origins.handle().guard().record_doubts_in(&doubts);
+        opened.map_err(|error| NodeError::Io { what: doubts.display().to_string(), error })?;
         let left_uploads = origins.handle().note_uploads_in(config.dir.join(UPLOADS));
         let promote = PromoteDirs::new(&config.promote_dirs);
         let transformers = etl::transformers(&config);

@@ -6,6 +6,8 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
@@ -15,7 +17,11 @@ use parking_lot::Mutex;
 use weir_types::limits::{ORIGIN_DOUBT_SECONDS, ORIGIN_DOUBTS_MAX};
 use weir_types::{Bucket, ObjectName};
 
+use crate::doubt_file::{DoubtFile, Mark};
+
 type Key = (Bucket, ObjectName);
+
+const DOUBT: Duration = Duration::from_secs(ORIGIN_DOUBT_SECONDS);
 
 /// The names with writes or downloads in progress. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +36,8 @@ struct Names {
     doubts: usize,
     /// No copy of any object is kept until this time, because too many names were in doubt.
     all_until: Option<Instant>,
+    /// Carries doubts from one process of the node to the next.
+    file: Option<DoubtFile>,
 }
 
 #[derive(Debug, Default)]
@@ -56,15 +64,16 @@ impl Names {
     /// progress, and the name must not be in doubt. If so, the copy counts as being committed.
     fn admits(&mut self, key: &Key, seen: u64, writes: u32, now: Instant) -> bool {
         let all = self.all_until.is_none_or(|until| until <= now);
+        let inherited = self.file.as_ref().is_some_and(|file| file.doubts(&key.0, &key.1, now));
         let Some(name) = self.names.get_mut(key) else { return false };
-        let sure = name.doubt_until.is_none_or(|until| until <= now);
+        let sure = !inherited && name.doubt_until.is_none_or(|until| until <= now);
         let keeps = all && sure && name.last == seen && name.writes == writes;
         name.keeping += u32::from(keeps);
         keeps
     }
 
     fn doubt(&mut self, key: &Key, now: Instant) {
-        let until = now + Duration::from_secs(ORIGIN_DOUBT_SECONDS);
+        let until = now + DOUBT;
         let Some(name) = self.names.get_mut(key) else { return };
         self.doubts += usize::from(name.doubt_until.replace(until).is_none());
         if self.doubts > ORIGIN_DOUBTS_MAX {
@@ -77,7 +86,7 @@ impl Names {
     fn forget_doubts(&mut self, now: Instant) {
         let left = |name: &Name| name.doubt_until.is_some_and(|until| until > now);
         if self.names.values().filter(|name| left(name)).count() > ORIGIN_DOUBTS_MAX / 2 {
-            self.all_until = Some(now + Duration::from_secs(ORIGIN_DOUBT_SECONDS));
+            self.all_until = Some(now + DOUBT);
             self.names.values_mut().for_each(|name| name.doubt_until = None);
         }
         self.names.values_mut().for_each(|name| name.doubt_until = name.doubt_until.filter(|u| *u > now));
@@ -93,6 +102,14 @@ impl Names {
 }
 
 impl CacheGuard {
+    /// Records writes without an answer in this file, and doubts those that an earlier process left in it. Call this
+    /// before the first write or download.
+    pub fn record_doubts_in(&self, path: &Path) -> io::Result<()> {
+        let file = DoubtFile::open(path, DOUBT)?;
+        self.0.lock().file = Some(file);
+        Ok(())
+    }
+
     /// Registers a write or a deletion. Call this before the first request to the origin.
     pub fn write(&self, bucket: &Bucket, name: &ObjectName) -> GuardedWrite {
         let key = (bucket.clone(), name.clone());
@@ -103,7 +120,7 @@ impl CacheGuard {
         name.writes += 1;
         name.last = number;
         let overlaps = name.writes > 1;
-        GuardedWrite { guard: self.clone(), key, number, overlaps, unanswered: false }
+        GuardedWrite { guard: self.clone(), key, number, overlaps, unanswered: false, mark: None }
     }
 
     /// Registers a download. Call this before the request to the origin. `outdated` is set when a write of the
@@ -132,6 +149,7 @@ pub struct GuardedWrite {
     number: u64,
     overlaps: bool,
     unanswered: bool,
+    mark: Option<Mark>,
 }
 
 impl GuardedWrite {
@@ -152,14 +170,23 @@ impl GuardedWrite {
     }
 
     /// Notes that the origin may carry out the write from now on. Unless [`GuardedWrite::answered`] follows,
-    /// the node keeps no copy of the name for [`ORIGIN_DOUBT_SECONDS`].
-    pub fn sent(&mut self) {
+    /// the node keeps no copy of the name for [`ORIGIN_DOUBT_SECONDS`], even if it restarts.
+    pub async fn sent(&mut self) {
         self.unanswered = true;
+        let marked = self.guard.0.lock().file.as_ref().map(|file| file.mark(&self.key.0, &self.key.1));
+        if let Some((mark, written)) = marked {
+            self.mark = Some(mark);
+            // This fails only if the file's thread has panicked. The write then goes on without a mark.
+            let _ = written.await;
+        }
     }
 
     /// Notes that the origin has answered, so the write cannot take effect later.
     pub fn answered(&mut self) {
         self.unanswered = false;
+        if let Some(mark) = self.mark.take() {
+            mark.answered();
+        }
     }
 
     /// The permission to commit the written object as the copy. `None` if another write overlapped with this
@@ -233,6 +260,7 @@ impl Drop for KeepPermit {
 
 #[cfg(test)]
 mod tests {
+    use futures_executor::block_on;
     use futures_util::FutureExt;
     use weir_types::{BucketName, Provider};
 
@@ -293,14 +321,14 @@ mod tests {
     fn after_a_write_without_an_answer_nothing_is_kept_for_a_while() {
         let (guard, b, o) = guard();
         let mut write = guard.write(&b, &o);
-        write.sent();
+        block_on(write.sent());
         drop(write);
         assert!(guard.download(&b, &o, flag()).keep().is_none());
         let later = Instant::now() + Duration::from_secs(ORIGIN_DOUBT_SECONDS + 1);
         let seen = guard.0.lock().names[&(b.clone(), o.clone())].last;
         assert!(guard.0.lock().admits(&(b.clone(), o.clone()), seen, 0, later));
         let mut write = guard.write(&b, &ObjectName::new("p").unwrap());
-        write.sent();
+        block_on(write.sent());
         write.answered();
         assert!(write.keep().is_some());
     }
@@ -310,7 +338,7 @@ mod tests {
         let (guard, b, _) = guard();
         for i in 0..=ORIGIN_DOUBTS_MAX {
             let mut write = guard.write(&b, &ObjectName::new(format!("o{i}")).unwrap());
-            write.sent();
+            block_on(write.sent());
         }
         assert!(guard.0.lock().names.len() < 2);
         let other = ObjectName::new("other").unwrap();

@@ -13,6 +13,7 @@ mod azure;
 mod backend;
 mod cluster;
 mod config;
+mod doubt_file;
 mod download;
 mod endpoint;
 mod error;

@@ -153,7 +153,7 @@ async fn delete_copy(
         Err(CommitError::Store(error)) if error.is_not_found() => {}
         Err(error) => return Err(commit_error(error)),
     }
-    write.sent();
+    write.sent().await;
     Ok(write)
 }
 

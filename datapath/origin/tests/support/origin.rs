@@ -52,6 +52,8 @@ struct State {
     objects: BTreeMap<String, Stored>,
     uploads: BTreeMap<String, Upload>,
     begun: usize,
+    /// Number of PUT and DELETE requests that were carried out.
+    changes: usize,
     faults: BTreeMap<&'static str, VecDeque<Fault>>,
     counts: BTreeMap<&'static str, usize>,
     releases: usize,
@@ -151,6 +153,11 @@ impl FaultOrigin {
 
     pub(crate) fn uploads(&self) -> usize {
         self.state().uploads.len()
+    }
+
+    /// The number of PUT and DELETE requests that were carried out so far.
+    pub(crate) fn changes(&self) -> usize {
+        self.state().changes
     }
 
     /// The largest number of requests that were answered at a time.
@@ -333,6 +340,7 @@ fn carry_out(state: &mut State, asked: &Asked) -> Reply {
             );
         }
     }
+    state.changes += usize::from(matches!(asked.kind, "PUT" | "DELETE"));
     match asked.kind {
         "PUT" => {
             let object = stored(asked.body.clone(), headers());

@@ -67,13 +67,14 @@ fn no_copy_differs_from_the_origin_after_chaos() {
         origin.heal();
         cluster.agreed(None);
         for name in (0..NAMES).map(|name| format!("{round}-{name}")) {
-            let reads = origin.count("GET");
-            let read = || {
-                cluster.ask(0, &format!("GET /s3/remote/{name}"), &[], b"").filter(|read| read.status != 503)
-            };
-            let read = until("the owner answers", read);
-            let is_copy = origin.count("GET") == reads;
-            let stored = origin.object(&name).map(|object| object.body);
+            // A write of the killed target may take effect at any time. Read again if one did during the comparison.
+            let (read, stored, is_copy) = until("the owner answers", || {
+                let (reads, changes) = (origin.count("GET"), origin.changes());
+                let read = cluster.ask(0, &format!("GET /s3/remote/{name}"), &[], b"")?;
+                let (stored, is_copy) =
+                    (origin.object(&name).map(|object| object.body), origin.count("GET") == reads);
+                (read.status != 503 && origin.changes() == changes).then_some((read, stored, is_copy))
+            });
             assert!(
                 (read.status != 404).then_some(&read.body) == stored.as_ref(),
                 "{name}, after a kill of n{victim}: the origin has {:?} bytes. From a copy: {is_copy}\n{}",

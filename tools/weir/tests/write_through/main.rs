@@ -179,7 +179,7 @@ fn a_body_that_breaks_changes_nothing() {
 #[test]
 fn a_node_that_dies_keeps_no_older_copy() {
     let mut world = World::start();
-    for (fault, done) in [(Hold, true), (HoldBefore, false)] {
+    for fault in [Hold, HoldBefore] {
         for size in [SMALL, LARGE] {
             let name = format!("{fault:?}/{size}");
             world.cached(&name, OLD);
@@ -191,11 +191,13 @@ fn a_node_that_dies_keeps_no_older_copy() {
             assert!(client.join().unwrap().is_none());
             world.origin.heal();
             assert_eq!(world.copy(&name), Copy::None);
+            // With `HoldBefore` this reads the old object, which the write of the dead process is about to replace.
+            world.reads_as_the_origin(&name);
             world.origin.release();
             nodes::until("the origin is done", || {
                 (world.origin.object(&name)?.body.len() == size).then_some(())
             });
-            assert!(done || fault == HoldBefore);
+            assert_eq!(world.copy(&name), Copy::None, "{name}");
             world.reads_as_the_origin(&name);
         }
     }

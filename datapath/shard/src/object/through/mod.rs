@@ -69,7 +69,7 @@ impl Changing {
             Err(failure) if failure.is_not_found() => {}
             Err(failure) => return Err(failure),
         }
-        self.write.sent();
+        self.write.sent().await;
         Ok(())
     }
 
