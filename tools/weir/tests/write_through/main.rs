@@ -179,7 +179,7 @@ fn a_body_that_breaks_changes_nothing() {
 #[test]
 fn a_node_that_dies_keeps_no_older_copy() {
     let mut world = World::start();
-    for fault in [Hold, HoldBefore] {
+    for fault in [HoldBefore, Hold] {
         for size in [SMALL, LARGE] {
             let name = format!("{fault:?}/{size}");
             world.cached(&name, OLD);
