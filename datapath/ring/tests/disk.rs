@@ -137,9 +137,17 @@ fn opens_stay_beneath_their_directory() {
             ("sub/absent/x", libc::ENOENT),
         ] {
             let how = OpenHow::beneath(libc::O_RDONLY);
-            let ring = disk.open(&dir, name(path), how).await.unwrap_err();
-            let call = sys::openat2(&dir, &name(path), how).unwrap_err();
-            assert_eq!((ring.raw_os_error(), call.raw_os_error()), (Some(errno), Some(errno)), "{path}");
+            let mut errors = [None; 2];
+            // The kernel answers EAGAIN if any process renames or mounts anything while it resolves `..`.
+            for _ in 0..100 {
+                let ring = disk.open(&dir, name(path), how).await.unwrap_err();
+                let call = sys::openat2(&dir, &name(path), how).unwrap_err();
+                errors = [ring.raw_os_error(), call.raw_os_error()];
+                if !errors.contains(&Some(libc::EAGAIN)) {
+                    break;
+                }
+            }
+            assert_eq!(errors, [Some(errno); 2], "{path}");
         }
     });
 }
