@@ -34,7 +34,7 @@ pub const TARGETS: &[Target] = &[
 /// The metadata record of an object. A record that was read must survive being written again.
 fn record(bytes: &[u8]) -> bool {
     let mut bytes = bytes.to_vec();
-    // Without the right checksum, the reader would refuse every changed record unread.
+    // Correct the checksum first. Otherwise the decoder would refuse every mutated record without parsing it.
     if let Some((envelope, body)) = bytes.split_at_mut_checked(8) {
         envelope[4..].copy_from_slice(&weir_archive::crc32c(body).to_le_bytes());
     }
@@ -58,7 +58,8 @@ fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// A seed that is refused at its first byte would leave the fuzzer outside of the parser.
+    /// Each seed must be valid. If the parser refused it at its first byte, the fuzzer would never reach
+    /// the rest of the parser.
     #[test]
     fn seeds_are_accepted_and_their_beginnings_are_answered() {
         for Target { name, check, seeds } in TARGETS {

@@ -61,7 +61,7 @@ fn file_of_records(form: Records) -> Vec<u8> {
     out
 }
 
-/// One record by itself. Within a file, the fuzzer would hardly get past the checksums of TFRecord.
+/// Parses a single record. Within a whole file, the fuzzer would hardly get past the checksums of TFRecord.
 pub(crate) fn sample(bytes: &[u8]) -> bool {
     let mut accepted = false;
     for (form, other) in FORMS.into_iter().zip(FORMS.into_iter().rev()) {
