@@ -5,7 +5,7 @@ use std::process::Command;
 
 /// Above this number of images a release build is worth its compile time.
 const DEBUG_IMAGES_MAX: u64 = 1000;
-/// Images within which an injected bug must be found.
+/// An injected bug must be found within this number of crash images.
 const PLANTED_IMAGES: u64 = 40;
 /// Syncs that the store can leave out.
 const BUGS: [&str; 2] = ["dir-sync", "file-sync"];

@@ -27,7 +27,7 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String], seconds: u64) {
     let listed = String::from_utf8_lossy(&listed);
     let named: Vec<&str> =
         listed.lines().filter(|name| arguments.iter().any(|given| given == name)).collect();
-    // The value of `--seconds` is a number, and no target's name is one.
+    // Skip flags and numbers. A number is the value of `--seconds`, never the name of a fuzz target.
     let is_name = |given: &&String| !given.starts_with('-') && given.parse::<u64>().is_err();
     if let Some(unknown) = arguments.iter().filter(is_name).find(|given| !named.contains(&given.as_str())) {
         let why = format!(

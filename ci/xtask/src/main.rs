@@ -129,11 +129,12 @@ fn check(steps: &mut Steps) {
 
 fn test(steps: &mut Steps, parts: &[String]) {
     steps.together(parts, |steps| {
-        // The lints run beside the tests, and use the processors while these wait.
+        // The lints run beside the tests, and use the processors while the tests wait.
         if parts.is_empty() {
             check(steps);
         }
-        // Downloads leave the processors idle. If one fails here, its suite tries again and reports that.
+        // Download the clients during the build, because downloads leave the processors idle. If a
+        // download fails here, its suite tries again and reports the error.
         std::thread::scope(|scope| {
             if parts.is_empty() {
                 scope.spawn(|| clients::install(&mut Steps::new()));

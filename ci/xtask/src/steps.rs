@@ -114,8 +114,8 @@ pub(crate) fn runs(name: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> boo
 
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
     let mut command = program(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), arguments);
-    // `cargo xtask` sets these variables for this program, and the build script of `ring` reads them. Builds with and
-    // without them would each recompile half of the workspace.
+    // Remove the variables that `cargo xtask` sets for this program, because the build script of `ring` reads them.
+    // Otherwise each switch between xtask and plain cargo would recompile half of the workspace.
     for (name, _) in std::env::vars_os() {
         if name
             .to_str()
@@ -169,8 +169,8 @@ impl Steps {
         let Outcome { count, why, took } = outcome;
         let good = why.is_none();
         self.count.add(count);
-        // A step without counts counts as one thing. A failed step counts as a failure even if none of its
-        // tests failed.
+        // A step that reports no counts is counted as one test. A failed step counts as a failure even
+        // if none of its tests failed.
         match (good, count) {
             (true, Count { passed: 0, skipped: 0, .. }) => self.count.passed += 1,
             (false, Count { failed: 0, .. }) => self.count.failed += 1,
@@ -231,7 +231,7 @@ impl Reasons {
 
     fn add_line(&mut self, line: &str) {
         if line.starts_with("{\"reason\":") {
-            // A message of cargo to this program. People get the compiler's errors on standard error.
+            // Skip cargo's JSON messages. The compiler's errors also arrive as readable text, on standard error.
             return;
         }
         match line {

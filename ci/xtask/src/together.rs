@@ -9,10 +9,11 @@ use crate::steps::{Outcome, Steps, cargo, root, say};
 
 /// Number of tests that run at a time. With more, the processors would be so busy that timeouts expire.
 const AT_ONCE: usize = 4;
-/// Parts of the names of tests that run alone. The first one empties the page cache. The second one needs its objects
-/// to stay cached.
+/// A test runs alone if its name contains one of these texts. The first test empties the page cache, and
+/// the second needs its objects to stay cached.
 const ALONE: [&str; 2] = ["test_slow_disk", "datapath/node: allocations"];
-/// Parts of the names of the longest tests, the longest first. They begin first, so the last ones to end are short.
+/// Texts that match the names of the longest tests, longest first. These tests start first, so that the
+/// run does not end with a long test.
 const LONG: [&str; 9] = [
     "lints",
     "tools/weir: rebalance",
@@ -79,7 +80,7 @@ impl Steps {
 
     /// Builds the tests of the workspace. Returns their programs with names, or none if the build fails.
     pub(crate) fn build_tests(&mut self) -> Vec<(String, Command)> {
-        // The injected bugs of the store and of the caches are tested by the workspace's own tests.
+        // One build is enough: the ordinary tests also cover the injected bugs of the store and of the caches.
         let mut build = cargo(&["test", "--workspace", "--no-run", "--lib", "--bins", "--tests"]);
         build.args(["--message-format", "json-render-diagnostics"]);
         say("== build of all tests");

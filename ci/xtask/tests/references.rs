@@ -48,7 +48,7 @@ impl Tree {
             let test_is_there = test.is_none_or(|test| self.words.contains(test));
             return !candidates.iter().flatten().any(file_is_there) || !test_is_there;
         }
-        // Names of tests are sentences: four words or more.
+        // Four or more lower-case words, joined by underscores, are taken for the name of a test.
         let is_word = |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_lowercase());
         code.split('_').all(is_word) && code.split('_').count() > 3 && !self.words.contains(code)
     }

@@ -12,7 +12,7 @@ use super::files::{Files, gzip, save};
 
 /// The user of the node, as in `docs/deploy/Containerfile`.
 const USER: u64 = 988;
-/// The certificates of the machine that makes the image. Origins are reached over HTTPS.
+/// The CA certificates of the build machine. The image includes them, because nodes reach origins over HTTPS.
 const CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {

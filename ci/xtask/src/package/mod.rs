@@ -66,7 +66,7 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     steps.function(kind, || report(parts(&binary, out, level).and_then(|parts| make(&parts))));
 }
 
-/// The program of the packages. It is built unless `--binary` names one.
+/// The `weir` binary that goes into the packages. It is built unless `--binary` names one.
 pub(crate) fn binary(steps: &mut Steps, arguments: &[String]) -> Option<PathBuf> {
     value(arguments, "--binary").map(PathBuf::from).or_else(|| build(steps))
 }
