@@ -44,7 +44,7 @@ impl PartFile {
 impl Drop for PartFile {
     fn drop(&mut self) {
         if files().remove(&self.0) {
-            // The error that ended the download is the one to report.
+            // Ignore a failure here, so that the user sees the error that ended the download.
             drop(fs::remove_file(&self.0));
         }
     }
@@ -61,7 +61,7 @@ fn watch() {
     let Ok(mut signals) = Signals::new(signals) else { return };
     std::thread::spawn(move || {
         for signal in &mut signals {
-            // Held until the process has ended, so that no file is made after these are removed.
+            // Hold the lock until the process has ended, so that no thread creates another file after the cleanup.
             let files = files();
             files.iter().for_each(|file| drop(fs::remove_file(file)));
             drop(emulate_default_handler(signal));

@@ -86,7 +86,7 @@ const LINES: Duration = Duration::from_secs(1);
 /// A bar over the parts of a job or the objects of a download, on a terminal only.
 pub(crate) struct Parts {
     bar: Option<ProgressBar>,
-    /// If lines are printed instead: the time of the latest one.
+    /// Set if progress is printed as lines instead of a bar. It holds the time of the latest line.
     lines: Option<Cell<Option<Instant>>>,
     unit: String,
 }

@@ -15,7 +15,8 @@ use crate::{logging, node};
 /// Whether the node of this process serves.
 static STARTED: AtomicBool = AtomicBool::new(false);
 
-/// Exit status of a node that the cluster refuses to admit. It is meant for the process that started the node.
+/// Exit status of a node that the cluster refuses to admit. The playground uses it to tell a removed
+/// node from a failed one.
 pub(crate) const NOT_TAKEN: u8 = 3;
 
 #[derive(Args, Debug)]

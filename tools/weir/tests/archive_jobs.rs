@@ -102,8 +102,8 @@ fn a_job_survives_the_target_that_writes() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = started(dir.path());
     let owner = cluster.owner("b", "all.tar");
-    // The last objects are at a target that does not answer, so the archive cannot be complete.
-    // It has at most half of the bytes, so the others fill the buffer that precedes the work file.
+    // The last objects are on a suspended target, so the archive cannot be completed. That target has at most half of
+    // the bytes. So the earlier objects fill the write buffer, and the work file begins to grow.
     let owners: Vec<usize> = (0..OBJECTS).map(|o| cluster.owner("b", &format!("d/o{o:02}"))).collect();
     let bytes_at = |node: &usize| (0..OBJECTS).filter(|o| owners[*o] == *node).map(size_of).sum::<usize>();
     let silent = (1..4).filter(|node| *node != owner).min_by_key(bytes_at).unwrap();

@@ -362,7 +362,7 @@ fn the_index_of_a_large_tar_is_stored_and_rebuilt() {
     reads(&cluster);
     assert!(fs::read(&sidecar).unwrap() == indexed);
 
-    // Earlier versions wrote only the head and the block checksums.
+    // Cut the index off the sidecar. Earlier versions wrote such sidecars, with only the head and the block checksums.
     restart_with(&mut cluster, &sidecar, &indexed[..8192]);
     assert_eq!(files(&cluster), "0");
     let job = cluster.of(0, "POST /v1/buckets/b?provider=ais", &[], br#"{"action":"index-shard"}"#);

@@ -164,7 +164,8 @@ fn missing_items_refuse_the_batch_or_keep_their_place() {
         assert_eq!(got.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), names);
         assert!(got.iter().all(|(name, content)| !name.starts_with("__404__") || content.is_empty()));
     }
-    // Even a large number of missing items does not fail the batch. AIS's clients raise its limit first.
+    // Even a large number of missing items does not fail the batch. The test first raises
+    // `max_soft_errs`, as AIS's clients do.
     let raise = json!({"action": "set-config", "value": {"get_batch": {"max_soft_errs": 1000}}});
     let raised = cluster.of(0, "PUT /v1/cluster", &[], raise.to_string().as_bytes());
     assert_eq!(raised.status, 200, "{}", raised.text());

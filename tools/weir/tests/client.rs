@@ -262,7 +262,7 @@ fn a_person_is_asked(rig: &Rig) {
     assert!(rig.names("ais://b/q").is_empty());
     answered("y", "put -r s ais://b/q").ok();
     assert_eq!(rig.names("ais://b/q"), ["q/1.tar", "q/2.tar", "q/d/3"]);
-    // No input: the terminal would echo it at any place in the table.
+    // Give the command no input, because the terminal would echo it at an unpredictable place in the table.
     let table = rig.shell("script -qec \"$WEIR ls --props copies,name ais://b/q/d\" /dev/null </dev/null");
     assert_eq!(table.ok().replace('\r', ""), "copies  name\n1       q/d/3\n");
 }

@@ -212,7 +212,7 @@ fn logs_are_read_and_saved(world: &World) {
 
 /// Runs the completion of bash over a line, and returns its candidates.
 fn completed(world: &World, line: &str) -> Vec<String> {
-    // Bash splits the line at these signs, and hands over the pieces.
+    // Split the line at `:` and `=`, as bash does before it calls the completion function.
     let pieces: Vec<String> =
         line.replace(':', " : ").replace('=', " = ").split(' ').map(|word| format!("'{word}'")).collect();
     let script = format!(

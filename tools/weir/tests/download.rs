@@ -55,7 +55,7 @@ fn files_become_objects() {
     server.put("large.bin", large.clone(), "e1");
     (0..20).for_each(|i| server.put(&format!("s-{i:02}.tar"), content(i, 1000), &format!("s{i}")));
 
-    // The server is on this host, which only an operator may allow.
+    // The server is on this host, so the download is refused unless an operator allows private addresses.
     let single = json!({"type": "single", "link": url("large.bin"), "object_name": "d/large"});
     let refused = ended(&cluster, &begin(&cluster, &[], single.clone()));
     assert_eq!((counts(&refused), server.counts().gets), ([0, 0, 1], 0), "{refused}");

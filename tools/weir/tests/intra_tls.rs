@@ -12,18 +12,18 @@ use std::thread;
 
 use nodes::{Cluster, Node, ask, content, free_ports, until};
 
-/// A text in the name of the bucket, which travels on both networks.
+/// The bucket's name. It travels on the control and the data network, and the taps look for it in the traffic.
 const MARK: &str = "plainly-readable";
 /// One gateway and three targets.
 const NODES: u16 = 4;
 
-/// Sets the mode of all nodes, from their next start on. They are reached at 127.0.0.2, where the taps are.
+/// Sets `intra_tls` for all nodes, from their next start on. The nodes advertise 127.0.0.2, where each [`tap`] listens.
 fn configure(dir: &Path, mode: &str) {
     let advertise = "[advertise]\nintra_control = \"127.0.0.2\"\nintra_data = \"127.0.0.2\"\n";
     fs::write(dir.join("weir.toml"), format!("intra_tls = \"{mode}\"\n{advertise}")).unwrap();
 }
 
-/// Passes the connections to a port of 127.0.0.2 on to 127.0.0.1. Sets `seen` whenever the mark passes.
+/// Forwards connections from a port of 127.0.0.2 to 127.0.0.1. Sets `seen` whenever the traffic contains [`MARK`].
 fn tap(port: u16, seen: Arc<AtomicBool>) {
     let listener = TcpListener::bind(("127.0.0.2", port)).unwrap();
     thread::spawn(move || {

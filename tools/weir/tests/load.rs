@@ -116,7 +116,7 @@ fn a_stream_takes_no_more_than_its_rate() {
     let line = "get --bucket b --size 1MiB --names 1 --prefill --operations 2 --connections 1 --verify --stream-rate 4MiB";
     let (status, report) = node.load(line);
     assert_eq!((status, &report["requests"]), (0, &2.into()), "{report}");
-    // The first bytes are within the rate limit. All others must wait.
+    // The rate limit lets the first bytes through at once and delays the rest, so each read takes over 200 ms.
     assert!(report["latency_us"]["p50"].as_f64().unwrap() > 200_000.0, "{report}");
     assert_eq!(report["arrived_bytes"], 2 << 20, "{report}");
 }
@@ -263,7 +263,8 @@ fn ctrl_c_ends_with_the_report_of_what_ran() {
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    // An object exists before its answer is counted. But the 17th is sent only after an earlier answer.
+    // The report must count at least one answer. There are 16 connections, so the 17th object is sent
+    // only after an answer. An earlier object could exist before any answer is counted.
     let begun = Instant::now();
     while !node.weir(&["head", "ais://b/load-1/00000016"]).status.success() {
         assert!(begun.elapsed() < WAIT_MAX, "an object is written");
@@ -306,7 +307,7 @@ fn the_litmus_profile_compares_two_clusters_in_one_report() {
     assert_eq!(clusters.len(), 2);
     for (cluster, nodes) in clusters.iter().zip([1_u64, 2]) {
         assert_eq!(cluster["nodes"], nodes, "{report}");
-        // The greater of 60 % of 10 MiB and 5 times 1 MiB, for each node.
+        // Each node requires the greater of 60 % of `--capacity` (10 MiB) and 5 times `--ram` (1 MiB).
         assert_eq!(cluster["required_bytes"], nodes * 6 * (1 << 20), "{report}");
         let names = cluster["names"].as_u64().unwrap();
         assert!((95 * nodes..=110 * nodes).contains(&names), "{report}");

@@ -18,7 +18,7 @@ use node::{Node, object};
 use nodes::{content, until};
 use serde_json::{Value, json};
 
-/// One size for each way in which the node stores objects, on both sides of the limits.
+/// One size for each way in which the node stores objects, below and above the size limits between these ways.
 const SIZES: [usize; 6] = [0, 100, 5000, 70_000, 300_000, 9_500_000];
 
 fn name(n: usize) -> String {
@@ -262,7 +262,7 @@ fn either_disk_may_be_lost_after_every_acknowledgement() {
         fs::remove_dir_all(dir.path().join(&lost)).unwrap();
         let left: Vec<&str> = disks.iter().map(String::as_str).collect();
         node.start(&left);
-        // All new objects, and a part of the older ones.
+        // Check the latest 100 objects and a tenth of the older ones. The last round checks all.
         for n in (0..put).filter(|n| *n + 100 > put || n % 10 == round as u64 % 10 || round + 1 == rounds) {
             let answer = node.get(&format!("o{n}"));
             assert_eq!(answer.status, 200, "o{n} after {lost}: {}", answer.head);
@@ -333,7 +333,7 @@ fn copies_become_even_after_a_death_without_being_read() {
     for n in 0..12 {
         assert!(now[&name(n)] == large(n, if n < 4 { 2 } else { 1 }), "{}", name(n));
     }
-    // After a clean stop, the registry says that all copies are in sync.
+    // After a clean stop, `mountpaths.toml` says that all copies are in sync.
     let noted = |node: &Node| fs::read_to_string(node.dir.join("node/mountpaths.toml")).unwrap();
     assert!(noted(&node).contains("even = false"));
     node.stop();

@@ -56,7 +56,7 @@ fn metrics_of(query: &str) -> Vec<(String, Vec<String>)> {
         // `sum(...)`, `sum by (...) (...)`
         let is_call = ["(", "by ", "by(", "without"].iter().any(|next| rest.trim_start().starts_with(next));
         if KEYWORDS.contains(&word.as_str()) {
-            // The parentheses after `by` and the like have labels.
+            // Skip the parentheses after `by` and similar keywords: they contain labels, not metrics.
             if is_call && !matches!(word.as_str(), "and" | "or" | "unless") {
                 rest = rest.split_once(')').unwrap().1;
             }

@@ -217,8 +217,8 @@ fn an_owner_that_stands_still_keeps_nobody_waiting_for_long() {
     }
 }
 
-/// A fake owner that refuses bodies before they are sent. A real owner would then still expect the body, and would take
-/// the next request on that connection for it. The returned flag becomes true if such a request arrives.
+/// A fake owner that refuses bodies before they are sent. A real owner would still expect the body, and would mistake
+/// the connection's next request for it. The returned flag becomes true if such a request arrives.
 fn refuse_bodies(port: u16) -> Arc<AtomicBool> {
     // The kernel closes the listeners of a killed process a moment after its end.
     let owner = until("the port is free", || TcpListener::bind(("127.0.0.1", port)).ok());

@@ -74,7 +74,7 @@ fn copies_go_where_the_disk_is_too_full_and_nothing_else_does() {
     node.weir(&["wait", &node.act("start", &lru)]);
     assert_eq!(node.here(), all);
     node.act("set-config", &json!({"lru": {"dont_evict_time": "0s"}}));
-    // An object that is only in the journal was written a moment ago. It stays until the next run of the job.
+    // The job skips objects that are still only in the journal, so run it until all copies are gone.
     until("all copies are gone", || {
         node.weir(&["wait", &node.act("start", &lru)]);
         (node.here() == 0).then_some(())

@@ -155,7 +155,7 @@ impl Which<'_> {
 }
 
 impl Client {
-    /// Sends a request that may begin a job. The ID of the job, if one began.
+    /// Sends a request that may begin a job. Returns the job's ID if one began.
     pub(crate) fn begin(
         &self,
         method: Method,

@@ -208,7 +208,7 @@ fn retry_after(response: &Response<Body>, tries: u32) -> Duration {
     asked.map_or(Duration::from_millis(200) * tries, Duration::from_secs).min(RETRY_AFTER_MAX)
 }
 
-/// Connections to nodes; `answer_max` is how long the head of an answer may take.
+/// Builds the HTTP client. `answer_max` is how long the head of an answer may take.
 fn agent(answer_max: Duration, tls: TlsConfig) -> Agent {
     Agent::config_builder()
         .tls_config(tls)

@@ -9,7 +9,7 @@ use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConf
 
 use crate::error::ToolError;
 
-/// File with the authorities that sign the certificates of nodes. Without it, those of this host count.
+/// Variable that names the file with the CA certificates for nodes. Without it, the client trusts the host's CAs.
 const AUTHORITIES: &str = "AIS_CLIENT_CA";
 /// `true` accepts any certificate of a node.
 const SKIP_VERIFY: &str = "AIS_SKIP_VERIFY_CRT";

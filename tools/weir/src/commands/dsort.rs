@@ -128,13 +128,13 @@ fn spec(args: &DsortArgs) -> Result<Value, ToolError> {
     }))
 }
 
-/// A counter of a phase of one target. AIS sends numbers as text.
+/// Reads the counter `name` of one phase from a target's status. AIS sends numbers as text.
 fn count(target: &Value, phase: &str, name: &str) -> u64 {
     let number = target.get("Metrics").and_then(|metrics| metrics.get(phase)?.get(name)?.as_str());
     number.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// Waits for the end. Returns the parts of all targets.
+/// Waits for the end of the sort. Returns the final status of each target.
 fn wait(context: &Context, id: &str) -> Result<Vec<Value>, ToolError> {
     let bar = Parts::start(context.progress, "shards");
     loop {

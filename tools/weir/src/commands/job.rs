@@ -175,7 +175,7 @@ fn look(context: &Context, id: &str, bar: &Parts) -> Result<(Status, Tally, bool
         true => ToolError::Usage(format!("no job {id}: `weir show job --all` lists them")),
         false => error,
     })?;
-    // The status comes from the records of the job, and the work of each part from its target.
+    // The status above comes from the job's record. Only the targets know the progress of their parts, so ask them.
     let parts = match context.client.job_parts(Which::Id(id)) {
         Err(error) if error.is_absence() => ByTarget::new(),
         parts => parts?,

@@ -177,7 +177,7 @@ fn is_directory(uri: &Uri) -> bool {
 /// The last part of a path.
 fn own_name<'p>(path: &'p Path, uri: &Uri) -> Result<&'p str, ToolError> {
     let shown = printable(&path.to_string_lossy());
-    // The shell passes `<(command)` as a numbered file in such a directory. The number is no useful name.
+    // The shell passes `<(command)` as a path such as `/dev/fd/63`. That number is no useful name for an object.
     if ["/dev/fd", "/proc/self/fd", "/dev/stdin"].iter().any(|dir| path.starts_with(dir)) {
         return Err(unnamed(&shown, uri));
     }

@@ -6,8 +6,8 @@ use super::Context;
 use crate::error::ToolError;
 use crate::output::printable;
 
-/// `a.b=1` as name and value. The value stays as it was typed: `1.10` is a text in some settings. Only an object or an
-/// array is read as JSON.
+/// Splits `a.b=1` into name and value. The value stays as it was typed, because `1.10` is a text in some
+/// settings. Only an object or an array is read as JSON.
 pub(super) fn assignment(text: &str) -> Result<(String, Value), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     if name.split('.').any(str::is_empty) {

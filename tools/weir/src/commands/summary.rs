@@ -74,7 +74,7 @@ pub(crate) fn run(context: &Context, args: SummaryArgs) -> Result<(), ToolError>
     })
 }
 
-/// Has the cluster count, and waits for the result.
+/// Asks the cluster to count objects and their sizes, and waits for the result.
 fn count(context: &Context, target: &str, prefix: &str, origin: bool) -> Result<Vec<Value>, ToolError> {
     let ask = |id: &str| {
         let value = json!({ "uuid": id, "prefix": prefix, "cached": !origin, "present": true });

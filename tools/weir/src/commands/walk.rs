@@ -41,7 +41,8 @@ impl Found {
     }
 }
 
-/// One walk. Links are followed as files and directories, unless `follow` is off: then they are left out.
+/// The state of one walk through a directory tree. It follows symbolic links if `follow` is set, and
+/// otherwise skips them.
 pub(crate) struct Walk {
     follow: bool,
     /// Device and inode of the directories from the first one down to the current one. A link that leads back to one of
@@ -66,8 +67,8 @@ impl Walk {
         if self.above.contains(&id) {
             return self.left_out(dir, "is a link to a directory above it");
         }
-        // This limit also ends a walk through links that multiply each other, because each directory makes the names
-        // longer.
+        // The limit on names also bounds the depth of a walk through nested links, because each
+        // directory makes the names longer.
         if prefix.len() > OBJECT_NAME_BYTES_MAX {
             let text =
                 format!("{}: an object's name has at most {OBJECT_NAME_BYTES_MAX} bytes", dir.display());

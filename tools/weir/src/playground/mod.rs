@@ -76,7 +76,7 @@ pub(crate) fn run(args: PlaygroundArgs) -> Result<(), ToolError> {
         return run_cluster(&args, &dir, stop);
     }
     let mut config = config(&args, &dir)?;
-    // Lives until the end of this function: the node's cold reads need it.
+    // Keep the origin running until the end of this function, because the node's cold reads need it.
     let origin = match args.origins.as_slice() {
         [] => Some(sample_origin(&dir, &mut config)?),
         urls => {
@@ -101,7 +101,7 @@ pub(crate) fn run(args: PlaygroundArgs) -> Result<(), ToolError> {
 /// Runs each node in its own process. The origin runs in this process.
 fn run_cluster(args: &PlaygroundArgs, dir: &Path, mut stop: StopSignals) -> Result<(), ToolError> {
     let mut sample = NodeConfig::default();
-    // Lives until the end of this function, as above.
+    // Keep the origin running until the end of this function, because the targets' cold reads need it.
     let origin = match args.origins.as_slice() {
         [] => Some(sample_origin(dir, &mut sample)?),
         _ => None,

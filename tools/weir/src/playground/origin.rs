@@ -23,7 +23,7 @@ use crate::uri::ObjectUri;
 
 /// Another process may take a free port before the node does. Then the next one is tried, up to this many times.
 const TRIES: usize = 8;
-/// The node's I/O buffers. It has one client, the playground's own node.
+/// Number of the origin's I/O buffers. Few are enough, because only the playground reads from it.
 const BUFFERS: usize = 32;
 /// Objects stored at once.
 const JOBS: usize = 4;

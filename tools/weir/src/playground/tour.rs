@@ -1,4 +1,4 @@
-//! The first read of the sample: once from the origin, once from the node's disks, and both speeds.
+//! Reads the sample twice, first from the origin and then from the node's disks, and prints both speeds.
 
 use std::fs;
 use std::io;

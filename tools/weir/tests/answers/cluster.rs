@@ -40,7 +40,7 @@ impl World {
         self.cluster.nodes[node].port
     }
 
-    /// An object with the nodes that are asked for it, one through S3 and one through AIS.
+    /// Describes an object to request. The node `s3` gets the S3 requests, and the node `ais` gets the AIS requests.
     fn subject(&self, name: &str, s3: usize, ais: usize) -> Subject {
         let object = facts(self.port(self.cluster.owner("local", name)), "ais", "local", name, body());
         let ports = (self.port(s3), self.port(ais));

@@ -155,7 +155,7 @@ impl State for Evicted<'_> {
     }
 
     fn meanwhile(&mut self, expected: &Expected, answer: &mut Connection) -> Result<(), String> {
-        // If the answer fits into the sockets, the client cannot be in the middle of it.
+        // Skip answers that fit into the socket buffers: the node would have sent them completely before the eviction.
         if !matches!(&expected.body, Body::Bytes(bytes) if bytes.len() > LARGEST_BYTES / 3) {
             return Ok(());
         }

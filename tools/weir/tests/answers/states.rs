@@ -17,9 +17,9 @@ use super::{AFTER, Row, State, Subject, remote};
 const MOUNTPATHS: [&str; 2] = ["mp1", "mp2"];
 /// Small enough for the journal, and for the cache of small objects after the next read.
 const SMALL_BYTES: usize = 50_001;
-/// The object is a single file, written anew for each request.
+/// Size of the objects that lose a copy. Such an object is a single file, and is written anew for each request.
 const SINGLE_BYTES: usize = 150_001;
-/// Several reads and many blocks. The last block is incomplete.
+/// Large enough for several disk reads and many checksum blocks. The last block is incomplete.
 pub(crate) const LARGE_BYTES: usize = 600_011;
 
 pub(crate) const ROWS: [Row<World>; 10] = [
@@ -168,7 +168,7 @@ pub(crate) fn put(port: u16, bucket: &str, name: &str, content: &[u8]) {
     assert_eq!(answer.status, 200, "{answer:?}");
 }
 
-/// An object on a node, with the properties that the node gave it.
+/// Builds the expected object from `content` and from the properties that the node reports for a HEAD request.
 pub(crate) fn facts(port: u16, provider: &str, bucket: &str, name: &str, content: Vec<u8>) -> Object {
     let line =
         format!("HEAD /v1/objects/{bucket}/{name}?provider={provider}&props=checksum,etag,last-modified");

@@ -20,7 +20,7 @@ use nodes::{content, until};
 use rig::{FAILING_BYTES, FailingDisk, LoopMount};
 use weir_faultdisk::ctl::answer as tell;
 
-/// One size for each way in which the node stores objects, on both sides of the limits.
+/// One size for each way in which the node stores objects, below and above the size limits between these ways.
 const SIZES: [usize; 6] = [0, 100, 5000, 70_000, 300_000, 9_500_000];
 
 fn name(n: usize) -> String {
@@ -201,7 +201,8 @@ fn a_kill_while_a_mountpath_leaves_does_not_leave_objects_on_it() {
         load.more(100);
         assert_eq!(node.change("DELETE", "detach-mp", leaves, "").status, 200);
         let begun = Instant::now();
-        // Wait for the exact moment: objects that were moved last still have files on both disks.
+        // Poll without sleeping, to kill the node just as the disk leaves. The objects that moved last
+        // then still have files on both disks.
         while node.mountpaths()[0] != [stays] || !node.mountpaths()[1].is_empty() {
             assert!(begun.elapsed() < nodes::WAIT_MAX, "{leaves} stays");
         }

@@ -14,7 +14,7 @@ fn a_remote_dataset_is_transformed_while_a_target_dies() {
         return;
     }
     let (origin_dir, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    // A cluster is the S3 server with the dataset.
+    // A second cluster acts as the S3 origin that holds the dataset.
     let origin = Cluster::start(origin_dir.path(), 1, 1, false);
     origin.create(0, "src");
     (0..OBJECTS).for_each(|i| put(&origin, &format!("d/{i}"), format!("text {i}").as_bytes()));

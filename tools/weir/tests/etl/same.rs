@@ -38,7 +38,8 @@ fn a_try_gives_what_a_cluster_gives() {
     compare("1s", &["sleep 100"]);
 }
 
-/// Runs each command both ways, with this time limit for an object.
+/// Runs each command with `weir etl try` and in a cluster, and compares the results. `limit` is the time
+/// limit for one object.
 fn compare(limit: &str, commands: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let cluster = cluster(dir.path(), 1);

@@ -351,7 +351,8 @@ impl Cluster {
         });
         for node in self.running() {
             let head = || self.of(node, &format!("HEAD /v1/buckets/{bucket}?provider=ais"), &[], b"").status;
-            // A 409 follows an earlier try that took effect. Only a 200 says that every node has the change.
+            // A 409 means that an earlier try created the bucket. Unlike a 200, it does not prove that
+            // every node knows the bucket, so wait for that.
             if status == 409 {
                 until("the node knows the bucket", || (head() == 200).then_some(()));
             }

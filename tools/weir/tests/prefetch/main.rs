@@ -57,12 +57,13 @@ fn the_bucket_is_listed_once_for_all_targets() {
     assert!(error.contains("missing: it does not exist at its origin"), "{error}");
     let (counts, objects, error) = run(json!({"template": "odd/{00001..00019}"}));
     assert_eq!((counts.gets, objects, error.as_str()), (18, 9, ""));
-    // The other objects of a directory, and then all others.
+    // Prefetch the remaining objects of one directory, and then the rest of the bucket.
     let (counts, objects, error) = run(json!({"template": "odd/"}));
     assert_eq!((counts, objects), (Counts { lists: 3, gets: 2240, ..Counts::default() }, 2240), "{error}");
     let (counts, objects, error) = run(json!({}));
     assert_eq!((counts, objects), (Counts { lists: 5, gets: 2249, ..Counts::default() }, 2249), "{error}");
-    // Nothing is left to do. One object has changed at the origin.
+    // A further prefetch downloads nothing. Then one object changes at the origin, and `latest-ver`
+    // downloads only that one.
     assert_eq!(run(json!({})).0, Counts { lists: 5, ..Counts::default() });
     origin.put(&name(7), b"new".to_vec(), "new");
     let (counts, objects, error) = run(json!({"latest-ver": true}));

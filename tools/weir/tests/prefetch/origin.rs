@@ -32,7 +32,7 @@ struct State {
     counts: Counts,
     /// Number of GETs to answer. All further ones wait. `None` answers all.
     served_max: Option<usize>,
-    /// Number of bytes after which the next whole answer breaks.
+    /// If set, the next answer to a GET without a range breaks off after this many bytes.
     cut: Option<usize>,
     /// An object that is replaced once that connection has broken.
     change: Option<(String, Object)>,

@@ -187,7 +187,8 @@ fn targets_die_and_join_in_the_middle() {
 /// A cluster whose last target is in maintenance but still has its objects. Returns the small objects on it.
 fn resting() -> (World, Vec<usize>) {
     let world = World::new(3, 60);
-    // With `skip_rebalance` alone, objects move from the start of the rebalance until it is stopped.
+    // Disable rebalances too. With `skip_rebalance` alone, a rebalance may start and move some objects
+    // before it is stopped.
     let set = world.cluster.of(0, "PUT /v1/cluster/set-config?rebalance.enabled=false", &[], b"");
     assert_eq!(set.status, 200, "{set:?}");
     let held: Vec<usize> =

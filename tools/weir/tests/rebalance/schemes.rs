@@ -1,4 +1,5 @@
-//! Slices, failure domains and changes of the scheme, judged by the answers and by the files on the disks.
+//! Tests slices, failure domains and changes of a bucket's `ec` properties. It checks the answers and
+//! the files on the disks.
 
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -134,7 +135,7 @@ fn delayed_replicas_follow_and_repair_their_owner() {
     put_all(&cluster, 1);
     each_has(dir.path(), [2, 0, 0]);
     damage_is_repaired(&cluster, dir.path(), 1);
-    // A sync meets the damage when it sends the object to one more target.
+    // Add a replica, so that a sync reads the damaged file to send it to one more target. The file must be repaired.
     let file = damage(&cluster, dir.path());
     set(&cluster, r#"{"ec":{"parity_slices":2}}"#);
     each_has(dir.path(), [3, 0, 0]);

@@ -3,7 +3,8 @@
 use crate::nodes::{Answer, content, until};
 use crate::{BUCKET, World};
 
-/// Enough that one of three targets, whose IDs are random, owns none of them less than once in 10,000 runs.
+/// Enough uploads that each of three targets almost always owns one. Their IDs are random: a given
+/// target owns none in fewer than 1 of 10,000 runs.
 const UPLOADS: usize = 24;
 /// S3's minimum size for every part except the last.
 const PART: usize = 5 << 20;

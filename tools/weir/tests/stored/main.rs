@@ -58,7 +58,7 @@ fn data_of_the_first_version_opens() {
     };
     compare(&world, "first start");
     assert_eq!(world.origin.count("GET"), 0, "cached objects were read from their origin");
-    // This version has written its own state by the second start.
+    // Restart, so that the nodes also read the state that this version has written.
     world.restart();
     compare(&world, "second start");
     begun.iter().for_each(|begun| begun.complete(&world));

@@ -64,7 +64,7 @@ fn buckets() -> [(&'static str, Value, Value); 6] {
 const CLUSTER: &str = r#"{"space": {"cleanupwm": 60, "lowwm": 70, "highwm": 89, "out_of_space": 97},
     "lru": {"dont_evict_time": "3h"}, "fshc": {"test_files": 5}, "net": {"http": {"use_https": true}}, "log": {"level": "4"}}"#;
 
-/// Content of an object: lines that compress well and tell where they belong.
+/// Content of an object: lines that compress well. Each has the object's name and a rounded line number.
 pub(crate) fn text(name: &str, len: usize) -> Vec<u8> {
     let lines = (0..).flat_map(|i| format!("{name}, line {}\n", i / 100 * 100).into_bytes());
     lines.take(len).collect()
@@ -210,7 +210,7 @@ fn hurry(world: &World) {
     std::thread::scope(|scope| (0..24).for_each(|i| drop(scope.spawn(move || late(i / 2, i % 2)))));
 }
 
-/// Whether each kind of cluster has a late object whose file is not written yet.
+/// Whether the standalone node and the cluster each have an object from [`hurry`] that is still only in a journal.
 fn pending(dir: &Path) -> bool {
     let has = |node: &str, i: usize| {
         let at = |disk: &str| dir.join(node).join(disk).join(format!("@ais/data/%ob/late/{i}")).exists();
@@ -274,7 +274,7 @@ fn record() {
     hurry(&world);
     world.stop("KILL");
     assert!(pending(dir.path()), "all changes were in their files already: try again");
-    // The files as they are, before a start repairs them.
+    // Copy the files before the restart, because recovery changes them.
     let mut copy = Command::new("cp");
     copy.args(["--archive", "--sparse=always"]).arg(dir.path().join(".")).arg(kept.path());
     assert!(copy.status().unwrap().success());

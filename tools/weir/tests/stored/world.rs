@@ -9,7 +9,7 @@ use crate::nodes::{Answer, ask, free_ports, until};
 use crate::origin::FaultOrigin;
 use crate::signed::Key;
 
-/// Nodes remember the addresses of their cluster, so these are the same in each test. No other test uses them.
+/// A fixed address, because the stored nodes remember the addresses of their cluster. No other test uses it.
 const HOST: &str = "127.52.0.1";
 /// The origin of the remote bucket. Only one process can have the port, so tests in other processes wait for their
 /// turn.

@@ -199,7 +199,7 @@ fn connections_that_say_nothing_end_and_disturb_nobody() {
     let settings = authority.any_client();
     let node = Node::started(dir.path(), &authority.section("node", ""), &settings);
     let mut silent: Vec<_> = (0..400).map(|_| connect(node.port).unwrap()).collect();
-    // Half of them begin a message and do not end it.
+    // Half of the connections send the start of a TLS handshake and never finish it.
     silent.iter_mut().step_by(2).for_each(|stream| stream.write_all(&[22, 3, 1, 2, 0, 1]).unwrap());
     let mut served = 0;
     let open = |stream: &mut std::net::TcpStream| {

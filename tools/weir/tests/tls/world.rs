@@ -41,7 +41,7 @@ impl Authority {
         self.dir.join(name).display().to_string()
     }
 
-    /// Writes `NAME.pem` and `NAME.key` for 127.0.0.1, each in one step.
+    /// Signs a certificate for 127.0.0.1, and writes `NAME.pem` and `NAME.key`. Each file is replaced atomically.
     pub(crate) fn sign(&self, name: &str, last_year: i32) {
         let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
         params.not_before = date_time_ymd(2000, 1, 1);
@@ -168,7 +168,7 @@ impl Node {
         self.child = Some(command.spawn().unwrap());
     }
 
-    /// A single node with one mountpath that answers this client.
+    /// Starts a single node with one mountpath, and waits until it answers `client`.
     pub(crate) fn started(dir: &Path, section: &str, client: &Arc<ClientConfig>) -> Self {
         let mountpath = format!("mountpaths = ['{}/mp1']", dir.display());
         let mut node = Self::new(dir, free_ports(1), &mountpath, section);

@@ -37,7 +37,7 @@ fn a_job_deletes_objects_at_their_origin() {
     assert!(world.origin.object("d/0000").is_none() && world.origin.object("d/2099").is_none());
     assert_eq!(world.copy("kept"), Copy::Current);
 
-    // An object that another program has deleted leaves no copy either.
+    // If another program has already deleted an object at the origin, the job still removes the cached copy.
     world.origin.remove("gone");
     assert_eq!(delete(&world, &json!({ "objnames": ["gone", "never", "d/0001"] })), "");
     assert_eq!((requests(), world.copy("gone")), ([5, 0], Copy::None));

@@ -126,11 +126,12 @@ fn a_bucket_can_check_its_downloads() {
     };
     assert_eq!(damaged("unchecked").unwrap().status, 200);
     set(&world, r#"{"checksum":{"validate_cold_get":true}}"#);
-    // The head of the answer may be on its way when the last byte arrives. Then the connection breaks.
+    // The node detects the damage only at the last byte. If it has sent the status 200 by then, it
+    // breaks the connection.
     assert!(damaged("checked").is_none_or(|answer| answer.status != 200 || answer.body.len() < 100_000));
     assert_eq!(world.copy("checked"), Copy::None);
     world.cached("right", &content(6, 100_000));
-    // The ETag of an object in parts is no MD5.
+    // The ETag of a multipart object is not an MD5, so the node must accept the object without this check.
     world.origin.put_as("parts", b"abc", "0123456789abcdef0123456789abcdef-2");
     world.reads_as_the_origin("parts");
     assert_eq!(world.copy("parts"), Copy::Current);

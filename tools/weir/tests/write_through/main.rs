@@ -439,7 +439,7 @@ fn a_client_that_leaves_after_its_last_byte_has_written() {
     assert_eq!(world.origin.object("o").unwrap().body, b"new");
 }
 
-/// A cache is often full. Then the origin gets the object, and the node keeps nothing.
+/// A cache's disk is often full. A PUT then still reaches the origin, and the node keeps no copy.
 #[test]
 fn a_full_disk_passes_writes_on() {
     let world = World::start();
