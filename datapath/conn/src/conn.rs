@@ -49,8 +49,8 @@ pub struct Conn {
     watch: Watch,
     /// The session, if this process encrypts the connection.
     pub(crate) tls: Option<Box<Tls>>,
-    /// The remaining TLS state, if the kernel encrypts the connection. The code for plain connections then moves the
-    /// bytes.
+    /// The TLS state that stays in this process if the kernel encrypts the connection. The bytes then take the code
+    /// path of a plain connection.
     offloaded: Option<Box<Offloaded>>,
     /// Whether the socket's send buffer was limited for sendfile.
     bounded: Cell<bool>,
@@ -106,7 +106,7 @@ impl Conn {
     /// Sends TLS's `close_notify` if the connection is encrypted, and waits until the socket has accepted it. Without
     /// this alert, a client could not tell the regular end from a truncation attack.
     pub async fn say_end(&self) {
-        // Whether the client learns it or not, the connection ends.
+        // Ignore errors: the connection ends whether or not the alert arrives.
         let _ = match (&self.tls, &self.offloaded) {
             (Some(tls), _) => tls.say_end(self).await,
             (_, Some(offloaded)) => offloaded.say_end(self).await,
@@ -172,8 +172,8 @@ impl Conn {
         Ok(n)
     }
 
-    /// Takes the inbox out, with the `pending` bytes in it. The returned buffer has room for at least `bytes` in all,
-    /// and for one byte more than is pending.
+    /// Takes the receive buffer (the inbox) out, with its `pending` unconsumed bytes. The buffer is at least `bytes`
+    /// long. If `bytes` exceeds `pending`, there is free space after the pending bytes.
     fn inbox_of(&mut self, bytes: usize, pending: usize) -> Buf {
         match self.inbox.take() {
             Some(inbox) if inbox.len() >= bytes && self.end < inbox.len() => inbox,
@@ -339,7 +339,7 @@ impl Conn {
         Ok(())
     }
 
-    /// Copies the rest of a head and its body, after `sent` bytes of them.
+    /// Copies the unsent part of a head and its body into one buffer. `sent` is the number of bytes already sent.
     pub fn left(&self, head: &[u8], body: &[u8], sent: usize) -> Buf {
         let head_left = head.get(sent..).unwrap_or_default();
         let body_left = body.get(sent.saturating_sub(head.len())..).unwrap_or_default();

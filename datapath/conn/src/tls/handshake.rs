@@ -36,7 +36,7 @@ pub struct Handshakes {
     begun: Cell<u64>,
 }
 
-/// A place among the handshakes in progress, until it is dropped.
+/// Keeps a handshake in the list of handshakes in progress, until this value is dropped.
 struct Turn<'h>(&'h Handshakes, u64);
 
 impl Drop for Turn<'_> {

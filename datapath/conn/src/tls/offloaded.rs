@@ -80,7 +80,7 @@ impl Offloaded {
         Err(ConnError::Closed)
     }
 
-    /// Takes the record without application data that is next on the socket.
+    /// Reads and handles the next record on the socket, which is an alert or a handshake message, not application data.
     fn handle_record(&self, sock: &Fd) -> Result<(), ConnError> {
         // The buffer is longer than every valid message, so an oversized record cannot be cut down to a valid one.
         let mut room = [0; KEY_UPDATE.len() + 1];
@@ -97,7 +97,7 @@ impl Offloaded {
                 self.is_update_asked.set(self.is_update_asked.get() || asks == 1);
             }
             _ => {
-                // Whether the client learns it or not, the connection ends.
+                // Ignore errors: the connection ends whether or not the alert arrives.
                 let _ = sys::send_record(sock, TlsRecord::Alert, &UNEXPECTED_MESSAGE);
                 return Err(Error::General("a message that the kernel's TLS cannot handle".into()).into());
             }
@@ -144,7 +144,7 @@ impl Offloaded {
 
     /// Like [`Conn::say_end`].
     pub(crate) async fn say_end(&self, conn: &Conn) -> Result<(), ConnError> {
-        // In a socket with room, neither this record nor one before it is kept back.
+        // Wait for room first. Otherwise the kernel could hold back this alert or the record before it.
         conn.has_room().await?;
         Ok(sys::send_record(&conn.sock, TlsRecord::Alert, &CLOSE_NOTIFY)?)
     }
@@ -154,7 +154,7 @@ impl Offloaded {
         !self.replaces_keys && self.is_key_old()
     }
 
-    /// Whether the key has encrypted three quarters of its records.
+    /// Whether the key has encrypted three quarters of the records that it may encrypt.
     fn is_key_old(&self) -> bool {
         self.records.get() >= self.records_max / 4 * 3
     }

@@ -7,7 +7,7 @@ const MESSAGES_BYTES: usize = 1 << 10;
 /// Records in the order in which they must be sent.
 #[derive(Default)]
 pub(super) struct Outbox {
-    /// All of it is initialised, so that encrypting needs no clearing first.
+    /// The whole vector is initialised, so rustls can encrypt into it without zeroing it first.
     bytes: Vec<u8>,
     end: usize,
 }

@@ -39,7 +39,8 @@ impl PeerConns {
         {
             let tls = Tls::new(Session::client(settings, name)?, handshakes.scratch(), conn.take_inbox());
             let within = Duration::from_secs(limits::HANDSHAKE_SECONDS_MAX);
-            // Boxed: most clusters do not take this path, and each relay would hold the state of its future.
+            // Box the handshake. Otherwise its state would enlarge the future of every relayed request, even in
+            // clusters without TLS between nodes.
             let handshake = Box::pin(tls.shake_hands(&conn, within));
             handle.timeout(within, handshake).await.map_err(|_| ConnError::Stalled(within))??;
             conn.encrypt(tls);

@@ -39,13 +39,13 @@ pub(super) struct Session {
     progress: Progress,
 }
 
-/// The end of the connection that this process is.
+/// The rustls connection, by the role of this process: server or client.
 enum End {
     Server(UnbufferedServerConnection),
     Client(UnbufferedClientConnection),
 }
 
-/// rustls has these calls for each end, but no trait for it.
+/// The methods that rustls has on both server and client connections, without a common trait.
 trait Records {
     type Data;
     fn process<'c, 'i>(&'c mut self, received: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data>;
@@ -75,8 +75,8 @@ impl Records for UnbufferedClientConnection {
 /// The progress of the session in both directions.
 #[derive(Default)]
 struct Progress {
-    /// Decrypted bytes from `taken` on, which the connection has not read yet. They are the rest of a record,
-    /// or arrived while it was sending.
+    /// Decrypted bytes. The connection has not yet read those from index `taken` on. They are the rest of a record, or
+    /// arrived while the connection was sending.
     plain: Vec<u8>,
     taken: usize,
     /// Records encrypted so far.

@@ -19,7 +19,7 @@ const WAIT: Duration = Duration::from_secs(120);
 /// The most bytes of one order.
 pub(crate) const BYTES_MAX: usize = 1 << 20;
 
-/// The first byte of an order. Four bytes with a length follow.
+/// A command to the test's server. The client sends it as one byte, followed by a length in four bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Order {
     /// Return the bytes that follow.
@@ -147,7 +147,7 @@ impl Ends {
         let accepted = listener.accept().unwrap().0;
         accepted.set_nonblocking(true).unwrap();
         accepted.set_nodelay(true).unwrap();
-        // The smallest buffer that TCP chooses by itself, so that it is full often.
+        // Use the smallest send buffer that TCP would choose by itself, so that the socket is often full.
         sys::send_buffer_bytes(&accepted, 23 << 10).unwrap();
         let server = std::thread::spawn(move || {
             let config = ReactorConfig { buffers: 0, spin: Duration::ZERO, ..ReactorConfig::default() };

@@ -41,7 +41,7 @@ fn kernel() -> Option<KernelTls> {
     found.ok()
 }
 
-/// User space, and the kernel if it has TLS.
+/// The ways to encrypt that this host can test: in user space (`None`), and in the kernel if it has TLS.
 fn ways() -> impl Iterator<Item = Option<KernelTls>> {
     std::iter::once(None).chain(kernel().map(Some))
 }
@@ -179,7 +179,8 @@ fn no_key_encrypts_too_many_records() {
 #[test]
 fn a_key_may_be_replaced_between_a_head_and_its_body() {
     let Some(kernel) = kernel().filter(|kernel| kernel.replaces_keys) else { return };
-    // The key is due after 15 sends, so every second update follows a head.
+    // The key is replaced every 15 sends, and each answer takes two. So every second key update falls between a head
+    // and its body.
     let mut ends = Ends::new(TLS13_AES_128_GCM_SHA256, Some(KernelTls { records_max: 20, ..kernel }));
     for _ in 0..40 {
         ends.order(Order::HeadFirst, 100);
