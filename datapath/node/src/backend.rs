@@ -97,8 +97,8 @@ impl NodeBackend {
         }
     }
 
-    /// Sends a change to every disk. Repeats it if the disk set changed meanwhile, until every disk of one
-    /// set has it.
+    /// Sends a change to every disk. If the disk set changed meanwhile, sends the change again to every disk of the new
+    /// set.
     async fn at_all(&self, change: impl Fn() -> Change<RingFile>) -> Result<(), BackendError> {
         loop {
             let set = self.disks.now();

@@ -215,7 +215,7 @@ fn load(config: &TlsConfig) -> Result<(ServerConfig, CertificateFacts), NodeErro
     // Clients list the ciphers by their nominal strength. The server prefers the fastest.
     settings.ignore_client_order = true;
     settings.enable_secret_extraction = config.kernel != KernelUse::Never;
-    // Any shard can resume a session, because the client keeps its state.
+    // Use session tickets. The client then stores the session's state, so any shard can resume the session.
     settings.ticketer = ring::Ticketer::new()
         .map_err(|error| NodeError::Config { place: "tls".into(), got: error.to_string() })?;
     Ok((settings, facts))
@@ -279,7 +279,8 @@ fn refused(path: &Path, why: &str) -> NodeError {
     NodeError::Unreadable { path: path.display().to_string(), why: why.to_owned() }
 }
 
-/// Parses the facts of a certificate (RFC 5280, 4.1). rustls checks only the certificates of peers, not the node's own.
+/// Parses a certificate's issuer, serial number and validity period (RFC 5280, 4.1). rustls checks only the
+/// certificates of peers, not the node's own.
 fn facts(certificate: &[u8]) -> Option<CertificateFacts> {
     let signed = members(AnyRef::from_der(certificate).ok()?).next()?;
     // The version is absent in version 1.

@@ -94,8 +94,8 @@ async fn last_read(
     Ok(Some(ColdObject { accessed_ns, bytes: object.size(), bucket: bucket.clone(), name }))
 }
 
-/// Drops appended data of a bucket's objects that was not flushed and not extended since `since_ns`. Returns
-/// the size of each. An append that arrives at the same moment is dropped too, and its flush fails.
+/// Drops the unfinished appends of a bucket that got no data since `since_ns`. Returns the size of each. An append that
+/// arrives at the same moment is dropped too, and its flush fails.
 pub(crate) async fn drop_idle_appends(
     walker: &WalkerPort,
     disks: &[Disk],

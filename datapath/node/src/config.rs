@@ -152,7 +152,8 @@ impl NodeConfig {
         self.auth.is_set()
     }
 
-    /// Refuses directories with files of the node itself, because users could read everything in them.
+    /// Checks `promote_dirs`. They must not overlap the node's own directories, because users could read all files in
+    /// them.
     fn check_promote_dirs(&self) -> Result<(), NodeError> {
         let bad = |got: String| Err(NodeError::Config { place: "promote_dirs".into(), got });
         let is_dotted = |dir: &Path| dir.components().any(|part| part == std::path::Component::ParentDir);

@@ -240,7 +240,7 @@ impl DiskManager {
             _ => true,
         };
         if !keeps_all {
-            // Each change writes the registry, so the loss is still reported after a crash.
+            // The action below writes the registry with this flag, so the node reports the loss even after a crash.
             self.registry.lost = true;
             walker.moves().replicas.loss.mark();
         }
@@ -383,8 +383,8 @@ impl DiskManager {
         let next = self.set_of(now.version + 2, disks);
         self.disks.publish(now.closing(&next));
         for disk in now.disks.iter().filter(|disk| disk.mountpath.poisoned().is_none()) {
-            // Any bucket will do. The committer answers this change only after it has finished all earlier
-            // ones.
+            // Wait for the changes in progress: the committer answers a barrier only after all earlier changes. The
+            // barrier's bucket does not matter.
             let bucket = Bucket::global(Provider::Ais, settling());
             if wait(disk.commits.change(Change::Barrier { bucket }), SETTLE_MAX).is_none() {
                 tracing::error!("{} does not answer", disk.path.display());
@@ -419,7 +419,8 @@ impl DiskManager {
             closed: self.config.closed.clone(),
         })?;
         let recovered = started.recovered;
-        // A committer keeps some work files ready. After a clean stop these are the only ones, so log nothing.
+        // A committer keeps spare work files ready. After a clean stop only those are left, which is not worth a log
+        // line.
         if recovered.work_files > 0 && !self.was_even {
             tracing::info!("{}: {} leftovers removed", path.display(), recovered.work_files);
         }
@@ -449,7 +450,7 @@ impl Drop for DiskManager {
     }
 }
 
-/// The bucket name in a change that does nothing. No bucket needs to have this name.
+/// A placeholder for the bucket name that a `Change::Barrier` requires. The bucket need not exist.
 fn settling() -> BucketName {
     BucketName::new("settling").expect("a plain name")
 }

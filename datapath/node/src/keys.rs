@@ -1,5 +1,6 @@
-//! The keys of a node. It creates the key of bearer tokens and its own key at its first start, and only its own
-//! user can read them. The key that nodes share comes from a file.
+//! The keys of a node. At its first start, the node creates `token.key`, which signs bearer tokens, and `node.key`,
+//! which identifies it. Only the node's user can read them. The key that all nodes share comes from the join secret's
+//! file.
 
 use std::fs::{self, File};
 use std::io::Read as _;

@@ -11,9 +11,9 @@ pub(crate) struct MemoryBounds {
     pub(crate) io_buffers: usize,
     /// Indexes for listings.
     pub(crate) indexes: usize,
-    /// Small objects that wait for the committers, of all mountpaths.
+    /// Small objects that wait for the committers, summed over all mountpaths.
     pub(crate) to_commit: usize,
-    /// Small objects that are in a journal but not in their own files yet, of all mountpaths.
+    /// Small objects that are in a journal but not in their own files yet, summed over all mountpaths.
     pub(crate) journaled: usize,
     /// Cached small objects that are read often.
     pub(crate) hot: usize,

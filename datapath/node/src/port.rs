@@ -1,4 +1,4 @@
-//! The control core in the form that shards use.
+//! Connects the shards to the control core, by implementing their `ControlPort` trait.
 
 use futures_channel::oneshot;
 use futures_util::FutureExt as _;

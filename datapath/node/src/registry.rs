@@ -82,7 +82,7 @@ pub(crate) enum Standing {
     Detaching,
     /// Objects are moved away from the disk. Then it goes out of service.
     Disabling,
-    /// Like `Detaching`, because the configuration no longer had the disk at a start.
+    /// Like `Detaching`, for a disk that was missing from the configuration at a start.
     Removed,
     /// Out of service. The node does not give up the objects on it.
     Disabled,
@@ -120,7 +120,8 @@ impl Registry {
         }
     }
 
-    /// The disks to open at a start with the disks `configured`, and the new state of each:
+    /// Returns the disks to open at startup, and updates the state of each disk. The new state depends on the old one
+    /// and on whether the disk is in `configured`:
     ///
     /// | state in the registry | configured | not configured |
     /// |---|---|---|

@@ -1,5 +1,5 @@
-//! Gives the shards the work of jobs that copy or transform single objects. Each call returns the size of the
-//! object, or `None` if there is no such object.
+//! Passes a job's copy or transformation of one object to a shard. Each call returns the size of the object, or `None`
+//! if there is no such object.
 
 use futures_channel::oneshot;
 use weir_control::{BackendError, CopyCall, TransformCall};

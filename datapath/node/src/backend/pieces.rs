@@ -1,4 +1,4 @@
-//! Gives the shards the work of jobs that make objects out of pieces of others.
+//! Passes work to the shards for jobs that build new objects from pieces of existing objects.
 
 use futures_channel::oneshot;
 use weir_control::{BackendError, MakeCall, Missing, ReadCall, ReadWhat, Unread};

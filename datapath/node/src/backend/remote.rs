@@ -73,7 +73,7 @@ pub(super) async fn look(
     node.origin(remote.kind())?.head_bucket(&remote).await.map(drop).map_err(|e| refusal(bucket, e))
 }
 
-/// The buckets that the origins of a kind list, without a namespace.
+/// Lists the buckets at all origins of one kind. The returned buckets have no namespace.
 pub(super) async fn buckets(node: &NodeBackend, kind: OriginKind) -> Result<Vec<Bucket>, BackendError> {
     let found =
         node.origin(kind)?.list_buckets(kind).await.map_err(|e| BackendError::Origin(e.to_string()))?;

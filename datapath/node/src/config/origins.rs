@@ -186,7 +186,7 @@ impl OriginConfig {
     }
 }
 
-/// Checks all origins, and that a proxy has web servers to ask.
+/// Checks all origins. With `http_proxy`, at least one of them must have the provider `ht`.
 pub(super) fn check(origins: &[OriginConfig], http_proxy: bool) -> Result<(), NodeError> {
     if http_proxy && origins.iter().all(|origin| origin.kind() != Some(OriginKind::Web)) {
         let got = "true; expected [[origins]] with provider = \"ht\" as well".into();

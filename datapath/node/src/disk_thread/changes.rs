@@ -63,8 +63,8 @@ impl DiskManager {
                 return Err(refused(path, &format!("and {} are one inside the other", other.display())));
             }
         }
-        // Objects on the disk are from an earlier time. The node cannot know which of them were deleted
-        // since.
+        // Refuse a disk with objects from an earlier use. The node cannot know which of them were deleted in the
+        // meantime.
         match holds_objects(path) {
             Ok(false) => Ok(()),
             Ok(true) => Err(refused(

@@ -15,7 +15,7 @@ pub(super) fn missing(root: &Path) -> Option<String> {
     is_gone.then(|| "its identity file is gone: it was emptied or unmounted".into())
 }
 
-/// The disks whose format was set, each with a flag: whether it has the format for protected buckets.
+/// The disks whose format this node has already set. The flag says whether it set the format for protected buckets.
 #[derive(Default)]
 pub(super) struct Formats(Vec<(DiskId, bool)>);
 

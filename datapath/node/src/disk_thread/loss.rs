@@ -102,7 +102,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Walks all nested directories. It need not tell namespaces from buckets.
+    /// Searches `dir` recursively for directories of objects. It treats namespace and bucket directories alike.
     fn buckets(&self, dir: &Path) -> io::Result<()> {
         for entry in fs::read_dir(dir)? {
             let entry = entry?;

@@ -65,7 +65,7 @@ fn stopped() -> BackendError {
 }
 
 impl DiskThread {
-    /// Closes all disks in order and waits for the end. No other code may use them at this point.
+    /// Closes all disks cleanly and waits until the disk thread ends. No other code may still use the disks.
     pub(crate) fn join(self) -> std::thread::Result<()> {
         // If the channel is full or closed, the thread ends when its last sender is dropped.
         let _ = self.port.0.try_send(Ask::Stop);

@@ -1,4 +1,5 @@
-//! Parallel downloaders (aws, boto3, s3fs, S3A) read an object that is not cached in ranges, with its ETag.
+//! Range requests with `If-Match` for an object that is not cached, as parallel downloaders (aws, boto3, s3fs, S3A)
+//! send them.
 
 use crate::{http, server, support};
 

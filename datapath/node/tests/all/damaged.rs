@@ -1,4 +1,4 @@
-//! Clients can delete damaged objects while a node moves objects between its disks, by every kind of request.
+//! Every kind of delete request removes damaged objects, even while the node moves objects between its disks.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;

@@ -11,7 +11,7 @@ fn act(client: &mut Client, line: &str, body: &str) -> u16 {
     client.ask(line, "Content-Type: application/json\r\n", body.as_bytes())
 }
 
-/// The object's content, and the generation that its metadata names.
+/// Reads an object. Returns its content and its metadata `x-amz-meta-g`, which identifies the write that stored it.
 fn of(client: &mut Client, name: &str) -> Option<(Vec<u8>, Option<String>)> {
     match client.ask(&format!("GET /b/{name}"), "", b"") {
         200 => Some((std::mem::take(&mut client.body), client.field("x-amz-meta-g").map(str::to_owned))),

@@ -63,8 +63,8 @@ pub(crate) struct Held {
     pub(crate) version: u64,
 }
 
-/// The object under a name, and its identity. Two objects can look alike, because a rename may have made one
-/// of them.
+/// The object under a name, and its identity. The identity is needed because a rename creates a second object that
+/// looks like the first.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Made {
     held: Held,
