@@ -111,7 +111,7 @@ pub(crate) trait Backend: Send + Sync {
     ) -> Answer<'a, Written>;
 }
 
-/// State that the threads share about the origins of one service.
+/// The state of one kind of origin, shared by all origin threads.
 trait Kind: Send + Sync {
     /// The client of one thread.
     fn client(&self, web: Arc<Web>) -> Arc<dyn Backend>;
@@ -123,7 +123,7 @@ impl<S: Writes> Kind for Arc<Routes<S>> {
     }
 }
 
-/// The service for a kind of origin. `None` stands for S3.
+/// Creates the shared state for a kind of origin. Returns `None` for S3, which has a client of its own.
 fn service(kind: OriginKind, origins: &[OriginConfig]) -> Result<Option<Box<dyn Kind>>, OriginError> {
     fn of<S: Writes>(routes: Result<Routes<S>, OriginError>) -> Result<Option<Box<dyn Kind>>, OriginError> {
         Ok(Some(Box::new(Arc::new(routes?))))
@@ -139,7 +139,7 @@ fn service(kind: OriginKind, origins: &[OriginConfig]) -> Result<Option<Box<dyn 
     }
 }
 
-/// State of all kinds of origins that their threads share.
+/// The state of all kinds of origins, shared by all origin threads.
 pub(crate) struct Kinds {
     s3: Arc<Core>,
     shared: Arc<Shared>,

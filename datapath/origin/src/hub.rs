@@ -73,7 +73,7 @@ struct Large {
 impl Hub {
     pub(crate) fn new(config: &OriginConfig) -> Result<Self, OriginError> {
         let url = Some(config.endpoint.trim_end_matches('/')).filter(|url| !url.is_empty());
-        // The files of a mirror may be in a private network.
+        // A configured endpoint is a mirror, which may redirect to files in a private network.
         let redirects = if url.is_some() { Redirects::Anywhere } else { Redirects::OwnOrPublic };
         let site = Site::new(config, url.unwrap_or("https://huggingface.co"))?.following(redirects);
         Ok(Self { site, tree: Tree::default(), links: Mutex::default() })
@@ -112,7 +112,8 @@ impl Hub {
         Ok((rows.into_iter().filter_map(entry).collect(), next_query(answer.headers())))
     }
 
-    /// The answer of the signed URL for the demanded version. `None` if there is no such URL, or if it has expired.
+    /// Requests the version `about.if_match` from its cached signed URL. `None` if no URL is cached, or if the request
+    /// fails, as it does after the URL has expired.
     async fn by_link(
         &self,
         web: &Web,
@@ -233,7 +234,8 @@ fn said(head: &HeaderMap, _: &[u8]) -> Said {
     }
 }
 
-/// The query of the link to the next page. Its host is ignored: a mirror may pass on the hub's own.
+/// The query string of the link to the next page. The link's host is ignored, because a mirror may return links that
+/// point to the public hub.
 fn next_query(head: &HeaderMap) -> Option<String> {
     let links = rest::text(head, "link")?;
     let mut links = links.split('<').filter_map(|link| link.split_once('>'));

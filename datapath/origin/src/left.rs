@@ -1,6 +1,6 @@
-//! Uploads that this node begins by itself, to send a large object in parts. If the node dies, the parts would stay at
-//! the origin and cost money. So each upload has a note in a directory of the node until it ends, and the next start of
-//! the node aborts those that are left.
+//! Records the multipart uploads that this node begins by itself. If the node dies, their parts would stay at the
+//! origin and cost money. So the node keeps a small file (a note) for each upload until the upload ends. Its next start
+//! aborts the uploads that still have a note.
 //!
 //! Uploads that a client began are not noted, because the client may go on with them.
 

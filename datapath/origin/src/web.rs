@@ -25,7 +25,8 @@ pub(crate) struct WebServer {
 }
 
 impl WebServer {
-    /// A configuration entry without an endpoint allows all public servers. The value made from it serves no requests.
+    /// An entry without an endpoint only allows access to all public servers. For such an entry the result is a
+    /// placeholder that serves no requests.
     pub(crate) fn new(config: &OriginConfig) -> Result<Self, OriginError> {
         let bad = |got: String| OriginError::Config { place: format!("endpoint {:?}", config.endpoint), got };
         let url = match config.endpoint.trim_end_matches('/') {

@@ -134,7 +134,7 @@ fn a_slow_reader_holds_the_origin_back() {
     let proxy = Proxy::start(server.addr, &[Fault::None]);
     let (_running, handle) = origins_with(&[&proxy.url()], |c| {
         c.chunks_max = 4;
-        // The server hashes the whole object before it answers for a range.
+        // Allow much time, because the server hashes the whole object before it answers a range request.
         (c.head_max, c.stall_max) = (Duration::from_secs(600), Duration::from_secs(600));
     });
     let mut stream = get(&handle).unwrap();

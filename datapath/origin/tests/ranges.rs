@@ -8,7 +8,7 @@ use support::{bucket, object, origins, pattern, read, run};
 use weir_origin::{OriginError, OriginsHandle};
 use weir_types::limits::ORIGIN_RANGES_MAX;
 
-/// More than the ranges that can be under way at a time.
+/// Size of the object in bytes. It has more ranges than the node can request at a time.
 const SIZE: usize = 72 << 20;
 /// Bandwidth of each connection in bytes per second. Even a busy machine reads much faster, so the client opens further
 /// connections.

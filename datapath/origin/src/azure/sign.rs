@@ -76,7 +76,8 @@ impl Signable<'_> {
 mod tests {
     use super::*;
 
-    /// The example of Azure's reference that reads a container's metadata, in the newer form of the string to sign.
+    /// Uses the example "read a container's metadata" from Azure's reference, with the newer form of the string to
+    /// sign.
     #[test]
     fn the_text_is_the_published_one() {
         let headers = [("x-ms-date", "Fri, 26 Jun 2015 23:39:12 GMT"), ("x-ms-version", "2015-02-21")];

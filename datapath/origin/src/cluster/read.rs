@@ -159,7 +159,7 @@ impl Reads for Cluster {
 
 fn facts(head: &HeaderMap, size: u64) -> OriginObject {
     let kind = rest::text(head, "ais-checksum-type").and_then(|kind| ChecksumKind::parse(&kind));
-    // Older versions of AIS have another hash under the name sha256.
+    // Ignore sha256 checksums: older versions of AIS use that name for another hash.
     let kind = kind.filter(|kind| !matches!(kind, ChecksumKind::None | ChecksumKind::Sha256));
     let checksum = kind.and_then(|kind| Checksum::from_hex(kind, &rest::text(head, "ais-checksum-value")?));
     let time = rest::text(head, "ais-atime").and_then(|ns| ns.parse().ok());

@@ -56,7 +56,7 @@ pub(super) struct Source {
     now: Now,
     /// The ranges that follow, in order.
     ahead: VecDeque<Part>,
-    /// Where the range after the last of `ahead` begins.
+    /// Offset at which the next read-ahead range will begin.
     next: u64,
     /// End of the bytes that the caller wants.
     end: u64,
@@ -148,7 +148,7 @@ impl Source {
         }
     }
 
-    /// The next bytes. They may be empty. Must not be called at the end.
+    /// The next bytes, which may be empty. Do not call this after the last byte was returned.
     pub(super) async fn next(&mut self) -> Result<Bytes, OriginError> {
         let begun = Instant::now();
         let bytes = loop {
@@ -240,7 +240,7 @@ impl Drop for Source {
     }
 }
 
-/// Whether one request for the rest would fail in the same way.
+/// Whether the error of a read-ahead range ends the download, because a single request for the rest would fail too.
 fn is_final(error: &OriginError) -> bool {
     matches!(error, OriginError::Changed { .. } | OriginError::Stopped)
 }

@@ -27,7 +27,7 @@ pub(super) struct Pump {
     /// Set if the origin gave a checksum and the whole object is read.
     pub(super) hasher: Option<Hasher>,
     pub(super) sender: mpsc::Sender<Piece>,
-    /// One of the streams that may run at a time.
+    /// Counts this download against the limit of concurrent streams.
     pub(super) permit: OwnedSemaphorePermit,
 }
 

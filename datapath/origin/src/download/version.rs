@@ -80,7 +80,7 @@ impl Reader {
         self.body.iter_mut().for_each(Body::stop_early);
     }
 
-    /// The next bytes. They may be empty. Must not be called at the end.
+    /// The next bytes, which may be empty. Do not call this after the last byte was returned.
     pub(super) async fn next(&mut self) -> Result<Bytes, OriginError> {
         loop {
             let stall_max = self.version.shared.config.stall_max;

@@ -11,7 +11,8 @@ use super::canonical;
 /// Name of the parameter with the length of a listing's page.
 const PAGE: &str = "max-keys=";
 
-/// Longest page. OpenStack's Swift allows this many names, and an answer with them fits the limit for documents.
+/// Maximum number of names in a listing page. OpenStack's Swift allows this many, and such a page fits the size limit
+/// for documents.
 const PAGE_MAX: usize = 10_000;
 
 /// The parts of an address.

@@ -161,7 +161,7 @@ impl Pace {
         }
         let rate = match self.rate.filter(|rate| taken >= rate / 3.0) {
             Some(rate) => {
-                // The faster the rate grew, the further it has passed the limit before the origin refused.
+                // Estimate the origin's limit. The faster the rate grew, the further it overshot before the refusal.
                 let refused = rate.min(taken * (1.0 + self.growth)) / (1.0 + self.growth / 2.0);
                 // A longer pause makes each refusal more costly, so the rate must grow more slowly.
                 self.growth = (self.growth / BRAKE).max(GROWTH_MIN / pause.as_secs_f64().max(1.0).powi(2));

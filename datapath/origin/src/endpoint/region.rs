@@ -33,8 +33,8 @@ pub(super) fn of_host(host: &str) -> Option<&str> {
     split(host)?.0.last().copied().filter(|label| is_region(label))
 }
 
-/// The same endpoint in another region. Endpoints that name no region, except the global one of S3, serve all regions
-/// under one name.
+/// The host name of the same endpoint in another region. A name without a region serves all regions and stays
+/// unchanged, except S3's global `s3.amazonaws.com`.
 pub(super) fn host_in(host: &str, region: &str) -> String {
     match split(host) {
         Some((mut labels, domain)) if of_host(host).is_some() => {

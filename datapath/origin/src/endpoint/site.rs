@@ -31,7 +31,7 @@ pub(crate) enum Redirects {
     OwnOrPublic,
     /// To any address.
     Anywhere,
-    /// To the other servers of its system, wherever they are. They get the credential too.
+    /// To any address, because the origin is a system of several servers (a cluster, HDFS). Each gets the credential.
     OwnServers,
 }
 

@@ -33,7 +33,7 @@ impl Body {
         self.more_follows = true;
     }
 
-    /// Up to `left` of the requested bytes. The error says why there are none.
+    /// Reads the next requested bytes, at most `left` of them. The error says why the read failed.
     pub(crate) async fn next(&mut self, left: u64, stall_max: Duration) -> Result<Bytes, String> {
         let mut bytes = self.frame(stall_max).await?.ok_or("the body ended early")?;
         let skipped = self.skip.min(bytes.len() as u64);

@@ -157,7 +157,8 @@ impl Web {
             let answer = self.exchange(asked, build(body).map(with_length), taken.over).await;
             return Ok((answer, taken.whole.load(Ordering::Acquire)));
         }
-        // A gateway answers with a redirect. So the caller's stream is held back until a server asks for the body.
+        // The server may answer with a redirect, as a gateway does. So hold the caller's stream back until the server
+        // asks for the body (`100 Continue`).
         let (deliver, promised) = Outgoing::promised(length);
         let wanted = Arc::new(Notify::new());
         let request = build(promised).map(with_length).map(|mut request| {

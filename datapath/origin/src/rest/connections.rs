@@ -62,7 +62,7 @@ pub(super) enum Unanswered {
     Failed(String),
 }
 
-/// A pool for each reach, with and without TLS. Each is made when it is first needed.
+/// One pool for each [`Reach`], with and without TLS. Each pool is created at its first use.
 #[derive(Debug, Default)]
 pub(super) struct Pools([[OnceLock<std::io::Result<Pool>>; 2]; 3]);
 

@@ -89,7 +89,8 @@ impl<S: Writes> Client<S> {
         }
     }
 
-    /// The origin's object, if it is the one that this call has sent.
+    /// Checks whether an earlier try of this call stored the object, by comparing size and MD5. If so, returns the
+    /// result of that write.
     async fn written_before(&self, origin: &S, object: Object<'_>, call: &PutCall) -> Option<Written> {
         let found = origin.head(&self.web, object).await.ok()?;
         let checksum = found.checksum.filter(|checksum| checksum.kind == ChecksumKind::Md5)?;
@@ -158,7 +159,8 @@ impl<S: Writes> Backend for Client<S> {
         accepts: Accepts,
     ) -> Answer<'a, OriginStream> {
         Box::pin(async move {
-            // A request that waits for its bucket's turn holds no stream, so other buckets are not held up.
+            // Wait for the bucket's rate limit before taking one of the limited stream permits, so that other buckets
+            // are not held up.
             let origin = self.route(object.0).await?;
             let origin = Box::new((self.web.clone(), origin));
             let stream = download::begin(self.web.shared.clone(), origin, object, range, &accepts).await;

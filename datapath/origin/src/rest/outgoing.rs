@@ -28,7 +28,7 @@ pub(crate) struct Outgoing {
     taken: Option<(oneshot::Sender<()>, Arc<AtomicBool>)>,
 }
 
-/// The body of a change, which each try needs from its first byte.
+/// The source of a change's body. Each retry reads the body again from its first byte.
 pub(crate) enum Source<'a> {
     /// Bytes in memory.
     Memory(Bytes),

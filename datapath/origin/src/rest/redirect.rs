@@ -7,7 +7,7 @@ use super::{Asked, Outgoing};
 use crate::OriginError;
 use crate::endpoint::{Redirects, Site};
 
-/// Redirects of one request. Go's client follows as many.
+/// Maximum number of redirects that one request follows. Go's HTTP client has the same limit.
 const HOPS_MAX: usize = 10;
 /// Characters that careless servers leave in a `Location`.
 const CARELESS: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');

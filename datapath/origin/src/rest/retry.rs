@@ -37,7 +37,8 @@ impl Temporary {
     }
 }
 
-/// `Retry-After` as seconds or a date, or the seconds until a new window of `RateLimit` (`"api";r=0;t=12`).
+/// The pause that an answer asks for. It comes from `Retry-After` (seconds or a date), or else from the `t` of
+/// `RateLimit` (`"api";r=0;t=12`).
 fn after(head: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = |name| head.get(name).and_then(|value: &http::HeaderValue| value.to_str().ok()).map(str::trim);
     if let Some(value) = text(header::RETRY_AFTER.as_str()) {

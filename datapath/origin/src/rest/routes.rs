@@ -17,7 +17,8 @@ pub(crate) struct Routes<O> {
     all: Vec<Arc<O>>,
     /// At most [`BUCKETS_MAX`].
     found: Mutex<HashMap<RemoteBucket, Arc<O>>>,
-    /// Buckets that their origin refuses to confirm, but from which an object was read; at most [`BUCKETS_MAX`].
+    /// Buckets from which an object was read, although the origin refuses to say whether they exist. At most
+    /// [`BUCKETS_MAX`].
     read: Mutex<HashSet<RemoteBucket>>,
 }
 

@@ -1,4 +1,4 @@
-//! A service that stores objects, as this module needs it: one configured origin, and how it is read and written.
+//! The traits that each storage service other than S3 implements, to read and write objects at one configured origin.
 //!
 //! [`super::Client`] chooses the origin of a bucket, waits for the bucket's turn, and knows what a lost answer means.
 //! So a service only builds requests and reads answers.
@@ -102,7 +102,7 @@ pub(crate) trait Writes: Reads {
         refused(object.0)
     }
 
-    /// Writes a part: the upload's ID, and the part's number.
+    /// Writes one part of an upload. The tuple has the upload's ID and the part's number.
     fn put_part(
         &self,
         _: &Web,

@@ -65,7 +65,8 @@ impl Client {
         range: Option<RangeSpec>,
         accepts: Accepts,
     ) -> Result<OriginStream, OriginError> {
-        // A request that waits for its bucket's turn holds no stream, so other buckets are not held up.
+        // Wait for the bucket's rate limit before taking one of the limited stream permits, so that other buckets are
+        // not held up.
         let endpoint = self.route(bucket).await?;
         let (shared, origin) = (self.core.shared.clone(), Box::new((self.clone(), endpoint)));
         self.note(bucket, download::begin(shared, origin, (bucket, object), range, &accepts).await)

@@ -69,7 +69,8 @@ impl Client {
         }
     }
 
-    /// The origin's object, if it is the one that this call has sent.
+    /// Checks whether an earlier try of this call stored the object, by comparing size and MD5. If so, returns the
+    /// result of that write.
     async fn written_before(
         &self,
         bucket: &RemoteBucket,

@@ -20,7 +20,8 @@ pub(crate) struct Routes {
     found: Mutex<HashMap<RemoteBucket, Arc<Endpoint>>>,
     /// Endpoints made from the properties of buckets. At most [`BUCKETS_MAX`].
     own: Mutex<HashMap<Own, Arc<Endpoint>>>,
-    /// Buckets that the origin refuses to confirm, but from which an object was read; at most [`BUCKETS_MAX`].
+    /// Buckets from which an object was read, although the origin refuses to say whether they exist. At most
+    /// [`BUCKETS_MAX`].
     read: Mutex<HashSet<RemoteBucket>>,
 }
 

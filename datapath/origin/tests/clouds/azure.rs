@@ -148,7 +148,7 @@ fn every_source_gives_access() {
     let identity =
         [("AZURE_TENANT_ID", "tenant"), ("AZURE_CLIENT_ID", "client"), ("AZURE_AUTHORITY_HOST", &url)];
     let check = |credentials: Credentials, variables: &[(&str, &str)], expected: Result<&[u8], &str>| {
-        // No service of this host may be asked, whatever the test does.
+        // Always point the managed identity at the test's server, so that no request reaches a real metadata service.
         let own = [("AZURE_POD_IDENTITY_AUTHORITY_HOST", url.as_str())];
         let environment = own.iter().chain(variables).copied().collect();
         let config = OriginConfig { environment, ..OriginConfig::azure(url.clone(), credentials) };

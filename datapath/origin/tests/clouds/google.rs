@@ -58,7 +58,7 @@ impl Google {
 
 impl State {
     fn store(&mut self, bucket: &str, name: &str, mut resource: Value, body: Vec<u8>) -> Value {
-        // Greater than any 32 bit number, as real ones are.
+        // The generation below adds a large offset, so that it exceeds 32 bits as Google's do.
         self.generation += 1;
         let hash = |kind| STANDARD.encode(checksum::of(kind, &body).value);
         resource["name"] = name.into();

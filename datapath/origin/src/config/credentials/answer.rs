@@ -1,4 +1,4 @@
-//! The JSON in which containers, instances and processes give a credential.
+//! Parses the JSON credential that a container endpoint, EC2's metadata service or a `credential_process` returns.
 
 use std::time::SystemTime;
 

@@ -12,7 +12,7 @@ use crate::OriginError;
 /// Settings by name, in lower case.
 pub(super) type Section = BTreeMap<String, String>;
 
-/// The settings that form one key. They are taken from one file together.
+/// The settings that make up one access key. If the credentials file has a key ID, all three come from that file.
 const KEY: [&str; 3] = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
 
 /// The sections of both files.

@@ -180,7 +180,8 @@ async fn of_file(path: &str, text: &str) -> Result<Keys, OriginError> {
 }
 
 impl Subject {
-    /// The token that the identity has outside of Google. Kubernetes replaces its file, so it is read each time.
+    /// Reads the token that the external identity provider issued. Kubernetes replaces the token's file, so it is read
+    /// each time.
     async fn token(&self) -> Result<String, String> {
         let text = match (&self.file, &self.url) {
             (Some(path), _) => {

@@ -1,4 +1,5 @@
-//! The credential of a profile: its own, or that of a role which it assumes with another profile's.
+//! Finds the credential of an AWS profile. A profile has its own credential, or assumes a role with the credential of
+//! another profile.
 
 use super::environment::Environment;
 use super::files::{Files, Section};
@@ -31,7 +32,7 @@ pub(super) async fn keys(
         }
         roles.push(role);
         match (profile.get("source_profile"), profile.get("credential_source").map(String::as_str)) {
-            // The profile has the key for its own role.
+            // The profile names itself as the source, so its own credential assumes the role.
             (Some(source), None) if source == name => break own(environment, files, name, profile).await?,
             (Some(source), None) => name = source,
             (None, Some("Environment")) => break super::Credentials::of(environment).fixed(),

@@ -31,7 +31,7 @@ struct Held {
     searched: Option<Instant>,
     /// Number of searches.
     searches: u64,
-    /// From this time on, the next credential is looked for. `None`: the credential has no end.
+    /// The time at which renewal begins. `None` if the credential never expires.
     due: Option<Instant>,
     /// The end of the credential.
     ends: Option<Instant>,
@@ -146,9 +146,9 @@ impl Renewal {
 enum State {
     /// The credential can be used.
     Good,
-    /// It can be used, and it is time to look for the next one.
+    /// The credential can still be used, but it is time to renew it.
     Due,
-    /// There is none, and the last search has just failed.
+    /// There is no valid credential, and the last search has just failed.
     Failed(OriginError),
     /// There is none yet, or it has ended.
     Absent,
