@@ -183,8 +183,8 @@ pub const TOKEN_KEY_BYTES_MIN: usize = 16;
 pub const JOIN_SECRET_BYTES_MIN: usize = 16;
 /// Seconds that the clocks of two nodes may differ.
 pub const PEER_SKEW_SECONDS_MAX: u64 = 60;
-/// Bytes of one page of the log that a node keeps in memory for requests. It keeps two pages of all lines,
-/// and two of severe ones.
+/// A node keeps its latest log lines in memory, for clients that ask for them. This is the size of one page of that
+/// log, in bytes. The node keeps two pages of all lines, and two of warnings and errors.
 pub const LOG_PAGE_BYTES: usize = 512 << 10;
 /// Nodes of one cluster, gateways and targets together.
 pub const NODES_MAX: usize = 1024;
@@ -240,8 +240,8 @@ pub const CATCH_UP_SECONDS_MAX: u64 = 5;
 pub const OWNER_SETS_MAX: usize = 8;
 /// Objects that one target moves to their owners at a time.
 pub const MOVES_TOGETHER_MAX: usize = 8;
-/// Damaged objects that a target remembers while it moves the others. Further ones are read again in each
-/// round.
+/// Damaged objects that a target remembers during a rebalance, so that it can skip them. Further ones are read again in
+/// each round.
 pub const DAMAGED_KNOWN_MAX: usize = 10_000;
 /// Seconds that an owner may take to fetch an object that moves to it, plus one second per MiB.
 pub const MOVE_SECONDS_MAX: u64 = 30;

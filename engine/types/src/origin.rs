@@ -111,7 +111,7 @@ pub fn web_server(name: &BucketName) -> Option<String> {
         None => ("https", name.to_string()),
         Some((scheme, rest)) => (scheme, rest.rsplit_once('_').map(|(host, port)| format!("{host}:{port}"))?),
     };
-    // Each server has one name, so its files are cached once.
+    // Accept only the name that `web_bucket` gives this server. With a second name, its files would be cached twice.
     (web_bucket(scheme, &authority)?.name == *name).then(|| format!("{scheme}://{authority}"))
 }
 

@@ -17,7 +17,8 @@ pub const ORIGIN_UPLOAD: &str = "weir.origin-upload";
 /// Marks an upload that appends to an object. Its value is the number of parts that hold the object's old
 /// content.
 pub const APPEND: &str = "weir.append";
-/// Marks an object to which an append was flushed. Its value says which appended data was acknowledged.
+/// Marks an object that the flush of an append wrote. Its value identifies the appended data, so that the server can
+/// recognise a repeated flush.
 pub const APPENDED: &str = "weir.appended";
 
 /// The value of a reserved key.
@@ -38,7 +39,7 @@ pub fn refuse(custom: &CustomMeta) -> Result<(), &str> {
     keys(custom).next().map_or(Ok(()), Err)
 }
 
-/// Copies the reserved keys when a client replaces all of its metadata.
+/// Copies the reserved keys from `from` to `to`, so that they survive when a client replaces all of its metadata.
 pub fn carry_over(from: &CustomMeta, to: &mut CustomMeta) -> Result<(), crate::CustomMetaError> {
     let own: Vec<&str> = keys(from).collect();
     own.into_iter().try_for_each(|key| to.set(key, from.get(key).unwrap_or_default()))

@@ -23,10 +23,11 @@ impl Scheme {
     }
 }
 
-/// Names the slices of one content in one scheme. Slices with different IDs are never combined.
+/// Identifies the slices that were cut from one version of an object with one [`Scheme`]. Slices with different IDs are
+/// never combined.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SlicesId {
-    /// Distinguishes this content from every other content of the object's name.
+    /// Distinguishes these bytes from all other bytes that are ever stored under the same object name.
     pub content: u128,
     /// The scheme.
     pub scheme: Scheme,
@@ -53,7 +54,7 @@ impl SlicesId {
         ObjectName::new(format!("{object}.{self}")).ok()
     }
 
-    /// The object and the ID in the name of a slice.
+    /// Splits the name of a slice into the object's name and the ID. This is the inverse of [`Self::name`].
     pub fn of_name(slice: &ObjectName) -> Option<(ObjectName, Self)> {
         let (object, id) = slice.as_str().rsplit_once('.')?;
         Some((ObjectName::new(object).ok()?, Self::parse(id)?))

@@ -22,8 +22,8 @@ pub const RULES_BYTES_MAX: usize = 1 << 10;
 pub const ENDED_KEY_DAYS: u64 = 30;
 /// Withdrawn tokens that the cluster remembers until each has expired.
 pub const WITHDRAWN_TOKENS_MAX: usize = 10_000;
-/// Encrypted copies (seals) of the key that encrypts users' secrets. There is one copy for each key that can decrypt
-/// it.
+/// One key encrypts all users' secrets, and the cluster stores that key only as encrypted copies (seals). Each seal is
+/// encrypted with a different secret of the nodes, such as the join secret. This limits the number of seals.
 pub const SEALS_MAX: usize = 16;
 /// Buckets with a quota. Every node reports its usage of each such bucket to the leader once a second.
 pub const QUOTAS_MAX: usize = 1000;
@@ -32,7 +32,8 @@ pub const RATES_MAX: usize = 1000;
 /// Bytes of lines that wait to be written to the audit log of a node: half a second of 150,000 requests a second. Beyond
 /// that, lines are left out and counted.
 pub const AUDIT_QUEUE_BYTES_MAX: usize = 16 << 20;
-/// Longest detail of a line, such as the names of a request to delete many objects, in bytes.
+/// Longest detail text in one line of the audit log, in bytes. An example is the list of names in a multi-object
+/// delete.
 pub const AUDIT_DETAIL_BYTES_MAX: usize = 16 << 10;
 /// Refused requests of unknown callers that the audit log records in one second. Without the limit, such a caller could
 /// push all other lines out of the log.

@@ -35,7 +35,7 @@ pub const BATCHES_AHEAD_MAX: usize = 1024;
 /// Total bytes of the members that a job reads into memory with one request. The requests that jobs make stay below
 /// this limit.
 pub const JOB_READ_BYTES_MAX: u64 = 256 << 20;
-/// Samples that a sort keeps in memory before it writes them to a run, in bytes.
+/// Memory for the samples that a sort collects before it writes them to a sorted file (a run), in bytes.
 pub const SORT_RUN_BYTES: usize = 64 << 20;
 /// Shards that a target reads, or creates, at a time for one sort. A target with many disks creates more at a time: see
 /// [`SORT_SHARDS_PER_DISK`].

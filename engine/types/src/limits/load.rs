@@ -8,7 +8,8 @@ pub const LOAD_THREADS_MAX: usize = 256;
 pub const LOAD_ENDPOINTS_MAX: usize = 64;
 /// Seconds that the load generator may measure: a day. Its report has a row for each second.
 pub const LOAD_SECONDS_MAX: u64 = 24 * 3600;
-/// Requests of an open loop that wait in one thread for a connection. Further ones are counted and not sent.
+/// Requests that are due and wait for a free connection, per thread, when the load has a fixed rate (open loop). Beyond
+/// this limit, the oldest are counted and not sent.
 pub const LOAD_QUEUE_MAX: u64 = 1 << 20;
 /// Bytes of each failed request's answer that are kept for the message in the report.
 pub const LOAD_ERROR_BYTES_MAX: usize = 300;

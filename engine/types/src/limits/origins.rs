@@ -28,8 +28,8 @@ pub const ORIGIN_XML_BYTES_MAX: usize = 8 << 20;
 pub const ORIGIN_CONNECT_SECONDS_MAX: u64 = 5;
 /// Seconds that an origin may take to answer a request with the response head.
 pub const ORIGIN_HEAD_SECONDS_MAX: u64 = 30;
-/// Seconds that an origin may send no byte of a body, while there is room for it, before the stream counts as
-/// broken.
+/// Seconds that an origin may send no byte of a body before the stream counts as broken. Time spent waiting for a slow
+/// reader does not count.
 pub const ORIGIN_STALL_SECONDS_MAX: u64 = 20;
 /// Seconds for which the node does not cache an object after the origin left a write of it unanswered. The origin may
 /// still carry the write out. S3 clients wait as long for an answer.

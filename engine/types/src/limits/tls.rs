@@ -20,16 +20,16 @@ pub const CERTIFICATE_CHECK_SECONDS: u64 = 10;
 pub const CERTIFICATE_FILE_BYTES_MAX: u64 = 4 << 20;
 /// Public keys that a node keeps of one issuer of tokens. Two are in use while one replaces the other.
 pub const ISSUER_KEYS_MAX: usize = 32;
-/// Issuers of tokens in the configuration. A start waits for the keys of each.
+/// Token issuers in the configuration. At startup, a node waits for the public keys of each.
 pub const ISSUERS_MAX: usize = 8;
-/// Characters of a key's ID in a token. It comes from the client.
+/// Longest key ID (`kid`) in a token, in characters. The client chooses this text, so it needs a limit.
 pub const KEY_ID_CHARS_MAX: usize = 256;
 /// Tokens of other issuers that one shard remembers as verified. Each takes about 500 bytes.
 pub const TOKENS_REMEMBERED_MAX: usize = 4096;
 /// Seconds between two regular fetches of an issuer's keys.
 pub const ISSUER_FETCH_SECONDS: u64 = 15 * 60;
-/// Minimum seconds since the last fetch before a token with an unknown key causes another. Any client can send such
-/// tokens.
+/// A token with an unknown key makes the node fetch the issuer's keys again, but only this many seconds after the last
+/// fetch. Without the pause, any client could cause a flood of fetches.
 pub const ISSUER_WISH_SECONDS: u64 = 30;
 /// Seconds for which the keys of an issuer that does not answer stay valid.
 pub const ISSUER_KEYS_SECONDS: u64 = 3600;
