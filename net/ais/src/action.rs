@@ -8,7 +8,7 @@ use crate::json_fields::Fields;
 /// The body of most AIS requests: `{"action":..,"name":..,"value":..}`, all optional.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ActionMsg {
-    /// The action's name; empty where the HTTP method says it.
+    /// The action's name; empty if the HTTP method alone determines the action.
     pub action: String,
     /// The name of the thing that the action applies to.
     pub name: String,

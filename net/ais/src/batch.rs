@@ -98,7 +98,7 @@ impl BatchItem {
         self.archpath.as_deref().map(|path| member_path(path, &self.object).unwrap_or(path))
     }
 
-    /// Its name in the archive. `bare` leaves out the bucket, and `found` says whether it could be read.
+    /// The item's name in the archive. `bare` leaves out the bucket, and `found` says whether the item could be read.
     pub fn name(&self, bare: bool, found: bool) -> String {
         let mut name = String::new();
         if !found {
@@ -197,7 +197,7 @@ impl BatchRequest {
         })
     }
 
-    /// The body of a request for some items, for the node that owns them.
+    /// Writes the body of a request that asks another node for the `items` that it owns.
     pub fn body_of<'i>(items: impl Iterator<Item = &'i BatchItem>) -> Vec<u8> {
         let item = |item: &BatchItem| ItemJson {
             uname: Some(item.bucket.uname(item.object.as_str())),
@@ -269,7 +269,7 @@ impl ItemJson {
     }
 }
 
-/// The description of one item in a buffered answer.
+/// The description of one item in an answer that is not streamed (see [`BatchRequest::streamed`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct BatchOut<'i> {
     objname: &'i str,
@@ -360,7 +360,7 @@ mod tests {
         assert_eq!(request.items[2].range, Some(ItemRange { start: 0, len: Some(7) }));
         assert_eq!(request.items[2].bucket.to_string(), "s3://d");
         assert!(request.skips_errors && request.streamed && !request.bare_names && request.mime == ".tgz");
-        // A node asks another one for the same items.
+        // The body that one node sends to another must parse back to the same items.
         let again = BatchRequest::read(&BatchRequest::body_of(request.items.iter()), None).unwrap();
         let plain = |item: &BatchItem| BatchItem { opaque: None, ..item.clone() };
         assert_eq!(again.items, request.items.iter().map(plain).collect::<Vec<_>>());

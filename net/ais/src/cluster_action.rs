@@ -34,7 +34,8 @@ pub enum ClusterPut {
 }
 
 impl ClusterPut {
-    /// Reads the assignments in the path, or else the body.
+    /// Reads the request. `path` has the settings of a `set-config?name=value` URL; without them, the body has the
+    /// action.
     pub fn read(path: Option<Vec<(String, String)>>, body: &[u8]) -> Result<Self, AisError> {
         if let Some(pairs) = path {
             return Ok(Self::SetConfig(from_query(pairs)?));
@@ -78,7 +79,8 @@ pub enum DaemonPut {
 }
 
 impl DaemonPut {
-    /// Reads the assignments in the path, or else the body.
+    /// Reads the request. `path` has the settings of a `set-config?name=value` URL; without them, the body has the
+    /// action.
     pub fn read(path: Option<Vec<(String, String)>>, body: &[u8]) -> Result<Self, AisError> {
         if path.is_some() {
             return Ok(Self::Unsupported(Unsupported::new("set-config", "one node")));

@@ -138,7 +138,7 @@ fn prefetch(bucket: Bucket, selection: Selection, description: String, suffix: S
     PrefetchOrder { as_what, bucket, bid: 0, selection, flat: false, latest: false, workers: 0 }
 }
 
-/// Reads a list of URLs, or the URL of each object by its name.
+/// Reads a JSON list of URLs, or a JSON map from object names to URLs. Returns the URLs by object name.
 fn several(objects: &Value) -> Result<BTreeMap<String, String>, AisError> {
     let text = |value: &Value| match value.as_str() {
         Some(link) => whole(link),
@@ -267,7 +267,7 @@ pub struct DownloadCounts {
     pub all_dispatched: bool,
 }
 
-/// The progress of a file. Unused times are zero times.
+/// The download progress of one file. Until the download ends, `end_time` is Go's zero time.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DownloadTask {
     /// Name of the object.

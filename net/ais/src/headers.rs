@@ -48,7 +48,7 @@ pub trait HeaderSink {
     fn header(&mut self, name: &'static str, value: fmt::Arguments<'_>);
 }
 
-/// Collects headers in memory, for tests and for answers whose headers are needed first.
+/// Collects headers in memory, for tests and for callers that need the headers before they write the answer.
 impl HeaderSink for Vec<(&'static str, String)> {
     fn header(&mut self, name: &'static str, value: fmt::Arguments<'_>) {
         self.push((name, value.to_string()));

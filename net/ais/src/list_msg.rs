@@ -152,7 +152,7 @@ impl LsoMsg {
         if self.flags.has(LsoFlags::INVENTORY) {
             return refused("list the inventory of");
         }
-        // There is nothing to compare with, unless the origin is listed.
+        // `DIFF` compares cached objects with the origin, so it needs a listing that asks the origin.
         let has_origin = bucket.is_remote() && !self.flags.has(LsoFlags::CACHED);
         if self.flags.has(LsoFlags::DIFF) && !has_origin { refused("list differences of") } else { Ok(()) }
     }
@@ -178,11 +178,11 @@ impl LsoMsg {
     }
 }
 
-/// Separates the parts of a token. Object names have no such byte.
+/// Separates the parts of a continuation token. Object names cannot contain this byte.
 const TOKEN_SEPARATOR: char = '\0';
 
-/// The token of a page that ends inside `archive`, after `members` of its members. A listing that continues from the
-/// token `before` returns the archive first.
+/// The continuation token of a page that ends inside `archive`, after `members` of its members. `before` is a token
+/// from which a listing would return the archive as its first object.
 pub fn member_token(before: &str, archive: &str, members: usize) -> String {
     format!("{before}{TOKEN_SEPARATOR}{archive}{TOKEN_SEPARATOR}{members}")
 }

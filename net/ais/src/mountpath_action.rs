@@ -11,7 +11,7 @@ pub enum MountpathMsg {
     Attach(String),
     /// Put the mountpath back in service.
     Enable(String),
-    /// Take the mountpath out of service. The node does not give up the objects on it.
+    /// Take the mountpath out of service. It stays a mountpath of the node, and can be enabled again.
     Disable(String),
     /// Remove the mountpath from the node.
     Detach(String),

@@ -462,7 +462,7 @@ mod tests {
         assert_eq!((capacity.total_used, capacity.total_avail), (2, 20));
     }
 
-    /// The `ais` command line refuses the whole answer if the ID has another form.
+    /// The `ais` command line refuses the whole answer unless the file system's ID is a string of the form `a,b`.
     #[test]
     fn the_id_of_a_file_system_was_an_array() {
         let fs = FsInfo { fs_id: [-7, 8], ..FsInfo::default() };

@@ -44,7 +44,7 @@ impl<'q> Query<'q> {
         self.get(name).is_some_and(|value| is_true(&value))
     }
 
-    /// Which objects to include: `presence`, or 0 if absent.
+    /// Which objects to include, from the parameter `presence`. The default is [`Presence::Exists`].
     pub fn presence(&self) -> Result<Presence, AisError> {
         match self.text("presence") {
             None => Ok(Presence::Exists),
@@ -124,7 +124,7 @@ fn namespace(text: &str) -> Result<Namespace, AisError> {
         .ok_or_else(|| AisError::Bad(format!("invalid namespace {text:?}: expected @uuid#name")))
 }
 
-/// `provider/@uuid#ns/bucket/rest` to the bucket and the rest, which may be empty.
+/// Splits `provider/@uuid#ns/bucket/rest` into the bucket and the rest, which may be empty.
 pub(crate) fn parse_uname(uname: &str) -> Result<(Bucket, &str), AisError> {
     let mut parts = uname.splitn(4, '/');
     let mut part = || parts.next().filter(|p| !p.is_empty());

@@ -145,7 +145,8 @@ fn get(query: &Query<'_>, object: &ObjectName) -> Result<ObjectOp, AisError> {
 }
 
 fn put(query: &Query<'_>, bucket: &weir_types::Bucket, object: &ObjectName) -> Served<ObjectOp> {
-    // Clients write a part by the same calls as an append, and then send the parameters of both.
+    // Check for an upload first. Clients write a part with their append calls, so the request also has the parameters
+    // of an append.
     if let Some(upload) = upload(query) {
         let number = query.get("partNumber").unwrap_or_default();
         let part = number.parse().ok().filter(|n| (1..=weir_types::limits::PARTS_MAX).contains(n));

@@ -5,9 +5,10 @@ use weir_cluster::{BucketProps, ClusterConfig, Patch, Scalar, Settings};
 
 use crate::AisError;
 
-/// Settings that are shown as a JSON object with further members. Clients send such an object back whole.
+/// Settings whose JSON object also has read-only members, such as a bucket's ID. Clients send the whole object back
+/// when they change a setting.
 pub trait Document: Settings + Default {
-    /// The further members, in lower case. A request may contain them, but cannot change them.
+    /// The names of the read-only members, in lower case. A request may contain them, but cannot change them.
     const SHOWN: &'static [&'static str];
 }
 

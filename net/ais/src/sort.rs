@@ -17,7 +17,7 @@ use crate::{AisError, AisOp, Query};
 pub enum SortOp {
     /// Start a job: see [`SortSpec`].
     Start,
-    /// Show the part of each target in one job.
+    /// Show the state of one job on each target.
     Show {
         /// The job's ID.
         id: String,
@@ -74,7 +74,8 @@ pub struct SortSpec {
     pub output_shard_size: u64,
     pub ekm_file: String,
     pub ekm_file_sep: String,
-    /// The seed of a shuffle is absent if the client leaves it to the server.
+    /// How to order the samples. If the client gives no seed for a shuffle, `has_seed` is false and the server chooses
+    /// one.
     pub algorithm: SortAlgorithm,
     pub has_seed: bool,
     pub reactions: SortReactions,

@@ -10,7 +10,7 @@ use crate::times::{NEVER, rfc3339};
 /// How a job ended, or that it runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SortEnd {
-    /// The time, in nanoseconds since 1970; `None` while the job runs.
+    /// When the job ended, in nanoseconds since 1970; `None` while it runs.
     pub ended_ns: Option<u64>,
     /// Whether a user stopped it, or it failed.
     pub aborted: bool,
@@ -160,7 +160,7 @@ impl Phase {
 }
 
 impl SortInfo {
-    /// The part of a target in the job `id`, or the whole job if `report` is the sum of all parts.
+    /// Describes the job `id` on one target, or the whole job if `report` is the sum of all targets' reports.
     pub fn new(id: &str, order: &SortOrder, report: &SortReport, end: &SortEnd, now_ns: u64) -> Self {
         let [extraction, sorting, creation] =
             [report.extraction, report.sorting, report.creation].map(|phase| Phase::new(phase, now_ns));

@@ -67,7 +67,7 @@ impl ShardSummary {
     }
 }
 
-/// One bucket's summary. The groups keep the names of AIS's embedded structures.
+/// One bucket's summary. In JSON, the nested objects have the names of AIS's embedded Go structs, such as `ObjCount`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BucketSummary {
     /// The bucket.

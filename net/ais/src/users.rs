@@ -62,7 +62,7 @@ pub enum UsersOrder {
     Withdraw { tokens: Vec<String> },
 }
 
-/// The key that a client wants. It has no `Debug`, because it may have a secret.
+/// A client's request for a new access key. It has no `Debug`, because it may contain a secret.
 #[derive(Clone, PartialEq)]
 pub struct KeyOrder {
     /// Name of its user.
@@ -267,7 +267,8 @@ pub fn rules(rights: &[Right]) -> Result<Vec<Rule>, AisError> {
                 return Err(AisError::Bad(format!("{:?}: only whole buckets have administrators", right.on)));
             }
             Some((bucket, prefix)) => {
-                // Clients ask whether a bucket exists, and list the buckets that they may see.
+                // Even a user with rights on only a prefix must be able to check that the bucket exists, and to see it
+                // in lists.
                 add(Rule::within(bucket.clone(), "", Access::HEAD_BUCKET | Access::LIST_BUCKETS));
                 add(Rule::within(bucket, prefix, in_buckets));
             }

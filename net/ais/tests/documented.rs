@@ -9,7 +9,7 @@ use weir_ais::{
 use weir_http::Method;
 
 const PAGE: &str = concat!(include_str!("../../../docs/API.md"), include_str!("../../../docs/DATASETS.md"));
-/// Source files that list actions by name, and the one that lists queries.
+/// The source files that match on the names of actions. `ROUTES` is the file that matches on the names of queries.
 const ACTIONS: [&str; 7] = [
     include_str!("../src/archive_action.rs"),
     include_str!("../src/bucket_action.rs"),
@@ -26,7 +26,7 @@ enum Outcome {
     Served,
     /// Refused with an error that names the call.
     Refused,
-    /// Answered like a call that AIS does not have either.
+    /// Answered with the error for a call that does not exist in AIS either.
     Unknown,
 }
 
@@ -119,7 +119,7 @@ fn refusals_are_answered_as_documented() {
     check("Refused AIS calls", Outcome::Refused);
 }
 
-/// The quoted texts before a match arrow, which are patterns of names.
+/// The string literals in the match patterns of `source`: the names of the actions or queries that it knows.
 fn patterns(source: &str) -> impl Iterator<Item = &str> {
     let code = source.split("#[cfg(test)]").next().unwrap_or_default();
     let patterns = code.lines().filter_map(|line| Some(line.split_once("=>")?.0));

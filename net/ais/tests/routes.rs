@@ -125,7 +125,7 @@ fn members_of_archives() {
     };
     for (method, query, expected) in [
         (Method::Get, "archpath=%2Fd%2Fx&archregx=", ObjectOp::GetMembers(one("d/x", "", false))),
-        // AIS ignores the pattern beside a path, and one without a mode.
+        // AIS ignores `archregx` if `archpath` is given, or if `archmode` is missing.
         (Method::Get, "archpath=x&archregx=y", ObjectOp::GetMembers(one("x", "", false))),
         (Method::Get, "archregx=y", get(false)),
         (
