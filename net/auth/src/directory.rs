@@ -36,7 +36,7 @@ pub struct UserKey {
     pub rules: Option<Vec<Rule>>,
 }
 
-/// A key, and its rights in the form that grants share.
+/// A user's access key with its rights, prepared once so that all grants for the key can share them.
 #[derive(Debug)]
 pub(crate) struct KnownKey {
     pub(crate) id: Arc<str>,

@@ -176,7 +176,8 @@ impl Gate {
                     Err(denied) => Err(denied),
                 };
                 match admitted {
-                    // S3 clients always sign their requests. Where no key is needed, they sign with an invented key.
+                    // The network or route may be exempt. An unknown key counts as no credential here, because S3
+                    // clients always sign, with an invented key if they have none.
                     Err(denied @ (Denied::Missing | Denied::UnknownKey)) => {
                         exempt.admit(head, arrival.peer, &keys.users().load(), denied)
                     }

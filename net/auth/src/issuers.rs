@@ -142,7 +142,7 @@ impl TokenIssuers {
         self.shared.wants_keys.swap(false, Ordering::Relaxed)
     }
 
-    /// Whether these keys can verify the token at all.
+    /// Whether the token's header names an algorithm that is allowed for the keys of issuers.
     pub(crate) fn is_for(header: &Header) -> bool {
         ALGORITHMS.contains(&header.alg)
     }

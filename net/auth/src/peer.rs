@@ -27,8 +27,8 @@ const VERSION: &str = "v1";
 /// Separates this use of the secret from any other use.
 const PURPOSE: &[u8] = b"weir peer v1";
 
-/// The statement that a node sends with a request. IDs contain no spaces; cluster UUIDs and node IDs never
-/// do.
+/// The description of a request that its sender signs. Spaces separate the parts of the header, so IDs must not
+/// contain any. Cluster UUIDs and node IDs never do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Statement<'s> {
     /// UUID of the sender's cluster, or [`NOT_KNOWN`].
@@ -165,7 +165,7 @@ impl PeerVerifier {
         now_ms: u64,
     ) -> Result<Peer, PeerDenied> {
         let (s, tag) = parse(header, method, target, content).ok_or(PeerDenied::Malformed)?;
-        // This check comes first: the content of an unproven statement must not matter.
+        // Check the MAC first, so that no later check depends on a statement that may be forged.
         if !is_tag(&self.key.tag(&s), tag) {
             return Err(PeerDenied::Secret);
         }

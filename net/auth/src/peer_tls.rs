@@ -76,7 +76,7 @@ impl NodeKey {
     }
 }
 
-/// The certificate of a process. Its MAC follows it in the handshake.
+/// The certificate of a process. In the handshake, a MAC made with the join secret follows the encoded certificate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeCertificate {
     key: PublicKey,
@@ -90,7 +90,7 @@ impl NodeCertificate {
         [&content[..], &by.certificate_tag(&content)].concat()
     }
 
-    /// `None` unless the bytes are a certificate with the MAC of this key.
+    /// Decodes a certificate. `None` if the bytes are malformed, or if their MAC was not made with the key `by`.
     fn verify(bytes: &[u8], by: &PeerKey) -> Option<Self> {
         let (content, tag) = bytes.split_last_chunk::<32>()?;
         bool::from(by.certificate_tag(content).ct_eq(tag)).then(|| postcard::from_bytes(content).ok())?
@@ -144,8 +144,8 @@ impl PeerTls {
         Self { mode, shared: shared.clone(), mapped: Arc::new(mapped), client, server }
     }
 
-    /// The settings for connections that this process opens, and a name that stands for any node. `None` if they
-    /// are plain.
+    /// The TLS settings for connections that this process opens, and a placeholder for the server name. `None` if this
+    /// process opens plain connections.
     pub fn client(&self) -> Option<(Arc<ClientConfig>, ServerName<'static>)> {
         let any = ServerName::from(std::net::Ipv4Addr::UNSPECIFIED);
         (self.mode != IntraTls::Off).then(|| (self.client.clone(), any))

@@ -43,7 +43,7 @@ impl std::fmt::Debug for SecretsKey {
 }
 
 impl Opener {
-    /// The opener that belongs to the content of a file, such as the token key or the join secret.
+    /// Derives an opener from the content of a secret file, such as the token key or the join secret.
     pub fn new(file: &Secret) -> Self {
         let mut id = [0; 16];
         id.copy_from_slice(&mac(file, &[NAMES])[..16]);
@@ -60,7 +60,7 @@ impl Opener {
         self.key.encrypt(OPENS, &*key.0)
     }
 
-    /// Decrypts the key for secrets. `None` if another opener encrypted it, or if it was changed.
+    /// Decrypts the result of [`Self::seal`]. `None` if another opener encrypted it, or if it was changed.
     pub fn open(&self, sealed: &[u8]) -> Option<SecretsKey> {
         let bytes = self.key.decrypt(OPENS, sealed)?;
         Some(SecretsKey(Zeroizing::new(bytes.as_slice().try_into().ok()?)))

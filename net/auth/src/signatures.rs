@@ -15,7 +15,8 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     jwk_utils: JwkUtils::new_unimplemented(),
 };
 
-/// Makes `jsonwebtoken` use this file. Only the first call has an effect, so each user of that crate calls it.
+/// Installs this module as the crypto provider of `jsonwebtoken`. Repeated calls do nothing, so all code that uses
+/// `jsonwebtoken` calls this first.
 pub(crate) fn install() {
     // An error only means that a provider is already installed.
     let _ = PROVIDER.install_default();

@@ -19,7 +19,7 @@ pub struct TrustedNetwork {
     /// Number of leading bits that all addresses of the network share.
     prefix: u8,
     user: Arc<str>,
-    /// `None`: the rights that the cluster gives this user.
+    /// The rights of requests from the network. `None` means the rights that the cluster gives `user`.
     access: Option<Access>,
 }
 

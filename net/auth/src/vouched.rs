@@ -19,8 +19,8 @@ use crate::{BodyRule, Denied, Grant, SharedDirectory, TokenDigest, sigv4};
 pub const GRANT_HEADER: &str = "weir-grant";
 /// The header field with the log index of the sender's cluster view.
 pub const INDEX_HEADER: &str = "weir-index";
-/// The query parameter of a redirected request. It has the gateway's signed statement and the grant. The
-/// statement also covers the log index, which is a parameter of its own.
+/// Name of the query parameter that carries the voucher in a redirect: the gateway's signed statement and the grant.
+/// The statement also covers the log index, which is a parameter of its own.
 const VOUCHER: &str = "u";
 
 /// Makes and checks signed grants for one process.
@@ -311,7 +311,7 @@ mod tests {
         assert!(line <= limits::REQUEST_LINE_BYTES_MAX, "{line}");
     }
 
-    /// Nodes of earlier versions send only the first part, and read no more than that.
+    /// Nodes of earlier versions send and read only the [`Wire`] part of an encoded grant, without [`More`].
     #[test]
     fn earlier_versions_understand_each_other() {
         let bytes = BASE64.decode(encode(&grant())).unwrap();

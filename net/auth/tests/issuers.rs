@@ -19,11 +19,11 @@ const PRIVATE: &[u8] = include_bytes!("keys/issuer.key");
 const PUBLIC: &[u8] = include_bytes!("keys/issuer.pub");
 const ISSUER: &str = "https://authn.example:52001";
 
-/// Modulus and exponent of the pair, as a document of public keys has them.
+/// Modulus and exponent of the test's RSA key, encoded as in a JWKS document.
 static NUMBERS: LazyLock<(String, String)> = LazyLock::new(|| {
     let text: String = std::str::from_utf8(PUBLIC).unwrap().lines().filter(|l| !l.starts_with('-')).collect();
     let der = base64::engine::general_purpose::STANDARD.decode(text).unwrap();
-    // The document ends with the modulus (257 bytes, the first one zero) and the exponent 65537.
+    // The DER encoding ends with the modulus (257 bytes, the first one zero) and the exponent 65537.
     let end = der.len() - 5;
     (BASE64.encode(&der[end - 256..end]), BASE64.encode(&der[end + 2..]))
 });
@@ -158,7 +158,7 @@ fn a_public_key_stands_for_issuers_without_a_document() {
     check(json!({"iss": null, "aud": ["x", "other"]}), true);
     check(json!({"iss": "authn", "aud": ["x"]}), false);
     check(json!({"iss": "authn"}), false);
-    // This issuer has keys of its own, which are not known yet.
+    // The default `iss` is a configured issuer, so only its own keys count. The gate does not know them yet.
     check(json!({"aud": "weir"}), false);
 }
 

@@ -10,7 +10,7 @@ use signer::{DAY, EMPTY, Plan, Refusal, TOKEN_KEY, admit, gate};
 use weir_auth::Denied;
 use weir_types::Access;
 
-/// A form of credential: a function that makes the request of a kind, and the expected outcome.
+/// A form of credential: its name, a function that builds the n-th kind of request with it, and the expected outcome.
 type Form = (&'static str, Box<dyn Fn(usize) -> String>, Result<(), Denied>);
 
 fn form(name: &'static str, make: impl Fn(usize) -> String + 'static, want: Result<(), Denied>) -> Form {

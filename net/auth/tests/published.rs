@@ -222,7 +222,8 @@ fn published_trailers_are_accepted() {
     }
 }
 
-/// Runs the published chunks with one change. Returns true if every link was accepted.
+/// Verifies the chunks of AWS's example in this `order`, after `change` has altered them. Returns true if every
+/// signature was accepted.
 fn chain(change: impl Fn(usize, &mut Vec<u8>, &mut String), order: &[usize]) -> bool {
     let mut signer = chunk_signer(&chunked());
     let mut good = true;

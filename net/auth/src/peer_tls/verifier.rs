@@ -11,7 +11,8 @@ use rustls::{
 use super::NodeCertificate;
 use crate::PeerKey;
 
-/// Accepts a process that has a certificate with the MAC of this key, and the private key for it.
+/// Accepts a process if its certificate has a MAC made with this [`PeerKey`], and the process holds the certificate's
+/// private key.
 #[derive(Debug)]
 pub(super) struct Verifier(pub(super) PeerKey);
 

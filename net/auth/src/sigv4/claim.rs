@@ -83,7 +83,7 @@ impl<'h> Claim<'h> {
         let mut before = "";
         for name in signed.split(';') {
             let plain = name.bytes().all(|b| b.is_ascii_graphic() && !b.is_ascii_uppercase());
-            // Names are never empty: the first name must sort after the empty text.
+            // This also refuses an empty name, because `before` starts as the empty text.
             if !plain || name <= before {
                 return Err(malformed("SignedHeaders: expected lower-case names in ascending order"));
             }

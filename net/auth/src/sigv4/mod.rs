@@ -105,8 +105,8 @@ fn stamp<'h>(head: &Head<'h>) -> Result<Stamp<'h>, Denied> {
     Ok(Stamp { text: date::write_basic(seconds).into(), seconds })
 }
 
-/// The common steps of both forms. Like S3, this checks the time after the access key and before the
-/// signature.
+/// The steps that signatures in a header and in a query have in common. Like S3, this checks the time after the access
+/// key and before the signature.
 #[allow(clippy::too_many_arguments, reason = "the parts of one request")]
 fn admit(
     keys: &AccessKeys,
