@@ -13,7 +13,7 @@ pub enum Framing {
     Chunked,
 }
 
-/// The result of these header fields, for the message and the connection.
+/// The decisions that follow from the header fields: body framing, keep-alive and `100 Continue`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Meaning {
     pub(crate) framing: Framing,
@@ -35,7 +35,7 @@ pub(crate) struct Fields<'b> {
 impl<'b> Fields<'b> {
     /// Reads one header line.
     pub(crate) fn take(&mut self, name: &str, value: &'b str) -> Result<(), HttpError> {
-        // Each arm starts with the length of its name, so other headers cost almost nothing.
+        // Match on the name's length first, so that other headers cost almost nothing.
         match name.len() {
             4 if name.eq_ignore_ascii_case("host") => self.take_host(value),
             6 if name.eq_ignore_ascii_case("expect") => self.take_expect(value),
@@ -122,9 +122,9 @@ impl<'b> Fields<'b> {
         Ok(Meaning {
             framing,
             keep_alive: !self.close && (minor > 0 || self.keep),
-            // RFC 9110, 10.1.1: the server ignores the expectation of an HTTP/1.0 client. It does not ignore
-            // the expectation of a request with an empty body. botocore before 1.43.77 waits for the interim
-            // answer even then, and without it stalls at its next PUT.
+            // RFC 9110, 10.1.1: the server ignores `Expect` from an HTTP/1.0 client. It does not ignore `Expect` in a
+            // request with an empty body. botocore before 1.43.77 waits for `100 Continue` even then, and without it
+            // stalls at its next PUT.
             expects_continue: self.expects && minor > 0,
         })
     }

@@ -77,7 +77,7 @@ fn spans(head: &[u8], slots: &mut HeaderSlots) -> Result<usize, HttpError> {
     let mut table = [const { MaybeUninit::uninit() }; HEADER_LINES_MAX];
     let mut request = httparse::Request::new(&mut []);
     match request.parse_with_uninit_headers(head, &mut table) {
-        // Both parsers must agree where the head ends. A difference would allow request smuggling.
+        // `httparse` and `lines::scan` must agree where the head ends. A difference would allow request smuggling.
         Ok(httparse::Status::Complete(end)) if end == head.len() => {}
         Ok(_) => return Err(HttpError::Header("expected lines of the form name: value")),
         Err(error) => return Err(refused(error)),

@@ -80,8 +80,8 @@ impl<'o> ResponseHead<'o> {
         Ok(self)
     }
 
-    /// Ends the head with the body framing, the connection field and the empty line. `keep_alive` is
-    /// evaluated only here.
+    /// Ends the head with the body framing, the connection field and the empty line. `keep_alive` is converted to a
+    /// `bool` only here, so the caller can decide at the last moment.
     pub fn finish(mut self, body: BodyLength, keep_alive: impl Into<bool>) {
         let framed = match body {
             BodyLength::Absent => Ok(()),
@@ -90,8 +90,7 @@ impl<'o> ResponseHead<'o> {
         };
         // Writing to memory cannot fail.
         let _ = framed;
-        // The field is always sent: an HTTP/1.0 client that asked to keep the connection must be told the
-        // answer.
+        // `Connection` is always sent: an HTTP/1.0 client that asked for keep-alive must learn whether it gets it.
         self.out.extend_from_slice(if keep_alive.into() {
             b"Connection: keep-alive\r\n\r\n"
         } else {
@@ -135,7 +134,7 @@ fn free_field(out: &mut Vec<u8>, name: &str, value: impl fmt::Display) -> Result
     field(out, name, value)
 }
 
-/// Whether the builders write this field by other means.
+/// Whether the head builders write this field themselves, so that callers must not add it.
 pub(crate) fn reserved_field(name: &str) -> bool {
     let own = ["content-length", "transfer-encoding", "connection", "date"];
     own.iter().any(|own| own.eq_ignore_ascii_case(name))
