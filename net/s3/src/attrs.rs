@@ -310,14 +310,15 @@ pub fn object_headers(view: &ObjectView<'_>, get: &GetObject, whole: bool) -> Ve
         out.push((Cow::Owned(format!("{prefix}{key}")), header_value(value).into_owned()));
     }
     if missing > 0 {
-        // Keys that were set through the AIS API and are not valid in a header (HeadObject,
-        // `x-amz-missing-meta`).
+        // Like S3's HeadObject, report how many keys were left out. They were set through the AIS API and are not valid
+        // in a header.
         out.push((Cow::Borrowed("x-amz-missing-meta"), missing.to_string()));
     }
     out
 }
 
-/// The headers `x-amz-checksum-*` and `x-amz-checksum-type`. `of_whole` overrides the type of the values.
+/// The headers `x-amz-checksum-*` and `x-amz-checksum-type`. The type is `of_whole` if that is given, else the type of
+/// the first checksum.
 pub fn checksum_headers(
     sums: &[StoredChecksum],
     of_whole: Option<crate::flexible::ChecksumType>,

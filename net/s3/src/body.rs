@@ -24,8 +24,8 @@ pub struct BodyPlan {
     pub sha256: Option<[u8; 32]>,
     /// The flexible checksum to compute, and the source of its expected value.
     pub checksum: Option<Declared>,
-    /// A flexible checksum that is stored even if the client does not declare it: the kind that the part's
-    /// upload uses.
+    /// For a part: the kind of flexible checksum that its upload uses. The server stores a checksum of this kind even
+    /// if the client does not declare one.
     pub wanted: Option<FlexibleKind>,
 }
 

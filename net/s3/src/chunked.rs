@@ -17,7 +17,7 @@ use crate::body::Framing;
 use crate::error::{Result, S3Code, S3Error};
 use crate::flexible::{Expected, FlexibleKind};
 
-/// Checks the chain of signatures of a signed body. The credential is not known in this crate.
+/// Checks the chain of signatures of a signed body. The caller implements it, because this crate knows no credentials.
 pub trait ChunkVerifier {
     /// Receives the next bytes of the current chunk.
     fn data(&mut self, bytes: &[u8]);

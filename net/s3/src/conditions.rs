@@ -221,8 +221,8 @@ enum Failed {
     Unchanged(&'static str),
 }
 
-/// The error for a write that the store refused because of the condition `what`. `message` is the store's
-/// text. A delete's conditions on time and size have their own names.
+/// The error for a write that the store refused because of the condition `what`. `message` is the store's text. The
+/// conditions of a delete on time and size are reported under the names of their S3 headers.
 pub fn refused_write(what: &str, message: String) -> S3Error {
     let condition = match what {
         "If-Match" | "If-None-Match" => what,

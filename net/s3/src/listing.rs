@@ -98,8 +98,8 @@ impl Scope {
             Some(e) if e.eq_ignore_ascii_case("url") => true,
             Some(other) => return Err(S3Error::argument("encoding-type", other, "expected url")),
         };
-        // Other S3 servers can list without order, which does not work with a delimiter. This server always
-        // lists in order.
+        // `allow-unordered` is an extension of other S3 servers, which refuse it together with a delimiter. This server
+        // refuses that too, although it always lists in order.
         if query.filled("delimiter").is_some() && query.filled("allow-unordered").is_some_and(|v| v == "true")
         {
             return Err(S3Error::argument("allow-unordered", "true", "a delimiter needs an ordered listing"));

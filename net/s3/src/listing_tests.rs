@@ -115,7 +115,8 @@ fn a_page_goes_on_behind_its_last_name() {
         ("marker=foo/a/b&delimiter=a/", Some("foo/a/\u{10ffff}")),
         ("marker=foo/&delimiter=/&prefix=x", Some("foo/")),
         ("list-type=2&continuation-token=Zm9vLw&delimiter=/", Some("foo/\u{10ffff}")),
-        // `start-after` is any text, not the end of a page, so names with the prefix may follow it.
+        // Unlike a marker, `start-after` does not end an earlier page, so it does not skip the names of its common
+        // prefix.
         ("list-type=2&start-after=foo/&delimiter=/", Some("foo/")),
         ("list-type=2&start-after=foo/bar&delimiter=/", Some("foo/bar")),
         ("list-type=2&marker=foo", None),

@@ -290,8 +290,8 @@ pub struct UploadPartCopy {
 /// Parameters of CompleteMultipartUpload.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CompleteUpload {
-    /// The upload's ID. The upload may be gone because an earlier attempt succeeded. The object's tag then
-    /// equals [`crate::multipart::etag`] of the tags in the body: answer with the same success again.
+    /// The upload's ID. The upload may be gone because an earlier attempt succeeded. The object's ETag then equals
+    /// [`crate::multipart::etag`] of the parts' ETags in the body: answer with the same success again.
     pub upload_id: String,
     /// `If-Match` and `If-None-Match` on the object's name.
     pub conditions: WriteConditions,

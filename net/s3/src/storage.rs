@@ -4,8 +4,8 @@
 use crate::error::{Result, S3Code, S3Error};
 use crate::request::RequestHead;
 
-/// The key of the class among the server's own metadata in an object's record. Objects of class STANDARD do
-/// not have it.
+/// The reserved metadata key under which an object's record stores its storage class. Objects of class STANDARD do not
+/// have this key.
 pub const STORAGE_CLASS_KEY: &str = "weir.storage-class";
 
 /// The header in requests and answers.

@@ -18,8 +18,8 @@ fn code(cell: &str) -> Vec<&str> {
     cell.split('`').skip(1).step_by(2).collect()
 }
 
-/// The operation's name, or the status and error code if the request is refused. In the cell, headers follow
-/// their request.
+/// Routes a request with these headers. Returns the operation's name, or the status and error code if the request is
+/// refused.
 fn routed(request: &str, headers: &[&str]) -> String {
     let (method, target) = request.split_once(' ').expect("a method and a target");
     let head = PlainHead::new(method, target).header("content-length", "0");
