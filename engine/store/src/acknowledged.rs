@@ -85,8 +85,8 @@ impl Acknowledged {
         buckets.get(bucket).into_iter().flatten().map(|(n, u)| (n.clone(), u.clone())).collect()
     }
 
-    /// Shows `visit` the waiting names of a bucket from `first` on, in the order of their bytes, until it breaks. The
-    /// committer waits meanwhile.
+    /// Calls `visit` for each name of a bucket that waits for write-back, in byte order from `first` on, until `visit`
+    /// breaks. A lock is held meanwhile, which blocks the committer.
     pub(crate) fn visit_from(
         &self,
         bucket: &Bucket,

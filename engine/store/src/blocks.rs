@@ -35,7 +35,7 @@ const SHIFTS: [u32; 64] = {
     shifts
 };
 
-/// The product of two polynomials modulo that of crc32c.
+/// Multiplies two polynomials modulo [`POLYNOMIAL`].
 const fn times(a: u32, mut b: u32) -> u32 {
     let mut product = 0;
     let mut term = ONE;

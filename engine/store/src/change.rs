@@ -39,11 +39,11 @@ pub struct Terms {
     pub if_modified_since_ns: Option<u64>,
     /// Size in bytes that the object must have.
     pub if_size: Option<u64>,
-    /// The object still has this commit ID, so nothing has changed it. A removal with this condition is part
-    /// of a move inside the node: the bucket keeps the name.
+    /// The object must still have this commit ID. This condition also marks a removal as part of a move inside the
+    /// node, after which the object still exists in its bucket.
     pub if_commit: Option<CommitId>,
-    /// The object still has this commit ID. Unlike `if_commit`, this condition does not mark the change as part of a
-    /// move, so clients' changes use it.
+    /// The object must still have this commit ID. Unlike `if_commit`, this condition does not mark the change as part
+    /// of a move, so clients' changes use it.
     pub if_unchanged: Option<CommitId>,
 }
 
@@ -227,7 +227,7 @@ pub enum Change<F> {
     /// `Precondition` unless the commit ID is greater than the present object's. With `damaged`, an equal one
     /// is enough.
     Adopt {
-        /// The present copy with the same commit ID is damaged.
+        /// Whether the copy on this disk is damaged, so that an object with the same commit ID may replace it.
         damaged: bool,
         /// Its bucket.
         bucket: Bucket,
@@ -440,8 +440,8 @@ pub struct CombinedChange {
 /// This node's part in a change of a protected bucket, which several targets make together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AmongTargets {
-    /// The number of the plan that chose the targets for this change. If another plan is in force, the change is out of
-    /// date.
+    /// The number of the replica plan that chose the targets for this change. If another plan is in
+    /// force, the change is out of date.
     pub plan: u64,
     /// The commit ID, if another target owns the name. `None` if this node owns it, and chooses the ID.
     pub given: Option<CommitId>,

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// The costs of keeping an entry. Each of the two has its own limit.
+/// The two costs of keeping an entry, in units that the caller chooses. The cache limits the total of each.
 pub type Costs = [usize; 2];
 
 /// The cache, indexed by digest.

@@ -54,7 +54,7 @@ use step::{Action, Step};
 /// The committer of one mountpath. It lives on one thread, and nothing else changes names on that mountpath.
 pub struct Committer<D: Disk> {
     volume: Volume<D>,
-    /// Directories whose own entries are durable, because this process synced their parents.
+    /// Directories that survive a power loss, because this process synced their parents.
     known_dirs: HashSet<DiskPath>,
     flights: HashMap<(Bucket, ObjectName), Arc<Flight<D::File>>>,
     /// Directories in `%wk/` that wait to be removed with their contents.

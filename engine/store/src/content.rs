@@ -48,7 +48,7 @@ impl<F: Clone + Send + Sync + 'static> Content<F> {
         Chunks::new(self.size, self.block_bytes, ByteRange { start: 0, len: self.size })
     }
 
-    /// Reads a chunk. The receiver must compare the checksum of all bytes.
+    /// Reads a chunk without checking it. The receiver must verify the checksum of the whole content.
     pub async fn read<D: Disk<File = F>>(&self, disk: &D, chunk: Chunk) -> Result<D::Buf, StoreError> {
         let buf = match &self.source {
             Source::File(file) => read_full(disk, file, chunk.offset, chunk.len).await?,

@@ -239,7 +239,8 @@ pub enum StoreError {
     /// The disk that the change needs is not in service, or is leaving it. Another try may find another disk.
     #[error("the disk cannot take this request: {0}")]
     Unavailable(&'static str),
-    /// The other targets of a protected object did not make the change, or this target must not.
+    /// A request for a protected object failed because of its other targets. For example, one did not make the change,
+    /// the owners are changing, or no replica has the data.
     #[error("the bucket's objects are on several targets: {0}")]
     Replicas(String),
     /// Other requests changed the object each time that this one tried to. Another try may succeed.
@@ -248,7 +249,7 @@ pub enum StoreError {
     /// The sender of the data went away before the commit. Nothing of the change is kept.
     #[error("the change was given up: {0}")]
     GivenUp(&'static str),
-    /// Two parts of this program disagree. Nothing was changed.
+    /// An internal error: the program broke one of its own invariants. Nothing was changed.
     #[error("internal error, please report it: {0}")]
     Bug(&'static str),
 }

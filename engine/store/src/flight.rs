@@ -70,8 +70,8 @@ pub enum FlightError {
 pub struct Progress {
     /// Bytes that can be read.
     pub written: u64,
-    /// The object is complete, matches the origin's facts, and is committed. A reader that must never send
-    /// wrong bytes holds back its last piece until then.
+    /// The object is complete and matches the size and checksums that the origin stated. If it is to be stored, it is
+    /// committed. A reader that must never send wrong bytes holds back its last piece until then.
     pub finished: bool,
 }
 

@@ -23,9 +23,9 @@ impl Slot {
     }
 }
 
-/// One counter for each hash of a name, so that caches of open objects on other threads need no messages. A
-/// counter is odd while a change of one of its names becomes visible, and then even and greater than before.
-/// Only the committer writes.
+/// A table of counters, indexed by the hash of a name. Other threads read it to see that a cached open object is out of
+/// date, so they need no messages. A counter is odd while a change of one of its names becomes visible, and then even
+/// and greater than before. Only the committer writes.
 pub(crate) struct Generations {
     slots: Box<[AtomicU64]>,
     /// A counter for all names at once, which changes when a bucket is removed.

@@ -11,8 +11,8 @@ use crate::{
 
 const FILE: &str = "identity";
 const NEW_FILE: &str = "identity.new";
-/// A line of the identity file: the process with the file's epoch keeps the index of names up to date. Versions of Weir
-/// without an index drop this line, so the next startup does not trust the index.
+/// This line in the identity file says that the process that wrote the file keeps the index of names up to date.
+/// Versions of Weir without an index drop this line, so the next startup does not trust the index.
 const NAMES_LINE: &str = "names = 1";
 /// The format of a mountpath without protected objects.
 const FORMAT_PLAIN: u16 = 1;
@@ -270,7 +270,7 @@ impl Identity {
         self.text_with(&[])
     }
 
-    /// The text of an identity file, with the format for a cluster that has protected buckets or has none.
+    /// Returns the identity file `text` with its format number set: 2 if the cluster has protected buckets, else 1.
     pub fn text_for(text: &str, has_replicas: bool) -> Result<String, IdentityError> {
         let format = if has_replicas { FORMAT_REPLICAS } else { FORMAT_PLAIN };
         let lines = Vec::from_iter(text.lines().filter(|line| *line == NAMES_LINE));

@@ -29,7 +29,7 @@ use segment::{fill, path, sync_files, write_header};
 /// After this many ticks without an entry, the journal switches away from the segment in use. That segment's files then
 /// become durable, and the segment can be emptied.
 const QUIET_TICKS: u32 = 4;
-/// The lower bits of a segment's number, which count its uses within an epoch.
+/// The lower bits of a segment's use number. They count how often segments were emptied within an epoch.
 const USE_BITS: u32 = 24;
 
 /// Injected bugs, for the crash tests.
@@ -63,7 +63,7 @@ struct Segment<F> {
 enum Other {
     /// Empty.
     Free,
-    /// Waits until all names before this mark of the backlog are written back.
+    /// The segment waits until all names before the backlog position `until` are written back.
     Full { until: u64 },
     /// The file system is being synced; after that, the segment's header is rewritten, which empties it.
     Emptying(LocalBoxFuture<'static, Result<(), DiskError>>),
@@ -85,8 +85,7 @@ pub(crate) struct Journal<D: Disk> {
     buf: Option<D::Buf>,
     /// Names that wait for write-back.
     pub(crate) backlog: Backlog,
-    /// Names before this mark of the backlog are due for write-back. `next_due` becomes the mark at the next
-    /// tick.
+    /// Names before this position in the backlog are due for write-back. At the next tick, `next_due` replaces it.
     due: u64,
     next_due: u64,
     quiet: u32,
@@ -300,7 +299,7 @@ impl<D: Disk> Journal<D> {
         true
     }
 
-    /// The mark up to which names must be written back, because they are due or the other segment is full.
+    /// The backlog position up to which names must be written back, because they are due or the other segment is full.
     pub(crate) fn due(&self) -> u64 {
         match self.other {
             Other::Full { until } => until.max(self.due),

@@ -160,7 +160,8 @@ fn from<'w>(waiting: &'w [Waiting], seek: &Seek) -> &'w [Waiting] {
     waiting.get(at..).unwrap_or_default()
 }
 
-/// Takes the smaller name of the two lists. If a name is in both, its waiting state is newer and counts.
+/// Passes the smaller of the next names of `filed` and `waiting` to the collector. If both lists have the name, the
+/// state in `waiting` is newer and wins.
 fn step<'r>(
     collector: &mut Collector<'_>,
     filed: &mut Peekable<impl Iterator<Item = Row<'r>>>,

@@ -1,7 +1,8 @@
 //! Mirroring: the copies of one object on several mountpaths of a node, which change together.
 //!
-//! Readers see the copy of the first holder. A change therefore goes to the other holders first. It goes to
-//! the first holder when all others have it durably:
+//! A *holder* is a mountpath that may have a copy, and the *first holder* is the first one in placement order. Readers
+//! see the first holder's copy. A change therefore goes to the other holders first, and to the first holder only when
+//! all others have it durably:
 //!
 //! | step of a PUT, or of a change of metadata | durable afterwards | dying here leaves |
 //! |---|---|---|
@@ -361,7 +362,7 @@ impl<H> Copies<'_, H> {
         }
         let undone = self.undo(&done, seen, combined.commit).await;
         match refused {
-            // This holder may or may not have changed its copy, so its error is the answer.
+            // The holder that failed may have changed its copy. Return its error, whether or not the undo succeeded.
             Some(error) if !H::is_refusal(&error) => Err(error),
             Some(error) => undone.and(Err(error)),
             None => undone.map(|()| Led::Misplaced),
@@ -475,7 +476,8 @@ fn assert_together<F>(outcome: &Outcome<F>, combined: CombinedChange) {
     }
 }
 
-/// Restores the original terms and metadata in a PUT that the first holder hands back.
+/// If the committer returned a PUT without carrying it out, restores the caller's original preconditions and metadata
+/// in that PUT, so that the caller can retry it.
 fn as_asked<F>(done: Outcome<F>, terms: Terms, attrs: Attrs) -> Outcome<F> {
     match done {
         Outcome::Misplaced(back) | Outcome::HasCopies(back) => Outcome::Misplaced(match *back {

@@ -21,8 +21,7 @@ const VERIFIED_MAX: usize = 100_000;
 /// The lower bits of a sequence number, which count within an epoch.
 const SEQUENCE_BITS: u32 = 40;
 
-/// The source of commit IDs. All mountpaths of a node share one. Of two copies of a name, on any disks, the
-/// later change therefore has the greater ID.
+/// The source of commit IDs. All mountpaths of a node share one, so a later change gets a greater ID on any disk.
 #[derive(Debug)]
 pub struct CommitClock {
     map_version: AtomicU64,

@@ -244,7 +244,8 @@ impl<D: Disk> Volume<D> {
         }
     }
 
-    /// Returns `None` if the sizes do not fit the block grid, or if the file system cannot share extents.
+    /// Joins the sources by sharing their extents. Returns `None` if a source other than the last does not end at a
+    /// block boundary, or if the file system cannot share extents.
     async fn join_by_sharing(
         &self,
         sources: &[Object<D>],

@@ -26,7 +26,7 @@ pub(crate) const PART_RUNS_INLINE_MAX: usize = 16;
 pub struct CommitId {
     /// Version of the cluster map under which the change was made.
     pub map_version: u64,
-    /// Number within the mountpath: start epoch in the high 24 bits, a counter in the low 40.
+    /// The node's sequence number: the epoch in the high 24 bits, a counter in the low 40.
     pub sequence: u64,
 }
 
@@ -178,8 +178,8 @@ pub struct Record {
     pub spans: Vec<Span>,
     /// Block checksums.
     pub blocks: Blocks,
-    /// Sizes of multipart parts as runs (count, bytes). Empty if the object has no parts, or with
-    /// `parts_beside`.
+    /// Sizes of multipart parts, run-length encoded as (count, bytes). Empty if the object has no parts, or if
+    /// `parts_beside` is set.
     pub part_runs: Vec<(u32, u64)>,
     /// Whether the part sizes are in the sidecar.
     pub parts_beside: bool,

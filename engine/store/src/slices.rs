@@ -14,7 +14,8 @@ use crate::{
     Volume, WriteOptions, Writer,
 };
 
-/// An object is coded in rows. Each slice gets this many bytes of a full row.
+/// Erasure coding splits an object into rows, with one cell for each slice. This is the size in bytes of
+/// a cell in a full row.
 const CELL_BYTES: usize = 128 << 10;
 
 impl Record {

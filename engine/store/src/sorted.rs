@@ -50,7 +50,7 @@ const ROW_OVERHEAD_BYTES: usize = 96;
 /// absent.
 pub(crate) const NO_OBJECT: &[u8] = b"";
 
-/// Rows by key: the bucket's number, most significant byte first, and the object's name.
+/// The in-memory table of rows. A key is the bucket's number (big-endian), followed by the object's name.
 #[derive(Default)]
 pub(crate) struct Table {
     rows: BTreeMap<Arc<[u8]>, Option<Arc<[u8]>>>,
@@ -95,13 +95,13 @@ struct State<F> {
 /// The logs of changed rows.
 #[derive(Default)]
 struct Logs {
-    /// The number of the log for the table in memory.
+    /// The number of the log that belongs to the current in-memory table.
     last: u64,
     /// The length of that log in bytes.
     bytes: usize,
     /// The first log whose rows the runs lack.
     first: u64,
-    /// The value that `first` gets when the frozen table is in a run.
+    /// The value that `first` gets once the frozen table has been written to a run.
     next_first: u64,
     /// Logs that exist.
     files: Vec<u64>,
@@ -201,7 +201,7 @@ impl<F> NameIndex<F> {
         self.set_facts(bucket, name, record.map(facts).as_deref());
     }
 
-    /// Sets the facts of a name; `None` removes it.
+    /// Sets the encoded listing metadata of a name; `None` removes the name.
     pub(crate) fn set_facts(&self, bucket: &Bucket, name: &ObjectName, facts: Option<&[u8]>) {
         let mut state = self.state.lock();
         let Some(id) = state.buckets.get(bucket).map(|rows| rows.id) else { return };

@@ -22,17 +22,17 @@ const BUFFERED_BYTES_MAX: u64 = 32 << 10;
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 /// Pieces of one object that may be on their way to the disk.
 const AHEAD_MAX: usize = 8;
-/// Writes in progress that all objects of a disk share. Each object may have one write in progress, even beyond this
-/// limit. The limit bounds the buffers that a slow disk ties up.
+/// The most writes in progress on one disk, over all objects. Each object may have one write in progress, even beyond
+/// this limit. The limit bounds the buffers that a slow disk ties up.
 const AHEAD_OF_DISK_MAX: usize = 32;
 
 /// The failures that an acknowledged change survives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Durability {
-    /// A loss of power.
+    /// The change survives a loss of power.
     #[default]
     Durable,
-    /// The death of the process, but not a loss of power.
+    /// The change survives the death of the process, but not a loss of power.
     Relaxed,
 }
 
@@ -128,7 +128,7 @@ impl<D: Disk> Writer<D> {
         let direct = is_large_and_durable && !options.cached;
         let work =
             mountpath.written(WorkFile::take(&disk, &mountpath, direct).await.map_err(StoreError::from))?;
-        // For a relaxed object, the file system allocates space when it writes out the page cache.
+        // Preallocate only durable objects. A relaxed one gets its space when the kernel writes out the page cache.
         let pieces = |size: &u64| durability == Durability::Durable && *size > IO_BUFFER_BYTES as u64;
         let allocated = options.size_hint.filter(pieces).unwrap_or(0);
         if allocated > 0 {

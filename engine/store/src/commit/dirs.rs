@@ -13,7 +13,7 @@ use crate::{Disk, DiskError, DiskErrorKind, DiskPath, StoreError, work};
 /// synced again on use.
 const KNOWN_DIRS_MAX: usize = 65_536;
 
-/// Directories to sync, and the directories whose entries are durable after that.
+/// Directories to sync, and the directories that these syncs make durable in their parents.
 #[derive(Default)]
 pub(super) struct ToSync {
     dirs: BTreeSet<DiskPath>,
@@ -47,7 +47,7 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Syncs all of them in parallel. After a failure the mountpath accepts no more changes, because nobody
+    /// Syncs the directories in `to` in parallel. After a failure the mountpath accepts no more changes, because nobody
     /// knows which directories are durable.
     pub(super) async fn sync_dirs(&mut self, to: ToSync) -> Result<(), StoreError> {
         let disk = &self.volume.disk;

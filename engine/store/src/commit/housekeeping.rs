@@ -27,7 +27,7 @@ impl<D: Disk> Default for Sweep<D> {
 
 /// Directory trees that are removed in the background.
 pub(super) struct Discarded<D: Disk> {
-    /// Their roots in `%wk/`. The last one goes first.
+    /// The root directories of the trees, in `%wk/`. The last one in the list is removed first.
     roots: Vec<DiskPath>,
     /// The tree that is being removed.
     current: Option<Removal<D>>,
@@ -155,7 +155,8 @@ impl<D: Disk> Committer<D> {
         let swept = async {
             let Some(entry) = self.volume.disk.next_entry(&mut reader).await? else { return Ok(false) };
             let Some(id) = CommitId::parse(&entry.name) else { return Ok(true) };
-            // A sidecar of the current epoch is in use, or was removed with its object.
+            // Check only sidecars of earlier epochs. One of the current epoch is in use, or was removed
+            // with its object.
             if id.sequence >> 40 < self.mountpath().identity().epoch {
                 let path = dirs.beside.join(&entry.name)?;
                 if !self.is_named(&dirs, &path, id).await? {

@@ -31,7 +31,7 @@ pub enum InjectedBug {
     NoSyncOfCustom,
     /// A completed upload is removed before its object is durable.
     UploadRemovedFirst,
-    /// A name is escaped while its plain predecessor's removal is not durable.
+    /// A name is stored under its escaped path before the removal of its file under the plain path is durable.
     NoSyncBeforeEscape,
     /// The sidecar of the old object is removed before the new object is visible.
     SidecarRemovedFirst,

@@ -132,7 +132,7 @@ impl<D: Disk> Committer<D> {
                     self.poison_if_io(&error);
                     refused.push((reply, error));
                 }
-                // The caller carries it out on all copies, and sends it here again as a combined change.
+                // The object has copies. The caller must resend the change to all of them, as a combined change.
                 Err(Refusal::HasCopies(change)) => reply(Ok(Outcome::HasCopies(change))),
             }
         }
@@ -220,7 +220,7 @@ impl<D: Disk> Committer<D> {
                 (Some(record), Some(content)) => PendingWriteBack::Put { record, content },
                 _ => PendingWriteBack::Deleted,
             };
-            // Listings find the name here until write-back, and in the index after that.
+            // Listings find the name among the acknowledged changes until write-back, and in the index after that.
             mountpath.acknowledged().insert(bucket, name, state);
             if let Some(journal) = &mut self.journal {
                 journal.backlog.enter(&p.key, p.on_disk, bytes);
@@ -348,8 +348,8 @@ impl<D: Disk> Committer<D> {
             terms.check(&plan.key.0, &plan.key.1, before.record.as_deref())?;
         }
         let named = BucketDirs::of(&plan.key.0).map_err(StoreError::from)?.named;
-        // If a power loss brought back an escaped name, it could conflict with the same name under its plain
-        // path.
+        // Make the removal of an escaped name durable. If a power loss brought its file back, that file could conflict
+        // with the same name under its plain path.
         plan.durable |= match &before.on_disk {
             OnDisk::Absent => false,
             OnDisk::At { path, .. } => path.is_within(&named),

@@ -27,13 +27,13 @@ type Task = LocalBoxFuture<'static, Result<(), DiskError>>;
 pub(super) struct Upkeep<D: Disk> {
     /// Writes the table in memory to a run.
     flush: Option<Task>,
-    /// The number of changes that must be in runs before the full segment of the journal may be emptied.
+    /// How many changes the index must have flushed to its runs before the journal's full segment may be emptied.
     needed: Option<u64>,
     merging: Option<Merging<D>>,
     build: Option<Build<D>>,
     /// Makes the result of a merge or a build durable.
     ending: Option<Task>,
-    /// The log of rows that are in memory only.
+    /// The open log file. It holds the rows of relaxed changes that are not in a run yet.
     log: Option<ChangeLog<D::File>>,
     /// Whether the index was lost, and must be built anew.
     pub(super) lost: bool,
@@ -218,9 +218,10 @@ impl<D: Disk> Committer<D> {
     pub(super) async fn doubt(&mut self, (bucket, name): &(Bucket, Option<ObjectName>)) {
         self.mountpath().index.forget(bucket);
         let found = match (self.mountpath().poisoned(), name) {
-            // The journal keeps the names for the next start. Until then, listings walk the directories.
+            // The mountpath is poisoned, so stop using the index and let listings walk the directories. The next
+            // startup finds the changed names in the journal.
             (Some(_), _) => return self.mountpath().names.stop(),
-            // The journal may lack the removal of the bucket.
+            // A bucket's removal failed, and the journal may have no entry for it. Write a new manifest instead.
             (None, None) => return self.publish_names().await,
             (None, Some(name)) => {
                 let row = self.mountpath().names.key_of(bucket, name).map(|key| (key, ChangedRow::Unknown));
@@ -262,7 +263,8 @@ impl<D: Disk> Committer<D> {
         if self.mountpath().names.has_many_runs() {
             match self.merge_some().await {
                 Ok(false) if self.upkeep.ending.is_none() => {
-                    // The disk has no room for the result of a merge. Without merges, the runs have no bound.
+                    // The disk has no room for the result of a merge. Treat that as a failure of the index, because
+                    // without merges the number of runs would grow without bound.
                     self.note_names(DiskError::of_file("merge", DiskErrorKind::NoSpace).into()).await;
                 }
                 Ok(_) => {}

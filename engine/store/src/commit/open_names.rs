@@ -41,7 +41,7 @@ impl Mentioned {
         all
     }
 
-    /// Notes that a name waits for write-back, which will set its row.
+    /// Excludes a name from those whose rows are read at startup. The name waits for write-back, which sets its row.
     pub(super) fn pass_over(&mut self, key: &Key) {
         self.names.remove(key);
     }

@@ -357,8 +357,8 @@ impl<D: Disk> Committer<D> {
         let until = if escaped { &dirs.named } else { &dirs.objects };
         let mut step = Step::new(bucket, Some(name), Action::Remove { path: path.clone() });
         step.listed = Listed::Gone;
-        // If a power loss brought back an escaped name, it could conflict with the same name under its plain
-        // path.
+        // Make the removal of an escaped name durable. If a power loss brought its file back, that file could conflict
+        // with the same name under its plain path.
         step.durable = durable || escaped;
         step.removal = true;
         step.stale_beside = stale_beside(&dirs.beside, Some(&located));
@@ -389,7 +389,7 @@ impl<D: Disk> Committer<D> {
             record.copies = all.copies;
         }
         if record.boot.is_some_and(|boot| boot != self.mountpath().options().boot) {
-            // The object was just checked, and its bytes stay the same.
+            // The object was just verified and its bytes stay the same, so its new commit ID counts as verified too.
             self.mountpath().note_verified(record.commit);
         }
         let bytes = self.mountpath().encode(&record)?;

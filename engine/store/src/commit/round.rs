@@ -6,7 +6,7 @@ use weir_types::Bucket;
 
 use crate::{Change, Request};
 
-/// The names of one bucket that the requests so far touch.
+/// The names of one bucket that earlier requests of the batch touch.
 #[derive(Default)]
 struct Touched {
     names: HashMap<String, Touch>,

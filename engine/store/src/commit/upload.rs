@@ -18,7 +18,7 @@ use crate::{
     Outcome, PartInfo, Prepared, StoreError,
 };
 
-/// The most flights in the table. Beyond it, finished flights are removed.
+/// When the table of flights has this many entries, the committer removes the finished ones.
 const FLIGHTS_MAX: usize = COMMIT_QUEUE_MAX;
 
 type Planned<F> = Result<Step<F>, StoreError>;

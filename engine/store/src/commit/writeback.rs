@@ -22,7 +22,8 @@ use crate::{
 
 /// Names written back in one go, before the committer looks at other work.
 pub(super) const FILED_AT_ONCE: usize = 16;
-/// While the other segment waits for write-back, at least this many names are written back after each batch.
+/// While the journal's full segment waits for write-back, the committer writes back at least this many
+/// names after each batch.
 const FILED_AFTER_BATCH_MIN: usize = 16;
 
 impl<D: Disk> Committer<D> {
@@ -209,7 +210,7 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Writes back a state to the path where the disk has the name, unless the object there has a greater commit ID.
+    /// Looks the name up on the disk and writes `state` back, unless the object found has a greater commit ID.
     /// `is_complete` means that a file with the same commit ID has all its bytes, though they may not be durable.
     pub(super) async fn file_located(
         &mut self,
@@ -345,8 +346,8 @@ impl<D: Disk> Committer<D> {
         Ok(())
     }
 
-    /// Prepares a change that does not go through the journal: its name must leave the journal first. Before
-    /// a bucket is destroyed, makes room for the journal entry that records it.
+    /// Prepares a change that bypasses the journal: the journal's entries for its name must become void first. Before a
+    /// bucket is destroyed, makes room for the journal entry that records the removal.
     pub(super) async fn settle(&mut self, request: &Request<D::File>) -> Result<(), StoreError> {
         if self.journal.is_none() || self.mountpath().poisoned().is_some() {
             return Ok(());
@@ -428,7 +429,7 @@ impl<D: Disk> Committer<D> {
             backlog.leave_bucket(bucket);
         }
         self.mountpath().acknowledged().remove_bucket(bucket);
-        // The index may still have rows of the bucket.
+        // Record the removal if the journal has entries, or if there is an index: either may still refer to the bucket.
         let live = self.journal.as_ref().is_some_and(|j| j.has_live()) || self.mountpath().names.is_on();
         if live && !self.has_bug(Bug::NoTombstone) {
             self.append_mark(Kind::Destroy, bucket, None).await?;

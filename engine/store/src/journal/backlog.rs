@@ -153,7 +153,7 @@ impl Backlog {
         }
     }
 
-    /// A mark after all names that wait at this moment.
+    /// The current end of the queue. All names that wait at this moment are before this position.
     pub(crate) fn mark(&self) -> u64 {
         self.entered
     }

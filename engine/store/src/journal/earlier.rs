@@ -10,8 +10,8 @@ use crate::{BootId, Disk, DiskError, DiskErrorKind};
 
 /// The segments that the previous process left.
 pub(crate) struct Earlier<F> {
-    /// The segment files that exist, the older use first. A segment without a valid header counts as the
-    /// oldest.
+    /// The segment files that exist, the one with the lower use number first. A segment without a valid
+    /// header counts as the oldest.
     pub(super) files: Vec<Left<F>>,
     /// Entries in the order in which they were appended.
     pub(crate) entries: Vec<Found>,
@@ -25,7 +25,7 @@ pub(super) struct Left<F> {
     pub(super) file: F,
     /// Its length.
     pub(super) bytes: u64,
-    /// The number of its use. `None`: it has no valid header.
+    /// The segment's use number. `None`: the segment has no valid header.
     pub(super) number: Option<u64>,
     /// Whether this use of the segment began during the host's current boot.
     pub(super) same_boot: bool,
@@ -94,7 +94,7 @@ async fn read_segment<D: Disk>(
                     within += length;
                     (left.batches, left.end) = (place.number, left.end + length as u64);
                 }
-                // This batch extends beyond the window, so the next window begins at the batch.
+                // This batch extends beyond the bytes that were read, so read again from the start of the batch.
                 Read::Longer if within > 0 => break,
                 Read::End if within == window.len() && within > 0 => break,
                 Read::Longer | Read::End => return Ok((entries, last_batch)),

@@ -58,7 +58,7 @@ pub(crate) struct Found {
     pub(crate) segment: usize,
 }
 
-/// The position of a batch: the use of its segment, and its number within that use.
+/// The position of a batch: the use number of its segment, and the batch's own number, counted from 0 in each use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Place {
     pub(super) segment: u64,
@@ -91,7 +91,7 @@ pub(super) fn read_boot(bytes: &[u8]) -> Option<BootId> {
     Some(BootId(array(bytes, 20)?))
 }
 
-/// The number of the use in a header block; `None` if the block is not a valid header.
+/// The segment's use number in a header block; `None` if the block is not a valid header.
 pub(super) fn read_header(bytes: &[u8]) -> Option<u64> {
     let sum = u32::from_le_bytes(array(bytes, 16)?);
     let stated = bytes.get(..16)?;

@@ -4,8 +4,8 @@
 use super::format::{self, BLOCK_BYTES};
 use crate::{BootId, Buffer, Disk, DiskError, DiskErrorKind, DiskPath, layout};
 
-/// An attribute of a segment: the number of its next use, set once the files of the last use are durable. No
-/// code reads it; [`sync_files`] tells why it is set.
+/// An extended attribute of a segment file, set once all files written back from the segment are durable. It holds the
+/// next use number. No code reads it; [`sync_files`] tells why it is set.
 const SYNCED_XATTR: &str = "user.weir.synced";
 /// A new segment is filled in steps of this many bytes.
 const FILL_BYTES: usize = 256 << 10;

@@ -76,7 +76,7 @@ impl Sizes {
 /// A count, and the name after which counting must continue. The name is `None` if the count is complete.
 pub type Counted = (Sizes, Option<String>);
 
-/// The first fields of a row's facts. They borrow from the row, so that nothing is copied.
+/// The leading fields of a row's encoded listing metadata. They borrow from the row, so that nothing is copied.
 #[derive(Deserialize)]
 #[allow(dead_code, reason = "the fields before the number of copies have to be passed over")]
 struct Size<'r>(
@@ -102,7 +102,7 @@ enum EtagOf<'r> {
     Text(&'r str),
 }
 
-/// Size and number of copies in the facts of a row.
+/// Decodes an object's size and number of copies from its encoded listing metadata (`facts`).
 fn size_and_copies(facts: &[u8]) -> Option<(u64, u8)> {
     let Size(size, .., copies) = postcard::from_bytes(facts).ok()?;
     Some((size, copies))

@@ -6,7 +6,7 @@ use weir_types::{Checksum, CustomMeta, ObjectName};
 
 use crate::{CommitId, Etag, Record, RecordError, RemoteIdentity, StoreError};
 
-/// Bytes before a row's name: the length of the name, the length of the facts, and the place, 16 bits each.
+/// Bytes before a row's name: the name's length, the length of the listing metadata, and [`Row::place`], 16 bits each.
 const HEAD_BYTES: usize = 6;
 
 /// The part of an object's record that listings show.
@@ -34,7 +34,7 @@ pub struct ListedObject {
     pub commit: CommitId,
 }
 
-/// Borrows the same fields from a record, for encoding.
+/// The fields of [`ListedObject`], borrowed from a record for encoding.
 #[derive(Serialize)]
 struct Facts<'r> {
     size: u64,
@@ -74,7 +74,7 @@ pub(crate) fn facts(record: &Record) -> Vec<u8> {
     postcard::to_stdvec(&facts).unwrap_or_default()
 }
 
-/// Names in byte order, each with the facts that listings show.
+/// Names in byte order, each with the encoded metadata that listings show.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rows {
     bytes: Vec<u8>,
@@ -130,7 +130,7 @@ impl<'r> Row<'r> {
         Some((Self { name, place: u16::from_le_bytes([p0, p1]), facts }, rest))
     }
 
-    /// Writes the row. Returns `false` if its name or facts are too long for the 16-bit lengths.
+    /// Writes the row. Returns `false` if its name or metadata is too long for a 16-bit length.
     fn write(&self, out: &mut Vec<u8>) -> bool {
         let (Ok(name), Ok(facts)) = (u16::try_from(self.name.len()), u16::try_from(self.facts.len())) else {
             return false;

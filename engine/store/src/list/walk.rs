@@ -120,7 +120,7 @@ impl<D: Disk> Volume<D> {
 
 /// A place in which the walk may find rows.
 enum Place {
-    /// A directory. All its rows begin with its key.
+    /// A directory. Its key is the prefix of all names below it.
     Dir(DiskPath),
     /// A file. Its key is the name of its row.
     File(DiskPath),
@@ -128,8 +128,8 @@ enum Place {
     Row(Packed),
 }
 
-/// The rows of a bucket in order, read from its directories. It holds at most [`PLACES_MAX`] places. If more
-/// are found, it drops the greatest ones, and later reads the directories again from that point.
+/// Reads the rows of a bucket in order from its directories. It remembers at most [`PLACES_MAX`] files and directories.
+/// If it finds more, it drops those that sort last, and later reads the directories again from that point.
 pub(super) struct Rows<'a, D: Disk> {
     volume: &'a Volume<D>,
     dirs: BucketDirs,

@@ -28,7 +28,7 @@ impl Here {
 pub(super) struct Seen(pub(super) Vec<Here>);
 
 impl Seen {
-    /// The record with the greatest commit ID, and the first holder that has it.
+    /// The record with the greatest commit ID, and the lowest index of a holder that has this record.
     pub(super) fn best(&self) -> Option<(usize, &Arc<Record>)> {
         let records = self.0.iter().enumerate().filter_map(|(at, here)| Some((at, here.record()?)));
         records.rev().max_by_key(|(_, record)| record.commit)

@@ -42,7 +42,7 @@ impl SimDisk {
         self.state.lock().capacity = bytes;
     }
 
-    /// Limits the size of an attribute in bytes, as small blocks do. With 0 there are no attributes.
+    /// Limits the size of an attribute in bytes, like a file system with small blocks. With 0 there are no attributes.
     pub fn set_attribute_bytes_max(&self, bytes: usize) {
         self.state.lock().attribute_bytes_max = bytes;
     }

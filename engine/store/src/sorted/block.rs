@@ -7,13 +7,12 @@ use std::ops::Range;
 
 use crate::blocks::crc32c;
 
-/// A block ends with the first row that reaches this size, in bytes. A page of 1000 rows reads about six
-/// blocks.
+/// A block ends with the row that brings it to this size in bytes. A page of 1000 rows reads about six blocks.
 const BLOCK_BYTES: usize = 16 << 10;
-/// Lengths before the bytes of a row: the part of the key that it shares with the row before, the rest of its
-/// key, and its facts, 16 bits each.
+/// Bytes of a row's header, which has three 16-bit lengths. They are those of the key prefix shared with the previous
+/// row, the rest of the key, and the listing metadata.
 const ROW_HEAD_BYTES: usize = 6;
-/// The value of the facts' length field that marks a removed name.
+/// This value in place of the metadata's length marks a removed name.
 const REMOVED: u16 = u16::MAX;
 const SUM_BYTES: usize = 4;
 
@@ -111,7 +110,7 @@ impl Position {
         &self.key
     }
 
-    /// The facts of the row; `None` if the name was removed.
+    /// The encoded listing metadata of the current row; `None` if the name was removed.
     pub(crate) fn facts<'b>(&self, rows: &'b [u8]) -> Option<&'b [u8]> {
         rows.get(self.facts.clone()?)
     }

@@ -55,7 +55,7 @@ impl<D: Disk> Build<D> {
         let dirs = BucketDirs::of(&bucket)?;
         let (volume, named, open) = (volume.clone(), dirs.named.clone(), Vec::new());
         let mut build = Self { volume, bucket, id, named, open, rows: Vec::new(), bytes: 0, writing: None };
-        // Names in the escaped directory come from the records.
+        // The paths of escaped files do not show their names, so the walk reads those names from the records.
         build.enter(dirs.named, Vec::new()).await?;
         build.enter(dirs.objects, Vec::new()).await?;
         Ok(Some(build))
@@ -129,7 +129,7 @@ impl<D: Disk> Build<D> {
     async fn begin_run(&mut self) -> Result<(), StoreError> {
         let mut rows = std::mem::take(&mut self.rows);
         self.bytes = 0;
-        // A directory that changes while it is read may show a name twice. Keep one row, and prefer one that has facts.
+        // A directory that changes while it is read may show a name twice. Keep one row, and prefer one with metadata.
         rows.sort_unstable_by(|a, b| b.cmp(a));
         rows.dedup_by(|a, b| a.0 == b.0);
         rows.reverse();

@@ -12,19 +12,19 @@ use crate::blocks::crc32c;
 use crate::object::read_full;
 use crate::{Access, Buffer as _, Disk, DiskError, DiskErrorKind};
 
-/// Lengths before the bytes of a row: its key and its facts, 16 bits each.
+/// Bytes of a row's header: the lengths of its key and of its listing metadata, 16 bits each.
 const ROW_HEAD_BYTES: usize = 4;
 /// Length and checksum of the rows that were appended together.
 const BATCH_HEAD_BYTES: usize = 8;
-/// The value of the facts' length field that marks a removed name.
+/// This value in place of the metadata's length marks a removed name.
 const REMOVED: u16 = u16::MAX;
-/// The value of the facts' length field that marks a name whose row must be read from its file.
+/// This value in place of the metadata's length marks a name whose row must be read from its file.
 const UNKNOWN: u16 = u16::MAX - 1;
 
 /// The row that a name gets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ChangedRow {
-    /// These facts.
+    /// A row with this encoded listing metadata.
     Facts(Vec<u8>),
     /// No row: the name is removed.
     Removed,
@@ -42,7 +42,7 @@ pub(crate) struct ChangeLog<F> {
     bytes: u64,
 }
 
-/// Appends rows that belong to the present table in memory.
+/// Appends rows to the log of the current in-memory table. Creates that log if it is not open yet.
 pub(crate) async fn append<D: Disk>(
     disk: &D,
     log: &mut Option<ChangeLog<D::File>>,
@@ -91,7 +91,7 @@ fn encode(rows: &[Changed]) -> Vec<u8> {
             ChangedRow::Removed => (NO_OBJECT, REMOVED),
             ChangedRow::Unknown => (NO_OBJECT, UNKNOWN),
         };
-        // A name has at most 1 KiB, and no record is as long as the two special lengths.
+        // The lengths fit into 16 bits: a name has at most 1 KiB, and metadata is shorter than `UNKNOWN`.
         out.extend_from_slice(&(key.len() as u16).to_le_bytes());
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(key);

@@ -23,7 +23,7 @@ pub(super) fn hash(key: &[u8]) -> u64 {
     hash ^ (hash >> 31)
 }
 
-/// The filter of one run. An empty one has no information.
+/// The Bloom filter of one run. An empty filter rules out no key.
 #[derive(Default, Debug)]
 pub(super) struct Filter(Vec<[u32; WORDS]>);
 
@@ -39,7 +39,7 @@ impl Filter {
         self.0.len() * BLOCK_BYTES
     }
 
-    /// The place of a key's block, and the part of the hash that chooses its bits.
+    /// The index of a key's block, and the part of the hash that chooses the key's bits in that block.
     fn place(&self, hash: u64) -> (usize, u32) {
         // Scales the upper half of the hash to the number of blocks.
         let block = ((hash >> 32) * self.0.len() as u64) >> 32;

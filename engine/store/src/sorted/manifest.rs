@@ -28,7 +28,7 @@ const LOG: &str = "changed-";
 /// The content of a manifest, as postcard encodes it.
 #[derive(Serialize, Deserialize)]
 struct Manifest {
-    /// The boot in which the marked relaxed changes were made.
+    /// The boot ID as older versions of Weir read it. This version writes [`NO_BOOT`]; see [`LogPart`].
     boot: [u8; 16],
     /// The greatest bucket number used so far. `last_run` is the greatest run number.
     last_bucket: u32,
@@ -122,7 +122,7 @@ pub(super) async fn sync_names<D: Disk>(disk: &D) -> Result<(), DiskError> {
 }
 
 impl<F> State<F> {
-    /// The next manifest with its number, and the first log that it needs.
+    /// Encodes the next manifest. Returns its number, its bytes, and the number of the first log that it needs.
     fn encode(&mut self, boot: BootId) -> (u64, Vec<u8>, u64) {
         self.manifests.last += 1;
         let entry = |(bucket, rows): (&Bucket, &BucketRows)| Entry {
@@ -393,7 +393,7 @@ async fn open<D: Disk>(
     let same_boot = log.as_ref().map_or(manifest.boot, |log| log.boot) == boot.0;
     let first_log = log.as_ref().map_or(0, |log| log.first_log);
     let mut opened = Opened { number, manifest, runs, same_boot, first_log, logs: None };
-    // After a power loss, the page cache did not keep the logs.
+    // The committer does not sync the logs, so they cannot be trusted after the host has restarted.
     if log.is_none() || !same_boot {
         return Some(opened);
     }
@@ -406,7 +406,8 @@ async fn open<D: Disk>(
         all.push((*number, batches.drain(..).flatten().collect::<Vec<_>>()));
     }
     if let (Some(batch), Some((_, rows))) = (last_batch, all.last_mut()) {
-        // The process may have died before it changed these files.
+        // The process may have died after it logged the last batch, but before it changed the files. Mark these rows as
+        // unknown, so that they are read from the files.
         rows.extend(batch.into_iter().map(|(key, _)| (key, ChangedRow::Unknown)));
     }
     opened.logs = Some(all);

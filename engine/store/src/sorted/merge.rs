@@ -11,11 +11,11 @@ use crate::object::read_full;
 use super::block::{Position, rows_of};
 use super::run::{ReadError, Run};
 
-/// Blocks that are read at once after the first. Together they have about 64 KiB, which a disk does not
-/// count as a large transfer.
+/// Blocks in one read when a scan continues past its first block. Together they have about 64 KiB, which a disk does
+/// not count as a large transfer.
 const BLOCKS_AT_ONCE: usize = 4;
 
-/// A key and its facts; `None` if the name was removed.
+/// A key and its encoded listing metadata; `None` if the name was removed.
 pub(crate) type MemoryRow = (Arc<[u8]>, Option<Arc<[u8]>>);
 
 /// Rows in order from one place.
@@ -72,7 +72,7 @@ pub(crate) struct Scan<D: Disk> {
     /// Blocks in memory, and which ones they are.
     bytes: Vec<u8>,
     blocks: std::ops::Range<usize>,
-    /// The block of the present row, and its rows in `bytes`.
+    /// The index of the block with the current row. `rows` is the range of that block's rows in `bytes`.
     block: usize,
     rows: std::ops::Range<usize>,
     position: Position,
@@ -188,7 +188,7 @@ impl<D: Disk> Merge<D> {
         }
     }
 
-    /// The present key of the source at a place of the order.
+    /// The current key of the source `order[place]`.
     fn key(&self, place: usize) -> Option<&[u8]> {
         self.sources.get(*self.order.get(place)?)?.key()
     }

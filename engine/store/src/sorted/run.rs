@@ -45,7 +45,7 @@ impl From<ReadError> for StoreError {
     }
 }
 
-/// The first key and the place of each block.
+/// The first key of each block, and the block's position in the file.
 #[derive(Default, Debug)]
 struct Table {
     /// All first keys, one after the other.
@@ -182,7 +182,7 @@ impl<F> Run<F> {
     }
 }
 
-/// The number of rows, and length and checksum of filter and table.
+/// Decodes a footer: the number of rows, then the length and the checksum of the filter and table together.
 fn read_footer(footer: &[u8]) -> Option<(u64, u32, u32)> {
     let number = |at| Some(u32::from_le_bytes(footer.get(at..at + 4)?.try_into().ok()?));
     let valid = footer.starts_with(&MAGIC) && number(24)? == crc32c(footer.get(..24)?);

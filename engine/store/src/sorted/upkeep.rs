@@ -96,7 +96,7 @@ impl<D: Disk> Merging<D> {
         Ok(false)
     }
 
-    /// Makes the result durable, and replaces the runs by it.
+    /// Makes the merged run durable, and puts it in the index in place of the runs that were merged.
     pub(crate) async fn end(self, disk: D, mountpath: Arc<Mountpath<D::File>>) -> Result<(), DiskError> {
         let run = self.writer.end().await?;
         sync_names(&disk).await?;

@@ -99,8 +99,8 @@ fn a_lost_object_comes_back_from_its_copy_and_a_damaged_one_too() {
     }
 }
 
-/// Two disks, after the sender of the second copy gave up on it. The committer still has that copy in its
-/// queue, and will store it.
+/// Two disks and a repair that stopped waiting for the second copy. The second disk's committer still has that copy in
+/// its queue, and will store it.
 fn with_a_copy_given_up_on() -> Disks {
     let disks = Disks::healthy(2);
     disks.put("a", b"one", Terms::default(), 1).unwrap();

@@ -278,7 +278,7 @@ fn an_absent_name_needs_no_disk_call() {
         let asked = (0..500).filter(|i| calls_of(&node, &absent(*i)) > 0).count();
         assert!(asked < 50, "{restarted}: {asked}");
         for i in 0..200 {
-            // Names that were removed, and names that are there.
+            // `calls_of` also asserts that removed names are absent, and that existing names can be read.
             calls_of(&node, &("b0".into(), format!("o{i:03}")));
         }
         node = node.restart(Crash::Kept, 1);

@@ -89,7 +89,7 @@ fn check(oracle: &Oracle, disk: SimDisk, crash: Crash) -> Result<(), String> {
     check("after another start", &start(node.disk.inner(), &options)?)
 }
 
-/// Lets the process die at call `at`. Returns the number of checked images, or the first error.
+/// Lets the process die at call `at`. Returns the number of crashed disk images checked, or the first error.
 fn death(at: u64, seeds: u64, bug: Option<Bug>) -> Result<u64, String> {
     let applied = at.wrapping_mul(7).is_multiple_of(3);
     let (_, oracle, disk) = run(at, Fault::Die { applied }, bug);

@@ -6,7 +6,7 @@ use crate::common::{Node, bytes, journaled, options};
 use weir_store::sim::{Crash, Fault, Faulty, SimDisk};
 use weir_store::{InjectedBug, MountpathOptions};
 
-/// A small object goes through the journal, where there is one.
+/// Object sizes in bytes. The small one goes through the journal, if the mountpath has one.
 const SIZES: [usize; 2] = [100, 100_000];
 
 /// Runs the steps on a disk that dies at call `at`, then crashes it in every way. Returns whether the steps ended

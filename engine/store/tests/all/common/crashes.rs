@@ -143,8 +143,8 @@ pub fn undisturbed(way: Way) {
     oracle.check(&node.unwrap(), None).unwrap();
 }
 
-/// Lets the process die at every second call, starting with `first`, or at some of these. Returns the number of
-/// calls in the script and of crashes checked.
+/// Lets the process die at every second disk call from `first` on, or at fewer calls (see `stride`). Returns the number
+/// of calls in the script, and the number of crashes checked.
 pub fn deaths(way: Way, first: u64) -> (u64, u64) {
     let calls = calls(way, None);
     let some = (first..=calls).step_by(2 * stride(5));
@@ -168,8 +168,8 @@ pub fn finds(way: Way, bug: InjectedBug) {
     assert!(found, "{bug:?} was not found");
 }
 
-/// The tests for one path: the script without faults, death at each of its calls, and injected bugs that must
-/// be found.
+/// Defines the crash tests for one `Way`: the script without faults, death at each of its calls, and
+/// injected bugs that must be found.
 #[macro_export]
 macro_rules! crash_tests {
     ($way:expr, $($(#[$when:meta])* $test:ident: $bug:ident),* $(,)?) => {

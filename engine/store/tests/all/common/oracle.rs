@@ -336,7 +336,7 @@ impl Oracle {
                 return Err(format!("{b}/{missing} is there and not listed"));
             }
             for extra in listed.difference(&there) {
-                // A lost relaxed object is detected only when it is opened.
+                // A relaxed object that a power loss destroyed may still be listed: only opening it detects the loss.
                 let key = (b.to_owned(), (*extra).to_owned());
                 let doubtful = power && self.names.get(&key).is_some_and(|a| a.power.len() > 1);
                 if !doubtful {

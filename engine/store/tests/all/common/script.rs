@@ -74,7 +74,7 @@ pub fn script() -> Vec<Vec<Op>> {
         vec![Custom("remote", "cold/o", "5", Relaxed)],
         vec![Evict("remote", "cold/o")],
         vec![Cold("remote", "cold/o", 12_000)],
-        // One name takes all paths in turn: small and large contents, metadata, removals.
+        // One name is changed in every way in turn: small and large contents, metadata, removals.
         vec![Put("j", "x", 100, Durable)],
         vec![Custom("j", "x", "6", Durable), Put("j", "y", 200, Relaxed)],
         vec![Put("j", "x", 30_000, Durable), Put("j", "y", 201, Durable)],
