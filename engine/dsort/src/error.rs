@@ -21,7 +21,7 @@ pub enum SortError {
         /// The first characters of the content.
         got: String,
     },
-    /// The template of names yields too few of them.
+    /// The output template yields fewer names than there are new shards.
     #[error("number of shards to be created exceeds expected number of shards ({0})")]
     TooFewNames(u64),
     /// A text for output names has no range.

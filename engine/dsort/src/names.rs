@@ -21,7 +21,7 @@ enum Form {
 }
 
 impl OutputNames {
-    /// Reads a text that has one range or more.
+    /// Parses a template in one of the three notations. A text without a range or a `%d` is an error.
     pub fn parse(text: &str) -> Result<Self, SortError> {
         let invalid = || SortError::Template(text.into());
         let form = match Template::parse(text).or_else(|| Template::parse(&ranges_of(text))) {

@@ -16,9 +16,9 @@ const HEADER_BYTES: u64 = 512;
 /// When a shard is full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cut {
-    /// As soon as its samples have this many bytes.
+    /// A shard is full as soon as its samples have this many bytes.
     AtLeast(u64),
-    /// Before it would have more bytes, headers included.
+    /// A shard is full when the next sample would make it larger than this many bytes, headers included.
     AtMost(u64),
 }
 
@@ -27,7 +27,7 @@ pub enum Cut {
 pub struct Planned {
     /// Name of the object.
     pub name: String,
-    /// Where its part of the plan begins, in bytes.
+    /// The byte offset in the plan at which this shard's samples begin.
     pub at: u64,
     /// Size of that part in bytes.
     pub len: u64,
@@ -104,7 +104,7 @@ impl Planner {
         Ok(())
     }
 
-    /// The blocks of the plan and of its directory that are complete.
+    /// Takes the complete blocks: those of the plan, and those of the plan's directory.
     pub fn take(&mut self) -> (Vec<u8>, Vec<u8>) {
         (self.plan.take(), self.directory.take())
     }
