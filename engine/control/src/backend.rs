@@ -172,7 +172,7 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
-    /// Notes that the cluster knows of all losses up to a mark.
+    /// Notes that the cluster knows of all losses up to `_mark`, a value of [`Backend::lost_data`].
     fn loss_is_known(&self, _mark: u64) {}
 
     /// Removes the cached copy of a remote object. Returns `false` if there was none.
@@ -257,8 +257,9 @@ pub trait Backend: Send + Sync + 'static {
         Box::pin(async { Ok(true) })
     }
 
-    /// Returns a mark if copies may be out of sync: a process died, a disk failed, or copies were not made
-    /// yet. A pass over all copies that begins now covers everything up to this mark.
+    /// Returns a mark (a number that identifies the pending repairs) if copies may be out of sync. That is so
+    /// if a process died, a disk failed, or copies were not made yet. A pass over all copies that begins after
+    /// this call covers everything up to the mark.
     fn out_of_sync(&self) -> Option<u64> {
         None
     }
@@ -384,7 +385,7 @@ impl LocalPage {
         self.places.get(usize::from(row.place)).cloned().unwrap_or_default()
     }
 
-    /// The number of a place. A new place is added to the list.
+    /// The index of `place` in `places`. Adds the place if it is not in the list yet.
     pub(crate) fn place_number(&mut self, place: Place) -> u16 {
         let known = self.places.iter().position(|p| *p == place);
         let number = known.unwrap_or(self.places.len());

@@ -39,7 +39,7 @@ pub(crate) struct BudgetsReport {
     from: NodeId,
     /// The usage of each bucket with a quota at this process. Buckets that the process has not counted yet are absent.
     used: Used,
-    /// Requests in the last second, for callers with a rate.
+    /// Number of requests in the last second, for each caller that has a rate limit.
     asked: BTreeMap<String, u32>,
 }
 
@@ -65,7 +65,7 @@ struct Heard {
 }
 
 impl Reports {
-    /// Adds a report, and returns the sums of all.
+    /// Records the report of one process, and returns the totals of all processes.
     pub(crate) fn hear(&self, view: &ClusterView, report: BudgetsReport) -> BudgetsTotal {
         let BudgetsReport { from, used, asked } = report;
         self.merge(view, [(from.clone(), used)]);
@@ -187,7 +187,8 @@ impl Core {
         loop {
             runtime::sleep(REPORT).await;
             let Ok(view) = self.view() else { continue };
-            // The ledger forgets a bucket whose quota was removed, even for a moment.
+            // The ledger forgets a bucket's usage when its quota is removed, even for a moment. Drop the last
+            // count of such a bucket too, so that it is counted again.
             counts.retain(|bid, _| view.ledger.own(*bid).is_some());
             for (bid, bucket) in limited(&view) {
                 let (begun, owners) = (runtime::now(), owners(&view, bid));

@@ -1,4 +1,4 @@
-//! The certificate of the public listener, as operators see it: its facts, AIS's flags, and metrics.
+//! Shows the public listener's certificate to operators: its issuer and validity, AIS's state flags, and metrics.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -17,7 +17,8 @@ pub trait Certificate: Debug + Send + Sync + 'static {
     /// The certificate that new connections get. This does not block.
     fn facts(&self) -> CertificateFacts;
 
-    /// Reads the files at once. If they are refused, returns the reason, and the old certificate stays. This blocks.
+    /// Reads the certificate's files again at once. If they are refused, returns the reason, and the old
+    /// certificate stays. This blocks.
     fn reload(&self) -> Result<(), String>;
 }
 
@@ -32,7 +33,7 @@ pub struct CertificateFacts {
     pub begins: u64,
     /// End of its validity, in seconds since 1970.
     pub ends: u64,
-    /// Why newer files are refused, if there are any.
+    /// Why the node refused newer certificate files; `None` if it refused none.
     pub refused: Option<String>,
 }
 

@@ -50,7 +50,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Creates the core after Raft has settled, and starts its background work.
+    /// Creates the core and starts its background work. Call this after [`RaftNode::settle`].
     pub(crate) fn begin(
         raft: RaftNode,
         backend: Arc<dyn Backend>,

@@ -125,7 +125,7 @@ pub(crate) enum Bug {
     RemovedIsTakenIn,
     /// A sync of replicas ignores that another target lacks an object.
     ReplicaPassedOver,
-    /// A target that lost its objects still decides the state of names whose other targets were lost before.
+    /// A target that lost its objects stays the owner of a name if the name's other targets were lost before it.
     EmptiedOwnerTrusted,
     /// Placement ignores failure domains.
     DomainsIgnored,
@@ -141,16 +141,17 @@ pub(crate) enum Bug {
     /// A simulated target accepts replicas from a former owner, and replicas that a newer change has overtaken.
     #[cfg(test)]
     FormerOwnerObeyed,
-    /// A simulated owner shows the state that a former owner left, although other targets may have an older one.
+    /// A simulated owner serves an object without first completing a former owner's interrupted change. Other
+    /// targets may then have an older version.
     #[cfg(test)]
     LeftStateShown,
-    /// A simulated owner changes a name while the former one may not know that a sync has ended.
+    /// A simulated new owner changes a name before the former owner is sure to know that the ownership has moved.
     #[cfg(test)]
     HandOverSkipped,
     /// A simulated target that lost its disks goes on as an owner.
     #[cfg(test)]
     LossUnreported,
-    /// A simulated owner removes slices that are not wanted before the wanted ones exist.
+    /// A simulated owner removes an object's obsolete slices before their replacements exist.
     #[cfg(test)]
     LastCopyRemoved,
     /// A simulated owner gives the slices of all versions of an object the same name.

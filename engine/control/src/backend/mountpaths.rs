@@ -81,7 +81,7 @@ pub struct MountpathChange {
     pub action: MountpathAction,
     /// Path of the mountpath.
     pub path: String,
-    /// For a removal: whether its objects are moved away first.
+    /// For a removal: whether the mountpath's objects are moved to other mountpaths first.
     pub resilver: bool,
     /// For a new mountpath: the operator's label.
     pub label: String,

@@ -177,7 +177,7 @@ async fn feed(
     }
 }
 
-/// Adds the pieces of a sample. `to_records` tells whether the new shard has records.
+/// Adds the pieces of a sample to `page`. `to_records` says that the new shard is a file of records, not an archive.
 fn add_pieces(page: &mut Vec<Piece>, sample: &Sample, source: &PieceOf, to_records: bool) {
     if let Some(form) = records_of(source) {
         let record = sample.members.iter().map(|member| match content_of(source, member) {

@@ -78,7 +78,7 @@ async fn write(work: &Work<'_>, name: &str, mut samples: Vec<Sample>) -> Result<
 struct Extraction<'e> {
     work: &'e Work<'e>,
     map: Option<Arc<KeyMap>>,
-    /// The right to process a shard with many members.
+    /// Held while a shard with more than [`MANY`] members is processed, so that only one is in memory at a time.
     large: tokio::sync::Mutex<()>,
 }
 

@@ -9,12 +9,12 @@ use weir_cluster::{JobId, SortReport};
 /// Warnings that a report keeps.
 const WARNINGS_MAX: usize = 16;
 
-/// The sorts in which this process has a part that runs.
+/// The progress of this process's running parts of sorts, by job.
 #[derive(Default)]
 pub(crate) struct Sorts(Mutex<BTreeMap<JobId, Arc<Live>>>);
 
 impl Sorts {
-    /// Begins a part, or continues it after the last report.
+    /// Begins to track the progress of this target's part of a sort, from its `last` report if there is one.
     pub(super) fn open(&self, job: &JobId, last: Option<&SortReport>) -> Arc<Live> {
         let live = Arc::new(Live(Mutex::new(last.cloned().unwrap_or_default())));
         self.0.lock().insert(job.clone(), live.clone());

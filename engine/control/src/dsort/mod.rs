@@ -155,7 +155,7 @@ impl Work<'_> {
         self.core.view().ok()?.jobs.get(self.job.id.as_str()).cloned()
     }
 
-    /// Reacts to a fault of the input as the user wants.
+    /// Handles a problem in the input as the user chose: ignores it, adds a warning, or fails the job.
     fn react(&self, reaction: SortReaction, what: String) -> Result<(), Stop> {
         match reaction {
             SortReaction::Ignore => Ok(()),

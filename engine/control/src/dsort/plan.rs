@@ -15,9 +15,9 @@ use super::{Stop, Work, key_map, of_sort, on_worker};
 use crate::LocalPage;
 use crate::jobs::{ReadWhat, object_name, passes};
 
-/// Memory for the pieces of all runs, in bytes.
+/// Total size of the read buffers of all sorted runs during the merge, in bytes.
 const WINDOWS_BYTES: u64 = 64 << 20;
-/// The smallest and the largest piece of one run, in bytes.
+/// The smallest and the largest read buffer of one sorted run, in bytes.
 const WINDOW_BYTES: (u64, u64) = (64 << 10, 1 << 20);
 /// Bytes of the plan that are written at a time.
 const WRITE_BYTES: usize = 1 << 20;

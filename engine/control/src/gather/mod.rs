@@ -44,7 +44,7 @@ impl Core {
             if now.smap.version == view.smap.version || Arc::ptr_eq(&now.smap, &view.smap) {
                 return Ok(page);
             }
-            // The map changed, so objects may have moved between two answers.
+            // The map changed, so objects may have moved between two answers. List the page again with `united`.
         }
         self.united(bucket, query).await
     }
@@ -98,7 +98,7 @@ impl Core {
     ) -> Result<LocalPage, ControlError> {
         let mut page = self.whole_page_of(target, bucket, query).await?;
         if is_protected(view, bucket) {
-            // The target also has replicas of other owners' objects.
+            // The target also lists its replicas of other owners' objects. Leave those out.
             let mut own = Rows::default();
             let is_own =
                 |row: &Row<'_>| view.owner(bucket, row.name).is_some_and(|owner| owner.id == target.id);

@@ -21,7 +21,7 @@ const REMOVALS_TOGETHER_MAX: usize = 64;
 /// An object to remove if the terms hold.
 pub(crate) type Removal = (ObjectName, Terms);
 
-/// [`Terms`] in the form that nodes send. The inner `None` of a condition stands for any object.
+/// [`Terms`] in the form that nodes send each other. In an ETag condition, `Some(None)` matches any object.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WireTerms {
     if_match: Option<Option<Vec<String>>>,

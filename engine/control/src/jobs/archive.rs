@@ -67,7 +67,7 @@ async fn write(core: &Core, order: &ArchiveOrder, attempt: &Arc<Attempt>) -> Res
         append: order.append,
         pieces,
         unpack: false,
-        // A user who lists names expects all of them.
+        // A missing object is reported only if the user listed it by name.
         missing: if matches!(order.selection, Selection::Names(_)) { Missing::Report } else { Missing::Skip },
         made_by: None,
         watch: attempt.clone(),

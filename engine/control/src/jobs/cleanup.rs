@@ -9,7 +9,7 @@ use super::walk::is_at_rest;
 use crate::core::Core;
 use crate::{BackendError, now_ns, runtime};
 
-/// How long the housekeeping may take before its result is counted.
+/// How long the job waits for the disks' housekeeping before it counts the removed work files.
 const HOUSEKEEPING: Duration = Duration::from_millis(200);
 
 /// Removes appended data that was never flushed and has not changed for longer than `older`.

@@ -110,7 +110,7 @@ struct Work<'w> {
     progress: &'w Progress,
     /// Set if the objects are transformed on their way.
     transform: Option<&'w Transform<'w>>,
-    /// Whether an origin that does not answer has ended the part.
+    /// Whether the part must end because retries ran out while no other object was copied, as when an origin is down.
     is_over: AtomicBool,
 }
 
@@ -127,7 +127,7 @@ impl Work<'_> {
     /// Copies all objects below a prefix that the cluster has.
     async fn all_under(&self, prefix: &str) {
         loop {
-            // The walks of all targets could miss an object that is moving to its owner.
+            // Wait until no objects move between targets, because every target's walk could miss a moving object.
             let version = at_rest(self.core, || self.goes_on()).await;
             self.under(prefix).await;
             if !self.goes_on() || self.core.view().is_ok_and(|view| view.smap.version == version) {

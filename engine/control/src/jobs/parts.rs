@@ -53,7 +53,7 @@ pub(crate) struct Progress {
     bytes: AtomicU64,
     stop: AtomicBool,
     error: Mutex<Option<String>>,
-    /// The work that the part could not do yet, and why.
+    /// A message for users: how many names the part could not process yet, and why.
     left: Mutex<Option<String>>,
 }
 
@@ -101,7 +101,7 @@ impl Progress {
 }
 
 impl Parts {
-    /// The progress of a part that runs here, and the work that it could not do yet.
+    /// The progress of a part that runs here, and its message about names that it could not process yet.
     pub(crate) fn progress(&self, job: &JobId) -> Option<(Done, Option<String>)> {
         self.running.lock().get(job).map(|progress| (progress.done(), progress.left.lock().clone()))
     }
@@ -177,7 +177,7 @@ impl Core {
         if let Some(mark) = mark.filter(|_| self.raft.lease().holds(runtime::now())) {
             comparison.tend(self, view, mark).await;
         }
-        // This setting does not affect a resilver that a user begins.
+        // `resilver.enabled` affects only these automatic resilvers, not one that a user begins.
         if let Some(set) = self.backend.wants_resilver().filter(|_| view.config.resilver.enabled) {
             let order = JobOrder::Resilver { target: own.clone() };
             resilvers.tend(self, view, set, set, order).await;

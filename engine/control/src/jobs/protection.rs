@@ -1,8 +1,8 @@
-//! Watches the protected objects of this target. Asks for a sync if a change may have reached only some of its targets,
-//! and counts the objects that have fewer replicas than their bucket promises.
+//! Watches the protected objects of this target. Asks for a sync if a change may have reached only some
+//! replicas. Also counts the objects that have fewer replicas than their bucket promises.
 //!
-//! A target counts again after each change of the targets of replicas. The listing tells the names, and the replicated
-//! state tells which targets have each of them. So a count costs no request to other targets.
+//! A target counts again whenever the set of targets that hold replicas changes. Its own listing has the names,
+//! and the replicated state says which targets have each of them. So a count costs no request to other targets.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,10 +20,10 @@ const LOOK: Duration = Duration::from_millis(200);
 /// Names per page of the listing.
 const PAGE: usize = 1000;
 
-/// Ensures that a sync of replicas begins after each new mark from the backend's `out_of_sync`.
+/// Ensures that a sync of replicas begins whenever [`crate::Backend::out_of_sync`] returns a new mark.
 #[derive(Default)]
 pub(super) struct Comparison {
-    /// The last mark that has its sync.
+    /// The last mark for which a sync has begun, or is left to the leader.
     done: Option<u64>,
     /// The newest mark, and the sync that was running when the mark appeared. That sync does not count,
     /// because it may have passed the affected object already.

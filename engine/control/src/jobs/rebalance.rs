@@ -32,7 +32,7 @@ const PAGE: usize = 256;
 /// Backoff before objects that could not be moved are retried, from the first value to the last. It doubles
 /// after each round that moved nothing.
 const AGAIN: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(5)];
-/// Only one in so many unfinished rounds logs a warning.
+/// Objects that could not be moved cause a warning only once in this many rounds.
 const ROUNDS_TOLD: usize = 20;
 /// The longest pause after a page. A pause takes as long as the page did, so that half of the time is left
 /// for other work.
@@ -310,7 +310,7 @@ impl Work<'_> {
         bytes: u64,
     ) -> Result<(), crate::ControlError> {
         if bucket.is_remote() {
-            // This is a cached copy: the new owner fetches the object from its origin.
+            // A cached remote object is evicted instead of moved, because the new owner can fetch it from its origin.
             self.core.backend.evict_object(bucket, name).await?;
             return Ok(());
         }

@@ -21,7 +21,7 @@ const FREED_LOOKS: usize = 25;
 /// Pause between two checks for the freed space.
 const FREED_LOOK: Duration = Duration::from_millis(200);
 
-/// The space of this target's disks, for one job.
+/// Watches and frees this target's disk space while one job fills the disks.
 pub(super) struct Room {
     /// Objects that were read or written after this time stay.
     began_ns: u64,
@@ -30,7 +30,7 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// For a job that began at this time, nanoseconds since 1970.
+    /// Creates the state for a job that began at `began_ns`, in nanoseconds since 1970.
     pub(super) fn for_job(began_ns: u64) -> Self {
         Self { began_ns, next_look: Mutex::new(None), has_evicted: AtomicBool::new(false) }
     }

@@ -162,7 +162,7 @@ impl Listings {
                 })
             }
             Some(Listing::Closed) => Found::Absent,
-            // The part of this target has not begun, or has ended.
+            // There is no listing: this target's part of the job has not begun yet, or has ended.
             None if will_begin(view, job) => Found::Wait,
             None => Found::Absent,
         }

@@ -43,8 +43,8 @@ const TOGETHER_IDLE: usize = 64;
 /// Backoff between rounds, from the first value to the last. It doubles after a round without progress.
 const AGAIN: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(5)];
 
-/// Carries out this target's part of a sync. It ends when every object that this target has is in sync, or when the
-/// targets of replicas change again.
+/// Carries out this target's part of a sync. It ends when every object that this target has is in sync, or when
+/// a new replica plan replaces `plan`.
 pub(super) async fn run(core: &Core, plan: u64, progress: &Progress) {
     let work = Work { core, plan, progress, left: Mutex::default() };
     let [first, longest] = AGAIN;
@@ -274,7 +274,8 @@ fn item<'v>(
     Some(match owner.id == *me {
         true => {
             let others = placed.others().into_iter().filter_map(node).collect();
-            // Listings do not show whether an object has all its slices.
+            // Listings do not show whether an object has all its slices, so an object that may have slices is
+            // always synced.
             let may_have_slices = object.size >= SLICED_BYTES_MIN && view.bmd.slices(bucket).is_some();
             Item { name, object, owner: None, others, is_due: placed.is_unsure() || may_have_slices }
         }
@@ -285,8 +286,8 @@ fn item<'v>(
     })
 }
 
-/// The positions of the objects that this target has with another commit ID, or not at all. The objects are in the
-/// order of their names, and come after `after`.
+/// Compares another target's `objects` with this target's. Returns the indexes of those that are missing here
+/// or have another commit ID. `objects` must be sorted by name, and all names must follow `after`.
 pub(crate) async fn differing(
     backend: &dyn Backend,
     bucket: &Bucket,

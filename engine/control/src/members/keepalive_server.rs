@@ -129,8 +129,8 @@ fn note_successors(view: &ClusterView, nodes: &[Node]) {
     }
 }
 
-/// Whether the map shows the node with the data that the node reports, and not away. The node's flags are not
-/// compared: only the map decides them.
+/// Whether the node is on the map, is not marked away, and has the same data there as in `node`. The node's
+/// flags are not compared: only the map decides them.
 pub(super) fn is_on(view: &ClusterView, node: &Node) -> bool {
     let mapped = view.smap.node(node.id.as_str());
     mapped.is_some_and(|m| m.is_here() && Node { flags: m.flags, ..node.clone() } == *m)

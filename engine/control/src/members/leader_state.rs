@@ -380,7 +380,7 @@ mod tests {
         assert_eq!(leading.hear("target01", (10, 2), 12, true, begin), None);
         assert_eq!(leading.hear("target01", (11, 2), 13, true, begin), None);
         assert!(leading.hear("target01", (12, 2), 14, true, begin).is_some());
-        // A run that continues waits only for acknowledged changes.
+        // A run that has caught up once keeps its lease while it has all acknowledged changes, even if the log grows.
         assert!(leading.hear("target01", (12, 2), 15, true, begin).is_some());
     }
 

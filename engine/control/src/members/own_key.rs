@@ -13,7 +13,7 @@ use crate::runtime;
 const LOOK: Duration = Duration::from_millis(250);
 
 impl RaftNode {
-    /// Gives the key to each node of this process that is on the map. With `None`, takes their keys off the map.
+    /// Records `key` on the cluster map for each node of this process. With `None`, removes their keys from the map.
     pub(crate) async fn publish_key_forever(self, key: Option<PublicKey>) {
         loop {
             for node in self.published().me().ids() {

@@ -57,7 +57,7 @@ impl RaftNode {
         if peers_state.nodes.iter().any(|n| n.id == *gateway) {
             return Ok(());
         }
-        // The gateway may be about to become a voter.
+        // Only a voter can be elected. The gateway may be about to become one, so wait for that.
         let id = gateway.digest();
         let votes =
             |m: &openraft::RaftMetrics<_, _>| m.membership_config.membership().voter_ids().any(|v| v == id);

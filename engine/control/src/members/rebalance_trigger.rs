@@ -12,7 +12,7 @@ use crate::raft::command::Command;
 use crate::raft::node::RaftNode;
 use crate::runtime;
 
-/// Pause after the first rebalance that could not move everything.
+/// Pause before a rebalance that could not move everything is repeated for the first time.
 const REST_MIN: Duration = Duration::from_secs(60);
 /// How long an absent target may take to return before its replicas are rebuilt on other targets. A restart
 /// of its host then costs a comparison instead of a copy of all its objects. Tests use a short time, because

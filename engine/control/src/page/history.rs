@@ -1,5 +1,6 @@
-//! The requests of the last hour. A gateway asks all targets for their counters every ten seconds and keeps the
-//! differences. The history begins when the control core gets its first request, and ends with the process.
+//! The request statistics of the last hour. A gateway asks all targets for their counters every ten seconds
+//! (one *step*) and keeps the differences. The history begins when the control core gets its first request, and
+//! ends with the process.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ const STEP_SECONDS: u64 = 10;
 /// Steps that are kept: one hour.
 const STEPS_MAX: usize = 360;
 
-/// Work of a target or of the cluster: since the start, or in one step.
+/// Request counters of a target or of the cluster: totals since startup, or their growth in one step.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize)]
 pub(super) struct Work {
     pub(super) gets: u64,
@@ -107,7 +108,7 @@ pub(super) struct Series {
 }
 
 impl Series {
-    /// Failed requests and all requests of the last steps.
+    /// The numbers of failed requests and of all requests in the last `steps` steps.
     pub(super) fn errors_and_requests(&self, steps: usize) -> (u64, u64) {
         let sum = |of: &[u64]| of.iter().rev().take(steps).sum::<u64>();
         let errors = sum(&self.errors);

@@ -17,7 +17,7 @@ use crate::peers::{PeerAnswer, PeerCall};
 
 /// How long a node may take to answer. A node that is slower than this is shown without its figures.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// Ended jobs that are shown besides the running ones.
+/// Maximum number of ended jobs that the page shows besides the running ones.
 const ENDED_MAX: usize = 20;
 
 /// All data that the page shows. Programs read it too, so the field names must not change.
@@ -97,7 +97,7 @@ pub(super) struct JobRow {
     pub(super) bytes: u64,
     /// `runs`, `done`, `stopped` or `failed`.
     pub(super) state: &'static str,
-    /// The error, or the work that it could not do yet.
+    /// The job's error, or a message about objects that the job could not process yet.
     pub(super) message: Option<String>,
 }
 

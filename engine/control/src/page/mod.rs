@@ -121,7 +121,7 @@ mod tests {
         // The second disk of this node has failed.
         assert_eq!(state["problems"].as_array().map(Vec::len), Some(1), "{state}");
         assert!(state["problems"][0]["problem"].as_str().unwrap().contains("/mp2"), "{state}");
-        // Other paths below /metrics are the metrics, as before.
+        // Other paths below /metrics return the metrics.
         assert!(node.get("GET /metrics/", "").1.contains("# TYPE"));
     }
 }

@@ -38,7 +38,7 @@ impl Peers {
         Self { client, key, cluster: cluster.into(), from: from.into() }
     }
 
-    /// A client for a node without a cluster. It can only ask for one.
+    /// A client for a node that has not joined a cluster yet. It can only ask other nodes for their cluster's UUID.
     pub(crate) fn joining(key: PeerKey, tls: Option<PeerTls>) -> Self {
         Self::new(key, tls, NOT_KNOWN, NOT_KNOWN)
     }

@@ -153,7 +153,7 @@ pub(crate) enum PeerCall {
         /// Log index of the view that makes the receiver its owner.
         index: u64,
     },
-    /// To the leader: the sums of the sender, for quotas and rates.
+    /// To the leader: the sender's bucket usage and request counts, for quotas and rate limits.
     Budgets(Box<BudgetsReport>),
 }
 
@@ -207,7 +207,7 @@ impl PeerCall {
 pub(crate) struct Keepalive {
     /// The process's nodes as the map should show them. Their flags count only if the node is new on the map.
     pub(crate) nodes: Vec<Node>,
-    /// Whether the process has never been a member. Only then may it become one.
+    /// Whether the process has never been a member of the cluster. The leader admits only such a process as a new one.
     pub(crate) fresh: bool,
     /// The log index that the process has applied.
     pub(crate) applied: u64,
@@ -220,7 +220,7 @@ pub(crate) struct Keepalive {
 /// The leader's answer to a keepalive.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum KeepaliveAnswer {
-    /// The process has a lease. It counts from the time of the request.
+    /// The leader grants a lease. Its duration counts from the time at which the process sent its keepalive.
     Lease {
         /// Duration of the lease in milliseconds.
         millis: u64,

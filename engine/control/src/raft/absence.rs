@@ -9,13 +9,15 @@ use weir_cluster::{Node, NodeId, Smap};
 
 use crate::members::AWAY_AFTER;
 
-/// The field of an absent node in the map's JSON. AIS's clients ignore fields that they do not know.
+/// Name of the field in the map's JSON that says since when an away node has been silent. AIS's clients ignore
+/// fields that they do not know.
 const SILENT_SINCE: &str = "silent_since";
 /// The map's JSON shows times in whole seconds.
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// The map says that a node is away, but not since when. Each process notes the time at which it first saw
-/// the mark. A process that started later knows only an upper bound: its own start.
+/// The time since when each away node has been silent. The map says that a node is away, but not since when. So
+/// each process notes when it first saw the node marked away. A process that started later knows only an upper
+/// bound: its own start.
 #[derive(Default)]
 pub(crate) struct Absences(Mutex<BTreeMap<NodeId, u64>>);
 

@@ -80,7 +80,7 @@ pub enum Command {
         /// Only if the bucket still has this ID.
         bid: Option<u64>,
     },
-    /// Clears that mark: the bucket stays, or its data has been deleted.
+    /// Clears the mark that `BeginRemoval` set: either the bucket stays, or its data has been deleted.
     EndRemoval {
         /// The bucket's name.
         bucket: Bucket,
@@ -195,7 +195,8 @@ pub enum Command {
         /// The time, in nanoseconds since 1970.
         now_ns: u64,
     },
-    /// Notes that every process with a lease knows the owners of protected names.
+    /// Notes that every process with a lease knows the new owners of protected names. The new owners may then
+    /// change these names.
     HandedOver {
         /// The version of these owners ([`weir_cluster::Replicas::changed`]).
         owners: u64,

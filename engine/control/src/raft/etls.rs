@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use weir_cluster::ClusterView;
 
-/// Notes which transformers run on every target now, after a command.
+/// Marks a starting transformer as running once every active target has reported it ready. Call this after a command.
 pub(super) fn settle(view: &mut ClusterView) {
     let started = view.etls.started(&view.smap);
     if !started.is_empty() {

@@ -61,7 +61,7 @@ impl Published {
         self.views.get()
     }
 
-    /// The settings of TLS between nodes, with the keys of the views that are published here.
+    /// The settings of TLS between nodes. They look up the nodes' public keys in the latest published view.
     pub(crate) fn peer_tls(&self, config: &crate::PeersConfig) -> Option<weir_auth::PeerTls> {
         let views = self.views.clone();
         config.tls(&self.me, move |id| views.get()?.load().smap.key_of(id))

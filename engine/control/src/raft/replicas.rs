@@ -99,7 +99,8 @@ pub(super) fn restart_walks(view: &mut ClusterView, before: &Bmd) {
     }
 }
 
-/// Publishes the targets, if they changed, and stops a sync that is out of date.
+/// Stores the new state of `replicas` in the view if it differs from `before`. Stops running syncs that belong
+/// to another replica plan.
 fn put(view: &mut ClusterView, replicas: Option<Replicas>, before: Option<Replicas>) {
     if replicas == before {
         return;
@@ -130,8 +131,9 @@ pub(super) fn expect_rest(view: &ClusterView, bucket: &Bucket, count: u8) -> Res
     ))
 }
 
-/// Takes the protected names of a target away. `has_lost_data` says that the target itself reports that it lost
-/// objects. Otherwise it must be away: a target that came back meanwhile keeps its names.
+/// Gives the names that a target owns in protected buckets to other targets. `has_lost_data` says that the
+/// target itself reports that it lost objects. Otherwise the target must be away: one that came back meanwhile
+/// keeps its names.
 pub(super) fn lose(view: &mut ClusterView, node: &NodeId, has_lost_data: bool) {
     let is_here = view.smap.targets.get(node).is_some_and(|target| target.is_here());
     let present = view.bmd.replicas().cloned();
@@ -139,8 +141,8 @@ pub(super) fn lose(view: &mut ClusterView, node: &NodeId, has_lost_data: bool) {
     let version = view.smap.version + 1;
     replicas.lose(node, version);
     if has_lost_data {
-        // Without this, the target could still own names as the last lost of their targets. It would then
-        // have the other replicas of its lost objects deleted.
+        // If all targets of a name are lost, the one that was lost last still owns the name. A target that lost
+        // its data must not: as the owner, it would have the other replicas of its missing objects deleted.
         if !injected(Bug::EmptiedOwnerTrusted) {
             replicas.give_up(node, version);
         }
@@ -174,8 +176,8 @@ pub(super) fn syncing(view: &ClusterView, plan: u64) -> Result<(Vec<NodeId>, u64
     Ok((here.map(|target| target.id.clone()).collect(), view.smap.version))
 }
 
-/// Call this after a part of a job has ended. When the last part of a sync has ended well, the wanted targets have
-/// every replica.
+/// Call this after a part of a job has ended. Once all parts of a sync have succeeded, records that every
+/// replica is on the target where it belongs.
 pub(super) fn note_end(view: &mut ClusterView, job: &JobId) {
     let Some(job) = view.jobs.get(job.as_str()) else { return };
     let JobOrder::SyncReplicas { plan, map_version } = &job.order else { return };
@@ -380,7 +382,8 @@ mod tests {
         world.end(&job);
         assert!(world.replicas().is_settled());
         world.apply(Command::ResetBucketProps { bucket: bucket("b") });
-        // The first sync ends the duties of the other witnesses, and the second one removes their replicas.
+        // Removing the protection takes two syncs. After the first, the other targets are not witnesses any
+        // more. The second removes their replicas.
         for _ in 0..2 {
             assert!(!world.replicas().is_settled());
             let job = world.sync();

@@ -13,7 +13,7 @@ pub(super) fn begin(view: &mut ClusterView, sort: &mut SortOrder, now_ns: u64) -
     sort.from_bid = from.bid;
     let props = match sort.from.is_remote() {
         false => from.props.clone(),
-        // The properties of a remote bucket describe its origin.
+        // The properties of a remote bucket describe its origin, so the destination gets the defaults instead.
         true => BucketProps::inherit(&view.config, &sort.to),
     };
     let present = view.bmd.get(&sort.to).map(|to| to.bid);

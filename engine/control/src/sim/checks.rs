@@ -17,7 +17,7 @@ pub(super) struct Seen {
     views: BTreeMap<u64, Arc<ClusterView>>,
     /// The index of each process's view at the last check.
     last: BTreeMap<usize, u64>,
-    /// The newest view that was checked on its own.
+    /// The newest view that `follow` has checked.
     newest: Option<Arc<ClusterView>>,
 }
 
@@ -71,7 +71,7 @@ impl Seen {
         cluster.history.judge()
     }
 
-    /// Checks the newest view on its own, if there is a newer one than at the last check.
+    /// Checks the newest view against the targets' disks and the clients' history, unless it was checked already.
     fn follow(&mut self, cluster: &Cluster) -> Result<(), Wrong> {
         let Some((_, view)) = self.views.last_key_value() else { return Ok(()) };
         if self.newest.as_ref().is_some_and(|newest| newest.index >= view.index) {

@@ -28,7 +28,7 @@ use crate::{ControlConfig, ControlError, PeersConfig, runtime};
 
 /// How long faults occur, in simulated time.
 const TROUBLE: Duration = Duration::from_secs(30);
-/// How long the cluster may take after that to settle.
+/// How long the cluster may take to settle after the faults have stopped.
 const REST_MAX: Duration = Duration::from_secs(60);
 
 /// A process, running or not.
@@ -294,7 +294,7 @@ impl Cluster {
     pub(super) fn kill(&mut self, place: Place, power: bool) {
         let Some(life) = self.processes[place].life.take() else { return };
         trace(format_args!("process {place} is killed"));
-        // This comes first: dropping the run below would close its file cleanly.
+        // Cut off the disk first: otherwise dropping the process's state below would close its file cleanly.
         self.processes[place].disk.died(power);
         self.world.net.gone(place);
         let ended = std::mem::take(&mut *life.lock());

@@ -19,7 +19,7 @@ use crate::runtime;
 
 /// How long faults occur, in simulated time.
 const TROUBLE: Duration = Duration::from_secs(20);
-/// How long a silent target keeps its names, and a little more.
+/// A little longer than the time after which a silent target loses its names to other targets.
 pub(super) const LOST_AFTER: Duration = Duration::from_secs(7);
 /// Names of the objects that clients use.
 pub(super) const NAMES: usize = 12;

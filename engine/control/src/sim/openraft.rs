@@ -58,7 +58,7 @@ impl SubAssign<Duration> for Tick {
     }
 }
 
-/// A future that ends with a task or a timer.
+/// A boxed future that waits for a task or a timer, simulated or real.
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send + Sync>>;
 
 /// Waits for the end of a task.

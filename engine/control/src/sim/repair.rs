@@ -17,8 +17,8 @@ use crate::runtime::{Bug, injected};
 type There<'t> = Vec<(&'t NodeId, Option<Object>)>;
 
 impl Shard {
-    /// Creates the missing replicas and slices of a name. `at` is another target that may have the object, although it
-    /// should not. The name may also be that of a slice on `at`.
+    /// Creates the missing replicas and slices of a name. `at` is another target that may have the object,
+    /// although it should not. If `key` names a slice on `at`, removes that slice unless it is needed there.
     pub(super) async fn sync(&self, key: &Key, at: Option<&NodeId>) -> Result<(), Later> {
         let sliced = object_of(&*self.view()?, key).zip(at);
         let key = sliced.as_ref().map_or(key, |((object, _), _)| object);

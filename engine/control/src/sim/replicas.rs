@@ -34,7 +34,7 @@ pub(super) struct Replicate {
 pub(super) struct Replicating {
     /// The last change of each name.
     turns: Mutex<BTreeMap<Key, CommitId>>,
-    /// How often a change may have reached only some of its targets.
+    /// Number of times that a change may have reached only some of an object's replicas.
     unfinished: AtomicU64,
 }
 
@@ -275,7 +275,7 @@ impl Shard {
     pub(super) async fn report_loss(&self) {
         let Some(node) = self.raft.published().me().target.clone() else { return };
         if self.life > 1 {
-            // The last run may have died during a change.
+            // The previous run of the process may have died during a change, so ask for a sync.
             self.replicating.mark();
         }
         while self.disks.are_new() && !injected(Bug::LossUnreported) {

@@ -102,7 +102,8 @@ pub(super) struct Shard {
     pub(super) raft: RaftNode,
     pub(super) disks: Disks,
     pub(super) life: u64,
-    /// The right to change names, and the number of changes so far.
+    /// The lock that puts all changes in one order, as the real committer does. It holds the last sequence
+    /// number of a commit ID.
     pub(super) committer: tokio::sync::Mutex<u64>,
     /// Locks by name: only one task takes over the object of a name, or changes a protected one.
     pub(super) taking: Mutex<BTreeMap<Key, Arc<tokio::sync::Mutex<()>>>>,

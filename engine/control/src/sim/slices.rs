@@ -18,7 +18,7 @@ const GARBAGE: u64 = u64::MAX;
 
 /// The slices of one write.
 pub(super) struct Slices {
-    /// The name that each of them has at its target.
+    /// The name under which each target stores its slice.
     pub(super) key: Key,
     pub(super) id: SlicesId,
     /// The targets that must hold one slice each.

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use weir_auth::{Directory, Opener, SecretsKey, SharedDirectory, TokenDigest};
 use weir_cluster::Users;
 
-/// Opens the secrets of users' keys, and gives them to this process's gates.
+/// Decrypts the secrets of users' access keys, and gives them to this process's gates.
 #[derive(Default)]
 pub(crate) struct Follower {
     directory: SharedDirectory,
@@ -56,7 +56,8 @@ impl Follower {
         Withdrawing(self, tokens)
     }
 
-    /// The key for secrets. `None` if there is none yet, or if this process cannot open it.
+    /// The key that encrypts the secrets of access keys. `None` if there is none yet, or if this process cannot
+    /// decrypt it.
     pub(crate) fn secrets_key(&self, users: &Users) -> Option<SecretsKey> {
         users.seals().iter().find_map(|seal| {
             let opener = self.openers.iter().find(|opener| opener.id() == seal.opener)?;

@@ -77,8 +77,9 @@ pub(crate) async fn carry_out(core: &Core, order: UsersOrder) -> Result<Option<V
     Ok(None)
 }
 
-/// Adds a seal for each key file of this process, so that any one of the files can decrypt the secrets later.
-/// An operator may then replace the join secret.
+/// Adds a seal for each key file of this process. A seal is an encrypted copy of the key that encrypts the
+/// secrets of access keys. Any one of the files can then decrypt the secrets, so an operator may replace the
+/// join secret.
 ///
 /// When the list of seals is full, the oldest one is dropped. So a seal is added again if it is not among the
 /// newest `SEALS_MAX / 2`. The seal of the join secret, which every node can open, is added last.
@@ -134,7 +135,7 @@ async fn add_key(
     Ok(serde_json::json!(new))
 }
 
-/// The key for secrets. The first access key of the cluster needs a new one.
+/// Returns the key that encrypts the secrets of access keys. Creates it for the cluster's first access key.
 async fn secrets_key(core: &Core) -> Result<SecretsKey, ControlError> {
     let follower = core.raft.published().users();
     let conflict = |what: &str| ControlError::from(ClusterError::Conflict { what: what.into() });

@@ -26,7 +26,7 @@ pub(super) async fn begin(core: &Core, order: ArchiveOrder, mime: &str, asked: &
     jobs::start(core, JobOrder::Archive(Box::new(order))).await
 }
 
-/// The format of an archive by its name. A stated type must be the same. The texts are AIS's.
+/// The format that an archive's name implies. Fails if `mime` states another one. The error messages are AIS's.
 pub(crate) fn format_of(name: &str, mime: &str) -> Result<Format, AisError> {
     let bad = |what: String| AisError::Bad(what);
     let format = Format::of_name(name).ok_or_else(|| {

@@ -73,7 +73,7 @@ async fn evict(core: &Core, alias: &str) -> Result<(), AisError> {
     Ok(())
 }
 
-/// The attached clusters. One that does not answer has no map.
+/// Lists the attached clusters, each with its cluster map. The map is `null` if the cluster does not answer.
 pub(super) async fn show(core: &Core, view: &ClusterView) -> ControlResponse {
     let known = &view.config.backend;
     let rows = known.clusters.keys().map(|alias| async move {
@@ -175,7 +175,7 @@ fn alias<'a>(asked: &Asked<'a>) -> Result<&'a str, AisError> {
     Ok(alias)
 }
 
-/// Whether a text can stand for a cluster in the name of a bucket.
+/// Whether `text` is valid as the alias or UUID of a cluster in `ais://@text/bucket`.
 fn is_name(text: &str) -> bool {
     !text.is_empty() && Namespace::parse(text).is_some_and(|namespace| namespace.uuid == text)
 }

@@ -32,7 +32,8 @@ pub(super) async fn set(core: &Core, bucket: &Bucket, props: &BucketPropsPatch) 
     let set = |props| Command::SetBackend { bucket: bucket.clone(), props };
     core.raft.propose(set(props.clone())).await.map_err(error::of)?;
     if remote.is_some() {
-        // A write that was in progress may have left an object.
+        // A write that was in progress may have added an object since the first check. Wait for such writes,
+        // check again, and clear the property if the bucket is not empty.
         core.settle(bucket).await.map_err(error::of)?;
         if let Err(refused) = expect_empty(core, bucket).await {
             let none = [("backend_bck".to_owned(), "none".to_owned())];

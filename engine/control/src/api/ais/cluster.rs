@@ -22,7 +22,7 @@ pub(super) async fn health(core: &Core, query: HealthQuery) -> Answer {
     let response = match query {
         HealthQuery::Alive => ControlResponse::new(200),
         HealthQuery::Ready => ControlResponse::new(if ready { 200 } else { 503 }),
-        // A follower answers for the leader while its lease is valid.
+        // A follower need not ask the leader: its own valid lease shows that a leader was active recently.
         HealthQuery::PrimaryReady => ControlResponse::new(if ready && led { 200 } else { 503 }),
         HealthQuery::IsPrimary => ControlResponse::new(if leads { 200 } else { 503 }),
         HealthQuery::State { .. } => json(&NodeStateInfo::new(&view, node::state(core, &view).await?)),

@@ -47,7 +47,8 @@ pub(super) async fn allow(core: &Core, order: &CopyOrder, asked: &Asked<'_>) -> 
     jobs::bounded(&order.selection)?;
     let needed = Access::GET | Access::LIST_OBJECTS;
     on_bucket(asked, needed, &order.from)?;
-    // Objects that the source does not have are removed from the destination.
+    // A copy that synchronizes also deletes the destination's objects that the source lacks, so it needs the
+    // right to delete.
     let changes = if order.synchronizes() { Access::PUT | Access::DELETE_OBJECT } else { Access::PUT };
     on_bucket(asked, changes, &order.to)?;
     let from = core.bucket(&order.from, false).await.map_err(error::of)?;

@@ -21,7 +21,7 @@ use crate::core::Core;
 use crate::raft::command::Command;
 use crate::runtime;
 
-/// Bytes of a definition in one change of the replicated state.
+/// A transformer's definition is replicated in pieces of at most this many bytes, one for each log entry.
 const PIECE_BYTES: usize = 512 << 10;
 /// Pause between two checks whether a transformer has started.
 const LOOK: Duration = Duration::from_millis(20);
@@ -232,7 +232,8 @@ async fn show(core: &Core, name: &str, job: String) -> Answer {
     Ok(super::json(&answer))
 }
 
-/// A definition as clients read it. The SDK needs a value for each variable.
+/// A transformer's definition in the form shown to clients. An environment variable without a value gets an
+/// empty one, because the SDK needs a value.
 fn shown(document: &Value) -> Value {
     let mut document = document.clone();
     for list in ["/env", "/runtime/env"] {

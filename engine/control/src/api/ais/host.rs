@@ -13,7 +13,7 @@ const TICK_MS: u64 = 10;
 /// Fewest ticks of all CPUs between two samples of the host's utilisation. Fewer give a coarse percentage.
 const SAMPLE_TICKS_MIN: u64 = 100;
 
-/// The host's CPU time when it was last asked for, and its utilisation in the time before.
+/// The host's CPU time at the last sample, and its utilisation between that sample and the one before.
 struct Sample {
     busy_ticks: u64,
     all_ticks: u64,

@@ -185,7 +185,7 @@ pub(super) fn of_node(core: &Core, what: &What, body: &[u8]) -> Answer {
     }
     let own = core.raft.published().me().target.clone();
     let snaps = own.map(|target| {
-        // A target may have received objects of a rebalance in which it has no part.
+        // Do not filter by node: a target may have received objects of a rebalance in which it has no part.
         let of_any = JobQuery { node: String::new(), ..query.clone() };
         let parts = view.jobs.iter().filter(|job| fits(job, &of_any));
         let snaps: Vec<Snap> =

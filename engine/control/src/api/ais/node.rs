@@ -95,7 +95,8 @@ fn certificate(core: &Core, action: &'static str) -> Result<Arc<dyn Certificate>
     core.config.certificate.clone().ok_or_else(absent)
 }
 
-/// The end of the log: the current page as text, or all pages as an archive.
+/// The latest lines of this process's log: the current page of [`LogTail`] as text or, with `all`, both pages
+/// as an archive.
 async fn log(severe: bool, offset: u64, all: bool) -> Answer {
     let log = LogTail::of_process();
     if !all {

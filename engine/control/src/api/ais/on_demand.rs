@@ -33,8 +33,8 @@ pub(super) fn snaps(view: &ClusterView, query: &JobQuery) -> Vec<Snap> {
         .collect()
 }
 
-/// Whether a request to stop jobs may refer to batches. A request to stop all jobs does not, so that it
-/// cannot break off clients' reads.
+/// Whether a request to stop jobs may refer to `get-batch` jobs. A request to stop all jobs does not, so that
+/// it cannot break off clients' reads.
 pub(super) fn may_be_meant(view: &ClusterView, msg: &JobMsg) -> bool {
     msg.kind == OnDemand::BATCH
         || (msg.kind.is_empty() && !msg.id.is_empty() && view.jobs.get(&msg.id).is_none())

@@ -145,7 +145,8 @@ async fn checked(core: &Core, spec: SortSpec, id: &JobId, asked: &Asked<'_>) -> 
     })
 }
 
-/// The extension of shards: as stated, or as the template has it.
+/// The file extension of shards: the one that the user stated, or else the one in the name template. Fails if
+/// the two name different formats.
 fn extension(what: &str, stated: &str, template: &str) -> Result<String, AisError> {
     let (of_template, format_of_template) = Format::shard_extension(template).unzip();
     let of_template = of_template.unwrap_or_default();
@@ -166,7 +167,8 @@ fn present(core: &Core, bucket: &Bucket) -> Result<Option<BucketInfo>, AisError>
     Ok(core.view().map_err(error::of)?.bmd.get(bucket).cloned())
 }
 
-/// Where the key map is. A URL of this cluster stands for an object. For all other URLs, the rules of downloads hold.
+/// Finds the source of a sort's external key map. A URL of this cluster is read as an object. Any other URL is
+/// downloaded, with the same limits on addresses as a download job.
 fn key_map(core: &Core, link: &str, asked: &Asked<'_>) -> Result<KeyMapSource, AisError> {
     let view = core.view().map_err(error::of)?;
     let object = match link.strip_prefix("ais://").and_then(|rest| rest.split_once('/')) {

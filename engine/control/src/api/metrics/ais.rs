@@ -156,7 +156,7 @@ pub(super) fn figures(
     out
 }
 
-/// The flags for work that moves objects, and for maintenance.
+/// The state flags that show whether a target is rebalancing, resilvering or in maintenance.
 fn work(view: &ClusterView, target: &NodeId) -> NodeStateFlags {
     let runs = |kind: &str| {
         let mut jobs = view.jobs.iter().filter(|job| job.runs() && job.order.kind() == kind);

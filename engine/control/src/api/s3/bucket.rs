@@ -38,7 +38,7 @@ pub(super) async fn list_buckets(core: &Core, query: &ListBuckets, asked: &Asked
 }
 
 /// Creates an `ais://` bucket. If it exists already, this succeeds and changes nothing, as S3 does in the
-/// region reported here.
+/// region that Weir reports to clients.
 pub(super) async fn create(core: &Core, name: BucketName, asked: &Asked<'_>) -> Answer {
     let _permit = asked.grant.require_cluster(Access::CREATE_BUCKET).map_err(error::denied)?;
     check_new_bucket(name.as_str())?;

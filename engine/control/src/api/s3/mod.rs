@@ -52,7 +52,7 @@ fn document(xml: Vec<u8>) -> ControlResponse {
     ControlResponse::new(200).body(CONTENT_TYPE, xml)
 }
 
-/// Lets a worker write a document that may take long.
+/// Renders an XML document on a worker thread, because rendering may take too long for the control thread.
 async fn rendered(render: impl FnOnce() -> Vec<u8> + Send + 'static) -> Answer {
     let xml = crate::runtime::on_worker(render).await;
     xml.map(document).map_err(|e| error::of(ControlError::Thread(format!("listing worker: {e}"))))

@@ -142,7 +142,8 @@ fn properties() {
     assert_eq!(props(&node), after);
     node.ok("PATCH /v1/buckets/b1?provider=ais", &action("reset-bprops", "null"));
     assert_eq!((&props(&node)["checksum"]["type"], version(&node)), (&"xxhash2".into(), "1".into()));
-    // A property without effect is refused by name. Sending back the whole shown document still works.
+    // An invalid or misspelled property is refused with a message that explains it. A client can still send
+    // back all the properties that it was shown.
     for (set, text) in [
         (r#"{"backend_bck":{"name":"x","provider":"ais"}}"#, "must be remote"),
         (r#"{"mirror":{"enable":true}}"#, "mirror.enabled"),
@@ -170,7 +171,7 @@ fn properties() {
     assert_eq!(props(&node)["bid"], after["bid"]);
 }
 
-/// Clients look for a bucket with the name in the message before they create it.
+/// Before clients create a bucket, they check whether it exists: they send a `list` action with the bucket's name.
 #[test]
 fn buckets_are_listed_by_name() {
     let node = Node::start();

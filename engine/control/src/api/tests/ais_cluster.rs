@@ -131,7 +131,7 @@ fn figures_of_nodes() {
     assert_eq!(status["cluster"]["flags"], 6 | 1 << 13);
     let sys = node.json("GET /v1/cluster?what=sysinfo", "");
     assert!(sys["proxy"][gateway]["mem_used"].as_u64().unwrap() > 0);
-    // The space is that of the mountpaths in service, as in AIS.
+    // The capacity counts only the mountpaths in service, as in AIS.
     assert_eq!(sys["target"][target]["fs_capacity"], "1000");
     for of_node in [&sys["proxy"][gateway], &sys["target"][target], &status["sys_info"]] {
         assert!(of_node["proc"]["Mem"]["Resident"].as_u64().unwrap() > 0, "{of_node}");

@@ -128,7 +128,7 @@ fn cached_objects_are_brought_up_to_date() {
         let from = format!("far?provider=aws{presence}&bck_to=aws%2F%40%23%2Ffar%2F");
         copied(&node, &from, "", "copy-bck", value)["stats"]["loc-objs"].clone()
     };
-    // These copies are not of the version that the origin has.
+    // The cache gets outdated objects: the origin lacks `gone`, and has another version of `old`.
     filled(&node, &far, &["gone", "old"]);
     assert_eq!(update("", r#"{"latest-ver":true}"#), "1");
     assert_eq!(node.memory.names(&far), ["gone", "old"]);

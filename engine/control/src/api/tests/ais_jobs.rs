@@ -258,7 +258,7 @@ fn room_is_made_where_a_disk_passes_the_high_watermark() {
         flags & (1 << 8 | 1 << 11 | 1 << 22 | 1 << 23)
     };
     assert_eq!((jobs(&node), flags(&node)), (json!([]), 0), "a quarter is used");
-    // 91 of 100 are used. Two buckets lose objects in turn until the usage is down to the low watermark.
+    // The disk becomes 91 % full. Two buckets lose objects in turn until the usage is down to the low watermark.
     let space = json!({"space": {"cleanupwm": 50, "lowwm": 84, "highwm": 90}});
     node.ok("PUT /v1/cluster", &action("set-config", &space.to_string()));
     node.memory.used.store(660, Ordering::Relaxed);

@@ -91,7 +91,7 @@ fn a_token_is_refused_while_the_cluster_agrees_on_its_withdrawal() {
     assert!(!admits());
 }
 
-/// Requests without a credential count as those of ann, who may only touch a part of the bucket.
+/// Requests without a credential count as those of the user `ann`, whose rights cover only a prefix of the bucket.
 #[test]
 fn a_prefix_is_all_that_its_user_sees() {
     let users = SharedDirectory::default();

@@ -30,7 +30,7 @@ pub(crate) struct Memory {
     pub(crate) removed: Mutex<Vec<Bucket>>,
     /// Work files. The housekeeping keeps those whose names say that they are in use.
     pub(crate) work_files: Mutex<BTreeMap<String, u64>>,
-    /// An object that arrives while the changes of a bucket are awaited.
+    /// The name of an object that the next call of `settle` stores, like a write that was in progress.
     pub(crate) under_way: Mutex<Option<String>>,
     /// Runs once, the next time the other targets are asked for an object.
     pub(crate) while_asked: Mutex<Option<Box<dyn FnOnce() + Send>>>,
@@ -278,7 +278,7 @@ impl Backend for Memory {
     }
 
     fn settle<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
-        // A change that was in progress when the bucket was marked.
+        // Completes a write that was still in progress when `settle` was called.
         if let Some(name) = self.under_way.lock().take() {
             self.put(bucket, &name, 1);
         }

@@ -82,7 +82,7 @@ impl Client {
         Ok(Self { runtime: handle, tls, _stop: stop })
     }
 
-    /// The thread of the client, for everything that waits for its answers.
+    /// The runtime of the client's thread. Tasks that send requests or read their answers must run on it.
     pub(super) fn runtime(&self) -> &Handle {
         &self.runtime
     }

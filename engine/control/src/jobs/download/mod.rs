@@ -48,7 +48,7 @@ use transfer::{FileHead, Task, Throttle, Transfer};
 
 /// Links to process before the thread serves others.
 const BATCH: usize = 256;
-/// Pieces of a file that wait for the shard.
+/// Maximum number of a file's downloaded pieces that are queued for the shard that writes them.
 const PIECES_MAX: usize = 1;
 /// Time for one try, unless the user sets another.
 const TRY_MAX: Duration = Duration::from_secs(3600);

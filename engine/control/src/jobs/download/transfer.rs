@@ -94,7 +94,7 @@ impl Throttle {
         Self { bytes_max, minute: Mutex::default() }
     }
 
-    /// Counts bytes. Waits for the next minute if this one has no bytes left.
+    /// Counts received bytes. Waits for the next minute if the current minute's allowance is used up.
     async fn count(&self, bytes: u64) {
         if self.bytes_max == 0 {
             return;
@@ -106,7 +106,7 @@ impl Throttle {
         } else if used < self.bytes_max {
             *minute = Some((begun, used + bytes));
         } else {
-            // The other files of the job wait for the lock.
+            // Sleep with the lock held, so that the job's other downloads wait too.
             tokio::time::sleep(MINUTE.saturating_sub(begun.elapsed())).await;
             *minute = Some((Instant::now(), bytes));
         }

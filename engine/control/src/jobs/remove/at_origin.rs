@@ -72,7 +72,7 @@ struct Work<'w> {
     bid: u64,
     progress: &'w Progress,
     refused: Mutex<Refused>,
-    /// Whether an origin that does not answer has ended the part.
+    /// Whether the part must end because the retries of a request to the origin ran out.
     is_over: AtomicBool,
 }
 
