@@ -77,8 +77,7 @@ pub(crate) async fn receive<H: Handlers>(shard: Rc<Shard>, mut inbound: Mailbox<
             Inbound::Work(work) => work(&shard),
             Inbound::ClaimTask(claim_task) => {
                 let own = shard.clone();
-                // If there is no room for the task, the sender of its result is dropped, and the caller tries
-                // again.
+                // If there is no room for the task, it is dropped with its result channel. The caller then tries again.
                 let _ = shard.handle.spawn(async move { moves::run(&own, claim_task).await });
             }
         }

@@ -20,7 +20,7 @@ pub enum Failure {
     /// The body could not be read.
     #[error("{0}")]
     Body(BodyError),
-    /// The object has no place on this node: for instance, its bucket does not exist.
+    /// No `Place` can be made for the object on this node: for instance, its bucket does not exist.
     #[error(transparent)]
     Place(#[from] PlaceError),
     /// The store refused or failed.

@@ -112,7 +112,7 @@ pub struct ShardMetrics {
     pub overloaded: AtomicU64,
     /// Caught panics. Each one closed the connection of its request.
     pub panics: AtomicU64,
-    /// Steps over 2 ms in which the shard's thread slept, because it waited for a disk.
+    /// Event loop steps over 2 ms in which the shard's thread slept, because it waited for a disk.
     pub stalls_slept: AtomicU64,
     /// The longest of them, in microseconds.
     pub stall_slept_longest: AtomicU64,

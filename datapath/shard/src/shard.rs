@@ -145,7 +145,7 @@ pub struct Shared {
     pub peer_tls: Option<weir_auth::PeerTls>,
     /// Certificate and rules of the public listener. `None` if it speaks plain HTTP.
     pub tls: Option<TlsSettings>,
-    /// The kernel's TLS, if it takes over the connections of that listener after their handshakes.
+    /// Set if kernel TLS takes over the public listener's connections after their handshakes.
     pub kernel_tls: Option<KernelTls>,
     /// The audit log, if there is one.
     pub audit: Option<AuditQueue>,
@@ -203,7 +203,7 @@ pub struct Reading {
     pub hot_bytes: usize,
     /// Whether to send large bodies without copying. The shard stops that if the kernel copies anyway.
     pub zero_copy: bool,
-    /// Bytes of this shard's objects that the page cache can hold at most.
+    /// This shard's share of the largest possible page cache, in bytes.
     pub page_cache_bytes: u64,
 }
 

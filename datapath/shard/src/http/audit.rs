@@ -38,8 +38,8 @@ pub struct AuditQueue {
     audited: Audited,
     lines: Arc<Mutex<Vec<u8>>>,
     left_out: Arc<AtomicU64>,
-    /// Refusals of unknown callers: the time of the latest one in seconds (upper 44 bits), and the count in that
-    /// second.
+    /// Limits how many refusals of unknown callers are logged per second. The upper 44 bits hold the second of the
+    /// latest refusal, the lower 20 bits the count in that second.
     strangers: Arc<AtomicU64>,
 }
 
@@ -83,7 +83,7 @@ impl Trail {
         *self.detail.borrow_mut() = detail;
     }
 
-    /// Clears the facts before the next request of the connection.
+    /// Forgets the caller, action and detail before the connection's next request.
     pub(crate) fn clear(&self) {
         *self.caller.borrow_mut() = None;
         *self.action.borrow_mut() = Cow::Borrowed("");

@@ -62,7 +62,7 @@ pub fn note(request: &Request<'_>, dialect: Dialect, place: &crate::object::plac
 struct Hit {
     dialect: Dialect,
     opened: Rc<Opened>,
-    /// The object's file, which was in the page cache completely. `None` if its bytes are in memory.
+    /// The file to send, which was completely in the page cache when checked. `None` if the bytes are in memory.
     file: Option<RingFile>,
 }
 
@@ -125,7 +125,7 @@ async fn send(request: &Request<'_>, conn: &Conn, hit: &Hit) -> Result<Handled, 
         let mut head = shard.scratch.borrow_mut();
         write_head(&mut head, request, hit);
         let sent = conn.send_now(&head, content, hit.file.is_some())?;
-        // If the client receives slowly, copy the rest: other requests need the buffer of the head meanwhile.
+        // If the socket did not take everything, copy the unsent bytes: other requests reuse the head's buffer.
         (sent < head.len() + content.len()).then(|| conn.left(&head, content, sent))
     };
     if let Some(left) = left {

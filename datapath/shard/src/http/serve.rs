@@ -93,7 +93,7 @@ impl Request<'_> {
             })
     }
 
-    /// Asks the gate for the rights of the request, and counts it for the caller's rate. The gate uses the wall clock.
+    /// Asks the gate for the request's rights at the wall-clock time. Counts a client's request towards its rate limit.
     pub fn admit(&self) -> Result<Grant, Denied> {
         match self.side {
             Side::Public => {
@@ -128,8 +128,8 @@ impl Request<'_> {
         self.head.header(HELD_HEADER).filter(|_| self.side == Side::Peers)
     }
 
-    /// Whether the request comes from an owner that knows an older map than this node. Then the object may be
-    /// at a newer owner that the asker does not know.
+    /// Whether the request comes from an owner with an older cluster map than this node's. The object may then have
+    /// moved to a new owner that the older map does not show.
     pub(crate) fn asker_is_behind(&self) -> bool {
         let now = || self.shard.shared.view.load().smap.version;
         self.held().is_some() && self.asker_map().is_none_or(|version| version < now())
@@ -140,8 +140,8 @@ impl Request<'_> {
         self.head.header(MAP_HEADER)?.parse().ok()
     }
 
-    /// Whether an object that is missing here may be elsewhere. It may have moved away since the place was
-    /// made, or the asker may have asked the wrong target.
+    /// Whether an object that is missing here may be on another target. It may have moved since `place` was made, or
+    /// the sender may have chosen this target by an outdated map.
     pub fn may_be_elsewhere(&self, place: &Place) -> bool {
         place.is_outdated(self.shard) || self.asker_is_behind()
     }

@@ -11,8 +11,8 @@ pub(crate) struct Streamed<'c> {
     conn: &'c Conn,
     /// Bytes to send before the next piece: the head, or the framing of chunks.
     before: Vec<u8>,
-    /// The framing. While it is `Absent`, a drop resets the connection: the client would take a normal close for the
-    /// end of a complete body.
+    /// The framing. While it is `Absent`, dropping this value resets the connection. After a normal close, the client
+    /// would take the body for complete.
     length: BodyLength,
 }
 

@@ -69,9 +69,9 @@ pub(crate) fn remote_bucket(place: &Place) -> RemoteBucket {
     bucket.in_region(props.origin().region.unwrap_or_default())
 }
 
-/// Finds the remote bucket that an S3 bucket name stands for, if the cluster does not know it. An access key that may
-/// only read objects cannot look up buckets. So if the lookup fails, a successful read of `object` shows that the
-/// bucket exists. If the bucket belongs to another account, its name stays free in the cluster.
+/// Finds the remote bucket for an S3 bucket name that the cluster does not know. An access key that may only read
+/// objects cannot look up buckets. So if the lookup fails, access to `object` proves that the bucket exists. Another
+/// account's bucket refuses both: the result is `None`, and the name stays free in the cluster.
 pub async fn find_bucket(
     shard: &Shard,
     name: &BucketName,
@@ -136,7 +136,7 @@ pub async fn join_or_lead(shard: &Rc<Shard>, place: &Place) -> Result<Joined, Fa
     join_or_lead_with(shard, place, None).await
 }
 
-/// Like [`join_or_lead`]. A download that starts here reads the stream in `new`, unless another reader took it.
+/// Like [`join_or_lead`]. A new download uses the open origin stream in `new`, unless another reader took it.
 pub(crate) async fn join_or_lead_with(
     shard: &Rc<Shard>,
     place: &Place,
@@ -236,8 +236,8 @@ fn md5_to_check(place: &Place, facts: &OriginObject) -> Option<Checksum> {
     Checksum::from_hex(ChecksumKind::Md5, &stated?.1)
 }
 
-/// Writes the origin's bytes to a work file as they arrive, and reports the progress to the readers. Also computes the
-/// kinds of `checksums`.
+/// Writes the origin's bytes to a work file as they arrive, and reports the progress to the readers. Computes the
+/// bucket's checksum, and one of each kind in `checksums`.
 async fn keep(
     shard: &Shard,
     place: &Place,
@@ -272,8 +272,8 @@ async fn keep(
                 lead.advance(writer.written());
             }
         }
-        // The first bytes are written at once. Later ones wait a little for more, because each step costs
-        // something for every reader.
+        // The first bytes are written at once. Later ones wait a little for more, because each progress report makes
+        // work for every reader.
         let patience = if writer.written() == 0 { Duration::ZERO } else { GATHER_MAX };
         next = match shard.handle.timeout(patience, stream.chunks.next_chunk()).await {
             Ok(came) => came?,
@@ -375,7 +375,7 @@ pub(crate) fn head_of(place: &Place, facts: &OriginObject) -> FlightHead {
         custom,
         content,
         etag: facts.etag.clone().map(Etag::Text),
-        // The record gets the time of arrival, for evictions. Clients see the origin's time.
+        // The commit sets the time of arrival, which eviction uses. Clients see the origin's time instead.
         modified_ns: None,
         remote: Some(remote),
         version: VersionRule::Next,

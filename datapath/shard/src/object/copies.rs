@@ -80,7 +80,7 @@ async fn copy(shard: &Rc<Shard>, task: &CopyTask) -> Result<Option<u64>, Failure
         }
         Err(PlaceError::Elsewhere(there)) => {
             let need = need(source.record(), *if_absent);
-            // The owner of the new name reads the object from here.
+            // Close the source. The owner of the new name makes the copy, and requests the object from this node.
             drop(source);
             match have_copied(shard, &grant, &there, (from, name), (to, as_name), Some(need)).await {
                 Err(failure) if failure.is_not_found() => {

@@ -1,5 +1,5 @@
-//! Brings objects to this target for jobs. The download of a remote object is shared with clients that ask for
-//! the same object meanwhile. An object of another bucket comes from a URL.
+//! Brings objects to this target for jobs. The download of a remote object is shared with clients that ask for the same
+//! object meanwhile. For a bucket that is not remote, the object is downloaded from a URL.
 
 mod download;
 

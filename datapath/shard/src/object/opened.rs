@@ -25,7 +25,7 @@ use weir_types::limits;
 use crate::object::place::Place;
 use crate::shard::Shard;
 
-/// Memory that a cached entry counts for besides its bytes, in bytes.
+/// Overhead in bytes that each cached entry counts towards the cache's limit, besides the object's content.
 const ENTRY_BYTES: usize = 1024;
 /// Entries that one sweep checks. At this size, all entries are checked within a second.
 const SWEEP_ENTRIES: usize = limits::OPEN_OBJECTS_MAX / 8;
@@ -57,8 +57,8 @@ pub struct Opened {
     /// The disk that this copy is on.
     disk: DiskId,
     generation: Option<u64>,
-    /// Set for a copy that is not on the first disk of its name. Holds the first disk, and the generation
-    /// there while this copy was the current version.
+    /// Set for a copy that is not on the first disk of its name. Holds the first disk's ID, and the name's generation
+    /// on that disk from when this copy was known to be current.
     first: Option<(DiskId, Option<u64>)>,
     /// Whether every block was verified while it was in the page cache. It may still be there.
     pub(crate) checked: Cell<bool>,
@@ -97,7 +97,7 @@ impl Opened {
         Some(disk == place.disk().id && Some(place.volume().mountpath().generation(self.slot)?) == generation)
     }
 
-    /// The first disk of the name, and the generation there. Another copy of the same commit uses them too.
+    /// The name's first disk, and the name's generation there. Other copies of the same commit inherit both.
     fn first(&self) -> (DiskId, Option<u64>) {
         self.first.unwrap_or((self.disk, self.generation))
     }
@@ -126,8 +126,7 @@ impl Opened {
     }
 }
 
-/// Opens an object: from the cache, or from its disk. Also returns whether it was read before, as far as is
-/// remembered.
+/// Opens an object: from the cache, or from its disk. Also returns whether this shard remembers an earlier read of it.
 pub async fn open(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
     let opened = open_record(shard, place).await?;
     match opened.0.object.record().slices() {
@@ -165,8 +164,8 @@ pub(crate) async fn open_record(shard: &Shard, place: &Place) -> Result<(Rc<Open
     }
 }
 
-/// Returns the state of a protected name that this target owns. If a former owner may have left the other
-/// targets with a different state, this first brings them in sync.
+/// Checks the result `opened` for a protected name that this target owns. If a former owner may have left the replicas
+/// different, brings them in sync and opens the object again.
 async fn without_doubt(
     shard: &Shard,
     place: &Place,
@@ -224,7 +223,7 @@ async fn open_at(place: &Place, disk: DiskId, volume: &Volume<RingDisk>) -> Resu
     Ok(Opened::new(place, disk, generation, object))
 }
 
-/// Looks for an object that is not on the disk of its name, or whose copy there may not count.
+/// Searches all disks for an object that is not on its first disk, or whose copy there may not be the current version.
 async fn search(shard: &Shard, place: &Place) -> Result<Rc<Opened>, StoreError> {
     let name = (&place.bucket, &place.name, place.digest());
     // Read the generation before the search, so that a later change on the first disk invalidates the result.
@@ -234,7 +233,7 @@ async fn search(shard: &Shard, place: &Place) -> Result<Rc<Opened>, StoreError> 
     let mut found = relocate::look(&shard.volumes, moves, name, Some(place.set()), open).await?;
     let copies = usize::from(found.object.record().copies);
     if found.disk != place.disk().id && copies.max(place.copies()) > 1 {
-        // Under another disk set, another disk may be the first.
+        // If the disk set has changed, the first disk may be another one. So store no generation then.
         let same = shard.shared.disks.load().version == place.set().version;
         found.first = Some((place.disk().id, generation.filter(|_| same)));
         if copies > 1 {

@@ -129,7 +129,7 @@ impl Place {
         self.view.is_own_digest(&self.bucket, self.digest)
     }
 
-    /// The targets of the name. `None` if its bucket is not protected.
+    /// The targets that keep the name's replicas. `None` if its bucket is not protected.
     pub(crate) fn protected(&self) -> Option<Protected<'_>> {
         self.view.bmd.protected(&self.bucket, self.digest)
     }
@@ -199,7 +199,7 @@ impl Place {
     ) -> Result<Outcome<RingFile>, CommitError> {
         let is_outdated = shard.shared.view.load().owners_changed_since(self.view.smap.version);
         if is_outdated && self.protected().is_none() && self.is_own() {
-            // This target asked the holders under an older map. The current map may have further holders.
+            // The owners changed after this target took the object from its holders. Other targets may hold it too.
             return Err(CommitError::Store(StoreError::NotOwner));
         }
         let moves = shard.shared.walker.moves();
@@ -373,7 +373,7 @@ impl Shard {
         true
     }
 
-    /// The bucket that stores the objects of an S3 bucket name. If the named bucket has a `backend_bck`, that bucket.
+    /// Resolves an S3 bucket name to the bucket that stores its objects: its `backend_bck`, if it has one.
     pub fn bucket_by_name(&self, name: &BucketName) -> Result<Option<Bucket>, ClusterError> {
         let view = self.view();
         Ok(view.bmd.by_name(name)?.map(|(bucket, _)| view.behind(bucket).into_owned()))

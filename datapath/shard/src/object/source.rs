@@ -85,7 +85,7 @@ async fn receive(
     kinds: &[ChecksumKind],
 ) -> Result<Prepared<RingFile>, Failure> {
     if fetched.range() != range {
-        // The object was replaced between two requests for it.
+        // The range is unexpected, so the object was replaced between two requests for it.
         return Err(weir_types::RangeError::Unsatisfiable { size: fetched.record().size }.into());
     }
     write(fetched, range, to, (kinds, to.durability()), Vec::new()).await

@@ -52,7 +52,7 @@ pub(super) async fn store(shard: &Rc<Shard>, bucket: &Bucket, name: &ObjectName)
     let prepared = writer.finish(&Expected { size, checksums: Vec::new() }).await?;
     let mut custom = CustomMeta::default();
     for (key, value) in fields("custom").filter_map(|pair| pair.split_once('=')) {
-        // Facts that do not fit into the record are left out. The file is then downloaded again next time.
+        // Metadata that does not fit into the record is left out. The next job then downloads the file again.
         if let Err(error) = custom.set(key, value) {
             tracing::debug!(%name, "metadata of the downloaded file is left out: {error}");
         }

@@ -42,7 +42,7 @@ pub struct Readable {
 enum Source {
     Local {
         opened: Rc<Opened>,
-        /// Whether the object was read before, as far as is remembered.
+        /// Whether this shard remembers an earlier read of the object.
         again: bool,
     },
     Flight(Arc<Flight<RingFile>>),
@@ -74,7 +74,7 @@ impl Readable {
 /// the cache, and other readers share that download. A read of a range goes to the origin.
 pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) -> Result<Readable, Failure> {
     if latest::is_always_asked(place) {
-        // Boxed: each connection would hold the state of this future.
+        // Boxed: otherwise each connection would hold the state of this future.
         Box::pin(latest::refresh(shard, place)).await?;
     }
     let absent = match opened::open_record(shard, place).await {
@@ -184,8 +184,8 @@ pub async fn send(
     done.map_err(|error| SendFailure { error, head_left: out.head_left() })
 }
 
-/// Sends the rest of a range from another copy of the object. The bytes that the first copy has sent were
-/// verified.
+/// Sends the rest of a range from another copy, because `bad` is damaged. The bytes already sent from `bad` were
+/// verified, so they are correct.
 pub async fn rest_of_copy(
     shard: &Shard,
     out: &mut Outgoing<'_>,
@@ -270,7 +270,7 @@ pub(crate) fn sendable_file(opened: &Opened) -> Option<&RingFile> {
     opened.object.file().filter(|_| ready)
 }
 
-/// Sends the whole body of such an object. The head is already sent.
+/// Sends the whole body from the file that [`sendable_file`] returned. The head is already sent.
 pub(crate) async fn send_file(
     shard: &Shard,
     conn: &Conn,

@@ -47,7 +47,7 @@ impl<'c> Outgoing<'c> {
             let sent = self.conn.send_now(&head, buf.get(left.clone()).unwrap_or_default(), false)?;
             match sent.checked_sub(head.len()) {
                 Some(of_body) => left.start += of_body,
-                // The socket's buffer is still full of an earlier answer.
+                // The socket took only part of the head, because an earlier answer still fills its buffer.
                 None => self.conn.send_head(head.get(sent..).unwrap_or_default()).await?,
             }
         }

@@ -49,7 +49,7 @@ async fn from_data_slices(
     let holders = place.protected()?.synced_slice_holders(id.scheme).into_iter();
     let holders: Vec<_> =
         holders.map(|to| There { view: view.clone(), bucket: bucket.clone(), owner: to.clone() }).collect();
-    // Only a holder knows the number of its slice. So all are asked, and each sends its share, which may be empty.
+    // Only a holder knows which slice it has. So ask all holders: each sends its part of the range, which may be empty.
     let asked = holders
         .iter()
         .map(async |there| Taking { shard, grant: &grant, there, name: &name }.take_range(of).await);

@@ -37,7 +37,7 @@ use results::Results;
 pub(crate) use store::start;
 pub use store::{TransformTask, Transforming, store};
 
-/// Pause between two looks at a transformer that is starting.
+/// Pause between two checks of whether a starting transformer is ready.
 const LOOK: Duration = Duration::from_millis(50);
 /// How long an object waits for a transformer that is starting on this target.
 const START_MAX: Duration = Duration::from_secs(30);

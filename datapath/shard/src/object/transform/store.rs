@@ -76,7 +76,7 @@ async fn run(shard: &Rc<Shard>, task: &TransformTask) -> Result<Option<u64>, Fai
     match shard.place(to, as_name, grant.require(Access::PUT, to).map_err(forbidden)?).await {
         Ok(to) => store(shard, how, (from, name), source, &to).await?,
         Err(PlaceError::Elsewhere(there)) => {
-            // The owner of the new name reads the object from here, and transforms it there.
+            // Close the source. The owner of the new name requests the object from this node and transforms it.
             drop(source);
             have_transformed(shard, &grant, &there, (from, name), (to, as_name), how).await?;
         }

@@ -32,8 +32,8 @@ use crate::shard::Shard;
 pub(crate) use serve::{send_head_of, serve};
 pub(crate) use uploads::own as own_upload;
 
-/// Asks a shard to take an object or an upload that this target owns from the targets that may hold it. Other
-/// threads of the node send this.
+/// A request from another thread to a shard: take an object or upload from the targets that may still hold it. This
+/// target must own the name.
 pub struct ClaimTask {
     /// Its bucket.
     pub bucket: Bucket,
@@ -124,7 +124,7 @@ async fn without_damaged(shard: &Shard, place: &Place, fate: Fate, failure: Fail
         if matches!(record, Ok(None)) {
             continue;
         }
-        // If the record cannot be read, the record itself may be damaged.
+        // Ask the holder even if its record could not be read: the record itself may be the damaged part.
         if !from.is_damaged().await? {
             return Err(failure);
         }
@@ -169,7 +169,7 @@ async fn gather(shard: &Shard, place: &Place) -> Result<Option<u64>, Failure> {
 async fn take(shard: &Shard, place: &Place, from: &Taking<'_>) -> Result<Option<u64>, Failure> {
     let mut here = commit_here(shard, place).await?;
     if here.is_some() {
-        // A removal for another owner may still be in progress here: wait for it, then look again.
+        // A previous owner may have taken this copy and may still be removing it. Wait for that, then look again.
         place.wait_for_changes(shard).await?;
         here = commit_here(shard, place).await?;
     }

@@ -230,7 +230,7 @@ pub(crate) async fn have_transformed(
 
 /// The text of a transformer's error in the answer of another node. `None` if it does not arrive.
 async fn reason(link: &mut Link, reply: &Reply) -> Option<String> {
-    // AIS's form of an error escapes some characters, and has fields besides the text.
+    // Allow more than the text's limit: an AIS error escapes some characters and has other fields too.
     let most = 2 * limits::ETL_ERROR_BYTES_MAX + 1024;
     let whole = reply.bytes() + usize::try_from(reply.length?).ok().filter(|length| *length <= most)?;
     while link.conn.pending().len() < whole {

@@ -17,7 +17,7 @@ use crate::peers::fields::{
 };
 use crate::shard::Shard;
 
-/// An object of this owner that may be at another target.
+/// An object that this target owns, and another target that may still hold it.
 pub(crate) struct Taking<'t> {
     pub(crate) shard: &'t Shard,
     /// The rights of this node at the other target.
@@ -75,7 +75,7 @@ impl<'t> Taking<'t> {
         self.fetch(Vec::new()).await
     }
 
-    /// Fetches a range of a replica, or the bytes of that range that a slice has. `None` if it is not there.
+    /// Fetches a range of a replica. A target with a slice sends only its part of the range. `None` if it has neither.
     pub(crate) async fn take_range(&self, of: SlicedRange) -> Result<Option<Fetched<'t>>, Failure> {
         let range = format!("{} {} {}", of.size, of.range.start, of.range.len);
         Ok(self.fetch(vec![(RANGE_HEADER, range)]).await?.map(|(fetched, _)| fetched))

@@ -55,7 +55,7 @@ pub(crate) use replica::{Replica, Sending, Sent};
 /// Bodies up to this size, in bytes, are sent right after their head. A longer one waits until the owner asks
 /// for it.
 const AT_ONCE_BYTES_MAX: u64 = 64 << 10;
-/// How often this node checks on the cluster map whether a node that has not answered is still there.
+/// Interval between checks of whether a peer that has not answered yet is marked away.
 const LOOK: Duration = Duration::from_millis(250);
 /// How long to wait for an answer that a peer may have sent before it closed the connection.
 const LAST_WORDS: Duration = Duration::from_secs(1);

@@ -25,14 +25,14 @@ use crate::peers::relay::{Replica, Sending, Sent, Taking};
 use crate::shard::{Inbound, Shard};
 pub(crate) use serve::serve;
 
-/// A target that has had no lease for this long gives up its messages. The cluster has marked it away by then.
+/// After this long without a lease, a target stops trying to deliver its messages. It is marked away by then.
 const CUT_OFF: Duration = Duration::from_secs(2);
 
 /// Sends messages to other targets through the shards.
 pub struct ReplicaPort(Vec<Sender<Inbound>>);
 
 impl ReplicaPort {
-    /// Uses these shards. The digest of a name decides which one.
+    /// Creates a port over these shards. The digest of a name decides which shard sends its messages.
     pub fn new(shards: Vec<Sender<Inbound>>) -> Self {
         Self(shards)
     }
@@ -134,7 +134,7 @@ async fn put(
     putting.finish().await
 }
 
-/// Sends the object that this target has, with another record.
+/// Sends the bytes of this target's object, which must have the ID `commit`, with `record` as their metadata.
 async fn put_own(
     replica: &Replica<'_>,
     place: &Place,

@@ -83,7 +83,7 @@ async fn make(request: &Request<'_>, conn: &mut Conn, body: &mut Body) -> Result
         Err(CommitError::Store(error)) => match error {
             StoreError::NotFound { .. } if commit.is_none() => Ok(200),
             StoreError::NotFound { .. } | StoreError::Precondition { .. } if over.is_some() => Ok(409),
-            // The owner sends a change again if it missed the answer.
+            // This commit is already here: the owner missed the answer and sent the change again.
             StoreError::Outdated { present, .. } if Some(present) == commit => Ok(200),
             error => Err(error.into()),
         },
@@ -91,7 +91,7 @@ async fn make(request: &Request<'_>, conn: &mut Conn, body: &mut Body) -> Result
     }
 }
 
-/// The number of the plan, and the number of the change.
+/// Parses [`TURN_HEADER`]: the number of the replica plan, and the number of the change.
 fn turn_of(text: &str) -> Option<(u64, CommitId)> {
     let (plan, turn) = text.split_once(' ')?;
     Some((plan.parse().ok()?, CommitId::parse(turn.as_bytes())?))
@@ -112,7 +112,7 @@ async fn receive(
         return Ok(place.volume().stub(record, parts).await?);
     }
     let crc32c = number(CRC_HEADER);
-    // The owner has computed the checksums. One is enough to compare the bytes.
+    // The owner has computed the checksums. If it sent a crc32c, that alone is enough to verify the bytes.
     let kinds: Vec<ChecksumKind> = match crc32c {
         Some(_) => Vec::new(),
         None => record.checksums.iter().map(|sum| sum.kind).collect(),
