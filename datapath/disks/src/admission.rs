@@ -14,8 +14,8 @@ use weir_store::{Change, CombinedChange, FlightError, Outcome, Request, StoreErr
 
 use crate::set::{DiskId, DiskSet, Disks};
 
-/// The published views and disks, and the node's lease. [`Admission::heed`] supplies them after construction,
-/// because the disks start before the control core. Clones share them.
+/// Checks changes against the published cluster view, the disk set and the node's lease. [`Admission::heed`] supplies
+/// these after construction, because the disks start before the control core. Clones share them.
 #[derive(Clone, Default)]
 pub struct Admission {
     heeded: Arc<OnceLock<Heeded>>,
@@ -188,9 +188,9 @@ fn admitted<F>(
     batch.into_iter().filter_map(admit).collect()
 }
 
-/// Whether a client asked for the change. Only such a change needs the lease and the ownership of the name, because the
-/// client may ask another node next. The node needs neither to make a change by itself or for the leader, or to cache a
-/// remote object.
+/// Whether a client asked for the change. Only then must this node have a lease and own the name, because the client
+/// may ask another node next. Other changes need neither: the node's own, the leader's, and the caching of a remote
+/// object.
 fn is_clients<F>(change: &Change<F>) -> bool {
     match change {
         Change::Put(put) => put.flight.is_none(),
@@ -208,8 +208,8 @@ fn is_download<F>(change: &Change<F>) -> bool {
     matches!(change, Change::Put(put) if put.flight.is_some())
 }
 
-/// Whether this target owns the name under the current view. Once another owner may know that it owns the
-/// name, this target must not change it any more, however old the request is.
+/// Whether this target owns the name under the current view. Once a new owner may have begun to serve the name, this
+/// target must not change it, even for a request that arrived earlier.
 fn is_owners<F>(view: &ClusterView, change: &Change<F>) -> bool {
     let (bucket, name) = change.key();
     // A cluster with one target needs no hash.
@@ -270,7 +270,7 @@ mod tests {
         Node::new(id(name), role, NetInfo::new("h", 1))
     }
 
-    /// The view of the second of two targets. The owners last changed with map version `changed`.
+    /// A cluster of two targets, as the second one sees it. The owners last changed with map version `changed`.
     fn view(changed: Option<u64>) -> ClusterView {
         let uuid = ClusterUuid::new("Yx3l2Jk9p").unwrap();
         let mut smap = Smap::new(uuid.clone(), 1, node(Role::Gateway, "gateway0"));

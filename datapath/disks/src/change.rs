@@ -163,7 +163,7 @@ fn is_removal(change: &Change<RingFile>) -> bool {
     }
 }
 
-/// The data that must be on the disk of the name before the change.
+/// The data that must be moved to the name's disk before this change is carried out.
 fn needed_for(change: &Change<RingFile>) -> What<'_> {
     match change {
         Change::PutPart { upload, .. } | Change::AbortUpload { upload, .. } => What::Upload(upload),

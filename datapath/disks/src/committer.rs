@@ -118,8 +118,8 @@ impl CommitterThread {
         }
     }
 
-    /// The mountpath, and the thread. The thread ends when every port is dropped and all changes are carried
-    /// out.
+    /// Splits this value into the mountpath and the thread's handle. The thread ends when every port is dropped and all
+    /// changes are carried out.
     pub fn part(self) -> (Disk, JoinHandle<()>) {
         (self.disk, self.thread)
     }
@@ -215,7 +215,7 @@ pub async fn serve_changes<D: weir_store::Disk>(
     let mut batch = Vec::with_capacity(limits::COMMIT_BATCH_MAX);
     let mut clock = Clock { tick: None };
     let mut chores = Chores::new(handle.now());
-    // The journal may have changes of an earlier process.
+    // Start the write-back clock at once: the journal may still have changes of an earlier process.
     clock.start(&handle);
     loop {
         while batch.len() < limits::COMMIT_BATCH_MAX
@@ -277,7 +277,7 @@ const TICK: Duration = Duration::from_millis(limits::JOURNAL_AGE_MILLIS_MAX / 2)
 const IDLE: Duration = Duration::from_millis(limits::JOURNAL_IDLE_MILLIS);
 /// Interval between checks of the disk's free space while nothing changes.
 const SPACE_LOOK: Duration = Duration::from_secs(limits::SPACE_LOOK_SECONDS);
-/// Number of names that the committer writes back before it checks its empty queue again.
+/// Number of names that an idle committer writes back between two checks for new requests.
 const FILED_PER_TURN: usize = 2;
 
 impl Clock {
@@ -392,7 +392,7 @@ async fn wait<D: weir_store::Disk>(
             Err(_) => {}
         }
         if alarm.is_none() {
-            // Housekeeping also checks the free space and retries deletions that failed.
+            // Run a step although none is due: housekeeping also checks the free space and retries failed deletions.
             chores.step(committer, || is_idle(mailbox)).await;
         }
     }

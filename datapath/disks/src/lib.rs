@@ -59,6 +59,6 @@ pub enum StartError {
     },
 }
 
-/// The future of a path that most requests do not take. It is boxed, so that connections do not hold its state. Its
-/// function is never inlined, so that its code is compiled here once, and not again in each crate that awaits it.
+/// The future of a code path that few requests take. It is boxed, so that connections do not hold its state. A function
+/// that returns it is never inlined. So its code is compiled once here, and not in each crate that awaits it.
 type Rare<'a, T> = futures_util::future::LocalBoxFuture<'a, T>;

@@ -24,7 +24,7 @@ use crate::uring::{RingDisk, RingFile};
 /// Interval at which a waiting change looks again at a disk set that is about to change.
 const TICK: Duration = Duration::from_millis(2);
 
-/// The data that must be on the disk of the name before a change.
+/// The data that must be moved to the name's disk before a change.
 #[derive(Clone, Copy, Debug)]
 pub enum What<'w> {
     /// The object.

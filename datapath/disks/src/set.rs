@@ -59,8 +59,8 @@ pub enum Duty {
     Serving,
     /// No names belong to it any more: the resilver moves its objects away.
     Leaving,
-    /// No names belong to it yet. It was out of service, so objects that other disks have in the same or a
-    /// newer version are removed from it.
+    /// Back from being out of service; no names belong to it yet. Its objects are removed if another disk has the same
+    /// or a newer version.
     Returning,
 }
 
@@ -94,7 +94,8 @@ pub struct DiskSet {
     pub away: Vec<Away>,
     /// Whether every name is on the disk that it belongs to.
     pub settled: bool,
-    /// The serving disks of the next set. Present only while changes in progress finish, before that set is published.
+    /// The serving disks of the set that will replace this one. `Some` only while the changes in progress finish,
+    /// before that set is published.
     next: Option<Vec<(u64, DiskId)>>,
 }
 
@@ -180,8 +181,8 @@ impl DiskSet {
         placed.is_some_and(|placed| placed.id == disk) && !self.is_about_to_move(object)
     }
 
-    /// This set while it is being replaced by `next`. Names that will belong to another disk accept no
-    /// changes.
+    /// Returns the interim set to publish before `next` replaces this one. In the interim set, names that will belong
+    /// to another disk accept no changes.
     pub fn closing(&self, next: &Self) -> Self {
         let to = next.disks.iter().filter(|disk| disk.serves()).map(|disk| (disk.digest, disk.id));
         Self { next: Some(to.collect()), version: self.version + 1, ..self.clone() }

@@ -32,7 +32,7 @@ impl OutOfSync {
         (self.0.seen_to.load(Ordering::Acquire) < made).then_some(made)
     }
 
-    /// Records that a pass has repaired everything up to a mark.
+    /// Records that a pass has finished. `mark` is the number that [`OutOfSync::due`] returned when the pass began.
     pub fn seen_to(&self, mark: u64) {
         self.0.seen_to.fetch_max(mark, Ordering::AcqRel);
     }

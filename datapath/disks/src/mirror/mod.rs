@@ -195,7 +195,7 @@ pub fn change<'a>(
         drop(turn);
         match (&done, room) {
             (Ok(Outcome::Committed(_)), Some(room)) => moves.later.follow((bucket, name), room, changing),
-            // The outcome is unknown: the change may have reached some of the disks.
+            // The change may have reached only some disks. Dropping `changing` records the copies as out of sync.
             (Err(error), _) if !<End<'_> as CopyHolder<RingDisk>>::is_refusal(error) => drop(changing),
             _ => changing.whole(),
         }
@@ -303,7 +303,7 @@ impl Mended {
     pub async fn run(self, volumes: Rc<Volumes>, moves: NameLocks, bucket: Bucket, name: ObjectName) {
         let Self { place, changing } = self;
         let done = mend(&volumes, &moves, (&bucket, &name), true).await;
-        // If every copy is damaged, a pass over all copies could not repair the object either.
+        // Do not record damage as out of sync: if every copy is damaged, a full pass cannot repair them either.
         let is_damage = |error: &CommitError| matches!(error, CommitError::Store(error) if error.is_damage());
         if done.as_ref().err().is_none_or(is_damage) {
             changing.whole();

@@ -67,7 +67,7 @@ impl Arrival {
         is_last
     }
 
-    /// The replica plan of the change, and the commit ID that the owner has chosen.
+    /// The `targets` of the combined change: the replica plan, and the commit ID that the owner has chosen.
     pub(crate) fn part(&self) -> AmongTargets {
         AmongTargets { plan: self.plan, given: Some(self.turn) }
     }

@@ -85,8 +85,8 @@ impl NameLocks {
     }
 
     /// Whether requests for a name may ignore disks that are out of service. In a protected bucket they may, unless
-    /// such a disk may have the only replica. An in-sync target has all its objects on the disks in service. Any other
-    /// target gets them from the witnesses.
+    /// such a disk may have the only replica. A target that is in sync has all its objects on the disks in service. A
+    /// target that is not in sync gets its objects from the name's witnesses.
     pub(crate) fn ignores_away(&self, bucket: &Bucket, digest: u64) -> bool {
         let Some(view) = self.view() else { return false };
         let me = view.me.target.as_ref().map_or("", |id| id.as_str());

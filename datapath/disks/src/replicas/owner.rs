@@ -86,7 +86,7 @@ impl<'o> Others<'o> {
         Ok(true)
     }
 
-    /// Returns a value that sends messages about another name, under the same view.
+    /// Returns an `Others` for messages about the name `named`, under the same view and replica plan.
     pub(super) fn about<'n>(&'n self, named: Named<'n>) -> Others<'n> {
         let Self { volumes, moves, plan, .. } = *self;
         Others {
@@ -108,7 +108,7 @@ impl<'o> Others<'o> {
         self.view.bmd.replicas()?.is_settled().then(|| self.moves.later.room(most))?
     }
 
-    /// The replica plan of a change. There is no commit ID yet: this node owns the name and chooses the ID.
+    /// The `targets` of the combined change: only the replica plan. This node, the owner, chooses the commit ID later.
     pub(crate) fn part(&self) -> AmongTargets {
         AmongTargets { plan: self.plan, given: None }
     }

@@ -41,7 +41,7 @@ pub struct Letter {
 pub enum Order {
     /// Return the object's record.
     Look,
-    /// Store a new object. If the record describes a stub, the bytes are not sent. That also applies to [`Order::Own`].
+    /// Store a new object. If the record describes a stub, no bytes are sent, here or with [`Order::Own`].
     Put {
         /// Its record.
         record: Arc<Record>,

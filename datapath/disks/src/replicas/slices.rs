@@ -48,7 +48,7 @@ impl Others<'_> {
 }
 
 impl<'s> Slices<'s> {
-    /// Returns a value that sends messages about the name of the slices, not about the name of the object.
+    /// Returns the sender for messages about the slices. They are stored under another name than their object.
     fn port(&self) -> Others<'_> {
         self.others.about(Named::new(self.bucket, &self.name))
     }

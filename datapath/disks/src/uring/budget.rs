@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Transfers up to this size are not limited, in bytes.
 const SMALL_BYTES_MAX: usize = 64 << 10;
-/// A disk that was not read for this long has no reader that a long queue would delay.
+/// After this long without a read, a disk counts as having no readers that a long queue of writes would delay.
 const UNREAD: Duration = Duration::from_secs(1);
 /// After [`UNREAD`] without a read, writes may have this many times the budget in flight. That hides the latency of
 /// network disks.

@@ -23,7 +23,8 @@ pub(super) struct OpenFile {
     pub(super) aligned: bool,
     /// Whether transfers currently bypass the page cache.
     pub(super) direct: AtomicBool,
-    /// Whether its name was missing in the kernel's caches. Then its attributes may be missing there too.
+    /// Whether the file's name may have been missing from the kernel's caches. Its attributes may then be uncached too,
+    /// so a shard reads them through the ring.
     pub(super) cold: bool,
     /// Set for files opened for reading. They never change, so one `fstat` is enough.
     pub(super) stat: Option<FileStat>,

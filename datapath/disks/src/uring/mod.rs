@@ -440,8 +440,8 @@ impl Disk for RingDisk {
 
     async fn rmdir(&self, path: &DiskPath) -> Result<(), DiskError> {
         let done = self.in_parent("rmdir", path, |dir, name| sys::rmdirat(dir, name));
-        // The committer tries to remove a directory after each removal in it. If the directory is not empty,
-        // keep it open for the next one.
+        // After each removal of an entry, the committer tries to remove the parent directory. If that is not empty,
+        // keep it open for the next removal.
         if !done.as_ref().is_err_and(|e| e.kind == DiskErrorKind::NotEmpty) {
             self.forget_dir(path);
         }

@@ -90,8 +90,8 @@ impl RingDisk {
         }
     }
 
-    /// Opens a directory for one reader, because reading moves the descriptor's position. The committer also
-    /// keeps it open for later: it removes entries from the directories that it reads.
+    /// Opens a directory with a new descriptor, because reading moves the descriptor's position. The committer also
+    /// keeps the descriptor open, because it removes entries from the directories that it reads.
     pub(super) fn dir_to_read(&self, path: &DiskPath) -> io::Result<Fd> {
         let how = OpenHow::beneath(libc::O_RDONLY | libc::O_DIRECTORY);
         if self.0.role != Role::Committer || path.is_root() {
@@ -124,8 +124,8 @@ impl RingDisk {
         if direct && !self.0.buffered_only.load(Ordering::Relaxed) {
             match self.open_fd(path, flags | libc::O_DIRECT).await {
                 Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {
-                    // The refused call may have created the file. Before the call it did not exist: otherwise
-                    // the error would be EEXIST.
+                    // Retry without O_EXCL, because the refused call may have created the file. The file did not exist
+                    // before that call: otherwise the error would be EEXIST.
                     flags &= !libc::O_EXCL;
                     let opened = self.open_fd(path, flags).await?;
                     // The path of an object may be a directory. Every file system refuses O_DIRECT for directories, so
