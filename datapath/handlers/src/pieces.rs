@@ -39,7 +39,7 @@ pub struct MakeTask {
     pub unpack: bool,
     /// The reaction to a piece that does not exist.
     pub missing: OnMissing,
-    /// ID of the job, if the object must show who made it.
+    /// ID of the job, if it must be stored in the object's metadata.
     pub made_by: Option<String>,
     /// Receives the progress and the errors for each piece.
     pub watch: Arc<dyn Watch>,
@@ -197,7 +197,7 @@ impl From<Problem> for CopyFailure {
     }
 }
 
-/// The problem of a job that cannot read or write `name`.
+/// Converts an error from reading or writing `name` into the [`Problem`] that the job gets.
 fn problem(name: &str, error: MemberError) -> Problem {
     match error {
         MemberError::Failure(failure) => failure.into(),

@@ -99,7 +99,7 @@ impl Ais<'_, '_> {
         }
         put::room(place, None).map_err(named)?;
         match self.appending(place, &handle).await {
-            // The client may have missed the answer to its first try.
+            // A missing upload is no error if this handle was already flushed: the client may have missed the answer.
             Err(refusal) if !self.is_flushed(place, &handle).await => return Err(refusal),
             Err(_) => return self.answer(conn, Op::Put, Answer::new(200)).await,
             Ok(_) => {}
@@ -134,7 +134,7 @@ impl Ais<'_, '_> {
         Ok(PutHeaders::read(kind, value, std::iter::empty())?.checksum)
     }
 
-    /// Checks that the handle belongs to an upload that appends. First takes that upload from other targets
+    /// Checks that the handle belongs to an upload that an append created. First takes that upload from other targets
     /// that may hold it.
     async fn appending(&self, place: &Place, handle: &AppendHandle) -> Result<(), Refusal> {
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
@@ -232,7 +232,7 @@ async fn flush_through(
     uploads::abort(shard, place, handle.upload).await
 }
 
-/// The number of parts that hold the object's old content. `None` if the upload does not append.
+/// The number of parts that hold the object's old content. `None` if no append created the upload.
 fn parts_at_first(upload: &UploadInfo) -> Option<u32> {
     reserved::value(&upload.record.custom, reserved::APPEND)?.parse().ok()
 }
@@ -304,7 +304,7 @@ async fn check_whole(
 
 /// The object's current metadata, which an append does not change.
 async fn attrs_now(ais: &Ais<'_, '_>, place: &Place) -> Result<Attrs, Failure> {
-    // A remote object may have been evicted since the first append.
+    // `open_whole` downloads a remote object again if it was evicted after the first append.
     match get::open_whole(ais.request.shard, place).await.map(|whole| whole.record().clone()) {
         Ok(record) => Ok(Attrs {
             custom: reserved::without_content(&record.custom),

@@ -109,7 +109,8 @@ fn transform(error: EtlError) -> AisError {
     }
 }
 
-/// AIS answers with the status of its backend. Only a temporary failure is 502.
+/// Turns an origin's error into an AIS error. As in AIS, the origin's refusal stays a refusal (403 or 400). Only other
+/// failures become 502.
 fn origin(error: &OriginError) -> AisError {
     let text = error.to_string();
     match error.refusal() {

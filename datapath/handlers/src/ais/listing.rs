@@ -28,7 +28,8 @@ pub(super) struct WithMembers {
 }
 
 impl WithMembers {
-    /// Reads a request; `None` if it asks for something else. The control core reports errors.
+    /// Parses a request for a listing with members. `None` for any other request, or an invalid one: the control core
+    /// reports that error.
     pub(super) fn read(op: &AisOp, body: &[u8]) -> Option<Self> {
         let AisOp::BucketGet(query) = op else { return None };
         let bucket = query.bucket()?;

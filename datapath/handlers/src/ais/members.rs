@@ -153,7 +153,7 @@ impl Ais<'_, '_> {
         opened.map_err(|error| self.member_refused(place, "", error))
     }
 
-    /// The name of a member in messages: that of the archive, then its path.
+    /// The name of a member in messages: the archive's name, a slash, and the member's path.
     fn member_name(&self, place: &Place, path: &str) -> Cname {
         let name = ObjectName::new(format!("{}/{path}", place.name));
         Cname::new(&place.bucket, name.as_ref().unwrap_or(&place.name))

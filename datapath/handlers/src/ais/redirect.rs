@@ -23,7 +23,7 @@ use super::errors::Refusal;
 pub(super) struct Asked<'a> {
     pub(super) bucket: &'a Bucket,
     pub(super) name: &'a ObjectName,
-    /// The mark of the gateway that redirected the request.
+    /// The query parameters that a gateway added, if it redirected the request.
     pub(super) marker: Option<&'a Marker>,
     /// The operation that it is counted as.
     pub(super) kind: Op,

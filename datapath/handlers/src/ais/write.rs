@@ -49,7 +49,7 @@ impl Ais<'_, '_> {
         let stated: Vec<Checksum> = sent.checksum.into_iter().chain(self.signed_hash()).collect();
         let size = body.announced();
         if place.bucket.is_remote() {
-            // Boxed: each connection would hold the state of this future.
+            // Boxed: otherwise each connection would hold the state of this future.
             let written = Box::pin(self.put_through(conn, body, place, sent.custom, &stated)).await;
             let record = written.map_err(named)?;
             return self.written(conn, place, &record).await;

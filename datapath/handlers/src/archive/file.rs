@@ -276,7 +276,7 @@ pub(crate) async fn commit(
     how: Commit<'_>,
 ) -> Result<Arc<Record>, Failure> {
     let record = how.old.map(|old| old.whole.record());
-    // The archive stays the user's object: only its content changes.
+    // Keep the user's metadata of the old archive: only its content changes.
     let mut custom = record.map(|record| reserved::visible(&record.custom)).unwrap_or_default();
     if let Some(job) = how.made_by {
         custom.set(MADE_BY, job).map_err(|_| StoreError::Bug("a job's ID does not fit into metadata"))?;

@@ -22,7 +22,7 @@ use weir_types::{ByteRange, limits};
 
 use super::{MemberError, Slot, Unpacked, bytes_of};
 
-/// How often a scan that waits for the shard's limit of scans checks the limit again.
+/// Interval at which a waiting scan checks whether the shard is below its limit of concurrent scans.
 const TURN_TICK: Duration = Duration::from_millis(5);
 
 /// The members of one archive, as far as they are known.
@@ -253,7 +253,7 @@ impl Scan {
         Some(head.end)
     }
 
-    /// Takes the members from the archive, and stores their index.
+    /// Reads the archive to find its members, and stores their index.
     async fn scan(&self) -> Result<u64, ScanError> {
         let end = match (self.members.format, self.members.format.codec()) {
             (Format::Zip, _) => self.zip().await?,

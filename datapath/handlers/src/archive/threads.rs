@@ -1,8 +1,8 @@
 //! Limits the threads that pack, unpack and sort for the shards.
 //!
-//! A stream thread runs as long as its client likes, so a request is refused if all stream threads are in use. A short
-//! thread ends by itself, so work waits if all short threads are in use. The two kinds have separate limits, because a
-//! stream may wait for a short thread.
+//! A stream thread runs for as long as its client takes, so a request is refused if all stream threads are in use. A
+//! short thread does not depend on a client, so work waits if all short threads are in use. The two kinds have separate
+//! limits, because a stream may wait for a short thread.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};

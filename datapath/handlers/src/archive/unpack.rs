@@ -140,7 +140,7 @@ fn fill(reader: &mut dyn Read, buf: &mut [u8]) -> io::Result<usize> {
     Ok(at)
 }
 
-/// The failure of an answer that was begun. Its head promised more bytes than the archive has.
+/// Converts an error that comes after an answer's head was sent. That head promised more bytes than the archive has.
 pub(super) fn failure(error: MemberError) -> Failure {
     match error {
         MemberError::Failure(failure) => failure,

@@ -178,7 +178,7 @@ pub(crate) fn storage_class(record: &Record) -> Option<&str> {
     reserved::value(&record.custom, STORAGE_CLASS_KEY)
 }
 
-/// A stored part, with the checksum for which its upload asked.
+/// A stored part as the S3 API shows it, with its checksum of the `kind` that was chosen for the upload.
 pub(crate) fn part_view(part: &PartInfo, kind: Option<FlexibleKind>) -> PartView {
     let sums = part.record.checksums.iter().filter_map(StoredChecksum::full);
     let checksum = sums.into_iter().find(|sum| kind.is_none_or(|kind| kind == sum.kind));

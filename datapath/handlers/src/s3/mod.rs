@@ -260,7 +260,7 @@ impl<'h> S3<'_, 'h> {
                 Some(pipeline) => Box::pin(self.get_transformed(conn, place, &pipeline)).await,
             },
             ObjectOp::Head(get) => self.head(conn, place, &get).await,
-            // Boxed: each connection would hold the state of these futures.
+            // Boxed: otherwise each connection would hold the state of these futures.
             ObjectOp::Put(put) if place.bucket.is_remote() => {
                 Box::pin(self.put_through(conn, body, place, put)).await
             }

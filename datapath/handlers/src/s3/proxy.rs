@@ -40,7 +40,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// The bucket of a request that came through the proxy, at this node or at the one that relays it.
+/// The web server's bucket, if the client used this node or the relaying node as its proxy. Otherwise `None`.
 pub(super) fn bucket(request: &Request<'_>, name: &BucketName) -> Option<Bucket> {
     let is_proxied = request.head.is_proxied
         || request.side == Side::Peers && request.head.header(PROXIED_HEADER).is_some();

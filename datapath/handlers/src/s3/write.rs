@@ -58,7 +58,7 @@ impl S3<'_, '_> {
         op: &DeleteObject,
     ) -> Result<Handled, Refusal> {
         let mut terms = terms(&op.conditions);
-        // The only S3 condition that requires an exact time, in seconds.
+        // This is the only S3 condition that asks for an exact time. It has whole seconds, so allow all of that second.
         if let Some(second) = op.conditions.if_match_mtime {
             terms.if_unmodified_since_ns = Some(second * 1_000_000_000 + 999_999_999);
             terms.if_modified_since_ns = Some((second * 1_000_000_000).saturating_sub(1));

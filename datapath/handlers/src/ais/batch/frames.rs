@@ -15,7 +15,7 @@ pub(super) enum Frame {
     Content(u64),
     /// The size of an item; nothing follows.
     Size(u64),
-    /// The reason why an item cannot be read: this many bytes.
+    /// The item cannot be read. A text of this many bytes follows and says why.
     Unread(Why, usize),
     /// Nothing: the owner still works on the item.
     Wait,

@@ -57,7 +57,7 @@ impl Ais<'_, '_> {
             }
         };
         if let Err(failure) = sent.await {
-            // The other node sees that the stream ended early.
+            // Only log the failure: the assembling target notices that the stream ended early.
             failure.log_cut(&self.request.id_text());
         }
         Ok(Handled { op: Op::Get, status: 200, broken: true })

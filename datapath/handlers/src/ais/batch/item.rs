@@ -15,7 +15,7 @@ use weir_types::{Access, ByteRange, limits};
 
 use crate::archive::{self, MemberError, Part};
 
-/// The data that a request wants of its items.
+/// The data that a request asks for about each of its items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mode {
     /// Their bytes.
@@ -152,7 +152,7 @@ pub(super) async fn read(
     ready(shard, place, part).await
 }
 
-/// A small part in memory, or a large one that is read while it is sent.
+/// Loads a small part into memory. A large one is left to be read while it is sent.
 async fn ready(shard: &Rc<Shard>, place: Place, part: Part) -> Result<Found, Unread> {
     if part.size() > limits::BATCH_SMALL_BYTES_MAX {
         return Ok(Found::Part(Box::new((part, place))));

@@ -41,7 +41,7 @@ use archive::{ArchiveOut, Chunks};
 pub(crate) use item::{Mode, Unread, Why};
 pub(crate) use sources::Sources;
 
-/// Status of the redirect. It makes clients send the request body again, unlike the status for an object's GET.
+/// Status of the redirect. Clients send the request body again after 307, but not after the 301 of an object's GET.
 const REDIRECT: u16 = 307;
 
 /// Sizes of the items, or why they cannot be read.
@@ -247,7 +247,7 @@ impl Ais<'_, '_> {
     }
 }
 
-/// An object was changed or removed after the client was told about it.
+/// The error for an item that was changed or removed after its size was looked up for the answer.
 fn changed() -> Failure {
     weir_store::StoreError::GivenUp("an item of the batch changed while the batch was sent").into()
 }
