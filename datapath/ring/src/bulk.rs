@@ -1,5 +1,5 @@
-//! Turns for large transfers. Each turn of the reactor allows one, so a small request waits for one large
-//! transfer and not for all of them.
+//! Lets large transfers take turns. Each turn of the reactor's loop allows one large transfer, so a small request waits
+//! for one of them and not for all.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -10,12 +10,13 @@ use std::task::{Context, Poll, Waker};
 
 use crate::core::Core;
 
-/// The queue of futures that wait for a large transfer, first in, first out. Each task has at most one, so
-/// the number of tasks bounds the queue.
+/// The queue of futures that wait to make a large transfer, first in, first out. Each task has at most one such future,
+/// so the number of tasks bounds the queue.
 #[derive(Default)]
 pub(crate) struct LargeTransferQueue {
     waiting: RefCell<VecDeque<(u64, Waker)>>,
-    /// Tickets are issued and served in order. The ticket of a dropped future is served like any other.
+    /// The last ticket issued. Each waiting future gets a numbered ticket, and tickets are served in order. The ticket
+    /// of a dropped future is served like any other.
     given: Cell<u64>,
     served: Cell<u64>,
     /// Whether this turn's one transfer is already taken.

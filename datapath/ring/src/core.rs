@@ -30,8 +30,7 @@ pub(crate) const SOCKETS: usize = 0;
 const BELL: u64 = u64::MAX;
 /// User data of cancellations. Their completions are ignored, because the cancelled operation has its own.
 const CANCEL: u64 = u64::MAX - 1;
-/// Longest sleep in the kernel. It limits the damage of a missed bell, and gives monitors a regular sign of
-/// life.
+/// Longest sleep in the kernel. It limits the delay if a wake-up is missed, and gives monitors a regular sign of life.
 const PARK_MAX: Duration = Duration::from_secs(1);
 
 type PanicHook = Rc<dyn Fn(&str)>;

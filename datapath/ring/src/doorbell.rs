@@ -1,4 +1,5 @@
-//! The parts of a reactor that other threads use: its queue of woken tasks, its sleeping flag and its bell.
+//! The parts of a reactor that other threads use: its queue of woken tasks, its sleeping flag and its *bell*. The bell
+//! is the eventfd that wakes a sleeping reactor.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -23,8 +24,8 @@ pub(crate) struct Doorbell {
 }
 
 impl Doorbell {
-    /// A bell for a reactor with `tasks_max` tasks. The queue is never full. It has room for every task, and
-    /// for every task that can end between two checks of the queue.
+    /// A bell for a reactor with `tasks_max` tasks. Its queue of woken tasks never fills up. It has room for every live
+    /// task, and for every task that can end between two checks of the queue.
     pub(crate) fn new(tasks_max: usize) -> io::Result<Doorbell> {
         // The eventfd must be blocking: for a non-blocking one, io_uring returns EAGAIN instead of waiting.
         let bell = EventFd::from_value_and_flags(0, EfdFlags::EFD_CLOEXEC)?;

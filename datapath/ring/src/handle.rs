@@ -71,8 +71,8 @@ impl Handle {
         Sleep::new(self.core.clone(), deadline)
     }
 
-    /// Runs `future` for at most `duration`, then drops it, which parks its operations. A future that is
-    /// ready at its first poll needs no timer.
+    /// Runs `future` for at most `duration`, then drops it. Its operations keep their buffers until the kernel
+    /// completes them. A future that is ready at its first poll needs no timer.
     pub fn timeout<F: Future>(
         &self,
         duration: Duration,

@@ -125,7 +125,7 @@ struct Slot {
 enum State {
     /// The kernel has the operation. The waker belongs to the task that waits for it.
     Waiting(Option<Waker>),
-    /// The kernel has the operation, but its future was dropped.
+    /// The kernel has the operation, but its future was dropped. The table keeps its resources until the completion.
     Parked,
     /// The kernel has completed the operation.
     Done,

@@ -13,7 +13,7 @@ use crate::core::Core;
 use crate::handle::Handle;
 use crate::{ReactorConfig, RingError, current, sys};
 
-/// How long each check of a ring waits while the reactor ends.
+/// How long a reactor that shuts down waits for a busy ring before it checks all rings again.
 const TEARDOWN_STEP: Duration = Duration::from_millis(2);
 
 /// The reactor of a thread. It cannot move to another thread, because the kernel binds the rings to the

@@ -165,7 +165,8 @@ impl Ring {
         }
     }
 
-    /// Like [`Ring::has_events`], but it also finds deferred work behind a stale flag. That takes a system call.
+    /// Like [`Ring::has_events`], but it also finds deferred work while `is_flag_stale` is set. That
+    /// takes a system call.
     pub(crate) fn surely_has_events(&mut self) -> bool {
         if self.is_flag_stale && self.in_flight > 0 {
             self.enter();

@@ -1,4 +1,4 @@
-//! Detects stalls. A reactor must never sleep on a disk, so every step that takes too long is reported.
+//! Detects stalls. A reactor must never block on a disk, so every step of its loop that takes too long is reported.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;

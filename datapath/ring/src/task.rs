@@ -17,7 +17,7 @@ pub(crate) const ROOT: usize = usize::MAX;
 
 pub(crate) type TaskFuture = Pin<Box<dyn Future<Output = ()>>>;
 
-/// The target of a waker. Any thread may hold it, long after its task has ended.
+/// Identifies the task that a waker wakes. Any thread may hold this value, long after the task has ended.
 #[derive(Debug)]
 pub(crate) struct TaskRef {
     reactor: Arc<Doorbell>,

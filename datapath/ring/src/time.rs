@@ -68,7 +68,7 @@ impl fmt::Debug for Sleep {
     }
 }
 
-/// How many times a [`Watch`] checks the time within its shortest limit.
+/// A [`Watch`] sets its timer for the time limit divided by this number, or for the deadline if that is earlier.
 const LOOKS: u32 = 4;
 
 /// Limits the duration of many operations in sequence, such as those of one connection.
@@ -86,8 +86,8 @@ impl Watch {
         Watch { core: handle.core().clone(), timer: Cell::default() }
     }
 
-    /// Runs `future` for at most `within`, counted from the time at which this turn began. Then it drops the
-    /// future, which parks its operations.
+    /// Runs `future` for at most `within`, counted from the time at which this turn began. Then it drops the future,
+    /// whose operations keep their buffers until the kernel completes them.
     pub async fn run<F: Future>(&self, within: Duration, future: F) -> Result<F::Output, Elapsed> {
         let mut future = pin!(future);
         let mut deadline = None;

@@ -239,7 +239,7 @@ fn splice() {
         let (_keep, dir) = directory();
         for when in [Drop::Early, Drop::Waiting] {
             let (from_pipe, to_pipe) = sys::pipe().unwrap();
-            // A file fills a pipe, and an empty pipe makes the splice wait.
+            // `Early` splices a file into the pipe. `Waiting` splices from the empty pipe, so that the operation waits.
             let source =
                 if when == Drop::Early { file(&dir, "file", &pattern(5000, 6)) } else { from_pipe.clone() };
             let target = if when == Drop::Early { to_pipe.clone() } else { connection().0 };
@@ -252,7 +252,8 @@ fn splice() {
     });
 }
 
-/// Like `check`, for a pipe whose writing end either the test or the operation holds.
+/// Like `check`, for a splice. `end` is the pipe's writing end. With `Drop::Waiting` the test keeps it open, so that
+/// the splice waits. With `Drop::Early` only the operation holds it.
 async fn check_open_end<O>(
     handle: &Handle,
     when: Drop,

@@ -88,7 +88,7 @@ fn calls_that_wait_for_one_disk_leave_threads_for_another() {
         let waiting: Vec<_> = (0..DISK_CALLS_MAX).map(|i| stuck.open(&dir, fifo(i), how)).collect();
         handle.sleep(Duration::from_millis(20)).await;
         let synced = handle.timeout(NEVER, other.fsync(&file, false)).await;
-        // All of them end once the FIFOs have a writer.
+        // The waiting opens complete once the FIFOs have a writer.
         let writers = fifos.iter().map(|path| OpenOptions::new().read(true).write(true).open(path).unwrap());
         let _writers: Vec<_> = writers.collect();
         join_all(waiting).await.into_iter().for_each(|opened| drop(opened.unwrap()));

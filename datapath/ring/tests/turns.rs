@@ -32,7 +32,7 @@ fn large_transfers_have_one_turn_each_in_the_order_of_asking() {
         }
         until(&handle, || seen.borrow().len() == 15).await;
         let seen = seen.borrow();
-        // The first task gets a turn at once, so it asks for its second turn before the other tasks exist.
+        // Leave out task 0. It gets its first turn at once, so it asks for its second before the other tasks have run.
         let order: Vec<(i32, i32)> = seen.iter().filter(|s| s.1 > 0).map(|s| (s.0, s.1)).collect();
         let expected: Vec<(i32, i32)> = (0..3).flat_map(|round| (1..5).map(move |i| (round, i))).collect();
         assert_eq!(order, expected);

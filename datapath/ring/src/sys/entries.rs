@@ -34,7 +34,7 @@ pub struct DirItem {
 pub struct ReadDir {
     dir: Fd,
     buffer: Vec<u8>,
-    /// Offset of the next entry in the buffer, and the end of the last one.
+    /// The unread entries are in `buffer[at..end]`.
     at: usize,
     end: usize,
 }
@@ -82,8 +82,8 @@ impl ReadDir {
         Some((name.to_bytes().to_vec(), *entry.get(TYPE_AT)?))
     }
 
-    /// The type of a file, for file systems whose directories do not have it. `None` if the file was removed
-    /// in the meantime.
+    /// Asks for the type of a file, because some file systems do not store it in the directory entry. `None` if the
+    /// file was removed in the meantime.
     fn kind_of(&self, name: &[u8]) -> io::Result<Option<FileKind>> {
         match nix::sys::stat::fstatat(&self.dir, name, nix::fcntl::AtFlags::AT_SYMLINK_NOFOLLOW) {
             Ok(stat) => Ok(Some(FileKind::from_mode(stat.st_mode))),

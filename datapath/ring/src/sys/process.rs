@@ -38,8 +38,8 @@ pub fn pin_to_cpu(cpu: usize) -> io::Result<()> {
     Ok(sched_setaffinity(Pid::from_raw(0), &set)?)
 }
 
-/// Sets the time slice of this thread and of its later children. A thread with a shorter slice interrupts them as
-/// soon as it wakes. Kernels before 6.12 ignore the slice.
+/// Sets the scheduler's time slice for this thread and for the threads that it starts afterwards. Any thread with a
+/// shorter slice preempts these threads as soon as it wakes. Kernels before 6.12 ignore the slice.
 pub fn set_time_slice(slice: std::time::Duration) -> io::Result<()> {
     // SAFETY: the call takes no pointer. It cannot fail for the calling thread.
     let nice = unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };

@@ -22,8 +22,8 @@ pub enum Drop {
     Waiting,
 }
 
-/// Starts an operation on `fds` (it gets all their clones), with a buffer that has the content `fill` if
-/// given. Then drops the operation and checks that nothing is released. Calls `meanwhile`, waits for the
+/// Starts an operation on `fds`, which must have no other clones. With `fill`, the operation also gets a buffer with
+/// that content. Then drops the operation and checks that nothing is released. Calls `meanwhile`, waits for the
 /// completion and checks that everything is released. Returns the buffer's bytes.
 pub async fn check<O>(
     handle: &Handle,
