@@ -10,8 +10,8 @@ use std::{fs, io, thread};
 
 use crate::launch::Launch;
 
-/// Extra memory in bytes: for process 1, for the kernel's tables, and for growth between two memory samples of process
-/// 1.
+/// Bytes added to the group's memory limit. They cover process 1, the kernel's tables, and the growth of the processes
+/// between two measurements by process 1.
 const SPARE_BYTES: u64 = 128 << 20;
 /// The beginning of a group's name. The ID of the node's process and a number follow.
 const PREFIX: &str = "weir-etl-";
@@ -44,7 +44,7 @@ impl Group {
             false => ("memory.limit_in_bytes", "memory.memsw.limit_in_bytes", bytes.as_str()),
         };
         fs::write(group.0.join(limit), &bytes)?;
-        // A kernel that does not account for swap has no such file.
+        // Ignore errors: a kernel without swap accounting does not have this file.
         let _ = fs::write(group.0.join(swap), swap_bytes);
         Ok(group)
     }

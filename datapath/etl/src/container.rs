@@ -19,7 +19,7 @@ const ANSWER_BYTES_MAX: u64 = 1 << 20;
 pub(crate) struct Container {
     pub(crate) engine: PathBuf,
     pub(crate) image: String,
-    /// Arguments that replace those of the image, unless there are none.
+    /// Arguments that replace the image's default arguments. If the list is empty, the defaults apply.
     pub(crate) args: Vec<String>,
     /// Directory of the host for the image's files.
     pub(crate) files: PathBuf,
@@ -56,7 +56,7 @@ impl Container {
         let id = ask(&["create", "--network=none", "--", &self.image, "none"])?;
         let exported =
             run(Command::new(&self.engine).args(["export", &id]), &mut |tar| extract(tar, &self.files));
-        // This command bypasses `run`, which would kill it if the transformer is stopped.
+        // Remove the container without `run`. If the transformer is being stopped, `run` would kill this cleanup.
         Command::new(&self.engine).args(["rm", "--volumes", &id]).output()?;
         exported?;
         let defaults = ask(&["image", "inspect", "--format={{json .Config}}", "--", &self.image])?;

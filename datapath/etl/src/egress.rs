@@ -24,9 +24,11 @@ use serde::{Deserialize, Serialize};
 
 /// The sandbox's first line to the node if it has listeners.
 pub(crate) const LISTENING: &str = "listening";
-/// Servers of one transformer. One message of a Unix socket carries at most 253 listeners.
+/// Maximum number of servers that one transformer may connect to. Each needs a listener, and one message of a Unix
+/// socket carries at most 253 descriptors.
 const DESTINATIONS_MAX: usize = 250;
-/// Open connections of one transformer. Each takes two threads of the node. Further ones are closed.
+/// Maximum number of open connections of one transformer. Each takes two threads of the node. The node closes
+/// connections beyond the limit.
 const CONNECTIONS_MAX: usize = 64;
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// Metadata services of clouds outside the link-local ranges: Alibaba's, Amazon's and Google's.
@@ -66,7 +68,7 @@ pub(crate) fn destinations<'t>(texts: impl Iterator<Item = &'t String>) -> Resul
     Ok(all)
 }
 
-/// A server with a name. Each name gets a loopback address of its own in the sandbox.
+/// Parses `NAME:PORT`. Each host name gets a loopback address of its own in the sandbox.
 fn named(text: &str, known: &[Destination]) -> Option<Destination> {
     let (name, port) = text.rsplit_once(':')?;
     if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte)) {
@@ -147,7 +149,7 @@ fn spawn(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     thread::Builder::new().name("etl-egress".into()).spawn(work).map(drop)
 }
 
-/// A connection of the transformer, and the one to its server.
+/// One forwarded connection: the socket to the transformer, and the socket to the real server.
 struct Link {
     inside: TcpStream,
     outside: OnceLock<TcpStream>,
@@ -190,7 +192,7 @@ fn accept(listeners: &[(TcpListener, Destination)], stopped: &UnixStream) {
         }
         for ((listener, to), _) in listeners.iter().zip(&fds).filter(|(_, fd)| fd.any() == Some(true)) {
             let Ok((inside, _)) = listener.accept() else {
-                // The node may be out of descriptors, and the listener then stays readable.
+                // Pause to avoid a busy loop: if the node is out of descriptors, the listener stays readable.
                 thread::sleep(Duration::from_millis(10));
                 continue;
             };

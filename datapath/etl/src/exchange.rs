@@ -12,8 +12,8 @@ use weir_types::limits::ETL_LINGER_MILLIS;
 use crate::runner::Runner;
 use crate::turns::Turn;
 
-/// A connection to a transformer for one object. If it is dropped before the result is complete, a worker whose ID is
-/// known gets a short time to finish. The node stops the worker after that time.
+/// A connection to a transformer for one object. If it is dropped before the result is complete, the worker gets a
+/// short time to finish, and then the node stops it. This applies only to workers that have sent their process ID.
 pub struct Exchange {
     open: Option<Open>,
 }

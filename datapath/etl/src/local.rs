@@ -111,7 +111,7 @@ fn send(to: &mut UnixStream, order: &Order, mut input: impl Read) {
     while sent.is_ok() {
         sent = match input.read(&mut piece) {
             Ok(0) => {
-                // The transformer sees an incomplete object if this fails.
+                // Ignore a failure here: the transformer then sees an incomplete object.
                 let _ = write_frame(to, Frame::End, &[]);
                 return;
             }

@@ -15,9 +15,9 @@ use crate::{EtlConfig, EtlError, ImageConfig};
 
 /// The images that AIStore's SDK names for its classes. The tag is the version of Python.
 const CLASS_IMAGE: &str = "aistorage/runtime_python:";
-/// The image of a definition that names a program of the node itself.
+/// The image name for a transformer whose command is a program installed on the node's host.
 const COMMAND_IMAGE: &str = "local/command";
-/// The images of definitions that bring their program along, in the variable [`CODE`].
+/// The image names for transformers whose definition contains the program, in the variable [`CODE`].
 const PYTHON_IMAGE: &str = "local/python";
 const WASM_IMAGE: &str = "local/wasm";
 /// The variable with a program, in base64.
@@ -79,7 +79,7 @@ fn untagged(image: &str) -> &str {
     image.split(':').next().unwrap_or(image)
 }
 
-/// The file with the program that a definition brings along.
+/// Decodes the program that a definition contains. Returns the name and the content of its file in the sandbox.
 fn code(spec: &EtlSpec) -> Result<(String, Vec<u8>), EtlError> {
     let code = spec.var(CODE).and_then(|code| STANDARD.decode(code).ok()).filter(|code| !code.is_empty());
     let missing =
@@ -93,7 +93,7 @@ fn standard_env() -> Vec<(String, String)> {
         ("LANG", "C.UTF-8"),
         ("PYTHONUNBUFFERED", "1"),
         ("PYTHONDONTWRITEBYTECODE", "1"),
-        // The SDK's servers read this under both names. Results always come back to the node.
+        // Switch direct PUT off, because results always come back to the node. The SDK's servers read both spellings.
         ("direct_put", "false"),
         ("DIRECT_PUT", "false"),
         // The SDK's servers refuse to start without this variable. A server that fetches its objects gets the real URL
@@ -165,7 +165,7 @@ impl Launch {
         Ok(())
     }
 
-    /// Shows an interpreter's environment, and the installation that it belongs to.
+    /// Makes a Python interpreter visible in the sandbox: its environment, and the installation that it links to.
     fn show_python(&mut self, python: &Path) {
         let real = std::fs::canonicalize(python).unwrap_or_else(|_| python.to_owned());
         for program in [python, &real] {
@@ -206,7 +206,7 @@ impl Launch {
         Ok(())
     }
 
-    /// Shows the files of the host that stand for an image.
+    /// Makes visible in the sandbox the host's directories that are configured in place of a container image.
     fn show_local_image(&mut self, spec: &EtlSpec, image: &ImageConfig) {
         if image.dir != Path::new(TMP_DIR) {
             self.paths.push(image.dir.clone());

@@ -42,7 +42,7 @@ pub(crate) struct Runner {
     log: Mutex<LogRing>,
     process: Mutex<Process>,
     stopping: AtomicBool,
-    /// Set by each object that is transformed, and cleared when the processes die.
+    /// Whether an object was transformed since the last crash. If so, earlier crashes do not count for [`CRASHES_MAX`].
     is_useful: AtomicBool,
     counts: Mutex<EtlCounts>,
     usage: Mutex<Usage>,
@@ -141,7 +141,8 @@ impl Runner {
 
     /// Connects to a worker, which must be free.
     pub(crate) fn connect(&self) -> std::io::Result<UnixStream> {
-        // The address of a Unix socket has a short length limit, and the path of the node's directory may exceed it.
+        // The address of a Unix socket has a short length limit. If the path exceeds it, connect through
+        // a descriptor of the directory.
         let path = self.launch.state_dir.join(SOCKET);
         if path.as_os_str().len() <= ADDRESS_BYTES_MAX {
             return UnixStream::connect(path);
@@ -267,7 +268,7 @@ impl Runner {
         });
         let group = group.transpose()?;
         let mut child = command.spawn().map_err(failed("its sandbox"))?;
-        // The sandbox starts no process before it has its description.
+        // No process can miss the control group: the child starts none before it receives the `Launch` below.
         if let Some(Err(error)) = group.as_ref().map(|group| group.add(child.id())) {
             let _ = child.kill().and_then(|()| child.wait());
             return Err(failed("moving it into its control group")(error));

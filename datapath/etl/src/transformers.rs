@@ -33,7 +33,7 @@ pub struct Running {
     name: String,
     run: String,
     object_max: Duration,
-    /// The processes, or the reason why there can be none.
+    /// The transformer's runner and the queue for its workers, or the reason why it could not be started.
     runner: Result<(Arc<Runner>, Arc<Turns>), EtlError>,
     thread: Mutex<Option<JoinHandle<()>>>,
     errors: Mutex<ErrorLists>,
@@ -53,7 +53,7 @@ impl Transformers {
         self.shared.config.enable
     }
 
-    /// Starts and stops transformers until exactly the active ones of this list run. The others on the list
+    /// Starts and stops transformers until exactly the active entries of `wanted` run. Inactive entries
     /// keep their logs.
     pub fn keep(&self, wanted: Vec<EtlWanted>) {
         let mut running = self.shared.running.lock();

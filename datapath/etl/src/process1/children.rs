@@ -1,4 +1,4 @@
-//! Child processes. Process 1 must collect every process that loses its parent, besides its own children.
+//! Starts and reaps child processes. Process 1 must reap its own children, and every orphan in the sandbox.
 
 use std::collections::HashMap;
 use std::fmt;

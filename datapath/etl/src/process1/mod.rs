@@ -86,7 +86,7 @@ fn obey(control: impl Read, late: &SyncSender<()>) {
             // A worker leads a process group, which includes the programs that it started. All of them may have ended
             // already.
             Some(id @ 2..) => _ = killpg(Pid::from_raw(id), Signal::SIGKILL),
-            // If the channel is full, a check of the server is due anyway.
+            // Without a worker's ID, ask the supervisor for a health check. If the channel is full, one is already due.
             _ => _ = late.try_send(()),
         }
     }

@@ -27,7 +27,7 @@ pub(super) struct Object {
 }
 
 impl Object {
-    /// Reads the order, which is always the first frame.
+    /// Reads the `Order` frame, which is always the first. Returns the order and a reader for the object's bytes.
     pub(super) fn ordered(node: &UnixStream) -> io::Result<(Order, Self)> {
         let (mut frames, mut content) = (BufReader::with_capacity(BEGUN_BYTES, node), Vec::new());
         let order = match read_frame(&mut frames, &mut content)? {

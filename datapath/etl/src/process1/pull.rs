@@ -43,7 +43,7 @@ pub(super) enum Content {
     Once(Option<Object>),
 }
 
-/// An object that can be read until this is dropped.
+/// An object that the transformer may fetch until this guard is dropped.
 pub(super) struct Offer<'p> {
     pulls: &'p Pulls,
     path: &'p str,

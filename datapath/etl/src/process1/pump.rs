@@ -73,8 +73,8 @@ pub(super) fn gone() -> io::Error {
 }
 
 impl<'n> Pump<'n> {
-    /// Prepares to send `before`, and then the rest of an object whose first bytes were taken
-    /// ([`Object::take_begun`]).
+    /// Prepares to send `before`, and then the rest of `object`. The caller must have taken the object's buffered bytes
+    /// with [`Object::take_begun`].
     pub(super) fn new(node: &'n UnixStream, to: OwnedFd, before: Vec<u8>, object: Option<Object>) -> Self {
         let (to, before, after, complaint) = (Some(to), before.into(), Vec::new(), Vec::new());
         Self { node, to, before, piped: None, object, after, is_sent: false, stderr: None, complaint }
@@ -177,7 +177,7 @@ impl<'n> Pump<'n> {
     }
 }
 
-/// The output of a program that is being sent an object.
+/// Reads a program's output, and keeps sending the object to the program while a read waits.
 pub(super) struct Output<'n, F> {
     pub(super) pump: Pump<'n>,
     pub(super) from: F,

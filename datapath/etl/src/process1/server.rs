@@ -33,7 +33,7 @@ const IDLE_MAX: Duration = Duration::from_millis(500);
 /// Largest object, in bytes, that is saved to a file for a server that fetches its objects. The server can read a
 /// larger object only once.
 const PULLED_BYTES_MAX: u64 = 16 << 20;
-/// Bytes of a result that leave for the node in one call.
+/// Size in bytes of the buffer that collects a result before it is written to the node.
 const GATHER_BYTES: usize = 64 << 10;
 
 /// A server, and how it gets its objects.
@@ -53,7 +53,7 @@ fn encoded(text: &str) -> String {
     utf8_percent_encode(text, MEANT).to_string()
 }
 
-/// An object as a file with its own name.
+/// A temporary copy of an object, in a file that is named after the object.
 struct Saved {
     path: String,
     size: u64,
@@ -148,7 +148,8 @@ impl Server {
             Err(error) => write_failure(&mut out, &error.to_string())?,
         }
         out.flush()?;
-        // A thread of `pulls` may still have the connection.
+        // Shut the connection down, because a thread that serves this object to an `hpull` server may
+        // still hold a clone of it.
         node.shutdown(Shutdown::Both)
     }
 
@@ -197,7 +198,8 @@ impl Server {
         };
         let asked = self.ask(self.head(method, &path, &query, body)?, object, node)?;
         let mut answer = http::answer(asked)?;
-        // A slow client must not keep other objects of this name waiting.
+        // End the offer early if the server has begun to fetch the object or got its file. Otherwise a slow client
+        // would keep other objects with this path waiting.
         let _offer = offer.filter(|offer| !wants_file && !offer.was_read());
         pass(&mut answer, out)?;
         answer.reusable().into_iter().for_each(|open| self.keep(open));
@@ -214,7 +216,7 @@ fn send(
     Ok(Output { pump: Pump::new(node, server.try_clone()?.into(), request, object), from: server })
 }
 
-/// Sends the server's answer to the node, without its end mark.
+/// Sends the server's answer to the node. The caller sends the `End` frame.
 fn pass(answer: &mut Answer<Output<'_, TcpStream>>, node: &mut impl Write) -> io::Result<()> {
     if !(200..300).contains(&answer.status) {
         let mut text = Vec::new();

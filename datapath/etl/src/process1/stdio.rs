@@ -1,6 +1,6 @@
-//! Runs a program for each object: the object on standard input, the result on standard output. Exit status 0
-//! means that the result is complete. Otherwise the end of standard error is the object's error. The
-//! program begins in an empty directory of its own, unless its image has one.
+//! Runs a program for each object: the object on standard input, the result on standard output. Exit status 0 means
+//! that the result is complete. Otherwise the last bytes of standard error become the error message. The program starts
+//! in an empty directory of its own, unless a working directory is set for its image.
 
 use std::io::{self, BufWriter, Read, Write};
 use std::os::fd::AsFd as _;
@@ -38,7 +38,7 @@ pub(super) fn serve(launch: &Launch, listener: &UnixListener, children: &Childre
 /// Compiles a program before the first object arrives, because compiling may exceed the time limit for one object.
 fn compiled(launch: &Launch, words: &[String], children: &Children) -> Result<(), String> {
     let mut command = command_of(launch, words);
-    // Messages go to the log. Standard output belongs to this process.
+    // Discard the compiler's standard output: this process reports to the node there. Standard error goes to the log.
     command.stdin(Stdio::null()).stdout(Stdio::null());
     let (_, id) = children.spawn(&mut command).map_err(|error| format!("{}: {error}", words.join(" ")))?;
     let ended = children.wait(id);

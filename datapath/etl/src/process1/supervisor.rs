@@ -94,7 +94,8 @@ fn run(
     loop {
         let mut command = command_of(launch, words);
         command.stdin(Stdio::null()).envs(url.map(|url| ("AIS_TARGET_URL", url)));
-        // The log is standard error. Standard output belongs to this process.
+        // Send the server's output to standard error, which is the log. Standard output carries this
+        // process's reports to the node.
         let log = io::stderr().as_fd().try_clone_to_owned();
         let ended = match log.and_then(|log| children.spawn(command.stdout(log))) {
             Ok((_, id)) => children.wait(id),
@@ -103,7 +104,7 @@ fn run(
         if !is_replaced.swap(false, Ordering::SeqCst) {
             return format!("its program ended: {ended}");
         }
-        // Its workers need a moment to close the port.
+        // The workers of the old server need a moment to close the port.
         thread::sleep(LOOK);
     }
 }

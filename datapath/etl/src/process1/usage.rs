@@ -71,7 +71,8 @@ fn read(id: i32) -> Option<Process> {
     let status = fs::read_to_string(format!("/proc/{id}/status")).ok()?;
     let (private, mut shared) = (bytes_of(&status, "RssAnon:")?, bytes_of(&status, "RssShmem:")?);
     if shared > 0 {
-        // This file divides shared pages among their processes, but it is expensive to read.
+        // `smaps_rollup` gives this process's share of the shared pages. It is expensive, so read it
+        // only if there are any.
         let divided = fs::read_to_string(format!("/proc/{id}/smaps_rollup")).unwrap_or_default();
         shared = bytes_of(&divided, "Pss_Shmem:").unwrap_or(shared);
     }

@@ -11,7 +11,8 @@ use weir_types::limits::ETL_ERROR_BYTES_MAX;
 use super::pump::Output;
 use crate::frames::{Frame, Order, write_frame};
 
-/// The request that opens a connection. The key guards against caches, and the sandbox has none.
+/// The request that opens a connection. A fixed `Sec-WebSocket-Key` is enough: the key only guards against caching
+/// proxies, and the sandbox has none.
 pub(super) const UPGRADE: &[u8] =
     b"GET /ws HTTP/1.1\r\nHost: 127.0.0.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
     Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n\r\n";
@@ -35,7 +36,8 @@ fn head(kind: u8, len: u64) -> Vec<u8> {
     [&[FINAL | kind][..], &len, &[0; 4]].concat()
 }
 
-/// The bytes before an object of `size` bytes. If the server gets the object's `file`, nothing follows them.
+/// The bytes to send before an object of `size` bytes: the JSON message, and the head of the object's message. If the
+/// server gets the path `file` instead of the object, there is only the JSON message.
 pub(super) fn request(order: &Order, size: u64, file: Option<&str>) -> Vec<u8> {
     let mut names = serde_json::json!({ "path": order.names().1, "etl_args": order.args });
     if let Some(file) = file {
@@ -46,7 +48,7 @@ pub(super) fn request(order: &Order, size: u64, file: Option<&str>) -> Vec<u8> {
     [head(BINARY, names.len() as u64), names, body].concat()
 }
 
-/// Passes the server's answer to the node, without its end mark.
+/// Passes the server's answer to the node. The caller sends the `End` frame.
 pub(super) fn pass(server: &mut Output<'_, TcpStream>, node: &mut impl Write) -> io::Result<()> {
     let broken = |why: String| Err(io::Error::new(io::ErrorKind::InvalidData, why));
     loop {

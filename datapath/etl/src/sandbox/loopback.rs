@@ -17,7 +17,7 @@ const CREATE_OR_REPLACE: u16 = 0x500;
 /// Loopback is interface 1 in every namespace.
 const LOOPBACK: [u8; 4] = 1_u32.to_ne_bytes();
 const IS_UP: [u8; 4] = 1_u32.to_ne_bytes();
-/// The attribute with an address, and the flag that makes an address usable at once.
+/// Netlink's `IFA_LOCAL`, the attribute that holds an address, and `IFA_F_NODAD`, which makes it usable at once.
 const LOCAL_ADDRESS: u16 = 2;
 const NO_DUPLICATE_CHECK: u8 = 2;
 /// Bytes of the header of a message.

@@ -54,7 +54,7 @@ pub fn enter(stage: &str) -> String {
     done.err().unwrap_or_else(|| "it ended".into())
 }
 
-/// Standard input without a buffer: the bytes after the description are for the next stage.
+/// Standard input without a buffer. A buffered read could consume bytes that are meant for the next stage.
 fn input() -> Step<File> {
     step("standard input", io::stdin().as_fd().try_clone_to_owned().map(File::from))
 }
@@ -95,7 +95,8 @@ fn outer() -> Step<()> {
     end_with_parent()?;
     let mut inner = Command::new("/proc/self/exe");
     inner.args([COMMAND, INNER]).env_clear().stdin(Stdio::inherit());
-    // The allocator would take 1 GiB of address space at once, and the limit of memory counts that.
+    // Without this variable the allocator would take 1 GiB of address space at once, which counts
+    // against the memory limit.
     inner.env("MIMALLOC_ARENA_EAGER_COMMIT", "0");
     let ended = step("the second stage", inner.status())?;
     std::process::exit(ended.code().unwrap_or(1))

@@ -30,7 +30,8 @@ const SYSTEM: [&str; 12] = [
     "/etc/ssl/openssl.cnf",
 ];
 const DEVICES: [&str; 5] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom"];
-/// Size of the root itself. It has only the transformer's definition.
+/// Size limit of the in-memory file systems at `/` and `/dev`. Only the files of the transformer's
+/// definition need space there.
 const ROOT_BYTES: u64 = 32 << 20;
 
 const NOTHING: Option<&str> = None;
@@ -65,7 +66,8 @@ pub(super) fn enter(launch: &Launch) -> Step<()> {
         }
     }
     step("its root", std::env::set_current_dir(&root))?;
-    // The old root is mounted over the new one for a moment, so it needs no directory.
+    // With "." for both paths, the old root is mounted over the new one until the next line detaches it. So the old
+    // root needs no mount point of its own.
     step("a change of the root", pivot_root(".", "."))?;
     step("the host's root", umount2(".", MntFlags::MNT_DETACH))?;
     step("its root", std::env::set_current_dir("/"))?;
@@ -94,7 +96,7 @@ fn below(root: &Path, path: &Path) -> PathBuf {
     root.join(path.strip_prefix("/").unwrap_or(path))
 }
 
-/// Shows a file or a directory of the host under its own name.
+/// Makes a file or a directory of the host visible in the sandbox, under the same path.
 fn show(root: &Path, path: &Path) -> Step<()> {
     let what = path.display().to_string();
     let at = below(root, path);
@@ -163,7 +165,7 @@ fn read_only(at: &Path) -> Step<()> {
     step(&what, mount(NOTHING, at, NOTHING, flags, NOTHING))
 }
 
-/// The files that come with the transformer, and those that programs expect.
+/// Creates the files and links that come with the transformer, and those that programs expect, such as `/etc/passwd`.
 fn own_files(root: &Path, launch: &Launch) -> Step<()> {
     let bin = below(root, Path::new(BIN_DIR));
     step(BIN_DIR, create_dir_all(&bin))?;
