@@ -22,7 +22,7 @@ pub struct ArchiveOrder {
     pub selection: Selection,
     /// Whether to include only names without a further slash after the prefix.
     pub flat: bool,
-    /// Whether the members have the last component of the objects' names only.
+    /// Whether each member is named after only the last path component of its object's name.
     pub base_names: bool,
     /// Whether the members' names begin with the bucket's.
     pub bucket_names: bool,
@@ -41,7 +41,7 @@ impl ArchiveOrder {
         }
     }
 
-    /// Whether a listed object belongs to the archive. The archive itself does not, if it exists already.
+    /// Whether to put a listed object into the archive. Only the archive itself, which may exist already, is left out.
     pub fn includes(&self, object: &str) -> bool {
         self.from != self.to || self.name.as_str() != object
     }

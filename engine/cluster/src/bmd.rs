@@ -123,7 +123,8 @@ impl Bmd {
         Ok(())
     }
 
-    /// Clears the mark: the bucket stays, or its data has been deleted.
+    /// Clears the mark of [`Bmd::begin_removal`]. Either the removal was called off, or the bucket's
+    /// data has been deleted.
     pub fn end_removal(&mut self, bucket: &Bucket) {
         self.version += u64::from(self.removing.remove(bucket));
     }
@@ -133,7 +134,7 @@ impl Bmd {
         &self.removing
     }
 
-    /// Adds the marks after the metadata was read from a snapshot.
+    /// Restores the set of buckets that are being removed, which a snapshot stores separately from this value.
     #[must_use]
     pub fn with_removing(self, removing: BTreeSet<Bucket>) -> Self {
         Self { removing, ..self }
@@ -160,7 +161,7 @@ impl Bmd {
         order.walks().filter(|bucket| self.is_protected(bucket)).and(self.replicas()).map(Replicas::changed)
     }
 
-    /// The bucket with the slices of `bucket`, if it may have some.
+    /// The bucket that stores the slices of the objects in `bucket`; `None` if there is no such bucket.
     pub fn slices(&self, bucket: &Bucket) -> Option<&Bucket> {
         Some(self.buckets.get_key_value(&Bucket::of_slices(self.get(bucket)?.bid))?.0)
     }

@@ -163,8 +163,8 @@ impl BucketProps {
         Ok(props)
     }
 
-    /// Refuses a patch that changes a property without effect. The current value and the default are
-    /// accepted.
+    /// Refuses a patch that changes a property which has no effect in Weir. The current value and the
+    /// default are accepted.
     pub fn expect_effect(&self, patch: &BucketPropsPatch) -> Result<(), ClusterError> {
         effects::of_bucket(self, &patch.assigned(self)?)
     }

@@ -306,7 +306,8 @@ impl ClusterConfig {
         Ok(config)
     }
 
-    /// Refuses a patch that changes a setting without effect. The current value and the default are accepted.
+    /// Refuses a patch that changes a setting which has no effect in Weir. The current value and the
+    /// default are accepted.
     pub fn expect_effect(&self, patch: &ConfigPatch) -> Result<(), ClusterError> {
         effects::of_cluster(self, &patch.assigned(self)?)
     }

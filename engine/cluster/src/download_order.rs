@@ -19,7 +19,7 @@ pub struct DownloadOrder {
     pub links: Links,
     /// Header fields for the requests. They may contain credentials, so they are dropped when the job ends.
     pub headers: Vec<(String, String)>,
-    /// Time for one try of one file, in milliseconds. 0 stands for the longest time.
+    /// Time limit for one attempt to download one file, in milliseconds. 0 selects the default limit.
     pub timeout_ms: u64,
     /// Files that each target downloads concurrently. 0 stands for the maximum.
     pub connections: u32,

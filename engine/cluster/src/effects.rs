@@ -14,11 +14,11 @@ use crate::{BucketProps, ClusterConfig, ClusterError, Features};
 enum Effect {
     /// The setting works as documented.
     Obeyed,
-    /// Nothing changes: Weir always behaves as the setting asks.
+    /// A change is accepted but has no effect, because Weir always behaves as the setting asks.
     Always,
     /// Some of the setting's flags have an effect.
     Flags,
-    /// Nothing changes. The text names an alternative, or says how Weir behaves.
+    /// The setting has no effect, so a change is refused. The text names an alternative, or says how Weir behaves.
     Nothing(&'static str),
 }
 
@@ -246,7 +246,8 @@ mod tests {
         ] {
             assert_eq!(check(&new, set), Ok(()), "{set:?}");
         }
-        // A bucket may have such a value from an earlier version. It can be sent back, and it can be removed.
+        // An earlier version may have stored values that have no effect. Clients may send them back
+        // unchanged, or remove them.
         let mut old = new.clone();
         old.set_by_name("extra.aws.multipart_size", "1GiB").unwrap();
         old.set_by_name("features", "Load-Balance-GET").unwrap();

@@ -1,7 +1,7 @@
 //! The transformers (ETL) of a cluster, as the replicated state records them.
 //!
-//! A definition has a Python class and may be longer than one log entry. So its pieces come first, as a *draft*,
-//! and the last one defines the transformer.
+//! A definition may contain a Python class, and so be longer than one log entry. It therefore arrives in pieces, which
+//! are collected in a *draft*. A final change turns the draft into the transformer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -52,8 +52,8 @@ impl Job {
         self.ended_ns.is_none()
     }
 
-    /// Whether the targets with a part are exactly the current owners. They were the owners when the job
-    /// began.
+    /// Whether the owners are the same as when the job began: the active targets of `smap` are exactly
+    /// those with a part.
     pub fn has_owners_of(&self, smap: &Smap) -> bool {
         smap.active_targets().map(|target| &target.id).eq(self.parts.keys())
     }
@@ -123,7 +123,7 @@ impl Jobs {
         JobId::new(format!("g{}", last.saturating_add(1)))
     }
 
-    /// The known rebalances to the owners of one map version.
+    /// The recorded rebalances that move objects to their owners under this map version.
     pub fn rebalances_to(&self, version: u64) -> impl Iterator<Item = &Arc<Job>> {
         self.iter().filter(move |job| job.order.rebalances() == Some(version))
     }
@@ -183,8 +183,8 @@ impl Jobs {
         }
     }
 
-    /// Ends all parts of a target that has left the cluster. Their end time is just after the last event of
-    /// their jobs. Parts that other targets take over do not end.
+    /// Fails the running parts of a target that has left the cluster, except in jobs for which `is_taken_over` is true.
+    /// A part's end time is just after its job's start or the latest end of another part.
     pub fn leave(&mut self, target: &NodeId, is_taken_over: impl Fn(&Job) -> bool) {
         let ends = |job: &Arc<Job>| {
             let last = job.parts.values().filter_map(|part| part.ended_ns).max().unwrap_or(job.started_ns);

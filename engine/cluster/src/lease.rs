@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The time until which this node may change objects. A majority confirmed the leader that granted the lease,
-/// and the leader gives none of this node's names away before it expires. Without a lease the node refuses
-/// changes. It still serves reads, and marks them as possibly stale. Clones share the lease, and checking it
+/// The time until which this node may change objects. The leader grants a lease only after a majority has confirmed its
+/// leadership. It gives none of this node's names to another node before the lease expires. Without a lease the node
+/// refuses changes. It still serves reads, and marks them as possibly stale. Clones share the lease, and checking it
 /// costs one atomic load.
 #[derive(Clone, Debug)]
 pub struct Lease(Arc<Shared>);

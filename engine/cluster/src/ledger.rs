@@ -174,8 +174,8 @@ impl Ledger {
         callers.iter_mut().map(|(caller, pace)| (caller.clone(), std::mem::take(&mut pace.asked))).collect()
     }
 
-    /// Sets the part of a caller's rate that this process may serve: `own` of `all` requests came here in the last
-    /// second. A process without requests keeps a small part, so that a caller can turn to it.
+    /// Sets this process's share of a caller's rate. In the last second, `own` of the caller's `all` requests came
+    /// here. A process that got no requests keeps a small share, so that the caller can start to use it.
     pub fn share(&self, caller: &str, rate: u32, own: u32, all: u64) {
         let least = (f64::from(rate) / 50.0).max(1.0);
         let share = (f64::from(own) + least) / (all.max(own.into()) as f64 + least * self.processes());

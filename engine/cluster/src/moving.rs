@@ -23,7 +23,7 @@ pub struct PendingMoves {
     /// Earlier sets of owners, oldest first. Each object is at its current owner, or at its owner according
     /// to one of these sets.
     before: Vec<BTreeSet<NodeId>>,
-    /// Whether more sets existed than are remembered. Any holder may then have any object.
+    /// Whether the earlier sets were dropped because there were too many. Any holder may then have any object.
     anywhere: bool,
     /// Targets that may hold objects of other owners.
     holders: BTreeSet<NodeId>,
@@ -40,7 +40,7 @@ impl PendingMoves {
         targets: BTreeSet<NodeId>,
     ) -> Option<Self> {
         let mut sets = earlier.map(|m| m.before.clone()).unwrap_or_default();
-        // If the owners return to an earlier set, keep that set once.
+        // If the same set of owners occurred earlier, keep only its latest entry.
         sets.retain(|set| *set != before);
         sets.push(before);
         let mut anywhere = earlier.is_some_and(|m| m.anywhere);

@@ -25,11 +25,12 @@ use crate::{Domains, NodeId, hrw};
 /// The targets of all protected buckets.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Replicas {
-    /// A counter that grows with each event that requires a sync. A sync that began at a lower value proves nothing.
+    /// A counter that grows with each event that requires a sync. A sync counts only if this value is the same at its
+    /// beginning and its end.
     pub plan: u64,
     /// The targets at the end of the last sync.
     members: BTreeSet<NodeId>,
-    /// Members that were lost since then, in this order.
+    /// Members that were lost since the last sync, in the order of their loss.
     lost: Vec<NodeId>,
     /// Lost members that left the cluster for good, or lost objects. Nobody relies on them for the state of a name.
     gone: BTreeSet<NodeId>,
@@ -69,7 +70,7 @@ pub struct Protected<'r> {
 }
 
 impl Replicas {
-    /// Begins with these targets, before there is a protected bucket.
+    /// The initial state, with these targets as members and no protected bucket.
     pub fn new(targets: BTreeSet<NodeId>, map_version: u64) -> Self {
         let (members, wanted) = (targets.clone(), targets);
         Self { members, wanted, synced: map_version, changed: map_version, ..Self::default() }
@@ -158,7 +159,8 @@ impl Replicas {
         self.lost.len()
     }
 
-    /// Whether the target may be the only one with the current state of a name. It must not leave the cluster.
+    /// Whether the target must not leave the cluster yet, because it may be the only one with the
+    /// current state of a name.
     pub fn needs(&self, target: &str) -> bool {
         self.members.contains(target) && !self.is_empty()
     }
@@ -175,7 +177,7 @@ impl Replicas {
         has_all
     }
 
-    /// Makes a new sync due. The result of a running one would be incomplete.
+    /// Requires a new sync. A sync that is running does not count, because its result would be incomplete.
     pub fn sync_again(&mut self) {
         self.synced = self.synced.min(self.changed.saturating_sub(1));
         self.plan += 1;
@@ -185,7 +187,8 @@ impl Replicas {
     pub fn may_own(&self, bid: u64, target: &str) -> bool {
         let Some(count) = self.buckets.get(&bid) else { return true };
         match self.lost.iter().position(|lost| lost.as_str() == target) {
-            // A name without a witness goes to a wanted target, if the name's last lost target is in `gone`.
+            // A lost target that is wanted again may own names that have no witness. Such a name goes to a wanted
+            // target if the last of its targets to be lost is in `gone`.
             Some(_) if self.wanted.contains(target) && !self.gone.is_empty() && self.may_have_lost_all() => {
                 true
             }
@@ -256,7 +259,8 @@ impl Replicas {
     /// Notes that a sync of this plan ended at all targets, and returns whether owners change. The sync began at map
     /// version `begun`. If owners change, `map_version` is the version of the map that is published with the change.
     pub fn synced(&mut self, begun: u64, map_version: u64) -> bool {
-        // A former witness keeps its replica during this sync. The next one removes it.
+        // If the domains changed or a bucket wants fewer replicas, this sync has left replicas on former witnesses. The
+        // next sync removes them.
         let leaves_replicas = self.domains.0 != self.domains.1
             || self.buckets.values().any(|count| count.wanted < count.synced);
         let changes = self.members != self.wanted || !self.lost.is_empty() || leaves_replicas;
@@ -270,7 +274,7 @@ impl Replicas {
             count.synced = count.wanted;
         }
         if changes {
-            // Changes of the former owners may have been under way: another sync completes them.
+            // The former owners may have had writes in progress. Require another sync, which completes those writes.
             self.changed = map_version;
             self.plan += 1;
         }

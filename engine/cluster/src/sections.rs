@@ -296,7 +296,7 @@ section!(
     ExtraOci { region: Option<String> = None; }
 );
 section!(
-    /// Settings by provider, and a free text of the user.
+    /// Settings for each provider's origin, and a free-form text that the user may set.
     Extra {
         aws: ExtraAws = Default::default();
         gcp: ExtraGcp = Default::default();

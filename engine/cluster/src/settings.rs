@@ -23,7 +23,7 @@ pub enum Scalar {
     Bool(bool),
     /// A number.
     Int(i64),
-    /// A text. Some numbers are texts for clients too.
+    /// A text. Clients also see some numeric settings in this form.
     Text(String),
     /// A list of texts.
     List(Vec<String>),

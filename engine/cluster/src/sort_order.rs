@@ -35,7 +35,7 @@ pub struct SortOrder {
     pub output_extension: String,
     /// The user's list of samples and their shards.
     pub key_map: Option<KeyMapAt>,
-    /// Size of a new shard in bytes. 0 shares all samples evenly among the names.
+    /// Size of a new shard in bytes. With 0, the samples are divided evenly among the names that `output` yields.
     pub shard_bytes: u64,
     /// The order of the samples.
     pub algorithm: SortAlgorithm,
@@ -56,7 +56,7 @@ pub struct SortOrder {
 pub struct KeyMapAt {
     /// The object or file.
     pub source: KeyMapSource,
-    /// Text between key and template in a line. Empty for a tab.
+    /// The text that separates key and template in each line of the key map. Empty stands for a tab.
     pub separator: String,
 }
 
@@ -102,7 +102,7 @@ pub enum SortKey {
     },
 }
 
-/// The type of a key that is a member's content.
+/// How to interpret a sort key that is read from the content of an archive member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum KeyType {
     /// An integer of 64 bits.
@@ -159,7 +159,7 @@ pub struct SortReport {
     pub unpacked: u64,
     /// Size of those shards after unpacking, in bytes.
     pub unpacked_bytes: u64,
-    /// The name prefix of the target's sorted runs of samples in the job's bucket.
+    /// The name prefix of the files in the `work` bucket that hold this target's sorted runs of samples.
     pub runs: String,
     /// The plan, if this target has made it.
     pub plan: Option<SortPlan>,
@@ -173,7 +173,7 @@ pub struct SortReport {
     pub warnings: Vec<String>,
 }
 
-/// When a target worked at a phase, in nanoseconds since 1970.
+/// When a target began and ended a phase, in nanoseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SortPhase {
     /// The beginning.

@@ -94,15 +94,16 @@ pub enum UsersChange {
         /// The access key ID.
         id: String,
     },
-    /// Replaces all seals with those of a new key for secrets. Refused if existing access keys still need the
-    /// old key, or if another node has changed the seals first.
+    /// Switches to a new key for secrets, and replaces all seals with those of the new key. Refused if existing access
+    /// keys still need the old key, or if another node has changed the seals first.
     SealAnew {
         /// The present seals, as the sender knows them.
         seen: Vec<Seal>,
         /// The new seals.
         seals: Vec<Seal>,
     },
-    /// Adds an encrypted form of the present key for secrets.
+    /// Adds a seal: the current key for secrets, encrypted with one more key from the nodes' files. It replaces a seal
+    /// with the same `opener`.
     AddSeal(Seal),
     /// Withdraws tokens.
     Withdraw {

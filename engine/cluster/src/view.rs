@@ -81,8 +81,8 @@ impl ClusterView {
             && !self.holders_of(digest).is_empty()
     }
 
-    /// Whether the owners have changed since this map version. Such a change is known only until all objects
-    /// have moved.
+    /// Whether the owners have changed since this map version. Always false once all objects have moved, because the
+    /// view then forgets the change.
     pub fn owners_changed_since(&self, version: u64) -> bool {
         self.moving.as_ref().is_some_and(|moving| moving.version > version)
     }
