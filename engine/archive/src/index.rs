@@ -36,7 +36,8 @@ pub struct Entry<'i> {
     pub kind: Kind,
     /// Where its first header begins, in bytes of the unpacked archive.
     pub header: u64,
-    /// Where its content begins. In a zip archive, the local header tells: see [`crate::zip::data_offset`].
+    /// Where its content begins. For a zip archive this equals `header`: get the real offset from the local header,
+    /// with [`crate::zip::data_offset`].
     pub data: u64,
     /// Size of its content in bytes.
     pub size: u64,
@@ -91,7 +92,7 @@ impl Index {
             packed: Vec::new(),
             table: HashTable::new(),
             hasher: RandomState::new(),
-            // The end of a name is stored in 32 bits.
+            // Offsets into `names` have 32 bits, which limits the size of the index.
             bytes_max: bytes_max.min(u32::MAX as usize),
         }
     }

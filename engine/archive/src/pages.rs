@@ -37,7 +37,7 @@ pub fn stamp(format: Format) -> u32 {
 /// Page 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Head {
-    /// Where further members can be written, in bytes of the unpacked archive.
+    /// The offset at which new members can be appended, in bytes of the unpacked archive.
     pub end: u64,
     /// Number of members that are files.
     pub files: u64,
@@ -97,7 +97,7 @@ pub struct Encoder {
     head: Head,
     /// The number of the next member of the list.
     member: usize,
-    /// The numbers of the members in each page of the table.
+    /// For each page of the table, the numbers of the members that it holds.
     table: Vec<Vec<u32>>,
     has_ended: bool,
 }

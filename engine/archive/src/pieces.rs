@@ -7,7 +7,7 @@ use weir_types::{Bucket, ByteRange, ObjectName};
 
 use crate::{Format, Records};
 
-/// The key of custom metadata that has the ID of the job that made an object. Clients do not see it.
+/// The custom metadata key under which an object stores the ID of the job that made it. Clients do not see this key.
 pub const MADE_BY: &str = "weir.made-by";
 
 /// The form of an object that a job makes.
@@ -22,7 +22,7 @@ pub enum Form {
 /// One part of the object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Piece {
-    /// The name of the member, or of the field in a file of records. Empty if the object is neither.
+    /// The name that the piece gets as a member of an archive, or as a field of a record. Empty for a plain object.
     pub name: String,
     /// Its content.
     pub content: Content,

@@ -2,8 +2,8 @@
 
 use crate::{ArchiveError, Format, Index, records, tar};
 
-/// A scan of a tar or of a file of records. The callers unpack compressed ones. A zip archive has a directory: see
-/// [`crate::zip::DirectoryReader`].
+/// Scans a tar or a file of records. The caller must decompress a compressed shard first. A zip archive is read through
+/// its directory instead: see [`crate::zip::DirectoryReader`].
 pub enum Scanner {
     /// Scans a tar.
     Tar(Box<tar::Scanner>),

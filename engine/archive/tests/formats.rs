@@ -22,7 +22,7 @@ fn from_environment(name: &str, otherwise: usize) -> usize {
     std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
 }
 
-/// Whether this is the long form, which needs Go.
+/// Whether `WEIR_ARCHIVE_SETS` asks for the long form of the tests, which needs Go.
 fn is_long() -> bool {
     std::env::var_os("WEIR_ARCHIVE_SETS").is_some()
 }
@@ -321,7 +321,8 @@ fn damaged_archives_end_in_errors() {
             match random(4) {
                 0 => bytes.truncate(at),
                 1 => bytes.extend_from_within(at..),
-                // Replacing a digit by another digit leaves more of the archive's structure intact.
+                // Overwrite one byte. `7` is among the values because a digit can leave a number field
+                // of a header valid.
                 _ => bytes[at..].iter_mut().take(1).for_each(|byte| *byte = [b'7', 0xff, 0, 0x80][random(4)]),
             }
             if bytes.is_empty() {

@@ -152,7 +152,7 @@ proptest! {
             let read = records(form, &file, 999);
             let is_damaged = if cut { at > 0 } else { changed };
             if form == Records::TfRecord && is_damaged {
-                // A cut between two records leaves a good file.
+                // Only a truncated file may be read without an error, because the cut may fall between two records.
                 prop_assert!(read.is_err() || cut);
             }
             for (_, record) in read.unwrap_or_default() {
@@ -174,7 +174,7 @@ fn records_are_not_longer_than_the_file() {
     };
     let truncated = scan(Format::TfRecord, &head(1 << 20), Some(4096));
     assert_eq!(truncated, ArchiveError::Truncated { end: 4096, expected: (1 << 20) + 16 });
-    // The size of a packed file is not known.
+    // A huge length must be refused even if the file's size is unknown, as it is for a compressed file.
     for length in [1 << 40, u64::MAX] {
         assert!(matches!(
             scan(Format::TfRecord, &head(length), None),

@@ -147,7 +147,7 @@ fn put_head(out: &mut Vec<u8>, number: u8, len: u64) {
     put_varint(out, len);
 }
 
-/// Size of the `Features` entry of a list of `len` bytes, with its tag and length.
+/// Size of one entry of `Features`, including its tag and length. The entry holds `name` and a list of `len` bytes.
 pub(super) fn entry_bytes(name: &str, len: u64) -> u64 {
     framed(framed(name.len() as u64) + framed(framed(len)))
 }

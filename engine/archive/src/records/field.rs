@@ -14,7 +14,7 @@ pub struct Field<'b> {
     values: Values<'b>,
 }
 
-/// The values of a field, as the record has them.
+/// The values of a field, still encoded in the record's format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Values<'b> {
     Example(List, &'b [u8]),

@@ -37,7 +37,7 @@ fn token(bytes: &[u8]) -> Option<Result<Token, &'static str>> {
         Marker::Str8 | Marker::Bin8 => stated(1).map(|(head, len)| (head, len, 0))?,
         Marker::Str16 | Marker::Bin16 => stated(2).map(|(head, len)| (head, len, 0))?,
         Marker::Str32 | Marker::Bin32 => stated(4).map(|(head, len)| (head, len, 0))?,
-        // The type of an extension has a byte of its own.
+        // The head of an extension value has one more byte, for the extension's type.
         Marker::FixExt1 => (2, 1, 0),
         Marker::FixExt2 => (2, 2, 0),
         Marker::FixExt4 => (2, 4, 0),
@@ -139,7 +139,7 @@ pub(super) fn values<'b>(mut value: &'b [u8], each: &mut dyn FnMut(Scalar<'b>)) 
         let Token { marker, head, len, .. } = token(value)?.ok()?;
         let (bytes, rest) = value.split_at_checked(usize::try_from(head + len).ok()?)?;
         value = rest;
-        // A field without a value is an empty one.
+        // Skip nil, so that a field whose value is nil counts as empty.
         if marker != Marker::Null {
             each(scalar(marker, bytes.get(head as usize..)?)?);
         }

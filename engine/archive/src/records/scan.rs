@@ -66,7 +66,7 @@ impl Scanner {
         Ok(())
     }
 
-    /// Ends the scan after the file's last byte, and returns its position.
+    /// Ends the scan after the file's last byte, and returns the file's length.
     pub fn finish(&self) -> Result<u64, ArchiveError> {
         match self.pending.len() as u64 {
             0 => Ok(self.at),

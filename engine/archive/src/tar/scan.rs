@@ -19,7 +19,7 @@ pub struct Scanner {
     state: State,
     block: Box<Block>,
     filled: usize,
-    /// Where the first header of the next member begins, once one was read.
+    /// Offset of the first header of the next member, which may be an extension header. `None` until one was read.
     first: Option<u64>,
     /// The content of an extension header (PAX or GNU) that is being read.
     extension: Vec<u8>,

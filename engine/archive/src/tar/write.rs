@@ -17,7 +17,7 @@ pub enum Dialect {
     /// In a PAX header.
     #[default]
     Pax,
-    /// A name in a member of type `L`, a size as a binary number.
+    /// A long name goes into an extra member of type `L`, and a large size is written as a binary number.
     Gnu,
 }
 

@@ -36,8 +36,8 @@ struct Member {
 }
 
 impl Writer {
-    /// Continues an archive whose directory begins at `at`. The new members take the place of the directory, and
-    /// a longer one follows them.
+    /// Appends to an archive whose directory begins at `at`. The new members overwrite the old directory, and a
+    /// directory of all members follows them.
     pub fn resume(at: u64, directory: Vec<u8>, members: u64) -> Self {
         Self { at, directory, members, member: None }
     }
