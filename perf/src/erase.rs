@@ -226,7 +226,7 @@ impl Scene {
         all.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0.0)
     }
 
-    /// Takes the figures of the plot once a second.
+    /// Samples the plot's values once a second: the rates of writes and failed writes, and the underprotected objects.
     fn watch(&self) -> Vec<Line> {
         let names =
             ["writes per second", "failed writes per second", "hundreds of objects below their promise"];

@@ -167,7 +167,7 @@ impl Rig<'_> {
         {
             let pids = node.server.pids();
             let load = self.load(&node, &pids, prefix, size, names);
-            // The time is long enough to read one large object.
+            // Five seconds are enough to read one large object.
             Load { prefill: true, seconds: 5.0, connections, ..load }.run(&self.watch(&[]))?;
         }
         node.server.stop()
@@ -224,8 +224,8 @@ impl Rig<'_> {
                 None => 0.0,
                 Some(beside) => {
                     let failed = |_| PerfError::Refused("a loader's thread panicked".into());
-                    // Counts only the time in which the small reads were measured. The first object of a
-                    // stream takes longer than that.
+                    // Counts the bytes that arrived while the small reads were measured. Counting completed requests
+                    // would not work, because a stream's first object takes longer than that.
                     let until = LEAD_SECONDS + self.args.seconds;
                     beside.join().map_err(failed)??.outcome.arrived_per_second(LEAD_SECONDS, until)
                 }

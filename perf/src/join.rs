@@ -137,7 +137,7 @@ impl Rig<'_> {
         let targets = self.args.targets;
         let cluster = self.start(targets)?;
         http::make_bucket(&cluster.url, BUCKET, true)?;
-        // After this all objects are in memory, and a restart keeps them there.
+        // The prefill leaves all objects in the page cache, where they stay when the cluster restarts.
         let filled = Load { prefill: true, ..self.load(&cluster.url) };
         let capacity = filled.run(&self.watch())?.outcome.requests_per_second;
         cluster.server.stop()?;
@@ -159,7 +159,7 @@ impl Rig<'_> {
                 let is_over = !jobs.is_empty() && jobs.iter().all(|job| job["state"] != "runs");
                 Ok(is_over.then_some(jobs))
             });
-            // Taken when the rebalance ends, so that reads after it do not count.
+            // Take the time and the latency as soon as the rebalance ends, so that later reads do not count.
             let seen = (begun.elapsed().as_secs_f64(), slowest(&cluster));
             let reads =
                 reads.join().map_err(|_| PerfError::Refused("the loader's thread panicked".into()))?;

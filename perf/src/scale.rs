@@ -25,9 +25,10 @@ const BUCKET: &str = "perf-scale";
 const STEPS: u64 = 10;
 /// Rounds that compare PUTs into the full bucket with PUTs into an empty one.
 const ROUNDS: u64 = 5;
-/// One in this many objects is written by each PUT run of a round, and read by each run of cold GETs.
+/// The size of a sample is the number of objects divided by this. Each PUT run of a round writes one sample, and each
+/// run of cold GETs reads one.
 const SAMPLE: u64 = 200;
-/// Pages of 1,000 names that are requested at scattered places.
+/// Number of listing pages, of 1,000 names each, that are requested at positions all over the bucket.
 const PAGES: u64 = 200;
 /// The time in which a node must have written its journal back.
 const WRITE_BACK_MAX: Duration = Duration::from_secs(600);
@@ -53,7 +54,7 @@ impl ScaleArgs {
 /// The node and the number of objects in its bucket.
 struct Bench<'c> {
     single: Single<'c>,
-    /// The numbers below this one have an object in each layout.
+    /// The next object number. Each lower number has one object in each layout.
     next: u64,
     report: Report,
 }

@@ -33,7 +33,7 @@ impl Spread {
     }
 }
 
-/// A reason for care with the figures of a row.
+/// A warning that the figures of a report's row may be unreliable.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) enum Mark {
     /// The load generator's core was the bottleneck. Then requests/s are meaningless, but CPU time per

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Instant;
 
 mod blocks {
-    /// The checksum that the included module expects at this place.
+    /// `block.rs` of Weir's store is included below, and imports its checksum function from `crate::blocks`.
     pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
         crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
     }
@@ -54,7 +54,7 @@ fn cpu_seconds() -> f64 {
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// A line of a file in `/proc/self` that begins with `name`.
+/// The number that follows `name` at the start of a line in `/proc/self/<file>`. 0 if there is none.
 fn of_process(file: &str, name: &str) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/self/{file}")).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix(name));

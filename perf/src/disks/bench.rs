@@ -104,8 +104,8 @@ impl Rig<'_> {
         let nodes = self.nodes()?;
         let files: Vec<PathBuf> = self.disks.iter().map(|d| d.mount().join("fio")).collect();
         self.write_first(&nodes, &files)?;
-        // The limit is the memory that the nodes need, and page cache for a twentieth of the objects. With
-        // all objects in the page cache, the disks' limit would have no effect.
+        // This group's memory limit covers the needs of the nodes, plus page cache for a twentieth of the objects. With
+        // all objects in the page cache, the disks' bandwidth limit would have no effect.
         let mut group = Cgroup::make("disks")?;
         // With cgroup version 2, a disk's limit applies to the processes of a group, so fio needs a group
         // too. Its group has no memory limit.

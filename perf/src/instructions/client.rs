@@ -1,4 +1,4 @@
-//! A connection that never blocks: while a client waits for the answer, its thread steps the server.
+//! A non-blocking HTTP connection. It lets one thread wait for an answer and single-step the server meanwhile.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::error::{PerfError, Result};
 use crate::rig::stop;
 
-/// Time limit for an answer. A server that is not stepped is much faster.
+/// Time limit for an answer while the server is not stepped. Such a server normally answers much sooner.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// A connection, and the part of the answer that has arrived.

@@ -178,7 +178,7 @@ fn count(weir: &Path, base: &Path, cpu: usize, args: &InstructionsArgs) -> Resul
             );
         }
     }
-    // The stepper goes first: while threads are traced, the server cannot end completely.
+    // Drop the stepper first: while its threads are traced, the server cannot end completely.
     drop(stepper);
     drop(server);
     Ok(counted)

@@ -157,7 +157,7 @@ fn failed(what: &'static str) -> impl FnOnce(Errno) -> PerfError {
 #[cfg(target_arch = "x86_64")]
 fn state(thread: Pid) -> Result<(u64, Option<i64>)> {
     let regs = ptrace::getregs(thread).map_err(failed("registers"))?;
-    // The number is set only if the thread stopped at the end of a system call.
+    // `orig_rax` holds the number of a system call only if the thread stopped at the end of that call.
     let waited = (regs.orig_rax == IO_URING_ENTER).then(|| regs.rax.cast_signed());
     Ok((regs.rip, waited))
 }
@@ -195,7 +195,7 @@ mod tests {
         assert_eq!((threads.len(), threads[0].0.as_str()), (1, "yes"));
         assert_eq!(stepper.total(), 0);
         drop(stepper);
-        // Its only thread was traced, so the tracer has already collected its end.
+        // The child's only thread was traced, so the stepper has already reaped it.
         assert!(!child.wait().is_ok_and(|status| status.success()));
     }
 

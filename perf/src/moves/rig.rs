@@ -131,8 +131,8 @@ impl<'a> Rig<'a> {
     pub(super) fn write_set(&self) -> Result<()> {
         let load = Load { prefill: true, seconds: 1.0, connections: CHECKERS, ..self.load() };
         load.run(&self.watch()).map(drop)?;
-        // After this, reads go to the disks: with all objects in the page cache, the disks' limit would have
-        // no effect.
+        // Limit the memory, so that reads go to the disks. With all objects in the page cache, the disks' bandwidth
+        // limit would have no effect.
         let needed = self.group.needed()?;
         self.group.limit(Some(needed + self.names() * OBJECT / 20 + (256 << 20)))
     }

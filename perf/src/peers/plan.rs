@@ -3,11 +3,11 @@
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// Names of a hot set, if they fit into [`HOT_BYTES`].
+/// Number of objects in a hot set. The set has fewer if they would exceed [`HOT_BYTES`].
 const HOT_NAMES: u64 = 10_000;
 /// Largest hot set in bytes. All of it fits into the page cache.
 const HOT_BYTES: u64 = 256 << 20;
-/// Names of the cold 4K set: ten times the usual limit of open files.
+/// Number of objects in the cold 4K set: ten times the usual limit of open files.
 pub(crate) const COLD_NAMES: u64 = 200_000;
 /// Largest cold set in bytes.
 const COLD_BYTES: u64 = 1 << 30;

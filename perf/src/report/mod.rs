@@ -33,7 +33,7 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn new(name: &'static str, title: &'static str, common: &Common) -> Self {
-        // Commands that were recorded before belong to another report.
+        // Discard the commands that were recorded so far: they belong to another report.
         command::take_record();
         let paths = [(common.weir().ok(), "weir"), (Some(common.base.clone()), "$BASE")];
         Self {

@@ -272,8 +272,7 @@ fn measured(outcome: Outcome, warmup: f64, samples: &[Sample]) -> Measured {
     let softirq = last.softirq.saturating_sub(first.softirq) as f64 / machine::TICKS;
     Measured {
         device_per_second: (rate(|s| s.read), rate(|s| s.written)),
-        // Soft interrupts occur during warm-up and measurement alike, so the measured part gets its share by
-        // time.
+        // The counter covers both warm-up and measurement. Count only the measurement's share of that time.
         softirq_seconds: softirq * outcome.seconds / (outcome.seconds + warmup),
         outcome,
     }

@@ -17,7 +17,7 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub(crate) struct Nginx {
     pub(crate) server: Server,
-    /// URL of the server that uses sendfile. `/<set>` follows.
+    /// URL of the server that uses sendfile. Callers append `/<set>`, the name of a served directory.
     pub(crate) sendfile: String,
     /// URL of the server that uses direct I/O on threads.
     pub(crate) directio: String,

@@ -70,7 +70,7 @@ fn next(agent: &ureq::Agent, url: &str, last: &Page, size: u64) -> Result<Page> 
     read(&body).ok_or_else(|| PerfError::parse(url, "a page", &String::from_utf8_lossy(&body)))
 }
 
-/// Reads the beginning of a page. Only flags follow the entries.
+/// Parses a msgpack page up to the number of its entries. The entries and the flags after them are not needed.
 fn read(mut body: &[u8]) -> Option<Page> {
     read_map_len(&mut body).ok()?;
     let (listing, rest) = read_str_from_slice(after(body, "UUID")?).ok()?;

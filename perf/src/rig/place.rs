@@ -1,5 +1,5 @@
-//! The directory of a run. Only one run may use it at a time. The `clean` command removes what a killed run
-//! left behind.
+//! The directory of a run. Only one run may use it at a time. The `clean` command removes the leftovers of a killed
+//! run.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

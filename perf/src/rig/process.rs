@@ -34,7 +34,7 @@ pub(crate) struct Start<'a> {
     pub(crate) cpus: &'a str,
     /// The cgroup of the server. It enters the group before its program starts.
     pub(crate) cgroup: Option<&'a Cgroup>,
-    /// Directory for the log, and for the file that marks the process.
+    /// Directory for the log, and for the file by which `clean` finds the process.
     pub(crate) dir: &'a Path,
 }
 

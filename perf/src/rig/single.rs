@@ -18,11 +18,12 @@ use crate::options::Common;
 
 /// Size of each object in bytes.
 pub(crate) const SIZE: u64 = 1024;
-/// Disk space of one object in bytes: a block, an inode, half the inode of a directory, entries and rows.
+/// Disk space of one object in bytes. It covers a data block, an inode, half of a directory's inode, directory entries,
+/// and rows in the index of names.
 const OBJECT_BYTES: u64 = 6 << 10;
 /// Disk space in bytes for the logs of XFS and of Weir, and for the share that Weir keeps free.
 const SPARE_BYTES: u64 = 2 << 30;
-/// Memory in bytes for the node and the kernel's caches. The rest is occupied.
+/// Memory in bytes that is left for the node and the kernel's caches. [`Held`] occupies the rest.
 const LEAVE_BYTES: u64 = 4 << 30;
 /// Connections of the load generator.
 const CONNECTIONS: &str = "64";

@@ -1,4 +1,4 @@
-//! Ctrl-C: all waits end early with an error, so that every guard cleans up.
+//! Handles Ctrl-C: every wait ends early with an error, so that destructors remove mounts and processes.
 
 use std::sync::Arc;
 use std::sync::OnceLock;

@@ -34,7 +34,7 @@ use crate::stats::{Evidence, Spread, marks};
 
 /// Bytes read at a time.
 pub(crate) const CHUNK: usize = 256 << 10;
-/// Total size in bytes of the files of one size. It is far above the size of a device's own cache.
+/// Total bytes of all files that have the same size. It is far above the size of a device's own cache.
 const SET_BYTES: u64 = 512 << 20;
 /// Largest number of files, because all of them stay open.
 const FILES_MAX: u64 = 2000;
@@ -69,7 +69,7 @@ impl Runtime {
     }
 }
 
-/// The flags of a server. The report runs each server as a separate process.
+/// The flags of a server. The measurement runs each server as a separate process.
 #[derive(Args, Debug)]
 pub(crate) struct ServeArgs {
     runtime: Runtime,

@@ -20,7 +20,7 @@ struct Shared {
     head: Vec<u8>,
 }
 
-/// Runs until the process ends. The report has pinned the process to its core.
+/// Runs until the process ends. The parent process has already pinned this one to its core.
 pub(crate) fn serve(job: Job) -> Result<()> {
     let builder = monoio::RuntimeBuilder::<monoio::IoUringDriver>::new().with_entries(1024);
     let mut runtime = builder.build().map_err(PerfError::io("monoio"))?;

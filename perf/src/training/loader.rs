@@ -203,7 +203,7 @@ fn agent() -> ureq::Agent {
 
 type Sent = std::result::Result<ureq::http::Response<ureq::Body>, ureq::Error>;
 
-/// Sends a request, and again with its body if a gateway redirects it.
+/// Sends a request. If a gateway redirects it, sends it again, body included, to the new URL.
 fn follow(url: &str, send: impl Fn(&str) -> Sent) -> Result<ureq::Body> {
     let failed = |error: ureq::Error| PerfError::Server { name: url.into(), got: error.to_string() };
     let (head, mut body) = send(url).map_err(failed)?.into_parts();

@@ -55,8 +55,8 @@ const WORKLOADS: [Workload; 3] = [
     },
 ];
 
-/// The kernel's usual read-ahead. That of a loop device can be 20 times as much, which slows random reads through the page
-/// cache.
+/// The kernel's usual read-ahead in KiB. A loop device can have 20 times as much, which slows random reads through the
+/// page cache.
 const READ_AHEAD_KIB: &str = "128";
 /// Accelerators whose reads fill the page cache before a search.
 const WARMING_ACCELERATORS: u64 = 4;
@@ -99,7 +99,8 @@ struct Search {
     /// The trial with the most accelerators that reached the required utilisation. If no trial reached it, this one has
     /// 0 accelerators.
     best: Trial,
-    /// The first batch of one accelerator before the search, in milliseconds. In the first round the caches are cold.
+    /// Milliseconds that a single accelerator waited for its first batch, before the search. In the first round the
+    /// caches are cold.
     first_batch_ms: f64,
     /// CPU time of the server in all trials.
     cpu_seconds_per_gib: f64,
