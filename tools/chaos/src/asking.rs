@@ -1,4 +1,5 @@
-//! One operation on an object, through any node and either API, and what the client knows about its outcome.
+//! Sends one operation on an object through any node and either API, and tells whether it happened, did not happen, or
+//! may have happened.
 
 use std::net::SocketAddr;
 
@@ -35,7 +36,8 @@ impl Way {
         }
     }
 
-    /// Picks a way by a number, so that all ways are used equally. The first of `members` are the gateways.
+    /// Picks an API and a node from a random `number`. Both APIs are equally likely, and so are the nodes of each.
+    /// `members` must begin with the gateways.
     pub fn by(number: u64, members: &[usize]) -> Self {
         let (half, number) = (number % 2, number / 2);
         match half {

@@ -58,7 +58,8 @@ pub fn remove(scene: &Scene<'_>, keys: &[Key]) -> Result<(), ChaosError> {
     each(scene, keys, |client, way, key| status(scene, client, way, "DELETE", key).map(drop))
 }
 
-/// The status of a whole answer below 500. `None` if there is none, or if the node had no lease.
+/// Sends a request and returns its status. `None` if no complete answer with a status below 500 arrived, or if the node
+/// had no lease.
 fn status(scene: &Scene<'_>, client: &mut Client, way: Way, method: &str, key: &Key) -> Option<u16> {
     match ask(scene.cluster, client, way, method, object(key), b"") {
         Outcome::Answer(answer) if !answer.is_stale() => Some(answer.status),

@@ -27,7 +27,7 @@ pub const WAIT: Duration = Duration::from_secs(180);
 const LOOK: Duration = Duration::from_millis(20);
 /// Time limit for the answer to a command.
 const COMMAND: Duration = Duration::from_secs(15);
-/// Key for tokens. They are needed if the cluster does not listen on loopback.
+/// The key that signs tokens. Clients need tokens if the cluster does not listen on loopback.
 const TOKEN_KEY: &str = "the key of tokens of a cluster under chaos";
 /// Flags of a target in maintenance that has moved all its objects away: maintenance (4) and rebalanced (16).
 const RESTED: u64 = 4 + 16;
@@ -200,7 +200,7 @@ impl Cluster {
         self.network.as_ref()
     }
 
-    /// The operator's value for `Authorization`, if clients need one.
+    /// The `Authorization` header value with the operator's token, if clients need one.
     pub fn bearer(&self) -> Option<String> {
         self.bearer.clone()
     }
@@ -377,7 +377,7 @@ impl Cluster {
     }
 }
 
-/// The operator's value for `Authorization`: a token from `weir token`.
+/// Runs `weir token`, and returns the `Authorization` header value with the operator's token.
 fn token(common: &Common, node: &Node) -> Result<String, ChaosError> {
     let key = node.dir().join("node/token.key");
     let mut command = Command::new(&common.weir);

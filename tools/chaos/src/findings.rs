@@ -16,9 +16,9 @@ pub enum Finding {
     Back,
     /// An object has bytes that no client wrote under its name.
     Wrong,
-    /// No order of the operations explains what clients saw of a name.
+    /// The answers about one name are not linearizable: no order of the operations explains them.
     Violation,
-    /// The checker could not decide whether an order exists.
+    /// The checker could not decide whether the answers about one name are linearizable.
     Unknown,
     /// Two gateways led at the same time.
     Double,

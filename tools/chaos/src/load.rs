@@ -95,7 +95,8 @@ impl Register<'_> {
     fn one(&mut self, at: usize) -> (usize, Option<Told>) {
         let roll = self.dice.below(20);
         let way = match roll {
-            // With the S3 API, HEAD does not return a checksum for every object.
+            // These rolls send a HEAD. It uses the AIS API, because S3's HEAD does not return a checksum for every
+            // object.
             8..11 => Way::Ais(self.dice.below(GATEWAYS as u64) as usize),
             _ => Way::by(self.dice.bits() >> 8, &self.scene.cluster.members()),
         };

@@ -136,8 +136,8 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Runs the scheduled rounds, and repeats the schedule until there were enough operations. Returns
-    /// whether `--must-find` was fulfilled.
+    /// Runs the scheduled rounds, and repeats the schedule until there were enough operations. Returns true if
+    /// `--must-find` is set and a round had a finding.
     fn rounds(&self, schedule: &[Kind], report: &mut Report) -> Result<bool, ChaosError> {
         let args = self.args;
         let manner = Manner {
@@ -165,7 +165,7 @@ impl Run<'_> {
                 world = Some((now, dir));
                 continue;
             }
-            // An error that ended a round early is not a finding.
+            // Only a finding satisfies `--must-find`. An error that ended the round early does not.
             if args.must_find && !outcome.is_clean() {
                 // The bug was injected on purpose, so nobody needs the files.
                 drop(now);

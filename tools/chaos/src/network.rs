@@ -29,7 +29,7 @@ impl Network {
             if let Err(e) = ip(&format!("link add {probe} type {kind}")) {
                 return Some(format!("network links of type {kind}: {e}"));
             }
-            // If the probe cannot be deleted, it does no harm.
+            // If the test link cannot be deleted, it does no harm.
             let _ = ip(&format!("link del {probe}"));
         }
         if let Err(e) = ip(&format!("netns add {probe}")) {

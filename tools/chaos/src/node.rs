@@ -198,8 +198,8 @@ impl Node {
     fn command(&self, common: &Common) -> Command {
         let mut command = match &self.namespace {
             Some(namespace) => {
-                // `ip netns exec` would also give it a mount namespace, where disks that are mounted later
-                // are missing.
+                // Use `nsenter`: `ip netns exec` would also give the node a mount namespace, which lacks disks that are
+                // mounted later.
                 let mut command = Command::new("nsenter");
                 command.arg(format!("--net=/run/netns/{namespace}")).arg(&common.weir);
                 command

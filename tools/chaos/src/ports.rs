@@ -44,7 +44,8 @@ pub fn free_ports(count: u16) -> u16 {
 /// Claims a block, and returns its first port.
 fn claim() -> Option<(UnixDatagram, u16)> {
     let blocks: Vec<u16> = PORTS.step_by(BLOCK.into()).collect();
-    // Programs begin at different blocks, because the nodes of the last program may still be ending.
+    // Each process starts its search at another block. The nodes of the previous test program may still be using its
+    // ports while they shut down.
     let from = std::process::id() as usize % blocks.len();
     blocks.iter().cycle().skip(from).take(blocks.len()).find_map(|first| {
         let name = SocketAddr::from_abstract_name(format!("weir-test-ports-{first}")).ok()?;

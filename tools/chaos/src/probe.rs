@@ -65,7 +65,7 @@ impl Probe {
                 let read = (gateway, *owner, at);
                 let begun = scene.now();
                 let good = !is_lost() && self.one(scene, &mut client, gateway, key, *number);
-                // A failure does not count if the node was lost on purpose during the read.
+                // A failed read does not count if an event stopped or cut off the gateway or the owner meanwhile.
                 if is_lost() {
                     failing.remove(&read);
                 } else if good {

@@ -173,7 +173,8 @@ fn first_seen(records: &[Record]) -> HashMap<u64, u64> {
     seen
 }
 
-/// Whether an outdated answer is possible: the name has had this value, or nothing, at some time.
+/// Whether a node without a lease may answer `got`. "No object" is always allowed. A value is allowed if its write
+/// began before the read ended.
 fn is_possible_if_outdated(records: &[Record], read: &Record, got: Option<u64>) -> bool {
     let Some(got) = got else { return true };
     let wrote =

@@ -18,7 +18,7 @@ use crate::scene::Scene;
 use crate::unique::{Key, Ledger, write};
 use crate::watch::Watch;
 
-/// Objects that are written before the first round. The probe reads them.
+/// Number of objects that are written before the first round, for the probe to read.
 const FIRST: usize = 60;
 
 /// The settings of a round.
@@ -90,7 +90,7 @@ pub struct World {
 }
 
 impl World {
-    /// Runs one round. `number` is the number of the last write of the run.
+    /// Runs one round. `number` is the counter that gives each write of the run a unique number.
     pub fn round(&mut self, manner: &Manner, number: &AtomicU64, kind: Kind, seed: u64) -> Outcome {
         let begun = Instant::now();
         let Self { cluster, ledger, content, rounds } = self;

@@ -20,13 +20,13 @@ pub struct Scene<'a> {
     pub cluster: &'a Cluster,
     /// The seed for all random choices.
     pub seed: u64,
-    /// The seed for the content of objects. It is the same in all rounds of a run, because objects stay.
+    /// The seed for the content of objects. It is the same in all rounds of a run, because objects outlive a round.
     pub content: u64,
     /// Number of this round on its cluster. It is part of the object names, so each round has its own.
     pub round: u64,
     /// Start of the round.
     pub begin: Instant,
-    /// The number of the last write of this run.
+    /// The counter that gives each write of the run a unique number. It holds the last number used.
     pub number: &'a AtomicU64,
     /// The findings so far.
     pub findings: Findings,

@@ -72,8 +72,8 @@ impl Watch {
     }
 }
 
-/// Finds double leaders. A gateway said twice in a row that it leads, and in between another one said the
-/// same.
+/// Finds two leaders at the same time. This means that a gateway said twice in a row that it leads, and another gateway
+/// said so in between.
 fn double_leaders(words: &[Vec<Word>]) -> Vec<String> {
     let mut found = Vec::new();
     for (gateway, own) in words.iter().enumerate() {

@@ -69,7 +69,7 @@ pub(super) fn decommission(cluster: &Cluster, target: usize) -> Result<(), Chaos
     cluster.set_member(target, false);
     let mut node = cluster.node(target);
     if !node.ends(END) {
-        // The node gets no order to stop if the leader died in the meantime.
+        // Kill the node: it gets no order to stop if the leader died in the meantime.
         node.kill();
     }
     node.renew(cluster.common())

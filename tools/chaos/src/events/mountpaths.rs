@@ -89,7 +89,7 @@ pub(super) fn states(cluster: &Cluster, target: usize, path: &Path) -> Option<St
     Some(States { available: has("available"), leaving: has("waiting_dd"), disabled: has("disabled") })
 }
 
-/// Changes a mountpath and waits until its state fits. Repeats the command if the target did not get it.
+/// Changes a mountpath and waits until `done` accepts its state. Repeats the command if the target did not get it.
 fn change(
     cluster: &Cluster,
     target: usize,

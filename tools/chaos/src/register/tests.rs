@@ -76,7 +76,7 @@ fn a_write_of_unknown_outcome_happens_once_or_never() {
     // Once its value was read, it has happened and cannot happen again.
     wrong(&[(0, 1, maybe(1)), (2, 3, read(1)), (4, 5, NOTHING)]);
     wrong(&[(0, 1, maybe(1)), (2, 3, read(1)), (4, 5, put(2)), (6, 7, read(1))]);
-    // It does not explain the loss of an acknowledged write.
+    // A write of unknown outcome does not explain the loss of an acknowledged write.
     wrong(&[(0, 1, put(1)), (2, 3, maybe(2)), (4, 5, NOTHING)]);
 }
 
@@ -101,7 +101,7 @@ fn outdated_answers_were_right_before() {
     right(&[(0, 1, put(1)), (2, 3, put(2)), (4, 5, old(Some(1))), (6, 7, old(None)), (8, 9, read(2))]);
     wrong(&[(0, 1, put(1)), (2, 3, old(Some(9)))]);
     wrong(&[(0, 1, old(Some(1))), (2, 3, put(1))]);
-    // Such an answer also proves that a write of unknown outcome happened.
+    // An outdated answer also proves that a write of unknown outcome happened.
     wrong(&[(0, 1, maybe(1)), (2, 3, old(Some(1))), (4, 5, NOTHING)]);
 }
 
