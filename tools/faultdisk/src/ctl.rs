@@ -73,8 +73,8 @@ impl Faults {
         self.delay[access as usize]
     }
 
-    /// The tick that an operation must wait for if it arrives at this moment. That is the second one from here, so the
-    /// operation waits through all that the caller does between two ticks.
+    /// The tick that an operation must wait for if it arrives at this moment: the tick after the next. So the operation
+    /// stays blocked for one whole interval between two `tick` commands.
     pub fn due_tick(&self) -> Option<u64> {
         (self.ticks > 0).then_some(self.ticks + 2)
     }

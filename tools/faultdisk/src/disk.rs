@@ -70,7 +70,7 @@ impl Recorded {
         if offset + data.len() as u64 > self.size {
             return Err(Errno::ENOSPC);
         }
-        // The log comes first, so it has everything that a reader of the disk can have seen.
+        // Write the log before the image, so that the log has every byte that a reader of the disk can have seen.
         self.log.write(offset, data).map_err(|_| Errno::EIO)?;
         self.image.write_all_at(data, offset).map_err(|e| errno(&e))
     }

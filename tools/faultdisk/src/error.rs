@@ -41,7 +41,7 @@ pub enum RigError {
         /// The accepted form.
         expected: &'static str,
     },
-    /// The workload failed or promised nothing. The run does not count, and must not be taken as passed.
+    /// The run proves nothing and must not be taken as passed. For example, no operation was acknowledged.
     #[error("void run: {0}")]
     Void(String),
 }

@@ -46,7 +46,7 @@ pub struct Allowed {
     pub name: String,
     /// The last acknowledged value.
     pub acked: String,
-    /// Values of operations that began after that. Any of them may have taken effect.
+    /// Values of operations that began after the last acknowledged one. Any of them may have taken effect.
     pub begun: Vec<String>,
 }
 

@@ -224,7 +224,7 @@ fn rebuild(log: &Path, out: &Path, until: u64, seed: u64, tears: Tears) -> Resul
     let put = |at, data: &[u8]| image.write_all_at(data, at).map_err(RigError::io("write", out));
     replay::apply_durable(&log, 0, until, put)?;
     replay::apply_survivors(&log, until, seed, tears, put)?;
-    // The disk may end with a hole, which belongs to its size.
+    // Extend the image to cover every write in the log, even those that were not applied.
     let end = log.records().iter().map(|r| r.offset + u64::from(r.len)).max().unwrap_or(0);
     let size = image.metadata().map_err(RigError::io("stat", out))?.len().max(end).next_multiple_of(1 << 20);
     image.set_len(size).map_err(RigError::io("resize", out))?;
@@ -239,7 +239,7 @@ fn crash_runs(
     keep: Option<PathBuf>,
     must_find: bool,
 ) -> Result<ExitCode, RigError> {
-    // Logs of runs with an injected mistake are not worth keeping.
+    // Logs of runs with an injected mistake are not worth keeping, so by default they go to a temporary directory.
     let scratch = rig::Scratch::new(&plan.scratch)?;
     let keep = keep.or_else(|| must_find.then(|| scratch.path().to_owned()));
     let mut sum = Report::default();

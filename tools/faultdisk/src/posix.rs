@@ -95,7 +95,8 @@ pub fn read_seq(seq: &Path) -> Result<u64, RigError> {
     text.trim().parse().map_err(|_| RigError::Line { line: text.clone(), expected: "a number of records" })
 }
 
-/// The bytes of `name` at `value` (`vVERSION:SIZE`): a line with both, then bytes that depend on them.
+/// The content of file `name` for `value` (`vVERSION:SIZE`): a line with the value, then SIZE bytes that depend on the
+/// name and the value.
 fn content(name: &str, value: &str) -> Vec<u8> {
     let size = value.split(':').nth(1).and_then(|s| s.parse().ok()).unwrap_or(0);
     let seed = name.bytes().chain(value.bytes()).fold(5381u64, |h, b| h.wrapping_mul(33) ^ u64::from(b));
@@ -135,7 +136,7 @@ pub fn check(root: &Path, allowed: &[Allowed]) -> Result<Vec<String>, RigError> 
     Ok(findings)
 }
 
-/// The value to which these bytes belong, if they are complete and from one value.
+/// The value in the first line of a file, if the file has exactly the content for that value.
 fn whole(name: &str, bytes: &[u8]) -> Option<String> {
     let line = bytes.split(|b| *b == b'\n').next()?;
     let value = std::str::from_utf8(line).ok()?;

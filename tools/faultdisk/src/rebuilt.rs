@@ -138,8 +138,8 @@ mod tests {
         expected[CHUNK_BYTES as usize - 10..][..20].fill(1);
         assert_eq!(content(&disk), expected);
 
-        // Writes over the base, into a chunk that the base does not have, and through another file handle, as
-        // a loop device does.
+        // Three writes: one over bytes of the base, one into a chunk that the base lacks, and one through another file
+        // handle. A loop device writes in the last way.
         disk.put(CHUNK_BYTES - 5, &[2; 3]).unwrap();
         disk.put(SIZE - 1, &[2]).unwrap();
         let other = std::fs::OpenOptions::new().write(true).open(disk.path()).unwrap();

@@ -52,7 +52,7 @@ impl Fs {
 
     fn mount_options(self) -> &'static str {
         match self {
-            // All images of one file system have the same UUID.
+            // Without this option XFS refuses to mount a UUID twice, and all images of one file system have the same UUID.
             Self::Xfs => "nouuid",
             // Avoids background writes that do not come from the workload.
             Self::Ext4 => "noinit_itable",
@@ -136,8 +136,8 @@ pub struct Mounted {
 impl Mounted {
     /// Mounts `device` at the existing directory `at`.
     pub fn new(device: &Path, at: &Path, fs: Fs) -> Result<Self, RigError> {
-        // The device's backing file may have changed. If another program has the device open while it looks for a free
-        // one, the kernel keeps cached blocks of the previous image. Drop them.
+        // Drop the device's cached blocks, because its backing file may hold another image. The kernel keeps them if
+        // another program has the device open, for example while it looks for a free loop device.
         run(Command::new("blockdev").arg("--flushbufs").arg(device))?;
         mount(Some(device), at, Some(fs.name()), MsFlags::empty(), Some(fs.mount_options()))
             .map_err(RigError::io("mount", at))?;

@@ -10,11 +10,11 @@ use weir_faultdisk::history::{ABSENT, Allowed, read_allowed};
 use weir_store::{Change, Disk, Expected, ListQuery, Object, Put, Record, StoreError, Terms, WriteOptions};
 use weir_types::ObjectName;
 
-/// Greater than the number of names in any run.
+/// Limit of the listing. It exceeds the number of names in any run, so one page has them all.
 const LIST_MAX: usize = 100_000;
 
 pub(crate) fn check() -> Result<(), Failure> {
-    // A different boot ID than the one of the workload.
+    // The boot ID differs from the workload's, so that the store recovers as after a reboot.
     let life = Life { root: environment("FAULTDISK_MNT")?, boot: 2, skip: Skip::Nothing };
     let allowed = read_allowed(&environment("FAULTDISK_ALLOWED")?)?;
     live(&life, |node| look(node, allowed))
@@ -39,7 +39,8 @@ async fn look(node: Node, allowed: Vec<Allowed>) -> Result<(), Failure> {
     let query = ListQuery { limit: LIST_MAX, ..ListQuery::default() };
     let page = node.volume.list(&bucket()?, &query).await?;
     let listed: BTreeSet<String> = page.rows.iter().map(|row| row.name.to_owned()).collect();
-    // A relaxed object from an earlier boot is checked only when it is read. Until then it is listed.
+    // Skip relaxed objects. After a reboot the store checks such an object only when it is read, and lists it until
+    // then.
     for name in listed.difference(&present).filter(|n| !n.contains(RELAXED)) {
         say(&format!("torn {name}: listed, but nobody was promised it or it cannot be read"));
     }

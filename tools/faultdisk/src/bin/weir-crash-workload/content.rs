@@ -1,4 +1,5 @@
-//! The values of names, in the form `vVERSION:SIZE:CUSTOM`, and the bytes of a name at a version.
+//! Describes an object's state as a value of the form `vVERSION:SIZE:CUSTOM`, and generates the object's bytes from its
+//! name and version.
 
 use std::fmt;
 use weir_faultdisk::rng::Rng;

@@ -15,7 +15,7 @@ use skipping::Skip;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// The error of every part of this program. A person reads it.
+/// The error type of this program. Errors are only printed, so they need no structure.
 type Failure = Box<dyn std::error::Error>;
 
 #[derive(Parser)]

@@ -154,8 +154,8 @@ impl Client {
         Ok(Some(next))
     }
 
-    /// Uploads two or three parts. If they are aligned and the file system allows it, they share their
-    /// extents; others are copied.
+    /// Uploads an object in two or three parts. The object shares the extents of aligned parts if the file system
+    /// allows it. Other parts are copied.
     async fn multipart(&mut self, name: &str, version: u64) -> Result<Option<Value>, Failure> {
         let unit = if self.rng.chance(50) { 262_144 } else { 70_001 };
         let parts = 2 + self.rng.below(2);

@@ -21,8 +21,8 @@ pub(crate) enum Skip {
 pub(crate) struct Skipping {
     pub(crate) disk: RingDisk,
     pub(crate) skip: Skip,
-    /// False while the mountpath is created. Otherwise a crash could lose the identity file, and the rig would report
-    /// only that loss.
+    /// Whether the step is skipped. False while the mountpath is created: otherwise a crash could lose the identity
+    /// file, and the rig would report only that loss.
     pub(crate) active: Rc<Cell<bool>>,
 }
 
