@@ -17,8 +17,8 @@ struct Possible<S, G> {
 
 type Of<M> = Possible<<M as Model>::State, <M as Model>::Stage>;
 
-/// The possible states, each with the smallest number of `chances` (operations of unknown outcome) needed to
-/// reach it. Only the smallest number matters, because it leaves the most of them for later.
+/// Maps each possible state to the fewest `chances` (operations of unknown outcome) needed to reach it. Only that
+/// minimum matters, because it leaves the most chances to explain later answers.
 type All<M> = HashMap<Of<M>, usize>;
 
 /// Judges a history that starts with the default state. `chances` has the start times of operations of
@@ -28,7 +28,7 @@ pub fn check<M: Model>(history: &[Operation<M::What>], chances: &[u64]) -> Verdi
 }
 
 fn search<M: Model>(history: &[Operation<M::What>], chances: &[u64], possible_max: usize) -> Verdict {
-    // At the same time, starts come before ends. This allows every order of the two operations.
+    // If a start and an end have the same time, the start sorts first. So the two operations may have either order.
     let mut events: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * history.len());
     for (i, operation) in history.iter().enumerate() {
         events.push((operation.begun, false, i));
