@@ -44,8 +44,8 @@ impl Scratch {
     }
 }
 
-/// The deadline of one connection's request. The thread's clock checks it, and shuts the socket down when it has
-/// passed.
+/// The deadline of one connection's request. The thread checks it periodically, and shuts the socket down when the
+/// deadline has passed.
 #[derive(Default)]
 pub(crate) struct Watch {
     begun: Cell<Option<Instant>>,
@@ -288,7 +288,7 @@ impl Conn {
                 monoio::time::sleep(due.saturating_duration_since(Instant::now())).await;
             }
             let turn = self.stream_rate.map_or(left, |rate| left.min((rate / PACE_TURNS).max(1)));
-            // The event that woke the thread for the head may have brought the whole body.
+            // Try to receive before waiting: the whole body may have arrived together with the head.
             match self.take_from_kernel(turn, sink)? {
                 Some(0) => {
                     return Err(self.ended(&format!("{left} bytes before the end of a body of {length}")));

@@ -135,7 +135,7 @@ fn plots(r: &Report) -> Vec<Plot<'_>> {
             ],
         });
     }
-    // At x, one request in x took longer: 10 is the 90th percentile, and 1000 the 99.9th.
+    // The x axis shows rarity: at x, one in x requests took longer. So 10 is the 90th percentile, and 1000 the 99.9th.
     let tail = r.distribution.iter().filter(|(quantile, _)| *quantile < 1.0);
     plots.push(Plot {
         title: "Latency distribution",

@@ -142,7 +142,7 @@ impl Failures {
     }
 
     fn merge(&mut self, kind: FailureKind, count: u64, message: impl FnOnce() -> String) {
-        // Servers choose the statuses, so the number of kinds is limited. Further kinds count as `Protocol`.
+        // A server can answer with any status, so limit the number of kinds. Further kinds count as `Protocol`.
         let full = self.0.len() >= LOAD_FAILURES_MAX && !self.0.contains_key(&kind);
         let kind = if full { FailureKind::Protocol } else { kind };
         self.0.entry(kind).or_insert_with(|| (0, message())).0 += count;

@@ -17,7 +17,7 @@ use crate::record::{Failures, Record};
 use crate::report::{BOUND_SHARE, Errors, Latency, Loader, OpenLoop, Report, Row, Server};
 use crate::worker::{Common, Outcome, Second, Worker};
 
-/// Time to find out whether a server is there at all.
+/// Time limit for the check, before a run, that a server accepts connections.
 const PROBE_WAIT: Duration = Duration::from_secs(5);
 /// Per-second results that each thread may queue for the thread that adds them up.
 const SECONDS_QUEUED: usize = 4;

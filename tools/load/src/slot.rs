@@ -255,7 +255,8 @@ impl Slot {
         loop {
             let mut conn = self.conn(address).await?;
             let sent = conn.send_object(&self.head, &shared.content, key, size, &mut self.chunk).await;
-            // A server that refuses may answer before it has the body, and close: its answer says why.
+            // Read the answer even if sending failed. A server that refuses may answer and close before it has the
+            // whole body.
             let answer = conn.answer().await;
             match (sent, answer) {
                 (_, Ok(answer)) if !answer.is_success() => {

@@ -213,7 +213,8 @@ impl Clock<'_> {
         }
     }
 
-    /// Counts the bytes that arrived since the last turn. The measurement may have begun or ended within that interval.
+    /// Counts the bytes that arrived since the last call of `turn`. This is approximate if the measurement began or
+    /// ended in between.
     fn count_arrived(&self, now: Instant) {
         let arrived: u64 = self.watches.iter().map(|watch| watch.arrived()).sum();
         if now >= self.books.from && self.used.is_none() {
@@ -327,7 +328,7 @@ impl Books {
         outcome: Result<u64, Failure>,
     ) {
         let done = Instant::now();
-        // If the plan has a number of operations, the start of a request decides instead.
+        // If a number of operations ends the run, a request counts if it began during the measurement.
         let moment = if self.plan.operations.is_some() { begun } else { due.unwrap_or(done) };
         let within = self.from <= moment && moment < self.until.get();
         let mut second = self.second.borrow_mut();

@@ -79,7 +79,8 @@ impl LitmusArgs {
         })
     }
 
-    /// The flags of one cluster's run; the profile sets the others.
+    /// The `weir load` flags for the run on one cluster. The litmus profile sets the remaining values of the plan
+    /// later.
     fn flags(&self, endpoint: Vec<String>) -> LoadArgs {
         LoadArgs {
             endpoint,

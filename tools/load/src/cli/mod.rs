@@ -207,8 +207,7 @@ impl LoadArgs {
         let mut endpoints: Vec<_> =
             self.endpoint.iter().map(|url| Endpoint::resolve(url)).collect::<Result<_, _>>()?;
         if self.api == Api::Ais {
-            // The endpoint may be the address for S3 clients. A node serves the AIS API at that address without the
-            // `/s3`.
+            // Strip `/s3` if the user gave the address for S3 clients. A node serves the AIS API without that suffix.
             endpoints.iter_mut().for_each(|endpoint| {
                 if let Some(base) = endpoint.base.strip_suffix("/s3") {
                     endpoint.base = base.to_owned();
