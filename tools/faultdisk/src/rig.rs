@@ -52,7 +52,7 @@ impl Fs {
 
     fn mount_options(self) -> &'static str {
         match self {
-            // Without this option XFS refuses to mount a UUID twice, and all images of one file system have the same UUID.
+            // All images of one file system share a UUID. Without this option XFS would mount only one at a time.
             Self::Xfs => "nouuid",
             // Avoids background writes that do not come from the workload.
             Self::Ext4 => "noinit_itable",
