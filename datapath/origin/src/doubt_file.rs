@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use futures_channel::oneshot;
 use weir_types::{Bucket, ChecksumKind, ObjectName, checksum};
 
-type Slot = u16;
+pub(crate) type Slot = u16;
 
 /// The file, and the doubts that it had when it was opened.
 #[derive(Debug)]
@@ -31,10 +31,8 @@ pub(crate) struct DoubtFile {
 
 #[derive(Debug)]
 enum Order {
-    /// Adds a mark to the slot, and tells the sender when the file has it.
     Mark(Slot, oneshot::Sender<()>),
     Clear(Slot),
-    /// Removes a mark when the time of doubt has passed.
     ClearLater(Slot),
 }
 
@@ -67,41 +65,33 @@ impl DoubtFile {
             && self.inherited.contains(&slot(bucket, name))
     }
 
-    /// Marks a name. The receiver completes when the file has the mark.
-    pub(crate) fn mark(&self, bucket: &Bucket, name: &ObjectName) -> (Mark, oneshot::Receiver<()>) {
-        let (slot, (tell, written)) = (slot(bucket, name), oneshot::channel());
+    /// Adds a mark to the slot. The receiver completes when the file has the mark.
+    pub(crate) fn mark(&self, slot: Slot) -> oneshot::Receiver<()> {
+        let (tell, written) = oneshot::channel();
+        self.order(Order::Mark(slot, tell));
+        written
+    }
+
+    /// Removes one mark from the slot, because the origin has answered.
+    pub(crate) fn clear(&self, slot: Slot) {
+        self.order(Order::Clear(slot));
+    }
+
+    /// Removes one mark from the slot when the time of doubt has passed.
+    pub(crate) fn clear_later(&self, slot: Slot) {
+        self.order(Order::ClearLater(slot));
+    }
+
+    fn order(&self, order: Order) {
         // The thread runs as long as a sender exists, so sending cannot fail.
-        let _ = self.orders.send(Order::Mark(slot, tell));
-        (Mark { orders: self.orders.clone(), slot, is_answered: false }, written)
+        let _ = self.orders.send(order);
     }
 }
 
-fn slot(bucket: &Bucket, name: &ObjectName) -> Slot {
+/// The byte of the file that stands for this object.
+pub(crate) fn slot(bucket: &Bucket, name: &ObjectName) -> Slot {
     let hash = checksum::of(ChecksumKind::Md5, format!("{bucket}/{name}").as_bytes()).value;
     Slot::from_be_bytes([hash[0], hash[1]])
-}
-
-/// The mark of one write. If it is dropped without an answer, it stays in the file for the time of doubt.
-#[derive(Debug)]
-pub(crate) struct Mark {
-    orders: Sender<Order>,
-    slot: Slot,
-    is_answered: bool,
-}
-
-impl Mark {
-    /// Removes the mark, because the origin has answered.
-    pub(crate) fn answered(mut self) {
-        self.is_answered = true;
-    }
-}
-
-impl Drop for Mark {
-    fn drop(&mut self) {
-        let order = if self.is_answered { Order::Clear } else { Order::ClearLater };
-        // The thread runs as long as a sender exists, so sending cannot fail.
-        let _ = self.orders.send(order(self.slot));
-    }
 }
 
 /// The state of the thread that writes the file.
@@ -173,11 +163,11 @@ mod tests {
     }
 
     /// Marks a name. When this returns, all earlier orders are carried out too.
-    fn marked(file: &DoubtFile, name: &str) -> Mark {
+    fn marked(file: &DoubtFile, name: &str) -> Slot {
         let (bucket, name) = key(name);
-        let (mark, written) = file.mark(&bucket, &name);
-        block_on(written).unwrap();
-        mark
+        let slot = slot(&bucket, &name);
+        block_on(file.mark(slot)).unwrap();
+        slot
     }
 
     /// Whether a process that starts now doubts the name after this time.
@@ -191,11 +181,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("doubts");
         let file = DoubtFile::open(&path, LONG).unwrap();
-        marked(&file, "answered").answered();
-        drop(marked(&file, "given up"));
-        let _first = marked(&file, "twice");
-        marked(&file, "twice").answered();
-        let _open = marked(&file, "open");
+        file.clear(marked(&file, "answered"));
+        file.clear_later(marked(&file, "given up"));
+        marked(&file, "twice");
+        file.clear(marked(&file, "twice"));
+        marked(&file, "open");
         let names = ["answered", "never written", "given up", "twice", "open"];
         let doubted = names.map(|name| next_start_doubts(&path, name, Duration::ZERO));
         assert_eq!(doubted, [false, false, true, true, true]);
@@ -206,10 +196,10 @@ mod tests {
     fn marks_leave_the_file_after_the_time_of_doubt() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("doubts");
-        drop(marked(&DoubtFile::open(&path, LONG).unwrap(), "inherited"));
+        marked(&DoubtFile::open(&path, LONG).unwrap(), "inherited");
         let file = DoubtFile::open(&path, Duration::ZERO).unwrap();
-        drop(marked(&file, "given up"));
-        let _open = marked(&file, "open");
+        file.clear_later(marked(&file, "given up"));
+        marked(&file, "open");
         let doubted =
             ["inherited", "given up", "open"].map(|name| next_start_doubts(&path, name, Duration::ZERO));
         assert_eq!(doubted, [false, false, true]);

@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use std::future::poll_fn;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use weir_types::limits::{ORIGIN_DOUBT_SECONDS, ORIGIN_DOUBTS_MAX};
 use weir_types::{Bucket, ObjectName};
 
-use crate::doubt_file::{DoubtFile, Mark};
+use crate::doubt_file::{self, DoubtFile, Slot};
 
 type Key = (Bucket, ObjectName);
 
@@ -25,7 +25,14 @@ const DOUBT: Duration = Duration::from_secs(ORIGIN_DOUBT_SECONDS);
 
 /// The names with writes or downloads in progress. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct CacheGuard(Arc<Mutex<Names>>);
+pub struct CacheGuard(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    names: Mutex<Names>,
+    /// Carries doubts from one process of the node to the next.
+    file: OnceLock<DoubtFile>,
+}
 
 #[derive(Debug, Default)]
 struct Names {
@@ -36,8 +43,6 @@ struct Names {
     doubts: usize,
     /// No copy of any object is kept until this time, because too many names were in doubt.
     all_until: Option<Instant>,
-    /// Carries doubts from one process of the node to the next.
-    file: Option<DoubtFile>,
 }
 
 #[derive(Debug, Default)]
@@ -64,9 +69,8 @@ impl Names {
     /// progress, and the name must not be in doubt. If so, the copy counts as being committed.
     fn admits(&mut self, key: &Key, seen: u64, writes: u32, now: Instant) -> bool {
         let all = self.all_until.is_none_or(|until| until <= now);
-        let inherited = self.file.as_ref().is_some_and(|file| file.doubts(&key.0, &key.1, now));
         let Some(name) = self.names.get_mut(key) else { return false };
-        let sure = !inherited && name.doubt_until.is_none_or(|until| until <= now);
+        let sure = name.doubt_until.is_none_or(|until| until <= now);
         let keeps = all && sure && name.last == seen && name.writes == writes;
         name.keeping += u32::from(keeps);
         keeps
@@ -103,31 +107,31 @@ impl Names {
 
 impl CacheGuard {
     /// Records writes without an answer in this file, and doubts those that an earlier process left in it. Call this
-    /// before the first write or download.
+    /// once, before the first write or download.
     pub fn record_doubts_in(&self, path: &Path) -> io::Result<()> {
         let file = DoubtFile::open(path, DOUBT)?;
-        self.0.lock().file = Some(file);
+        assert!(self.0.file.set(file).is_ok(), "a guard has only one file");
         Ok(())
     }
 
     /// Registers a write or a deletion. Call this before the first request to the origin.
     pub fn write(&self, bucket: &Bucket, name: &ObjectName) -> GuardedWrite {
         let key = (bucket.clone(), name.clone());
-        let mut names = self.0.lock();
+        let mut names = self.0.names.lock();
         names.last += 1;
         let number = names.last;
         let name = names.names.entry(key.clone()).or_default();
         name.writes += 1;
         name.last = number;
         let overlaps = name.writes > 1;
-        GuardedWrite { guard: self.clone(), key, number, overlaps, unanswered: false, mark: None }
+        GuardedWrite { guard: self.clone(), key, number, overlaps, unanswered: None }
     }
 
     /// Registers a download. Call this before the request to the origin. `outdated` is set when a write of the
     /// name has ended: then a reader that arrives must not share the download, because it may bring old bytes.
     pub fn download(&self, bucket: &Bucket, name: &ObjectName, outdated: Arc<AtomicBool>) -> GuardedDownload {
         let key = (bucket.clone(), name.clone());
-        let mut names = self.0.lock();
+        let mut names = self.0.names.lock();
         let name = names.names.entry(key.clone()).or_default();
         name.downloads.push(outdated.clone());
         let (seen, overlaps) = (name.last, name.writes > 0);
@@ -135,7 +139,9 @@ impl CacheGuard {
     }
 
     fn keep(&self, key: &Key, seen: u64, writes: u32) -> Option<KeepPermit> {
-        let admitted = self.0.lock().admits(key, seen, writes, Instant::now());
+        let now = Instant::now();
+        let inherited = self.0.file.get().is_some_and(|file| file.doubts(&key.0, &key.1, now));
+        let admitted = !inherited && self.0.names.lock().admits(key, seen, writes, now);
         admitted.then(|| KeepPermit { guard: self.clone(), key: key.clone() })
     }
 }
@@ -148,8 +154,8 @@ pub struct GuardedWrite {
     key: Key,
     number: u64,
     overlaps: bool,
-    unanswered: bool,
-    mark: Option<Mark>,
+    /// The name's slot in the file of doubts, from the time the write is sent until its answer.
+    unanswered: Option<Slot>,
 }
 
 impl GuardedWrite {
@@ -157,7 +163,7 @@ impl GuardedWrite {
     /// progress.
     pub async fn no_copy_is_made(&self) {
         poll_fn(|cx| {
-            let mut names = self.guard.0.lock();
+            let mut names = self.guard.0.names.lock();
             match names.names.get_mut(&self.key) {
                 Some(name) if name.keeping > 0 => {
                     name.waiting.push(cx.waker().clone());
@@ -172,20 +178,19 @@ impl GuardedWrite {
     /// Notes that the origin may carry out the write from now on. Unless [`GuardedWrite::answered`] follows,
     /// the node keeps no copy of the name for [`ORIGIN_DOUBT_SECONDS`], even if it restarts.
     pub async fn sent(&mut self) {
-        self.unanswered = true;
-        let marked = self.guard.0.lock().file.as_ref().map(|file| file.mark(&self.key.0, &self.key.1));
-        if let Some((mark, written)) = marked {
-            self.mark = Some(mark);
+        let slot = doubt_file::slot(&self.key.0, &self.key.1);
+        if self.unanswered.replace(slot).is_none()
+            && let Some(file) = self.guard.0.file.get()
+        {
             // This fails only if the file's thread has panicked. The write then goes on without a mark.
-            let _ = written.await;
+            let _ = file.mark(slot).await;
         }
     }
 
     /// Notes that the origin has answered, so the write cannot take effect later.
     pub fn answered(&mut self) {
-        self.unanswered = false;
-        if let Some(mark) = self.mark.take() {
-            mark.answered();
+        if let (Some(slot), Some(file)) = (self.unanswered.take(), self.guard.0.file.get()) {
+            file.clear(slot);
         }
     }
 
@@ -198,8 +203,11 @@ impl GuardedWrite {
 
 impl Drop for GuardedWrite {
     fn drop(&mut self) {
-        let mut names = self.guard.0.lock();
-        if self.unanswered {
+        if let (Some(slot), Some(file)) = (self.unanswered, self.guard.0.file.get()) {
+            file.clear_later(slot);
+        }
+        let mut names = self.guard.0.names.lock();
+        if self.unanswered.is_some() {
             names.doubt(&self.key, Instant::now());
         }
         if let Some(name) = names.names.get_mut(&self.key) {
@@ -230,7 +238,7 @@ impl GuardedDownload {
 
 impl Drop for GuardedDownload {
     fn drop(&mut self) {
-        let mut names = self.guard.0.lock();
+        let mut names = self.guard.0.names.lock();
         if let Some(name) = names.names.get_mut(&self.key) {
             name.downloads.retain(|flag| !Arc::ptr_eq(flag, &self.outdated));
         }
@@ -247,7 +255,7 @@ pub struct KeepPermit {
 
 impl Drop for KeepPermit {
     fn drop(&mut self) {
-        let mut names = self.guard.0.lock();
+        let mut names = self.guard.0.names.lock();
         let waiting = names.names.get_mut(&self.key).map(|name| {
             name.keeping -= 1;
             std::mem::take(&mut name.waiting)
@@ -286,7 +294,7 @@ mod tests {
         assert!(two.keep().is_none(), "the origin may have put the first one last");
         drop(two);
         assert!(guard.write(&b, &o).keep().is_some());
-        assert!(guard.0.lock().names.is_empty());
+        assert!(guard.0.names.lock().names.is_empty());
     }
 
     #[test]
@@ -325,8 +333,8 @@ mod tests {
         drop(write);
         assert!(guard.download(&b, &o, flag()).keep().is_none());
         let later = Instant::now() + Duration::from_secs(ORIGIN_DOUBT_SECONDS + 1);
-        let seen = guard.0.lock().names[&(b.clone(), o.clone())].last;
-        assert!(guard.0.lock().admits(&(b.clone(), o.clone()), seen, 0, later));
+        let seen = guard.0.names.lock().names[&(b.clone(), o.clone())].last;
+        assert!(guard.0.names.lock().admits(&(b.clone(), o.clone()), seen, 0, later));
         let mut write = guard.write(&b, &ObjectName::new("p").unwrap());
         block_on(write.sent());
         write.answered();
@@ -340,7 +348,7 @@ mod tests {
             let mut write = guard.write(&b, &ObjectName::new(format!("o{i}")).unwrap());
             block_on(write.sent());
         }
-        assert!(guard.0.lock().names.len() < 2);
+        assert!(guard.0.names.lock().names.len() < 2);
         let other = ObjectName::new("other").unwrap();
         assert!(guard.download(&b, &other, flag()).keep().is_none(), "any of them may be in doubt");
     }
