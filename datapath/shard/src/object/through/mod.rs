@@ -56,6 +56,12 @@ impl Changing {
     }
 
     /// Step 4. Afterwards the origin may carry out the change.
+    async fn prepare_to_send(&mut self) -> Result<(), Failure> {
+        self.delete_copies().await?;
+        self.write.sent().await;
+        Ok(())
+    }
+
     async fn delete_copies(&mut self) -> Result<(), Failure> {
         let (shard, place) = (&self.shard, &self.place);
         self.write.no_copy_is_made().await;
@@ -69,7 +75,6 @@ impl Changing {
             Err(failure) if failure.is_not_found() => {}
             Err(failure) => return Err(failure),
         }
-        self.write.sent().await;
         Ok(())
     }
 
@@ -146,7 +151,7 @@ fn options(size: Option<u64>, kinds: &[ChecksumKind]) -> WriteOptions<'_> {
 /// Deletes a remote object.
 pub async fn delete(shard: &Rc<Shard>, place: &Place, conditions: ChangeConditions) -> Result<(), Failure> {
     let mut changing = Changing::begin(shard, place)?;
-    changing.delete_copies().await?;
+    changing.prepare_to_send().await?;
     let deleted = cold::origins(shard, place)?.delete(&cold::remote_bucket(place), &place.name, conditions);
     let deleted = deleted.await.map_err(Failure::from);
     changing.answered(deleted).await
@@ -154,10 +159,7 @@ pub async fn delete(shard: &Rc<Shard>, place: &Place, conditions: ChangeConditio
 
 /// Deletes this node's copy, because another target has changed the object at its origin.
 pub(crate) async fn forget(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
-    let mut changing = Changing::begin(shard, place)?;
-    let deleted = changing.delete_copies().await;
-    changing.write.answered();
-    deleted
+    Changing::begin(shard, place)?.delete_copies().await
 }
 
 /// A remote object that is being written.
@@ -203,7 +205,7 @@ impl Through {
         prepared: Prepared<RingFile>,
         attrs: Attrs,
     ) -> Result<Arc<Record>, Failure> {
-        self.changing.delete_copies().await?;
+        self.changing.prepare_to_send().await?;
         let Changing { shard, place, .. } = &self.changing;
         let written = match self.outgoing.take() {
             Some(outgoing) => outgoing.finish(&prepared).await,

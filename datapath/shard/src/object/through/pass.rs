@@ -108,7 +108,7 @@ impl Passing {
     /// Sends the last piece, because the body is correct. Returns the object's metadata.
     pub async fn finish(self, attrs: Attrs) -> Result<Arc<Record>, Failure> {
         let Self { through: Through { mut changing, .. }, tries, mut sink, last, md5, answer, .. } = self;
-        changing.delete_copies().await?;
+        changing.prepare_to_send().await?;
         if let Some(sum) = md5_of(&self.checksums) {
             // This cannot fail: no other code sets the MD5.
             let _ = md5.set(sum);

@@ -87,7 +87,7 @@ pub async fn complete(
     attrs: Attrs,
 ) -> Result<Arc<Record>, Failure> {
     let mut changing = Changing::begin(shard, place)?;
-    changing.delete_copies().await?;
+    changing.prepare_to_send().await?;
     let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
     let done = origins.complete_upload(&remote, &place.name, id.clone(), parts.clone(), conditions).await;
     let done = done.map_err(|error| of_upload(error.into(), id));
