@@ -49,11 +49,13 @@ def node(start, origin):
     return start("alone", mountpaths=1, origins=[origin.url])
 
 
+def is_same(ours, theirs):
+    return ours.status == theirs.status and (ours.status == 404 or ours.body == theirs.body)
+
+
 def assert_same(port, origin, path):
-    # The write of a killed node may take effect between two of these reads, so either answer of the origin is right.
-    before, ours, after = (once(to, "GET", path) for to in (origin.port, port, origin.port))
-    same = (ours.status == theirs.status and (ours.status == 404 or ours.body == theirs.body) for theirs in (before, after))
-    assert any(same), (path, ours, after)
+    ours, theirs = once(port, "GET", path), once(origin.port, "GET", path)
+    assert is_same(ours, theirs), (path, ours, theirs)
 
 
 def begin(port, path):
@@ -187,4 +189,6 @@ def test_a_node_is_killed_during_writes(node, origin, times):
         together([lambda path=path: write(path) for path in paths] + [lambda: (time.sleep(chance.uniform(0.02, 0.1)), node.kill9())])
         node.start()
         for path in paths:
-            assert_same(node.port, origin, path)
+            # The last write of the killed node may take effect between two of these reads.
+            before, ours, after = (once(port, "GET", path) for port in (origin.port, node.port, origin.port))
+            assert is_same(ours, before) or is_same(ours, after), (path, ours, after)
