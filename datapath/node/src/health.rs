@@ -35,7 +35,7 @@ impl HealthChecks {
         let work = move || {
             tracing::info!("checking the health of {}", path.display());
             match look(&path, uuid, bounds) {
-                Ok(()) => tracing::info!("{} is well", path.display()),
+                Ok(()) => tracing::info!("{} passed its health check", path.display()),
                 Err(why) => disk_manager.failed(path.clone(), format!("health check: {why}")),
             }
             of.0.lock().remove(&path);

@@ -121,6 +121,14 @@ impl Client {
         self.ask(line, "", body).map(|answer| answer.0)
     }
 
+    /// Sends three of the six bytes of an upload. `100 Continue` proves that the node has begun the request.
+    fn put_half(&mut self, path: &str) {
+        let headers = "Host: localhost\r\nContent-Length: 6\r\nExpect: 100-continue";
+        self.send(format!("PUT {path} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes());
+        assert_eq!(self.answer().map(|answer| answer.0), Some(100));
+        self.send(b"hal");
+    }
+
     fn health(&mut self) -> bool {
         self.status("GET /v1/health?prr=true", b"") == Some(200)
     }
@@ -204,16 +212,12 @@ fn sigterm_answers_what_is_under_way() {
         assert_eq!(idle.status("PUT /drained/large", &large), Some(200));
         let mut puts: Vec<_> = (0..8).map(|_| node.client()).collect();
         for (n, put) in puts.iter_mut().enumerate() {
-            put.send(
-                format!("PUT /drained/{n} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 6\r\n\r\nhal")
-                    .as_bytes(),
-            );
+            put.put_half(&format!("/drained/{n}"));
         }
         // The client does not read the answer yet, so it stays in progress as long as the test needs.
         let mut get = node.client();
         get.send(b"GET /drained/large HTTP/1.1\r\nHost: localhost\r\n\r\n");
         assert!(!get.0.fill_buf().unwrap().is_empty());
-        until("all are accepted", || idle.metric("weir_connections").iter().sum::<u64>() == 10);
         node.terminate();
         until("new connections are refused", || TcpStream::connect(("127.0.0.1", node.port)).is_err());
         for put in &mut puts {
@@ -244,8 +248,7 @@ fn a_drain_is_bounded() {
     let mut node = Node::run(command, port, dir.path());
     assert_eq!(node.client().status("PUT /stuck", b""), Some(200));
     let mut stuck = node.client();
-    stuck.send(b"PUT /stuck/o HTTP/1.1\r\nHost: localhost\r\nContent-Length: 6\r\n\r\nhal");
-    until("the upload is under way", || node.client().metric("weir_connections")[0] >= 1);
+    stuck.put_half("/stuck/o");
     node.terminate();
     assert!(node.ended().success());
     assert!(stuck.answer().is_none());

@@ -22,24 +22,30 @@ fn flags(node: &Node) -> u64 {
 fn a_disk_that_fails_its_check_is_taken_out() {
     let dir = tempfile::tempdir().unwrap();
     let Some(failing) = FailingDisk::make(dir.path(), "mp2") else { return };
-    let node = Node::serving(dir.path(), &["mp1"]);
+    let node = Node::logging(dir.path(), &["mp1"]);
     node.attach("mp2");
     let body = |n: usize| content(n as u64, SIZES[1 + n % 4]);
     (0..60).for_each(|n| assert_eq!(node.put(&name(n), &body(n)), 200));
     node.settled();
-    until("what is small is in files", || {
+    until("small objects are written back", || {
         let text = node.of("GET /metrics", b"").text();
         let pending_write_back = text.lines().filter(|line| line.starts_with("weir_disk_unfiled{"));
         pending_write_back.clone().all(|line| line.ends_with(" 0")).then_some(())
     });
     let check = |mountpath: &str| node.change("POST", "fshc-mp", mountpath, "");
     assert_eq!((check("mp1").status, check("mp2").status), (200, 200));
-    // A check has ended when it has deleted the files that it wrote.
+    until("both checks have passed", || {
+        let log = fs::read_to_string(dir.path().join("node.log")).unwrap();
+        ["mp1", "mp2"]
+            .iter()
+            .all(|disk| log.contains(&format!("{disk} passed its health check")))
+            .then_some(())
+    });
     let wrote = |mountpath: &str| {
         let files = fs::read_dir(dir.path().join(mountpath).join("%wk")).unwrap().flatten();
         files.filter(|file| file.file_name().to_string_lossy().starts_with("health-")).count()
     };
-    until("the checks are over", || (wrote("mp1") + wrote("mp2") == 0).then_some(()));
+    assert_eq!(wrote("mp1") + wrote("mp2"), 0, "a check deletes the files that it wrote");
     assert_eq!(node.mountpaths(), [vec!["mp1".to_owned(), "mp2".to_owned()], vec![], vec![]]);
     assert_eq!(flags(&node), 6);
     // No request reads or writes, so the node has not noticed the fault yet.

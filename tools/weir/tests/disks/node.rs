@@ -24,21 +24,37 @@ impl Node {
         node
     }
 
+    /// Like [`Node::serving`], but the node writes its log, from level `info`, to the file `node.log` in `dir`.
+    pub(crate) fn logging(dir: &Path, mountpaths: &[&str]) -> Self {
+        let mut node = Self { dir: dir.to_owned(), port: free_ports(1), child: None };
+        node.run(node.command(mountpaths, "info").stderr(fs::File::create(dir.join("node.log")).unwrap()));
+        node.create("b");
+        node
+    }
+
     pub(crate) fn path(&self, mountpath: &str) -> String {
         self.dir.join(mountpath).display().to_string()
     }
 
-    pub(crate) fn start_with_bug(&mut self, mountpaths: &[&str], injected: &str) {
+    fn command(&self, mountpaths: &[&str], log: &str) -> Command {
         let mut command = Command::new(WEIR);
-        command.args(["serve", "--no-pin", "--buffers", "128", "--shards", "2", "--log", "error", "--dir"]);
+        command.args(["serve", "--no-pin", "--buffers", "128", "--shards", "2", "--log", log, "--dir"]);
         command.arg(self.dir.join("node")).args(["--listen", &format!("127.0.0.1:{}", self.port)]);
         for mountpath in mountpaths {
             command.args(["--mountpath", &self.path(mountpath)]);
         }
-        self.child = Some(command.env("WEIR_INJECTED", injected).stdin(Stdio::null()).spawn().unwrap());
+        command
+    }
+
+    fn run(&mut self, command: &mut Command) {
+        self.child = Some(command.stdin(Stdio::null()).spawn().unwrap());
         until("the node is ready", || {
             self.ask("GET /v1/health?prr=true", b"").filter(|answer| answer.status == 200)
         });
+    }
+
+    pub(crate) fn start_with_bug(&mut self, mountpaths: &[&str], injected: &str) {
+        self.run(self.command(mountpaths, "error").env("WEIR_INJECTED", injected));
     }
 
     pub(crate) fn start(&mut self, mountpaths: &[&str]) {
