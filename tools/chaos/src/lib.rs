@@ -1,6 +1,6 @@
 //! Chaos tests: faults in a cluster of real processes under load, and checks of what its clients saw.
 //!
-//! Three gateways and three or four targets with two mountpaths each serve clients that read, write and
+//! Three gateways and three to eight targets with two mountpaths each serve clients that read, write and
 //! remove objects through all nodes. Meanwhile nodes are killed, paused, added and removed, disks fail, and
 //! the network is partitioned ([`events`]). The tool checks that
 //!

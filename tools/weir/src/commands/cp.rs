@@ -40,7 +40,7 @@ pub(crate) struct CpArgs {
     waiting: Waiting,
 }
 
-/// How the copies follow later changes of the source.
+/// Options for objects that were copied before and have changed at the source since.
 #[derive(Args, Clone, Copy, Debug)]
 struct Follow {
     /// First bring cached objects of a remote source up to date. With the same bucket as destination, do only this

@@ -53,7 +53,7 @@ pub(crate) struct StopArgs {
     bucket: Option<BucketUri>,
 }
 
-/// How a command goes on when its job has begun.
+/// Whether a command waits for the job that it has started.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Waiting {
     /// Do not wait: print the ID of the job, which continues in the background
