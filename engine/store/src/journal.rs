@@ -41,7 +41,7 @@ pub(crate) struct Bugs {
     pub(crate) reused_early: bool,
     /// A batch's checksum is not checked.
     pub(crate) torn_accepted: bool,
-    /// The reader does not check which use of the segment a batch belongs to.
+    /// Recovery accepts old batches that were written before their segment was reused.
     pub(crate) stale_accepted: bool,
     /// Stale batches beyond the end of a segment are not erased.
     pub(crate) left_behind: bool,

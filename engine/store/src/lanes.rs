@@ -167,7 +167,7 @@ mod tests {
         let mut cx = Context::from_waker(Waker::noop());
         let mut all: Vec<_> =
             hashed.iter_mut().enumerate().map(|(n, md5)| Box::pin(update(md5, content(n)))).collect();
-        // Drop one stream in the middle, and the first one while it hashes for all.
+        // Cancel a stream in the middle of the queue, and then the first stream, which hashes the bytes of all streams.
         for given_up in [20, 0] {
             all.iter_mut().for_each(|one| assert!(one.as_mut().poll(&mut cx).is_pending()));
             drop(all.remove(given_up));

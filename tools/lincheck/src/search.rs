@@ -60,8 +60,8 @@ fn search<M: Model>(history: &[Operation<M::What>], chances: &[u64], possible_ma
     Verdict::Linearizable
 }
 
-/// Completes every operation in progress that only reads and whose answer fits, and brings the result into
-/// its canonical form. Without this, each such operation would double the number of possible states.
+/// Brings the state into its canonical form, and completes each read in progress whose answer matches the state.
+/// Without this, each such read would double the number of possible states.
 fn complete_reads<M: Model>(history: &[Operation<M::What>], mut possible: Of<M>) -> Of<M> {
     M::canonical(&mut possible.state, possible.open.iter_mut().map(|(_, stage)| stage));
     for (i, stage) in &mut possible.open {

@@ -1,4 +1,4 @@
-//! Keeps the gates' directory of users in step with the replicated state.
+//! Updates the directory of users, against which requests are authenticated, when the replicated state changes.
 
 use std::sync::Arc;
 

@@ -86,8 +86,8 @@ impl Renewal {
         self.is_sought() && self.held.lock().error.is_none()
     }
 
-    /// Starts [`Self::replace`] without waiting for it. Many requests are refused at the same time, and one search
-    /// serves all of them.
+    /// Starts [`Self::replace`] without waiting for it. The origin refuses many requests at the same time, so
+    /// they share one search for a new credential.
     pub(crate) fn doubt(self: &Arc<Self>) {
         let doubted = self.held.lock().doubted.replace(Instant::now());
         if self.is_sought() && doubted.is_none_or(|at| at.elapsed() >= SEARCH_PAUSE) {
