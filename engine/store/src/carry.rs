@@ -9,6 +9,9 @@ impl<D: Disk> Volume<D> {
     /// [`Change::Adopt`](crate::Change::Adopt). It checks every block, so a damaged object gives an error.
     /// The part sizes are copied too.
     pub async fn carry(&self, object: &Object<D>) -> Result<Prepared<D::File>, StoreError> {
+        if object.record().partial().is_some() {
+            return Ok(Prepared { durability: Durability::Durable, ..self.header(object.size()).await? });
+        }
         let parts = object.parts().await?;
         if object.record().is_stub() {
             return self.stub(object.record(), parts).await;
@@ -56,6 +59,9 @@ impl<D: Disk> Volume<D> {
             ..WriteOptions::default()
         };
         let parts = parts_of(disk, prepared).await?;
+        if prepared.is_header() {
+            return self.header(size).await;
+        }
         if !prepared.spans.is_empty() {
             let (checksums, spans) = (prepared.checksums.clone(), prepared.spans.clone());
             return self.stub(&Record { size, checksums, spans, ..Record::default() }, parts).await;

@@ -30,6 +30,7 @@ mod moves;
 mod multipart;
 mod names;
 mod object;
+mod partial;
 mod path;
 mod probe;
 mod record;

@@ -186,12 +186,12 @@ impl<D: Disk> Volume<D> {
         let Located { file, path, stat, record } = located;
         let error = |error| StoreError::Record { path: path.to_string(), error };
         let Some(record) = record.transpose().map_err(error)? else { return Ok(None) };
-        if !record.spans.is_empty() && !record.is_stub() {
+        if !record.spans.is_empty() && !record.is_stub() && record.partial().is_none() {
             return Err(error(RecordError::Unsupported { what: "spans in other files" }));
         }
         let doubtful = record.boot.is_some_and(|boot| boot != self.mountpath.options().boot)
             && !self.mountpath.is_verified(record.commit);
-        if stat.size != record.size {
+        if stat.size != record.file_bytes() {
             let wrong = StoreError::Truncated { name: name.clone(), expected: record.size, got: stat.size };
             return if doubtful { Ok(None) } else { Err(wrong) };
         }

@@ -3,6 +3,7 @@
 //! This crate has no sockets, files, clocks, JSON or HTTP.
 
 mod access;
+mod blocks;
 mod bucket;
 pub mod checksum;
 mod combine;
@@ -19,6 +20,7 @@ mod slices;
 mod template;
 
 pub use access::Access;
+pub use blocks::{BlocksId, block_count, blocks_of_bytes, bytes_of_blocks};
 pub use bucket::{Bucket, BucketName, BucketNameError, Namespace, Provider};
 pub use checksum::{Checksum, ChecksumKind};
 pub use combine::combine_crc;

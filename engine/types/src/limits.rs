@@ -3,6 +3,7 @@
 
 mod access;
 mod archives;
+mod blocks;
 mod etl;
 mod jobs;
 mod load;
@@ -12,6 +13,7 @@ mod tls;
 
 pub use access::*;
 pub use archives::*;
+pub use blocks::*;
 pub use etl::*;
 pub use jobs::*;
 pub use load::*;

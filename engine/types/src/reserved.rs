@@ -20,6 +20,8 @@ pub const APPEND: &str = "weir.append";
 /// Marks an object that the flush of an append wrote. Its value identifies the appended data, so that the server can
 /// recognise a repeated flush.
 pub const APPENDED: &str = "weir.appended";
+/// Marks the header of a partial object. Its value is the ID of the object's blocks.
+pub const BLOCKS: &str = "weir.blocks";
 
 /// The value of a reserved key.
 pub fn value<'c>(custom: &'c CustomMeta, key: &str) -> Option<&'c str> {

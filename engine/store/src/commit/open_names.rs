@@ -135,7 +135,7 @@ pub(super) async fn row_on_disk<D: Disk>(
         found => found?.located,
     };
     Ok(located.map(|found| match found.record {
-        Some(Ok(record)) if found.stat.size == record.size => facts(&record),
+        Some(Ok(record)) if found.stat.size == record.file_bytes() => facts(&record),
         _ => NO_OBJECT.to_vec(),
     }))
 }

@@ -425,7 +425,7 @@ impl<D: Disk> Committer<D> {
 
     async fn plan_cold(&self, bucket: Bucket, name: ObjectName) -> Planned<D::File> {
         let present = match self.volume.open(&bucket, &name).await {
-            Ok(object) => Some(object.record().clone()),
+            Ok(object) => Some(object.record().clone()).filter(|record| record.partial().is_none()),
             Err(error) if error.is_not_found() => None,
             Err(error) => return Err(error),
         };

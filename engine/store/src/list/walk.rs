@@ -82,7 +82,7 @@ impl<D: Disk> Volume<D> {
         // Skip files that cannot be opened as objects: without a record, or with another size than the record
         // says.
         let Some(record) = bytes.and_then(|bytes| Record::decode(&bytes).ok()) else { return Ok(None) };
-        if !stat.regular || stat.size != record.size {
+        if !stat.regular || stat.size != record.file_bytes() {
             return Ok(None);
         }
         let name = match &record.name {

@@ -1,0 +1,59 @@
+//! Partial objects: remote objects of which only some blocks are cached.
+//!
+//! The object's name has a *header*: an empty file with the object's record. So every change of the name, and every
+//! eviction, treats a partial object like a whole one. The blocks are objects of another bucket
+//! ([`weir_types::BlocksId`]).
+
+use weir_types::{BlocksId, CustomMeta, reserved};
+
+use crate::blocks::{BLOCK_BYTES_MIN, Sums};
+use crate::work::WorkFile;
+use crate::writer::Body;
+use crate::{Disk, Durability, ListedObject, Prepared, Record, Span, StoreError, Volume};
+
+fn blocks_in(custom: &CustomMeta) -> Option<BlocksId> {
+    BlocksId::parse(reserved::value(custom, reserved::BLOCKS)?)
+}
+
+impl Record {
+    /// The ID of the object's blocks, if this is the record of a partial object.
+    pub fn partial(&self) -> Option<BlocksId> {
+        self.spans.first().and_then(|_| blocks_in(&self.custom))
+    }
+
+    /// The size that the object's file must have, in bytes.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        if self.partial().is_some() { 0 } else { self.size }
+    }
+}
+
+impl ListedObject {
+    /// The ID of the object's blocks, if it is a partial object. Its size is that of the whole object.
+    pub fn partial(&self) -> Option<BlocksId> {
+        self.remote.as_ref().and_then(|_| blocks_in(&self.custom))
+    }
+}
+
+impl<F> Prepared<F> {
+    /// Whether this is the header of a partial object.
+    pub fn is_header(&self) -> bool {
+        self.spans.first().is_some_and(|span| span.file == reserved::BLOCKS)
+    }
+}
+
+impl<D: Disk> Volume<D> {
+    /// Prepares the header of a partial object of `size` bytes. Its commit must set [`reserved::BLOCKS`].
+    ///
+    /// The span makes versions of Weir that know no partial objects refuse the file. They would call it damaged
+    /// otherwise.
+    pub async fn header(&self, size: u64) -> Result<Prepared<D::File>, StoreError> {
+        self.mountpath.refuse_poisoned()?;
+        let sums = Sums { size: 0, block_bytes: BLOCK_BYTES_MIN, sums: Vec::new() };
+        let work = self.mountpath.written(WorkFile::take(&self.disk, &self.mountpath, false).await)?;
+        let (body, relaxed) = (Body::File(work), Durability::Relaxed);
+        let empty =
+            Prepared::new(&self.disk, &self.mountpath, body, sums, Vec::new(), Vec::new(), relaxed).await?;
+        let span = Span { file: reserved::BLOCKS.to_owned(), offset: 0, length: size };
+        Ok(Prepared { size, spans: vec![span], ..empty })
+    }
+}
