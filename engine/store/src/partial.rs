@@ -49,7 +49,8 @@ impl<D: Disk> Volume<D> {
     pub async fn header(&self, size: u64) -> Result<Prepared<D::File>, StoreError> {
         self.mountpath.refuse_poisoned()?;
         let sums = Sums { size: 0, block_bytes: BLOCK_BYTES_MIN, sums: Vec::new() };
-        let work = self.mountpath.written(WorkFile::take(&self.disk, &self.mountpath, false).await)?;
+        let work = WorkFile::take(&self.disk, &self.mountpath, false).await;
+        let work = self.mountpath.written(work.map_err(StoreError::from))?;
         let (body, relaxed) = (Body::File(work), Durability::Relaxed);
         let empty =
             Prepared::new(&self.disk, &self.mountpath, body, sums, Vec::new(), Vec::new(), relaxed).await?;
