@@ -1,5 +1,8 @@
 //! Templates: one text that stands for many numbered object names.
 
+/// Digits of the largest number.
+const DIGITS_MAX: usize = 20;
+
 /// A template for numbered names: `shard-{000..127}.tar`, `{1..9..2}`. Several ranges give every combination.
 /// Numbers are padded to the width of the range's first number. Braces without a range are ordinary
 /// characters.
@@ -29,7 +32,18 @@ impl Template {
 
     /// Whether the template expands to this name.
     pub fn has(&self, name: &str) -> bool {
-        fits(&self.pieces, &self.tail, name)
+        // All ways to split the name advance together. Trying them one by one takes exponential time.
+        let mut rests = vec![name];
+        for (before, range) in &self.pieces {
+            let numbered = rests.iter().filter_map(|rest| rest.strip_prefix(before.as_str()));
+            rests = numbered.flat_map(|rest| range.after_number(rest)).collect();
+            rests.sort_unstable_by_key(|rest| rest.len());
+            rests.dedup_by_key(|rest| rest.len());
+            if rests.is_empty() {
+                return false;
+            }
+        }
+        rests.contains(&self.tail.as_str())
     }
 
     /// The names in order. The last range changes fastest.
@@ -61,21 +75,6 @@ impl Template {
     }
 }
 
-/// Whether `name` matches `pieces` (each a literal text and then a range), followed by `tail`.
-fn fits(pieces: &[(String, Range)], tail: &str, name: &str) -> bool {
-    let Some(((before, range), rest)) = pieces.split_first() else { return name == tail };
-    let Some(name) = name.strip_prefix(before.as_str()) else { return false };
-    // The text after the range may begin with digits too, so try every length of the number.
-    let digits = name.bytes().take_while(u8::is_ascii_digit).count().min(20);
-    (1..=digits).any(|len| {
-        let (number, after) = name.split_at(len);
-        let is_in_range = number.parse().is_ok_and(|value: u64| {
-            range.has(value) && format!("{value:0width$}", width = range.width) == number
-        });
-        is_in_range && fits(rest, tail, after)
-    })
-}
-
 /// One range: `{first..last[..step]}`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Range {
@@ -93,12 +92,23 @@ impl Range {
         let (first, last): (u64, u64) = (number(first_text)?, number(parts.next()?)?);
         let step = parts.next().map_or(Some(1), number)?;
         let plain = parts.next().is_none() && step > 0 && first <= last;
-        // A number has at most 20 digits, so a wider first number does not pad further.
-        plain.then_some(Self { first, last, step, width: first_text.len().min(20) })
+        // A first number that is wider than any number does not pad further.
+        plain.then_some(Self { first, last, step, width: first_text.len().min(DIGITS_MAX) })
     }
 
     fn has(self, value: u64) -> bool {
         (self.first..=self.last).contains(&value) && (value - self.first).is_multiple_of(self.step)
+    }
+
+    /// The rest of `text` after each number of this range that it begins with. There may be several, because the text
+    /// after the range may begin with digits too.
+    fn after_number(self, text: &str) -> impl Iterator<Item = &str> {
+        let digits = text.bytes().take(DIGITS_MAX).take_while(u8::is_ascii_digit).count();
+        (1..=digits).filter_map(move |len| {
+            let (number, after) = text.split_at(len);
+            let is_padded = len == self.width || (len > self.width && !number.starts_with('0'));
+            (is_padded && number.parse().is_ok_and(|value| self.has(value))).then_some(after)
+        })
     }
 
     fn count(self) -> u64 {
@@ -106,16 +116,19 @@ impl Range {
     }
 }
 
-/// The first range in braces, with the text before and after it.
+/// The first range in braces, with the text before and after it. Only the last `{` before a `}` can begin a range, so
+/// one pass over the text is enough.
 fn next_range(text: &str) -> Option<(&str, Range, &str)> {
-    let mut from = 0;
-    while let Some(open) = text.get(from..)?.find('{').map(|at| from + at) {
-        let close = text.get(open..)?.find('}').map(|at| open + at);
-        let range = close.and_then(|close| Range::parse(text.get(open + 1..close)?));
-        if let (Some(close), Some(range)) = (close, range) {
-            return Some((text.get(..open)?, range, text.get(close + 1..)?));
+    let mut open = None;
+    for (at, byte) in text.bytes().enumerate() {
+        if byte == b'{' {
+            open = Some(at);
+        } else if byte == b'}'
+            && let Some(open) = open.take()
+            && let Some(range) = Range::parse(text.get(open + 1..at)?)
+        {
+            return Some((text.get(..open)?, range, text.get(at + 1..)?));
         }
-        from = open + 1;
     }
     None
 }
@@ -138,6 +151,8 @@ mod tests {
         check("{0..4..2}/{1..2}", &["0/1", "0/2", "2/1", "2/2", "4/1", "4/2"]);
         check("{9..10}", &["9", "10"]);
         check("{a}{1..1}", &["{a}1"]);
+        check("{{2..3}}", &["{2}", "{3}"]);
+        check("{9..10}0{00..00}", &["9000", "10000"]);
         for letters in
             ["plain", "", "{", "}", "{}", "{1}", "{a..b}", "{2..1}", "{1..2..0}", "{1..2..3..4}", "é{x..y}"]
         {
@@ -145,5 +160,18 @@ mod tests {
         }
         let all = Template::parse("{0..18446744073709551615}{0..18446744073709551615}").unwrap();
         assert_eq!((all.count(), all.names().next().as_deref()), (u64::MAX, Some("00")));
+    }
+
+    /// With quadratic or exponential time, this test would run for hours.
+    #[test]
+    fn long_templates_take_one_pass() {
+        const MANY: usize = 2_000_000;
+        for text in ["{".repeat(MANY), "{".repeat(MANY) + "}", "{".to_owned() + &"}".repeat(MANY)] {
+            assert_eq!(Template::parse(&text), None);
+        }
+        assert_eq!(Template::parse(&("{1..".repeat(MANY / 4) + "2}")).unwrap().count(), 2);
+        let ambiguous = Template::parse(&"{0..999}".repeat(100)).unwrap();
+        assert!(ambiguous.has(&"1".repeat(200)) && !ambiguous.has(&("1".repeat(200) + "x")));
+        assert!(Template::parse(&"{1..1}".repeat(100_000)).unwrap().has(&"1".repeat(100_000)));
     }
 }
