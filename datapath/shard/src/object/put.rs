@@ -23,8 +23,15 @@ pub fn admit(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
     room(place, announced)
 }
 
-/// Refuses a write for which the disk has no room.
+/// Refuses a write for which the disk or the bucket's quota has no room.
 pub fn room(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
+    room_on_disk(place, announced)?;
+    place.within_quota(announced.unwrap_or(0))
+}
+
+/// Refuses a write for which the disk has no room. Replicas and slices need only this check: the quota counts an
+/// object once, at its owner, and must never stop a repair.
+pub(crate) fn room_on_disk(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
     let mountpath = place.volume().mountpath();
     if let Some(why) = mountpath.poisoned() {
         return Err(StoreError::Poisoned(why.to_owned()).into());
@@ -39,7 +46,7 @@ pub fn room(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
     if announced.unwrap_or(0) > mountpath.space().free {
         return no_space("allocate");
     }
-    place.within_quota(announced.unwrap_or(0))
+    Ok(())
 }
 
 /// The kinds of checksums that a PUT computes: the bucket's first, then the others, each once.
