@@ -289,6 +289,7 @@ mod tests {
             etls: Arc::default(),
             users: Arc::default(),
             budgets: Arc::default(),
+            cache: Arc::default(),
             ledger: Arc::default(),
             me: Arc::new(Me { gateway: None, target: Some(id("target02")) }),
         }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use weir_types::Bucket;
+use weir_types::{Bucket, CacheCounts, CacheTally};
 
 use crate::{Budgets, Quota};
 
@@ -45,6 +45,8 @@ pub struct Ledger {
     processes: AtomicUsize,
     /// The requests that clients see as jobs.
     pub on_demand: crate::OnDemand,
+    /// The evictions from the cache.
+    pub evictions: CacheTally,
 }
 
 /// The ledger belongs to the process, not to the state. So views with equal states are equal.
@@ -87,6 +89,11 @@ impl Ledger {
         let tally = buckets.entry(bid).or_default();
         tally.changed = tally.changed + change;
         tally.added = tally.added + Usage { objects: change.objects.max(0), bytes: change.bytes.max(0) };
+    }
+
+    /// Notes that cached objects or blocks of a remote bucket were evicted to make room.
+    pub fn evicted(&self, bucket: &Bucket, evicted_objects: u64, evicted_bytes: u64) {
+        self.evictions.add(bucket, CacheCounts { evicted_objects, evicted_bytes, ..CacheCounts::default() });
     }
 
     /// Notes that a count of this process's objects begins.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use weir_types::Bucket;
 
 use crate::{
-    Bmd, Budgets, ClusterConfig, ClusterError, Etls, Jobs, Ledger, Me, Node, NodeId, PendingMoves, Smap,
-    Users, hrw,
+    Bmd, Budgets, CacheRules, ClusterConfig, ClusterError, Etls, Jobs, Ledger, Me, Node, NodeId,
+    PendingMoves, Smap, Users, hrw,
 };
 
 /// The replicated state up to one log index. A view never changes: each change of the state creates a new
@@ -36,6 +36,8 @@ pub struct ClusterView {
     pub users: Arc<Users>,
     /// Quotas of buckets and request rates of users.
     pub budgets: Arc<Budgets>,
+    /// The rules of the cache.
+    pub cache: Arc<CacheRules>,
     /// The node IDs of this process.
     pub me: Arc<Me>,
     /// This process's counters: usage and requests for the budgets, and the requests that clients see as jobs.

@@ -5,6 +5,7 @@
 mod access;
 mod blocks;
 mod bucket;
+mod cache_counts;
 pub mod checksum;
 mod combine;
 mod custom;
@@ -22,6 +23,7 @@ mod template;
 pub use access::Access;
 pub use blocks::{BlocksId, block_count, blocks_of_bytes, bytes_of_blocks};
 pub use bucket::{Bucket, BucketName, BucketNameError, Namespace, Provider};
+pub use cache_counts::{CacheCounts, CacheTally};
 pub use checksum::{Checksum, ChecksumKind};
 pub use combine::combine_crc;
 pub use custom::{CustomMeta, CustomMetaError, RESERVED_META_PREFIX};

@@ -98,7 +98,7 @@ impl BudgetsOp {
     }
 }
 
-fn size(value: &Value) -> Result<u64, AisError> {
+pub(crate) fn size(value: &Value) -> Result<u64, AisError> {
     let read = match value {
         Value::String(text) => Size::parse(text).map(|size| size.0),
         other => other.as_u64(),

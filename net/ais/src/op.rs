@@ -5,7 +5,8 @@ use weir_types::{Bucket, BucketName, Namespace, ObjectName, Provider};
 
 use crate::error::Unsupported;
 use crate::{
-    AppendHandle, BudgetsOp, DownloadOp, EtlOp, HeadProps, Marker, Members, Pipeline, SortOp, UsersOp,
+    AppendHandle, BudgetsOp, CacheOp, DownloadOp, EtlOp, HeadProps, Marker, Members, Pipeline, SortOp,
+    UsersOp,
 };
 
 /// The operation that a request head asks for. Some operations are named after their method (`BucketGet`,
@@ -132,6 +133,8 @@ pub enum AisOp {
     Etl(EtlOp),
     /// A request about quotas or request rates.
     Budgets(BudgetsOp),
+    /// A request about the rules or the figures of the cache.
+    Cache(CacheOp),
     /// A request about the cluster's users, their keys, or withdrawn tokens.
     Users(UsersOp),
     /// A feature that AIS has and this server does not.

@@ -11,7 +11,7 @@ use crate::archive::{Members, Pick, member_path};
 use crate::error::Unsupported;
 use crate::op::{AisOp, BucketQuery, GetArgs, HeadArgs, HeadSummary, HealthQuery, ObjectOp, What};
 use crate::{
-    AisError, AppendHandle, HeadProps, Pipeline, Query, UsersOp, budgets, download, etl, sort, users,
+    AisError, AppendHandle, HeadProps, Pipeline, Query, UsersOp, budgets, cache, download, etl, sort, users,
 };
 
 /// Whether a path belongs to the AIS API; every other path is S3's.
@@ -54,6 +54,7 @@ pub fn route(method: Method, path: &str, query: &str) -> Result<AisOp, AisError>
         "etl" => etl::route(method, rest, &query),
         "sort" => sort::route(method, rest, &query),
         "download" => download::route(method, rest, &query),
+        "cache" => cache::route(method, rest, &query).map(AisOp::Cache),
         "quotas" | "rates" => budgets::route(method, level, rest).map(AisOp::Budgets),
         "users" | "keys" => users::route(method, level, rest).map(AisOp::Users),
         _ => Err(unknown(path)),

@@ -3,9 +3,9 @@
 use clap::{Args, Parser, Subcommand};
 
 use crate::commands::{
-    self, archive, bucket, budgets, cluster, completion, config, cp, create, download, dsort, etl, evict,
-    get, head, job, jobs, key, load, logs, ls, mountpath, prefetch, promote, put, remote, rm, rmb, scrub,
-    show, summary, token, top, user,
+    self, archive, bucket, budgets, cache, cluster, completion, config, cp, create, download, dsort, etl,
+    evict, get, head, job, jobs, key, load, logs, ls, mountpath, prefetch, promote, put, remote, rm, rmb,
+    scrub, show, summary, token, top, user,
 };
 use crate::error::ToolError;
 use crate::{complete, playground, serve, usage};
@@ -69,6 +69,8 @@ pub(crate) enum Command {
     Archive(archive::ArchiveArgs),
     /// Sort the samples of shards into new shards
     Dsort(dsort::DsortArgs),
+    /// Show what is cached and how often it is hit, or set rules: pins, budgets, ages
+    Cache(cache::CacheArgs),
     /// Download remote objects into the cache before they are read
     Prefetch(prefetch::PrefetchArgs),
     /// Drop the local copies of remote objects
@@ -153,6 +155,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
         Command::Summary(args) => summary::run(&context()?, args),
         Command::Archive(args) => archive::run(&context()?, args),
         Command::Dsort(args) => dsort::run(&context()?, &args),
+        Command::Cache(args) => cache::run(&context()?, args),
         Command::Prefetch(args) => prefetch::run(&context()?, args),
         Command::Evict(args) => evict::run(&context()?, args),
         Command::Download(args) => download::run(&context()?, args),
@@ -262,6 +265,10 @@ mod tests {
         check("weir scrub ais://b ais://c", true);
         check("weir top --once", true);
         check("weir cluster shutdown -f", true);
+        check("weir cache set s3://b/p/ --pin --budget 1T --max-age 5s", true);
+        check("weir cache set s3://b --pin --no-pin", false);
+        check("weir cache set s3://b", false);
+        check("weir cache unset s3://b --no-cache", true);
         check("weir prefetch -r s3://b/train/ --latest", true);
         check("weir prefetch ais://b/o", false);
         check("weir download https://h/a https://h/b ais://b/", true);

@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 use weir_cluster::{
-    BucketInfo, BucketPropsPatch, BudgetsChange, ClusterConfig, ClusterError, ClusterUuid, ConfigPatch, Done,
-    EtlChange, JobId, JobOrder, Node, NodeFlags, NodeId, SortReport, UsersChange,
+    BucketInfo, BucketPropsPatch, BudgetsChange, CacheChange, ClusterConfig, ClusterError, ClusterUuid,
+    ConfigPatch, Done, EtlChange, JobId, JobOrder, Node, NodeFlags, NodeId, SortReport, UsersChange,
 };
 use weir_types::Bucket;
 
@@ -208,6 +208,8 @@ pub enum Command {
         /// Its key.
         key: Option<weir_auth::PublicKey>,
     },
+    /// Changes a rule of the cache.
+    Cache(Box<CacheChange>),
 }
 
 /// The result of applying a log entry. It is public because openraft's types must be; nothing outside the

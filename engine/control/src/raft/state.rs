@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use weir_cluster::{
-    Bmd, BucketInfo, BucketProps, BucketPropsPatch, Budgets, ClusterConfig, ClusterView, Etls, JobId,
-    JobOrder, Jobs, Node, NodeFlags, NodeId, PendingMoves, Replicas, Smap, Users,
+    Bmd, BucketInfo, BucketProps, BucketPropsPatch, Budgets, CacheRules, ClusterConfig, ClusterView, Etls,
+    JobId, JobOrder, Jobs, Node, NodeFlags, NodeId, PendingMoves, Replicas, Smap, Users,
 };
 use weir_types::Bucket;
 use weir_types::limits::{JOBS_RUNNING_MAX, NODES_MAX};
@@ -70,6 +70,7 @@ impl State {
                 (domains == Default::default(), postcard::to_stdvec(&domains)?),
                 (!is_handing_over, postcard::to_stdvec(&is_handing_over)?),
                 (view.smap.keys.is_empty(), postcard::to_stdvec(&view.smap.keys)?),
+                (view.cache.is_empty(), postcard::to_stdvec(view.cache.as_ref())?),
             ];
             let written = parts.iter().rposition(|(is_empty, _)| !is_empty).map_or(0, |last| last + 1);
             bytes.extend(parts.into_iter().take(written).flat_map(|(_, part)| part));
@@ -91,6 +92,7 @@ impl State {
         (domains, replicas.domains) = part(&mut rest)?;
         replicas.is_handing_over = part(&mut rest)?;
         let keys = part(&mut rest)?;
+        let cache: CacheRules = part(&mut rest)?;
         let replicas = Some(replicas).filter(|replicas| *replicas != Replicas::default());
         let bmd = |bmd: Bmd| {
             let mut bmd = bmd.with_removing(removing);
@@ -109,6 +111,7 @@ impl State {
             etls: Arc::new(etls),
             users: Arc::new(users),
             budgets: Arc::new(budgets),
+            cache: Arc::new(cache),
             ledger: Arc::default(),
             me: Arc::default(),
         });
@@ -167,6 +170,7 @@ impl State {
                     etls: Arc::default(),
                     users: Arc::default(),
                     budgets: Arc::default(),
+                    cache: Arc::default(),
                     ledger: Arc::default(),
                     me: Arc::default(),
                 });
@@ -260,6 +264,10 @@ impl State {
                 let mut budgets = Budgets::clone(&view.budgets);
                 budgets.apply(change, &view.bmd)?;
                 view.budgets = Arc::new(budgets);
+                None
+            }
+            (Some(view), Command::Cache(change)) => {
+                Arc::make_mut(&mut view.cache).apply(&change)?;
                 None
             }
             (Some(view), Command::SetConfig { config, now_ns }) => {

@@ -1,6 +1,6 @@
-//! Limits of calls on origins.
+//! Limits of calls on origins, and of the rules and counters for their buckets.
 
-use super::IO_BUFFER_BYTES;
+use super::{BUCKETS_MAX, IO_BUFFER_BYTES};
 
 /// Streams from origins that one node runs at a time.
 pub const ORIGIN_STREAMS_MAX: usize = 256;
@@ -46,3 +46,11 @@ pub const ORIGIN_PART_BYTES: u64 = 16 << 20;
 pub const ORIGIN_PARTS_TOGETHER_MAX: usize = 4;
 /// Objects in one request that deletes many (S3, DeleteObjects).
 pub const ORIGIN_DELETES_MAX: usize = 1000;
+/// Rules of one bucket. Each read searches them, and one entry of the log may carry all their prefixes.
+pub const CACHE_RULES_OF_BUCKET_MAX: usize = 256;
+/// Rules of all buckets together. Each change of a rule copies them.
+pub const CACHE_RULES_MAX: usize = 4096;
+/// Time for which a request for a pin lists the origin, in seconds. The client waits meanwhile.
+pub const PIN_LISTING_SECONDS_MAX: u64 = 120;
+/// Buckets that one thread keeps counters for. The surplus is for names that an origin turns out not to have.
+pub const COUNTED_BUCKETS_MAX: usize = BUCKETS_MAX + 1000;

@@ -3,6 +3,7 @@
 pub(crate) mod archive;
 pub(crate) mod bucket;
 pub(crate) mod budgets;
+pub(crate) mod cache;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 pub(crate) mod config;

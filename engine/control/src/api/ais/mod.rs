@@ -4,6 +4,7 @@ mod archive;
 mod attached;
 mod backing;
 mod bucket;
+mod cache;
 mod cluster;
 mod copy;
 mod directory;
@@ -76,6 +77,7 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
                 }
             }
         }
+        AisOp::Cache(op) => cache::answer(core, op, asked).await,
         AisOp::Users(op) => {
             on_cluster(asked, Access::ADMIN)?;
             let order = UsersOrder::read(op, &asked.body)?;

@@ -1,0 +1,168 @@
+//! Requests about the rules and the figures of the cache. AIS has neither, so the path and the messages are Weir's.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use weir_cluster::units::{parse_duration, print_duration};
+use weir_cluster::{CacheChange, CacheRule, Edit};
+use weir_http::Method;
+use weir_types::Bucket;
+
+use crate::budgets::size;
+use crate::users::{json, place};
+use crate::{AisError, Query};
+
+/// A request to `/v1/cache`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CacheOp {
+    /// Show the figures and the rules of one bucket, or of all remote buckets.
+    Show(Option<Bucket>),
+    /// Change a rule, as the body says ([`CacheOrder`]).
+    Set,
+}
+
+/// The body of [`CacheOp::Set`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CacheOrder {
+    /// The change, without sizes.
+    pub change: CacheChange,
+    /// The bytes of the pinned prefix, if the user states them. The origin is not listed then.
+    pub size: Option<u64>,
+}
+
+/// A rule in an answer. Settings that the rule does not state are left out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct CacheRuleJson {
+    prefix: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pin: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pinned_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    budget: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    no_cache: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_age: Option<String>,
+}
+
+impl From<&CacheRule> for CacheRuleJson {
+    fn from(rule: &CacheRule) -> Self {
+        Self {
+            prefix: rule.prefix.clone(),
+            pin: rule.pin,
+            pinned_bytes: (rule.pin == Some(true)).then_some(rule.pinned_bytes),
+            budget: rule.budget,
+            no_cache: rule.no_cache,
+            max_age: rule.max_age.map(print_duration),
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RuleMsg {
+    bucket: String,
+    #[serde(default)]
+    prefix: String,
+    pin: Option<bool>,
+    /// A number, or a size such as `10TiB`. So is `size`.
+    budget: Option<Value>,
+    no_cache: Option<bool>,
+    max_age: Option<String>,
+    metadata_ttl: Option<String>,
+    size: Option<Value>,
+    /// Names of the settings to remove.
+    #[serde(default)]
+    unset: Vec<String>,
+}
+
+/// Recognises a request to `/v1/cache`.
+pub(crate) fn route(method: Method, rest: &str, query: &Query<'_>) -> Result<CacheOp, AisError> {
+    match (method, rest) {
+        (Method::Get, "") => Ok(CacheOp::Show(query.text("bucket").map(|text| bucket(&text)).transpose()?)),
+        (Method::Put, "") => Ok(CacheOp::Set),
+        (_, "") => Err(AisError::Method { method: method.as_str(), allow: "GET, PUT" }),
+        _ => Err(AisError::Path { path: format!("/v1/cache/{rest}") }),
+    }
+}
+
+impl CacheOrder {
+    /// Reads a request's body.
+    pub fn read(body: &[u8]) -> Result<Self, AisError> {
+        let msg: RuleMsg = json(body)?;
+        let mut unset = msg.unset;
+        let times = |text: Option<String>| text.as_deref().map(duration).transpose();
+        let change = CacheChange {
+            bucket: bucket(&msg.bucket)?,
+            prefix: msg.prefix,
+            pin: edit("pin", msg.pin, &mut unset),
+            budget: edit("budget", msg.budget.as_ref().map(size).transpose()?, &mut unset),
+            no_cache: edit("no_cache", msg.no_cache, &mut unset),
+            max_age: edit("max_age", times(msg.max_age)?, &mut unset),
+            metadata_ttl: edit("metadata_ttl", times(msg.metadata_ttl)?, &mut unset),
+            sizes: None,
+        };
+        if let Some(name) = unset.first() {
+            return Err(AisError::Bad(format!(
+                "cannot unset {name:?}: expected pin, budget, no_cache, max_age or metadata_ttl, without a new value"
+            )));
+        }
+        Ok(Self { change, size: msg.size.as_ref().map(size).transpose()? })
+    }
+}
+
+/// The change of one setting. Takes its name out of `unset`, unless the setting also gets a value.
+fn edit<T>(name: &str, value: Option<T>, unset: &mut Vec<String>) -> Edit<T> {
+    match value {
+        Some(value) => Edit::Set(value),
+        None if unset.extract_if(.., |other| other == name).count() > 0 => Edit::Unset,
+        None => Edit::Keep,
+    }
+}
+
+fn bucket(text: &str) -> Result<Bucket, AisError> {
+    let alone = place(text).ok().flatten().filter(|(_, prefix)| prefix.is_empty());
+    alone
+        .map(|(bucket, _)| bucket)
+        .ok_or_else(|| AisError::Bad(format!("{text:?}: expected a bucket as in s3://data")))
+}
+
+/// Reads a duration. A number needs its unit, because nobody means the nanoseconds that it stands for elsewhere.
+fn duration(text: &str) -> Result<Duration, AisError> {
+    let read = parse_duration(text).filter(|time| time.is_zero() || text.contains(char::is_alphabetic));
+    read.ok_or_else(|| {
+        AisError::Bad(format!("invalid duration {text:?}: expected one as in 30s, 10m or 24h"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_are_read() {
+        let read = |fields: &str| CacheOrder::read(format!(r#"{{"bucket":"s3://b"{fields}}}"#).as_bytes());
+        let order =
+            read(r#","prefix":"p/","pin":true,"budget":"1K","max_age":"1m","size":7,"unset":["no_cache"]"#);
+        let CacheOrder { change, size } = order.unwrap();
+        assert_eq!((change.prefix.as_str(), size), ("p/", Some(7)));
+        assert_eq!(
+            (change.pin, change.budget, change.no_cache),
+            (Edit::Set(true), Edit::Set(1024), Edit::Unset)
+        );
+        assert_eq!((change.max_age, change.metadata_ttl), (Edit::Set(Duration::from_secs(60)), Edit::Keep));
+        for wrong in [
+            r#"/p"#,
+            r#","pins":true"#,
+            r#","budget":-1"#,
+            r#","max_age":"5""#,
+            r#","metadata_ttl":"soon""#,
+            r#","unset":["size"]"#,
+            r#","pin":true,"unset":["pin"]"#,
+        ] {
+            assert_eq!(read(wrong).map_err(|error| error.status()), Err(400), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! `weir cache set` and `weir cache unset`, and the table of rules.
+
+use std::io::{self, Write};
+
+use clap::{ArgGroup, Args};
+use clap_complete::engine::ArgValueCompleter;
+use serde_json::{Value, json};
+use ureq::http::Method;
+
+use super::PATH;
+use crate::client::Payload;
+use crate::commands::Context;
+use crate::commands::user::text;
+use crate::complete;
+use crate::error::ToolError;
+use crate::output::{printable, size, table};
+use crate::uri::Uri;
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("setting").required(true).multiple(true))]
+pub(super) struct SetArgs {
+    /// A remote bucket, or BUCKET/PREFIX
+    #[arg(value_name = "URI", add = ArgValueCompleter::new(complete::uris))]
+    uri: Uri,
+    /// Never evict these objects. Refused if they cannot fit. A pin keeps objects that are read; it loads none
+    #[arg(long, group = "setting", conflicts_with = "no_pin")]
+    pin: bool,
+    /// Let these objects be evicted, also within a pinned prefix
+    #[arg(long, group = "setting")]
+    no_pin: bool,
+    /// Cache at most this much of them in the whole cluster, as in 500GiB
+    #[arg(long, group = "setting", value_name = "SIZE")]
+    budget: Option<String>,
+    /// Keep no copies: every read goes to the origin
+    #[arg(long, group = "setting", conflicts_with = "cache")]
+    no_cache: bool,
+    /// Keep copies, also within a prefix with --no-cache
+    #[arg(long, group = "setting")]
+    cache: bool,
+    /// After this time, the next read asks the origin whether the object has changed. As in 30s, 10m or 24h
+    #[arg(long, group = "setting", value_name = "DURATION")]
+    max_age: Option<String>,
+    /// Cache the listings, HEADs and absent names of the whole bucket for this time
+    #[arg(long, group = "setting", value_name = "DURATION")]
+    metadata_ttl: Option<String>,
+    /// The size of a pinned prefix, if its origin cannot list it in time. The origin is not listed then
+    #[arg(long, value_name = "SIZE")]
+    size: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct UnsetArgs {
+    /// A remote bucket, or BUCKET/PREFIX, as it was set. The rules of longer prefixes stay
+    #[arg(value_name = "URI", add = ArgValueCompleter::new(complete::uris))]
+    uri: Uri,
+    /// Remove --pin or --no-pin
+    #[arg(long, alias = "no-pin")]
+    pin: bool,
+    /// Remove --budget
+    #[arg(long)]
+    budget: bool,
+    /// Remove --no-cache or --cache
+    #[arg(long, alias = "cache")]
+    no_cache: bool,
+    /// Remove --max-age
+    #[arg(long)]
+    max_age: bool,
+    /// Remove --metadata-ttl
+    #[arg(long)]
+    metadata_ttl: bool,
+}
+
+pub(super) fn set(context: &Context, args: &SetArgs) -> Result<(), ToolError> {
+    let either = |yes: bool, no: bool| (yes || no).then_some(yes);
+    let Uri { bucket, name } = &args.uri;
+    let order = json!({
+        "bucket": bucket.to_string(), "prefix": name,
+        "pin": either(args.pin, args.no_pin), "no_cache": either(args.no_cache, args.cache),
+        "budget": args.budget, "max_age": args.max_age, "metadata_ttl": args.metadata_ttl, "size": args.size,
+    });
+    let answer = change(context, &order)?;
+    if args.pin {
+        let place = printable(&format!("{}/{name}", text(&answer, "bucket")));
+        context
+            .output
+            .note(&format!("a pin keeps objects once they are read; `weir prefetch -r {place}` loads them"));
+    }
+    Ok(())
+}
+
+pub(super) fn unset(context: &Context, args: &UnsetArgs) -> Result<(), ToolError> {
+    let Uri { bucket, name } = &args.uri;
+    let all = !(args.pin || args.budget || args.no_cache || args.max_age || args.metadata_ttl);
+    let settings = [
+        ("pin", all || args.pin),
+        ("budget", all || args.budget),
+        ("no_cache", all || args.no_cache),
+        ("max_age", all || args.max_age),
+        ("metadata_ttl", (all && name.is_empty()) || args.metadata_ttl),
+    ];
+    let unset = Vec::from_iter(settings.into_iter().filter_map(|(setting, goes)| goes.then_some(setting)));
+    change(context, &json!({ "bucket": bucket.to_string(), "prefix": name, "unset": unset })).map(drop)
+}
+
+/// Sends a change, and prints the rules that the bucket has then.
+fn change(context: &Context, order: &Value) -> Result<Value, ToolError> {
+    let bucket = context.client.json(Method::PUT, PATH, Payload::Json(order))?;
+    context.output.result(&bucket, |out| match rows(&bucket).is_empty() {
+        true => writeln!(out, "{} has no cache rules", printable(text(&bucket, "bucket"))),
+        false => print(out, rows(&bucket)),
+    })?;
+    Ok(bucket)
+}
+
+/// Prints the rows of [`rows`] as a table.
+pub(super) fn print(out: &mut dyn Write, rows: Vec<[String; 2]>) -> io::Result<()> {
+    writeln!(out, "{}", table(["rule for", "settings"]).add_rows(rows))
+}
+
+/// The place and the settings of each rule of a bucket.
+pub(super) fn rows(bucket: &Value) -> Vec<[String; 2]> {
+    let name = text(bucket, "bucket");
+    let mut rows = Vec::new();
+    for rule in bucket["rules"].as_array().into_iter().flatten() {
+        let place = match text(rule, "prefix") {
+            "" => name.to_owned(),
+            prefix => format!("{name}/{prefix}"),
+        };
+        rows.push([place, settings(rule)]);
+    }
+    if let Some(ttl) = bucket["metadata_ttl"].as_str() {
+        match rows.first_mut().filter(|[place, _]| place == name) {
+            Some([_, settings]) => settings.push_str(&format!(", metadata-ttl {ttl}")),
+            None => rows.insert(0, [name.to_owned(), format!("metadata-ttl {ttl}")]),
+        }
+    }
+    rows.into_iter().map(|row| row.map(|cell| printable(&cell))).collect()
+}
+
+/// The settings of a rule, named as the flags that set them.
+fn settings(rule: &Value) -> String {
+    let pin = format!("pin ({})", size(rule["pinned_bytes"].as_u64().unwrap_or(0)));
+    let all = [
+        rule["pin"].as_bool().map(|is_pinned| if is_pinned { pin } else { "no-pin".into() }),
+        rule["budget"].as_u64().map(|bytes| format!("budget {}", size(bytes))),
+        rule["no_cache"].as_bool().map(|never| if never { "no-cache" } else { "cache" }.into()),
+        rule["max_age"].as_str().map(|time| format!("max-age {time}")),
+    ];
+    Vec::from_iter(all.into_iter().flatten()).join(", ")
+}
