@@ -274,7 +274,6 @@ mod tests {
     #[test]
     fn inherited() {
         let mut config = ClusterConfig::default();
-        config.lru.enabled = true;
         config.features = Features(0b1_0011);
         let ais = BucketProps::inherit(&config, &bucket(Provider::Ais));
         let aws = BucketProps::inherit(&config, &bucket(Provider::Aws));

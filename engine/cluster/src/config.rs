@@ -278,7 +278,7 @@ section!(
         disk: Disks = Default::default();
         fshc: Fshc = Default::default();
         chunks: Chunks = Default::default();
-        lru: Lru = Default::default();
+        lru: Lru = Lru { enabled: true, ..Default::default() };
         mirror: Mirror = Default::default();
         periodic: Periodic = Default::default();
         client: Client = Default::default();

@@ -24,6 +24,11 @@ impl Space {
         }
     }
 
+    /// The used bytes at `lowwm`, `highwm` and `out_of_space`, on a disk of `total` bytes.
+    pub fn marks(&self, total: u64) -> [u64; 3] {
+        [self.lowwm, self.highwm, self.out_of_space].map(|percent| share(total, percent))
+    }
+
     /// Number of bytes to free on a disk: down to the low watermark if it is above the high one, otherwise 0.
     pub fn excess(&self, used: u64, total: u64) -> u64 {
         match self.fill(used, total) {

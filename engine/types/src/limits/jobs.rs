@@ -6,8 +6,6 @@ pub const JOBS_RUNNING_MAX: usize = 64;
 pub const JOBS_KEPT_MAX: usize = 500;
 /// Objects that a target copies at a time for one job.
 pub const JOB_COPIES_MAX: usize = 16;
-/// Objects that a target chooses at a time for eviction from one mountpath, least recently read first.
-pub const EVICTIONS_MAX: usize = 32_768;
 /// Shortest interval between two checks of how full the disks are, in seconds. It overrides a shorter
 /// configured one.
 pub const CAPACITY_LOOK_SECONDS_MIN: u64 = 1;
