@@ -41,7 +41,12 @@ impl MemoryBounds {
 
     /// The sum of all parts except connections. Clients decide how many of those there are.
     fn sum(&self) -> usize {
-        self.io_buffers + self.indexes + self.to_commit + self.journaled + self.hot
+        self.io_buffers
+            + self.indexes
+            + self.to_commit
+            + self.journaled
+            + self.hot
+            + limits::MESSAGES_BYTES_MAX
     }
 }
 
@@ -51,13 +56,14 @@ impl fmt::Display for MemoryBounds {
         write!(
             f,
             "{} MiB ({} MiB I/O buffers, {} MiB listing indexes, {} MiB small objects on their way to the disks, {} MiB journaled \
-             objects, {} MiB objects in demand) and {connections} connections of up to {} KiB",
+             objects, {} MiB objects in demand, {} MiB large JSON bodies) and {connections} connections of up to {} KiB",
             self.sum() >> 20,
             io_buffers >> 20,
             indexes >> 20,
             to_commit >> 20,
             journaled >> 20,
             hot >> 20,
+            limits::MESSAGES_BYTES_MAX >> 20,
             connection >> 10,
         )
     }

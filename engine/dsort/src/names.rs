@@ -2,6 +2,7 @@
 //! `shard-%06d`.
 
 use weir_types::Template;
+use weir_types::limits::TEMPLATE_BYTES_MAX;
 
 use crate::SortError;
 
@@ -23,6 +24,9 @@ enum Form {
 impl OutputNames {
     /// Parses a template in one of the three notations. A text without a range or a `%d` is an error.
     pub fn parse(text: &str) -> Result<Self, SortError> {
+        if text.len() > TEMPLATE_BYTES_MAX {
+            return Err(SortError::Template(format!("{text:.64}... (more than {TEMPLATE_BYTES_MAX} bytes)")));
+        }
         let invalid = || SortError::Template(text.into());
         let form = match Template::parse(text).or_else(|| Template::parse(&ranges_of(text))) {
             Some(template) => Form::Ranges(template),
@@ -100,7 +104,7 @@ mod tests {
         check("a@b-@1", Some(2), &["a@b-0", "a@b-1"]);
         check("s-%03d", None, &["s-000", "s-001"]);
         check("%d-x", None, &["0-x", "1-x"]);
-        for bad in ["", "plain", "s-%3d", "s-%0xd", "s-%x", "%d-%d", "s-@", "{a}"] {
+        for bad in ["", "plain", "s-%3d", "s-%0xd", "s-%x", "%d-%d", "s-@", "{a}", &"@1".repeat(10_000)] {
             assert!(matches!(OutputNames::parse(bad), Err(SortError::Template(_))), "{bad}");
         }
     }

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use crate::AisError;
 use crate::json_fields::Fields;
+use crate::message::tree;
 
 /// The body of most AIS requests: `{"action":..,"name":..,"value":..}`, all optional.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -22,8 +23,7 @@ impl ActionMsg {
         if body.iter().all(u8::is_ascii_whitespace) {
             return Ok(Self::default());
         }
-        let json: Value = serde_json::from_slice(body)
-            .map_err(|e| AisError::Bad(format!("failed to read action message: {e}")))?;
+        let json = tree(body, "action message")?;
         let fields = Fields::of(&json, "action message")?;
         Ok(Self {
             action: fields.text("action")?.to_owned(),
@@ -36,8 +36,7 @@ impl ActionMsg {
     pub fn value(&self) -> Result<Value, AisError> {
         match &self.value {
             Value::String(text) if text.trim().is_empty() => Ok(Value::Null),
-            Value::String(text) => serde_json::from_str(text)
-                .map_err(|e| AisError::Bad(format!("failed to read value of {:?}: {e}", self.action))),
+            Value::String(text) => tree(text.as_bytes(), &format!("value of {:?}", self.action)),
             other => Ok(other.clone()),
         }
     }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use weir_http::{Method, percent_decode};
 use weir_types::{Bucket, ObjectName, Provider, RangeError};
 
@@ -134,6 +135,8 @@ pub struct BatchRequest {
     pub bare_names: bool,
     /// Send only the archive, without a description of its items (`strm`).
     pub streamed: bool,
+    /// Compare cached copies with their origins first, except for items that name a version. Only jobs ask for it.
+    pub latest: bool,
 }
 
 /// An item as JSON. Nodes send it to each other, too.
@@ -162,39 +165,36 @@ struct ItemJson {
     weir_crc32c: Option<u32>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-struct RequestJson {
-    #[serde(rename = "in")]
-    items: Option<Vec<ItemJson>>,
-    mime: Option<String>,
-    coer: Option<bool>,
-    onob: Option<bool>,
-    strm: Option<bool>,
-    coloc: Option<u64>,
+/// The fields of a request.
+#[derive(Deserialize)]
+#[serde(field_identifier, rename_all = "lowercase")]
+enum Field {
+    In,
+    Mime,
+    Coer,
+    Onob,
+    Strm,
+    Coloc,
+    #[serde(other)]
+    Other,
 }
 
 impl BatchRequest {
     /// Reads a request body. `otherwise` is the bucket of items that name none.
     pub fn read(body: &[u8], otherwise: Option<&Bucket>) -> Result<Self, AisError> {
-        let json: RequestJson = serde_json::from_slice(body)
-            .map_err(|e| AisError::Bad(format!("failed to read get-batch request: {e}")))?;
-        if let Some(hint) = json.coloc {
+        let mut reader = ItemReader { buckets: Buckets { otherwise, last: None }, refusal: None };
+        let mut json = serde_json::Deserializer::from_slice(body);
+        let read =
+            json.deserialize_map(RequestReader(&mut reader)).and_then(|read| json.end().map(|()| read));
+        let unreadable = |error| AisError::Bad(format!("failed to read get-batch request: {error}"));
+        let (request, hint) = read.map_err(|error| reader.refusal.unwrap_or_else(|| unreadable(error)))?;
+        if let Some(hint) = hint {
             colocation(Some(hint), &hint.to_string())?;
         }
-        let mut buckets = Buckets { otherwise, last: None };
-        let items = json.items.unwrap_or_default().into_iter();
-        let items: Vec<BatchItem> = items.map(|item| item.read(&mut buckets)).collect::<Result<_, _>>()?;
-        if items.is_empty() {
+        if request.items.is_empty() {
             return Err(AisError::Bad("get-batch: expected at least one item in \"in\"".into()));
         }
-        Ok(Self {
-            items,
-            mime: json.mime.unwrap_or_default(),
-            skips_errors: json.coer.unwrap_or(false),
-            bare_names: json.onob.unwrap_or(false),
-            streamed: json.strm.unwrap_or(false),
-        })
+        Ok(request)
     }
 
     /// Writes the body of a request that asks another node for the `items` that it owns.
@@ -208,7 +208,76 @@ impl BatchRequest {
             weir_crc32c: item.crc32c,
             ..ItemJson::default()
         };
-        crate::json(&RequestJson { items: Some(items.map(item).collect()), ..RequestJson::default() })
+        let mut body = br#"{"in":["#.to_vec();
+        for (number, json) in items.map(item).enumerate() {
+            body.extend((number > 0).then_some(b','));
+            body.extend(crate::json(&json));
+        }
+        body.extend(b"]}");
+        body
+    }
+}
+
+/// Reads a request, and its hint about placement.
+struct RequestReader<'r, 'b>(&'r mut ItemReader<'b>);
+
+impl<'de> Visitor<'de> for RequestReader<'_, '_> {
+    type Value = (BatchRequest, Option<u64>);
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let (mut request, mut hint) = (BatchRequest::default(), None);
+        while let Some(field) = map.next_key()? {
+            match field {
+                Field::In => request.items = map.next_value_seed(&mut *self.0)?,
+                Field::Mime => request.mime = map.next_value::<Option<String>>()?.unwrap_or_default(),
+                Field::Coer => request.skips_errors = map.next_value::<Option<bool>>()? == Some(true),
+                Field::Onob => request.bare_names = map.next_value::<Option<bool>>()? == Some(true),
+                Field::Strm => request.streamed = map.next_value::<Option<bool>>()? == Some(true),
+                Field::Coloc => hint = map.next_value()?,
+                Field::Other => map.next_value::<IgnoredAny>().map(drop)?,
+            }
+        }
+        Ok((request, hint))
+    }
+}
+
+/// Checks each item as soon as it is parsed. A list of unchecked items could take 70 times the memory of its text.
+struct ItemReader<'b> {
+    buckets: Buckets<'b>,
+    /// Why an item was refused.
+    refusal: Option<AisError>,
+}
+
+impl<'de> DeserializeSeed<'de> for &mut ItemReader<'_> {
+    type Value = Vec<BatchItem>;
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
+        json.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut ItemReader<'_> {
+    type Value = Vec<BatchItem>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a list of items")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Self::Value, E> {
+        Ok(Vec::new())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+        let mut items = Vec::new();
+        while let Some(item) = list.next_element::<ItemJson>()? {
+            let item = item.read(&mut self.buckets);
+            items.push(item.map_err(|refusal| A::Error::custom(self.refusal.insert(refusal)))?);
+        }
+        Ok(items)
     }
 }
 

@@ -4,6 +4,7 @@ use serde_json::Value;
 use weir_cluster::{
     BucketProps, BucketPropsPatch, CopyOrder, EtlOrder, PrefetchKind, PrefetchOrder, Selection,
 };
+use weir_types::limits::TEMPLATE_BYTES_MAX;
 use weir_types::{Bucket, Template};
 
 use crate::copy_action::{bucket_copy, objects_copy, rename, workers};
@@ -258,8 +259,17 @@ pub(crate) fn selection(value: &Value) -> Result<Selection, AisError> {
     if !names.is_empty() {
         return Ok(Selection::Names(names));
     }
-    let text = fields.text("template")?.to_owned();
+    let text = short_template(fields.text("template")?)?.to_owned();
     Ok(if Template::parse(&text).is_some() { Selection::Template(text) } else { Selection::Prefix(text) })
+}
+
+/// Refuses a text that is too long for a template.
+pub(crate) fn short_template(text: &str) -> Result<&str, AisError> {
+    if text.len() > TEMPLATE_BYTES_MAX {
+        let what = format!("a template of {} bytes: expected at most {TEMPLATE_BYTES_MAX}", text.len());
+        return Err(AisError::Bad(what));
+    }
+    Ok(text)
 }
 
 #[cfg(test)]

@@ -7,8 +7,10 @@ use serde_json::Value;
 use weir_cluster::units::parse_duration;
 use weir_cluster::{DownloadOrder, Links, PrefetchKind, PrefetchOrder, Reach, Selection};
 use weir_http::{Method, percent_decode};
+use weir_types::limits::HEAD_BYTES_MAX;
 use weir_types::{Bucket, ObjectName, Template};
 
+use crate::bucket_action::short_template;
 use crate::error::Unsupported;
 use crate::json_fields::Fields;
 use crate::list::number_text;
@@ -163,7 +165,7 @@ fn several(objects: &Value) -> Result<BTreeMap<String, String>, AisError> {
 /// Reads a URL with number ranges. The ranges must be in the last part of the path, which gives the objects
 /// their names.
 fn range(template: &str, subdir: &str) -> Result<Links, AisError> {
-    let template = whole(template)?;
+    let (template, subdir) = (whole(short_template(template)?)?, short_template(subdir)?);
     let path = template.split('?').next().unwrap_or_default();
     let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
     if Template::parse(directory).is_some() {
@@ -207,11 +209,19 @@ fn headers(value: Option<&Value>) -> Result<Vec<(String, String)>, AisError> {
         None => return Ok(Vec::new()),
         Some(value) => value.as_object().ok_or_else(wrong)?,
     };
-    let mut all = Vec::new();
+    let (mut all, mut bytes) = (Vec::new(), 0);
     for (name, value) in map {
         let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
         for value in values {
-            all.push((name.clone(), value.as_str().ok_or_else(wrong)?.to_owned()));
+            let value = value.as_str().ok_or_else(wrong)?;
+            // Each value gets its own copy of the name, so the fields can be far larger than the message.
+            bytes += name.len() + value.len();
+            if bytes > HEAD_BYTES_MAX {
+                return Err(AisError::Bad(format!(
+                    "download headers: expected at most {HEAD_BYTES_MAX} bytes"
+                )));
+            }
+            all.push((name.clone(), value.to_owned()));
         }
     }
     Ok(all)
@@ -221,7 +231,7 @@ fn parse(body: &[u8]) -> Result<Value, AisError> {
     if body.iter().all(u8::is_ascii_whitespace) {
         return Ok(Value::Null);
     }
-    serde_json::from_slice(body).map_err(|e| AisError::Bad(format!("failed to read download request: {e}")))
+    crate::message::tree(body, "download request")
 }
 
 /// Selects download jobs (AIS: `AdminBody`).

@@ -131,8 +131,7 @@ impl JobQuery {
         if body.iter().all(u8::is_ascii_whitespace) {
             return Ok(Self::default());
         }
-        let json: Value = serde_json::from_slice(body)
-            .map_err(|e| AisError::Bad(format!("failed to read job query: {e}")))?;
+        let json = crate::message::tree(body, "job query")?;
         let fields = Fields::of(&json, "job query")?;
         Ok(Self {
             id: fields.text("id")?.to_owned(),

@@ -25,6 +25,7 @@ mod jobs;
 mod json_fields;
 mod list;
 mod list_msg;
+mod message;
 mod mountpath_action;
 mod multipart;
 mod node_action;
@@ -63,6 +64,7 @@ pub use headers::{ChunkFacts, EcFacts, HeaderSink, Location, ObjectFacts, PutHea
 pub use jobs::{JobBuckets, JobMsg, JobQuery, JobStatus, Snap, SnapStats, StartMsg, running_name};
 pub use list::{EntryFacts, EntryFlags, LsoEntry, LsoRes};
 pub use list_msg::{LsoFlags, LsoMsg, Shown, member_token};
+pub use message::MessageSize;
 pub use mountpath_action::MountpathMsg;
 pub use multipart::PartRef;
 pub use node_action::{NodeAction, NodeActionKind};

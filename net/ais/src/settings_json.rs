@@ -63,6 +63,10 @@ fn insert(root: &mut Map<String, Value>, name: &str, value: Value) {
     }
 }
 
+/// Longest name of a setting with its sections, in bytes. Each assignment repeats the names of its sections, so without
+/// a limit their memory is quadratic.
+const NAME_BYTES_MAX: usize = 256;
+
 /// Turns a partial JSON object into assignments. Null means absent.
 fn flatten(prefix: &str, value: &Value, out: &mut Vec<(String, String)>) -> Result<(), AisError> {
     let text = match value {
@@ -70,6 +74,10 @@ fn flatten(prefix: &str, value: &Value, out: &mut Vec<(String, String)>) -> Resu
         Value::Object(map) if !map.is_empty() => {
             for (key, value) in map {
                 let name = if prefix.is_empty() { key.clone() } else { format!("{prefix}.{key}") };
+                if name.len() > NAME_BYTES_MAX {
+                    let what = format!("invalid name {name:.64}...: expected at most {NAME_BYTES_MAX} bytes");
+                    return Err(AisError::Bad(what));
+                }
                 flatten(&name, value, out)?;
             }
             return Ok(());

@@ -206,6 +206,7 @@ impl UsersOrder {
 
 /// The error of the parser quotes the body, which may have a secret. So the answer only says where it is wrong.
 pub(crate) fn json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, AisError> {
+    crate::MessageSize::of(body).check("the body")?;
     serde_json::from_slice(body).map_err(|error| {
         let what = match error.classify() {
             serde_json::error::Category::Data => "a field is missing, unknown, or of another type",

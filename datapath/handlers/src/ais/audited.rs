@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use weir_ais::MessageSize;
 use weir_http::Method;
 use weir_shard::http::serve::Request;
 
@@ -30,6 +31,10 @@ pub(super) fn note(request: &Request<'_>, body: &[u8]) {
 }
 
 fn described(path: &str, body: &[u8]) -> (String, String) {
+    if MessageSize::of(body).check("the body").is_err() {
+        // The request is refused for this reason.
+        return Default::default();
+    }
     let message: Message = serde_json::from_slice(body).unwrap_or_default();
     let is_plain = PLAIN.iter().any(|plain| path.starts_with(plain)) && message.action != SET_CONFIG;
     let detail = match (is_plain, message.action.is_empty()) {

@@ -9,6 +9,7 @@ mod errors;
 mod facts;
 mod listing;
 mod members;
+mod message;
 mod multipart;
 pub(crate) mod put_member;
 mod read;
@@ -27,7 +28,7 @@ use weir_shard::object::place::{Located, Place, PlaceError};
 use weir_shard::peers::moves;
 use weir_shard::peers::relay::{Around, Held};
 use weir_shard::{ControlOp, Failure, Op, Side, Transforming};
-use weir_types::{Access, Bucket, Checksum, ChecksumKind, ObjectName, limits};
+use weir_types::{Access, Bucket, Checksum, ChecksumKind, ObjectName};
 
 use errors::Refusal;
 
@@ -256,22 +257,6 @@ impl Ais<'_, '_> {
         }
     }
 
-    /// Reads the body of an action, up to a limit.
-    pub(super) async fn message(&self, conn: &mut Conn, body: &mut Body) -> Result<Vec<u8>, Refusal> {
-        let max = limits::CONTROL_BODY_BYTES_MAX;
-        let bytes = body.read_all(conn, max).await.map_err(Failure::from)?;
-        let Some(bytes) = bytes else {
-            let got = body.announced().unwrap_or(body.received());
-            return Err(Refusal::Answer(AisError::TooLarge { got, max: max as u64 }, true));
-        };
-        match self.signed_hash() {
-            Some(signed) if weir_types::checksum::of(ChecksumKind::Sha256, &bytes) != signed => {
-                Err(AisError::Bad("the body is not the one that was signed".into()).into())
-            }
-            _ => Ok(bytes),
-        }
-    }
-
     /// The checksum that a signed request states for its body. Nothing may be stored of a body that does not
     /// match.
     pub(super) fn signed_hash(&self) -> Option<Checksum> {
@@ -282,7 +267,8 @@ impl Ais<'_, '_> {
     }
 
     async fn control(&self, conn: &mut Conn, body: &mut Body, op: AisOp) -> Result<Handled, Refusal> {
-        let bytes = self.message(conn, body).await?;
+        let mut message = self.message(conn, body).await?;
+        let bytes = std::mem::take(&mut message.bytes);
         if self.request.is_audited() {
             audited::note(self.request, &bytes);
         }

@@ -33,6 +33,7 @@ impl EtlMessage {
         if body.len() > ETL_MESSAGE_BYTES_MAX {
             return Err(AisError::TooLarge { got: body.len() as u64, max: ETL_MESSAGE_BYTES_MAX as u64 });
         }
+        crate::MessageSize::of(body).check("the definition of an etl")?;
         let document = serde_json::from_slice(body);
         Self::of(document.map_err(|error| AisError::Bad(format!("definition of an etl: {error}")))?)
     }

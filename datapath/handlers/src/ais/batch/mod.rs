@@ -58,8 +58,11 @@ impl Ais<'_, '_> {
             let auth = !shard.gate.anonymous_allowed();
             admit_direct(head.method, route.marker.as_ref(), auth, &self.node())?;
         }
-        let request = BatchRequest::read(&self.message(conn, body).await?, route.bucket.as_ref())?;
-        let request = Rc::new(request);
+        let message = self.message_of(conn, body, weir_ais::MessageSize::as_batch).await?;
+        let latest =
+            self.request.side == Side::Peers && Query::parse(head.query)?.get(sources::LATEST).is_some();
+        let request =
+            Rc::new(BatchRequest { latest, ..BatchRequest::read(&message, route.bucket.as_ref())? });
         if self.request.side == Side::Peers {
             self.request.caught_up().await?;
             let mode = Query::parse(head.query)?.get(sources::MODE).unwrap_or_default();

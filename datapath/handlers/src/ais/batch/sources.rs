@@ -30,6 +30,8 @@ use super::item::{Found, Mode, Unread, Why};
 
 /// Query parameter of a request between nodes, with the name of its [`Mode`].
 pub(super) const MODE: &str = "mode";
+/// Query parameter of a request between nodes that stands for [`BatchRequest::latest`].
+pub(super) const LATEST: &str = "latest";
 
 const PATH: &str = "/v1/ml/moss";
 /// Pause before items are planned again.
@@ -132,7 +134,9 @@ impl<'s> Sources<'s> {
         }
         let wanted = items.iter().filter_map(|number| self.request.items.get(*number));
         let body = BatchRequest::body_of(wanted);
-        let stream = Stream::open(self.shard, self.grant, &there, &body, self.mode).await;
+        let latest = if self.request.latest { format!("&{LATEST}=true") } else { String::new() };
+        let query = format!("{MODE}={}{latest}", self.mode.as_str());
+        let stream = Stream::open(self.shard, self.grant, &there, &body, &query).await;
         Feed::There(there, stream.map(Box::new).map_err(|error| error.to_string()))
     }
 
@@ -301,10 +305,9 @@ impl Stream {
         grant: &Grant,
         there: &There,
         body: &[u8],
-        mode: Mode,
+        query: &str,
     ) -> Result<Self, StreamError> {
         let (conn, to) = relay::connect(shard, there).await?;
-        let query = format!("{MODE}={}", mode.as_str());
         let target = format!("{PATH}?{query}");
         let passed = RelayedRequest {
             to: there.owner.as_str(),
@@ -316,7 +319,7 @@ impl Stream {
         let vouched = shard.shared.vouching.as_ref().map(|vouching| vouching.fields(grant, &passed));
         let vouched = vouched.ok_or(StreamError::Other("this node has no join secret"))?;
         let mut head = Vec::with_capacity(1024);
-        let mut fields = RequestHead::new(&mut head, Method::Get, PATH, &query, &to.to_string())?;
+        let mut fields = RequestHead::new(&mut head, Method::Get, PATH, query, &to.to_string())?;
         for (name, value) in &vouched {
             fields.header(name, value)?;
         }
