@@ -249,6 +249,28 @@ fn a_sort_goes_on_after_each_target_was_killed() {
 }
 
 #[test]
+fn a_target_that_joins_gets_its_new_shards() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::prepare(dir.path(), 1, 3, false, &[]);
+    let mut late = cluster.nodes.pop().unwrap();
+    cluster.nodes.iter_mut().for_each(nodes::Node::start);
+    cluster.agreed(None);
+    let all = shards(&cluster, dir.path(), "tar");
+    // The sort cannot leave its first phase without this target.
+    cluster.nodes[2].kill();
+    let id = begin(&cluster, &spec(".tar", json!({"output_shard_size": "5KB"})));
+    late.start();
+    until("the new target is ready", || {
+        nodes::ask(late.port, "GET /v1/health?prr=true", &[], b"").filter(|answer| answer.status == 200)
+    });
+    cluster.nodes[2].start();
+    assert_eq!(errors(&ended(&cluster, &id)), "[][]");
+    cluster.nodes.push(late);
+    expect_all(&new_shards(&cluster, dir.path(), ".tar"), &all);
+    assert!(objects(&cluster, "out", ".tar").iter().any(|(name, _)| cluster.owner("out", name) == 3));
+}
+
+#[test]
 fn faults_end_a_sort_before_it_writes() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(dir.path(), 1, 3, false);

@@ -1,4 +1,7 @@
 //! The last phase: creates the new shards that this target owns.
+//!
+//! A target that entered service after the job began has no part in it. The other targets share its new shards: each
+//! writes them into the job's bucket, and copies them to their owner.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +11,7 @@ use futures_channel::mpsc;
 use futures_util::future::join;
 use futures_util::{SinkExt, StreamExt, stream};
 use weir_archive::{Content, Form, Format, MADE_BY, Piece, PieceOf};
-use weir_cluster::SortPlan;
+use weir_cluster::{ClusterView, Node, SortPlan, hrw};
 use weir_dsort::{BlockReader, Planned, Sample, stem};
 use weir_types::limits::{SORT_SHARDS_PER_DISK, SORT_SHARDS_TOGETHER};
 use weir_types::{Bucket, ObjectName};
@@ -17,7 +20,7 @@ use super::files::Counted;
 use super::keys::{content_of, records_of};
 use super::{LOOK, Stop, Work, of_sort};
 use crate::jobs::{MakeCall, Missing, at_rest, object_name, passes};
-use crate::runtime;
+use crate::{BackendError, CopyCall, runtime};
 
 /// Bytes of the plan to read at a time.
 const WINDOW_BYTES: u64 = 1 << 20;
@@ -38,21 +41,22 @@ pub(super) async fn run(work: &Work<'_>) -> Result<(), Stop> {
         loop {
             work.goes_on()?;
             let job = work.current().ok_or(Stop::Over)?;
+            // Check the map after reading the reports. If it is unchanged, all targets have used the same owners.
+            if !work.core.view().is_ok_and(|view| view.smap.version == version) {
+                break;
+            }
             let order = of_sort(&job).ok_or(Stop::Over)?;
             let has_ended =
                 |id| order.reports.get(id).is_some_and(|report| report.created_at == Some(version));
             if job.parts.iter().all(|(id, part)| part.ended_ns.is_some() || has_ended(id)) {
                 return Ok(());
             }
-            if work.core.view().is_ok_and(|view| view.smap.version != version) {
-                break;
-            }
             runtime::sleep(LOOK).await;
         }
     }
 }
 
-/// Creates all new shards that this target owns at present.
+/// Creates all new shards that are this target's share at present.
 async fn all(work: &Work<'_>, plan: &SortPlan) -> Result<(), Stop> {
     let mut directory = File::<Planned>::new(&plan.directory, 0, None);
     loop {
@@ -65,7 +69,10 @@ async fn all(work: &Work<'_>, plan: &SortPlan) -> Result<(), Stop> {
         }
         let is_end = page.len() < PAGE;
         let view = work.core.view().map_err(|error| Stop::Failed(error.to_string()))?;
-        page.retain(|shard| view.is_own(&work.order.to, &shard.name));
+        if !view.smap.active_targets().any(|target| work.job.parts.contains_key(&target.id)) {
+            return Err(Stop::Failed("no target of the job is in service: start the job again".into()));
+        }
+        page.retain(|shard| creates(work, &view, &shard.name));
         work.live.change(|report| report.to_create += page.len() as u64);
         let (queues, workers) = queues(work, page);
         let create =
@@ -76,6 +83,18 @@ async fn all(work: &Work<'_>, plan: &SortPlan) -> Result<(), Stop> {
         }
         if is_end {
             return Ok(());
+        }
+    }
+}
+
+/// Whether this target creates a new shard under `view`.
+fn creates(work: &Work<'_>, view: &ClusterView, name: &str) -> bool {
+    let has_part = |target: &&Node| work.job.parts.contains_key(&target.id);
+    match view.owner(&work.order.to, name).filter(has_part) {
+        Some(owner) => owner.id == *work.own,
+        None => {
+            let parts = view.smap.active_targets().filter(has_part).map(|target| &target.id);
+            work.is_picked(parts, hrw::object_digest(&work.order.to, name))
         }
     }
 }
@@ -99,20 +118,23 @@ async fn one(work: &Work<'_>, plan: &SortPlan, shard: Planned) -> Result<(), Sto
     let name = object_name(shard.name.clone()).map_err(|error| Stop::Failed(error.to_string()))?;
     loop {
         work.goes_on()?;
-        let present = work.core.backend.object(&work.order.to, &name).await.ok().flatten();
-        if present.is_some_and(|record| record.custom.get(MADE_BY) == Some(work.job.id.as_str())) {
-            break;
+        let view = work.core.view().map_err(|error| Stop::Failed(error.to_string()))?;
+        if !creates(work, &view, &shard.name) {
+            // The owners have changed. Another target creates the shard.
+            return Ok(());
         }
-        match make(work, plan, &shard, &name).await {
-            Ok(bytes) => {
-                work.progress.count(bytes);
-                break;
+        let made = match view.is_own(&work.order.to, &shard.name) {
+            true => make_once(work, plan, &shard, (&work.order.to, &name)).await,
+            false => {
+                let extension = Format::shard_extension(&shard.name).map_or("", |(extension, _)| extension);
+                let staged = work.own_name(&format!("new/{:016x}{extension}", shard.at))?;
+                make_for_owner(work, plan, &shard, staged, &name).await
             }
+        };
+        match made {
+            Ok(()) => break,
             Err(error) if passes(&error) => runtime::sleep(LOOK).await,
-            // The owner has changed. The new one creates the shard.
-            Err(_) if !work.core.view().is_ok_and(|view| view.is_own(&work.order.to, &shard.name)) => {
-                return Ok(());
-            }
+            Err(_) if work.core.view().is_ok_and(|now| now.smap.version != view.smap.version) => {}
             Err(error) => return Err(Stop::Failed(format!("{name}: {error}"))),
         }
     }
@@ -120,18 +142,48 @@ async fn one(work: &Work<'_>, plan: &SortPlan, shard: Planned) -> Result<(), Sto
     Ok(())
 }
 
+/// Writes a new shard under a name of this target, unless this job has done so.
+async fn make_once(
+    work: &Work<'_>,
+    plan: &SortPlan,
+    shard: &Planned,
+    (bucket, name): (&Bucket, &ObjectName),
+) -> Result<(), BackendError> {
+    let present = work.core.backend.object(bucket, name).await.ok().flatten();
+    if present.is_none_or(|record| record.custom.get(MADE_BY) != Some(work.job.id.as_str())) {
+        work.progress.count(make(work, plan, shard, (bucket, name)).await?);
+    }
+    Ok(())
+}
+
+/// Writes a new shard as `staged` in the job's bucket, and copies it to its owner. The staged shard stays until the job
+/// ends, so that a later pass neither writes nor copies it again.
+async fn make_for_owner(
+    work: &Work<'_>,
+    plan: &SortPlan,
+    shard: &Planned,
+    staged: ObjectName,
+    name: &ObjectName,
+) -> Result<(), BackendError> {
+    let (from, to) = (work.order.work.clone(), work.order.to.clone());
+    make_once(work, plan, shard, (&from, &staged)).await?;
+    let call = CopyCall { from, name: staged, to, as_name: name.clone(), if_absent: false };
+    let copied = work.core.backend.copy_object(&call).await?;
+    copied.map(drop).ok_or_else(|| BackendError::Busy("the shard is moving to another target".into()))
+}
+
 async fn make(
     work: &Work<'_>,
     plan: &SortPlan,
     shard: &Planned,
-    name: &ObjectName,
-) -> Result<u64, crate::BackendError> {
+    (bucket, name): (&Bucket, &ObjectName),
+) -> Result<u64, BackendError> {
     let (pages, pieces) = mpsc::channel(0);
     let watch = Arc::new(Counted { progress: work.progress.clone(), bytes: AtomicU64::new(0) });
     let call = MakeCall {
-        bucket: work.order.to.clone(),
+        bucket: bucket.clone(),
         name: name.clone(),
-        form: Form::Archive(Format::of_shard(name.as_str()).unwrap_or(Format::Tar)),
+        form: Form::Archive(Format::of_shard(&shard.name).unwrap_or(Format::Tar)),
         append: false,
         pieces,
         unpack: false,
@@ -141,7 +193,7 @@ async fn make(
     };
     let (fed, made) = join(feed(work, plan, shard, pages), work.core.backend.make(call)).await;
     if let Err(Stop::Failed(why)) = fed {
-        return Err(crate::BackendError::Failed(why));
+        return Err(BackendError::Failed(why));
     }
     made.map(|_| watch.bytes.load(Ordering::Relaxed))
 }

@@ -94,8 +94,12 @@ impl Work<'_> {
     /// Whether this target merges the samples of all targets. The job's ID decides, so that jobs spread over
     /// the targets.
     fn sorts_for_all(&self) -> bool {
-        let targets = self.job.parts.keys().map(|id| (hrw::digest(id.as_str().as_bytes()), id));
-        hrw::pick(targets, hrw::digest(self.job.id.as_str().as_bytes())) == Some(self.own)
+        self.is_picked(self.job.parts.keys(), hrw::digest(self.job.id.as_str().as_bytes()))
+    }
+
+    /// Whether this target is the one among `targets` that gets the work with this digest.
+    fn is_picked<'t>(&self, targets: impl Iterator<Item = &'t NodeId>, digest: u64) -> bool {
+        hrw::pick(targets.map(|id| (hrw::digest(id.as_str().as_bytes()), id)), digest) == Some(self.own)
     }
 
     fn begin(&self, phase: fn(&mut SortReport) -> &mut SortPhase) {
