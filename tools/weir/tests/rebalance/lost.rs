@@ -110,3 +110,23 @@ fn deleted_objects_stay_deleted_when_old_disks_return() {
         }
     }
 }
+
+#[test]
+fn a_quota_does_not_stop_the_repair() {
+    let mut world = World::with(3, 30, &[], protect);
+    let quota = format!(r#"{{"bucket":"ais://{BUCKET}","bytes":1000,"objects":5}}"#);
+    let set = world.cluster.of(0, "PUT /v1/quotas", &[], quota.as_bytes());
+    assert_eq!(set.status, 200, "{}", set.text());
+    for target in 1..4 {
+        let line = format!("PUT /s3/{BUCKET}/{}", world.cluster.name_of(BUCKET, target));
+        let usage = || world.cluster.of(target, "GET /v1/quotas", &[], b"").text();
+        until("the target knows the usage", || usage().contains(r#""used_objects":30"#).then_some(()));
+        assert_eq!(world.cluster.of(0, &line, &[], b"x").status, 403);
+    }
+    let lost = world.target(1, 0);
+    erase(&mut world, 1);
+    until("the lost target is removed", || (world.act("rm-unsafe", &lost).status == 200).then_some(()));
+    until("each object has two replicas", || (world.files(2) + world.files(3) == 60).then_some(()));
+    settled(&world.cluster);
+    all_there(&world, &[1; 30]);
+}
