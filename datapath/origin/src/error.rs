@@ -118,7 +118,7 @@ pub enum OriginError {
         got: String,
     },
     /// The change may have been carried out. The origin received the whole request at least once, and its answer was
-    /// lost or reported a temporary failure. The inner error is that of the last try.
+    /// lost or was no clear refusal. The inner error is that of the last try.
     #[error("{0}; the origin may have carried out the change")]
     Unsure(Box<OriginError>),
     /// Too many calls are waiting or running: [`weir_types::limits::ORIGIN_CALLS_MAX`].
@@ -166,6 +166,30 @@ impl OriginError {
     /// Whether the origin refuses this node's credentials, for any request.
     pub(crate) fn is_about_credentials(&self) -> bool {
         matches!(self, Self::Denied { code, .. } if is_about_credentials(code))
+    }
+
+    /// Whether this answer to a change proves that the origin has not carried it out. Only the origin's own refusals do.
+    /// A proxy in between answers 408, 5xx or a status of its own (499, 520) without knowing the outcome. And 302 or 303
+    /// may follow a success.
+    pub(crate) fn is_clear_refusal(&self) -> bool {
+        match self {
+            Self::NotFound { .. }
+            | Self::BucketNotFound { .. }
+            | Self::Changed { .. }
+            | Self::Range { .. } => true,
+            Self::Denied { status, .. } => {
+                matches!(status, 301 | 304 | 307 | 308 | 400..=407 | 409..=429 | 431 | 451 | 501)
+            }
+            _ => false,
+        }
+    }
+
+    /// Marks the error as one after which the origin may have carried out a change.
+    pub(crate) fn unsure(self) -> Self {
+        match self {
+            Self::Unsure(_) => self,
+            other => Self::Unsure(Box::new(other)),
+        }
     }
 
     /// The status and code that a client of this node gets for a refusal by the origin. A refusal of this

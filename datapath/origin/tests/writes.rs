@@ -158,6 +158,9 @@ fn a_put_is_repeated_while_that_may_help() {
     check(&[Fault::Refuse(404, "NoSuchBucket")], &none, "BucketNotFound", false);
     check(&[Fault::Refuse(503, "SlowDown"); 30], &none, "Unsure(Failed", false);
     check(&[Fault::Lose; 30], &none, "Unsure(Unreachable", true);
+    for status in [302, 303, 444, 460, 499, 507, 520, 524, 598] {
+        check(&[Fault::Unclear(status, "")], &none, "Unsure(", true);
+    }
     // The retry fails its condition because the first try created the object. The client recognises its own object.
     check(&[Fault::Lose], &absent, "", true);
     check(&[Fault::Refuse(409, "ConditionalRequestConflict")], &absent, "", true);
@@ -204,6 +207,10 @@ fn a_completion_counts_once() {
     check(&[Fault::ErrorIn200("AccessDenied")], "Denied", false);
     check(&[Fault::Lose], "", true);
     check(&[Fault::Refuse(400, "InvalidPart")], "Denied", false);
+    for body in ["", "  \n ", "<CompleteMultipartUploadResult><ETa", "<html/>"] {
+        check(&[Fault::Unclear(200, body)], "Unsure(Protocol", true);
+    }
+    check(&[Fault::Unclear(200, "<Error/>")], "", true);
 }
 
 #[test]

@@ -172,12 +172,13 @@ impl Writes for Cluster {
             parts.iter().map(|(number, _)| json!({ "part-number": number, "etag": "" })).collect();
         let message = json!({ "action": "mpt-complete", "value": parts });
         self.act(web, about, (Method::POST, &upload.query()), message).await?;
+        // The object is written, so a refusal of the next requests is no refusal of the change.
         if !upload.custom.is_empty() {
-            self.act(web, about, (Method::PATCH, ""), json!({ "action": "", "value": upload.custom }))
-                .await?;
+            let message = json!({ "action": "", "value": upload.custom });
+            self.act(web, about, (Method::PATCH, ""), message).await.map_err(OriginError::unsure)?;
         }
         // The answer to the completion does not describe the object.
-        let facts = self.head(web, object).await?;
+        let facts = self.head(web, object).await.map_err(OriginError::unsure)?;
         Ok(Written { etag: facts.etag, version: facts.version, modified: facts.last_modified })
     }
 

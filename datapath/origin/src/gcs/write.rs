@@ -94,7 +94,8 @@ impl Writes for Gcs {
             Some(generation) => {
                 Ok(Written { etag: Some(generation.clone()), version: Some(generation), modified: None })
             }
-            None => self.stat(web, object).await.map(Resource::written),
+            // The object is written, so a refusal of this read is no refusal of the change.
+            None => self.stat(web, object).await.map(Resource::written).map_err(OriginError::unsure),
         }
     }
 
@@ -142,7 +143,7 @@ impl Writes for Gcs {
             match step {
                 Step { done: true, resource: Some(resource), .. } => return Ok(resource.written()),
                 Step { rewrite_token: Some(next), .. } if token.as_ref() != Some(&next) => token = Some(next),
-                _ => return Err(about.protocol("a copy that advances", "the same state again")),
+                _ => return Err(about.protocol("a copy that advances", "the same state again").unsure()),
             }
         }
     }

@@ -113,7 +113,8 @@ impl Web {
         let (mut unsure, mut hops) = (false, Hops::default());
         loop {
             let request = |body| build(body).map(|request| hops.direct(asked.site, request));
-            let (answer, whole) = self.send(asked, &mut body, request).await?;
+            let sent = self.send(asked, &mut body, request).await;
+            let (answer, whole) = sent.map_err(|error| if unsure { error.unsure() } else { error })?;
             let answer = match answer {
                 Ok(response) if is_followed(asked.site, &response) => match hops.add(asked, response) {
                     Ok(()) => continue,
@@ -127,12 +128,12 @@ impl Web {
                 Err(refusal) => refusal,
             };
             hops = Hops::default();
-            unsure |= whole && refusal.temporary.is_some();
+            unsure |= whole && !refusal.error.is_clear_refusal();
             if let Some(temporary) = &mut refusal.temporary {
                 temporary.throttled |= whole;
             }
             self.pause(&mut retries, refusal).await.map_err(|error| match unsure {
-                true => OriginError::Unsure(Box::new(error)),
+                true => error.unsure(),
                 false => error,
             })?;
         }

@@ -105,7 +105,8 @@ fn status_of(code: &str) -> u16 {
     match code {
         "AccessDenied" | "InvalidAccessKeyId" | "InvalidObjectState" | "SignatureDoesNotMatch" => 403,
         "NoSuchBucket" | "NoSuchKey" | "NoSuchUpload" | "NoSuchVersion" => 404,
-        "InternalError" => 500,
+        // An error without a code is not from an S3 service, so it says nothing about the outcome.
+        "InternalError" | "" => 500,
         "ServiceUnavailable" | "SlowDown" => 503,
         _ => 400,
     }

@@ -83,14 +83,15 @@ impl<'c> Tries<'c> {
     /// Waits before the next try, or returns the error if there is none. `whole`: the origin may have got the
     /// whole request.
     pub(super) async fn next(&mut self, refusal: Refusal, whole: bool) -> Result<(), OriginError> {
-        self.unsure |= whole && refusal.temporary.is_some();
+        self.unsure |= whole && !refusal.error.is_clear_refusal();
         let patient = |t: Temporary| Temporary { throttled: t.throttled || whole, ..t };
         let refusal = Refusal { temporary: refusal.temporary.map(patient), ..refusal };
-        let unsure = self.unsure;
-        self.client.pause(&mut self.retries, refusal).await.map_err(|error| match unsure {
-            true => OriginError::Unsure(Box::new(error)),
-            false => error,
-        })
+        self.client.pause(&mut self.retries, refusal).await.map_err(|error| self.ended_by(error))
+    }
+
+    /// The error of the whole change, if `error` ends its tries.
+    pub(super) fn ended_by(&self, error: OriginError) -> OriginError {
+        if self.unsure { error.unsure() } else { error }
     }
 }
 

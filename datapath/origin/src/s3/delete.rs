@@ -62,7 +62,7 @@ impl Client {
                 let key = error.text_of("Key");
                 let about = About::object(&endpoint, bucket, key);
                 let error = Refusal::of_document(about, error, &HeaderMap::new()).error;
-                refused.insert(key.to_owned(), error);
+                refused.insert(key.to_owned(), if error.is_clear_refusal() { error } else { error.unsure() });
             }
         }
         let mut results = Vec::with_capacity(objects.len());

@@ -46,7 +46,7 @@ impl Client {
         loop {
             let (sink, chunks) = mpsc::channel(CHUNKS);
             // If the caller has gone, the call is cancelled.
-            bodies.send(BodySink(sink)).await.map_err(|_| OriginError::Stopped)?;
+            bodies.send(BodySink(sink)).await.map_err(|_| tries.ended_by(OriginError::Stopped))?;
             let body = Outgoing::stream(chunks, call.bytes, String::new(), String::new());
             let refused = match self.change_once(&endpoint, about, &ask, body).await {
                 (Ok(response), _) => return Ok(written(response.headers())),

@@ -7,6 +7,7 @@ mod blobs;
 mod gcs;
 mod google;
 mod server;
+mod unclear;
 
 use std::future::Future;
 use std::time::Duration;

@@ -23,6 +23,8 @@ pub(crate) enum Fault {
     RefuseAndReset(u16, &'static str),
     /// The request is carried out, and the connection closed without an answer.
     Lose,
+    /// The request is carried out, and gets an answer with this status and body.
+    Unclear(u16, &'static str),
     /// The request is read, and the connection closed. Nothing is changed.
     Drop,
     /// The answer has status 200, and an error with this code in its document. Nothing is changed.
@@ -218,6 +220,10 @@ fn serve(stream: &TcpStream, shared: &(Mutex<State>, Condvar)) -> io::Result<()>
             Some(Fault::Lose) => {
                 carry_out(&mut shared.0.lock().unwrap(), &asked);
                 return stream.shutdown(Shutdown::Both);
+            }
+            Some(Fault::Unclear(status, body)) => {
+                carry_out(&mut shared.0.lock().unwrap(), &asked);
+                (status, Vec::new(), body.into())
             }
             Some(Fault::Hold) => {
                 let reply = carry_out(&mut shared.0.lock().unwrap(), &asked);

@@ -47,7 +47,7 @@ const ABSENT: &[&str] = &["If-None-Match: *"];
 const OTHER: &[&str] = &["If-Match: \"0123\""];
 const WRONG: &[&str] = &["Content-MD5: 1B2M2Y8AsgTpgAmY7PhCfg=="];
 
-const ROWS: [Row; 19] = [
+const ROWS: [Row; 22] = [
     put("nothing", &[], 200, true, Copy::Current),
     put(
         "the origin is busy for a moment",
@@ -66,6 +66,13 @@ const ROWS: [Row; 19] = [
         true,
         Copy::Current,
     ),
+    put("a proxy that lost the answer", &[Unclear(520, "")], 503, true, Copy::None),
+    put("a proxy that saw its client leave", &[Unclear(499, "")], 503, true, Copy::None),
+    Row {
+        request: ("DELETE", &[]),
+        faults: ("DELETE", &[Unclear(524, "")]),
+        ..put("a deletion that outlasts a proxy", &[], 503, true, Copy::None)
+    },
     put("no right to write", &[Refuse(403, "AccessDenied")], 403, false, Copy::Current),
     put("no right to write, said early", &[RefuseEarly(403, "AccessDenied")], 403, false, Copy::Current),
     put("another access key", &[Refuse(403, "InvalidAccessKeyId")], 403, false, Copy::Current),
