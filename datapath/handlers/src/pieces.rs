@@ -75,6 +75,8 @@ pub enum ReadPart {
     Content,
     /// Its size, as 8 bytes, little-endian.
     Size,
+    /// Like `Size`, after comparing a cached copy with its origin.
+    LatestSize,
     /// The members of an archive: see [`weir_archive::listed`].
     Members,
     /// The number of files in the index of an archive, as 8 bytes, little-endian. Empty if it lacks its index.
@@ -134,11 +136,11 @@ async fn read_all(
 ) -> Vec<Result<Vec<u8>, ReadFailure>> {
     let mode = match what {
         ReadPart::Content => Mode::Content,
-        ReadPart::Size => Mode::Sizes,
+        ReadPart::Size | ReadPart::LatestSize => Mode::Sizes,
         ReadPart::Members => Mode::Entries,
         ReadPart::Indexed => Mode::Indexed,
     };
-    let request = Rc::new(request_of(pieces.iter()));
+    let request = Rc::new(request_of(pieces.iter(), what == ReadPart::LatestSize));
     let grant = grant_of(&request);
     let mut sources = Sources::plan(shard, &grant, request, (0..pieces.len()).collect(), mode).await;
     let (mut all, mut bytes) = (Vec::with_capacity(pieces.len()), 0);
@@ -150,7 +152,7 @@ async fn read_all(
     all
 }
 
-fn request_of<'p>(pieces: impl Iterator<Item = &'p PieceOf>) -> BatchRequest {
+fn request_of<'p>(pieces: impl Iterator<Item = &'p PieceOf>, latest: bool) -> BatchRequest {
     let item = |piece: &PieceOf| BatchItem {
         bucket: piece.bucket.clone(),
         object: piece.object.clone(),
@@ -160,7 +162,7 @@ fn request_of<'p>(pieces: impl Iterator<Item = &'p PieceOf>) -> BatchRequest {
         version: piece.version.clone(),
         crc32c: piece.crc32c,
     };
-    BatchRequest { items: pieces.map(item).collect(), skips_errors: true, ..BatchRequest::default() }
+    BatchRequest { items: pieces.map(item).collect(), skips_errors: true, latest, ..BatchRequest::default() }
 }
 
 /// The right of a job to read these items.
@@ -208,6 +210,8 @@ fn problem(name: &str, error: MemberError) -> Problem {
 struct Making<'m> {
     shard: &'m Rc<Shard>,
     file: ArchiveFile,
+    /// Whether the object goes to an origin. Then cached pieces must be compared with their origins.
+    is_remote: bool,
     mode: Mode,
     missing: OnMissing,
     watch: Arc<dyn Watch>,
@@ -238,7 +242,8 @@ impl Making<'_> {
                     .map_err(|error| problem(&format!("{bucket}/{name}"), error))?;
             }
             let mode = if unpack { Mode::Unpacked } else { Mode::Content };
-            let mut making = Making { shard, file, mode, missing, watch, members: 0 };
+            let is_remote = place.bucket.is_remote();
+            let mut making = Making { shard, file, is_remote, mode, missing, watch, members: 0 };
             making.all(&mut pieces).await?;
             if making.members == 0 && form != Form::Plain {
                 return Err(Problem::Never("there is no object to archive".into()));
@@ -268,7 +273,7 @@ impl Making<'_> {
 
     async fn page(&mut self, page: &[Piece]) -> Result<(), Problem> {
         let of_others = page.iter().filter_map(|piece| piece.content.source());
-        let request = Rc::new(request_of(of_others));
+        let request = Rc::new(request_of(of_others, self.is_remote));
         let (grant, numbers) = (grant_of(&request), (0..request.items.len()).collect());
         let mut sources = Sources::plan(self.shard, &grant, request, numbers, self.mode).await;
         let mut number = 0;
@@ -348,7 +353,7 @@ impl Making<'_> {
 
     /// Reads one piece in a request of its own. If its content breaks off, returns the number of bytes received.
     async fn breaks_at(&self, of: &PieceOf) -> Option<usize> {
-        let request = Rc::new(request_of(std::iter::once(of)));
+        let request = Rc::new(request_of(std::iter::once(of), false));
         let (grant, mut came) = (grant_of(&request), 0);
         let mut sources = Sources::plan(self.shard, &grant, request, vec![0], self.mode).await;
         let found = sources.next(0).await.ok()?;

@@ -101,7 +101,8 @@ fn added_members_reach_the_origin() {
         assert_eq!(world.copy(shard), Copy::Current);
     }
     // Another client changes the archive at the origin, so the cached copy is out of date.
-    world.origin.put("new.tar", b"changed");
-    assert_eq!(put("new.tar", "1", b"x").status, 503);
-    assert_eq!(world.origin.object("new.tar").unwrap().body, b"changed");
+    world.origin.put("new.tar", &tar(dir.path()));
+    assert_eq!(put("new.tar", "1", b"x").status, 200);
+    let names = members(&world.origin.object("new.tar").unwrap().body, ".tar", dir.path());
+    assert_eq!(names.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["a", "d/b", "c", "new"]);
 }

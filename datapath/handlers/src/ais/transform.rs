@@ -6,7 +6,7 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
-use weir_shard::object::transform;
+use weir_shard::object::{source, transform};
 use weir_shard::peers::relay::{Payload, Relay};
 use weir_shard::{Failure, Op, Side, Transforming};
 use weir_types::{Access, Bucket, ObjectName};
@@ -44,6 +44,7 @@ impl Ais<'_, '_> {
             Located::Here(to) => {
                 let named = |failure| about(failure, &self.node(), &from.bucket, &from.name);
                 let shard = self.request.shard;
+                source::check(shard, from, &to.bucket).await.map_err(named)?;
                 let source = transform::open(shard, from).await.map_err(named)?;
                 let stored = transform::store(shard, how, (&from.bucket, &from.name), source, &to).await;
                 stored.map_err(named)?;
@@ -71,7 +72,8 @@ impl Ais<'_, '_> {
         let to = self.place(to, name, Access::PUT).await?;
         let named = |failure| about(failure, &self.node(), asked.bucket, asked.name);
         let (shard, object) = (self.request.shard, (asked.bucket, asked.name));
-        let source = transform::open_elsewhere(shard, &self.grant, there, object).await.map_err(named)?;
+        let source =
+            transform::open_elsewhere(shard, &self.grant, there, object, &to.bucket).await.map_err(named)?;
         transform::store(shard, how, object, source, &to).await.map_err(named)?;
         self.answer(conn, Op::Copy, Answer::new(200)).await
     }

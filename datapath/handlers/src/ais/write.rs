@@ -11,10 +11,10 @@ use weir_shard::http::serve::Handled;
 use weir_shard::object::copies;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::put;
-use weir_shard::object::source::Source;
+use weir_shard::object::source::{Source, must_be_latest};
 use weir_shard::object::through::{self, Through};
 use weir_shard::peers::fields::NEED_HEADER;
-use weir_shard::peers::relay::{Payload, Relay, have_copied};
+use weir_shard::peers::relay::{Payload, Relay, Wanted, have_copied};
 use weir_shard::{Failure, Op, Side};
 use weir_store::{
     Attrs, Change, CommitId, ContentHeaders, CustomChange, Expected, Record, StoreError, Terms,
@@ -136,7 +136,10 @@ impl Ais<'_, '_> {
         let (shard, object) = (self.request.shard, (asked.bucket, asked.name));
         let need = self.request.head.header(NEED_HEADER).unwrap_or_default();
         if !copies::is_needless(shard, &to, need).await {
-            let source = Source::elsewhere(shard, &self.grant, there, object, None).await.map_err(named)?;
+            // Only a job sends `need`, and the source's owner has just checked its copy for that job.
+            let latest = need.is_empty() && must_be_latest(&there.bucket, &to.bucket);
+            let wanted = Wanted { range: None, latest };
+            let source = Source::elsewhere(shard, &self.grant, there, object, wanted).await.map_err(named)?;
             copies::keep(shard, source, &to, copies::is_if_absent(need)).await.map_err(named)?;
         }
         self.answer(conn, Op::Copy, Answer::new(200)).await
@@ -145,9 +148,9 @@ impl Ais<'_, '_> {
     async fn copy_to(&self, from: &Place, to: &Place) -> Result<CommitId, Refusal> {
         let named = |failure| about(failure, &self.node(), &from.bucket, &from.name);
         let shard = self.request.shard;
-        let source = weir_shard::object::get::open_whole(shard, from).await.map_err(named)?;
+        let source = Source::here(shard, from, &to.bucket).await.map_err(named)?;
         let commit = source.record().commit;
-        copies::keep(shard, Source::Here(Box::new(source)), to, false).await.map_err(named)?;
+        copies::keep(shard, source, to, false).await.map_err(named)?;
         Ok(commit)
     }
 

@@ -33,6 +33,7 @@ pub(crate) struct Old<'s> {
 impl<'s> Old<'s> {
     /// Opens an archive. `mime` is its type as the client states it, or empty.
     pub(crate) async fn open(shard: &'s Rc<Shard>, place: &Place, mime: &str) -> Result<Self, MemberError> {
+        weir_shard::object::source::check(shard, place, &place.bucket).await?;
         let archive = open(shard, place, mime).await?;
         let (end, dialect) = archive.end().await?;
         let whole = open_whole(shard, place).await?;

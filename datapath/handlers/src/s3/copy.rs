@@ -8,8 +8,9 @@ use weir_shard::Op;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::{Located, Place};
-use weir_shard::object::source::Source;
-use weir_shard::object::{get, put, through};
+use weir_shard::object::source::{Source, must_be_latest};
+use weir_shard::object::{put, through};
+use weir_shard::peers::relay::Wanted;
 use weir_types::Access;
 
 use super::S3;
@@ -29,7 +30,7 @@ impl S3<'_, '_> {
             op.encryption.refuse()?;
         }
         put::room(place, None)?;
-        let source = self.source(&op.source, None).await?;
+        let source = self.source(&op.source, None, place).await?;
         let facts = Facts::of(source.record());
         op.source_conditions.check_source(&facts.etag, facts.mtime_ns)?;
         put::room(place, Some(source.size()))?;
@@ -65,22 +66,21 @@ impl S3<'_, '_> {
         self.answer(conn, Op::Copy, Answer::new(200).body("application/xml", body)).await
     }
 
-    /// Opens the source of a copy, on whichever node it is, if the caller may read it. If `range` is given, another
+    /// Opens the source of a copy to `to`, on whichever node it is, if the caller may read it. If `range` is given, another
     /// node sends only that range (first and last byte, inclusive).
     pub(super) async fn source(
         &self,
         source: &CopySource,
         range: Option<(u64, u64)>,
+        to: &Place,
     ) -> Result<Source<'_>, Refusal> {
         let shard = self.request.shard;
         match self.locate(&source.bucket, &source.key, Access::GET).await? {
-            Located::Here(place) => {
-                let object = get::open_whole(shard, &place).await?;
-                Ok(Source::Here(Box::new(object)))
-            }
+            Located::Here(place) => Ok(Source::here(shard, &place, &to.bucket).await?),
             Located::There(there) => {
                 let object = (&there.bucket, &source.key);
-                Ok(Source::elsewhere(shard, &self.grant, &there, object, range).await?)
+                let wanted = Wanted { range, latest: must_be_latest(&there.bucket, &to.bucket) };
+                Ok(Source::elsewhere(shard, &self.grant, &there, object, wanted).await?)
             }
         }
     }

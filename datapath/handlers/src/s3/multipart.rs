@@ -106,7 +106,7 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         put::room(place, None)?;
         let upload = self.upload(place, &op.upload_id).await?;
-        let source = self.source(&op.source, op.range).await?;
+        let source = self.source(&op.source, op.range, place).await?;
         let facts = Facts::of(source.record());
         op.source_conditions.check_source(&facts.etag, facts.mtime_ns)?;
         let range = multipart::resolve_copy_range(op.range, source.size())?;

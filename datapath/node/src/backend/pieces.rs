@@ -31,6 +31,7 @@ pub(super) async fn read(
     let what = match call.what {
         ReadWhat::Content => ReadPart::Content,
         ReadWhat::Size => ReadPart::Size,
+        ReadWhat::LatestSize => ReadPart::LatestSize,
         ReadWhat::Members => ReadPart::Members,
         ReadWhat::Indexed => ReadPart::Indexed,
     };

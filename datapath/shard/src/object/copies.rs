@@ -66,7 +66,7 @@ async fn copy(shard: &Rc<Shard>, task: &CopyTask) -> Result<Option<u64>, Failure
     let grant = Grant::of_job("job", [(from.clone(), needed), (to.clone(), needed)]);
     let forbidden = |_| Failure::Place(PlaceError::Masked);
     let place = shard.place(from, name, grant.require(Access::GET, from).map_err(forbidden)?).await?;
-    let source = match get::open_whole(shard, &place).await {
+    let source = match Source::here(shard, &place, to).await {
         Err(failure) if failure.is_not_found() => return Ok(None),
         opened => opened?,
     };
@@ -75,7 +75,7 @@ async fn copy(shard: &Rc<Shard>, task: &CopyTask) -> Result<Option<u64>, Failure
         Ok(to) => {
             let need = need(source.record(), *if_absent);
             if !is_needless(shard, &to, &need).await {
-                keep(shard, Source::Here(Box::new(source)), &to, *if_absent).await?;
+                keep(shard, source, &to, *if_absent).await?;
             }
         }
         Err(PlaceError::Elsewhere(there)) => {
@@ -138,8 +138,16 @@ pub fn is_if_absent(need: &str) -> bool {
 
 /// Whether the object at `to` makes the copy unnecessary. `false` if its metadata cannot be read.
 pub async fn is_needless(shard: &Shard, to: &Place, need: &str) -> bool {
-    let present = get::head(shard, to);
-    !need.is_empty() && present.await.is_ok_and(|record| is_if_absent(need) || has_content(&record, need))
+    if need.is_empty() {
+        return false;
+    }
+    let Ok(record) = get::head(shard, to).await else { return false };
+    let suffices = is_if_absent(need) || has_content(&record, need);
+    if !suffices || !to.bucket.is_remote() {
+        return suffices;
+    }
+    // A cached copy does not prove that the origin still has this object.
+    Box::pin(cold::head_origin(shard, to)).await.is_ok_and(|now| cold::is_same(&record, &now))
 }
 
 fn has_content(record: &Record, need: &str) -> bool {

@@ -1,5 +1,7 @@
 //! The source of a copy: an object of this node or of another one.
 
+use std::rc::Rc;
+
 use weir_auth::Grant;
 use weir_conn::full;
 use weir_disks::{RingFile, uring::RingBuf};
@@ -7,11 +9,34 @@ use weir_store::{Buffer as _, Durability, Expected, Prepared, Record};
 use weir_types::{Bucket, ByteRange, ChecksumKind, ObjectName, limits};
 
 use crate::fail::Failure;
-use crate::object::get::Whole;
+use crate::object::get::{self, Whole};
 use crate::object::place::{Place, There};
-use crate::object::put;
-use crate::peers::relay::Fetched;
+use crate::object::{latest, put};
+use crate::peers::relay::{Fetched, Wanted};
 use crate::shard::Shard;
+
+/// Whether the cached copy of an object of `from` must be compared with its origin before it is written to `to`. A
+/// write at an origin outlasts the cache, and may replace the only newer content: a move deletes its source.
+pub fn must_be_latest(from: &Bucket, to: &Bucket) -> bool {
+    from.is_remote() && to.is_remote()
+}
+
+/// Makes the read that follows fit for a write to the bucket `to`: see [`must_be_latest`].
+pub async fn check(shard: &Rc<Shard>, from: &Place, to: &Bucket) -> Result<(), Failure> {
+    match must_be_latest(&from.bucket, to) {
+        true => refresh(shard, from).await,
+        false => Ok(()),
+    }
+}
+
+/// Makes the read that follows return the origin's current version.
+pub async fn refresh(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
+    match latest::is_always_asked(place) {
+        true => Ok(()),
+        // Boxed: otherwise each connection would hold the state of this future.
+        false => Box::pin(latest::refresh(shard, place)).await,
+    }
+}
 
 /// An open object that is copied.
 pub enum Source<'s> {
@@ -22,15 +47,21 @@ pub enum Source<'s> {
 }
 
 impl<'s> Source<'s> {
-    /// Requests the object from another node: all of it, or the bytes from the first to the last of `range`.
+    /// Opens an object of this node for a copy into the bucket `to`.
+    pub async fn here(shard: &'s Rc<Shard>, from: &Place, to: &Bucket) -> Result<Self, Failure> {
+        check(shard, from, to).await?;
+        Ok(Self::Here(Box::new(get::open_whole(shard, from).await?)))
+    }
+
+    /// Requests the object from another node.
     pub async fn elsewhere(
         shard: &'s Shard,
         grant: &Grant,
         there: &There,
         object: (&Bucket, &ObjectName),
-        range: Option<(u64, u64)>,
+        wanted: Wanted,
     ) -> Result<Self, Failure> {
-        Ok(Self::There(Box::new(Fetched::open(shard, grant, there, object, range).await?)))
+        Ok(Self::There(Box::new(Fetched::open(shard, grant, there, object, wanted).await?)))
     }
 
     /// Its metadata.

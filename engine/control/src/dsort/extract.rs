@@ -117,8 +117,7 @@ impl Extraction<'_> {
     /// Whether this target reads a shard. Each shard is read by the target that owned it when the job began,
     /// even if the owners have changed since.
     fn is_own(&self, name: &str) -> bool {
-        let targets = self.work.job.parts.keys().map(|id| (hrw::digest(id.as_str().as_bytes()), id));
-        hrw::pick(targets, hrw::object_digest(&self.work.order.from, name)) == Some(self.work.own)
+        self.work.is_picked(self.work.job.parts.keys(), hrw::object_digest(&self.work.order.from, name))
     }
 
     /// The samples of a shard, with their keys.
@@ -132,7 +131,9 @@ impl Extraction<'_> {
         };
         let bucket = Arc::new(work.order.from.clone());
         let mut source = PieceOf::object(bucket, name.clone());
-        if work.read(vec![source.clone()], ReadWhat::Size).await?.iter().all(Option::is_none) {
+        // New shards at an origin must not have outdated samples. One check is enough: later reads name the version.
+        let look = if work.order.to.is_remote() { ReadWhat::LatestSize } else { ReadWhat::Size };
+        if work.read(vec![source.clone()], look).await?.iter().all(Option::is_none) {
             let missing = format!("{}/{name} does not exist", work.order.from);
             return work.react(work.order.reactions.missing_shards, missing).map(|()| Vec::new());
         }

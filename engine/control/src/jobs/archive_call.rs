@@ -56,6 +56,8 @@ pub enum ReadWhat {
     Content,
     /// Its size, as 8 bytes, little-endian.
     Size,
+    /// Like `Size`, after comparing a cached copy with its origin.
+    LatestSize,
     /// The members of an archive, in archive order: see [`weir_archive::listed`]. The range of the piece
     /// selects members, not bytes.
     Members,

@@ -47,3 +47,40 @@ fn a_remote_dataset_is_transformed_while_a_target_dies() {
         assert_eq!(String::from_utf8(body).unwrap(), format!("TEXT {i}"));
     }
 }
+
+#[test]
+fn a_result_at_an_origin_is_made_from_the_current_source() {
+    if is_forbidden() {
+        return;
+    }
+    let (dir, google) = (tempfile::tempdir().unwrap(), Google::start());
+    let url = google.server.url();
+    let origin = format!("[[origins]]\nprovider = \"gs\"\nendpoint = {url:?}\ncredentials = \"anonymous\"\n");
+    fs::write(dir.path().join("weir.toml"), format!("{SETTINGS}{origin}")).unwrap();
+    let cluster = Cluster::start(dir.path(), 1, 2, false);
+    assert_eq!(define(&cluster, "my-transform", "tr a-z A-Z").status, 200);
+    let names: Vec<String> = (0..8).map(|i| format!("o{i}")).collect();
+    let outdate = |name: &str, new: &str| {
+        google.put("data", name, b"old");
+        let line = format!("/v1/objects/data/{name}?provider=gcp");
+        assert_eq!(follow(cluster.of(0, &format!("GET {line}&latest-ver=true"), &[], b"")).body, b"old");
+        google.put("data", name, new.as_bytes());
+    };
+    names.iter().for_each(|name| outdate(name, "job"));
+    let to = json!({"name": "data", "provider": "gcp"});
+    let value = json!({"id": "my-transform", "objnames": names, "tobck": to, "prepend": "to-"});
+    let order = json!({"action": "etl-listrange", "value": value}).to_string();
+    let started = cluster.of(0, "POST /v1/buckets/data?provider=gcp", &[], order.as_bytes());
+    assert_eq!(started.status, 200, "{}", started.text());
+    for name in &names {
+        assert_eq!(until("the job writes", || google.object("data", &format!("to-{name}"))).1, b"JOB");
+        outdate(name, "one");
+        let to = format!("object_to=gcp%2F%40%23%2Fdata%2Fone-{name}&etl_name=my-transform");
+        let redirect = cluster.of(0, &format!("PUT /v1/objects/data/{name}?provider=gcp&{to}"), &[], b"");
+        let url = redirect.field("location").unwrap().strip_prefix("http://127.0.0.1:").unwrap();
+        let (port, path) = url.split_once('/').unwrap();
+        let done = nodes::ask(port.parse().unwrap(), &format!("PUT /{path}"), &[], b"").unwrap();
+        assert_eq!(done.status, 200, "{}", done.text());
+        assert_eq!(google.object("data", &format!("one-{name}")).unwrap().1, b"ONE");
+    }
+}

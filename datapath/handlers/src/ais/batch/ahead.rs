@@ -10,12 +10,14 @@ use futures_channel::mpsc;
 use futures_util::StreamExt as _;
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesOrdered;
-use weir_ais::BatchRequest;
+use weir_ais::{BatchItem, BatchRequest};
 use weir_auth::Grant;
+use weir_shard::object::source;
 use weir_shard::{Failure, Shard};
 use weir_types::limits;
 
 use super::item::{self, Found, Mode, Unread};
+use crate::archive::MemberError;
 
 /// An item with its number in the request.
 pub(super) type Next = (usize, Result<Found, Unread>);
@@ -57,6 +59,12 @@ pub(super) fn ahead(
             let (shard, grant, request) = (&owner, &grant, &request);
             async move {
                 let item = request.items.get(number)?;
+                if request.latest
+                    && item.version.is_none()
+                    && let Err(unread) = refresh(shard, grant, item).await
+                {
+                    return Some((number, Err(unread)));
+                }
                 Some((number, item::read(shard, grant, item, mode).await))
             }
         };
@@ -94,4 +102,10 @@ pub(super) fn ahead(
     };
     shard.handle.spawn(reading).map_err(|_| Failure::Overloaded("no room for another task"))?;
     Ok(taken)
+}
+
+/// Compares the cached copy of an item with its origin.
+async fn refresh(shard: &Rc<Shard>, grant: &Grant, item: &BatchItem) -> Result<(), Unread> {
+    let place = item::place_of(shard, grant, item).await?;
+    Ok(source::refresh(shard, &place).await.map_err(MemberError::from)?)
 }

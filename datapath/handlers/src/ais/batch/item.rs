@@ -190,7 +190,7 @@ fn is_missing(part: &Result<Part, MemberError>) -> bool {
     matches!(part, Err(MemberError::Failure(failure)) if failure.is_not_found())
 }
 
-async fn place_of(shard: &Shard, grant: &Grant, item: &BatchItem) -> Result<Place, Unread> {
+pub(super) async fn place_of(shard: &Shard, grant: &Grant, item: &BatchItem) -> Result<Place, Unread> {
     let denied = |_| MemberError::from(Failure::Place(PlaceError::Masked));
     let view = shard.view();
     let bucket = view.behind(&item.bucket);

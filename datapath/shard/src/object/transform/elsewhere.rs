@@ -3,12 +3,13 @@
 use weir_auth::Grant;
 use weir_conn::full;
 use weir_ring::Buf;
-use weir_store::CommitId;
+use weir_store::Record;
 use weir_types::{Bucket, ObjectName, RangeError};
 
 use crate::fail::Failure;
+use crate::object::cold;
 use crate::object::place::There;
-use crate::peers::relay::Fetched;
+use crate::peers::relay::{Fetched, Wanted};
 use crate::shard::Shard;
 
 /// Bytes to request at a time.
@@ -22,8 +23,7 @@ pub struct Elsewhere<'s> {
     grant: &'s Grant,
     there: &'s There,
     object: (&'s Bucket, &'s ObjectName),
-    size: u64,
-    commit: CommitId,
+    record: Box<Record>,
     /// The first piece, until it is taken.
     first: Option<Buf>,
     /// Bytes that were received.
@@ -36,21 +36,22 @@ impl<'s> Elsewhere<'s> {
         grant: &'s Grant,
         there: &'s There,
         object: (&'s Bucket, &'s ObjectName),
+        latest: bool,
     ) -> Result<Self, Failure> {
-        let ask = async |range| Fetched::open(shard, grant, there, object, range).await;
+        let ask = async |range| Fetched::open(shard, grant, there, object, Wanted { range, latest }).await;
         let fetched = match ask(Some((0, PIECE_BYTES - 1))).await {
             // An empty object has no first byte.
             Err(Failure::Range(RangeError::Unsatisfiable { size: 0 })) => ask(None).await,
             asked => asked,
         }?;
-        let (size, commit) = (fetched.record().size, fetched.record().commit);
+        let record = Box::new(fetched.record().clone());
         let first = received(shard, fetched).await?;
         let at = first.len() as u64;
-        Ok(Self { shard, grant, there, object, size, commit, first: Some(first), at })
+        Ok(Self { shard, grant, there, object, record, first: Some(first), at })
     }
 
     pub(super) fn size(&self) -> u64 {
-        self.size
+        self.record.size
     }
 
     /// The next piece. `None` at the end.
@@ -58,12 +59,18 @@ impl<'s> Elsewhere<'s> {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));
         }
-        if self.at >= self.size {
+        if self.at >= self.size() {
             return Ok(None);
         }
-        let range = (self.at, self.size.min(self.at + PIECE_BYTES) - 1);
-        let fetched = Fetched::open(self.shard, self.grant, self.there, self.object, Some(range)).await?;
-        if fetched.record().commit != self.commit {
+        let range = (self.at, self.size().min(self.at + PIECE_BYTES) - 1);
+        let wanted = Wanted { range: Some(range), latest: false };
+        let fetched = Fetched::open(self.shard, self.grant, self.there, self.object, wanted).await?;
+        // A remote object has no commit while it is read from its origin, and another one each time that it is cached.
+        let is_same = match self.record.remote {
+            Some(_) => cold::is_same(&self.record, fetched.record()),
+            None => fetched.record().commit == self.record.commit,
+        };
+        if !is_same {
             return Err(Failure::Overloaded("the object was replaced while a transformer read it"));
         }
         let piece = received(self.shard, fetched).await?;

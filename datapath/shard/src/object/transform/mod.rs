@@ -283,12 +283,14 @@ pub async fn open<'s>(shard: &'s Rc<Shard>, place: &Place) -> Result<Object<'s>,
     Ok(Object::Here(Box::new(get::open_whole(shard, place).await?)))
 }
 
-/// Opens an object of another node for a pipeline.
+/// Opens an object of another node for a pipeline whose result goes to the bucket `to`.
 pub async fn open_elsewhere<'s>(
     shard: &'s Shard,
     grant: &'s Grant,
     there: &'s There,
     object: (&'s Bucket, &'s ObjectName),
+    to: &Bucket,
 ) -> Result<Object<'s>, Failure> {
-    Ok(Object::There(Elsewhere::open(shard, grant, there, object).await?))
+    let latest = crate::object::source::must_be_latest(&there.bucket, to);
+    Ok(Object::There(Elsewhere::open(shard, grant, there, object, latest).await?))
 }

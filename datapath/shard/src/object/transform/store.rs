@@ -61,7 +61,13 @@ async fn run(shard: &Rc<Shard>, task: &TransformTask) -> Result<Option<u64>, Fai
     let grant = Grant::of_job("job", buckets.map(|bucket| (bucket.clone(), needed)).collect::<Vec<_>>());
     let forbidden = |_| Failure::Place(PlaceError::Masked);
     let place = shard.place(from, name, grant.require(Access::GET, from).map_err(forbidden)?).await?;
-    let source = match open(shard, &place).await {
+    let opened = async {
+        if let Some((to, _)) = to {
+            crate::object::source::check(shard, &place, to).await?;
+        }
+        open(shard, &place).await
+    };
+    let source = match opened.await {
         Err(failure) if failure.is_not_found() => {
             note_missing(shard, &how.pipeline, &how.job, from, name);
             return Ok(None);

@@ -34,6 +34,15 @@ pub struct Fetched<'s> {
     _turn: Turn<'s>,
 }
 
+/// The bytes of an object that a node asks its owner for.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Wanted {
+    /// The first and the last byte. `None` for all.
+    pub range: Option<(u64, u64)>,
+    /// Whether the owner must first compare its cached copy with the origin.
+    pub latest: bool,
+}
+
 /// A request from this node to another one.
 pub(super) struct Asked<'a> {
     pub(super) method: Method,
@@ -45,13 +54,13 @@ pub(super) struct Asked<'a> {
 }
 
 impl<'s> Fetched<'s> {
-    /// Requests an object, or only the bytes from the first to the last of `range`.
+    /// Requests an object, or a range of it.
     pub(crate) async fn open(
         shard: &'s Shard,
         grant: &Grant,
         there: &There,
         (bucket, name): (&Bucket, &ObjectName),
-        range: Option<(u64, u64)>,
+        Wanted { range, latest }: Wanted,
     ) -> Result<Self, Failure> {
         let turn = shard.links.turn(&there.owner)?;
         let mut fields = vec![(RECORD_HEADER, "1".to_owned())];
@@ -59,7 +68,7 @@ impl<'s> Fetched<'s> {
         let asked = Asked {
             method: Method::Get,
             path: path_of(bucket, name),
-            query: query_of(bucket),
+            query: query_of(bucket) + if latest { "&latest-ver=true" } else { "" },
             fields: &fields,
             body_bytes: 0,
         };

@@ -45,7 +45,7 @@ use body::Outcome;
 use head::{Carried, To};
 use link::{Address, Link};
 
-pub use fetch::{Fetched, have_copied, record_text};
+pub use fetch::{Fetched, Wanted, have_copied, record_text};
 pub(crate) use fetch::{have_transformed, record_of};
 pub(crate) use held::{Taking, UploadPiece};
 pub use link::LinkError;
