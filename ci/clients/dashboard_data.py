@@ -20,10 +20,12 @@ from harness.wire import once
 DEPLOY = ROOT / "docs/deploy"
 
 
-def test_panels_have_data_and_alerts_notice_faults(assemble, start, tmp_path):
+def test_panels_have_data_and_alerts_notice_faults(assemble, start, origin, tmp_path):
     authority = Authority(tmp_path)
     authority.sign("node", days=2)
-    cluster, secured, port = assemble("watched", targets=2), start("ending", authority=authority), free_port()
+    origin.make("watched", "object", 1000)
+    cluster = assemble("watched", targets=2, origins=[origin.url])
+    secured, port = start("ending", authority=authority), free_port()
     jobs = [{"job_name": "weir", "static_configs": [{"targets": [f"127.0.0.1:{node.port}" for node in cluster.nodes]}]},
             {"job_name": "secured", "scheme": "https", "tls_config": {"ca_file": str(authority / "ca.pem")},
              "static_configs": [{"targets": [f"127.0.0.1:{secured.port}"]}]}]
@@ -50,8 +52,11 @@ def test_panels_have_data_and_alerts_notice_faults(assemble, start, tmp_path):
     prometheus = subprocess.Popen(command)
     try:
         weir("create", "ais://load")
+        weir("get", "s3://watched/object", "-")
         weir("load", "mixed", "--bucket", "load", "--size", "64KiB", "--names", "100", "--prefill", "--rate", "50",
              "--duration", "60s")
+        weir("get", "s3://watched/object", "-")
+        wait_for(lambda: has_data("rate(weir_cache_hit_bytes_total[1m]) > 0"), 30)
         panels = [panel for panel in json.loads((DEPLOY / "grafana.json").read_text())["panels"] if panel["type"] != "row"]
         assert [panel["title"] for panel in panels if not all(has_data(one["expr"]) for one in panel["targets"])] == []
         rules = api("rules")["groups"][0]["rules"]

@@ -180,6 +180,10 @@ impl Kinds {
         Cluster::at(self.shared.config.origins.iter(), url)
     }
 
+    pub(crate) fn counts(&self) -> &weir_types::CacheTally {
+        &self.shared.counters.buckets
+    }
+
     pub(crate) fn stats(&self) -> OriginStats {
         self.shared.stats()
     }

@@ -210,6 +210,11 @@ impl OriginsHandle {
         self.shared.kinds.stats()
     }
 
+    /// The requests to origins and the bytes from them, by bucket.
+    pub fn counts(&self) -> &weir_types::CacheTally {
+        self.shared.kinds.counts()
+    }
+
     /// Starts a call on the client for a kind of origin.
     pub(crate) fn at<T, F>(&self, kind: OriginKind, work: impl FnOnce(Arc<dyn Backend>) -> F) -> Call<T>
     where

@@ -67,7 +67,7 @@ fn decode(text: &str) -> Option<(RemoteBucket, ObjectName, String)> {
     let name = BucketName::new(name).ok()?;
     let (provider, namespace) = provider.split_once('@').unwrap_or((&provider, ""));
     let (provider, namespace) = (Provider::parse(provider)?, Namespace::parse(namespace)?);
-    let bucket = RemoteBucket { provider, namespace, name, endpoint: None, region: None };
+    let bucket = RemoteBucket::of(&weir_types::Bucket { provider, namespace, name });
     let object = ObjectName::new(object).ok()?;
     (!upload.is_empty()).then(|| (bucket.at(&endpoint).in_region(&region), object, upload))
 }

@@ -17,6 +17,8 @@ pub struct RemoteBucket {
     pub provider: Provider,
     /// The namespace of an `ais://` bucket. It is left out for a cloud bucket, because the cloud never sees namespaces.
     pub namespace: Namespace,
+    /// The namespace that the bucket has in this cluster, also for a cloud bucket. Only the counters use it.
+    pub local_namespace: Namespace,
     /// Its name at the origin.
     pub name: RemoteBucketName,
     /// The bucket's own endpoint (a bucket property): one of the configured endpoints, or any other if the
@@ -32,7 +34,9 @@ impl RemoteBucket {
     pub fn of(bucket: &Bucket) -> Self {
         let namespace = Some(&bucket.namespace).filter(|_| bucket.provider == Provider::Ais);
         let namespace = namespace.cloned().unwrap_or_default();
-        Self { provider: bucket.provider, namespace, name: bucket.name.clone(), endpoint: None, region: None }
+        let (provider, local_namespace, name) =
+            (bucket.provider, bucket.namespace.clone(), bucket.name.clone());
+        Self { provider, namespace, local_namespace, name, endpoint: None, region: None }
     }
 
     /// The same bucket at one endpoint. An empty text means any endpoint.
@@ -49,6 +53,11 @@ impl RemoteBucket {
     pub fn canonical(&self) -> String {
         Bucket { provider: self.provider, namespace: self.namespace.clone(), name: self.name.clone() }
             .to_string()
+    }
+
+    /// The bucket in this cluster.
+    pub(crate) fn local(&self) -> Bucket {
+        Bucket { provider: self.provider, namespace: self.local_namespace.clone(), name: self.name.clone() }
     }
 
     /// The kind of its origin.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use weir_types::{Bucket, CacheCounts, CacheTally};
 
 /// Operations that are counted and timed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -120,6 +121,12 @@ pub struct ShardMetrics {
     pub stalls_paged: AtomicU64,
     /// Steps over 2 ms in which the thread was running, or had lost its CPU.
     pub stalls_ran: AtomicU64,
+    /// Hits and misses by remote bucket. Its lock is contended only while the figures are read.
+    pub cache: CacheTally,
+    /// Bytes of all remote buckets that readers got from the cache.
+    pub hit_bytes: AtomicU64,
+    /// Bytes of all remote buckets that had to come from their origins for readers.
+    pub missed_bytes: AtomicU64,
 }
 
 impl Default for ShardMetrics {
@@ -153,6 +160,9 @@ impl Default for ShardMetrics {
             stall_slept_longest: AtomicU64::new(0),
             stalls_paged: AtomicU64::new(0),
             stalls_ran: AtomicU64::new(0),
+            cache: CacheTally::default(),
+            hit_bytes: AtomicU64::new(0),
+            missed_bytes: AtomicU64::new(0),
         }
     }
 }
@@ -182,6 +192,13 @@ impl ShardMetrics {
         if let Ok(mut h) = m.micros.lock() {
             h.saturating_record(micros);
         }
+    }
+
+    /// Counts the bytes of a read of a remote bucket.
+    pub fn record_read(&self, bucket: &Bucket, hit_bytes: u64, missed_bytes: u64) {
+        add(&self.hit_bytes, hit_bytes);
+        add(&self.missed_bytes, missed_bytes);
+        self.cache.add(bucket, CacheCounts { hit_bytes, missed_bytes, ..CacheCounts::default() });
     }
 
     /// Requests of one operation that were served so far.

@@ -14,9 +14,9 @@ use weir_cluster::{FileState, NodeId, Promotable};
 use weir_store::{Counted, ListQuery, ListedObject, Page, Record, Row, Rows, StoreError, Terms, Watch};
 use weir_types::{Bucket, ObjectName, OriginKind, Provider};
 
-use crate::EtlHost;
 use crate::gather::{CountCall, count_by_pages};
 use crate::jobs::{MakeCall, ReadCall, Unread};
+use crate::{CacheTraffic, EtlHost};
 
 mod calls;
 mod mountpaths;
@@ -299,6 +299,9 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Counters by AIS's tracker names (`get.n`, `put.size`, ...), for statistics requests.
     fn counters(&self) -> BTreeMap<String, i64>;
+
+    /// Adds the hits and misses of the cache, and the traffic with origins.
+    fn cache_traffic(&self, _sums: &mut CacheTraffic) {}
 
     /// I/O counters of each disk under the mountpaths since the host started, by disk name (`nvme0n1`). File
     /// systems without a disk of their own are left out.

@@ -15,6 +15,7 @@
 mod api;
 mod backend;
 mod budgets;
+mod cache;
 mod certificate;
 mod config;
 mod core;
@@ -46,6 +47,7 @@ pub use backend::{
     MountpathAction, MountpathChange, MountpathFacts, Place, PromoteCall, RemoteEntry, RemoteOrigin,
     RemotePage, RemoteQuery, TransformCall, Upload,
 };
+pub use cache::CacheTraffic;
 pub use certificate::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};
 pub use config::{ControlConfig, Identity, PeersConfig, SNAPSHOT_ENTRIES};
 pub use error::ControlError;

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use weir_ais::DiskStat;
 
 use crate::DiskCounters;
+use crate::cache::LastCount;
 use crate::page::{History, Latest};
 use crate::raft::node::Progress;
 
@@ -33,6 +34,8 @@ pub(crate) struct Figures {
     pub(crate) history: History,
     /// The last state that the live page showed.
     pub(crate) latest: Latest,
+    /// The last count of the cached objects.
+    pub(crate) cached: LastCount,
 }
 
 /// One reading of the disks' counters, and the rates that were calculated from it.

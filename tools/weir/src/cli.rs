@@ -265,6 +265,8 @@ mod tests {
         check("weir scrub ais://b ais://c", true);
         check("weir top --once", true);
         check("weir cluster shutdown -f", true);
+        check("weir cache", true);
+        check("weir cache s3://b --json", true);
         check("weir cache set s3://b/p/ --pin --budget 1T --max-age 5s", true);
         check("weir cache set s3://b --pin --no-pin", false);
         check("weir cache set s3://b", false);

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::cli::Cli;
 
 /// Commands of other tools, each with its equivalent in `weir`.
-const KNOWN_ELSEWHERE: [(&[&str], &str); 10] = [
+const KNOWN_ELSEWHERE: [(&[&str], &str); 11] = [
     (
         &["copy", "sync"],
         "`weir put FILE ais://BUCKET/` stores, `weir get ais://BUCKET/OBJECT FILE` reads, `weir cp` copies within the cluster",
@@ -22,6 +22,7 @@ const KNOWN_ELSEWHERE: [(&[&str], &str); 10] = [
     (&["cat"], "`weir get ais://BUCKET/OBJECT -` writes to standard output"),
     (&["mb", "mkdir", "make"], "`weir create ais://BUCKET` makes a bucket"),
     (&["rb", "rmdir", "destroy"], "`weir rmb ais://BUCKET` deletes a bucket with all its objects"),
+    (&["pin", "unpin"], "`weir cache set s3://BUCKET/PREFIX --pin` pins, `weir cache unset` ends a pin"),
     (&["list", "dir"], "`weir ls` lists buckets, `weir ls ais://BUCKET` objects"),
     (&["delete", "del", "remove"], "`weir rm ais://BUCKET/OBJECT` deletes an object"),
     (

@@ -150,6 +150,12 @@ fn operators_see_data_after_some_load() {
     }
     let absent = cluster.owner("load", "none");
     assert_eq!(cluster.of(absent, "GET /s3/load/none", &[], b"").status, 404);
+    // The metrics of the cache exist for each remote bucket, and some only after the first count of its objects.
+    let remote = "POST /v1/buckets/far?provider=aws&dont_head_remote_bck=true";
+    assert_eq!(cluster.of(0, remote, &[], br#"{"action":"create-bck"}"#).status, 200);
+    until("the cached objects are counted", || {
+        cluster.of(1, "GET /metrics", &[], b"").text().contains("weir_cache_bytes{").then_some(())
+    });
     let texts: Vec<String> = (0..3).map(|node| cluster.of(node, "GET /metrics", &[], b"").text()).collect();
     panels_and_alerts_find_their_metrics(&texts);
     // The redirects of the gateway, and the reads that each target served.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use weir_types::limits::ORIGIN_RESUMES_MAX;
-use weir_types::{ByteRange, ObjectName, RangeSpec};
+use weir_types::{Bucket, ByteRange, ObjectName, RangeSpec};
 
 use super::Opens;
 use crate::backend::Accepts;
@@ -58,6 +58,8 @@ impl Version {
 /// Reads from one position to another.
 pub(super) struct Reader {
     version: Arc<Version>,
+    /// The bucket that the bytes count for.
+    bucket: Bucket,
     /// `None` before the first request.
     body: Option<Body>,
     /// Position of the next byte in the object.
@@ -71,7 +73,7 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(version: Arc<Version>, body: Option<Body>, at: u64, end: u64) -> Self {
-        Self { version, body, at, end, resumes: 0, only_range: false }
+        Self { bucket: version.bucket.local(), version, body, at, end, resumes: 0, only_range: false }
     }
 
     /// Reads only to `end`. The rest of the body is left on its connection, which is then closed.
@@ -86,13 +88,17 @@ impl Reader {
             let stall_max = self.version.shared.config.stall_max;
             let why = match &mut self.body {
                 None => String::new(),
-                Some(body) => match body.next(self.end - self.at, stall_max).await {
-                    Ok(bytes) => {
-                        self.at += bytes.len() as u64;
-                        return Ok(bytes);
+                Some(body) => {
+                    let came = body.next(self.end - self.at, stall_max).await;
+                    self.version.shared.counters.arrived(&self.bucket, body.take_arrived());
+                    match came {
+                        Ok(bytes) => {
+                            self.at += bytes.len() as u64;
+                            return Ok(bytes);
+                        }
+                        Err(why) => why,
                     }
-                    Err(why) => why,
-                },
+                }
             };
             self.body = Some(self.open(why).await?);
         }

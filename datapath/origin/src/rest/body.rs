@@ -16,16 +16,23 @@ pub(crate) struct Body {
     skip: u64,
     /// Whether more bytes may follow the requested ones.
     more_follows: bool,
+    /// Bytes that have arrived since [`Self::take_arrived`].
+    arrived: u64,
 }
 
 impl Body {
     pub(crate) fn new(incoming: Incoming, wanted: Wanted) -> Self {
-        Self { incoming, skip: wanted.skip, more_follows: wanted.more_follows }
+        Self { incoming, skip: wanted.skip, more_follows: wanted.more_follows, arrived: 0 }
     }
 
     /// Whether it begins with the requested bytes.
     pub(crate) fn is_range(&self) -> bool {
         self.skip == 0
+    }
+
+    /// The bytes that have arrived since the last call, also those that were not requested.
+    pub(crate) fn take_arrived(&mut self) -> u64 {
+        std::mem::take(&mut self.arrived)
     }
 
     /// Notes that the reader stops before the end of the requested bytes.
@@ -36,6 +43,7 @@ impl Body {
     /// Reads the next requested bytes, at most `left` of them. The error says why the read failed.
     pub(crate) async fn next(&mut self, left: u64, stall_max: Duration) -> Result<Bytes, String> {
         let mut bytes = self.frame(stall_max).await?.ok_or("the body ended early")?;
+        self.arrived += bytes.len() as u64;
         let skipped = self.skip.min(bytes.len() as u64);
         self.skip -= skipped;
         // `skipped` is at most the length of `bytes`.

@@ -228,7 +228,7 @@ impl Web {
             let got = format!("a name or value that no HTTP header can have: {e}");
             Refusal::lasting(OriginError::Denied { place: about.place(), status, code, got })
         })?;
-        self.shared.counters.requests.fetch_add(1, Ordering::Relaxed);
+        self.shared.counters.request(about.bucket);
         let answer = pin!(self.pools.send(&self.shared.config, site.reach(request.uri()), request));
         // Keep `sent` alive after the answer has arrived, because dropping it may close the connection.
         let sent = pin!(sent);

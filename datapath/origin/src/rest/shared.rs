@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Semaphore;
+use weir_types::{Bucket, CacheCounts, CacheTally};
 
 use crate::download::Room;
-use crate::{OriginStats, OriginsConfig};
+use crate::{OriginStats, OriginsConfig, RemoteBucket};
 
 /// State that all origin threads share.
 #[derive(Debug)]
@@ -25,6 +26,23 @@ pub(crate) struct Counters {
     pub(crate) retries: AtomicU64,
     pub(crate) resumes: AtomicU64,
     pub(crate) bytes: AtomicU64,
+    /// The requests, and the bytes that arrived, by bucket.
+    pub(crate) buckets: CacheTally,
+}
+
+impl Counters {
+    /// Counts a request that is about to be sent.
+    pub(crate) fn request(&self, bucket: Option<&RemoteBucket>) {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        if let Some(bucket) = bucket {
+            self.buckets.add(&bucket.local(), CacheCounts { origin_requests: 1, ..CacheCounts::default() });
+        }
+    }
+
+    /// Counts bytes of an object that have arrived, whether a reader gets them or not.
+    pub(crate) fn arrived(&self, bucket: &Bucket, origin_bytes: u64) {
+        self.buckets.add(bucket, CacheCounts { origin_bytes, ..CacheCounts::default() });
+    }
 }
 
 impl Shared {

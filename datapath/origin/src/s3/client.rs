@@ -170,7 +170,7 @@ impl Client {
                 temporary: None,
             }
         })?;
-        self.core.shared.counters.requests.fetch_add(1, Ordering::Relaxed);
+        self.core.shared.counters.request(about.bucket);
         let answer = match select(self.http.request(request), pin!(sent)).await {
             Either::Left((answer, _)) => Ok(answer),
             Either::Right((_, answer)) => {

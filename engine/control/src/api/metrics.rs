@@ -1,11 +1,13 @@
 //! `/metrics`: the metrics of the node and of the control core, in Prometheus text.
 
 mod ais;
+mod cache;
 mod devices;
 mod replicas;
 
 use super::space;
 use crate::ControlResponse;
+use crate::cache::{Question, of_process};
 use crate::core::Core;
 use crate::metrics_text::gauge;
 
@@ -26,6 +28,9 @@ pub(super) async fn answer(core: &Core, under_way: usize) -> ControlResponse {
         let has_key = view.me.ids().any(|id| view.smap.key_of(id.as_str()).is_some());
         let help = "Whether the cluster map has a key for this process.";
         text.push_str(&gauge("weir_node_key_on_map", help, has_key.into()));
+    }
+    if let Ok(report) = of_process(core, Question::Buckets).await {
+        text.extend(crate::runtime::on_worker(move || cache::figures(&report)).await);
     }
     if let (Ok(view), Ok(mountpaths)) = (core.view(), core.backend.mountpaths().await) {
         text.push_str(&space::figures(&view.config, &mountpaths));

@@ -7,13 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
 use serde::Serialize;
 use weir_ais::{NodeStats, What};
 use weir_cluster::NodeId;
+use weir_types::CacheCounts;
 
 use super::live;
+use crate::cache::{Question, Report};
 use crate::core::Core;
 use crate::runtime;
 
@@ -33,11 +35,14 @@ pub(super) struct Work {
     pub(super) put_bytes: u64,
     get_nanos: u64,
     put_nanos: u64,
+    hit_bytes: u64,
+    missed_bytes: u64,
+    origin_bytes: u64,
 }
 
 impl Work {
-    /// The counters of a target, by their names in AIS.
-    pub(super) fn read(counters: &BTreeMap<String, u64>) -> Self {
+    /// The counters of a target, by their names in AIS, and those of its cache.
+    pub(super) fn read(counters: &BTreeMap<String, u64>, cache: CacheCounts) -> Self {
         let count = |name: &str| counters.get(name).copied().unwrap_or(0);
         Self {
             gets: count("get.n"),
@@ -47,6 +52,9 @@ impl Work {
             put_bytes: count("put.size"),
             get_nanos: count("get.ns.total"),
             put_nanos: count("put.ns.total"),
+            hit_bytes: cache.hit_bytes,
+            missed_bytes: cache.missed_bytes,
+            origin_bytes: cache.origin_bytes,
         }
     }
 
@@ -59,6 +67,9 @@ impl Work {
             put_bytes: how(self.put_bytes, before.put_bytes),
             get_nanos: how(self.get_nanos, before.get_nanos),
             put_nanos: how(self.put_nanos, before.put_nanos),
+            hit_bytes: how(self.hit_bytes, before.hit_bytes),
+            missed_bytes: how(self.missed_bytes, before.missed_bytes),
+            origin_bytes: how(self.origin_bytes, before.origin_bytes),
         }
     }
 
@@ -66,6 +77,11 @@ impl Work {
     /// counts from 0.
     fn since(&self, before: &Self) -> Self {
         self.of(before, |now, before| if now < before { now } else { now - before })
+    }
+
+    fn hit_percent(&self) -> Option<u64> {
+        let read = self.hit_bytes.saturating_add(self.missed_bytes);
+        (read > 0).then(|| crate::backend::percent(self.hit_bytes, read))
     }
 
     fn plus(&self, other: &Self) -> Self {
@@ -105,6 +121,10 @@ pub(super) struct Series {
     /// Average time of a request in microseconds; `null` in steps without requests.
     get_micros: Vec<Option<u64>>,
     put_micros: Vec<Option<u64>>,
+    /// Bytes from origins.
+    origin_bytes: Vec<u64>,
+    /// The share of the remote bytes read that the cache had; `null` in steps without such reads.
+    hit_percent: Vec<Option<u64>>,
 }
 
 impl Series {
@@ -145,6 +165,13 @@ impl History {
         last.extend(readings);
     }
 
+    /// The last counters of a target's cache.
+    fn last_of_cache(&self, target: &NodeId) -> CacheCounts {
+        let Work { hit_bytes, missed_bytes, origin_bytes, .. } =
+            self.kept.lock().last.get(target).copied().unwrap_or_default();
+        CacheCounts { hit_bytes, missed_bytes, origin_bytes, ..CacheCounts::default() }
+    }
+
     /// The work of each target per second, averaged over the last step.
     pub(super) fn rates(&self) -> BTreeMap<NodeId, Work> {
         let per_second = |work: &Work| work.of(work, |sum, _| sum / STEP_SECONDS);
@@ -171,6 +198,8 @@ impl History {
             put_bytes: all(|w| w.put_bytes),
             get_micros: mean(|w| w.get_nanos, |w| w.gets),
             put_micros: mean(|w| w.put_nanos, |w| w.puts),
+            origin_bytes: all(|w| w.origin_bytes),
+            hit_percent: kept.steps.iter().map(Work::hit_percent).collect(),
         }
     }
 }
@@ -180,8 +209,12 @@ async fn watch(core: Arc<Core>) {
         if let Ok(view) = core.view() {
             let targets: Vec<_> = view.smap.targets.values().filter(|node| node.is_here()).collect();
             let readings = join_all(targets.iter().map(|target| async {
-                let stats: NodeStats = live::ask(&core, target, What::NodeStats, &[]).await?;
-                Some((target.id.clone(), Work::read(&stats.tracker)))
+                let stats = live::ask::<NodeStats>(&core, target, What::NodeStats, &[]);
+                let (stats, cache) = join(stats, Report::ask(&core, target, Question::Totals)).await;
+                // Without an answer the last counters stay, because zeros would look like a restart.
+                let cache =
+                    cache.map_or_else(|| core.figures.history.last_of_cache(&target.id), |cache| cache.all);
+                Some((target.id.clone(), Work::read(&stats?.tracker, cache)))
             }));
             let readings = readings.await.into_iter().flatten().collect();
             core.figures.history.add(readings, runtime::now_ns() / 1_000_000_000);
@@ -216,6 +249,20 @@ mod tests {
         assert_eq!(series.get_micros, [Some(5); 3]);
         assert_eq!(series.put_micros, [None; 3]);
         assert_eq!(history.rates()[&id("target02")].gets, 2);
+    }
+
+    #[test]
+    fn the_hit_rate_is_that_of_each_step() {
+        let history = History::default();
+        for (at, (hit_bytes, missed_bytes)) in (1..).zip([(0, 50), (0, 150), (0, 150), (300, 250)]) {
+            let work = Work { hit_bytes, missed_bytes, origin_bytes: missed_bytes, ..Work::default() };
+            history.add(vec![(id("target01"), work)], at);
+        }
+        let series = history.series();
+        assert_eq!(
+            (series.hit_percent, series.origin_bytes),
+            (vec![Some(0), None, Some(75)], vec![100, 0, 100])
+        );
     }
 
     #[test]

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, join4};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use weir_ais::{CapacityWithDisks, NodeStateFlags, NodeStatus, Snap, What, rfc3339};
 use weir_cluster::{ClusterView, Fill, Job, Node, NodeFlags, Role};
 
+use super::cache::{self, CacheRow};
 use super::history::Series;
 use super::problems::{self, Problem};
 use crate::core::Core;
@@ -27,6 +28,7 @@ pub(super) struct Live {
     pub(super) nodes: Vec<NodeRow>,
     pub(super) disks: Vec<DiskRow>,
     pub(super) jobs: Vec<JobRow>,
+    pub(super) cache: Vec<CacheRow>,
     pub(super) history: Series,
     pub(super) problems: Vec<Problem>,
 }
@@ -118,7 +120,8 @@ pub(super) async fn gather(core: &Core) -> Live {
     let disks = join_all(
         view.smap.targets.values().filter(|node| node.is_here()).map(|node| disk_rows(core, &view, node)),
     );
-    let ((mut nodes, disks), jobs) = join(join(nodes, disks), jobs(core, &view)).await;
+    let (mut nodes, disks, jobs, cache) =
+        join4(nodes, disks, jobs(core, &view), cache::rows(core, &view)).await;
     let rates = core.figures.history.rates();
     for node in &mut nodes {
         if let Some(work) = rates.iter().find(|(id, _)| id.as_str() == node.id).map(|(_, work)| work) {
@@ -135,8 +138,15 @@ pub(super) async fn gather(core: &Core) -> Live {
         has_leader: core.raft.lease().holds(Instant::now()),
     };
     let disks = disks.into_iter().flatten().collect();
-    let mut live =
-        Live { cluster, nodes, disks, jobs, history: core.figures.history.series(), problems: Vec::new() };
+    let mut live = Live {
+        cluster,
+        nodes,
+        disks,
+        jobs,
+        cache,
+        history: core.figures.history.series(),
+        problems: Vec::new(),
+    };
     live.problems = problems::find(&live);
     live
 }

@@ -5,6 +5,7 @@
 //! the state of the cluster; all others get the page. The page loads no external files and requests the state
 //! from its own URL, so one presigned URL opens both.
 
+mod cache;
 mod history;
 mod live;
 mod problems;

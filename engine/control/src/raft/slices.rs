@@ -8,7 +8,7 @@ use weir_types::Bucket;
 
 use super::command::{Command, Refused};
 
-/// Refuses commands that would change a bucket of slices or run a job on it.
+/// Refuses commands that would change a bucket of slices or of blocks, or run a job on it.
 pub(super) fn guard(command: &Command) -> Result<(), Refused> {
     let buckets = match command {
         Command::CreateBucket { bucket, .. }
@@ -20,12 +20,15 @@ pub(super) fn guard(command: &Command) -> Result<(), Refused> {
         Command::StartJob { order, .. } => [order.bucket(), order.from_and_to().map(|(_, to)| to)],
         _ => return Ok(()),
     };
-    match buckets.into_iter().flatten().find(|bucket| bucket.slices_of().is_some()) {
-        Some(bucket) => {
-            Err(Refused::Invalid(format!("\"{bucket}\" is reserved for the slices of a protected bucket")))
-        }
-        None => Ok(()),
+    for bucket in buckets.into_iter().flatten() {
+        let content = match (bucket.slices_of(), bucket.holds_blocks()) {
+            (Some(_), _) => "slices of a protected bucket",
+            (None, true) => "blocks of partial objects",
+            (None, false) => continue,
+        };
+        return Err(Refused::Invalid(format!("\"{bucket}\" is reserved for the {content}")));
     }
+    Ok(())
 }
 
 /// Creates and removes the buckets of slices. Call this after each change of buckets.

@@ -1,4 +1,5 @@
 //! Tests of the Raft member: openraft's storage suite; starts, restarts, crashes and log compaction.
 
+mod cache;
 mod life;
 mod suite;

@@ -32,6 +32,9 @@ pub(crate) struct Facts {
     /// On the node's disks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) present: Option<bool>,
+    /// The cached bytes of a partial object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cached_bytes: Option<u64>,
     /// Nanoseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) atime: Option<u64>,
@@ -60,6 +63,7 @@ impl Facts {
             version: text("ais-version"),
             etag: text("etag").map(|e| e.trim_matches('"').to_owned()),
             present: text("ais-present").map(|p| p.eq_ignore_ascii_case("true")),
+            cached_bytes: text("weir-cached-bytes").and_then(|t| t.parse().ok()),
             atime: text("ais-atime").and_then(|t| t.parse().ok()),
             location: text("ais-location"),
             copies: text("ais-mirror-copies").and_then(|t| t.parse().ok()),

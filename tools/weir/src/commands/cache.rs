@@ -3,17 +3,33 @@
 mod rules;
 
 use clap::{Args, Subcommand};
+use clap_complete::engine::ArgValueCompleter;
+use comfy_table::Table;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+use ureq::http::Method;
 
 use super::Context;
+use super::user::text;
+use crate::client::Payload;
+use crate::complete;
 use crate::error::ToolError;
+use crate::output::{printable, size, table};
+use crate::uri::BucketUri;
 
 /// The path of the cache in the API.
 const PATH: &str = "/v1/cache";
+/// A count of the cached objects that is older than this gets a note, in seconds.
+const RECENT_SECONDS: u64 = 10;
 
 #[derive(Args, Debug)]
+#[command(after_help = "Hits, bytes from the origin and evictions count from the start of each node.")]
 pub(crate) struct CacheArgs {
+    /// A remote bucket; all if none is given
+    #[arg(add = ArgValueCompleter::new(complete::buckets))]
+    bucket: Option<BucketUri>,
     #[command(subcommand)]
-    command: CacheCommand,
+    command: Option<CacheCommand>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -25,8 +41,76 @@ enum CacheCommand {
 }
 
 pub(crate) fn run(context: &Context, args: CacheArgs) -> Result<(), ToolError> {
-    match args.command {
-        CacheCommand::Set(args) => rules::set(context, &args),
-        CacheCommand::Unset(args) => rules::unset(context, &args),
+    match (args.bucket, args.command) {
+        (bucket, None) => show(context, bucket),
+        (None, Some(CacheCommand::Set(args))) => rules::set(context, &args),
+        (None, Some(CacheCommand::Unset(args))) => rules::unset(context, &args),
+        (Some(BucketUri(bucket)), Some(_)) => {
+            Err(ToolError::Usage(format!("expected {bucket} after set or unset")))
+        }
     }
+}
+
+fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
+    let query =
+        |BucketUri(bucket)| format!("?bucket={}", utf8_percent_encode(&bucket.to_string(), NON_ALPHANUMERIC));
+    let target = format!("{PATH}{}", bucket.map(query).unwrap_or_default());
+    let answer = context.client.json(Method::GET, &target, Payload::None)?;
+    let buckets = answer["buckets"].as_array().map(Vec::as_slice).unwrap_or_default();
+    context.output.result(&answer, |out| {
+        if buckets.is_empty() {
+            return writeln!(out, "no remote bucket is in use");
+        }
+        writeln!(out, "{}", figures(buckets))?;
+        let rows = Vec::from_iter(buckets.iter().flat_map(rules::rows));
+        if rows.is_empty() { Ok(()) } else { writeln!(out).and_then(|()| rules::print(out, rows)) }
+    })?;
+    context.output.notes(&gaps(&answer));
+    Ok(())
+}
+
+/// The table of the figures of buckets. A bucket without figures has empty cells.
+pub(super) fn figures(buckets: &[Value]) -> Table {
+    let mut table = table([
+        "bucket",
+        "cached",
+        "objects",
+        "partial",
+        "read",
+        "hit rate",
+        "from origin",
+        "requests",
+        "evicted",
+    ]);
+    for bucket in buckets {
+        let number = |name: &str| bucket[name].as_u64().unwrap_or(0);
+        let cells = [
+            size(number("cached_bytes")),
+            number("cached_objects").to_string(),
+            number("partial_objects").to_string(),
+            size(number("hit_bytes").saturating_add(number("missed_bytes"))),
+            bucket["hit_rate"].as_f64().map_or("-".into(), |rate| format!("{:.1} %", rate * 100.0)),
+            size(number("origin_bytes")),
+            number("origin_requests").to_string(),
+            format!("{} ({})", number("evicted_objects"), size(number("evicted_bytes"))),
+        ];
+        let cells = cells.into_iter().filter(|_| bucket.get("cached_bytes").is_some());
+        table.add_row([printable(text(bucket, "bucket"))].into_iter().chain(cells));
+    }
+    table
+}
+
+/// The reasons why the figures are incomplete or old.
+fn gaps(answer: &Value) -> Vec<String> {
+    let targets =
+        |name: &str| answer[name].as_array().into_iter().flatten().filter_map(Value::as_str).map(printable);
+    let missing = targets("missing_targets")
+        .map(|id| format!("target {id} does not answer: the figures lack its share"));
+    let counting = targets("counting_targets")
+        .map(|id| format!("target {id} still counts its cached objects: ask again"));
+    let age = answer["counted_seconds_ago"].as_u64().filter(|seconds| *seconds > RECENT_SECONDS);
+    missing
+        .chain(counting)
+        .chain(age.map(|seconds| format!("the cached objects were counted {seconds} s ago")))
+        .collect()
 }

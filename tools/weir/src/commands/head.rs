@@ -31,7 +31,9 @@ pub(crate) fn run(context: &Context, args: HeadArgs) -> Result<(), ToolError> {
         )?;
         row("version", facts.version.clone())?;
         row("etag", facts.etag.clone())?;
-        row("present", facts.present.map(|p| if p { "yes" } else { "no, at the origin only" }.to_owned()))?;
+        let absent = if facts.cached_bytes.is_some() { "in part" } else { "no, at the origin only" };
+        row("present", facts.present.map(|p| if p { "yes" } else { absent }.to_owned()))?;
+        row("cached", facts.cached_bytes.map(|bytes| format!("{} of {}", size(bytes), size(facts.size))))?;
         row("location", facts.location.clone())?;
         let copies = facts.copies.filter(|copies| *copies > 1);
         row("copies", copies.map(|copies| format!("{copies}, on {}", facts.mountpaths.join(" and "))))?;

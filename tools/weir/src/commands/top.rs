@@ -19,6 +19,8 @@ use crate::output::{printable, size, table};
 const TARGET: &str = "/metrics/live";
 /// Jobs that are shown; the node sends the running ones first.
 const JOBS_MAX: usize = 8;
+/// Remote buckets that are shown; the node sends the busiest ones first.
+const BUCKETS_MAX: usize = 5;
 /// Width of a page that is not shown on a terminal.
 const WIDTH: usize = 100;
 
@@ -104,20 +106,23 @@ fn text(live: &Value, width: usize) -> String {
     let speed = |bytes: u64| format!("{}/s", size(bytes / step));
     let rate = |count: u64| format!("{}/s", count / step);
     type Show<'s> = &'s dyn Fn(u64) -> String;
-    let lines: [(&str, &str, Show<'_>); 6] = [
+    let lines: [(&str, &str, Show<'_>); 8] = [
         ("read", "get_bytes", &speed),
         ("written", "put_bytes", &speed),
         ("reads", "gets", &rate),
         ("writes", "puts", &rate),
         ("read time", "get_micros", &time),
         ("write time", "put_micros", &time),
+        ("hit rate", "hit_percent", &|percent| format!("{percent} %")),
+        ("from origin", "origin_bytes", &speed),
     ];
-    for (title, name, show) in lines {
+    // The last two lines are for remote buckets.
+    for (title, name, show) in lines.into_iter().take(if list("cache").is_empty() { 6 } else { 8 }) {
         let values = series(name);
         let now = values.last().copied().flatten().map_or("-".into(), show);
         let most = values.iter().flatten().max().copied().map_or("-".into(), show);
-        let plot = plot(&values, width.saturating_sub(44).clamp(10, 90));
-        let _ = writeln!(out, "{title:<11}{plot}  {now:>12}  max {most}");
+        let plot = plot(&values, width.saturating_sub(45).clamp(10, 90));
+        let _ = writeln!(out, "{title:<12}{plot}  {now:>12}  max {most}");
     }
     let mut nodes = table(["node", "role", "state", "up", "memory", "reads", "writes"]);
     for node in list("nodes") {
@@ -161,7 +166,8 @@ fn text(live: &Value, width: usize) -> String {
             seconds(&word(job, "/started")),
         ]);
     }
-    for (rows, table) in [("nodes", nodes), ("disks", disks), ("jobs", jobs)] {
+    let cache = super::cache::figures(list("cache").get(..BUCKETS_MAX).unwrap_or(list("cache")));
+    for (rows, table) in [("cache", cache), ("nodes", nodes), ("disks", disks), ("jobs", jobs)] {
         if !list(rows).is_empty() {
             let _ = writeln!(out, "\n{table}");
         }

@@ -63,6 +63,7 @@ pub(super) async fn about(core: &Core, id: &NodeId, what: What, body: &[u8]) -> 
         }
         What::Change => return change(core, None, body).await,
         What::Etl => return etl::told(core, body),
+        What::Cache => return super::cache::told(core, body).await,
     })
 }
 

@@ -1,0 +1,34 @@
+//! The cache on the live page: the busiest remote buckets.
+
+use std::cmp::Reverse;
+
+use serde::Serialize;
+use weir_cluster::ClusterView;
+
+use crate::cache::{self, Figures, FiguresJson, Question};
+use crate::core::Core;
+
+/// Most buckets that the page shows. `weir cache` shows all.
+const BUCKETS_MAX: usize = 20;
+
+#[derive(Serialize, Debug)]
+pub(super) struct CacheRow {
+    bucket: String,
+    #[serde(flatten)]
+    figures: FiguresJson,
+}
+
+/// The remote buckets with the most bytes read, and then those with the most bytes cached.
+pub(super) async fn rows(core: &Core, view: &ClusterView) -> Vec<CacheRow> {
+    if !view.bmd.iter().any(|(bucket, _)| bucket.is_remote()) {
+        return Vec::new();
+    }
+    let mut all = Vec::from_iter(cache::of_cluster(core, view, Question::Buckets).await.buckets);
+    all.sort_by_key(|(_, Figures { cached, counts })| {
+        Reverse((counts.hit_bytes.saturating_add(counts.missed_bytes), cached.cached_bytes))
+    });
+    all.truncate(BUCKETS_MAX);
+    all.into_iter()
+        .map(|(bucket, figures)| CacheRow { bucket: bucket.to_string(), figures: figures.into() })
+        .collect()
+}

@@ -1,0 +1,143 @@
+//! `weir cache` against real processes: the rules, the sizes of pins, and the figures beside the origin's own count.
+
+mod nodes;
+#[path = "prefetch/origin.rs"]
+mod origin;
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use serde_json::{Value, json};
+
+use nodes::{Cluster, Node, WEIR, until};
+use origin::Origin;
+
+/// A gateway and two targets that demand tokens, in front of an origin.
+fn start(dir: &Path, origin: &Origin) -> Cluster {
+    let mut cluster = Cluster::prepare(dir, 1, 2, true, &[]);
+    let section = format!(
+        "[[origins]]\nprovider = \"s3\"\nendpoint = \"http://127.0.0.1:{}\"\naccess_key = \"a\"\nsecret_key = \"b\"\n",
+        origin.port
+    );
+    for node in 0..3 {
+        let file = dir.join(format!("n{node}/weir.toml"));
+        fs::write(&file, fs::read_to_string(&file).unwrap() + &section).unwrap();
+    }
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.agreed(None);
+    // The room for pins must not depend on how full the disk of the host is.
+    weir(&cluster, "config set space.out_of_space=100 space.highwm=99 space.lowwm=98");
+    cluster
+}
+
+fn run(cluster: &Cluster, node: usize, token: Option<&str>, line: &str) -> Output {
+    let operator = cluster.bearer.as_deref().and_then(|line| line.rsplit(' ').next());
+    let mut command = Command::new(WEIR);
+    command.args(line.split(' ')).env("WEIR_TOKEN", token.or(operator).unwrap());
+    command.env("WEIR_ENDPOINT", format!("http://127.0.0.1:{}", cluster.nodes[node].port)).output().unwrap()
+}
+
+/// The output of a command that succeeded, followed by its notes.
+fn said(output: Output) -> String {
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+fn weir(cluster: &Cluster, line: &str) -> String {
+    said(run(cluster, 0, None, line))
+}
+
+#[track_caller]
+fn refused(output: Output, words: &str) {
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains(words), "{words}: {output:?}");
+}
+
+fn shown(cluster: &Cluster, node: usize, token: Option<&str>) -> Value {
+    let output = run(cluster, node, token, "cache --json");
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[test]
+fn rules_are_checked_and_outlive_their_bucket_and_a_restart() {
+    let (dir, origin) = (tempfile::tempdir().unwrap(), Origin::start());
+    (0..2500).for_each(|i| origin.put(&format!("train/{i:04}"), vec![0; 100], "e"));
+    origin.put("val/0", vec![0; 700], "e");
+    let mut cluster = start(dir.path(), &origin);
+    let refuses = |line: &str, words: &str| refused(run(&cluster, 0, None, line), words);
+
+    // Nobody has used the bucket yet.
+    let pinned = weir(&cluster, "cache set s3://b/train/ --pin");
+    assert!(
+        pinned.contains("pin (244.1 KiB)") && pinned.contains("weir prefetch -r s3://b/train/"),
+        "{pinned}"
+    );
+    assert_eq!(origin.counts().lists, 3);
+    refuses("cache set s3://b --pin --budget 50000", "exceeds its budget of 48.83 KiB");
+    assert_eq!(origin.counts().lists, 4, "the first page is enough");
+    refuses("cache set s3://b --budget 200000", "the pins of s3://b have 244.14 KiB");
+    refuses(
+        "cache set s3://b/val/ --pin --size 9000T",
+        "it has 8.79 PiB or more, other pins have 244.14 KiB",
+    );
+    refuses("cache set s3://b/train/0 --no-cache", "needs no-pin too");
+    refuses("cache set s3://b/val/ --max-age 5", "expected one as in 30s");
+    refuses("cache set s3://b/val/ --metadata-ttl 5s", "whole bucket");
+    refuses("cache unset s3://b/val/", "s3://b/val/ has no such rule");
+    weir(&cluster, "create ais://own");
+    refuses("cache set ais://own --max-age 1s", "ais://own has no origin");
+    refuses("cache ais://own", "ais://own has no origin");
+    weir(&cluster, "config set space.cleanupwm=1 space.lowwm=1");
+    refuses(
+        "cache set s3://b/val/ --pin",
+        "it has 700 B or more, other pins have 244.14 KiB, and the targets have room for 0 B",
+    );
+    // A change that pins nothing more needs no room.
+    weir(&cluster, "cache set s3://b/train/0 --pin");
+    weir(&cluster, "cache unset s3://b/train/0");
+    weir(&cluster, "bucket props set ais://own backend_bck=s3://b");
+    weir(&cluster, "cache set ais://own --budget 1G --metadata-ttl 1m");
+
+    // Ann administers the bucket, Bob reads and writes it, and Eve reads one prefix.
+    weir(&cluster, "user add ann --allow admin=s3://b");
+    weir(&cluster, "user add bob --read s3://b --write s3://b");
+    weir(&cluster, "user add eve --read s3://b/val/");
+    let key = dir.path().join("n0/node/token.key");
+    let token = |user| weir(&cluster, &format!("token --key-file {} --user {user}", key.display()));
+    let [ann, bob, eve] = ["ann", "bob", "eve"].map(|user| token(user).lines().next().unwrap().to_owned());
+    said(run(&cluster, 1, Some(&ann), "cache set s3://b/val/tmp/ --no-cache --max-age 90s"));
+    for (token, line) in [
+        (&ann, "cache set s3://other --no-pin"),
+        (&bob, "cache unset ais://own/train/"),
+        (&bob, "cache set s3://b/val/ --max-age 1s"),
+        (&eve, "cache s3://other"),
+    ] {
+        refused(run(&cluster, 0, Some(token), line), "access denied");
+    }
+    let rules = json!([
+        { "prefix": "", "budget": 1 << 30 },
+        { "prefix": "train/", "pin": true, "pinned_bytes": 250_000 },
+        { "prefix": "val/tmp/", "no_cache": true, "max_age": "1m30s" },
+    ]);
+    let of_eve = json!([{ "bucket": "s3://b", "metadata_ttl": "1m", "rules": [rules[2]] }]);
+    assert_eq!(shown(&cluster, 0, Some(&eve))["buckets"], of_eve);
+    assert_eq!(shown(&cluster, 0, Some(&bob))["buckets"][0]["rules"], rules);
+
+    weir(&cluster, "bucket props set ais://own backend_bck=none");
+    let evict = br#"{"action":"evict-remote-bck"}"#;
+    assert_eq!(cluster.of(0, "DELETE /v1/buckets/b?provider=aws", &[], evict).status, 200);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.agreed(None);
+    for node in 0..3 {
+        until("the node has the rules", || {
+            (shown(&cluster, node, None)["buckets"][0]["rules"] == rules).then_some(())
+        });
+    }
+    assert!(weir(&cluster, "cache s3://b").contains("budget 1.0 GiB, metadata-ttl 1m"));
+    weir(&cluster, "cache unset s3://b");
+    weir(&cluster, "cache unset s3://b/train/ --pin");
+    assert!(weir(&cluster, "cache unset s3://b/val/tmp/").contains("s3://b has no cache rules"));
+}
