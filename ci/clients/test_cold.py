@@ -120,7 +120,7 @@ def test_a_range_of_a_cold_object_comes_at_once(cold, condition):
     node, origin = cold
     name = f"ranged-{len(condition)}"
     origin.make("cold", name, 64 * MIB)
-    # A condition starts a download of the whole object, with 13 connections. At this speed it takes over ten seconds.
+    # At this speed, a download of the whole object would take over ten seconds.
     origin.set(conn=1e6)
     origin.reset()
     part = once(node.port, "GET", f"/s3/cold/{name}", headers=[("Range", f"bytes={60 * MIB}-{60 * MIB + 99}"), *condition])

@@ -6,6 +6,7 @@ Runs as a process (`Origin`), so that its CPU is measured apart. Objects are mad
 `promise` (bytes announced beyond those that come) and `fail` (status of every GET of an object, 0 = none).
 Further settings: `keep` (0 = uploads are counted and dropped), `rate` (requests/s beyond which it answers 429), `lose` (1 = the
 first answer to each write is lost) and `key_seconds` (life of the keys from `/_/key`; above 0, requests need a valid one).
+`hold` = 1 holds the bodies of new GETs until it is 0; with -1, only those that are held already wait.
 `total` and `delay_ms` apply to uploads too. Names that end with `.locked` cannot be deleted in bulk.
 `/_/counts` tells, and `/_/reset` forgets, the counts.
 """
@@ -56,7 +57,7 @@ class State:
         self.buckets, self.gets, self.lists, self.heads, self.sent = {}, {}, 0, 0, 0
         self.conn = self.total = self.delay_ms = 0
         self.cut_after = self.stall_after = -1
-        self.promise = self.fail = 0
+        self.promise = self.fail = self.hold = 0
         self.free_at = 0.0
         self.keep, self.rate, self.lose, self.key_seconds = 1, 0, 0, 0
         self.allowed, self.allowed_at = 0.0, 0.0
@@ -326,6 +327,9 @@ async def serve_object(state, writer, method, bucket, key, headers):
     if state.delay_ms:
         await asyncio.sleep(state.delay_ms / 1000)
     writer.write(head)
+    if state.hold > 0:
+        while state.hold:
+            await asyncio.sleep(0.01)
     return await send_body(state, writer, o, start, end)
 
 

@@ -212,8 +212,10 @@ fn is_download<F>(change: &Change<F>) -> bool {
 /// target must not change it, even for a request that arrived earlier.
 fn is_owners<F>(view: &ClusterView, change: &Change<F>) -> bool {
     let (bucket, name) = change.key();
-    // A cluster with one target needs no hash.
-    view.smap.targets.len() <= 1 || name.is_none_or(|name| view.is_own(bucket, name.as_str()))
+    // A cluster with one target needs no hash. A block has no owner, because its bytes are never outdated.
+    view.smap.targets.len() <= 1
+        || bucket.holds_blocks()
+        || name.is_none_or(|name| view.is_own(bucket, name.as_str()))
 }
 
 /// Whether the change removes the local copy of a moved object that the receiving target may have lost since.
@@ -234,6 +236,8 @@ fn is_taken_back<F>(view: &ClusterView, change: &Change<F>) -> bool {
 fn refusal<F>(view: &ClusterView, change: &Change<F>) -> Option<StoreError> {
     let bucket = change.key().0;
     let makes = match change {
+        // The view does not list the buckets of blocks.
+        _ if bucket.holds_blocks() => false,
         Change::Put(put) => put.flight.is_none(),
         Change::CreateUpload { .. }
         | Change::PutPart { .. }

@@ -25,7 +25,7 @@ use crate::mirror::repair;
 use crate::resilver::{self, Pass};
 use crate::set::{Disk, Disks};
 use crate::uring::{RingDisk, RingFile, Role};
-use crate::{relocate, replicas};
+use crate::{blocks, relocate, replicas};
 
 /// Buffers of the walker's reactor. Each file copy in progress uses two.
 const BUFFERS: usize = 64;
@@ -198,11 +198,13 @@ impl WalkerThread {
             handle.on_task_panic(|text| tracing::error!("the walker panicked: {text}"));
             reactor.block_on(async move {
                 let volumes = Rc::new(Volumes::new(handle.clone(), Role::Background, disks));
+                let blocks = blocks::run(volumes.clone(), own.clone());
                 let copies = delayed::run(waiting, volumes.clone(), own);
-                let begun = handle.spawn(copies).map_err(|_| StartError::Io {
-                    what: "walker".into(),
-                    error: std::io::Error::other("no room for a task"),
-                });
+                let begun =
+                    handle.spawn(copies).and_then(|()| handle.spawn(blocks)).map_err(|_| StartError::Io {
+                        what: "walker".into(),
+                        error: std::io::Error::other("no room for a task"),
+                    });
                 if tell.send(begun).is_err() {
                     return;
                 }

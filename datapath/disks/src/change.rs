@@ -133,6 +133,12 @@ pub async fn change(
                 if let (Ok(outcome), None) = (&done, arrival) {
                     usage::note(moves, named.bucket, outcome);
                 }
+                if let Ok(Outcome::Deleted(Some(record))) = &done
+                    && let Some(id) = record.partial()
+                {
+                    // Boxed: this path is rare, and each connection would hold the state of its future.
+                    Box::pin(moves.blocks.remove(named.bucket, named.name, id)).await;
+                }
                 return done;
             }
         }

@@ -6,6 +6,7 @@
 pub mod admission;
 pub mod background;
 pub mod backoff;
+mod blocks;
 pub mod change;
 pub mod committer;
 pub mod handles;

@@ -13,6 +13,7 @@ use weir_ring::Mailbox;
 use weir_store::Put;
 use weir_types::Bucket;
 
+use crate::blocks::BlockOrders;
 use crate::mirror::Repairs;
 use crate::mirror::delayed::{DelayedCopies, QueueSlot, Waiting};
 use crate::mirror::dirty::OutOfSync;
@@ -31,6 +32,8 @@ pub struct NameLocks {
     pub later: DelayedCopies,
     /// The state for replicating changes between targets.
     pub replicas: ReplicaState,
+    /// The queue of the walker's work on the blocks of partial objects.
+    pub blocks: BlockOrders,
 }
 
 /// The lock on a name, or a place in the queue for it.
@@ -44,9 +47,9 @@ pub struct NameGuard<'m> {
 impl NameLocks {
     /// Creates the locks, and the queue of objects that wait for delayed copies. The walker reads that queue.
     pub fn new() -> (Self, Mailbox<Waiting>) {
-        let (names, views, repairs, out_of_sync, replicas) = Default::default();
+        let (names, views, repairs, out_of_sync, replicas, blocks) = Default::default();
         let (later, waiting) = DelayedCopies::new();
-        (Self { names, views, repairs, out_of_sync, later, replicas }, waiting)
+        (Self { names, views, repairs, out_of_sync, later, replicas, blocks }, waiting)
     }
 
     /// Waits for the lock on an upload, for moves between targets.

@@ -110,7 +110,7 @@ impl NameLocks {
             Err(error) if error.is_not_found() => return Ok(Moved::default()),
             Err(error) => return Err(error.into()),
         };
-        let mut gives_way = bucket.is_remote();
+        let mut gives_way = bucket.is_remote() || bucket.holds_blocks();
         for other in set.others(at) {
             let other = end(volumes, set, other).ok_or(CommitError::Stopped)?;
             match other.volume.head(bucket, name).await {
@@ -383,7 +383,8 @@ pub fn absent(
 ) -> StoreError {
     let (bucket, name) = (bucket.clone(), name.clone());
     // An object that is missing from a remote bucket can be read from its origin.
-    let may_be_away = |_: &&Away| !bucket.is_remote() && !moves.ignores_away(&bucket, digest);
+    let has_origin = bucket.is_remote() || bucket.holds_blocks();
+    let may_be_away = |_: &&Away| !has_origin && !moves.ignores_away(&bucket, digest);
     match set.away_of(digest).filter(may_be_away) {
         Some(away) => StoreError::Away { name, disk: away.path.display().to_string() },
         None => StoreError::NotFound { bucket, name },

@@ -365,7 +365,11 @@ impl Backend for NodeBackend {
     fn remove_bucket_data<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
         Box::pin(async move {
             self.refuse_away(bucket)?;
-            self.at_all(|| Change::DestroyBucket { bucket: bucket.clone() }).await
+            self.at_all(|| Change::DestroyBucket { bucket: bucket.clone() }).await?;
+            if bucket.is_remote() {
+                self.at_all(|| Change::DestroyBucket { bucket: bucket.blocks() }).await?;
+            }
+            Ok(())
         })
     }
 

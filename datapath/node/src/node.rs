@@ -179,6 +179,8 @@ impl Node {
             audit: audit.as_ref().map(|audit| audit.queue.clone()),
             control: Arc::new(Port(control.clone())),
             origins: origins.handle(),
+            answers: Default::default(),
+            partials: Default::default(),
             disks,
             walker: walker.port.clone(),
             loads: Loads::new(metrics.len()),

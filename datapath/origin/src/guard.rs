@@ -6,9 +6,10 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
@@ -22,6 +23,8 @@ use crate::doubt_file::{self, DoubtFile, Slot};
 type Key = (Bucket, ObjectName);
 
 const DOUBT: Duration = Duration::from_secs(ORIGIN_DOUBT_SECONDS);
+/// With this many counters, a write outdates one in 65,536 of the answers about other names.
+const WRITE_COUNTS: u64 = 1 << 16;
 
 /// The names with writes or downloads in progress. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +35,24 @@ struct Shared {
     names: Mutex<Names>,
     /// Carries doubts from one process of the node to the next.
     file: OnceLock<DoubtFile>,
+    writes: WriteCounts,
+}
+
+/// Counts the beginnings and ends of writes. Names share a counter if their hashes agree.
+#[derive(Debug)]
+struct WriteCounts(Box<[AtomicU64]>);
+
+impl Default for WriteCounts {
+    fn default() -> Self {
+        Self((0..WRITE_COUNTS).map(|_| AtomicU64::new(0)).collect())
+    }
+}
+
+impl WriteCounts {
+    fn of(&self, bucket: &Bucket, name: &ObjectName) -> &AtomicU64 {
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((bucket, name));
+        &self.0[(hash % WRITE_COUNTS) as usize]
+    }
 }
 
 #[derive(Debug, Default)]
@@ -117,6 +138,7 @@ impl CacheGuard {
     /// Registers a write or a deletion. Call this before the first request to the origin.
     pub fn write(&self, bucket: &Bucket, name: &ObjectName) -> GuardedWrite {
         let key = (bucket.clone(), name.clone());
+        self.0.writes.of(bucket, name).fetch_add(1, Ordering::SeqCst);
         let mut names = self.0.names.lock();
         names.last += 1;
         let number = names.last;
@@ -125,6 +147,18 @@ impl CacheGuard {
         name.last = number;
         let overlaps = name.writes > 1;
         GuardedWrite { guard: self.clone(), key, number, overlaps, unanswered: None }
+    }
+
+    /// A number that changes when a write of the name begins, and again when it ends. An answer of the origin says
+    /// nothing about the name once this number differs from the one before the question.
+    pub fn writes_of(&self, bucket: &Bucket, name: &ObjectName) -> u64 {
+        self.0.writes.of(bucket, name).load(Ordering::SeqCst)
+    }
+
+    /// Whether a download of the name is registered.
+    pub fn has_download(&self, bucket: &Bucket, name: &ObjectName) -> bool {
+        let key = (bucket.clone(), name.clone());
+        self.0.names.lock().names.get(&key).is_some_and(|name| !name.downloads.is_empty())
     }
 
     /// Registers a download. Call this before the request to the origin. `outdated` is set when a write of the
@@ -206,6 +240,7 @@ impl Drop for GuardedWrite {
         if let (Some(slot), Some(file)) = (self.unanswered, self.guard.0.file.get()) {
             file.clear_later(slot);
         }
+        self.guard.0.writes.of(&self.key.0, &self.key.1).fetch_add(1, Ordering::SeqCst);
         let mut names = self.guard.0.names.lock();
         if self.unanswered.is_some() {
             names.doubt(&self.key, Instant::now());

@@ -17,6 +17,8 @@ pub struct OriginStream {
     pub facts: OriginObject,
     /// The range of the object that `chunks` delivers: the whole object, unless a range was requested.
     pub range: ByteRange,
+    /// Whether the origin ignored the range. It would send the bytes before each further range again.
+    pub ignores_ranges: bool,
     /// The bytes, in order.
     pub chunks: Chunks,
 }

@@ -4,7 +4,7 @@
 //! call [`object`] for objects of this node and [`peers`] for those of others.
 //!
 //! A shard owns its connections, buffers and rings. The only mutable state that it shares with other shards
-//! are counters. The bytes of objects pass through the shards, and the committers change names. All other
+//! are counters, and the knowledge about origins that cold reads use. The bytes of objects pass through the shards, and the committers change names. All other
 //! requests go to the control core.
 
 mod accept;

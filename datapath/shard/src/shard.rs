@@ -27,8 +27,10 @@ use crate::http::answer::add_field;
 use crate::http::audit::AuditQueue;
 use crate::http::routes::Routes;
 use crate::http::serve::Handlers;
+use crate::object::answers::Answers;
 use crate::object::fetch::FetchTask;
 use crate::object::opened::{self, OpenCache};
+use crate::object::partial::Partials;
 use crate::object::promote::{PromoteDirs, PromoteTask};
 use crate::object::transform::TransformTask;
 use crate::peers::moves::ClaimTask;
@@ -153,6 +155,10 @@ pub struct Shared {
     pub control: Arc<dyn ControlPort>,
     /// Reads from origins, if any are configured.
     pub origins: OriginsHandle,
+    /// The origins' recent answers about single names.
+    pub answers: Answers,
+    /// How far the readers of partial objects have come.
+    pub partials: Partials,
     /// The node's disks.
     pub disks: Disks,
     /// Sends work to the walker, which reads directories.

@@ -79,6 +79,9 @@ pub struct Progress {
 pub struct Flight<F> {
     state: Mutex<State<F>>,
     outdated: Arc<AtomicBool>,
+    /// The version of the cluster map under which a download began. Under a later map, another target may have owned
+    /// the name for a while and written it. So the download then takes no more readers, and is not committed.
+    map_version: u64,
 }
 
 struct State<F> {
@@ -95,9 +98,9 @@ pub struct Lead<F> {
 }
 
 impl<F> Flight<F> {
-    pub(crate) fn new() -> Arc<Self> {
+    pub(crate) fn new(map_version: u64) -> Arc<Self> {
         let state = State { head: None, written: 0, end: None, wakers: BTreeMap::new(), waiters: 0 };
-        Arc::new(Self { state: Mutex::new(state), outdated: Arc::default() })
+        Arc::new(Self { state: Mutex::new(state), outdated: Arc::default(), map_version })
     }
 
     pub(crate) fn lead(self: &Arc<Self>) -> Lead<F> {
@@ -110,13 +113,18 @@ impl<F> Flight<F> {
     }
 
     /// The caller sets this flag when the origin's object has changed since the download began. Once it is set,
-    /// readers that arrive begin another download.
+    /// readers that arrive begin another download, and this one is not committed.
     pub fn outdated(&self) -> &Arc<AtomicBool> {
         &self.outdated
     }
 
-    pub(crate) fn takes_readers(&self) -> bool {
-        !self.is_over() && !self.outdated.load(Ordering::Acquire)
+    pub(crate) fn takes_readers(&self, map_version: u64) -> bool {
+        !self.is_over() && self.is_current(map_version)
+    }
+
+    /// Whether the origin may still have these bytes, as far as the node knows under this cluster map.
+    pub(crate) fn is_current(&self, map_version: u64) -> bool {
+        !self.outdated.load(Ordering::Acquire) && self.map_version == map_version
     }
 
     /// The number of bytes that can already be read.
@@ -205,7 +213,7 @@ impl<F: Clone + Send + Sync + 'static> Flight<F> {
 impl<F> Lead<F> {
     /// Starts a flight for an upload to an origin. The committer does not track such flights.
     pub fn of_upload() -> Self {
-        Flight::new().lead()
+        Flight::new(0).lead()
     }
 
     /// The flight that the followers share.
@@ -267,7 +275,7 @@ impl<F: Clone + Send + Sync + 'static> Prepared<F> {
     /// A finished flight over the whole work file. `None` if the content is in memory.
     pub fn flight(&self) -> Option<Arc<Flight<F>>> {
         let Body::File(work) = &self.body else { return None };
-        let flight = Flight::new();
+        let flight = Flight::new(0);
         let entry = (Arc::new(FlightHead::default()), work.file().clone());
         flight
             .update(|state| (state.head, state.written, state.end) = (Some(entry), self.size, Some(Ok(()))));

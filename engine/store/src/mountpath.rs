@@ -218,6 +218,11 @@ impl<F> Mountpath<F> {
         self.options.clock.set_map_version(version);
     }
 
+    /// The version of the newest cluster map that the node's committers have seen.
+    pub(crate) fn map_version(&self) -> u64 {
+        self.options.clock.map_version.load(Ordering::Relaxed)
+    }
+
     /// Whether an object of this size goes through the journal.
     pub(crate) fn is_small(&self, bytes: u64) -> bool {
         bytes < self.small_below.load(Ordering::Relaxed)

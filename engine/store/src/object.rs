@@ -25,6 +25,8 @@ pub struct Object<D: Disk> {
 pub(crate) enum Source<F> {
     File(F),
     Memory(Arc<[u8]>),
+    /// The store has only the record. The caller gets the bytes elsewhere.
+    Elsewhere,
 }
 
 /// A read of whole checksum blocks, with the range of bytes that the caller wants.
@@ -54,6 +56,12 @@ impl<B: Buffer> Piece<B> {
     /// The wanted bytes.
     pub fn bytes(&self) -> &[u8] {
         self.buf.get(self.from..self.to).unwrap_or_default()
+    }
+}
+
+impl<B: Buffer> AsRef<[u8]> for Piece<B> {
+    fn as_ref(&self) -> &[u8] {
+        self.bytes()
     }
 }
 
@@ -118,7 +126,7 @@ impl<D: Disk> Object<D> {
     pub fn file(&self) -> Option<&D::File> {
         match &self.source {
             Source::File(file) => Some(file),
-            Source::Memory(_) => None,
+            Source::Memory(_) | Source::Elsewhere => None,
         }
     }
 
@@ -126,7 +134,7 @@ impl<D: Disk> Object<D> {
     /// They match their checksums.
     pub fn content(&self) -> Option<&Arc<[u8]>> {
         match &self.source {
-            Source::File(_) => None,
+            Source::File(_) | Source::Elsewhere => None,
             Source::Memory(content) => Some(content),
         }
     }
@@ -175,6 +183,7 @@ impl<D: Disk> Object<D> {
                 buf.copy_from_slice(bytes);
                 buf
             }
+            Source::Elsewhere => return Err(StoreError::Bug("an object without bytes is read")),
         };
         if buf.len() != chunk.len {
             let got = chunk.offset + buf.len() as u64;

@@ -4,12 +4,15 @@
 //! eviction, treats a partial object like a whole one. The blocks are objects of another bucket
 //! ([`weir_types::BlocksId`]).
 
-use weir_types::{BlocksId, CustomMeta, reserved};
+use std::sync::Arc;
+
+use weir_types::{BlocksId, CustomMeta, ObjectName, reserved};
 
 use crate::blocks::{BLOCK_BYTES_MIN, Sums};
+use crate::object::Source;
 use crate::work::WorkFile;
 use crate::writer::Body;
-use crate::{Disk, Durability, ListedObject, Prepared, Record, Span, StoreError, Volume};
+use crate::{Disk, Durability, ListedObject, Object, Prepared, Record, Span, StoreError, Volume};
 
 fn blocks_in(custom: &CustomMeta) -> Option<BlocksId> {
     BlocksId::parse(reserved::value(custom, reserved::BLOCKS)?)
@@ -42,6 +45,11 @@ impl<F> Prepared<F> {
 }
 
 impl<D: Disk> Volume<D> {
+    /// An object that has this record and no bytes, for a caller that reads them from blocks or from the origin.
+    pub fn without_bytes(&self, name: &ObjectName, record: Arc<Record>) -> Object<D> {
+        self.object(name, record, Source::Elsewhere, None)
+    }
+
     /// Prepares the header of a partial object of `size` bytes. Its commit must set [`reserved::BLOCKS`].
     ///
     /// The span makes versions of Weir that know no partial objects refuse the file. They would call it damaged

@@ -227,7 +227,7 @@ impl<D: Disk> Volume<D> {
         Ok(Some(beside))
     }
 
-    fn object(
+    pub(crate) fn object(
         &self,
         name: &ObjectName,
         record: Arc<Record>,

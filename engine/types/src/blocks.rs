@@ -37,6 +37,11 @@ impl BlocksId {
         u128::from_str_radix(text, 16).ok().filter(|_| is_digits).map(Self)
     }
 
+    /// Two independent hashes of the ID.
+    pub fn halves(&self) -> (u64, u64) {
+        ((self.0 >> 64) as u64, self.0 as u64)
+    }
+
     /// The prefix that the names of these blocks have, and no other name has.
     pub fn prefix(&self, object: &ObjectName) -> String {
         let name = object.as_str();

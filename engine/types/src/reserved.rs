@@ -22,6 +22,8 @@ pub const APPEND: &str = "weir.append";
 pub const APPENDED: &str = "weir.appended";
 /// Marks the header of a partial object. Its value is the ID of the object's blocks.
 pub const BLOCKS: &str = "weir.blocks";
+/// When the origin last confirmed a cached copy, in nanoseconds since 1970. Without it, the copy's arrival counts.
+pub const CONFIRMED: &str = "weir.confirmed";
 
 /// The value of a reserved key.
 pub fn value<'c>(custom: &'c CustomMeta, key: &str) -> Option<&'c str> {

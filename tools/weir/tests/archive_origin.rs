@@ -72,13 +72,14 @@ fn a_batch_fetches_the_objects_that_only_the_origin_has() {
     }
     // A strict batch looks up sizes first, and fetches nothing if an item is missing.
     world.origin.put("cold", &content(3, 200_000));
-    let read = world.origin.count("GET");
+    let reads = || world.origin.count("GET") + world.origin.count("RANGE");
+    let read = reads();
     for (more, status) in [("absent", 404), ("o1", 200)] {
         let items = [json!({"objname": "cold", "start": 9, "length": -1}), json!({"objname": more})];
         let request = json!({"in": items, "strm": false}).to_string();
         let answer = ask(world.port, "GET /v1/ml/moss/remote?provider=aws", &[], request.as_bytes()).unwrap();
         assert_eq!(answer.status, status, "{}", answer.text());
-        assert_eq!(world.origin.count("GET") - read, usize::from(status == 200));
+        assert_eq!(reads() - read, usize::from(status == 200));
     }
 }
 

@@ -1,5 +1,7 @@
 //! Reads: GET and both kinds of HEAD.
 
+use std::sync::Arc;
+
 use weir_ais::headers::HeaderSink as _;
 use weir_ais::{AisError, Cname, GetArgs, HeadArgs, Presence};
 use weir_conn::Conn;
@@ -7,9 +9,10 @@ use weir_http::BodyLength;
 use weir_shard::http::answer::{Answer, add_field, start_head};
 use weir_shard::http::hot;
 use weir_shard::http::serve::Handled;
+use weir_shard::object::latest::{self, Cached};
 use weir_shard::object::opened::Dialect;
 use weir_shard::object::place::Place;
-use weir_shard::object::{cold, get, latest};
+use weir_shard::object::{cold, get, partial};
 use weir_shard::peers::fields::RECORD_HEADER;
 use weir_shard::peers::relay::record_text;
 use weir_shard::{Op, Side};
@@ -19,6 +22,9 @@ use weir_types::{ByteRange, RangeSpec};
 use super::Ais;
 use super::errors::{Refusal, about};
 use super::facts::{Facts, Fields, Lines};
+
+/// Header field of a HEAD answer about a partial object: how many of its bytes are cached.
+const CACHED_BYTES: &str = "Weir-Cached-Bytes";
 
 impl Ais<'_, '_> {
     pub(super) async fn get(
@@ -36,7 +42,8 @@ impl Ais<'_, '_> {
         if args.latest {
             self.refresh(place).await?;
         }
-        let early = range.as_ref().and_then(|r| r.as_ref().ok()).copied();
+        // No object has a byte at the last position, so a malformed range downloads nothing.
+        let early = range.map(|range| range.unwrap_or(RangeSpec::From(u64::MAX >> 1, None)));
         let readable = get::open(shard, place, early).await.map_err(named)?;
         let size = readable.record.size;
         let selected = match range {
@@ -47,10 +54,8 @@ impl Ais<'_, '_> {
                 return Err(AisError::Range { object, error, size }.into());
             }
         };
-        let (op, status) = (
-            if readable.is_local() { Op::Get } else { Op::ColdGet },
-            if asked.is_some() { 206 } else { 200 },
-        );
+        let (op, status) =
+            (if readable.is_warm() { Op::Get } else { Op::ColdGet }, if asked.is_some() { 206 } else { 200 });
         // Every large object is downloaded in parallel ranges anyway. But a client that asks for a blob
         // download also expects to find a job for it.
         let is_blob = !readable.is_local() && self.request.head.header("ais-blob-download") == Some("true");
@@ -66,6 +71,7 @@ impl Ais<'_, '_> {
         if readable.is_local() && status == 200 && !args.latest {
             hot::note(self.request, Dialect::Ais, place);
         }
+        readable.count(shard, place, selected.len);
         match get::send(shard, conn, place, readable, selected, head).await {
             Ok(()) => Ok(Handled { op, status, broken: false }),
             Err(failed) if failed.head_left => {
@@ -114,19 +120,23 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
-        let (record, present) = match get::head(shard, place).await {
-            Ok(_) if args.presence == Presence::ExistsOutside => {
+        // With `latest`, the comparison below reports a difference.
+        let cached = match self.may_ask_origin(place, args) && !args.latest {
+            true => latest::within_age(shard, place).await,
+            false => latest::cached(shard, place).await,
+        };
+        let (record, present) = match cached.map_err(named)? {
+            Cached::Whole(_) if args.presence == Presence::ExistsOutside => {
                 let object = Cname::new(&place.bucket, &place.name);
                 let text = format!(
                     "{object} is present: expected an object that is only at its origin (presence 5)"
                 );
                 return Err(AisError::Bad(text).into());
             }
-            Ok(record) => ((*record).clone(), true),
-            Err(error) if error.is_not_found() && self.may_ask_origin(place, args) => {
-                (cold::head_origin(shard, place).await.map_err(named)?, false)
-            }
-            Err(error) => return Err(named(error.into())),
+            Cached::Whole((opened, _)) => (opened.object.record().clone(), true),
+            _ if !self.may_ask_origin(place, args) => return Err(named(place.absent().into())),
+            _ if args.latest => (Arc::new(latest::at_origin(shard, place).await.map_err(named)?), false),
+            _ => (Box::pin(latest::record(shard, place)).await.map_err(named)?, false),
         };
         if present && args.latest && place.bucket.is_remote() {
             self.compare_with_origin(place, &record).await?;
@@ -139,6 +149,9 @@ impl Ais<'_, '_> {
                 Some(props) => facts.facts().head_props(props, &mut fields),
                 None => facts.facts().head(&mut fields),
             }
+            if !present && let Some(bytes) = Box::pin(partial::cached_bytes(shard, place)).await {
+                fields.header(CACHED_BYTES, format_args!("{bytes}"));
+            }
             answer.headers = fields.0;
         }
         answer.length = Some(record.size);
@@ -149,10 +162,10 @@ impl Ais<'_, '_> {
         !args.presence.in_cluster_only() && cold::may_fetch(place)
     }
 
-    /// Fails with 409 if the origin has another version, and with 410 if it does not have the object.
+    /// Fails with 409 if the origin has another version, which drops the copy. Fails with 410 if it lacks the object.
     async fn compare_with_origin(&self, place: &Place, here: &Record) -> Result<(), Refusal> {
         let object = Cname::new(&place.bucket, &place.name);
-        match cold::head_origin(self.request.shard, place).await {
+        match latest::at_origin(self.request.shard, place).await {
             Ok(there) if cold::is_same(here, &there) => Ok(()),
             Ok(_) => Err(AisError::RemoteMismatch { object }.into()),
             Err(failure) if failure.is_not_found() => Err(AisError::RemoteGone { object }.into()),

@@ -16,6 +16,7 @@ use weir_archive::zip::{Directory, DirectoryReader, TAIL_BYTES_MAX};
 use weir_archive::{ArchiveError, Codec, Entry, Format, Index, Scanner};
 use weir_shard::object::get;
 use weir_shard::object::opened::{self, Derived, Opened};
+use weir_shard::object::partial::Pieces;
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
 use weir_types::{ByteRange, limits};
@@ -78,7 +79,7 @@ impl Members {
     /// The members of an open archive.
     pub(super) async fn of(shard: &Shard, opened: &Rc<Opened>, format: Format) -> Rc<Self> {
         let known = || {
-            let known: Rc<dyn Any> = opened.derived.borrow().clone()?;
+            let known: Rc<dyn Any> = opened.derived().borrow().clone()?;
             known.downcast::<Self>().ok().filter(|known| known.format == format)
         };
         let members = known().unwrap_or_else(|| {
@@ -90,7 +91,7 @@ impl Members {
                 ended: RefCell::default(),
                 waiting: RefCell::default(),
             });
-            *opened.derived.borrow_mut() = Some(members.clone());
+            *opened.derived().borrow_mut() = Some(members.clone());
             opened::keep_derived(shard, opened);
             members
         });
@@ -112,7 +113,7 @@ impl Members {
         }
         let scan = Scan { shard: shard.clone(), opened: opened.clone(), members: self.clone() };
         if shard.handle.spawn(scan.run()).is_err() {
-            opened.derived.take();
+            opened.derived().take();
             return Err(Failure::Overloaded("no room for another task"));
         }
         Ok(())
@@ -239,7 +240,7 @@ impl Scan {
             opened::keep_derived(&self.shard, &self.opened);
         } else {
             // The next request tries again.
-            self.opened.derived.take();
+            self.opened.derived().take();
         }
     }
 
@@ -272,14 +273,15 @@ impl Scan {
         let size = object.size();
         let mut scanner = Scanner::new(self.members.format, Some(size));
         get::choose_way(&self.opened, object.all()).map_err(MemberError::from)?;
+        let rest = |at: u64| Pieces::of(&self.opened, ByteRange { start: at, len: size - at });
+        let mut pieces = rest(0);
         while scanner.at() < size && !scanner.ended() {
             if scanner.skippable() > limits::MEMBER_CHECKED_BYTES_MAX + weir_archive::tar::BLOCK_BYTES {
                 scanner.skip(scanner.skippable().min(size - scanner.at()));
+                pieces = rest(scanner.at());
                 continue;
             }
-            let rest = ByteRange { start: scanner.at(), len: size - scanner.at() };
-            let Some(chunk) = object.chunks(rest).next() else { break };
-            let piece = object.read(chunk).await?;
+            let Some(piece) = pieces.next().await? else { break };
             self.feed(&mut scanner, piece.bytes())?;
         }
         Ok(scanner.finish()?)
@@ -309,8 +311,8 @@ impl Scan {
         let directory = Directory::locate(&tail, size)?;
         let mut reader = DirectoryReader::new(directory);
         let range = ByteRange { start: directory.offset, len: directory.bytes };
-        for chunk in self.opened.object.chunks(range) {
-            let piece = self.opened.object.read(chunk).await?;
+        let mut pieces = Pieces::of(&self.opened, range);
+        while let Some(piece) = pieces.next().await? {
             reader.feed(piece.bytes(), &mut self.members.index.borrow_mut())?;
             self.members.wake();
         }

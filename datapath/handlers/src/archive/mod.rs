@@ -17,12 +17,13 @@ use std::rc::Rc;
 
 use weir_archive::tar::{BLOCK_BYTES, Dialect};
 use weir_archive::{ArchiveError, Codec, Entry, Format, Kind, zip};
-use weir_shard::object::opened::{self, Opened};
+use weir_shard::object::get::{self, Seekable};
+use weir_shard::object::opened::Opened;
+use weir_shard::object::partial::Pieces;
 use weir_shard::object::place::Place;
-use weir_shard::object::{cold, get, latest};
 use weir_shard::{Failure, Shard};
 use weir_store::{CommitId, Record, StoreError};
-use weir_types::{ByteRange, limits};
+use weir_types::{ByteRange, RangeSpec, limits};
 
 pub(crate) use file::{ArchiveFile, Commit, Old, commit};
 pub(crate) use list::decode as decode_files;
@@ -59,14 +60,17 @@ pub(crate) struct Archive {
     opened: Rc<Opened>,
     again: bool,
     members: Rc<Members>,
+    /// For a remote archive: counts the reads of its members.
+    counted: Option<(Seekable, Place)>,
 }
 
-/// Opens an archive. A remote one that this node does not have is fetched first. `mime` is the type that the
+/// Opens an archive. A remote one is fetched first, if the node can keep it. `mime` is the type that the
 /// client states, or empty.
 pub(crate) async fn open(shard: &Rc<Shard>, place: &Place, mime: &str) -> Result<Archive, MemberError> {
     let name = place.name.as_str();
     let stated = Format::of(mime, name)?.or_else(|| Format::of_shard(name));
-    let (opened, again) = here(shard, place).await?;
+    let found = get::open_seekable(shard, place, None).await?;
+    let (opened, again) = (found.opened.clone(), found.again);
     let format = match stated {
         Some(format) => format,
         None => {
@@ -76,47 +80,30 @@ pub(crate) async fn open(shard: &Rc<Shard>, place: &Place, mime: &str) -> Result
         }
     };
     let members = Members::of(shard, &opened, format).await;
-    Ok(Archive { shard: shard.clone(), opened, again, members })
+    let counted = place.bucket.is_remote().then(|| (found, place.clone()));
+    Ok(Archive { shard: shard.clone(), opened, again, members, counted })
 }
 
 /// Opens an object, or a range of it. `wanted` gets the size of the object and returns the range. `sum` is the
-/// crc32c of that range, if it is known.
+/// crc32c of that range, if it is known. `expected` is the range as far as it is known without the size.
 pub(crate) async fn object(
     shard: &Rc<Shard>,
     place: &Place,
+    expected: Option<RangeSpec>,
     wanted: impl FnOnce(u64) -> Result<ByteRange, MemberError>,
     sum: Option<u32>,
 ) -> Result<Part, MemberError> {
-    let found = here(shard, place).await?;
-    let ByteRange { start, len: size } = wanted(found.0.object.size())?;
-    let again = found.1;
-    let readable = get::local(shard, place, found).await?;
-    let Some(opened) = readable.opened().cloned() else {
-        return Err(StoreError::Bug("a local object is read from elsewhere").into());
-    };
-    Ok(Part { opened, again, content: Content::Range(start), size, sum })
-}
-
-/// Opens an object of this node. Waits for the download of a remote one.
-pub(crate) async fn here(shard: &Rc<Shard>, place: &Place) -> Result<(Rc<Opened>, bool), Failure> {
-    if latest::is_always_asked(place) {
-        Box::pin(latest::refresh(shard, place)).await?;
-    }
-    match opened::open(shard, place).await {
-        Err(error) if error.is_not_found() && cold::may_fetch(place) => {}
-        opened => return Ok(opened?),
-    }
-    if let cold::Joined::Flight(flight) = cold::join_or_lead(shard, place).await? {
-        flight.finished().await?;
-    }
-    Ok(opened::open(shard, place).await?)
+    let found = get::open_seekable(shard, place, expected).await?;
+    let ByteRange { start, len: size } = wanted(found.opened.object.size())?;
+    found.count(shard, place, size);
+    Ok(Part { opened: found.opened, again: found.again, content: Content::Range(start), size, sum })
 }
 
 /// Reads and verifies a range into memory.
-pub(crate) async fn bytes_of(opened: &Opened, range: ByteRange) -> Result<Vec<u8>, StoreError> {
-    let mut bytes = Vec::new();
-    for chunk in opened.object.chunks(range) {
-        bytes.extend_from_slice(opened.object.read(chunk).await?.bytes());
+pub(crate) async fn bytes_of(opened: &Rc<Opened>, range: ByteRange) -> Result<Vec<u8>, StoreError> {
+    let (mut pieces, mut bytes) = (Pieces::of(opened, range), Vec::new());
+    while let Some(piece) = pieces.next().await? {
+        bytes.extend_from_slice(piece.bytes());
     }
     Ok(bytes)
 }
@@ -231,6 +218,9 @@ impl Archive {
             }
             (_, None) => range(entry.data),
         };
+        if let Some((found, place)) = &self.counted {
+            found.count(&self.shard, place, wanted.len);
+        }
         let sum = entry.crc32c.filter(|_| wanted.len == entry.size);
         Ok(Part { opened, again, content, size: wanted.len, sum })
     }

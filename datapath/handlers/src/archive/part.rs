@@ -9,9 +9,10 @@ use weir_conn::Conn;
 use weir_disks::uring::RingBuf;
 use weir_shard::object::get::{self, Outgoing, Readable, SendFailure};
 use weir_shard::object::opened::{self, Opened};
+use weir_shard::object::partial::Pieces;
 use weir_shard::object::place::Place;
 use weir_shard::{Failure, Shard};
-use weir_store::{Chunks, Disk as _};
+use weir_store::Disk as _;
 use weir_types::{ByteRange, limits};
 
 use super::unpack::{self, Unpacked};
@@ -88,8 +89,7 @@ impl Part {
         let opened = self.opened.clone();
         Ok(match self.content {
             Content::Range(start) => {
-                let chunks = opened.object.chunks(ByteRange { start, len: self.size });
-                PartReader::Range(opened, chunks)
+                PartReader::Range(Pieces::of(&opened, ByteRange { start, len: self.size }))
             }
             Content::Packed { codec, packed, from } => {
                 PartReader::Packed(Unpacked::begin(shard, slot()?, opened, codec, packed, from)?, self.size)
@@ -189,7 +189,7 @@ impl Part {
 /// Reads a part piece by piece.
 pub(crate) enum PartReader {
     /// Verified blocks of an object.
-    Range(Rc<Opened>, Chunks),
+    Range(Pieces),
     /// Unpacked bytes, and the number of bytes that are left to read.
     Packed(Unpacked, u64),
 }
@@ -198,10 +198,7 @@ impl PartReader {
     /// The next bytes, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         match self {
-            Self::Range(opened, chunks) => match chunks.next() {
-                Some(chunk) => Ok(Some(opened.object.read(chunk).await?.bytes().to_vec())),
-                None => Ok(None),
-            },
+            Self::Range(pieces) => Ok(pieces.next().await?.map(|piece| piece.bytes().to_vec())),
             Self::Packed(_, 0) => Ok(None),
             Self::Packed(unpacked, left) => {
                 let piece = unpacked.next().await.map_err(unpack::failure)?;

@@ -15,6 +15,7 @@ use futures_executor::block_on;
 use futures_util::{SinkExt as _, StreamExt as _};
 use weir_archive::{ArchiveError, Codec, unpacker};
 use weir_shard::object::opened::Opened;
+use weir_shard::object::partial;
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
 use weir_types::{ByteRange, limits};
@@ -73,11 +74,12 @@ impl Unpacked {
         let failed = Rc::new(RefCell::new(None));
         let tell = failed.clone();
         let feed = async move {
-            for chunk in opened.object.chunks(packed) {
-                match opened.object.read(chunk).await {
+            let mut pieces = partial::Pieces::of(&opened, packed);
+            loop {
+                match pieces.next().await {
                     // The thread ends early if nobody wants more.
-                    Ok(piece) if give.send(piece.bytes().to_vec()).await.is_err() => return,
-                    Ok(_) => {}
+                    Ok(Some(piece)) if give.send(piece.bytes().to_vec()).await.is_ok() => {}
+                    Ok(_) => return,
                     Err(error) => {
                         *tell.borrow_mut() = Some(error);
                         return;

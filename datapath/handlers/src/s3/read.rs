@@ -3,6 +3,7 @@
 use weir_conn::Conn;
 use weir_http::{BodyLength, FieldLines};
 use weir_s3::attributes::AttributesView;
+use weir_s3::conditions::ReadConditions;
 use weir_s3::op::{Absent, GetAttributes, GetObject};
 use weir_s3::render;
 use weir_s3::tags::{OBJECT_TAGS_MAX, Tags};
@@ -10,9 +11,10 @@ use weir_s3::uploads::PartView;
 use weir_shard::http::answer::{Answer, add_field, report, start_head};
 use weir_shard::http::hot;
 use weir_shard::http::serve::Handled;
+use weir_shard::object::latest::{self, Cached};
 use weir_shard::object::opened::{self, Dialect};
 use weir_shard::object::place::Place;
-use weir_shard::object::{cold, get, latest};
+use weir_shard::object::{cold, get};
 use weir_shard::{Failure, Op};
 use weir_store::Record;
 use weir_types::ByteRange;
@@ -39,11 +41,13 @@ impl S3<'_, '_> {
         place: &Place,
         get: &GetObject,
     ) -> Result<Handled, Refusal> {
-        // A condition or a part number needs the metadata first. Without them, a range of an uncached object
-        // is read directly from the origin.
-        let early = get.range.filter(|_| get.conditions == Default::default());
-        let readable = get::open(self.request.shard, place, early).await?;
-        let op = if readable.is_local() { Op::Get } else { Op::ColdGet };
+        let shard = self.request.shard;
+        if place.bucket.is_remote() && may_send_nothing(get) {
+            // Boxed: otherwise each connection would hold the state of this future.
+            Box::pin(self.refuse_by_metadata(place, get)).await?;
+        }
+        let readable = get::open(shard, place, get.range).await?;
+        let op = if readable.is_warm() { Op::Get } else { Op::ColdGet };
         let mut facts = Facts::of(&readable.record);
         if let Some(opened) = readable.opened().filter(|_| get.part.is_some()) {
             facts.part_sizes = opened.object.parts().await?;
@@ -58,7 +62,8 @@ impl S3<'_, '_> {
             None => self.object_head(get, &facts, &readable.record, &selection),
         };
         let status = if selection.partial { 206 } else { 200 };
-        match get::send(self.request.shard, conn, place, readable, selection.range, head).await {
+        readable.count(shard, place, selection.range.len);
+        match get::send(shard, conn, place, readable, selection.range, head).await {
             Ok(()) => Ok(Handled { op, status, broken: false }),
             Err(failed) if failed.head_left => {
                 failed.error.log_cut(&self.request.id_text());
@@ -66,6 +71,17 @@ impl S3<'_, '_> {
             }
             Err(failed) => Err(failed.error.into()),
         }
+    }
+
+    /// Refuses a read of a remote object by its metadata alone, before any of its bytes are downloaded.
+    async fn refuse_by_metadata(&self, place: &Place, get: &GetObject) -> Result<(), Refusal> {
+        if matches!(latest::cached(self.request.shard, place).await?, Cached::Whole(_)) {
+            return Ok(());
+        }
+        let record = self.record(place).await?;
+        let facts = Facts::of(&record);
+        get.conditions.check(&facts.etag, facts.mtime_ns)?;
+        select(get, &facts, record.size).map(drop)
     }
 
     pub(super) async fn head(
@@ -87,17 +103,7 @@ impl S3<'_, '_> {
 
     /// The metadata of an object on this node or at its origin.
     pub(super) async fn record(&self, place: &Place) -> Result<Record, Refusal> {
-        let shard = self.request.shard;
-        if latest::is_always_asked(place) {
-            return Ok(cold::head_origin(shard, place).await?);
-        }
-        match get::head(shard, place).await {
-            Ok(record) => Ok((*record).clone()),
-            Err(error) if error.is_not_found() && cold::may_fetch(place) => {
-                Ok(cold::head_origin(shard, place).await?)
-            }
-            Err(error) => Err(error.into()),
-        }
+        Ok(Record::clone(&*latest::record(self.request.shard, place).await?))
     }
 
     /// Reads the parts' sizes from the object's sidecar, if they did not fit into the record.
@@ -200,6 +206,13 @@ impl S3<'_, '_> {
         self.record(place).await?;
         self.answer(conn, Op::Head, Answer::new(200).body(XML, absent.answer()?)).await
     }
+}
+
+/// Whether the metadata must be known before the first byte is requested. Clients put `If-Match` on each range of a
+/// download and expect it to hold, so that pair takes one request to the origin, as a plain range does.
+fn may_send_nothing(get: &GetObject) -> bool {
+    let if_match = get.conditions.if_match.clone().filter(|_| get.range.is_some());
+    get.part.is_some() || get.conditions != ReadConditions { if_match, ..ReadConditions::default() }
 }
 
 fn select(get: &GetObject, facts: &Facts, size: u64) -> Result<Selection, Refusal> {

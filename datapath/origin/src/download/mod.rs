@@ -76,12 +76,12 @@ pub(crate) async fn begin(
     let Opened { facts, wanted, body } = origin.open((bucket, object), range, accepts).await?;
     let (sender, receiver) = mpsc::channel(shared.config.chunks_max.saturating_sub(1));
     let (alive, gone) = oneshot::channel();
-    let range = wanted.range;
+    let (range, ignores_ranges) = (wanted.range, wanted.skip > 0 || wanted.more_follows);
     let whole = range.start == 0 && range.len == facts.size;
     let hasher = facts.checksum.as_ref().filter(|_| whole).map(|c| Hasher::new(c.kind));
     let (bucket, object) = (bucket.clone(), object.clone());
     let version = Version { shared, origin, bucket, object, facts: facts.clone(), range };
     let pump = Pump { version: Arc::new(version), sent: 0, hasher, sender, permit };
     tokio::spawn(pump.run(Body::new(body, wanted), gone));
-    Ok(OriginStream { facts, range, chunks: Chunks { receiver, left: range.len, alive } })
+    Ok(OriginStream { facts, range, ignores_ranges, chunks: Chunks { receiver, left: range.len, alive } })
 }

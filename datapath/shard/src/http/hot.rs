@@ -16,7 +16,7 @@ use crate::http::ids::REQUEST_ID;
 use crate::http::routes::{Route, unmarked};
 use crate::http::serve::{Handled, Request};
 use crate::object::opened::{self, Dialect, Opened};
-use crate::object::{get, latest};
+use crate::object::{counts, get, latest, room};
 use crate::shard::Side;
 
 /// Request fields that do not affect the answer to an admitted GET.
@@ -53,7 +53,7 @@ pub fn note(request: &Request<'_>, dialect: Dialect, place: &crate::object::plac
     if is_plain(request)
         && let Some((target, _)) = unmarked(request.head.target)
         && Arc::ptr_eq(place.set(), &request.shard.shared.disks.load())
-        && !latest::is_always_asked(place)
+        && !latest::may_be_asked(place)
     {
         request.shard.routes.borrow_mut().note(target, dialect, place);
     }
@@ -85,7 +85,14 @@ fn find(request: &Request<'_>) -> Option<Hit> {
         None => Some(get::sendable_file(&opened)?.clone()),
     };
     let grant = request.admit().ok()?;
-    is_permitted(&grant, &route).then_some(Hit { dialect: route.dialect, opened, file })
+    if !is_permitted(&grant, &route) {
+        return None;
+    }
+    room::note_read(shard, &route.place);
+    if route.place.bucket.is_remote() {
+        counts::read(shard, &route.place, opened.object.size(), 0);
+    }
+    Some(Hit { dialect: route.dialect, opened, file })
 }
 
 fn is_plain(request: &Request<'_>) -> bool {

@@ -10,10 +10,9 @@ use weir_auth::Grant;
 use weir_types::{Access, Bucket, ObjectName};
 
 use crate::fail::Failure;
-use crate::object::cold::{self, Joined};
 use crate::object::copies::{self, CopyFailure};
-use crate::object::get;
 use crate::object::place::PlaceError;
+use crate::object::{fill, get};
 use crate::peers::moves;
 use crate::shard::Shard;
 
@@ -64,18 +63,12 @@ async fn fetch(
     let place = shard.place(bucket, name, allowed).await?;
     moves::own(shard, &place).await?;
     match get::head(shard, &place).await {
-        Ok(_) => return Ok(None),
-        Err(error) if error.is_not_found() => {}
-        Err(error) => return Err(error.into()),
+        Ok(record) if record.partial().is_none() => return Ok(None),
+        Err(error) if !error.is_not_found() => return Err(error.into()),
+        _ => {}
     }
-    match cold::join_or_lead(shard, &place).await? {
-        Joined::Present => Ok(None),
-        Joined::Flight(flight) => {
-            flight.finished().await?;
-            // Read one byte, because eviction goes by the time of the last read. Otherwise the new object
-            // would be among the first to be evicted. A failure only makes the eviction come earlier.
-            let _ = flight.read(place.volume().disk(), 0, 1).await;
-            Ok(flight.head().await?.size)
-        }
+    if !place.keeps_copies() {
+        return Err(Failure::Unsupported("a cache rule says not to cache this object: see weir cache"));
     }
+    fill::bring(shard, &place).await
 }

@@ -1,15 +1,21 @@
 //! The objects of a shard's requests: where they are, and how they are read, written, fetched, copied and promoted.
 
+pub mod answers;
 pub mod cold;
 pub mod copies;
+pub(crate) mod counts;
 pub(crate) mod fetch;
+mod fill;
+mod flight_file;
 pub mod get;
 pub(crate) mod idle;
 pub mod latest;
 pub mod opened;
+pub mod partial;
 pub mod place;
 pub(crate) mod promote;
 pub mod put;
+pub(crate) mod room;
 pub mod source;
 pub mod through;
 pub mod transform;

@@ -22,6 +22,7 @@ use weir_store::clock::{Clock, Costs, Seen};
 use weir_store::{CommitId, Object, Record, Slot, StoreError, Volume};
 use weir_types::limits;
 
+use crate::object::partial::Remote;
 use crate::object::place::Place;
 use crate::shard::Shard;
 
@@ -63,7 +64,10 @@ pub struct Opened {
     /// Whether every block was verified while it was in the page cache. It may still be there.
     pub(crate) checked: Cell<bool>,
     /// The data that a handler has derived from its content.
-    pub derived: RefCell<Option<Rc<dyn Derived>>>,
+    derived: RefCell<Option<Rc<dyn Derived>>>,
+    /// Set if the bytes are in blocks and at the origin, with the object's header if it has one. Such a value is never
+    /// cached, but the header is.
+    through: Option<(Rc<Remote>, Option<Rc<Opened>>)>,
     lines: [OnceCell<FieldLines>; 2],
 }
 
@@ -78,8 +82,29 @@ impl Opened {
             first: None,
             checked: Cell::new(false),
             derived: RefCell::default(),
+            through: None,
             lines: Default::default(),
         }
+    }
+
+    /// A remote object that the node has no whole copy of.
+    pub(crate) fn through(place: &Place, remote: Rc<Remote>, header: Option<Rc<Opened>>) -> Rc<Self> {
+        let object = place.volume().without_bytes(&place.name, remote.record.clone());
+        Rc::new(Self { through: Some((remote, header)), ..Self::new(place, place.disk().id, None, object) })
+    }
+
+    /// The source of its bytes, if they are not in a file or in memory.
+    pub(crate) fn remote(&self) -> Option<&Rc<Remote>> {
+        self.through.as_ref().map(|(remote, _)| remote)
+    }
+
+    fn header(&self) -> Option<&Rc<Self>> {
+        self.through.as_ref()?.1.as_ref()
+    }
+
+    /// The data that a handler has derived from its content.
+    pub fn derived(&self) -> &RefCell<Option<Rc<dyn Derived>>> {
+        self.header().map_or(&self.derived, |header| &header.derived)
     }
 
     /// Whether its disk still has this object under the name. `None` while a change is in progress.
@@ -127,9 +152,11 @@ impl Opened {
 }
 
 /// Opens an object: from the cache, or from its disk. Also returns whether this shard remembers an earlier read of it.
+/// A partial object counts as absent.
 pub async fn open(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
     let opened = open_record(shard, place).await?;
     match opened.0.object.record().slices() {
+        None if opened.0.object.record().partial().is_some() => Err(place.absent()),
         None => Ok(opened),
         Some(_) => Box::pin(restored(shard, place, opened.0.object.record().commit)).await,
     }
@@ -154,7 +181,7 @@ fn of_replicas(error: CommitError) -> StoreError {
     }
 }
 
-/// Like [`open`], for a caller that reads no bytes. The object may be a stub.
+/// Like [`open`], for a caller that reads no bytes. The object may be a stub, or the header of a partial one.
 pub(crate) async fn open_record(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
     let opened = open_here(shard, place).await;
     match place.protected() {
@@ -354,6 +381,7 @@ pub(crate) fn keep_content(
 /// Caches an object with its derived data, which may still grow, so that other requests can reuse the data.
 /// If the cache has no room for the data, the data is dropped after its present use.
 pub fn keep_derived(shard: &Shard, opened: &Rc<Opened>) {
+    let opened = opened.header().unwrap_or(opened);
     let fits = {
         let mut cache = shard.opened.borrow_mut();
         // Remove the old entry: the derived data has grown since the entry's costs were computed.

@@ -1,10 +1,11 @@
 //! Where an object is: its bucket's properties, and the disk of this node that its name belongs to.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use weir_auth::Permit;
-use weir_cluster::{BucketInfo, ClusterError, ClusterView, Fill, Node, NodeId, Protected, hrw};
+use weir_cluster::{BucketInfo, ClusterError, ClusterView, Fill, Node, NodeId, Policy, Protected, hrw};
 use weir_disks::{
     CommitError, Disk, DiskSet, RingDisk, RingFile,
     change::{self, Home},
@@ -39,13 +40,78 @@ pub struct Place {
     slot: Slot,
     access: Access,
     home: Home,
+    role: Role,
+}
+
+/// The reason why this node has a place for a name.
+#[derive(Clone)]
+enum Role {
+    /// It owns the name, or did so before.
+    Holder,
+    /// The owner of a remote object is away, and this node reads from the origin for it.
+    StandIn,
+    /// The name is that of a block of this remote object.
+    Block(Rc<Place>),
 }
 
 impl Place {
     /// The bucket's entry in the view. It exists, because the place was made from it and a view never
     /// changes.
     pub fn info(&self) -> &BucketInfo {
-        self.view.bucket(&self.bucket).expect("a place is made of a bucket in its view")
+        self.view.bucket(self.object().0).expect("a place is made of a bucket in its view")
+    }
+
+    /// The bucket and name that clients know. For the place of a block, those of its remote object.
+    pub fn object(&self) -> (&Bucket, &ObjectName) {
+        match &self.role {
+            Role::Block(object) => (&object.bucket, &object.name),
+            Role::Holder | Role::StandIn => (&self.bucket, &self.name),
+        }
+    }
+
+    /// The error for an object that does not exist.
+    pub fn absent(&self) -> StoreError {
+        StoreError::NotFound { bucket: self.bucket.clone(), name: self.name.clone() }
+    }
+
+    /// The cache rules for the object.
+    pub(crate) fn policy(&self) -> Policy {
+        let (bucket, name) = self.object();
+        self.view.cache.of(bucket, name.as_str())
+    }
+
+    /// Whether this node reads a remote object for its absent owner. It then ignores its own disks: writes of the name
+    /// do not pass this node, so a copy here could be outdated.
+    pub fn stands_in(&self) -> bool {
+        matches!(self.role, Role::StandIn)
+    }
+
+    /// Whether this node may make a copy of the remote object, or keep blocks of it.
+    pub fn keeps_copies(&self) -> bool {
+        !self.stands_in() && !self.policy().no_cache
+    }
+
+    /// The place of one of the object's blocks, which are in the bucket `blocks`.
+    pub(crate) fn block(
+        self: &Rc<Self>,
+        shard: &Shard,
+        blocks: &Bucket,
+        name: ObjectName,
+    ) -> Result<Self, PlaceError> {
+        let digest = hrw::object_digest(blocks, name.as_str());
+        let home = Home::now(&shard.volumes, digest).ok_or(PlaceError::NoDisk)?;
+        Ok(Self {
+            _permit: self._permit.clone(),
+            view: self.view.clone(),
+            slot: Slot::of(blocks, &name),
+            bucket: blocks.clone(),
+            name,
+            digest,
+            bid: self.bid,
+            access: self.access,
+            home,
+            role: Role::Block(self.clone()),
+        })
     }
 
     /// The disk that the name belongs to.
@@ -198,7 +264,7 @@ impl Place {
         change: Change<RingFile>,
     ) -> Result<Outcome<RingFile>, CommitError> {
         let is_outdated = shard.shared.view.load().owners_changed_since(self.view.smap.version);
-        if is_outdated && self.protected().is_none() && self.is_own() {
+        if is_outdated && self.protected().is_none() && !self.bucket.holds_blocks() && self.is_own() {
             // The owners changed after this target took the object from its holders. Other targets may hold it too.
             return Err(CommitError::Store(StoreError::NotOwner));
         }
@@ -353,7 +419,21 @@ impl Shard {
         let digest = hrw::object_digest(bucket, name.as_str());
         let home = Home::now(&self.volumes, digest).ok_or(PlaceError::NoDisk)?;
         let (slot, bucket, name) = (Slot::of(bucket, name), bucket.clone(), name.clone());
-        Ok(Place { _permit: permit, view, bucket, name, digest, bid, slot, access, home })
+        Ok(Place { _permit: permit, view, bucket, name, digest, bid, slot, access, home, role: Role::Holder })
+    }
+
+    /// Makes the place of a remote object whose owner is away. Reads of it go to the origin, and keep nothing.
+    pub fn place_as_stand_in(
+        &self,
+        view: Arc<ClusterView>,
+        bucket: &Bucket,
+        name: &ObjectName,
+        permit: Permit,
+    ) -> Result<Place, PlaceError> {
+        if !view.bucket(bucket)?.props.access.allows(permit.access()) {
+            return Err(PlaceError::Masked);
+        }
+        Ok(Place { role: Role::StandIn, ..self.place_under(view, bucket, name, permit)? })
     }
 
     /// Waits until this node's view has reached a log index, but at most `CATCH_UP_SECONDS_MAX`. Returns

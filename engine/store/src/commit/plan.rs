@@ -110,9 +110,13 @@ impl<D: Disk> Committer<D> {
         combined: Option<CombinedChange>,
         now_ns: u64,
     ) -> Planned<D::File> {
-        let Put { bucket, name, prepared, terms, attrs, flight, upload } = put;
+        let Put { bucket, name, prepared, terms, attrs, mut flight, upload } = put;
         if flight.as_ref().is_some_and(|lead| lead.flight().is_over()) {
             return Err(StoreError::Flight(FlightError::Abandoned));
+        }
+        if let Some(lead) = flight.take_if(|lead| !lead.flight().is_current(self.mountpath().map_version())) {
+            lead.finish();
+            return Err(StoreError::GivenUp("the object or the cluster map changed during the download"));
         }
         let planned =
             self.plan_named(&bucket, &name, prepared, &terms, &attrs, upload, combined, now_ns).await;

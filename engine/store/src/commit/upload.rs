@@ -166,11 +166,11 @@ impl<D: Disk> Committer<D> {
         if self.flights.len() >= FLIGHTS_MAX {
             self.flights.retain(|_, flight| !flight.is_over());
         }
-        let key = (bucket.clone(), name.clone());
-        match self.flights.get(&key).filter(|flight| flight.takes_readers()) {
+        let (key, map_version) = ((bucket.clone(), name.clone()), self.mountpath().map_version());
+        match self.flights.get(&key).filter(|flight| flight.takes_readers(map_version)) {
             Some(flight) => Outcome::Follow(Arc::clone(flight)),
             None => {
-                let flight = Flight::new();
+                let flight = Flight::new(map_version);
                 let lead = flight.lead();
                 self.flights.insert(key, flight);
                 Outcome::Lead(lead)

@@ -6,11 +6,9 @@ pub const CACHE_BLOCK_BYTES: u64 = 1 << 20;
 pub const BLOCKS_OF_REQUEST_MAX: u64 = 8;
 /// Blocks that are downloaded before a reader that goes forward needs them.
 pub const BLOCKS_AHEAD_MAX: u64 = 64;
-/// Blocks in the memory of a node, between their origin and the disk.
-pub const BLOCKS_IN_MEMORY_MAX: usize = 128;
-/// Partial objects whose readers a node follows, in order to read ahead.
+/// Partial objects whose readers a node follows, in order to read ahead. Each takes at most 4 KiB.
 pub const PARTIAL_OBJECTS_FOLLOWED_MAX: usize = 8192;
-/// Partial objects that a node turns into plain files at a time.
-pub const PARTIAL_COMPLETIONS_MAX: usize = 4;
-/// Answers of origins about single names that a node remembers: metadata, absence, or that a copy is current.
-pub const ORIGIN_ANSWERS_MAX: usize = 64 << 10;
+/// Partial objects that have all their blocks and wait to become plain files. Further ones stay in blocks.
+pub const PARTIAL_COMPLETIONS_MAX: usize = 1024;
+/// Memory for the answers of origins about single names, in bytes: about 80,000 objects.
+pub const ORIGIN_ANSWERS_BYTES_MAX: usize = 64 << 20;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::nodes::content;
+use super::nodes::{ask, content, until};
 use super::oracle::{Body, Expected, Object};
 use super::origin::{CUT, HELD};
 use super::states::{LARGE_BYTES, World, facts};
@@ -11,16 +11,24 @@ use super::{Row, State, Subject};
 
 /// Several times larger than the socket buffers of a narrow connection.
 const LARGEST_BYTES: usize = 2_000_003;
+/// A whole block of a partial object, and a part of one.
+const TWO_BLOCKS_BYTES: usize = (1 << 20) + 70_001;
 /// While it downloads an object, the node passes on only whole pages.
 const PAGE_BYTES: usize = 4096;
 
 /// The last row changes the node permanently.
-pub(crate) const ROWS: [Row<World>; 8] = [
+pub(crate) const ROWS: [Row<World>; 12] = [
     ("remote, unread", |world| Box::new(Unread { world, dir: "unread", count: 0 })),
     ("remote, read before", |world| Box::new(copied(world, "copied/o"))),
     ("remote, on its way for another reader", |world| Box::new(Fetched::new(world, HELD))),
     ("remote, on its way and broken off", |world| Box::new(Fetched::new(world, CUT))),
     ("remote, evicted in the middle", |world| Box::new(Evicted { world, subject: None })),
+    ("remote, unread and larger than a block", |world| Box::new(Unread { world, dir: "blocks", count: 0 })),
+    ("remote, its last block cached", |world| Box::new(Partial { world, count: 0 })),
+    ("remote, its first block cached for good", |world| {
+        Box::new(stays_partial(world, "blocks/first", "0-0"))
+    }),
+    ("remote, its last block cached for good", |world| Box::new(stays_partial(world, "blocks/last", "-1"))),
     ("remote, unread and empty", |world| Box::new(Unread { world, dir: "nothing", count: 0 })),
     ("remote, nowhere", |world| Box::new(Subject { object: None, ..subject(world, "nowhere/o") })),
     ("remote, on a disk without room for it", |world| {
@@ -37,6 +45,7 @@ pub(crate) fn objects() -> impl Iterator<Item = (&'static str, Object)> {
         (HELD, LARGE_BYTES),
         (CUT, LARGE_BYTES),
         ("evicted", LARGEST_BYTES),
+        ("blocks", TWO_BLOCKS_BYTES),
         ("nothing", 0),
     ];
     sizes.into_iter().map(|(dir, size)| (dir, at_origin(size)))
@@ -65,6 +74,38 @@ fn copied(world: &World, name: &str) -> Subject {
     assert!(read.body == *object.content);
     object.checksum = facts(world.port, "aws", "remote", name, Vec::new()).checksum;
     subject
+}
+
+/// An object of which the node has the block with this range.
+fn partial(world: &World, name: &str, range: &str) -> Subject {
+    let read = ask(world.port, &format!("GET /s3/remote/{name}"), &[&format!("Range: bytes={range}")], b"");
+    assert_eq!(read.unwrap().status, 206);
+    until("the block is stored", || {
+        let head = world.of(&format!("HEAD /v1/objects/remote/{name}?provider=aws"), b"");
+        head.field("weir-cached-bytes").filter(|bytes| *bytes != "0").map(drop)
+    });
+    subject(world, name)
+}
+
+/// A partial object that gets no more blocks, because a rule forbids that.
+fn stays_partial(world: &World, name: &str, range: &str) -> Subject {
+    let subject = partial(world, name, range);
+    let rule = format!(r#"{{"bucket":"s3://remote","prefix":"{name}","no_cache":true}}"#);
+    world.of("PUT /v1/cache", rule.as_bytes());
+    subject
+}
+
+/// A new partial object for each request.
+struct Partial<'w> {
+    world: &'w World,
+    count: usize,
+}
+
+impl State for Partial<'_> {
+    fn bring(&mut self) -> Subject {
+        self.count += 1;
+        partial(self.world, &format!("blocks/partial-{}", self.count), &format!("{}-", 1 << 20))
+    }
 }
 
 /// A new object for each request.

@@ -5,13 +5,12 @@ use std::rc::Rc;
 use weir_ais::BatchItem;
 use weir_archive::ArchiveError;
 use weir_auth::Grant;
-use weir_shard::object::cold;
-use weir_shard::object::get;
 use weir_shard::object::place::{Place, PlaceError};
+use weir_shard::object::{cold, get, latest};
 use weir_shard::peers::moves;
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
-use weir_types::{Access, ByteRange, limits};
+use weir_types::{Access, ByteRange, RangeSpec, limits};
 
 use crate::archive::{self, MemberError, Part};
 
@@ -127,13 +126,9 @@ pub(super) async fn read(
     if !matches!(mode, Mode::Content | Mode::Sizes) {
         return of_archive(shard, place, item, mode).await;
     }
-    if mode == Mode::Sizes
-        && item.member().is_none()
-        && cold::may_fetch(&place)
-        && get::head(shard, &place).await.is_err_and(|error| error.is_not_found())
-    {
-        // Only the size is wanted, so ask the origin for it instead of downloading the object.
-        let size = cold::head_origin(shard, &place).await.map_err(MemberError::from)?.size;
+    if mode == Mode::Sizes && item.member().is_none() && cold::may_fetch(&place) {
+        // Only the size is wanted, so the object is not downloaded.
+        let size = latest::record(shard, &place).await.map_err(MemberError::from)?.size;
         return Ok(Found::Size(wanted_of(item, size)?.len));
     }
     let mut part = part_of(shard, &place, item).await;
@@ -207,10 +202,16 @@ fn wanted_of(item: &BatchItem, size: u64) -> Result<ByteRange, MemberError> {
     }
 }
 
+/// The range of an item as far as it is known without the object's size.
+fn expected_of(item: &BatchItem) -> Option<RangeSpec> {
+    let last = |start: u64, len: u64| start.saturating_add(len.saturating_sub(1));
+    item.range.map(|range| RangeSpec::From(range.start, range.len.map(|len| last(range.start, len))))
+}
+
 async fn part_of(shard: &Rc<Shard>, place: &Place, item: &BatchItem) -> Result<Part, MemberError> {
     let wanted = |size| wanted_of(item, size);
     let part = match item.member() {
-        None => archive::object(shard, place, wanted, item.crc32c).await?,
+        None => archive::object(shard, place, expected_of(item), wanted, item.crc32c).await?,
         Some(member) => {
             let archive = archive::open(shard, place, "").await?;
             let entry = archive.find(member).await?;

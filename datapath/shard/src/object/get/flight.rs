@@ -4,13 +4,15 @@ use std::rc::Rc;
 
 use weir_disks::{RingDisk, RingFile};
 use weir_origin::OriginError;
-use weir_store::{Flight, FlightError, Record, StoreError};
-use weir_types::{ByteRange, RangeSpec, limits};
+use weir_store::{Flight, Record};
+use weir_types::{ByteRange, limits};
 
-use super::origin;
 use super::out::Outgoing;
+use super::remote;
 use crate::fail::Failure;
-use crate::object::cold;
+use crate::object::counts;
+use crate::object::flight_file::{self, is_of_this_node};
+use crate::object::partial::{Remote, changed};
 use crate::object::place::Place;
 use crate::shard::Shard;
 
@@ -40,27 +42,13 @@ pub(super) async fn body(
     if !is_near(range, flight.written()) {
         return rest_from_origin(shard, out, place, record, range).await;
     }
-    match follow(out, place.volume().disk(), flight, record.size, range).await {
+    let followed = follow(out, place.volume().disk(), flight, record.size, range).await;
+    counts::read(shard, place, 0, out.sent);
+    match followed {
         Err(failure) if is_of_this_node(&failure) => rest_from_origin(shard, out, place, record, range).await,
         Err(Failure::Origin(OriginError::Changed { .. })) => Err(changed()),
         done => done,
     }
-}
-
-/// Whether the flight failed because of this node. Then the origin may still have the object.
-pub(super) fn is_of_this_node(failure: &Failure) -> bool {
-    let Failure::Store(error) = failure else { return false };
-    matches!(
-        error,
-        StoreError::Disk(_)
-            | StoreError::Flight(FlightError::NoSpace | FlightError::Abandoned | FlightError::Store(_))
-    )
-}
-
-/// The error for an object that changed after the head was sent. No condition of the client failed, so the
-/// same request may succeed.
-fn changed() -> Failure {
-    FlightError::Origin("the object changed while it was read: read it again".into()).into()
 }
 
 /// Whether to wait for a range when the first `written` bytes of its object have arrived.
@@ -69,8 +57,7 @@ fn is_near(range: ByteRange, written: u64) -> bool {
     range.start <= written.saturating_add(most)
 }
 
-/// Sends `range` from the growing work file. The piece with the object's last byte is held back until the
-/// object is complete, verified and committed. So a client never gets all bytes of a damaged object.
+/// Sends `range` from the growing work file.
 async fn follow(
     out: &mut Outgoing<'_>,
     disk: &RingDisk,
@@ -79,25 +66,16 @@ async fn follow(
     range: ByteRange,
 ) -> Result<(), Failure> {
     loop {
-        let (at, left) = (range.start + out.sent, range.len - out.sent);
-        let progress = flight.wait(at).await?;
+        let rest = out.rest_of(range);
         let most = if out.sent == 0 { FIRST_BYTES } else { limits::IO_BUFFER_BYTES as u64 };
-        let len = progress.written.saturating_sub(at).min(most).min(left);
-        if at + len == size && !progress.finished {
-            flight.finished().await?;
+        let buf =
+            flight_file::read(flight, disk, size, ByteRange { len: rest.len.min(most), ..rest }).await?;
+        let len = buf.len();
+        // The object may be empty.
+        if len > 0 {
+            out.send(buf, 0..len).await?;
         }
-        match len {
-            // The object is empty.
-            0 if left == 0 => return Ok(()),
-            0 => {
-                let short = format!("the object ended at {} bytes: expected {size}", progress.written);
-                return Err(FlightError::Origin(short).into());
-            }
-            _ => {}
-        }
-        let buf = flight.read(disk, at, len as usize).await?;
-        out.send(buf, 0..len as usize).await?;
-        if len == left {
+        if len as u64 == rest.len {
             return Ok(());
         }
     }
@@ -105,32 +83,18 @@ async fn follow(
 
 /// Sends the part of `range` that is not sent yet from the origin, past this node's disks. Fails if the
 /// origin has another version.
-pub(super) async fn rest_from_origin(
-    shard: &Shard,
+async fn rest_from_origin(
+    shard: &Rc<Shard>,
     out: &mut Outgoing<'_>,
     place: &Place,
     record: &Record,
     range: ByteRange,
 ) -> Result<(), Failure> {
     let rest = out.rest_of(range);
-    if rest.len == 0 {
-        return Ok(());
-    }
-    let etag = record.remote.as_ref().and_then(|remote| remote.etag.clone());
-    if out.sent > 0 && etag.is_none() {
+    if rest.len > 0 && out.sent > 0 && record.remote.as_ref().is_none_or(|remote| remote.etag.is_none()) {
         return Err(changed());
     }
-    let wanted = RangeSpec::From(rest.start, Some(rest.start + rest.len - 1));
-    let stream = match cold::read_origin(shard, place, Some(wanted), etag).await {
-        Err(Failure::Origin(OriginError::Changed { .. } | OriginError::Range { .. })) => {
-            return Err(changed());
-        }
-        stream => stream?,
-    };
-    if stream.facts.size != record.size || stream.range != rest {
-        return Err(changed());
-    }
-    origin::body(out, stream.chunks).await
+    remote::body(shard, out, Remote::of(shard, place, record).cursor(rest)).await
 }
 
 #[cfg(test)]

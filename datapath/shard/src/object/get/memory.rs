@@ -19,7 +19,7 @@ pub(super) async fn send(out: &mut Outgoing<'_>, content: &[u8], range: ByteRang
 
 /// Whether to load an object's bytes into memory when it is read again.
 pub(super) fn is_for_memory(opened: &Opened) -> bool {
-    opened.object.content().is_none() && opened.object.size() <= limits::HOT_OBJECT_BYTES_MAX
+    opened.object.file().is_some() && opened.object.size() <= limits::HOT_OBJECT_BYTES_MAX
 }
 
 /// Loads an object's bytes into memory and verifies them. If they cannot be cached, returns the object as it

@@ -1,12 +1,12 @@
-//! Reads an object: from a local disk, from a download that others share (a flight), directly from its
-//! origin, or from its slices on other targets.
+//! Reads an object: from a local disk, from a download that others share (a flight), from its blocks, directly from
+//! its origin, or from its slices on other targets.
 
 mod choose;
 mod flight;
 mod memory;
-mod origin;
 mod out;
 mod reading;
+mod remote;
 mod sendfile;
 mod sliced;
 mod whole;
@@ -17,14 +17,15 @@ use std::sync::atomic::Ordering;
 
 use weir_conn::Conn;
 use weir_disks::{RingFile, uring::Residency};
-use weir_origin::{Chunks, OriginStream};
-use weir_store::{Flight, FlightHead, Record, StoreError};
+use weir_store::{Flight, Record, StoreError};
 use weir_types::{ByteRange, RangeSpec};
 
 use crate::fail::Failure;
+use crate::object::latest::{self, Cached};
 use crate::object::opened::{self, Opened};
+use crate::object::partial::{Cursor, Remote};
 use crate::object::place::Place;
-use crate::object::{cold, latest};
+use crate::object::{counts, flight_file, room};
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
 pub use out::Outgoing;
@@ -37,6 +38,8 @@ pub struct Readable {
     /// Its metadata. For an object that is not on this node yet, the origin's metadata.
     pub record: Arc<Record>,
     source: Source,
+    /// Whether the node had the first bytes before the request came.
+    is_warm: bool,
 }
 
 enum Source {
@@ -46,14 +49,50 @@ enum Source {
         again: bool,
     },
     Flight(Arc<Flight<RingFile>>),
-    /// The origin's bytes, and the range of the object that they are.
-    Origin(Chunks, ByteRange),
+    /// Blocks and the origin. The object's header is there if it has one.
+    Remote(Box<Cursor>, Option<Rc<Opened>>),
 }
 
 impl Readable {
     /// An object on this node. `again` says whether it was read before.
     pub fn of(opened: Rc<Opened>, again: bool) -> Self {
-        Self { record: opened.object.record().clone(), source: Source::Local { opened, again } }
+        Self {
+            record: opened.object.record().clone(),
+            source: Source::Local { opened, again },
+            is_warm: true,
+        }
+    }
+
+    fn of_cursor(cursor: Cursor, is_warm: bool) -> Self {
+        Self { record: cursor.remote.record.clone(), source: Source::Remote(Box::new(cursor), None), is_warm }
+    }
+
+    /// A remote object of which no range is chosen yet.
+    fn of_remote(remote: &Rc<Remote>) -> Self {
+        Self::of_cursor(remote.cursor(ByteRange { start: 0, len: 0 }), false)
+    }
+
+    fn under(mut self, header: Option<Rc<Opened>>) -> Self {
+        if let Source::Remote(_, known) = &mut self.source {
+            *known = header;
+        }
+        self
+    }
+
+    fn after_a_miss(self) -> Self {
+        Self { is_warm: false, ..self }
+    }
+
+    /// Whether the node had the first bytes before the request came, whole or in blocks.
+    pub fn is_warm(&self) -> bool {
+        self.is_warm
+    }
+
+    /// Counts a client's read of this many bytes from a whole copy. The other sources count as they deliver.
+    pub fn count(&self, shard: &Shard, place: &Place, bytes: u64) {
+        if self.is_local() {
+            count(shard, place, self.is_warm, bytes);
+        }
     }
 
     /// The open object, if this node has it. It may be a stub, whose bytes only [`send`] can read.
@@ -70,46 +109,86 @@ impl Readable {
     }
 }
 
-/// Opens an object for reading. If a remote object is not cached, a read of the whole object brings it into
-/// the cache, and other readers share that download. A read of a range goes to the origin.
-pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) -> Result<Readable, Failure> {
-    if latest::is_always_asked(place) {
-        // Boxed: otherwise each connection would hold the state of this future.
-        Box::pin(latest::refresh(shard, place)).await?;
-    }
-    let absent = match opened::open_record(shard, place).await {
-        Ok(opened) => return local(shard, place, opened).await,
-        Err(error) if error.is_not_found() && cold::may_fetch(place) => error,
-        Err(error) => return Err(error.into()),
-    };
-    if let Some(range) = range {
-        let stream = cold::read_origin(shard, place, Some(range), None).await?;
-        return Ok(from_origin(place, stream));
-    }
-    match cold::join_or_lead(shard, place).await? {
-        cold::Joined::Present => {
-            match opened::open(shard, place).await {
-                Ok(opened) => local(shard, place, opened).await,
-                // The object was evicted again meanwhile. The client's retry starts from the beginning.
-                Err(error) if error.is_not_found() => Err(absent.into()),
-                Err(error) => Err(error.into()),
-            }
-        }
-        cold::Joined::Flight(flight) => match flight.head().await.map_err(Failure::from) {
-            Ok(head) => Ok(in_flight(place, flight, &head)),
-            // The node has no room for the object, or the task that downloads it died: read from the origin
-            // directly.
-            Err(failure) if flight::is_of_this_node(&failure) => {
-                let stream = cold::read_origin(shard, place, None, None).await?;
-                Ok(from_origin(place, stream))
-            }
-            Err(failure) => Err(failure),
-        },
+fn count(shard: &Shard, place: &Place, is_warm: bool, bytes: u64) {
+    if place.bucket.is_remote() {
+        let hit = if is_warm { bytes } else { 0 };
+        counts::read(shard, place, hit, bytes - hit);
     }
 }
 
-/// The metadata of an object on this node.
+/// Opens an object for reading. `range` is the one that the caller expects to send. The bytes of a remote object enter
+/// the cache as they are read, and readers of the same bytes share the download.
+pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) -> Result<Readable, Failure> {
+    let header = match latest::for_read(shard, place).await? {
+        Cached::Whole(found) => {
+            room::note_read(shard, place);
+            return local(shard, place, found).await;
+        }
+        Cached::Partial(header) => Some(header),
+        Cached::Nothing => None,
+    };
+    // Boxed: otherwise each connection would hold the state of this future.
+    Box::pin(remote::open(shard, place, header, range)).await
+}
+
+/// An object of which any range can be read, by [`body`] or by [`Pieces`](crate::object::partial::Pieces).
+pub struct Seekable {
+    /// The object.
+    pub opened: Rc<Opened>,
+    /// Whether this shard remembers an earlier read of it.
+    pub again: bool,
+    is_warm: bool,
+}
+
+impl Seekable {
+    /// Counts a client's read of this many bytes.
+    pub fn count(&self, shard: &Shard, place: &Place, bytes: u64) {
+        if self.opened.remote().is_none() {
+            count(shard, place, self.is_warm, bytes);
+        }
+    }
+}
+
+/// Like [`open`], for a caller that reads more than one range, or reads into memory. It waits for a download of the
+/// whole object. If the node can keep no copy, the reads go to the blocks and to the origin.
+pub async fn open_seekable(
+    shard: &Rc<Shard>,
+    place: &Place,
+    range: Option<RangeSpec>,
+) -> Result<Seekable, Failure> {
+    let Readable { record, source, is_warm } = open(shard, place, range).await?;
+    let (opened, again) = match source {
+        Source::Local { .. } if record.is_stub() => {
+            Box::pin(opened::restored(shard, place, record.commit)).await?
+        }
+        Source::Local { opened, again } => (opened, again),
+        Source::Remote(cursor, header) => (Opened::through(place, cursor.give_back(), header), false),
+        Source::Flight(flight) => Box::pin(after_flight(shard, place, &flight, &record)).await?,
+    };
+    Ok(Seekable { opened, again, is_warm })
+}
+
+async fn after_flight(
+    shard: &Rc<Shard>,
+    place: &Place,
+    flight: &Flight<RingFile>,
+    record: &Record,
+) -> Result<(Rc<Opened>, bool), Failure> {
+    match flight.finished().await.map_err(Failure::from) {
+        Err(failure) if flight_file::is_of_this_node(&failure) => {}
+        finished => finished?,
+    }
+    Ok(match latest::cached(shard, place).await? {
+        Cached::Whole(found) => found,
+        _ => (Opened::through(place, Remote::of(shard, place, record), None), false),
+    })
+}
+
+/// The metadata of an object on this node. It may be the header of a partial object.
 pub async fn head(shard: &Shard, place: &Place) -> Result<Arc<Record>, StoreError> {
+    if place.stands_in() {
+        return Err(place.absent());
+    }
     Ok(opened::open_record(shard, place).await?.0.object.record().clone())
 }
 
@@ -130,18 +209,6 @@ pub async fn local(
         false => opened,
     };
     Ok(Readable::of(opened, again))
-}
-
-fn in_flight(place: &Place, flight: Arc<Flight<RingFile>>, head: &FlightHead) -> Readable {
-    Readable { record: Arc::new(cold::record_of(place, head)), source: Source::Flight(flight) }
-}
-
-fn from_origin(place: &Place, stream: OriginStream) -> Readable {
-    let head = cold::head_of(place, &stream.facts);
-    Readable {
-        record: Arc::new(cold::record_of(place, &head)),
-        source: Source::Origin(stream.chunks, stream.range),
-    }
 }
 
 /// Sends a head, then `range` of the object. If it fails before the head is sent, the caller answers the
@@ -167,13 +234,12 @@ pub async fn send(
             done => done,
         },
         Source::Flight(flight) => {
-            flight::body(shard, &mut out, place, &flight, &readable.record, range).await
+            Box::pin(flight::body(shard, &mut out, place, &flight, &readable.record, range)).await
         }
-        Source::Origin(chunks, given) if given == range => origin::body(&mut out, chunks).await,
-        // The caller chose another range after it saw the metadata, so the open stream is of no use.
-        Source::Origin(chunks, _) => {
-            drop(chunks);
-            flight::rest_from_origin(shard, &mut out, place, &readable.record, range).await
+        Source::Remote(cursor, _) => {
+            // The caller may have chosen another range after it saw the metadata.
+            let cursor = if cursor.range == range { *cursor } else { cursor.give_back().cursor(range) };
+            Box::pin(remote::body(shard, &mut out, cursor)).await
         }
     };
     let done = match done {
@@ -208,9 +274,23 @@ pub struct SendFailure {
     pub head_left: bool,
 }
 
+/// Sends a range of an open object.
+pub async fn body(
+    shard: &Shard,
+    out: &mut Outgoing<'_>,
+    opened: &Opened,
+    again: bool,
+    range: ByteRange,
+) -> Result<(), Failure> {
+    match opened.remote() {
+        Some(remote) => Box::pin(remote::body(shard, out, remote.cursor(range))).await,
+        None => of_file(shard, out, opened, again, range).await,
+    }
+}
+
 /// Sends a range of an object on this node, in the way that [`choose()`] picks. If that way cannot go on,
 /// chooses again for the rest.
-pub async fn body(
+async fn of_file(
     shard: &Shard,
     out: &mut Outgoing<'_>,
     opened: &Opened,

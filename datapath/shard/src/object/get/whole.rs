@@ -8,40 +8,48 @@ use weir_store::{Access, Chunk, Object, Piece, Record};
 use weir_types::ByteRange;
 
 use crate::fail::Failure;
+use crate::object::opened;
+use crate::object::partial::{Pieces, Remote};
 use crate::object::place::Place;
-use crate::object::{cold, latest, opened};
 use crate::shard::Shard;
 
-/// An open object on this node.
+/// An open object of this node.
 pub struct Whole<'s> {
     shard: &'s Shard,
     place: Place,
     object: Object<RingDisk>,
+    /// The source of the bytes of a remote object that the node could not keep.
+    remote: Option<Rc<Remote>>,
 }
 
 /// Opens an object for a copy. First takes it from other targets that may hold it, or downloads it if it is a
 /// remote object.
 pub async fn open_whole<'s>(shard: &'s Rc<Shard>, place: &Place) -> Result<Whole<'s>, Failure> {
     crate::peers::moves::own(shard, place).await?;
-    if latest::is_always_asked(place) {
-        Box::pin(latest::refresh(shard, place)).await?;
-    }
     let moves = shard.shared.walker.moves();
     let open = || relocate::find(&shard.volumes, moves, &place.bucket, &place.name, Access::Buffered);
-    let object = match open().await {
-        Err(error) if error.is_not_found() && cold::may_fetch(place) => {
-            if let cold::Joined::Flight(flight) = cold::join_or_lead(shard, place).await? {
-                flight.finished().await?;
-            }
-            open().await?
-        }
-        Ok(stub) if stub.record().is_stub() => {
-            Box::pin(opened::restored(shard, place, stub.record().commit)).await?;
-            open().await?
-        }
-        opened => opened?,
-    };
-    Ok(Whole { shard, place: place.clone(), object })
+    let whole = |object, remote| Whole { shard, place: place.clone(), object, remote };
+    if place.bucket.is_remote() {
+        // Boxed: copies of other objects would hold the state of this future.
+        let found = Box::pin(super::open_seekable(shard, place, None)).await?;
+        let record = found.opened.object.record();
+        found.count(shard, place, record.size);
+        let remote = match found.opened.remote() {
+            Some(remote) => remote.clone(),
+            None => match open().await {
+                Ok(object) if object.record().partial().is_none() => return Ok(whole(object, None)),
+                // The copy was evicted a moment ago.
+                _ => Remote::of(shard, place, record),
+            },
+        };
+        return Ok(whole(place.volume().without_bytes(&place.name, remote.record.clone()), Some(remote)));
+    }
+    let mut object = open().await?;
+    if object.record().is_stub() {
+        Box::pin(opened::restored(shard, place, object.record().commit)).await?;
+        object = open().await?;
+    }
+    Ok(whole(object, None))
 }
 
 impl Whole<'_> {
@@ -56,6 +64,13 @@ impl Whole<'_> {
         range: ByteRange,
         mut each: impl AsyncFnMut(RingBuf, Range<usize>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
+        if let Some(remote) = &self.remote {
+            let mut pieces = Pieces::remote(remote.cursor(range));
+            while let Some(piece) = pieces.next().await? {
+                each(piece.buf, piece.from..piece.to).await?;
+            }
+            return Ok(());
+        }
         for chunk in self.object.chunks(range) {
             let piece = match self.object.read(chunk).await {
                 // Boxed: this path is rare, and each copy in progress would hold the state of its future.

@@ -71,7 +71,7 @@ impl Changing {
             relocate::find(&shard.volumes, names, &place.bucket, &place.name, Access::Buffered).await.ok();
         // Without a copy, this only checks that the node still owns the name and has a lease.
         match place.change(shard, removal(place)).await.map_err(Failure::from) {
-            Ok(_) => self.old = old.filter(|object| object.record().size <= limits::ORIGIN_PUT_BYTES_MAX),
+            Ok(_) => self.old = old.filter(|object| is_worth_restoring(object.record())),
             Err(failure) if failure.is_not_found() => {}
             Err(failure) => return Err(failure),
         }
@@ -134,6 +134,11 @@ impl Changing {
                 "{} may have an older copy, and cannot be told: {failure}", there.owner);
         }
     }
+}
+
+/// Whether to store a deleted copy again after a refusal. The blocks of a partial object are gone by then.
+fn is_worth_restoring(record: &Record) -> bool {
+    record.size <= limits::ORIGIN_PUT_BYTES_MAX && record.partial().is_none()
 }
 
 fn removal(place: &Place) -> Change<RingFile> {
@@ -232,7 +237,9 @@ impl Changing {
         let attrs = as_remote(&self.place, attrs, written);
         let head = weir_store::FlightHead { size: Some(prepared.size), attrs: attrs.clone() };
         let record = Record { checksums: prepared.checksums.clone(), ..cold::record_of(&self.place, &head) };
-        let Some(_permit) = self.write.keep() else { return Arc::new(record) };
+        let Some(_permit) = self.write.keep().filter(|_| self.place.keeps_copies()) else {
+            return Arc::new(record);
+        };
         match put::commit(&self.shard, &self.place, prepared, attrs, Terms::default(), upload).await {
             Ok(committed) => committed.record,
             Err(failure) => {

@@ -1,0 +1,335 @@
+"""Ranges of remote objects are cached in blocks. The origin's own counts are the judge."""
+
+import contextlib
+import io
+import json
+import random
+import tarfile
+import urllib.parse
+import zipfile
+
+import pytest
+from harness import data
+from harness.data import MIB
+from harness.origin import Origin
+from harness.readers import Read, lose, together, wait_for
+from harness.tier import Tier, ask
+from harness.wire import Closed, once
+
+GIB = 1 << 30
+FOOTER = 64 << 10
+NOTHING = {"gets": 0, "heads": 0, "bytes": 0}
+
+
+@pytest.fixture(scope="module")
+def origin():
+    server = Origin()
+    yield server
+    server.stop()
+
+
+@pytest.fixture(scope="module")
+def node(start, origin):
+    return start("ranges", origins=[origin.url])
+
+
+@pytest.fixture(scope="module")
+def cluster(assemble, origin):
+    return assemble("ranges-cluster", targets=2, origins=[origin.url])
+
+
+@pytest.fixture
+def tier(node, origin, request):
+    """A bucket for this test alone."""
+    yield Tier(node.port, origin, f"b{data.md5(request.node.name.encode())[:12]}")
+    origin.set(conn=0, delay_ms=0, fail=0, cut_after=-1)
+
+
+def blocks(node, name):
+    """The files of an object's blocks."""
+    return sorted(path for disk in node.mountpaths for path in disk.glob(f"@ais/#weir-blocks/*/%ob/{name}.*"))
+
+
+@contextlib.contextmanager
+def full(node):
+    """The node's disks count as full, and nothing can be evicted to change that."""
+    def marks(**space):
+        order = json.dumps({"action": "set-config", "value": {"space": space}}).encode()
+        assert once(node.port, "PUT", "/v1/cluster", order).status == 200
+
+    marks(cleanupwm=1, lowwm=1, highwm=1, out_of_space=1)
+    yield
+    marks(cleanupwm=65, lowwm=75, highwm=90, out_of_space=95)
+
+
+@pytest.mark.parametrize("form", [f"bytes=-{FOOTER}", f"bytes={100 * GIB + 12345 - FOOTER}-"])
+@pytest.mark.parametrize("condition", [False, True])
+def test_100_readers_of_a_footer_cost_one_small_request(cluster, origin, form, condition):
+    name, size = f"footer-{len(form)}-{condition}", 100 * GIB + 12345
+    tiers = [Tier(node.port, origin, "footers") for node in cluster.nodes]
+    tiers[0].make(name, size)
+    assert once(tiers[0].port, "HEAD", "/s3/footers").status == 200
+    headers = {"Range": form, **({"If_Match": f'"{name}"'} if condition else {})}
+    origin.set(delay_ms=50)
+    with tiers[0].counting() as cold:
+        answers = together([lambda n=n: tiers[n % 3].s3("GET", name, **headers) for n in range(100)])
+    origin.set(delay_ms=0)
+    assert {(answer.status, answer.body) for answer in answers} == {(206, data.content(name, FOOTER, size - FOOTER))}
+    assert (cold["gets"], cold["heads"]) == (1, 0) and cold["bytes"] <= 2 * MIB
+    tiers[0].wait_until_cached(name, MIB + 12345)
+    with tiers[0].counting() as warm:
+        for tier in tiers:
+            tier.read(name, size - MIB, MIB)
+            assert tiers[0].ais("GET", name, headers=[("Range", form)]).body == answers[0].body
+            assert tier.s3("HEAD", name).header("content-length") == str(size)
+    assert warm == NOTHING
+
+
+def test_readers_of_the_same_missing_blocks_share_one_request(tier):
+    tier.make("o", GIB)
+    tier.read("o", 0, 1)
+    tier.origin.set(delay_ms=50)
+    with tier.counting() as seen:
+        together([lambda: tier.read("o", 50 * MIB - 5, MIB + 10)] * 50)
+        tier.wait_until_cached("o", 4 * MIB)
+    assert seen == {"gets": 1, "heads": 0, "bytes": 3 * MIB}
+
+
+@pytest.mark.parametrize(("size", "form"), [(MIB, "0-8388607"), (3 * MIB + 1, "0-"), (1000, "5-9"), (70_000, "-65536"), (1, "0-0")])
+def test_a_range_that_brings_the_whole_object_caches_it(tier, size, form):
+    tier.make("o", size)
+    with tier.counting() as seen:
+        assert tier.s3("GET", "o", Range=f"bytes={form}").status == 206
+        Read(tier.port, f"/s3/{tier.bucket}/o", "o", size)
+    assert seen == {"gets": 1, "heads": 0, "bytes": size}
+    assert tier.cached("o") == "whole"
+
+
+@pytest.mark.parametrize("state", ["unread", "partial"])
+def test_a_read_that_sends_nothing_downloads_nothing(tier, state):
+    tier.make("o", GIB)
+    if state == "partial":
+        tier.read("o", 0, 1)
+        tier.wait_until_cached("o", MIB)
+    with tier.counting() as seen:
+        for status, name, headers in [
+            (304, "o", {"If_None_Match": '"o"'}),
+            (304, "o", {"If_None_Match": '"o"', "Range": f"bytes={9 * MIB}-"}),
+            (304, "o", {"If_Modified_Since": "Tue, 04 Mar 2025 05:06:07 GMT"}),
+            (412, "o", {"If_Match": '"other"'}),
+            (412, "o", {"If_Match": '"other"', "Range": f"bytes={2 * GIB}-"}),
+            (416, "o", {"Range": f"bytes={2 * GIB}-"}),
+            (416, "o?partNumber=2", {}),
+        ]:
+            assert tier.s3("GET", name, **headers).status == status, (name, headers)
+        assert tier.ais("GET", "o", headers=[("Range", "bytes=9-1")]).status == 416
+    assert seen["bytes"] == 0
+
+
+def test_an_object_with_all_its_blocks_becomes_a_plain_file(node, tier):
+    size = 12 * MIB + 77
+    tier.make("plain", size)
+    starts = list(range(0, size, 700_000))
+    random.Random(1).shuffle(starts)
+    with tier.counting() as seen:
+        for start in starts:
+            tier.read("plain", start, min(700_000, size - start))
+        tier.wait_until_cached("plain", "whole")
+    assert seen["bytes"] == size
+    wait_for(lambda: not blocks(node, "plain"))
+    [file] = [path for disk in node.mountpaths for path in disk.glob(f"@aws/{tier.bucket}/%ob/plain")]
+    assert file.read_bytes() == data.content("plain", size)
+
+
+@pytest.mark.parametrize("how", ["get", "prefetch", "batch"])
+def test_a_whole_read_takes_only_the_gaps_from_the_origin(tier, how):
+    size = 9 * MIB + 5
+    tier.make("o", size)
+    for start in (0, 4 * MIB, 9 * MIB):
+        tier.read("o", start, 5)
+    tier.wait_until_cached("o", 2 * MIB + 5)
+    with tier.counting() as seen:
+        if how == "prefetch":
+            order = json.dumps({"action": "prefetch-listrange", "value": {"objnames": ["o"]}}).encode()
+            assert ask(tier.port, "POST", f"/v1/buckets/{tier.bucket}?provider=aws", order).status < 300
+        elif how == "batch":
+            assert batch(tier, {"objname": "o"}) == [data.content("o", size)]
+        else:
+            Read(tier.port, f"/s3/{tier.bucket}/o", "o", size)
+        tier.wait_until_cached("o", "whole")
+        Read(tier.port, f"/s3/{tier.bucket}/o", "o", size)
+    assert (seen["gets"], seen["bytes"]) == (2, 7 * MIB)
+
+
+def test_a_forward_reader_is_read_ahead_of_and_a_second_pass_is_not(tier):
+    tier.make("o", GIB)
+
+    def forward():
+        for start in range(0, 40 * MIB, MIB // 2):
+            tier.read("o", start, MIB // 2)
+
+    with tier.counting() as first:
+        forward()
+        wait_for(lambda: tier.cached("o") >= 72 * MIB)
+    assert first["gets"] < 20 and first["bytes"] <= 80 * MIB
+    with tier.counting() as second:
+        forward()
+    assert second["gets"] == 0
+
+
+def test_a_new_version_at_the_origin_is_never_mixed_with_old_blocks(node, tier):
+    tier.make("mixed", 20 * MIB, "old")
+    tier.read("mixed", 0, 2 * MIB, "old")
+    tier.make("mixed", 20 * MIB, "new")
+    tier.read("mixed", 0, 2 * MIB, "old")
+    assert tier.s3("GET", "mixed", Range=f"bytes={MIB}-{3 * MIB}", If_Match='"old"').status == 412
+    tier.read("mixed", 0, 4 * MIB, "new")
+    tier.wait_until_cached("mixed", 4 * MIB)
+    assert len(blocks(node, "mixed")) == 4
+    tier.make("mixed", 3 * MIB, "third")
+    Read(tier.port, f"/s3/{tier.bucket}/mixed", "third", 3 * MIB)
+    assert not blocks(node, "mixed")
+
+
+def test_a_long_read_that_meets_a_new_version_is_cut_short(tier):
+    tier.make("o", 20 * MIB, "old")
+    tier.read("o", 0, 10 * MIB, "old")
+    tier.make("o", 20 * MIB, "new")
+    with pytest.raises((Closed, ConnectionError)):
+        tier.s3("GET", "o", Range=f"bytes=0-{15 * MIB}")
+    tier.read("o", 0, 15 * MIB, "new")
+
+
+@pytest.mark.parametrize("change", ["put", "delete", "delete many", "evict", "evict the bucket"])
+def test_a_change_through_weir_removes_the_blocks(node, tier, change):
+    name = f"gone-{len(change)}"
+    tier.make(name, 9 * MIB)
+    tier.read(name, MIB, 2 * MIB)
+    assert len(blocks(node, name)) == 2
+    if change == "put":
+        assert tier.s3("PUT", name, b"new").status == 200
+    elif change == "delete":
+        assert tier.s3("DELETE", name).status == 204
+    elif change == "delete many":
+        order = f"<Delete><Object><Key>{name}</Key></Object></Delete>".encode()
+        assert once(tier.port, "POST", f"/{tier.bucket}?delete", order, [("Content-MD5", data.content_md5(order))]).status == 200
+    elif change == "evict":
+        assert tier.evict(name).status == 200
+    else:
+        order = b'{"action":"evict-remote-bck"}'
+        assert once(tier.port, "DELETE", f"/v1/buckets/{tier.bucket}?provider=aws", order).status == 200
+    wait_for(lambda: not blocks(node, name))
+    there, here = (once(port, "GET", f"/{tier.bucket}/{name}", headers=[("Range", "bytes=1-2")])
+                   for port in (tier.origin.port, tier.port))
+    assert here.status == there.status and (here.status == 404 or here.body == there.body)
+
+
+def test_blocks_survive_a_kill_and_need_no_origin(node, tier):
+    tier.make("o", GIB)
+    tier.read("o", 5 * MIB, 3 * MIB)
+    node.kill9()
+    node.start()
+    with tier.counting() as seen:
+        tier.read("o", 5 * MIB, 3 * MIB)
+    assert seen == NOTHING
+
+
+@pytest.mark.parametrize("damage", ["flipped", "zeros", "short", "removed"])
+def test_a_damaged_block_is_read_from_the_origin_again(node, tier, damage):
+    name = f"damaged-{damage}"
+    tier.make(name, 9 * MIB)
+    tier.read(name, 0, 3 * MIB)
+    [file] = [path for path in blocks(node, name) if path.name.endswith(".1")]
+    with open(file, "r+b") as block:
+        block.seek(600_000)
+        {"flipped": lambda: block.write(b"x" * 4), "zeros": lambda: block.write(bytes(8192)),
+         "short": block.truncate, "removed": file.unlink}[damage]()
+    for _ in range(2):
+        tier.read(name, 0, 3 * MIB)
+    with tier.counting() as seen:
+        tier.read(name, 0, 3 * MIB)
+    assert seen == NOTHING
+
+
+@pytest.mark.parametrize("name", ["a//b", "dir/", "x" * 300, "ü/" * 341, "a.0.1"])
+def test_any_name_has_blocks(tier, name):
+    path = urllib.parse.quote(name)
+    tier.make(name, 5 * MIB, "seed")
+    tier.read(path, MIB, MIB, "seed")
+    with tier.counting() as seen:
+        tier.read(path, MIB, MIB, "seed")
+    assert seen == NOTHING
+
+
+def test_a_failing_origin_is_reported_and_leaves_no_hole(tier):
+    tier.make("o", 9 * MIB)
+    tier.read("o", 0, 1)
+    tier.wait_until_cached("o", MIB)
+    tier.origin.set(fail=500)
+    assert tier.s3("GET", "o", Range=f"bytes=0-{2 * MIB}").status == 503
+    tier.read("o", 0, MIB)
+    tier.origin.set(fail=0, cut_after=1000)
+    assert lose(tier.port, f"/s3/{tier.bucket}/o")[1] is None
+    tier.origin.set(cut_after=-1)
+    tier.read("o", 0, 9 * MIB)
+
+
+def batch(tier, *items):
+    order = json.dumps({"in": list(items), "strm": True, "coer": True}).encode()
+    answer = ask(tier.port, "GET", f"/v1/ml/moss/{tier.bucket}?provider=aws", order)
+    with tarfile.open(fileobj=io.BytesIO(answer.body)) as tar:
+        assert not [name for name in tar.getnames() if "__404__" in name]
+        return [tar.extractfile(member).read() for member in tar]
+
+
+def test_a_range_in_a_batch_takes_its_blocks_only(tier):
+    tier.make("o", GIB)
+    item = {"objname": "o", "start": 7 * MIB, "length": 100}
+    with tier.counting() as seen:
+        for _ in range(2):
+            assert batch(tier, item) == [data.content("o", 100, 7 * MIB)]
+            tier.wait_until_cached("o", MIB)
+    assert (seen["gets"], seen["bytes"]) == (1, MIB)
+
+
+def shards(tier):
+    """Puts a shard of each kind at the origin. Returns their members."""
+    members = {f"{n}.bin": data.content("member", size, n) for n, size in enumerate([10, 3 * MIB, 5000, 700_000])}
+    for name, mode in [("s.tar", "w"), ("s.tgz", "w:gz"), ("s.zip", None)]:
+        packed = io.BytesIO()
+        with tarfile.open(fileobj=packed, mode=mode) if mode else zipfile.ZipFile(packed, "w") as archive:
+            for member, content in members.items():
+                if mode:
+                    info = tarfile.TarInfo(member)
+                    info.size = len(content)
+                    archive.addfile(info, io.BytesIO(content))
+                else:
+                    archive.writestr(member, content)
+        once(tier.origin.port, "PUT", f"/{tier.bucket}/{name}", packed.getvalue())
+    return members
+
+
+@pytest.mark.parametrize("why", ["full", "rule"])
+def test_every_kind_of_read_works_without_a_copy(node, tier, why):
+    members = shards(tier)
+    tier.make("o", 3 * MIB)
+    tier.make("partial", 3 * MIB)
+    tier.read("partial", MIB, MIB)
+    if why == "rule":
+        tier.rule(no_cache=True)
+    with full(node) if why == "full" else contextlib.nullcontext():
+        with tier.counting() as seen:
+            Read(tier.port, f"/s3/{tier.bucket}/o", "o", 3 * MIB)
+            assert batch(tier, {"objname": "o"}) == [data.content("o", 3 * MIB)]
+            tier.read("o", MIB + 5, 10)
+        assert (seen["gets"], seen["bytes"]) == (3, 6 * MIB + 10), "the origin is asked once for each read"
+        Read(tier.port, f"/s3/{tier.bucket}/partial", "partial", 3 * MIB)
+        for shard in ("s.tar", "s.tgz", "s.zip"):
+            assert batch(tier, *({"objname": shard, "archpath": member} for member in members)) == list(members.values())
+            assert tier.ais("GET", shard, "&archpath=2.bin").body == members["2.bin"]
+        assert tier.s3("PUT", "written", b"bytes").status == 200
+        assert [tier.cached(name) for name in ("o", "s.tar")] == [0, 0]
+    if why == "rule":
+        assert tier.s3("PUT", "copy", x_amz_copy_source=f"/{tier.bucket}/o").status == 200
+        assert once(tier.origin.port, "GET", f"/{tier.bucket}/copy").body == data.content("o", 3 * MIB)
+        assert [tier.cached(name) for name in ("written", "copy")] == [0, 0]

@@ -1,0 +1,178 @@
+//! The work file of a flight: the leader writes it as the bytes arrive, and tells the followers how far they can read.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use weir_disks::{RingDisk, RingFile, uring::RingBuf};
+use weir_store::{
+    Attrs, Buffer as _, Change, Durability, Flight, FlightError, FlightHead, Lead, Prepared, Put, StoreError,
+    Terms, WriteOptions, Writer,
+};
+use weir_types::{ByteRange, ChecksumKind, limits};
+
+use crate::fail::Failure;
+use crate::object::place::Place;
+use crate::shard::Shard;
+
+/// Unit of writes to a growing work file, in bytes, so that they stay aligned. Left-over bytes wait for more.
+const ALIGN: usize = 4096;
+
+/// How long received bytes wait for more before they are written and shown to the readers.
+const GATHER_MAX: Duration = Duration::from_millis(4);
+
+/// Writes the bytes that `next` returns to a work file, and reports the progress to the followers. Computes one checksum
+/// of each kind.
+pub(crate) async fn write<B: AsRef<[u8]>>(
+    shard: &Shard,
+    (place, lead): (&Place, &Lead<RingFile>),
+    head: FlightHead,
+    kinds: &[ChecksumKind],
+    mut next: impl AsyncFnMut() -> Result<Option<B>, Failure>,
+) -> Result<Writer<RingDisk>, Failure> {
+    let (volume, size_hint, durability) = (place.volume(), head.size, Durability::Relaxed);
+    let options = WriteOptions { size_hint, durability, cached: true, small_in_memory: false, kinds };
+    let mut writer = volume.writer(&options).await?;
+    lead.begin(head, &writer);
+    let mut gathered = Gathered::new(volume.disk());
+    let mut came = next().await?;
+    while let Some(chunk) = came {
+        let mut bytes = chunk.as_ref();
+        while !bytes.is_empty() {
+            bytes = &bytes[gathered.take(bytes)..];
+            if gathered.is_full() {
+                gathered.flush(&mut writer, volume.disk(), false).await?;
+                lead.advance(writer.written());
+            }
+        }
+        // The chunk may hold a buffer of the pool, and the next one may wait for such a buffer.
+        drop(chunk);
+        // The first bytes are written at once. Later ones wait a little for more, because each progress report makes
+        // work for every reader.
+        let patience = if writer.written() == 0 { Duration::ZERO } else { GATHER_MAX };
+        let mut coming = pin!(next());
+        came = match shard.handle.timeout(patience, coming.as_mut()).await {
+            Ok(came) => came?,
+            Err(_) => {
+                // No more bytes have arrived: let the readers have these.
+                gathered.flush(&mut writer, volume.disk(), false).await?;
+                lead.advance(writer.written());
+                coming.await?
+            }
+        };
+    }
+    gathered.flush(&mut writer, volume.disk(), true).await?;
+    lead.advance(writer.written());
+    Ok(writer)
+}
+
+/// Waits for the first bytes of `wanted`, and reads those that have arrived. `size` is that of the whole file. The piece
+/// with the last byte is held back until the file is complete, verified and committed. So a client never gets all bytes
+/// of a damaged object.
+pub(crate) async fn read(
+    flight: &Flight<RingFile>,
+    disk: &RingDisk,
+    size: u64,
+    wanted: ByteRange,
+) -> Result<RingBuf, Failure> {
+    let progress = flight.wait(wanted.start).await?;
+    let len = progress.written.saturating_sub(wanted.start).min(wanted.len);
+    if wanted.start + len == size && !progress.finished {
+        flight.finished().await?;
+    }
+    if len == 0 && wanted.len > 0 {
+        let short = format!("the object ended at {} bytes: expected {size}", progress.written);
+        return Err(FlightError::Origin(short).into());
+    }
+    Ok(flight.read(disk, wanted.start, len as usize).await?)
+}
+
+/// Commits the work file, which ends the flight. Returns whether the file has its name now.
+pub(crate) async fn commit(
+    shard: &Shard,
+    (place, lead): (&Place, Lead<RingFile>),
+    prepared: Prepared<RingFile>,
+    attrs: Attrs,
+    terms: Terms,
+) -> bool {
+    let (bucket, name) = (place.bucket.clone(), place.name.clone());
+    let put = Put { bucket, name, prepared, terms, attrs, flight: Some(lead), upload: None };
+    let committed = place.change(shard, Change::Put(Box::new(put))).await;
+    if let Err(error) = &committed {
+        tracing::warn!(bucket = %place.bucket, name = %place.name, "cold object not committed: {error}");
+    }
+    committed.is_ok()
+}
+
+/// Collects the origin's chunks into aligned writes.
+struct Gathered {
+    buf: Option<RingBuf>,
+    /// The buffer that was written last. The two buffers take turns.
+    spare: Option<RingBuf>,
+    len: usize,
+}
+
+impl Gathered {
+    fn new(disk: &RingDisk) -> Self {
+        Self { buf: Some(whole(disk.heap(limits::IO_BUFFER_BYTES))), spare: None, len: 0 }
+    }
+
+    fn take(&mut self, bytes: &[u8]) -> usize {
+        let Some(room) = self.buf.as_mut().and_then(|b| b.get_mut(self.len..)) else { return 0 };
+        let n = room.len().min(bytes.len());
+        room[..n].copy_from_slice(&bytes[..n]);
+        self.len += n;
+        n
+    }
+
+    fn is_full(&self) -> bool {
+        self.buf.as_ref().is_none_or(|b| b.len() == self.len)
+    }
+
+    /// Writes the aligned part, or everything if `all`.
+    async fn flush(
+        &mut self,
+        writer: &mut Writer<RingDisk>,
+        disk: &RingDisk,
+        all: bool,
+    ) -> Result<(), Failure> {
+        let write = if all { self.len } else { self.len - self.len % ALIGN };
+        if write == 0 {
+            return Ok(());
+        }
+        let Some(mut full) = self.buf.take() else { return Ok(()) };
+        let mut next = self.spare.take().unwrap_or_else(|| whole(disk.heap(limits::IO_BUFFER_BYTES)));
+        let rest = self.len - write;
+        next[..rest].copy_from_slice(&full[write..self.len]);
+        full.set_len(write);
+        let (back, written) = writer.write(full).await;
+        (self.buf, self.spare) = (Some(next), Some(whole(back)));
+        self.len = rest;
+        Ok(written?)
+    }
+}
+
+/// Makes the whole buffer accessible, so that it can be filled.
+fn whole(mut buf: RingBuf) -> RingBuf {
+    buf.set_len(limits::IO_BUFFER_BYTES);
+    buf
+}
+
+/// The error that the followers of a flight get.
+pub(crate) fn flight_error(failure: &Failure) -> FlightError {
+    match failure {
+        failure if failure.is_not_found() => FlightError::NotFound,
+        Failure::Store(error) => FlightError::from(error),
+        Failure::Origin(error) => FlightError::of_origin(error.clone()),
+        other => FlightError::Store(other.to_string()),
+    }
+}
+
+/// Whether a flight failed because of this node. Then the origin may still have the object.
+pub(crate) fn is_of_this_node(failure: &Failure) -> bool {
+    let Failure::Store(error) = failure else { return false };
+    matches!(
+        error,
+        StoreError::Disk(_)
+            | StoreError::Flight(FlightError::NoSpace | FlightError::Abandoned | FlightError::Store(_))
+    )
+}

@@ -1,0 +1,194 @@
+//! Opens a remote object that the node has no whole copy of, and sends it.
+//!
+//! | the node has | a range | the whole object |
+//! |---|---|---|
+//! | nothing | the first request for blocks, or the flight that is under way | a flight |
+//! | a header | its blocks | a flight that takes the cached blocks |
+//!
+//! If the node cannot keep the bytes, they come straight from the origin.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use weir_origin::OriginError;
+use weir_store::{FlightError, StoreError};
+use weir_types::{ByteRange, RangeSpec, limits};
+
+use super::out::Outgoing;
+use super::{Readable, Source, local, of_file};
+use crate::fail::Failure;
+use crate::object::fill::{self, Joined, Started};
+use crate::object::latest::{self, Cached};
+use crate::object::opened::Opened;
+use crate::object::partial::{self, Began, Cursor, Remote, Step};
+use crate::object::place::Place;
+use crate::object::{answers, cold, flight_file, room};
+use crate::shard::Shard;
+
+/// How often a request looks at the node's disks again because another request has changed the name. After that it reads
+/// from the origin.
+const LOOKS_MAX: usize = 4;
+
+/// The result of one look.
+enum Look {
+    Open(Readable),
+    /// The name has changed on this node.
+    Again,
+    /// The node cannot keep the bytes.
+    Unkept,
+}
+
+/// Opens the object. `header` is the one that the caller has found, if any.
+pub(super) async fn open(
+    shard: &Rc<Shard>,
+    place: &Place,
+    mut header: Option<Rc<Opened>>,
+    range: Option<RangeSpec>,
+) -> Result<Readable, Failure> {
+    for _ in 0..LOOKS_MAX {
+        let look = match (&header, range) {
+            (Some(header), Some(range)) => in_blocks(of_header(shard, place, header), range, false).await?,
+            // Boxed: a warm range would hold the state of this future.
+            _ => Box::pin(by_flight(shard, place, header.is_some(), range)).await?,
+        };
+        match look {
+            Look::Open(readable) => return Ok(readable.under(header)),
+            Look::Unkept => break,
+            Look::Again => match latest::cached(shard, place).await? {
+                Cached::Whole(found) => return local(shard, place, found).await.map(Readable::after_a_miss),
+                Cached::Partial(found) => header = Some(found),
+                Cached::Nothing => header = None,
+            },
+        }
+    }
+    Box::pin(unkept(shard, place, header, range)).await
+}
+
+fn of_header(shard: &Rc<Shard>, place: &Place, header: &Opened) -> Rc<Remote> {
+    Remote::of(shard, place, header.object.record())
+}
+
+/// Opens a range of a partial object.
+async fn in_blocks(remote: Rc<Remote>, range: RangeSpec, is_first: bool) -> Result<Look, Failure> {
+    // The caller refuses a range outside the object, after it has checked the request's conditions.
+    let cursor = remote.cursor(range.resolve(remote.record.size).unwrap_or(ByteRange { start: 0, len: 0 }));
+    let mut cursor = if is_first { cursor.first() } else { cursor };
+    match cursor.prepare().await {
+        Ok(is_warm) => Ok(Look::Open(Readable::of_cursor(cursor, is_warm))),
+        Err(Failure::Origin(OriginError::Changed { .. })) => Ok(Look::Again),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Joins or begins the flight of the object.
+async fn by_flight(
+    shard: &Rc<Shard>,
+    place: &Place,
+    is_partial: bool,
+    range: Option<RangeSpec>,
+) -> Result<Look, Failure> {
+    cold::origins(shard, place)?;
+    if !is_partial {
+        answers::refuse_absent(shard, place)?;
+    }
+    if !place.keeps_copies() {
+        return Ok(Look::Unkept);
+    }
+    let (flight, unkept) = match (fill::join(shard, place).await.map_err(unjoined), range) {
+        (Err(look), _) => return look,
+        (Ok(Joined::Present), _) => return Ok(Look::Again),
+        (Ok(Joined::Follows(flight)), _) => (flight, None),
+        (Ok(Joined::Leads(lead)), None) => {
+            let Started { flight, unkept } = fill::start(shard, place, lead, None);
+            (flight, Some(unkept))
+        }
+        (Ok(Joined::Leads(lead)), Some(range)) => {
+            // Another reader may have made the header between this reader's look and its lead.
+            if super::head(shard, place).await.is_ok() {
+                return Ok(Look::Again);
+            }
+            if place.is_out_of_space() && !room::for_copy(shard, place, limits::CACHE_BLOCK_BYTES).await {
+                // Without room, a request for whole blocks would only cost the origin more bytes.
+                lead.fail(FlightError::NoSpace);
+                return Ok(Look::Unkept);
+            }
+            match partial::begin(shard, place, lead, range).await? {
+                Began::Whole(Started { flight, unkept }) => (flight, Some(unkept)),
+                Began::Part(remote) => return in_blocks(remote, range, true).await,
+                Began::Outside => return outside(shard, place).await.map(Look::Open),
+            }
+        }
+    };
+    match flight.head().await.map_err(Failure::from) {
+        Ok(head) => {
+            let record = Arc::new(cold::record_of(place, &head));
+            Ok(Look::Open(Readable { record, source: Source::Flight(flight), is_warm: false }))
+        }
+        // The flight made a header, or its leader went away.
+        Err(Failure::Store(StoreError::Flight(FlightError::Abandoned))) => Ok(Look::Again),
+        Err(failure) if flight_file::is_of_this_node(&failure) => {
+            let stream = unkept.and_then(|mut unkept| unkept.try_recv().ok().flatten());
+            let passing = |stream| Look::Open(Readable::of_remote(&Remote::passing(shard, place, stream)));
+            Ok(stream.map_or(Look::Unkept, passing))
+        }
+        // The blocks may have every byte.
+        Err(Failure::Origin(error)) if is_partial && error.is_passing() => Ok(Look::Unkept),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// A read needs no committer. So it goes on if the disk takes no changes, or has too many waiting.
+fn unjoined(failure: Failure) -> Result<Look, Failure> {
+    match failure {
+        Failure::Overloaded(_) | Failure::Store(StoreError::Poisoned(_) | StoreError::NotOwner) => {
+            Ok(Look::Unkept)
+        }
+        failure => Err(failure),
+    }
+}
+
+/// Opens the object without a flight: from its blocks if it has a header, else from its origin.
+async fn unkept(
+    shard: &Rc<Shard>,
+    place: &Place,
+    header: Option<Rc<Opened>>,
+    range: Option<RangeSpec>,
+) -> Result<Readable, Failure> {
+    if let Some(found) = &header
+        && let Look::Open(readable) =
+            in_blocks(of_header(shard, place, found), range.unwrap_or(RangeSpec::From(0, None)), false)
+                .await?
+    {
+        return Ok(readable.under(header));
+    }
+    match cold::read_origin(shard, place, range, None).await {
+        Ok(stream) => Ok(Readable::of_remote(&Remote::passing(shard, place, stream))),
+        Err(Failure::Origin(OriginError::Range { .. })) => outside(shard, place).await,
+        Err(failure) => Err(failure),
+    }
+}
+
+/// The object of a range that begins after its end. A failed condition of the request takes precedence over that.
+async fn outside(shard: &Rc<Shard>, place: &Place) -> Result<Readable, Failure> {
+    Ok(Readable::of_remote(&Remote::of(shard, place, &cold::head_origin(shard, place).await?)))
+}
+
+/// Sends the range of a cursor.
+pub(super) async fn body(shard: &Shard, out: &mut Outgoing<'_>, mut cursor: Cursor) -> Result<(), Failure> {
+    while let Some(step) = cursor.next().await? {
+        match step {
+            Step::Bytes(buf) => {
+                let len = buf.len();
+                out.send(buf, 0..len).await?;
+            }
+            Step::File { opened, again, range } => {
+                let before = out.sent;
+                match of_file(shard, out, &opened, again, range).await {
+                    Err(Failure::Store(error)) => Box::pin(cursor.recover(out.sent - before, error)).await?,
+                    sent => sent?,
+                }
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,131 @@
+//! The first range of a remote object. One request, widened to whole blocks, brings the object's metadata and its first
+//! blocks. Other readers wait for it as followers of the object's flight, and then find the header.
+
+use std::rc::Rc;
+
+use weir_disks::RingFile;
+use weir_origin::{OriginError, OriginStream};
+use weir_store::{FlightError, FlightHead, Lead, Terms};
+use weir_types::limits::{BLOCKS_OF_REQUEST_MAX, CACHE_BLOCK_BYTES};
+use weir_types::{BlocksId, RangeSpec, block_count, reserved};
+
+use super::feed::Feed;
+use super::{Remote, download, strong};
+use crate::fail::Failure;
+use crate::object::cold;
+use crate::object::fill::{self, Started};
+use crate::object::flight_file::{self, flight_error};
+use crate::object::place::Place;
+use crate::shard::Shard;
+
+/// The most bytes of the first request, besides those that widen it.
+const REQUEST_BYTES_MAX: u64 = BLOCKS_OF_REQUEST_MAX * CACHE_BLOCK_BYTES;
+
+/// The result of the first request.
+pub(crate) enum Began {
+    /// The answer has the whole object, which becomes a plain file at once.
+    Whole(Started),
+    /// The answer has a part of the object. Its blocks are arriving, if the node may keep them.
+    Part(Rc<Remote>),
+    /// The range begins after the object's end.
+    Outside,
+}
+
+/// Asks the origin for the blocks at the beginning of a range, and keeps them.
+pub(crate) async fn begin(
+    shard: &Rc<Shard>,
+    place: &Place,
+    lead: Lead<RingFile>,
+    range: RangeSpec,
+) -> Result<Began, Failure> {
+    let guard = shard.shared.origins.guard();
+    let guarded = guard.download(&place.bucket, &place.name, lead.flight().outdated().clone());
+    let stream = match cold::read_origin(shard, place, Some(widened(range)), None).await {
+        Ok(stream) => stream,
+        // The followers have other ranges. Dropping the lead lets them begin again.
+        Err(Failure::Origin(OriginError::Range { .. })) => return Ok(Began::Outside),
+        Err(failure) => {
+            lead.fail(flight_error(&failure));
+            return Err(failure);
+        }
+    };
+    if stream.range.len == stream.facts.size {
+        return Ok(Began::Whole(fill::start(shard, place, lead, Some((stream, guarded)))));
+    }
+    let head = cold::head_of(place, &stream.facts);
+    let id = id_of(place, &stream).filter(|_| cold::may_keep(place, &head));
+    let Some((id, _permit)) = id.and_then(|id| Some((id, guarded.keep()?))) else {
+        lead.fail(FlightError::NoSpace);
+        return Ok(Began::Part(Remote::passing(shard, place, stream)));
+    };
+    let remote = Remote::new(shard, place, cold::record_of(place, &head), Some(id), None);
+    let numbers = block_count(stream.range.start)..block_count(stream.range.start + stream.range.len);
+    // The blocks are claimed before the header appears. Otherwise another reader would ask for them a second time.
+    download::from_answer(&remote, numbers, Feed::from(stream)).await;
+    commit_header(shard, place, lead, &head, id).await;
+    Ok(Began::Part(remote))
+}
+
+/// The range of whole blocks that covers the beginning of `range`. The size of the object is unknown, so a range at its
+/// end is widened by nearly a block.
+fn widened(range: RangeSpec) -> RangeSpec {
+    match range {
+        RangeSpec::From(first, last) => {
+            let start = first - first % CACHE_BLOCK_BYTES;
+            let most = start.saturating_add(REQUEST_BYTES_MAX - 1);
+            RangeSpec::From(start, Some(last.map_or(most, |last| (last | (CACHE_BLOCK_BYTES - 1)).min(most))))
+        }
+        RangeSpec::Last(bytes) => RangeSpec::Last(bytes.clamp(1, REQUEST_BYTES_MAX) + CACHE_BLOCK_BYTES - 1),
+    }
+}
+
+/// The ID for the blocks of this version. `None` if it cannot be cached in blocks: the origin must serve ranges, and
+/// tell its versions apart.
+pub(crate) fn id_of(place: &Place, stream: &OriginStream) -> Option<BlocksId> {
+    let facts = &stream.facts;
+    let etag = strong(facts.etag.as_deref()).filter(|_| !stream.ignores_ranges)?;
+    Some(BlocksId::of(&place.name, facts.size, etag, facts.version.as_deref().unwrap_or_default()))
+}
+
+/// Commits the header of a partial object, which ends the flight. The caller holds the guard's permit.
+pub(crate) async fn commit_header(
+    shard: &Shard,
+    place: &Place,
+    lead: Lead<RingFile>,
+    head: &FlightHead,
+    id: BlocksId,
+) {
+    let mut attrs = head.attrs.clone();
+    if let Err(error) = attrs.custom.set(reserved::BLOCKS, id.to_string()) {
+        return lead.fail(FlightError::Store(error.to_string()));
+    }
+    match place.volume().header(head.size.unwrap_or(0)).await {
+        Ok(prepared) => {
+            flight_file::commit(shard, (place, lead), prepared, attrs, Terms::default()).await;
+        }
+        Err(error) => lead.fail(FlightError::from(&error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_request_has_whole_blocks() {
+        use RangeSpec::{From, Last};
+        const B: u64 = CACHE_BLOCK_BYTES;
+        for (asked, expected) in [
+            (From(0, Some(0)), From(0, Some(B - 1))),
+            (From(B - 1, Some(B)), From(0, Some(2 * B - 1))),
+            (From(0, Some(8 * B - 1)), From(0, Some(8 * B - 1))),
+            (From(B + 5, None), From(B, Some(9 * B - 1))),
+            (From(u64::MAX, Some(u64::MAX)), From(u64::MAX - B + 1, Some(u64::MAX))),
+            (Last(0), Last(B)),
+            (Last(65_536), Last(65_535 + B)),
+            (Last(u64::MAX), Last(9 * B - 1)),
+        ] {
+            assert_eq!(widened(asked), expected, "{asked:?}");
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! Reads a range of a remote object in order. Each stretch comes from the first of these that has it: a block on a disk,
+//! the whole copy that has replaced the blocks, a block that is arriving, the origin.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use weir_disks::{RingFile, uring::RingBuf};
+use weir_origin::OriginError;
+use weir_store::{Buffer as _, Flight, FlightError, StoreError};
+use weir_types::limits::{BLOCKS_OF_REQUEST_MAX, CACHE_BLOCK_BYTES, IO_BUFFER_BYTES};
+use weir_types::{ByteRange, block_count, blocks_of_bytes, bytes_of_blocks};
+
+use super::feed::Feed;
+use super::progress::BlockRead;
+use super::{Remote, download};
+use crate::fail::Failure;
+use crate::object::fill::Joined;
+use crate::object::opened::Opened;
+use crate::object::place::Place;
+use crate::object::{counts, flight_file, room};
+
+/// The most blocks of a gap that one request reads past the disks. The cursor looks for each of them first.
+const GAP_BLOCKS_MAX: u64 = 256;
+/// An open answer is used if at most this many of its bytes come before the wanted ones.
+const SKIPPED_BYTES_MAX: u64 = 2 * CACHE_BLOCK_BYTES;
+
+/// The next bytes of a range.
+pub(crate) enum Step {
+    /// A range of a file on this node. If reading it fails, call [`Cursor::recover`].
+    File { opened: Rc<Opened>, again: bool, range: ByteRange },
+    /// Bytes in memory.
+    Bytes(RingBuf),
+}
+
+/// Bytes that have one source.
+struct Stretch {
+    source: Source,
+    /// Position in the object of the source's first byte.
+    base: u64,
+    /// Position in the object after the last byte to read from it.
+    end: u64,
+    is_hit: bool,
+}
+
+enum Source {
+    File(Rc<Opened>, bool, Place),
+    Arriving(Arc<Flight<RingFile>>, Place),
+    Origin(Feed),
+}
+
+/// A position in a range.
+pub(crate) struct Cursor {
+    pub(crate) remote: Rc<Remote>,
+    /// The whole range.
+    pub(crate) range: ByteRange,
+    at: u64,
+    /// The stretches from `at` on that are open.
+    open: VecDeque<Stretch>,
+    /// Whether a client reads. Then missing blocks are kept, and the bytes are counted.
+    is_clients: bool,
+    /// Whether this read has caused the download of its first blocks.
+    is_first: bool,
+    /// The place of the last [`Step::File`], and its position in the object.
+    last_file: Option<(Place, u64)>,
+}
+
+impl Cursor {
+    pub(super) fn new(remote: Rc<Remote>, range: ByteRange, is_clients: bool) -> Self {
+        Self {
+            remote,
+            range,
+            at: range.start,
+            open: VecDeque::new(),
+            is_clients,
+            is_first: false,
+            last_file: None,
+        }
+    }
+
+    /// Marks the read as the one that made the object's header.
+    pub(crate) fn first(self) -> Self {
+        Self { is_first: true, ..self }
+    }
+
+    /// Ends the read before its first byte. An answer of the origin that it has opened is left for the next read.
+    pub(crate) fn give_back(mut self) -> Rc<Remote> {
+        if let Some(Stretch { source: Source::Origin(feed), .. }) = self.open.pop_back() {
+            *self.remote.unread.borrow_mut() = Some(feed);
+        }
+        self.remote
+    }
+
+    fn end(&self) -> u64 {
+        self.range.start + self.range.len
+    }
+
+    /// Opens the first stretches, up to the first one that needs the origin. So a failure of the origin, or a new
+    /// version there, is known before the answer's head is sent. Returns whether the node had all these bytes.
+    pub(crate) async fn prepare(&mut self) -> Result<bool, Failure> {
+        let mut at = self.at;
+        while at < self.end() && self.open.len() < BLOCKS_OF_REQUEST_MAX as usize {
+            let stretch = self.stretch(at).await?;
+            let is_hit = stretch.is_hit;
+            at = stretch.end;
+            self.open.push_back(stretch);
+            if !is_hit {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The next bytes, or `None` at the end of the range.
+    pub(crate) async fn next(&mut self) -> Result<Option<Step>, Failure> {
+        match self.step().await {
+            Err(Failure::Origin(OriginError::Changed { .. })) => Err(changed()),
+            step => step,
+        }
+    }
+
+    async fn step(&mut self) -> Result<Option<Step>, Failure> {
+        while self.at < self.end() {
+            let Stretch { source, base, end, is_hit } = match self.open.pop_front() {
+                Some(stretch) => stretch,
+                None => self.stretch(self.at).await?,
+            };
+            let (start, len) = (self.at - base, end - self.at);
+            let (buf, source) = match source {
+                Source::File(opened, again, place) => {
+                    self.last_file = Some((place, self.at));
+                    self.advance(len, is_hit);
+                    return Ok(Some(Step::File { opened, again, range: ByteRange { start, len } }));
+                }
+                Source::Arriving(flight, place) => {
+                    let size = (self.remote.record.size - base).min(CACHE_BLOCK_BYTES);
+                    let wanted = ByteRange { start, len: len.min(IO_BUFFER_BYTES as u64) };
+                    match flight_file::read(&flight, place.volume().disk(), size, wanted).await {
+                        Ok(buf) => (buf, Source::Arriving(flight, place)),
+                        Err(failure) if flight_file::is_of_this_node(&failure) => {
+                            self.open = [Box::pin(self.without_block(self.at)).await?].into();
+                            continue;
+                        }
+                        Err(failure) => return Err(failure),
+                    }
+                }
+                Source::Origin(mut feed) => {
+                    let bytes = feed.next(self.at, end).await?.ok_or(OriginError::Stopped)?;
+                    let mut buf = RingBuf(self.remote.shard.handle.buffers().heap(bytes.len()));
+                    buf.set_len(bytes.len());
+                    buf.copy_from_slice(&bytes);
+                    (buf, Source::Origin(feed))
+                }
+            };
+            self.advance(buf.len() as u64, false);
+            if self.at < end {
+                self.open.push_front(Stretch { source, base, end, is_hit });
+            }
+            return Ok(Some(Step::Bytes(buf)));
+        }
+        Ok(None)
+    }
+
+    fn advance(&mut self, bytes: u64, is_hit: bool) {
+        self.at += bytes;
+        if self.is_clients {
+            let hit = if is_hit { bytes } else { 0 };
+            counts::read(&self.remote.shard, &self.remote.place, hit, bytes - hit);
+        }
+    }
+
+    /// Drops the file of the last step, of which only `good` bytes could be read. The origin sends the others.
+    pub(crate) async fn recover(&mut self, good: u64, error: StoreError) -> Result<(), Failure> {
+        let Some((place, start)) = self.last_file.take() else { return Err(error.into()) };
+        self.remote.discard(&place, &error).await;
+        self.at = start + good;
+        self.open.clear();
+        if self.at < self.end() {
+            self.open.push_back(self.origin(self.at).await?);
+        }
+        Ok(())
+    }
+
+    /// Opens the source of the bytes at `at`.
+    async fn stretch(&self, at: u64) -> Result<Stretch, Failure> {
+        let (remote, number) = (&self.remote, at / CACHE_BLOCK_BYTES);
+        let Some(block) = remote.block(number) else { return self.origin(at).await };
+        let Some((opened, again)) = remote.open(&block).await else {
+            // Boxed: a warm read would hold the state of this future.
+            return Box::pin(self.missing(at, block)).await;
+        };
+        if self.is_clients {
+            room::note_read(&remote.shard, &block);
+        }
+        // The table of readers has a lock. Small reads take it once for each block.
+        let ahead = (at.is_multiple_of(CACHE_BLOCK_BYTES) || self.is_first)
+            .then(|| self.ahead(number, false))
+            .flatten();
+        let is_hit = ahead.is_none();
+        if let Some(ahead) = ahead.filter(|ahead| !ahead.is_empty()) {
+            Box::pin(download::request(remote, None, ahead)).await;
+        }
+        Ok(self.of_block(number, Source::File(opened, again, block), is_hit))
+    }
+
+    fn of_block(&self, number: u64, source: Source, is_hit: bool) -> Stretch {
+        let block = bytes_of_blocks(number..number + 1, self.remote.record.size);
+        Stretch { source, base: block.start, end: self.end().min(block.start + block.len), is_hit }
+    }
+
+    /// Notes the read of a block. Returns the blocks to download ahead, or `None` if nothing is to be downloaded.
+    fn ahead(&self, number: u64, is_missing: bool) -> Option<std::ops::Range<u64>> {
+        let id = self.remote.id().filter(|_| self.is_clients)?;
+        let (request, count) = (blocks_of_bytes(self.range), block_count(self.remote.record.size));
+        let ahead =
+            self.remote.shard.shared.partials.read(id, &BlockRead { number, is_missing, request, count });
+        ahead.filter(|_| self.remote.place.keeps_copies())
+    }
+
+    /// The source for a block that is not on its disk.
+    async fn missing(&self, at: u64, block: Place) -> Result<Stretch, Failure> {
+        let (remote, number) = (&self.remote, at / CACHE_BLOCK_BYTES);
+        if let Some(whole) = self.whole().await {
+            return Ok(whole);
+        }
+        let joined = match self.ahead(number, true).filter(|_| remote.unread.borrow().is_none()) {
+            Some(ahead) => download::request(remote, Some(number), ahead).await,
+            None => None,
+        };
+        match joined {
+            Some(Joined::Present) => {
+                if let Some((opened, again)) = remote.open(&block).await {
+                    return Ok(self.of_block(number, Source::File(opened, again, block), false));
+                }
+            }
+            Some(Joined::Follows(flight)) => match flight.head().await.map_err(Failure::from) {
+                Ok(_) => return Ok(self.of_block(number, Source::Arriving(flight, block), false)),
+                Err(failure) if flight_file::is_of_this_node(&failure) => {}
+                Err(failure) => return Err(failure),
+            },
+            Some(Joined::Leads(_)) | None => {}
+        }
+        self.without_block(at).await
+    }
+
+    async fn without_block(&self, at: u64) -> Result<Stretch, Failure> {
+        match self.whole().await {
+            Some(whole) => Ok(whole),
+            None => self.origin(at).await,
+        }
+    }
+
+    /// The rest of the range in the whole copy, if that has replaced the blocks.
+    async fn whole(&self) -> Option<Stretch> {
+        let (opened, again) = self.remote.current().await?;
+        let is_whole = opened.object.record().partial().is_none();
+        let source = || Source::File(opened, again, Place::clone(&self.remote.place));
+        is_whole.then(|| Stretch { source: source(), base: 0, end: self.end(), is_hit: true })
+    }
+
+    /// The bytes from `at` up to the next cached block, straight from the origin.
+    async fn origin(&self, at: u64) -> Result<Stretch, Failure> {
+        let (remote, mut end) = (&self.remote, self.end());
+        if remote.id().is_some() {
+            let mut number = at / CACHE_BLOCK_BYTES + 1;
+            let most = block_count(end).min(number + GAP_BLOCKS_MAX);
+            while number < most && !remote.has(number).await {
+                number += 1;
+            }
+            end = end.min(number * CACHE_BLOCK_BYTES);
+        }
+        // Only an ETag can show that a further request reads the same version.
+        let may_continue = remote.id().is_some();
+        let has_bytes = |feed: &Feed| {
+            (feed.at..feed.end).contains(&at)
+                && at - feed.at <= SKIPPED_BYTES_MAX
+                && (may_continue || feed.end >= end)
+        };
+        let feed = match remote.unread.take().filter(has_bytes) {
+            Some(feed) => feed,
+            None => remote.ask(ByteRange { start: at, len: end - at }).await?,
+        };
+        Ok(Stretch { end: end.min(feed.end), source: Source::Origin(feed), base: 0, is_hit: false })
+    }
+}
+
+/// The error for an object that changed after the answer began. No condition of the client failed, so the same request
+/// may succeed.
+pub(crate) fn changed() -> Failure {
+    FlightError::Origin("the object changed while it was read: read it again".into()).into()
+}

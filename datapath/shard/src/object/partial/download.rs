@@ -1,0 +1,151 @@
+//! Downloads missing blocks. Each block has a flight of its own, so one download serves all its readers. Neighbouring
+//! blocks share a request.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use futures_util::future::join_all;
+use weir_cluster::hrw;
+use weir_disks::RingFile;
+use weir_store::{Attrs, Expected, FlightError, FlightHead, Lead, Terms};
+use weir_types::bytes_of_blocks;
+use weir_types::limits::BLOCKS_OF_REQUEST_MAX;
+
+use super::feed::Feed;
+use super::{Remote, complete};
+use crate::fail::Failure;
+use crate::object::fill::{self, Joined};
+use crate::object::flight_file::{self, flight_error};
+use crate::object::place::Place;
+use crate::object::room;
+
+/// A block that this shard must download.
+struct Claimed {
+    number: u64,
+    place: Place,
+    lead: Lead<RingFile>,
+}
+
+/// Has those of these blocks downloaded that are neither on the disks nor arriving. `needed` is a block that the caller
+/// waits for. It comes before `ahead`, and the result is its state, never [`Joined::Leads`].
+pub(super) async fn request(remote: &Rc<Remote>, needed: Option<u64>, ahead: Range<u64>) -> Option<Joined> {
+    let (mut claimed, joined) = claim(remote, needed, ahead).await;
+    // Without the header, nobody would find the blocks. It is gone if the object was written, evicted or completed.
+    if !claimed.is_empty()
+        && remote.current().await.is_none_or(|(now, _)| now.object.record().partial().is_none())
+    {
+        return None;
+    }
+    while let Some(first) = claimed.first().map(|block| block.number) {
+        let is_next = |(block, number): &(&Claimed, u64)| block.number == *number;
+        let neighbours = claimed.iter().zip(first..first + BLOCKS_OF_REQUEST_MAX).take_while(is_next).count();
+        start(remote, claimed.drain(..neighbours).collect(), None);
+    }
+    joined
+}
+
+/// Keeps these blocks of an answer that has begun to arrive. If it keeps none, the object's reader gets the answer.
+pub(super) async fn from_answer(remote: &Rc<Remote>, numbers: Range<u64>, feed: Feed) {
+    match claim(remote, None, numbers).await.0 {
+        claimed if claimed.is_empty() => *remote.unread.borrow_mut() = Some(feed),
+        claimed => start(remote, claimed, Some(feed)),
+    }
+}
+
+/// Takes the lead of each missing block for which there is room.
+async fn claim(remote: &Remote, needed: Option<u64>, ahead: Range<u64>) -> (Vec<Claimed>, Option<Joined>) {
+    let (shard, object) = (&remote.shard, &remote.place);
+    let join = async |number| {
+        let place = remote.block(number)?;
+        Some((number, fill::join(shard, &place).await.ok()?, place))
+    };
+    // A bucket that is gone must get no new directory of blocks.
+    if !shard.view().bucket(&object.bucket).is_ok_and(|info| info.bid == object.bid()) {
+        return (Vec::new(), None);
+    }
+    // One reader of an object claims at a time. Otherwise neighbours would get different leaders, and a request each.
+    let turn = shard.shared.walker.moves().turn(hrw::mix(object.digest().rotate_left(1))).await;
+    let answers = join_all(needed.into_iter().chain(ahead).map(join)).await;
+    drop(turn);
+    let (mut claimed, mut of_needed, mut has_room) = (Vec::new(), None, true);
+    for (number, joined, place) in answers.into_iter().flatten() {
+        let joined = match joined {
+            Joined::Leads(lead) => {
+                let bytes = bytes_of_blocks(number..number + 1, remote.record.size).len;
+                has_room = has_room && room::for_copy(shard, &place, bytes).await;
+                let flight = lead.flight().clone();
+                match has_room {
+                    true => claimed.push(Claimed { number, place, lead }),
+                    false => lead.fail(FlightError::NoSpace),
+                }
+                Joined::Follows(flight)
+            }
+            joined => joined,
+        };
+        if needed == Some(number) {
+            of_needed = Some(joined);
+        }
+    }
+    if let Some(id) = remote.id() {
+        let unasked = claimed.iter().map(|block| block.number).filter(|number| needed != Some(*number));
+        shard.shared.partials.mark(id, unasked);
+    }
+    (claimed, of_needed)
+}
+
+/// Starts the task that downloads these blocks. If there is no room for it, their readers go to the origin.
+fn start(remote: &Rc<Remote>, blocks: Vec<Claimed>, feed: Option<Feed>) {
+    if remote.shard.handle.spawn(download(remote.clone(), blocks, feed)).is_err() {
+        tracing::warn!("no room for another task: a cold range is not kept");
+    }
+}
+
+async fn download(remote: Rc<Remote>, blocks: Vec<Claimed>, feed: Option<Feed>) {
+    let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else { return };
+    let mut feed = match feed {
+        Some(feed) => Ok(feed),
+        None => {
+            let range = bytes_of_blocks(first.number..last.number + 1, remote.record.size);
+            remote.ask(range).await.map_err(|failure| flight_error(&failure))
+        }
+    };
+    for block in blocks {
+        match &mut feed {
+            Ok(open) => {
+                if let Err(error) = store(&remote, block, open).await {
+                    feed = Err(error);
+                }
+            }
+            Err(error) => block.lead.fail(error.clone()),
+        }
+    }
+    if feed.is_ok() {
+        drop(feed);
+        complete::if_all_there(&remote).await;
+    }
+}
+
+/// Writes one block as its bytes arrive, and commits it.
+async fn store(remote: &Remote, block: Claimed, feed: &mut Feed) -> Result<(), FlightError> {
+    let Claimed { number, place, lead } = block;
+    let bytes = bytes_of_blocks(number..number + 1, remote.record.size);
+    let written = async {
+        let head = FlightHead { size: Some(bytes.len), attrs: Attrs::default() };
+        let next = async || Ok(feed.next(bytes.start, bytes.start + bytes.len).await?);
+        let writer = flight_file::write(&remote.shard, (&place, &lead), head, &[], next).await?;
+        Ok::<_, Failure>(writer.finish(&Expected { size: Some(bytes.len), checksums: Vec::new() }).await?)
+    };
+    match written.await {
+        Ok(prepared) => {
+            flight_file::commit(&remote.shard, (&place, lead), prepared, Attrs::default(), Terms::default())
+                .await;
+            Ok(())
+        }
+        Err(failure) => {
+            tracing::warn!(bucket = %remote.place.bucket, name = %remote.place.name, "cold range not kept: {failure}");
+            let error = flight_error(&failure);
+            lead.fail(error.clone());
+            Err(error)
+        }
+    }
+}

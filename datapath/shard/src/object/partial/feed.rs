@@ -1,0 +1,41 @@
+//! An answer of an origin, read by position in the object.
+
+use bytes::Bytes;
+use weir_origin::{Chunks, OriginError, OriginStream};
+
+/// The unread bytes of an answer.
+pub(super) struct Feed {
+    chunks: Chunks,
+    /// The rest of the last chunk.
+    held: Bytes,
+    /// Position of the next byte in the object.
+    pub(super) at: u64,
+    /// Position after the last byte.
+    pub(super) end: u64,
+}
+
+impl From<OriginStream> for Feed {
+    fn from(OriginStream { chunks, range, .. }: OriginStream) -> Self {
+        Self { chunks, held: Bytes::new(), at: range.start, end: range.start + range.len }
+    }
+}
+
+impl Feed {
+    /// The next bytes from position `from` on and before `until`. Earlier bytes are discarded. `None` if there are no
+    /// such bytes.
+    pub(super) async fn next(&mut self, from: u64, until: u64) -> Result<Option<Bytes>, OriginError> {
+        while self.at < until.min(self.end) {
+            if self.held.is_empty() {
+                self.held = self.chunks.next_chunk().await?.ok_or(OriginError::Stopped)?;
+            }
+            let is_wanted = self.at >= from;
+            let most = if is_wanted { until } else { from } - self.at;
+            let bytes = self.held.split_to(most.min(self.held.len() as u64) as usize);
+            self.at += bytes.len() as u64;
+            if is_wanted {
+                return Ok(Some(bytes));
+            }
+        }
+        Ok(None)
+    }
+}

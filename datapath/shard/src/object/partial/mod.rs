@@ -1,0 +1,177 @@
+//! Partial objects: a range of a remote object is cached in blocks.
+//!
+//! The name of a partial object has a header, which says which version the blocks are of. The header is a copy like
+//! any other: writes and evictions remove it, and [`weir_origin::CacheGuard`] admits it. The blocks need no such care,
+//! because their names contain the version.
+//!
+//! | file | job |
+//! |---|---|
+//! | `begin.rs` | the first range of an object: one request brings its metadata and its first blocks |
+//! | `cursor.rs` | reads a range: from blocks on the disks, from blocks that are arriving, or from the origin |
+//! | `download.rs` | claims missing blocks, and downloads neighbours with one request |
+//! | `progress.rs` | decides how far to read ahead |
+//! | `complete.rs` | turns an object that has all its blocks into a plain file |
+//!
+//! [Decision 57](../../../../../docs/decisions/0057-blocks.md) has the reasons.
+
+mod begin;
+mod complete;
+mod cursor;
+mod download;
+mod feed;
+mod pieces;
+mod progress;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use weir_origin::{OriginError, OriginStream};
+use weir_store::{Change, Record};
+use weir_types::{BlocksId, Bucket, ByteRange, RangeSpec, reserved};
+
+use crate::fail::Failure;
+use crate::object::cold;
+use crate::object::latest::{self, Cached};
+use crate::object::opened::{self, Opened};
+use crate::object::place::Place;
+use crate::shard::Shard;
+pub(crate) use begin::{Began, begin, commit_header, id_of};
+pub(crate) use cursor::{Cursor, Step, changed};
+use feed::Feed;
+pub use pieces::Pieces;
+pub use progress::Partials;
+
+/// One version of a remote object that the node has no whole copy of.
+pub(crate) struct Remote {
+    shard: Rc<Shard>,
+    place: Rc<Place>,
+    /// Its metadata, as its origin has it.
+    pub(crate) record: Arc<Record>,
+    /// The ID of its blocks, and their bucket. `None` if the node keeps no blocks of it.
+    blocks: Option<(BlocksId, Bucket)>,
+    /// An answer of the origin that nobody has read yet.
+    unread: RefCell<Option<Feed>>,
+}
+
+impl Remote {
+    /// The object of a header, or of any other record of a remote object.
+    pub(crate) fn of(shard: &Rc<Shard>, place: &Place, record: &Record) -> Rc<Self> {
+        Self::new(shard, place, shown(record), record.partial(), None)
+    }
+
+    /// The object of an answer that the node does not keep.
+    pub(crate) fn passing(shard: &Rc<Shard>, place: &Place, stream: OriginStream) -> Rc<Self> {
+        let record = cold::record_of(place, &cold::head_of(place, &stream.facts));
+        Self::new(shard, place, record, None, Some(Feed::from(stream)))
+    }
+
+    fn new(
+        shard: &Rc<Shard>,
+        place: &Place,
+        record: Record,
+        id: Option<BlocksId>,
+        unread: Option<Feed>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            shard: shard.clone(),
+            place: Rc::new(place.clone()),
+            record: Arc::new(record),
+            blocks: id.map(|id| (id, place.bucket.blocks())),
+            unread: RefCell::new(unread),
+        })
+    }
+
+    /// The ID of its blocks, if the node keeps any.
+    pub(crate) fn id(&self) -> Option<BlocksId> {
+        self.blocks.as_ref().map(|(id, _)| *id)
+    }
+
+    /// Reads a range for a client: missing blocks are kept, and the read is counted.
+    pub(crate) fn cursor(self: &Rc<Self>, range: ByteRange) -> Cursor {
+        Cursor::new(self.clone(), range, true)
+    }
+
+    /// Reads a range for the node's own whole copy: missing blocks are not kept a second time.
+    pub(crate) fn pieces_for_copy(self: &Rc<Self>, range: ByteRange) -> Pieces {
+        Pieces::remote(Cursor::new(self.clone(), range, false))
+    }
+
+    /// The place of a block. `None` if the node keeps no blocks of the object, or has no disk.
+    fn block(&self, number: u64) -> Option<Place> {
+        let (id, bucket) = self.blocks.as_ref()?;
+        self.place.block(&self.shard, bucket, id.name(&self.place.name, number)).ok()
+    }
+
+    /// Whether a block is on its disk. This does not count as a read of it.
+    async fn has(&self, number: u64) -> bool {
+        let Some(block) = self.block(number) else { return false };
+        block.volume().head(&block.bucket, &block.name).await.is_ok()
+    }
+
+    /// Opens a block. A damaged one is removed, so that it can be downloaded again.
+    async fn open(&self, block: &Place) -> Option<(Rc<Opened>, bool)> {
+        match opened::open(&self.shard, block).await {
+            Ok(opened) => return Some(opened),
+            Err(error) if error.is_damage() => Box::pin(self.discard(block, &error)).await,
+            Err(_) => {}
+        }
+        None
+    }
+
+    /// Removes a block or a whole copy that cannot be read.
+    async fn discard(&self, place: &Place, why: &(dyn std::error::Error + Sync)) {
+        tracing::warn!(bucket = %self.place.bucket, name = %place.name, "a cached file is dropped: {why}");
+        let evict = Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() };
+        if let Err(error) = place.change(&self.shard, evict).await {
+            tracing::debug!(name = %place.name, "it stays: {error}");
+        }
+    }
+
+    /// The header or the whole copy that the name has now, if it is of this version.
+    async fn current(&self) -> Option<(Rc<Opened>, bool)> {
+        let found = opened::open_record(&self.shard, &self.place).await.ok();
+        found.filter(|(opened, _)| cold::is_same(opened.object.record(), &self.record))
+    }
+
+    /// Asks the origin for a range of this version. If the origin has another one, the node's copy is dropped, and the
+    /// error is [`OriginError::Changed`].
+    async fn ask(&self, range: ByteRange) -> Result<Feed, Failure> {
+        let (shard, place) = (&self.shard, &self.place);
+        let etag = self.record.remote.as_ref().and_then(|remote| remote.etag.as_deref());
+        let wanted = RangeSpec::From(range.start, Some(range.start + range.len - 1));
+        let is_same = |stream: &OriginStream| {
+            let now = cold::record_of(place, &cold::head_of(place, &stream.facts));
+            stream.range == range && cold::is_same(&self.record, &now)
+        };
+        match cold::read_origin(shard, place, Some(wanted), strong(etag).map(str::to_owned)).await {
+            Ok(stream) if is_same(&stream) => return Ok(Feed::from(stream)),
+            Ok(_) | Err(Failure::Origin(OriginError::Changed { .. } | OriginError::Range { .. })) => {}
+            Err(failure) if failure.is_not_found() => {}
+            Err(failure) => return Err(failure),
+        }
+        latest::evict(shard, place, &self.record).await?;
+        let (place, expected) =
+            (format!("{}/{}", place.bucket, place.name), etag.unwrap_or_default().to_owned());
+        Err(OriginError::Changed { place, expected }.into())
+    }
+}
+
+/// The record of a header as clients and other nodes see it: that of the origin's object.
+pub fn shown(header: &Record) -> Record {
+    let mut record = Record { spans: Vec::new(), modified_ns: header.last_modified_ns(), ..header.clone() };
+    record.custom.remove(reserved::BLOCKS);
+    record
+}
+
+/// The bytes that the node has of a partial object. `None` for any other object, or if the node is too busy to count.
+pub async fn cached_bytes(shard: &Shard, place: &Place) -> Option<u64> {
+    let Ok(Cached::Partial(header)) = latest::cached(shard, place).await else { return None };
+    let id = header.object.record().partial()?;
+    shard.shared.walker.moves().blocks.count(&place.bucket, &place.name, id).await
+}
+
+/// An ETag that tells each version from all others. A weak one does not.
+fn strong(etag: Option<&str>) -> Option<&str> {
+    etag.filter(|etag| !etag.starts_with("W/"))
+}

@@ -1,0 +1,233 @@
+//! Follows the readers of partial objects, and decides how far to download ahead of them. Pure.
+//!
+//! Only two events count: a reader misses a block, or is the first to read a block that was downloaded ahead. So reading
+//! cached bytes again never causes a download. A reader that goes forward over several requests gets as many blocks
+//! ahead as it has read. So at most half of the downloaded blocks go unread.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use weir_store::clock::Clock;
+use weir_types::BlocksId;
+use weir_types::limits::{
+    BLOCKS_AHEAD_MAX, BLOCKS_OF_REQUEST_MAX, PARTIAL_COMPLETIONS_MAX, PARTIAL_OBJECTS_FOLLOWED_MAX,
+};
+
+/// Parts of the table, each with its own lock, so that shards rarely wait for each other.
+const STRIPES: usize = 64;
+/// Forward readers that are followed in one object. Parallel downloads use 10 to 30 requests at a time.
+const RUNS_MAX: usize = 32;
+/// Blocks of one object that are known to be downloaded ahead and unread.
+const MARKS_MAX: usize = 256;
+
+/// The progress of the partial objects that were read last, for all shards of a node.
+pub struct Partials {
+    stripes: Box<[Mutex<Clock<Mutex<Progress>>>]>,
+    completions: AtomicUsize,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// The run that advanced last is at the end.
+    runs: Vec<Run>,
+    /// Blocks that were downloaded ahead, and that nobody has read.
+    marked: BTreeSet<u64>,
+    /// All blocks before this one were found on the disks.
+    stored_before: u64,
+    is_completing: bool,
+}
+
+/// Neighbouring blocks that were read in order.
+struct Run {
+    read: Range<u64>,
+    /// The blocks before this one are requested.
+    requested_before: u64,
+}
+
+/// A read of one block.
+pub(super) struct BlockRead {
+    pub(super) number: u64,
+    pub(super) is_missing: bool,
+    /// The blocks that the client's request has.
+    pub(super) request: Range<u64>,
+    /// The number of the object's blocks.
+    pub(super) count: u64,
+}
+
+impl Progress {
+    /// Returns the blocks to download ahead. `None` if the read is a plain hit.
+    fn read(&mut self, read: &BlockRead) -> Option<Range<u64>> {
+        let after = read.number + 1;
+        if !(self.marked.remove(&read.number) || read.is_missing) {
+            return None;
+        }
+        let known = self.runs.iter().rposition(|run| run.read.end == read.number || run.read.end == after);
+        let mut run = match known {
+            Some(at) => self.runs.remove(at),
+            None => Run { read: read.number..after, requested_before: after },
+        };
+        run.read.end = after;
+        // A client that asks for much and leaves early, as a video player does, must not cost the full window.
+        let window = (BLOCKS_OF_REQUEST_MAX + 2 * (read.number - run.read.start)).min(BLOCKS_AHEAD_MAX);
+        let by_earlier_requests = read.request.start.saturating_sub(run.read.start);
+        let until = (read.request.end + by_earlier_requests).min(read.number + window).min(read.count);
+        let from = run.requested_before.max(after);
+        // Wait until the blocks fill a request, unless the reader is about to run out of them.
+        let is_due =
+            until.saturating_sub(from) >= BLOCKS_OF_REQUEST_MAX.min(from - after) || until == read.count;
+        run.requested_before = if is_due { from.max(until) } else { from };
+        let ahead = from..run.requested_before;
+        if self.runs.len() == RUNS_MAX {
+            self.runs.remove(0);
+        }
+        self.runs.push(run);
+        Some(ahead)
+    }
+
+    fn mark(&mut self, numbers: impl Iterator<Item = u64>) {
+        for number in numbers {
+            self.marked.insert(number);
+            if self.marked.len() > MARKS_MAX {
+                self.marked.pop_first();
+            }
+        }
+    }
+}
+
+impl Default for Partials {
+    fn default() -> Self {
+        let stripe = |_| Mutex::new(Clock::new([PARTIAL_OBJECTS_FOLLOWED_MAX / STRIPES, usize::MAX]));
+        Self { stripes: (0..STRIPES).map(stripe).collect(), completions: AtomicUsize::new(0) }
+    }
+}
+
+impl Partials {
+    /// Calls `change` with the object's progress. With `adds`, an unknown object gets a new one.
+    fn with<T>(&self, id: BlocksId, adds: bool, change: impl FnOnce(&mut Progress) -> T) -> Option<T> {
+        let (high, low) = id.halves();
+        let mut stripe = self.stripes[(high % STRIPES as u64) as usize].lock();
+        if adds && stripe.find(low).is_none() {
+            stripe.keep(low, [1, 0], Mutex::default());
+        }
+        stripe.find(low).map(|progress| change(&mut progress.lock()))
+    }
+
+    /// Notes a read. Returns the blocks to download ahead, or `None` if the read is a plain hit.
+    pub(super) fn read(&self, id: BlocksId, read: &BlockRead) -> Option<Range<u64>> {
+        self.with(id, read.is_missing, |progress| progress.read(read))?
+    }
+
+    /// Notes blocks that are downloaded before anybody reads them.
+    pub(super) fn mark(&self, id: BlocksId, numbers: impl Iterator<Item = u64>) {
+        self.with(id, true, |progress| progress.mark(numbers));
+    }
+
+    pub(super) fn stored_before(&self, id: BlocksId) -> u64 {
+        self.with(id, false, |progress| progress.stored_before).unwrap_or(0)
+    }
+
+    pub(super) fn set_stored_before(&self, id: BlocksId, number: u64) {
+        self.with(id, true, |progress| progress.stored_before = number);
+    }
+
+    /// The right to complete an object. `None` if another task has it, or if too many objects wait.
+    pub(super) fn complete(&self, id: BlocksId) -> Option<Completing<'_>> {
+        if self.with(id, true, |progress| std::mem::replace(&mut progress.is_completing, true))? {
+            return None;
+        }
+        let completing = Completing { partials: self, id };
+        (self.completions.fetch_add(1, Ordering::Relaxed) < PARTIAL_COMPLETIONS_MAX).then_some(completing)
+    }
+}
+
+/// An object that waits to become a plain file.
+pub(super) struct Completing<'p> {
+    partials: &'p Partials,
+    id: BlocksId,
+}
+
+impl Drop for Completing<'_> {
+    fn drop(&mut self) {
+        self.partials.completions.fetch_sub(1, Ordering::Relaxed);
+        self.partials.with(self.id, false, |progress| progress.is_completing = false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An object's blocks at a node whose downloads take no time.
+    #[derive(Default)]
+    struct Cache {
+        progress: Progress,
+        stored: BTreeSet<u64>,
+        misses: u64,
+        requests: u64,
+    }
+
+    impl Cache {
+        fn read(&mut self, request: Range<u64>) {
+            for number in request.clone() {
+                let is_missing = self.stored.insert(number);
+                let read = BlockRead { number, is_missing, request: request.clone(), count: 10_000 };
+                let ahead = self.progress.read(&read).unwrap_or_default();
+                let new: Vec<u64> = ahead.filter(|number| self.stored.insert(*number)).collect();
+                self.misses += u64::from(is_missing);
+                self.requests += (new.len() as u64 + u64::from(is_missing)).div_ceil(BLOCKS_OF_REQUEST_MAX);
+                self.progress.mark(new.into_iter());
+            }
+        }
+    }
+
+    #[test]
+    fn single_ranges_get_their_own_blocks_only() {
+        let mut cache = Cache::default();
+        let requests = [9999..10_000, 0..1, 20..28, 100..400, 50..53];
+        requests.iter().for_each(|request| cache.read(request.clone()));
+        assert_eq!(cache.stored, requests.into_iter().flatten().collect());
+        assert_eq!(cache.misses, 5, "the rest of a long range is on its way before it is read");
+    }
+
+    #[test]
+    fn a_forward_reader_gets_more_and_more_ahead_in_full_requests() {
+        let mut cache = Cache::default();
+        for number in 0..1000 {
+            cache.read(number..number + 1);
+            let ahead = cache.stored.len() as u64 - (number + 1);
+            assert!(ahead <= number.min(BLOCKS_AHEAD_MAX), "{ahead} ahead of {number}");
+            assert!(
+                number < 100 || ahead >= BLOCKS_AHEAD_MAX - 2 * BLOCKS_OF_REQUEST_MAX,
+                "{ahead} at {number}"
+            );
+        }
+        assert_eq!(cache.misses, 2);
+        assert!(cache.requests < 150, "{}", cache.requests);
+    }
+
+    #[test]
+    fn readers_of_one_object_do_not_disturb_each_other() {
+        let mut cache = Cache::default();
+        for step in 0..200 {
+            (0..4).map(|reader| reader * 2000 + step).for_each(|number| cache.read(number..number + 1));
+        }
+        assert_eq!(cache.misses, 8);
+    }
+
+    #[test]
+    fn a_second_pass_downloads_nothing() {
+        for seed in 0..200 {
+            let random = |n: u64| weir_cluster::hrw::mix(seed * 1000 + n);
+            let mut requests: Vec<Range<u64>> =
+                (0..100).map(|n| random(n) % 300..random(n) % 300 + 1 + (random(n) >> 32) % 4).collect();
+            let mut cache = Cache::default();
+            requests.iter().for_each(|request| cache.read(request.clone()));
+            let stored = cache.stored.len();
+            requests.sort_by_key(|request| request.start);
+            requests.iter().for_each(|request| cache.read(request.clone()));
+            assert_eq!(cache.stored.len(), stored, "seed {seed}");
+        }
+    }
+}
