@@ -94,7 +94,7 @@ fn a_strangers_first_hour() {
     let (home, work) = (dir.path().join("home"), dir.path().join("work"));
     fs::create_dir(&work).unwrap();
     let weir = Playground::start(&home);
-    for words in ["cold, from the origin", "warm, from this node", "just now", &weir.url] {
+    for words in ["cold, from the origin", "warm, from this node", "A range of 64", "just now", &weir.url] {
         assert!(weir.banner.contains(words), "{words}: {}", weir.banner);
     }
     the_sample(&weir, &work);

@@ -1,4 +1,5 @@
-//! Reads the sample twice, first from the origin and then from the node's disks, and prints both speeds.
+//! Reads the sample twice, first from the origin and then from the node's disks, and prints both speeds. It does
+//! the same with a range of each object.
 
 use std::fs;
 use std::io;
@@ -17,6 +18,8 @@ use crate::uri::ObjectUri;
 
 /// Objects read at once.
 const JOBS: usize = 8;
+/// Bytes at the end of each object that the ranged read takes, as a reader of Parquet does first.
+const FOOTER_BYTES: u64 = 64 << 10;
 
 /// The times of the first read. They are saved, because a cold read happens only once.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -24,6 +27,8 @@ struct Figures {
     bytes: u64,
     cold_seconds: f64,
     warm_seconds: f64,
+    /// The mean time of one ranged read, cold and warm. Files of earlier versions lack it.
+    range_seconds: Option<(f64, f64)>,
 }
 
 /// At the first start, times a cold and a warm read of the sample. Prints these times at every start.
@@ -43,6 +48,8 @@ pub(super) fn run(client: &Client, dir: &Path) -> Result<(), ToolError> {
 }
 
 fn measure(client: &Client) -> Result<Figures, ToolError> {
+    let range_seconds = Some((footers(client)?, footers(client)?));
+    (0..sample::SHARDS).try_for_each(|n| client.evict(&uri(n)?))?;
     let cold = read(client)?;
     let warm = read(client)?;
     if (cold.objects, cold.bytes) != (warm.objects, warm.bytes) {
@@ -51,16 +58,26 @@ fn measure(client: &Client) -> Result<Figures, ToolError> {
             cold.bytes, warm.bytes
         )));
     }
-    Ok(Figures { bytes: cold.bytes, cold_seconds: cold.seconds, warm_seconds: warm.seconds })
+    Ok(Figures { bytes: cold.bytes, cold_seconds: cold.seconds, warm_seconds: warm.seconds, range_seconds })
+}
+
+fn uri(n: u64) -> Result<ObjectUri, ToolError> {
+    let name = BucketName::new(sample::BUCKET).map_err(|e| ToolError::Node(e.to_string()))?;
+    ObjectUri::new(&Bucket::global(Provider::Aws, name), &sample::name(n)).map_err(ToolError::Node)
+}
+
+/// Reads the end of every shard, one after the other. Returns the mean time of a read in seconds.
+fn footers(client: &Client) -> Result<f64, ToolError> {
+    let (range, progress) = (format!("bytes=-{FOOTER_BYTES}"), Progress::start("sample", 0, false));
+    let read = |n| client.open(&uri(n)?, Some(&range))?.copy(io::sink(), false, &progress);
+    Ok(parallel::run(1, (0..sample::SHARDS).map(Ok), read)?.seconds / sample::SHARDS as f64)
 }
 
 /// Reads every shard once, and verifies it against the node's checksum.
 fn read(client: &Client) -> Result<parallel::Total, ToolError> {
-    let name = BucketName::new(sample::BUCKET).map_err(|e| ToolError::Node(e.to_string()))?;
-    let bucket = Bucket::global(Provider::Aws, name);
     let progress = Progress::start("sample", 0, false);
     parallel::run(JOBS, (0..sample::SHARDS).map(Ok), |n| {
-        let uri = ObjectUri::new(&bucket, &sample::name(n)).map_err(ToolError::Node)?;
+        let uri = uri(n)?;
         let bytes = client.open(&uri, None)?.copy(io::sink(), true, &progress)?;
         match bytes {
             sample::SHARD_BYTES => Ok(bytes),
@@ -73,17 +90,29 @@ fn read(client: &Client) -> Result<parallel::Total, ToolError> {
 
 impl Figures {
     fn text(&self, when: &str) -> String {
+        let ranges = self.range_seconds.map(|(cold, warm)| {
+            format!(
+                "A range of {} at the end of each object:
+  cold, from the origin     {:>9.1} ms
+  warm, from this node      {:>9.1} ms
+",
+                size(FOOTER_BYTES),
+                cold * 1e3,
+                warm * 1e3,
+            )
+        });
         format!(
             "\nThe sample, {} in {} objects, {when}:
   cold, from the origin     {:>12}   {:.2} s
   warm, from this node      {:>12}   {:.2} s
-",
+{}",
             size(self.bytes),
             sample::SHARDS,
             speed(self.bytes, self.cold_seconds),
             self.cold_seconds,
             speed(self.bytes, self.warm_seconds),
             self.warm_seconds,
+            ranges.unwrap_or_default(),
         )
     }
 }
@@ -94,8 +123,10 @@ mod tests {
 
     #[test]
     fn both_speeds_are_told() {
-        let text = Figures { bytes: 64 << 20, cold_seconds: 2.0, warm_seconds: 0.5 }.text("just now");
-        for part in ["64.0 MiB in 32 objects", "32.0 MiB/s", "128.0 MiB/s"] {
+        let range_seconds = Some((0.0052, 0.0004));
+        let text =
+            Figures { bytes: 64 << 20, cold_seconds: 2.0, warm_seconds: 0.5, range_seconds }.text("just now");
+        for part in ["64.0 MiB in 32 objects", "32.0 MiB/s", "128.0 MiB/s", "5.2 ms", "0.4 ms"] {
             assert!(text.contains(part), "{text}");
         }
     }
