@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use weir_types::{Bucket, CacheCounts, CacheTally};
+use weir_types::{Bucket, CacheCounts, CacheTally, WriteLog};
 
 use crate::{Budgets, Quota};
 
@@ -47,6 +47,8 @@ pub struct Ledger {
     pub on_demand: crate::OnDemand,
     /// The evictions from the cache.
     pub evictions: CacheTally,
+    /// The recent writes to origins.
+    pub writes: WriteLog,
 }
 
 /// The ledger belongs to the process, not to the state. So views with equal states are equal.

@@ -9,6 +9,7 @@ use weir_types::{Bucket, BucketName, Provider};
 
 use crate::budgets::Reports;
 use crate::disks::DiskRates;
+use crate::gather::listings::Listings;
 use crate::handle::of_bucket;
 use crate::jobs::{Parts, Received};
 use crate::metrics_text::Figures;
@@ -36,6 +37,8 @@ pub(crate) struct Core {
     pub(crate) figures: Figures,
     /// Lookups of remote buckets that are in progress.
     pub(crate) origin_lookups: OriginLookups,
+    /// The stored listings of remote buckets.
+    pub(crate) listings: Listings,
     pub(crate) disks: DiskRates,
     /// Parts of jobs that run in this process.
     pub(crate) parts: Parts,
@@ -63,6 +66,7 @@ impl Core {
             backend,
             removals,
             link,
+            listings: Listings::new(&config.state_dir),
             config,
             sessions: Sessions::default(),
             figures: Figures::default(),
@@ -80,6 +84,7 @@ impl Core {
         runtime::spawn(users::share_seals(core.clone()));
         runtime::spawn(core.clone().keep_budgets_forever());
         runtime::spawn(core.clone().count_quotas_forever());
+        runtime::spawn(core.clone().tidy_listings_forever());
         if core.raft.peers_state().is_some() {
             runtime::spawn(core.clone().remove_forever());
         }

@@ -19,6 +19,7 @@ pub mod reserved;
 mod rule;
 mod slices;
 mod template;
+mod write_log;
 
 pub use access::Access;
 pub use blocks::{BlocksId, block_count, blocks_of_bytes, bytes_of_blocks};
@@ -34,3 +35,4 @@ pub use reach::Reach;
 pub use rule::{Rule, Scope};
 pub use slices::{Scheme, SlicesId};
 pub use template::Template;
+pub use write_log::{LoggedWrite, OriginWrites, WriteLog, WriteOutcome, WritesCursor};

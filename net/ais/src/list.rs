@@ -49,6 +49,10 @@ impl EntryFlags {
     pub const GONE: Self = Self(1 << 11);
     /// The object is stored in chunks.
     pub const CHUNKED: Self = Self(1 << 13);
+    /// The cluster has some blocks of the object. AIS does not use this bit.
+    pub const PARTIAL: Self = Self(1 << 14);
+    /// The object's owner did not answer, so the object may be cached or not. AIS does not use this bit.
+    pub const UNKNOWN: Self = Self(1 << 15);
 
     fn is_zero(&self) -> bool {
         self.0 == 0

@@ -32,7 +32,7 @@ pub(super) async fn page(
     };
     let remote = remote_bucket(bucket, &query.origin);
     let origins = node.origin(remote.kind())?;
-    let page = match query.only.as_ref().filter(|_| bucket.provider == Provider::Ais) {
+    let page = match query.only.as_ref().filter(|_| query.as_read || bucket.provider == Provider::Ais) {
         Some(name) => page_of_one(name, origins.head(&remote, name).await),
         None => origins.list_page(&remote, list).await,
     };

@@ -41,6 +41,8 @@ pub struct RemoteQuery {
     pub continuation: Option<String>,
     /// The one object that the caller needs. Origins whose listings are costly, or that have none, look it up instead.
     pub only: Option<ObjectName>,
+    /// Whether every origin looks `only` up, so that the entry has the ETag in the form that a read gives.
+    pub as_read: bool,
 }
 
 /// One page of an origin's listing.
@@ -54,6 +56,14 @@ pub struct RemotePage {
     pub more: bool,
     /// The origin's own token for the next page.
     pub continuation: Option<String>,
+}
+
+impl RemotePage {
+    /// The last name or common prefix.
+    pub(crate) fn last(&self) -> Option<&str> {
+        let name = self.entries.last().map(|entry| entry.name.as_str());
+        name.max(self.common_prefixes.last().map(String::as_str))
+    }
 }
 
 /// One object at an origin.

@@ -29,7 +29,7 @@ pub struct CountCall {
 }
 
 impl Core {
-    /// Counts the cluster's objects in a bucket below a prefix.
+    /// Counts the cluster's objects in a bucket below a prefix. Partial objects do not count.
     pub(crate) async fn count(&self, bucket: &Bucket, prefix: &str) -> Result<Sizes, ControlError> {
         let mut all = Sizes::default();
         if self.raft.peers_state().is_none() {
@@ -120,7 +120,9 @@ pub async fn count_by_pages<B: Backend + ?Sized>(
             };
             for row in page.rows.iter().filter(is_wanted) {
                 let object = row.object()?;
-                sums.add_object(object.size, object.copies);
+                if object.partial().is_none() {
+                    sums.add_object(object.size, object.copies);
+                }
             }
             Ok::<_, StoreError>(sums)
         });

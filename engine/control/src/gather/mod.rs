@@ -1,9 +1,11 @@
 //! Combines the answers of all targets about a bucket: pages of listings, counts, uploads and disk space.
 //!
 //! In a cluster of one process, the local answer is the result. If a target does not answer, the request
-//! fails: a listing never misses names silently.
+//! fails, or its caller learns which target is missing. A listing never misses names silently.
 
+mod away;
 mod count;
+pub(crate) mod listings;
 mod merge;
 mod remove;
 mod union;
@@ -12,7 +14,7 @@ mod wire;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use weir_cluster::{ClusterView, Node};
+use weir_cluster::{ClusterView, Node, NodeId};
 use weir_store::{ListQuery, Row, Rows};
 use weir_types::Bucket;
 use weir_types::limits::PEER_UPLOADS_MAX;
@@ -21,6 +23,7 @@ use crate::core::Core;
 use crate::peers::{Part, PeerAnswer, PeerCall};
 use crate::{Backend, BackendError, ControlError, LocalPage, MountpathFacts, Upload};
 
+pub(crate) use away::Unreached;
 pub(crate) use count::counted;
 pub use count::{CountCall, NameFilter, count_by_pages};
 pub use merge::Merge;
@@ -34,29 +37,55 @@ impl Core {
         bucket: &Bucket,
         query: &ListQuery,
     ) -> Result<LocalPage, ControlError> {
+        self.listed(bucket, query, None).await
+    }
+
+    /// Like [`Self::list_page`], without the objects of targets that do not answer. It adds those to `unreached`, and
+    /// does not ask the targets that are in it.
+    pub(crate) async fn list_reached(
+        &self,
+        bucket: &Bucket,
+        query: &ListQuery,
+        unreached: &Unreached,
+    ) -> Result<LocalPage, ControlError> {
+        self.listed(bucket, query, Some(unreached)).await
+    }
+
+    async fn listed(
+        &self,
+        bucket: &Bucket,
+        query: &ListQuery,
+        unreached: Option<&Unreached>,
+    ) -> Result<LocalPage, ControlError> {
         if self.raft.peers_state().is_none() {
-            return Ok(self.backend.list_page(bucket, query).await?);
+            let page = self.backend.list_page(bucket, query).await.map_err(ControlError::from);
+            return or_empty(page, &self.identity().target, unreached);
         }
         let view = self.view()?;
         if view.moving.is_none() {
-            let page = self.merged(&view, bucket, query).await?;
+            let page = self.merged(&view, bucket, query, unreached).await?;
             let now = self.view()?;
             if now.smap.version == view.smap.version || Arc::ptr_eq(&now.smap, &view.smap) {
                 return Ok(page);
             }
             // The map changed, so objects may have moved between two answers. List the page again with `united`.
         }
-        self.united(bucket, query).await
+        self.united(bucket, query, unreached).await
     }
 
     /// One page of a listing while objects may move between targets. Asks every target twice; the module
     /// `union` explains why.
-    async fn united(&self, bucket: &Bucket, query: &ListQuery) -> Result<LocalPage, ControlError> {
+    async fn united(
+        &self,
+        bucket: &Bucket,
+        query: &ListQuery,
+        unreached: Option<&Unreached>,
+    ) -> Result<LocalPage, ControlError> {
         let mut pages = Vec::new();
         for _ in 0..2 {
             let view = self.view()?;
-            let asked =
-                owners(&view, bucket).map(|target| self.page_of(&view, target, bucket, query.clone()));
+            let asked = owners(&view, bucket)
+                .map(|target| self.page_of(&view, target, bucket, query.clone(), unreached));
             pages.extend(try_join_all(asked).await?);
         }
         Ok(union(&pages, query.limit).map_err(BackendError::from)?)
@@ -68,6 +97,7 @@ impl Core {
         view: &ClusterView,
         bucket: &Bucket,
         query: &ListQuery,
+        unreached: Option<&Unreached>,
     ) -> Result<LocalPage, ControlError> {
         let targets: Vec<&Node> = owners(view, bucket).collect();
         let mut merge = Merge::new(query.clone(), targets.len());
@@ -79,7 +109,10 @@ impl Core {
             let asked = questions.into_iter().filter_map(|(holder, query)| {
                 let target = targets.get(holder)?;
                 Some(async move {
-                    Ok::<_, ControlError>((holder, self.page_of(view, target, bucket, query).await?))
+                    Ok::<_, ControlError>((
+                        holder,
+                        self.page_of(view, target, bucket, query, unreached).await?,
+                    ))
                 })
             });
             for (holder, page) in try_join_all(asked).await? {
@@ -95,8 +128,15 @@ impl Core {
         target: &Node,
         bucket: &Bucket,
         query: ListQuery,
+        unreached: Option<&Unreached>,
     ) -> Result<LocalPage, ControlError> {
-        let mut page = self.whole_page_of(target, bucket, query).await?;
+        let asked = self.whole_page_of(target, bucket, query);
+        let page = match unreached {
+            Some(unreached) if unreached.contains(&target.id) => Ok(LocalPage::default()),
+            _ if bucket.is_remote() => self.unless_away(target, asked).await,
+            _ => asked.await,
+        };
+        let mut page = or_empty(page, &target.id, unreached)?;
         if is_protected(view, bucket) {
             // The target also lists its replicas of other owners' objects. Leave those out.
             let mut own = Rows::default();
@@ -117,9 +157,7 @@ impl Core {
         if self.raft.published().me().is(target) {
             return Ok(self.backend.list_page(bucket, &query).await?);
         }
-        let ListQuery { prefix, start_after, delimiter, limit } = query;
-        let part = Part { prefix, start_after, delimiter, limit: u32::try_from(limit).unwrap_or(u32::MAX) };
-        let call = PeerCall::List { bucket: bucket.clone(), part };
+        let call = PeerCall::List { bucket: bucket.clone(), part: query.into() };
         let PeerAnswer::Page(bytes) = self.at_target(target, call).await? else {
             return Err(unexpected(target));
         };
@@ -189,6 +227,21 @@ impl Core {
     }
 }
 
+/// A target's page. If the caller can do without the target, a failure gives an empty page.
+fn or_empty(
+    page: Result<LocalPage, ControlError>,
+    target: &NodeId,
+    unreached: Option<&Unreached>,
+) -> Result<LocalPage, ControlError> {
+    match (page, unreached) {
+        (Err(error), Some(unreached)) => {
+            unreached.add(target, &error);
+            Ok(LocalPage::default())
+        }
+        (page, _) => page,
+    }
+}
+
 /// The targets that may own objects of the bucket. A listing asks only these. So a protected bucket can be
 /// listed without a lost target whose names have new owners.
 fn owners<'v>(view: &'v ClusterView, bucket: &Bucket) -> impl Iterator<Item = &'v Node> + use<'v> {
@@ -211,9 +264,7 @@ pub(crate) async fn page(
     bucket: &Bucket,
     part: Part,
 ) -> Result<Vec<u8>, ControlError> {
-    let Part { prefix, start_after, delimiter, limit } = part;
-    let query = ListQuery { prefix, start_after, delimiter, limit: limit as usize };
-    let page = backend.list_page(bucket, &query).await?;
+    let page = backend.list_page(bucket, &part.into()).await?;
     let encoded = on_worker(move || wire::encode(page)).await?;
     encoded.map_err(|e| ControlError::Elsewhere(format!("a page: {e}")))
 }
@@ -237,6 +288,6 @@ async fn on_worker<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
     done.map_err(|e| ControlError::Thread(format!("control worker: {e}")))
 }
 
-fn unexpected(target: &Node) -> ControlError {
+pub(crate) fn unexpected(target: &Node) -> ControlError {
     ControlError::Elsewhere(format!("{target} sent an answer that does not match the request"))
 }

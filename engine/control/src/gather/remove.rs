@@ -9,7 +9,7 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use weir_cluster::{ClusterView, Node, hrw};
 use weir_store::{Condition, StoreError, Terms};
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, ObjectName, WriteOutcome};
 
 use crate::core::Core;
 use crate::peers::{PeerAnswer, PeerCall};
@@ -54,8 +54,10 @@ impl Core {
         objects: Vec<Removal>,
     ) -> Vec<Result<bool, ControlError>> {
         if self.raft.peers_state().is_none() {
-            let origin = self.view().map(|view| RemoteOrigin::of(&view, bucket)).unwrap_or_default();
-            return here(self.backend.as_ref(), None, &origin, bucket, objects).await;
+            return match self.view() {
+                Ok(view) => here(self.backend.as_ref(), None, &view, bucket, objects).await,
+                Err(error) => objects.iter().map(|_| Err(error.clone())).collect(),
+            };
         }
         let views = match self.raft.views() {
             Ok(views) => views,
@@ -96,10 +98,7 @@ impl Core {
     ) -> Vec<Result<bool, ControlError>> {
         if view.me.is(owner) {
             return match self.raft.views() {
-                Ok(views) => {
-                    let origin = RemoteOrigin::of(view, bucket);
-                    here(self.backend.as_ref(), Some(views), &origin, bucket, objects).await
-                }
+                Ok(views) => here(self.backend.as_ref(), Some(views), view, bucket, objects).await,
                 Err(error) => objects.iter().map(|_| Err(error.clone())).collect(),
             };
         }
@@ -127,8 +126,11 @@ pub(crate) async fn removed(
     objects: Vec<(ObjectName, WireTerms)>,
 ) -> Vec<Removed> {
     let objects = objects.into_iter().map(|(name, terms)| (name, terms.terms())).collect();
-    let origin = RemoteOrigin::of(&views.load(), bucket);
-    here(backend, Some(views), &origin, bucket, objects).await.into_iter().map(removed_of).collect()
+    here(backend, Some(views), &views.load_full(), bucket, objects)
+        .await
+        .into_iter()
+        .map(removed_of)
+        .collect()
 }
 
 /// Call this before a removal: it moves the object here if another target may still hold it. Fails if this
@@ -158,12 +160,12 @@ pub(crate) async fn own(
 async fn here(
     backend: &dyn Backend,
     views: Option<&ArcSwap<ClusterView>>,
-    origin: &RemoteOrigin,
+    view: &ClusterView,
     bucket: &Bucket,
     objects: Vec<Removal>,
 ) -> Vec<Result<bool, ControlError>> {
     if bucket.is_remote() {
-        return at_origin(backend, views, origin, bucket, objects).await;
+        return at_origin(backend, views, view, bucket, objects).await;
     }
     let remove = |(name, terms): Removal| async move {
         if let Some(views) = views {
@@ -178,7 +180,7 @@ async fn here(
 async fn at_origin(
     backend: &dyn Backend,
     views: Option<&ArcSwap<ClusterView>>,
-    origin: &RemoteOrigin,
+    view: &ClusterView,
     bucket: &Bucket,
     objects: Vec<Removal>,
 ) -> Vec<Result<bool, ControlError>> {
@@ -198,8 +200,12 @@ async fn at_origin(
         outcomes.push(owned.map(|()| true).map_err(ControlError::from));
     }
     let count = names.len();
-    let deleted = backend.delete_remote(bucket, origin, names).await;
+    let mut logged: Vec<_> = names.iter().map(|name| view.ledger.writes.begin(bucket, name)).collect();
+    let deleted = backend.delete_remote(bucket, &RemoteOrigin::of(view, bucket), names).await;
     let deleted = deleted.unwrap_or_else(|error| (0..count).map(|_| Err(error.clone())).collect());
+    for (logged, _) in logged.iter_mut().zip(&deleted).filter(|(_, deleted)| deleted.is_ok()) {
+        logged.outcome = WriteOutcome::Deleted;
+    }
     for (place, outcome) in places.into_iter().zip(deleted) {
         if let (Err(error), Some(at)) = (outcome, outcomes.get_mut(place)) {
             *at = Err(error.into());

@@ -3,10 +3,23 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use weir_store::Rows;
+use weir_store::{ListQuery, Rows};
 use weir_types::limits::PEER_PAGE_BYTES_MAX;
 
+use crate::peers::Part;
 use crate::{LocalPage, Place};
+
+impl From<ListQuery> for Part {
+    fn from(ListQuery { prefix, start_after, delimiter, limit }: ListQuery) -> Self {
+        Self { prefix, start_after, delimiter, limit: u32::try_from(limit).unwrap_or(u32::MAX) }
+    }
+}
+
+impl From<Part> for ListQuery {
+    fn from(Part { prefix, start_after, delimiter, limit }: Part) -> Self {
+        Self { prefix, start_after, delimiter, limit: limit as usize }
+    }
+}
 
 /// The part of a page that precedes the rows.
 #[derive(Serialize, Deserialize)]

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::{Stream, StreamExt, stream};
 use weir_cluster::{ClusterView, CopyOrder, EtlOrder, Job, NodeId, Selection};
-use weir_store::{ListQuery, ListedObject};
+use weir_store::{ListQuery, ListedObject, Record};
 use weir_types::limits::JOB_COPIES_MAX;
 use weir_types::{ObjectName, Template};
 
@@ -124,7 +124,7 @@ impl Work<'_> {
         }
     }
 
-    /// Copies all objects below a prefix that the cluster has.
+    /// Copies all objects below a prefix that the cluster has whole.
     async fn all_under(&self, prefix: &str) {
         loop {
             // Wait until no objects move between targets, because every target's walk could miss a moving object.
@@ -149,7 +149,8 @@ impl Work<'_> {
                 let size = Some(object.size);
                 Asked { name, size, listed: None }
             };
-            self.all(objects.into_iter().map(asked)).await;
+            let whole = objects.into_iter().filter(|(_, object)| object.partial().is_none());
+            self.all(whole.map(asked)).await;
             match next {
                 Some(next) => query.start_after = next,
                 None => return,
@@ -275,9 +276,8 @@ impl Work<'_> {
     /// object is to be copied.
     async fn is_current(&self, asked: &Asked) -> Result<bool, BackendError> {
         let (backend, from, name) = (&self.core.backend, &self.order.from, &asked.name);
-        let Some(record) = backend.object(from, name).await? else {
-            return Ok(self.order.outside || asked.listed.is_none());
-        };
+        let needs_no_copy = self.order.outside || asked.listed.is_none();
+        let Some(record) = backend.object(from, name).await? else { return Ok(needs_no_copy) };
         let now = match &asked.listed {
             Some(listed) => Some(listed.clone()),
             None => looked_up(self.core, from, name).await?,
@@ -285,7 +285,7 @@ impl Work<'_> {
         if !now.as_ref().is_some_and(|now| is_same(&record, now)) {
             backend.evict_object(from, name).await?;
         }
-        Ok(now.is_some())
+        Ok(now.is_some() && (needs_no_copy || record.partial().is_none()))
     }
 
     /// The size of an object, for a dry run that copies nothing.
@@ -294,7 +294,8 @@ impl Work<'_> {
             Some(_) if asked.listed.is_none() || self.order.outside => Ok(asked.size),
             _ => {
                 let record = self.core.backend.object(&self.order.from, &asked.name).await?;
-                Ok(record.map(|record| record.size))
+                let is_copied = |record: &Record| record.partial().is_none() || asked.listed.is_none();
+                Ok(record.filter(is_copied).map(|record| record.size))
             }
         }
     }

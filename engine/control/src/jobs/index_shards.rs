@@ -26,8 +26,10 @@ pub(super) async fn run(core: &Core, bucket: &Bucket, bid: u64, prefix: &str, pr
             Paged::Again => continue,
             Paged::Failed => return,
         };
-        shards.retain(|(name, _)| {
-            Format::of_shard(name.as_str()).is_some() && view.is_own(bucket, name.as_str())
+        shards.retain(|(name, shard)| {
+            Format::of_shard(name.as_str()).is_some()
+                && shard.partial().is_none()
+                && view.is_own(bucket, name.as_str())
         });
         let all: Vec<_> =
             shards.into_iter().map(|(name, shard)| index(core, bucket, name, shard.size, progress)).collect();

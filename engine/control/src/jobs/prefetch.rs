@@ -155,7 +155,8 @@ impl Work<'_> {
                 None => looked_up(self.core, bucket, name).await?,
             };
             match listed {
-                Some(listed) if is_same(&record, &listed) => return Ok(None),
+                Some(listed) if is_same(&record, &listed) && record.partial().is_none() => return Ok(None),
+                Some(listed) if is_same(&record, &listed) => {}
                 Some(_) => drop(backend.evict_object(bucket, name).await?),
                 None => return self.missing(),
             }

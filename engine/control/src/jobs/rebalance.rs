@@ -21,6 +21,7 @@ use weir_types::limits::{DAMAGED_KNOWN_MAX, MOVE_SECONDS_MAX, MOVES_TOGETHER_MAX
 use weir_types::{Bucket, ObjectName};
 
 use super::Progress;
+use super::walk::bytes_here;
 use crate::core::Core;
 use crate::peers::PeerCall;
 use crate::raft::command::Command;
@@ -236,7 +237,7 @@ impl Work<'_> {
             let moves = objects.into_iter().filter_map(|(name, object)| {
                 let owner = view.smap.owner(hrw::object_digest(bucket, name.as_str()));
                 let is_own = owner.is_some_and(|owner| view.me.is(owner));
-                (!is_own).then(|| self.hand_over(&view, bucket, owner, name, object.size))
+                (!is_own).then(|| self.hand_over(&view, bucket, owner, name, bytes_here(&object)))
             });
             let moves: Vec<_> = moves.collect();
             let any = !moves.is_empty();

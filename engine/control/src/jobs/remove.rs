@@ -11,7 +11,7 @@ use weir_store::{ListQuery, Terms};
 use weir_types::{Bucket, ObjectName, Template};
 
 use super::Progress;
-use super::walk::{AGAIN, PAGE, Paged, at_rest, is_there, paged, passes, turns};
+use super::walk::{AGAIN, PAGE, Paged, at_rest, bytes_here, is_there, paged, passes, turns};
 use crate::core::Core;
 use crate::{BackendError, ControlError, LocalPage, gather, runtime};
 
@@ -92,7 +92,7 @@ impl Work<'_> {
                 Paged::Failed => return,
             };
             let older = objects.into_iter().filter(|(_, object)| object.modified_ns < before_ns);
-            self.all(older.map(|(name, object)| (name, object.size))).await;
+            self.all(older.map(|(name, object)| (name, bytes_here(&object)))).await;
             match next {
                 Some(next) => query.start_after = next,
                 None => return,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use weir_cluster::ClusterView;
-use weir_store::StoreError;
+use weir_store::{ListedObject, StoreError};
 use weir_types::limits::ORIGIN_PATIENCE_SECONDS_MAX;
 use weir_types::{Bucket, ObjectName};
 
@@ -31,6 +31,12 @@ pub(super) fn turns(mut names: impl Iterator<Item = String>) -> impl Iterator<It
         some.peek()?;
         Some(some.filter_map(|name| ObjectName::new(name).ok()).collect())
     })
+}
+
+/// The bytes that a job counts for an object that it removes or moves. A listing does not say how many bytes of a
+/// partial object are here.
+pub(super) fn bytes_here(object: &ListedObject) -> u64 {
+    if object.partial().is_some() { 0 } else { object.size }
 }
 
 /// Whether the bucket exists and is still the one that the job was begun for. If not, the job's part fails.

@@ -48,7 +48,10 @@ impl PeerService {
             PeerCall::RemoveData(bucket) => {
                 done(self.removals.remove(&self.raft, self.backend.as_ref(), bucket).await)
             }
-            PeerCall::DropCopies(bucket) => done(self.backend.remove_bucket_data(bucket).await),
+            PeerCall::DropCopies(bucket) => {
+                self.core.core().inspect(|core| core.listings.forget(bucket));
+                done(self.backend.remove_bucket_data(bucket).await)
+            }
             _ => return None,
         })
     }
@@ -159,6 +162,13 @@ impl PeerService {
             PeerCall::Budgets(report) => match (self.core.core(), self.raft.view()) {
                 (Some(core), Ok(view)) => PeerAnswer::Budgets(Box::new(core.reports.hear(&view, *report))),
                 _ => PeerAnswer::Failed("it is starting".into()),
+            },
+            PeerCall::Listing(call) => match self.core.core() {
+                Some(core) => match gather::listings::answer(core, *call).await {
+                    Ok(bytes) => PeerAnswer::Page(bytes),
+                    Err(e) => PeerAnswer::Failed(e.to_string()),
+                },
+                None => PeerAnswer::Failed("it is starting".into()),
             },
             PeerCall::List { .. }
             | PeerCall::Count { .. }

@@ -12,6 +12,7 @@ use weir_store::{CommitId, Sizes};
 use weir_types::{Bucket, ObjectName};
 
 use crate::budgets::{BudgetsReport, BudgetsTotal};
+use crate::gather::listings::ListingCall;
 use crate::gather::{Removed, WireTerms};
 use crate::raft::command::{Applied, Command, Refused};
 use crate::raft::types::{RaftId, Types};
@@ -155,6 +156,8 @@ pub(crate) enum PeerCall {
     },
     /// To the leader: the sender's bucket usage and request counts, for quotas and rate limits.
     Budgets(Box<BudgetsReport>),
+    /// To a target: a request about the listing of a remote bucket. [`PeerAnswer::Page`] has the answer.
+    Listing(Box<ListingCall>),
 }
 
 /// The part of a bucket to list, with the fields of [`weir_store::ListQuery`].
@@ -198,6 +201,7 @@ impl PeerCall {
             Self::Compare { .. } => "compare",
             Self::SyncReplicas { .. } => "sync-replicas",
             Self::Budgets(_) => "budgets",
+            Self::Listing(_) => "listing",
         }
     }
 }

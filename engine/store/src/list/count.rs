@@ -1,7 +1,7 @@
-//! Counts names and adds up their sizes, without building rows for a listing.
+//! Counts names and adds up their sizes, without building rows for a listing. Partial objects do not count.
 
 use serde::{Deserialize, Serialize};
-use weir_types::{Bucket, ChecksumKind, Provider};
+use weir_types::{Bucket, ChecksumKind, Provider, reserved};
 
 use super::collect::{Collector, Seek};
 use super::rows::facts;
@@ -102,10 +102,12 @@ enum EtagOf<'r> {
     Text(&'r str),
 }
 
-/// Decodes an object's size and number of copies from its encoded listing metadata (`facts`).
-fn size_and_copies(facts: &[u8]) -> Option<(u64, u8)> {
-    let Size(size, .., copies) = postcard::from_bytes(facts).ok()?;
-    Some((size, copies))
+/// Decodes an object's size, its number of copies and whether it is partial from its encoded listing metadata
+/// (`facts`).
+fn size_and_copies(facts: &[u8]) -> Option<(u64, u8, bool)> {
+    let Size(size, .., custom, remote, copies) = postcard::from_bytes(facts).ok()?;
+    let is_partial = remote.is_some() && custom.iter().any(|(key, _)| *key == reserved::BLOCKS);
+    Some((size, copies, is_partial))
 }
 
 /// A count that is in progress.
@@ -126,8 +128,8 @@ impl<C: Fn(&str, u8) -> bool> Counter<'_, C> {
     /// Adds the next name. Returns whether the count must pause after it.
     fn add(&mut self, name: &[u8], facts: &[u8]) -> Result<bool, ReadError> {
         let name = std::str::from_utf8(name).map_err(|_| ReadError::Damaged)?;
-        let (size, copies) = size_and_copies(facts).ok_or(ReadError::Damaged)?;
-        if (self.counts)(name, copies) {
+        let (size, copies, is_partial) = size_and_copies(facts).ok_or(ReadError::Damaged)?;
+        if !is_partial && (self.counts)(name, copies) {
             self.sizes.add_object(size, copies);
         }
         self.names += 1;
@@ -263,7 +265,7 @@ mod tests {
         for (at, etag) in etags.into_iter().enumerate() {
             let size = [0, 127, 128, 1 << 40, u64::MAX][at];
             let mut record = Record { size, etag, copies: at as u8, version: 300, ..Record::default() };
-            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8)));
+            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8, false)));
             record.checksums = vec![md5.clone()];
             record.custom = custom.clone();
             record.remote = Some(RemoteIdentity {
@@ -272,7 +274,9 @@ mod tests {
                 version: None,
                 modified_ns: Some(1 << 60),
             });
-            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8)));
+            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8, false)));
+            record.custom.set(reserved::BLOCKS, "0".repeat(32)).unwrap();
+            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8, true)));
         }
         assert_eq!(size_and_copies(b"\x01"), None);
     }

@@ -40,6 +40,12 @@ pub(crate) struct Entry {
     pub(crate) size: u64,
     /// On the node's disks.
     pub(crate) cached: bool,
+    /// Some of its blocks are on the node's disks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) partial: bool,
+    /// Its owner did not answer, so it may be cached or not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) unknown: bool,
     /// A directory of a listing without recursion.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) dir: bool,
@@ -71,6 +77,9 @@ impl Entry {
     /// Differences from the origin.
     const CHANGED: u64 = 1 << 10;
     const GONE: u64 = 1 << 11;
+    /// States that only Weir reports.
+    const PARTIAL: u64 = 1 << 14;
+    const UNKNOWN: u64 = 1 << 15;
 
     fn read(value: &Value) -> Option<Self> {
         let text = |key: &str| value.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -79,6 +88,8 @@ impl Entry {
             name: value.get("name")?.as_str()?.to_owned(),
             size: number(value.get("size")).unwrap_or(0),
             cached: flags & Self::CACHED != 0,
+            partial: flags & Self::PARTIAL != 0,
+            unknown: flags & Self::UNKNOWN != 0,
             dir: flags & Self::DIR != 0,
             changed: flags & Self::CHANGED != 0,
             gone: flags & Self::GONE != 0,

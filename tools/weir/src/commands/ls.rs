@@ -30,7 +30,7 @@ pub(crate) struct LsArgs {
     /// Only names after this one
     #[arg(long, value_name = "NAME", default_value = "")]
     start_after: String,
-    /// Only objects on the node's disks
+    /// Only objects that are whole on the node's disks
     #[arg(long)]
     cached: bool,
     /// Only cached objects that have changed at their origin, or are gone there
@@ -88,6 +88,8 @@ impl Property {
         match self {
             Name => name(entry),
             Size => extent(entry),
+            Cached if entry.partial => "partial".to_owned(),
+            Cached if entry.unknown => "unknown".to_owned(),
             Cached => if entry.cached { "yes" } else { "no" }.to_owned(),
             Version => printable(&entry.version),
             Checksum => printable(&entry.checksum),
@@ -152,6 +154,8 @@ fn line(entry: &Entry, remote: bool) -> String {
     let present = match (remote, entry.cached) {
         _ if entry.changed => " changed",
         _ if entry.gone => " gone   ",
+        _ if entry.partial => " partial",
+        _ if entry.unknown => " unknown",
         (true, true) => " here  ",
         (true, false) => " origin",
         (false, _) => "",

@@ -28,7 +28,7 @@ use weir_store::{
     Access, Attrs, Buffer as _, Change, ContentHeaders, Durability, Etag, Expected, Object, Prepared, Record,
     RemoteIdentity, Terms, VersionRule, WriteOptions, Writer,
 };
-use weir_types::{Checksum, ChecksumKind, CustomMeta, limits, reserved};
+use weir_types::{Checksum, ChecksumKind, CustomMeta, LoggedWrite, WriteOutcome, limits, reserved};
 
 use crate::fail::Failure;
 use crate::http::body::Body;
@@ -47,19 +47,34 @@ struct Changing {
     write: GuardedWrite,
     /// The deleted copy. It is stored again if the origin refuses the change.
     old: Option<Object<RingDisk>>,
+    /// Tells stored listings of the change when this value is dropped. Set once the origin may carry it out.
+    logged: Option<LoggedWrite>,
 }
 
 impl Changing {
     fn begin(shard: &Rc<Shard>, place: &Place) -> Result<Self, Failure> {
         let write = cold::origins(shard, place)?.guard().write(&place.bucket, &place.name);
-        Ok(Self { shard: shard.clone(), place: place.clone(), write, old: None })
+        Ok(Self { shard: shard.clone(), place: place.clone(), write, old: None, logged: None })
     }
 
     /// Step 4. Afterwards the origin may carry out the change.
     async fn prepare_to_send(&mut self) -> Result<(), Failure> {
         self.delete_copies().await?;
         self.write.sent().await;
+        self.logged = Some(self.place.view.ledger.writes.begin(&self.place.bucket, &self.place.name));
         Ok(())
+    }
+
+    fn log(&mut self, outcome: WriteOutcome) {
+        if let Some(logged) = &mut self.logged {
+            logged.outcome = outcome;
+        }
+    }
+
+    /// Notes for stored listings that the origin has the new object.
+    fn log_stored(&mut self, size: u64, written: &Written) {
+        let (etag, modified_ns) = (written.etag.clone(), written.modified.and_then(cold::since_1970));
+        self.log(WriteOutcome::Stored { size, etag, modified_ns });
     }
 
     async fn delete_copies(&mut self) -> Result<(), Failure> {
@@ -159,7 +174,9 @@ pub async fn delete(shard: &Rc<Shard>, place: &Place, conditions: ChangeConditio
     changing.prepare_to_send().await?;
     let deleted = cold::origins(shard, place)?.delete(&cold::remote_bucket(place), &place.name, conditions);
     let deleted = deleted.await.map_err(Failure::from);
-    changing.answered(deleted).await
+    changing.answered(deleted).await?;
+    changing.log(WriteOutcome::Deleted);
+    Ok(())
 }
 
 /// Deletes this node's copy, because another target has changed the object at its origin.
@@ -228,12 +245,13 @@ impl Through {
 impl Changing {
     /// Step 6. The object's metadata is returned even if the node cannot keep a copy.
     async fn keep(
-        &self,
+        &mut self,
         prepared: Prepared<RingFile>,
         attrs: Attrs,
         written: Written,
         upload: Option<String>,
     ) -> Arc<Record> {
+        self.log_stored(prepared.size, &written);
         let attrs = as_remote(&self.place, attrs, written);
         let head = weir_store::FlightHead { size: Some(prepared.size), attrs: attrs.clone() };
         let record = Record { checksums: prepared.checksums.clone(), ..cold::record_of(&self.place, &head) };

@@ -3,29 +3,31 @@
 //! The server keeps no state between two pages. The continuation token says after which name the next page
 //! starts, and the listing's UUID is only passed on from page to page.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
+use std::sync::Arc;
 
 use weir_ais::{
     AisError, BucketQuery, CONTENT_JSON, CONTENT_MSGPACK, EntryFacts, EntryFlags, Location, LsoEntry,
     LsoFlags, LsoMsg, LsoRes, Shown, accepts_msgpack,
 };
-use weir_cluster::JobId;
-use weir_store::{ListQuery, ListedObject, StoreError};
-use weir_types::limits::LIST_PAGE_MAX;
+use weir_cluster::{ClusterView, JobId};
+use weir_store::{ListQuery, ListedObject, Rows, StoreError};
 use weir_types::{Access, Bucket, CustomMeta, Provider, RESERVED_META_PREFIX};
 
 use super::node::on_worker;
 use super::{Answer, below, bucket, directory, error, on_mask};
 use crate::api::Asked;
 use crate::core::Core;
-use crate::{BackendError, ControlError, ControlResponse, LocalPage, Place, RemoteEntry, RemotePage};
-
-/// Maximum number of local pages that are merged with one remote page. More local objects than that fall
-/// within one remote page only if the origin has deleted them.
-const LOCAL_PAGES_MAX: usize = 64;
+use crate::gather::listings::{Copies, Held};
+use crate::{BackendError, ControlError, ControlResponse, LocalPage, RemoteEntry, RemotePage};
 
 /// Returns one page of a bucket.
-pub(super) async fn objects(core: &Core, query: &BucketQuery, mut msg: LsoMsg, asked: &Asked<'_>) -> Answer {
+pub(super) async fn objects(
+    core: &Arc<Core>,
+    query: &BucketQuery,
+    mut msg: LsoMsg,
+    asked: &Asked<'_>,
+) -> Answer {
     let bucket =
         query.bucket().ok_or_else(|| AisError::Bad("list-objects: expected a bucket name".into()))?;
     below(asked, Access::LIST_OBJECTS, &bucket, &msg.prefix)?;
@@ -47,16 +49,13 @@ pub(super) async fn objects(core: &Core, query: &BucketQuery, mut msg: LsoMsg, a
     // With `ARCH_DIR` the page must be JSON: the client's shard parses it to add the members of archives.
     let msgpack =
         !has(LsoFlags::ARCH_DIR) && accepts_msgpack(asked.head.header("accept").unwrap_or_default());
-    let page = if bucket.is_listed_by_origin(&msg.prefix) && !has(LsoFlags::CACHED) {
-        remote(core, &bucket, &msg).await.map_err(error::of)?
-    } else {
-        Raw::Local(directory::page(core, &bucket, &list_query(&bucket, &msg)).await.map_err(error::of)?)
-    };
+    let page = read(core, &bucket, &msg, asked).await?;
+    let view = core.view().map_err(error::of)?;
     let limit = msg.page_entries(&bucket);
     let versions = has_versions(core, &bucket).map_err(error::of)?;
     on_worker(move || {
         let shown = Shown { version: msg.shown().version && versions, ..msg.shown() };
-        let entries = page.entries(&bucket, &msg, &shown, &target)?;
+        let entries = page.entries(&view, &bucket, &msg, &shown, &target)?;
         let answer = answer(&msg, entries, page.next(), limit);
         Ok(encode(&answer, msgpack))
     })
@@ -111,61 +110,66 @@ fn answer(msg: &LsoMsg, entries: Vec<LsoEntry>, next: Option<&str>, limit: usize
 /// A page before it is converted into AIS's format.
 enum Raw {
     Local(LocalPage),
-    Remote { page: RemotePage, local: HashMap<String, Held>, next: Option<String> },
+    Remote { page: RemotePage, copies: Copies, next: Option<String> },
 }
 
-/// An object in the cluster.
-struct Held {
-    object: ListedObject,
-    place: Place,
-}
-
-/// One page of the origin's listing, with the matching objects in the cluster.
-async fn remote(core: &Core, bucket: &Bucket, msg: &LsoMsg) -> Result<Raw, ControlError> {
-    let list = list_query(bucket, msg);
-    let mut query = core.remote_query(bucket, list)?;
-    let mut page = loop {
-        let page = core.backend.remote_page(bucket, &query).await?;
-        let empty = page.entries.is_empty() && page.common_prefixes.is_empty();
-        if !(empty && page.more && page.continuation.is_some()) {
-            break page;
-        }
-        query.continuation = page.continuation;
+/// Reads the page from the source that the request chooses.
+async fn read(core: &Arc<Core>, bucket: &Bucket, msg: &LsoMsg, asked: &Asked<'_>) -> Result<Raw, AisError> {
+    let (has, query) = (|flag| msg.flags.has(flag), list_query(bucket, msg));
+    if has(LsoFlags::CACHED) || !bucket.is_listed_by_origin(&msg.prefix) {
+        return local(core, bucket, query, has(LsoFlags::CACHED)).await.map(Raw::Local).map_err(error::of);
+    }
+    if has(LsoFlags::DIFF) {
+        return compared(core, bucket, &query).await.map_err(error::of);
+    }
+    let _ = asked;
+    let (page, copies) = core.client_page(bucket, &query).await.map_err(error::of)?;
+    let copies = match copies {
+        Some(copies) => copies,
+        None => core.copies_on(bucket, &query, &page).await.map_err(error::of)?,
     };
-    let last_name = page.entries.last().map(|e| e.name.as_str());
-    let last = last_name.max(page.common_prefixes.last().map(String::as_str)).map(str::to_owned);
-    let mut next = last.clone().filter(|_| page.more);
-    let mut local = HashMap::new();
-    let compares = msg.flags.has(LsoFlags::DIFF);
-    // The name up to which the cluster's objects belong on this page. A comparison (`DIFF`) also shows
-    // objects that the origin lacks, so its last page extends to the end of the bucket.
-    let until = if compares { next.clone() } else { last_name.map(str::to_owned) };
-    if compares || until.is_some() {
-        let is_past = |name: &str| until.as_deref().is_some_and(|until| name >= until);
-        let mut query = ListQuery { limit: LIST_PAGE_MAX.min(2 * query.list.limit), ..query.list };
-        for read in 1..=LOCAL_PAGES_MAX {
-            let found = core.list_page(bucket, &query).await?;
-            let past = found.rows.last().is_some_and(|row| is_past(row.name));
-            for row in found
-                .rows
-                .iter()
-                .filter(|row| !compares || !is_past(row.name) || until.as_deref() == Some(row.name))
-            {
-                let object = row.object().map_err(BackendError::from)?;
-                local.insert(row.name.to_owned(), Held { object, place: found.place(&row) });
-            }
-            match found.next {
-                // The limit of local pages is reached. End the page here: the next page continues with the rest.
-                Some(after) if compares && !past && read == LOCAL_PAGES_MAX => {
-                    page.entries.retain(|entry| entry.name.as_str() <= after.as_str());
-                    next = Some(after);
-                }
-                Some(after) if !past => query.start_after = after,
-                _ => break,
-            }
+    Ok(Raw::Remote { next: page.last().filter(|_| page.more).map(str::to_owned), page, copies })
+}
+
+/// One page of the cluster's objects. With `whole`, partial objects are left out.
+async fn local(
+    core: &Core,
+    bucket: &Bucket,
+    mut query: ListQuery,
+    whole: bool,
+) -> Result<LocalPage, ControlError> {
+    loop {
+        let mut page = directory::page(core, bucket, &query).await?;
+        if whole && bucket.is_remote() {
+            let mut rows = Rows::default();
+            let is_partial = |object: ListedObject| object.partial().is_some();
+            page.rows.iter().filter(|row| !row.object().is_ok_and(is_partial)).for_each(|row| rows.push(row));
+            page.rows = rows;
+        }
+        match page.next.take_if(|_| page.rows.is_empty() && page.common_prefixes.is_empty()) {
+            // Some clients take an empty page for the end.
+            Some(next) => query.start_after = next,
+            None => return Ok(page),
         }
     }
-    Ok(Raw::Remote { next, page, local })
+}
+
+/// One page of a comparison (`DIFF`) with the origin. It needs every target, and it drops no copy, so that a job can
+/// still update the copies that it reports.
+async fn compared(core: &Core, bucket: &Bucket, query: &ListQuery) -> Result<Raw, ControlError> {
+    let mut page = core.origin_page(bucket, core.remote_query(bucket, query.clone())?).await?;
+    let copies = core.copies_on(bucket, query, &page).await?;
+    if let Some(target) = copies.unreached.any() {
+        let why = format!("the copies of t[{target}] cannot be compared, because it does not answer");
+        return Err(BackendError::Busy(why).into());
+    }
+    let next = copies.cut.clone().or(page.last().filter(|_| page.more).map(str::to_owned));
+    if let Some(cut) = &copies.cut {
+        // The next page continues with the rest.
+        page.entries.retain(|entry| entry.name.as_str() <= cut.as_str());
+        page.common_prefixes.retain(|prefix| prefix <= cut);
+    }
+    Ok(Raw::Remote { page, copies, next })
 }
 
 /// Whether the origin lists another version than the cluster has.
@@ -190,6 +194,7 @@ impl Raw {
     /// Objects and directories of the page in byte order, with the requested fields.
     fn entries(
         &self,
+        view: &ClusterView,
         bucket: &Bucket,
         msg: &LsoMsg,
         shown: &Shown<'_>,
@@ -206,9 +211,16 @@ impl Raw {
                 }
                 (entries, &page.common_prefixes)
             }
-            Self::Remote { page, local, .. } => {
-                let wanted = |e: &&RemoteEntry| {
-                    !(msg.flags.has(LsoFlags::NOT_CACHED) && local.contains_key(e.name.as_str()))
+            Self::Remote { page, copies, .. } => {
+                let local = &copies.held;
+                let is_cached =
+                    |name: &str| local.get(name).is_some_and(|here| here.object.partial().is_none());
+                let wanted =
+                    |e: &&RemoteEntry| !(msg.flags.has(LsoFlags::NOT_CACHED) && is_cached(e.name.as_str()));
+                let lacks_targets = copies.unreached.any().is_some();
+                let is_unknown = |name: &str| {
+                    lacks_targets
+                        && view.owner(bucket, name).is_some_and(|owner| copies.unreached.contains(&owner.id))
                 };
                 let compares = msg.flags.has(LsoFlags::DIFF);
                 let entry = |e: &RemoteEntry| match local.get(e.name.as_str()) {
@@ -218,6 +230,9 @@ impl Raw {
                             entry.flags = entry.flags | EntryFlags::CHANGED;
                         }
                         entry
+                    }
+                    None if is_unknown(e.name.as_str()) => {
+                        LsoEntry { flags: EntryFlags::UNKNOWN, ..outside(e, bucket.provider, shown) }
                     }
                     None => outside(e, bucket.provider, shown),
                 };
@@ -253,7 +268,8 @@ fn virtual_directory(name: &str, shown: &Shown<'_>) -> LsoEntry {
     LsoEntry::new(&EntryFacts { name, flags: EntryFlags::DIR, ..EntryFacts::default() }, shown)
 }
 
-/// The entry of an object in the cluster. `target` is the ID of this node.
+/// The entry of an object in the cluster. `target` is the ID of this node. To AIS's clients, a partial object looks
+/// like one that only the origin has.
 fn held(name: &str, here: &Held, bucket: &Bucket, shown: &Shown<'_>, target: &str) -> LsoEntry {
     let Held { object, place } = here;
     let version = match &object.remote {
@@ -265,6 +281,18 @@ fn held(name: &str, here: &Held, bucket: &Bucket, shown: &Shown<'_>, target: &st
     let custom = if shown.custom { custom_of(object, bucket.provider) } else { CustomMeta::default() };
     let node = if place.target.is_empty() { target } else { &*place.target };
     let chunked = if object.in_parts { EntryFlags::CHUNKED } else { EntryFlags::default() };
+    if object.partial().is_some() {
+        let flags = EntryFlags::PARTIAL;
+        let facts = EntryFacts {
+            name,
+            size: object.size,
+            version: &version,
+            custom: Some(&custom),
+            flags,
+            ..EntryFacts::default()
+        };
+        return LsoEntry::new(&facts, shown);
+    }
     let facts = EntryFacts {
         name,
         size: object.size,

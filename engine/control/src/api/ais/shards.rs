@@ -54,7 +54,9 @@ async fn count(core: Arc<Core>, bucket: Bucket, prefix: String) -> Result<ShardS
     let mut query = ListQuery { prefix, limit: PAGE, ..ListQuery::default() };
     loop {
         let (mut tars, next) = LocalPage::read(core.list_page(&bucket, &query).await?)?;
-        tars.retain(|(name, _)| Format::of_name(name.as_str()) == Some(Format::Tar));
+        tars.retain(|(name, tar)| {
+            Format::of_name(name.as_str()) == Some(Format::Tar) && tar.partial().is_none()
+        });
         let pieces = tars.iter().map(|(name, _)| PieceOf::object(bucket.clone(), name.clone())).collect();
         let answers = core.backend.read(ReadCall { pieces, what: ReadWhat::Indexed }).await?;
         for ((_, tar), answer) in tars.iter().zip(answers) {

@@ -122,6 +122,11 @@ async fn count(
     let held = core.count(bucket, prefix).await?;
     (summary.objects.present, summary.total.present) = (held.objects, held.bytes);
     summary.total.on_disk = held.on_disk;
+    if bucket.is_remote() {
+        // Partial objects count as objects of the origin, but their blocks take space. The name of a block begins
+        // with that of its object.
+        summary.total.on_disk += core.count(&bucket.blocks(), prefix).await?.on_disk;
+    }
     (summary.sizes.min, summary.sizes.max) = (held.min, held.max);
     if remote && bucket.is_listed_by_origin(prefix) {
         summary = count_remote(core, bucket, prefix, summary).await?;

@@ -1,6 +1,7 @@
 //! Listings of objects and uploads for S3 clients.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use weir_s3::STORAGE_CLASS_KEY;
 use weir_s3::listing::{Entry, ListObjects, ListVersions, Page, Scope};
@@ -8,7 +9,7 @@ use weir_s3::uploads::{ListUploads, UploadEntry};
 use weir_store::{ListQuery, Row, StoreError};
 use weir_types::Bucket;
 
-use super::{Answer, error, rendered};
+use super::{Answer, Asked, error, rendered};
 use crate::core::Core;
 use crate::{BackendError, ControlError};
 
@@ -30,15 +31,25 @@ struct Found {
 }
 
 /// ListObjects, versions 1 and 2.
-pub(super) async fn objects(core: &Core, bucket: &Bucket, query: &ListObjects) -> Answer {
-    let found = find(core, bucket, &query.scope, query.after()).await.map_err(error::of)?;
+pub(super) async fn objects(
+    core: &Arc<Core>,
+    bucket: &Bucket,
+    query: &ListObjects,
+    asked: &Asked<'_>,
+) -> Answer {
+    let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(move || query.render(name.as_str(), &found.page(), &owner)).await
 }
 
 /// ListObjectVersions. Each object has one version.
-pub(super) async fn versions(core: &Core, bucket: &Bucket, query: &ListVersions) -> Answer {
-    let found = find(core, bucket, &query.scope, query.after()).await.map_err(error::of)?;
+pub(super) async fn versions(
+    core: &Arc<Core>,
+    bucket: &Bucket,
+    query: &ListVersions,
+    asked: &Asked<'_>,
+) -> Answer {
+    let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(move || query.render(name.as_str(), &found.page(), &owner)).await
 }
@@ -81,10 +92,11 @@ impl Found {
 }
 
 async fn find(
-    core: &Core,
+    core: &Arc<Core>,
     bucket: &Bucket,
     scope: &Scope,
     after: Option<&str>,
+    asked: &Asked<'_>,
 ) -> Result<Found, ControlError> {
     if scope.max_keys == 0 {
         return Ok(Found::default());
@@ -96,7 +108,7 @@ async fn find(
         limit: scope.max_keys,
     };
     if bucket.is_listed_by_origin(&query.prefix) {
-        return at_origin(core, bucket, query).await;
+        return remote(core, bucket, &query, asked).await;
     }
     let page = core.list_page(bucket, &query).await?;
     let entry = |row: Row<'_>| {
@@ -114,28 +126,21 @@ async fn find(
     Ok(Found { entries, prefixes: page.common_prefixes, truncated: page.next.is_some() })
 }
 
-/// Lists a remote bucket as its origin has it. Names that are invalid here are left out, so a page may be
-/// empty although more follow. In that case this asks for the next page.
-async fn at_origin(core: &Core, bucket: &Bucket, list: ListQuery) -> Result<Found, ControlError> {
-    let mut query = core.remote_query(bucket, list)?;
-    loop {
-        let page = core.backend.remote_page(bucket, &query).await?;
-        let empty = page.entries.is_empty() && page.common_prefixes.is_empty();
-        if empty && page.more && page.continuation.is_some() {
-            query.continuation = page.continuation;
-            continue;
-        }
-        let entries = page.entries.into_iter().map(|e| Listed {
-            size: e.size,
-            mtime_ns: e.modified_ns.unwrap_or(0),
-            etag: e.etag.unwrap_or_default(),
-            storage_class: e.storage_class,
-            key: e.name.into(),
-        });
-        return Ok(Found {
-            entries: entries.collect(),
-            prefixes: page.common_prefixes,
-            truncated: page.more,
-        });
-    }
+/// Lists a remote bucket: from its inventory if the client asks for that and there is one.
+async fn remote(
+    core: &Arc<Core>,
+    bucket: &Bucket,
+    query: &ListQuery,
+    asked: &Asked<'_>,
+) -> Result<Found, ControlError> {
+    let _ = asked;
+    let (page, _) = core.client_page(bucket, query).await?;
+    let entries = page.entries.into_iter().map(|e| Listed {
+        size: e.size,
+        mtime_ns: e.modified_ns.unwrap_or(0),
+        etag: e.etag.unwrap_or_default(),
+        storage_class: e.storage_class,
+        key: e.name.into(),
+    });
+    Ok(Found { entries: entries.collect(), prefixes: page.common_prefixes, truncated: page.more })
 }

@@ -5,6 +5,8 @@ mod delete;
 mod error;
 mod list;
 
+use std::sync::Arc;
+
 use weir_auth::{Denied, Permit};
 use weir_cluster::BucketInfo;
 use weir_s3::render::CONTENT_TYPE;
@@ -19,7 +21,7 @@ use crate::{ControlError, ControlResponse};
 type Answer = Result<ControlResponse, S3Error>;
 
 /// Answers one request.
-pub(crate) async fn answer(core: &Core, op: S3Op, asked: &Asked<'_>) -> ControlResponse {
+pub(crate) async fn answer(core: &Arc<Core>, op: S3Op, asked: &Asked<'_>) -> ControlResponse {
     let answered = match op {
         S3Op::ListBuckets(query) => bucket::list_buckets(core, &query, asked).await,
         S3Op::Bucket { bucket, op } => on_bucket(core, bucket, op, asked).await,
@@ -58,7 +60,7 @@ async fn rendered(render: impl FnOnce() -> Vec<u8> + Send + 'static) -> Answer {
     xml.map(document).map_err(|e| error::of(ControlError::Thread(format!("listing worker: {e}"))))
 }
 
-async fn on_bucket(core: &Core, name: BucketName, op: BucketOp, asked: &Asked<'_>) -> Answer {
+async fn on_bucket(core: &Arc<Core>, name: BucketName, op: BucketOp, asked: &Asked<'_>) -> Answer {
     if let BucketOp::Create(_) = op {
         return bucket::create(core, name, asked).await;
     }
@@ -72,8 +74,8 @@ async fn on_bucket(core: &Core, name: BucketName, op: BucketOp, asked: &Asked<'_
         BucketOp::GetLocation => Ok(document(render::location(&core.config.s3.region))),
         BucketOp::GetVersioning => Ok(document(render::versioning(None))),
         BucketOp::PutVersioning(_) => bucket::put_versioning(&asked.body),
-        BucketOp::ListObjects(query) => list::objects(core, &bucket, &query).await,
-        BucketOp::ListVersions(query) => list::versions(core, &bucket, &query).await,
+        BucketOp::ListObjects(query) => list::objects(core, &bucket, &query, asked).await,
+        BucketOp::ListVersions(query) => list::versions(core, &bucket, &query, asked).await,
         BucketOp::ListUploads(query) => list::uploads(core, &bucket, &query).await,
         BucketOp::DeleteObjects(_) => delete::objects(core, &bucket, asked).await,
         BucketOp::GetAcl => Ok(document(render::private_acl(&core.config.s3.owner))),

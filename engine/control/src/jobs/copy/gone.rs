@@ -125,17 +125,8 @@ impl Work<'_> {
             let (objects, next) = self.core.list_page(bucket, query).await?.read()?;
             return Ok((objects.into_iter().map(|(name, _)| name).collect(), next));
         }
-        let mut query = self.core.remote_query(bucket, query.clone())?;
-        let page = loop {
-            let page = self.core.backend.remote_page(bucket, &query).await?;
-            // A page is empty if none of its names is a valid object name in Weir. In that case, ask for the next page.
-            if !page.more || !page.entries.is_empty() || !page.common_prefixes.is_empty() {
-                break page;
-            }
-            query.continuation = page.continuation;
-        };
-        let last = page.entries.last().map(|entry| entry.name.to_string());
-        let next = last.max(page.common_prefixes.last().cloned()).filter(|_| page.more);
+        let page = self.core.origin_page(bucket, self.core.remote_query(bucket, query.clone())?).await?;
+        let next = page.last().filter(|_| page.more).map(str::to_owned);
         Ok((page.entries.into_iter().map(|entry| entry.name).collect(), next))
     }
 
