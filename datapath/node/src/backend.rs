@@ -3,6 +3,7 @@
 
 mod copies;
 mod count;
+mod pages;
 mod pieces;
 mod remote;
 
@@ -15,15 +16,15 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use weir_cluster::{FileState, NodeId, Promotable, hrw};
 use weir_control::{
-    Backend, BackendError, BackendFuture, ColdObject, CopyCall, CountCall, DiskCounters, EtlHost, LocalPage,
-    MakeCall, Merge, MountpathChange, MountpathFacts, Place, PromoteCall, ReadCall, RemoteOrigin, RemotePage,
-    RemoteQuery, TransformCall, Unread, Upload, union,
+    Backend, BackendError, BackendFuture, CacheTraffic, ColdObject, CopyCall, CountCall, DiskCounters,
+    EtlHost, LocalPage, MakeCall, MountpathChange, MountpathFacts, PromoteCall, ReadCall, RemoteOrigin,
+    RemotePage, RemoteQuery, TransformCall, Unread, Upload, union,
 };
-use weir_disks::{CommitError, Disk, DiskSet, Disks, HealthBounds, Pass, RingFile, WalkerPort};
+use weir_disks::{CommitError, Disks, HealthBounds, Pass, RingFile, WalkerPort};
 use weir_origin::OriginsHandle;
 use weir_ring::Sender;
 use weir_shard::{ClaimTask, FetchTask, Inbound, PromoteDirs, PromoteError, PromoteTask, ShardMetrics};
-use weir_store::{Change, Counted, Durability, ListQuery, Page, Record, Terms, Watch};
+use weir_store::{Change, Counted, Durability, ListQuery, Record, Terms, Watch};
 use weir_types::{Bucket, ObjectName, OriginKind, Provider};
 
 use remote::remote_bucket;
@@ -54,34 +55,6 @@ pub(crate) struct NodeBackend {
 }
 
 impl NodeBackend {
-    async fn page_of(&self, disk: &Disk, bucket: &Bucket, query: &ListQuery) -> Result<Page, BackendError> {
-        let (bucket, query) = (bucket.clone(), query.clone());
-        let page = self.walker.call(disk, move |volume| async move { volume.list(&bucket, &query).await });
-        Ok(page.await.map_err(commit_error)??)
-    }
-
-    /// One page of a listing, merged from all disks of a set.
-    async fn page(
-        &self,
-        set: &DiskSet,
-        bucket: &Bucket,
-        query: &ListQuery,
-    ) -> Result<LocalPage, BackendError> {
-        let mut merge = Merge::new(query.clone(), set.disks.len());
-        loop {
-            let questions = merge.questions();
-            if questions.is_empty() {
-                return Ok(merge.finish());
-            }
-            let asked = questions.iter().map(|(at, query)| self.page_of(&set.disks[*at], bucket, query));
-            let pages = futures_util::future::try_join_all(asked).await?;
-            for ((at, _), page) in questions.into_iter().zip(pages) {
-                let mountpath = set.disks[at].path.display().to_string().into();
-                merge.answer(at, LocalPage::at(Place { mountpath, target: Arc::default() }, page));
-            }
-        }
-    }
-
     /// Refuses a change or a listing of a whole bucket while a disk is out of service, because that disk
     /// could not take part. A protected bucket and its slices are exempt, because other targets have the disk's objects.
     fn refuse_away(&self, bucket: &Bucket) -> Result<(), BackendError> {
@@ -484,6 +457,10 @@ impl Backend for NodeBackend {
 
     fn counters(&self) -> BTreeMap<String, i64> {
         metrics::counters(&self.metrics)
+    }
+
+    fn cache_traffic(&self, sums: &mut CacheTraffic) {
+        metrics::cache_traffic(&self.metrics, &self.origins, sums);
     }
 
     fn disk_counters(&self) -> BTreeMap<String, DiskCounters> {

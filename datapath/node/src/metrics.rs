@@ -6,8 +6,9 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use weir_control::metric_label;
+use weir_control::{CacheTraffic, metric_label};
 use weir_disks::{Disk, DiskSet};
+use weir_origin::OriginsHandle;
 use weir_shard::{Op, ShardMetrics, render_metrics};
 
 /// Requests, errors, bytes and times of all shards, under AIS's names and with AIS's meaning. An operation counts on
@@ -35,6 +36,17 @@ pub(crate) fn counters(shards: &[Arc<ShardMetrics>]) -> BTreeMap<String, i64> {
     }
     all.insert("cold.get.size".into(), sum(&|m| m.served(Op::ColdGet).sent));
     all
+}
+
+/// Adds the hits and misses of all shards, and the traffic of the origin threads.
+pub(crate) fn cache_traffic(shards: &[Arc<ShardMetrics>], origins: &OriginsHandle, sums: &mut CacheTraffic) {
+    for shard in shards {
+        shard.cache.add_to(&mut sums.buckets);
+        sums.all.hit_bytes += shard.hit_bytes.load(Ordering::Relaxed);
+        sums.all.missed_bytes += shard.missed_bytes.load(Ordering::Relaxed);
+    }
+    origins.counts().add_to(&mut sums.buckets);
+    sums.all.origin_bytes += origins.stats().bytes;
 }
 
 /// The metrics of the shards and of a disk set, in Prometheus's text format.

@@ -10,8 +10,10 @@ use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 
-use nodes::{Cluster, Node, WEIR, until};
+use nodes::{Cluster, Node, WEIR, content, until};
 use origin::Origin;
+
+const MIB: usize = 1 << 20;
 
 /// A gateway and two targets that demand tokens, in front of an origin.
 fn start(dir: &Path, origin: &Origin) -> Cluster {
@@ -140,4 +142,73 @@ fn rules_are_checked_and_outlive_their_bucket_and_a_restart() {
     weir(&cluster, "cache unset s3://b");
     weir(&cluster, "cache unset s3://b/train/ --pin");
     assert!(weir(&cluster, "cache unset s3://b/val/tmp/").contains("s3://b has no cache rules"));
+}
+
+/// The sum of a metric of the bucket over all nodes.
+fn metric(cluster: &Cluster, name: &str) -> u64 {
+    let start = format!("weir_cache_{name}{{bucket=\"s3://b\"}} ");
+    let of_node = |node| {
+        let text = cluster.of(node, "GET /metrics", &[], b"").text();
+        text.lines().find_map(|line| line.strip_prefix(&start)?.parse::<u64>().ok())
+    };
+    cluster.running().filter_map(of_node).sum()
+}
+
+#[test]
+fn the_figures_are_those_of_the_origin_and_the_same_everywhere() {
+    let (dir, origin) = (tempfile::tempdir().unwrap(), Origin::start());
+    let sizes = [0, 1, 1000, 70_000, 300_000, MIB, 3 * MIB + 5];
+    sizes.iter().for_each(|size| origin.put(&format!("o{size}"), content(1, *size), "e"));
+    origin.put("large", content(2, 40 * MIB), "e");
+    let mut cluster = start(dir.path(), &origin);
+    assert!(weir(&cluster, "cache").contains("no remote bucket"));
+    weir(&cluster, "ls s3://b");
+    let figures = |cluster: &Cluster| shown(cluster, 0, None)["buckets"][0].clone();
+    let requests = || {
+        let all = origin.counts();
+        all.lists + all.heads + all.gets
+    };
+    let (before, asked) = (figures(&cluster), requests());
+    assert_eq!(before["hit_rate"], Value::Null, "{before}");
+
+    // One cold pass, and three warm ones. The last is served from memory where the object is small.
+    let whole: usize = sizes.iter().sum();
+    for pass in 0..4 {
+        for size in sizes {
+            assert_eq!(cluster.of(pass % 3, &format!("GET /s3/b/o{size}"), &[], b"").body.len(), size);
+        }
+        until("all are cached", || (figures(&cluster)["cached_objects"] == sizes.len()).then_some(()));
+    }
+    assert_eq!(figures(&cluster)["hit_rate"], 0.75);
+    weir(&cluster, "ls s3://b");
+    for _ in 0..2 {
+        assert_eq!(cluster.of(0, "GET /s3/b/large", &["Range: bytes=9000000-9000099"], b"").body.len(), 100);
+        until("a block is cached", || (figures(&cluster)["partial_objects"] == 1).then_some(()));
+    }
+    let head = weir(&cluster, "head s3://b/large");
+    assert!(head.contains("cached     1.0 MiB of 40.0 MiB"), "{head}");
+
+    let now = figures(&cluster);
+    let grown = now["origin_requests"].as_u64().unwrap() - before["origin_requests"].as_u64().unwrap();
+    assert_eq!(grown, (requests() - asked) as u64, "{now}");
+    let live = serde_json::from_str::<Value>(&weir(&cluster, "top --json")).unwrap()["cache"][0].clone();
+    for (field, name, expected) in [
+        ("cached_objects", "objects", sizes.len()),
+        ("partial_objects", "partial_objects", 1),
+        ("cached_bytes", "bytes", whole + MIB),
+        ("hit_bytes", "hit_bytes_total", 3 * whole + 100),
+        ("missed_bytes", "missed_bytes_total", whole + 100),
+        ("origin_bytes", "origin_bytes_total", whole + MIB),
+    ] {
+        let all = [now[field].as_u64(), live[field].as_u64(), Some(metric(&cluster, name))];
+        assert_eq!(all, [Some(expected as u64); 3], "{field}");
+    }
+    for line in ["cache", "top --once"] {
+        let text = weir(&cluster, line);
+        assert!(text.contains("hit rate") && text.contains("75.0 %"), "{text}");
+    }
+
+    cluster.nodes[2].kill();
+    let text = weir(&cluster, "cache");
+    assert!(text.contains("does not answer: the figures lack its share"), "{text}");
 }

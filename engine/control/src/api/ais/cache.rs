@@ -11,7 +11,7 @@ use weir_cluster::{CacheRule, ClusterView};
 use weir_types::{Access, Bucket};
 
 use super::node::on_worker;
-use super::{Answer, behind, below, error};
+use super::{Answer, behind, error, on_bucket};
 use crate::api::Asked;
 use crate::cache::{self, FiguresJson, Question};
 use crate::core::Core;
@@ -58,11 +58,11 @@ pub(super) async fn told(core: &Core, body: &[u8]) -> Answer {
     on_worker(move || super::json(&report)).await
 }
 
-/// Changes a rule for a caller who administers its names. Answers with the bucket's rules.
+/// Changes a rule for a caller who administers its bucket. Answers with the bucket's rules.
 async fn set(core: &Core, order: CacheOrder, asked: &Asked<'_>) -> Answer {
     let mut change = order.change;
     change.bucket = behind(core, change.bucket)?;
-    below(asked, Access::PATCH, &change.bucket, &change.prefix)?;
+    on_bucket(asked, Access::PATCH, &change.bucket)?;
     let bucket = change.bucket.clone();
     if change.sets() {
         // A rule for a misspelled bucket would never have an effect.
