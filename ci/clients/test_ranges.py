@@ -235,19 +235,20 @@ def test_blocks_survive_a_kill_and_need_no_origin(node, tier):
 
 
 @pytest.mark.parametrize("damage", ["flipped", "zeros", "short", "removed"])
-def test_a_damaged_block_is_read_from_the_origin_again(node, tier, damage):
-    name = f"damaged-{damage}"
-    tier.make(name, 9 * MIB)
-    tier.read(name, 0, 3 * MIB)
-    [file] = [path for path in blocks(node, name) if path.name.endswith(".1")]
-    with open(file, "r+b") as block:
-        block.seek(600_000)
-        {"flipped": lambda: block.write(b"x" * 4), "zeros": lambda: block.write(bytes(8192)),
-         "short": block.truncate, "removed": file.unlink}[damage]()
+@pytest.mark.parametrize("size", [9 * MIB, 3 * MIB, 50_000], ids=["block", "whole", "small"])
+def test_damaged_bytes_are_read_from_the_origin_again(node, tier, damage, size):
+    name, length = f"damaged-{damage}-{size}", min(size, 3 * MIB)
+    tier.make(name, size)
+    tier.read(name, 0, length)
+    files = blocks(node, name)[1:2] or [path for disk in node.mountpaths for path in disk.glob(f"@aws/*/%ob/{name}")]
+    with open(files[0], "r+b") as file:
+        file.seek(length // 5)
+        {"flipped": lambda: file.write(b"x" * 4), "zeros": lambda: file.write(bytes(8192)),
+         "short": file.truncate, "removed": files[0].unlink}[damage]()
     for _ in range(2):
-        tier.read(name, 0, 3 * MIB)
+        tier.read(name, 0, length)
     with tier.counting() as seen:
-        tier.read(name, 0, 3 * MIB)
+        tier.read(name, 0, length)
     assert seen == NOTHING
 
 

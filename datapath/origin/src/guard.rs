@@ -138,7 +138,7 @@ impl CacheGuard {
     /// Registers a write or a deletion. Call this before the first request to the origin.
     pub fn write(&self, bucket: &Bucket, name: &ObjectName) -> GuardedWrite {
         let key = (bucket.clone(), name.clone());
-        self.0.writes.of(bucket, name).fetch_add(1, Ordering::SeqCst);
+        self.note_change(bucket, name);
         let mut names = self.0.names.lock();
         names.last += 1;
         let number = names.last;
@@ -153,6 +153,11 @@ impl CacheGuard {
     /// nothing about the name once this number differs from the one before the question.
     pub fn writes_of(&self, bucket: &Bucket, name: &ObjectName) -> u64 {
         self.0.writes.of(bucket, name).load(Ordering::SeqCst)
+    }
+
+    /// Notes that the origin may have another object than the node knew. Earlier answers about the name stop counting.
+    pub fn note_change(&self, bucket: &Bucket, name: &ObjectName) {
+        self.0.writes.of(bucket, name).fetch_add(1, Ordering::SeqCst);
     }
 
     /// Whether a download of the name is registered.
@@ -240,7 +245,7 @@ impl Drop for GuardedWrite {
         if let (Some(slot), Some(file)) = (self.unanswered, self.guard.0.file.get()) {
             file.clear_later(slot);
         }
-        self.guard.0.writes.of(&self.key.0, &self.key.1).fetch_add(1, Ordering::SeqCst);
+        self.guard.note_change(&self.key.0, &self.key.1);
         let mut names = self.guard.0.names.lock();
         if self.unanswered.is_some() {
             names.doubt(&self.key, Instant::now());

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use weir_disks::committer::now_ns;
 use weir_origin::OriginError;
-use weir_store::{Change, CustomChange, Durability, Record, Terms};
+use weir_store::{Change, CustomChange, Durability, Record, StoreError, Terms};
 use weir_types::{CustomMeta, reserved};
 
 use crate::fail::Failure;
@@ -80,6 +80,11 @@ pub async fn cached(shard: &Shard, place: &Place) -> Result<Cached, Failure> {
             Ok(found) if found.0.object.record().partial().is_none() => return Ok(Cached::Whole(found)),
             Ok((header, _)) => Cached::Partial(header),
             Err(error) if error.is_not_found() => Cached::Nothing,
+            Err(error) if cold::may_fetch(place) && (error.is_damage() || error.is_io()) => {
+                // Boxed: this path is rare, and each connection would hold the state of its future.
+                Box::pin(discard(shard, place, &error)).await;
+                Cached::Nothing
+            }
             Err(error) => return Err(error.into()),
         },
     };
@@ -239,5 +244,14 @@ pub(crate) async fn evict(shard: &Shard, place: &Place, old: &Record) -> Result<
     match place.change(shard, evict).await.map_err(Failure::from) {
         Err(failure) if !failure.is_not_found() => Err(failure),
         _ => Ok(()),
+    }
+}
+
+/// Removes a copy or a block that cannot be read. The origin has its bytes.
+pub(crate) async fn discard(shard: &Shard, place: &Place, why: &StoreError) {
+    tracing::warn!(bucket = %place.object().0, name = %place.name, "a cached file is dropped: {why}");
+    let evict = Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() };
+    if let Err(error) = place.change(shard, evict).await {
+        tracing::debug!(name = %place.name, "the unreadable file stays: {error}");
     }
 }

@@ -3,16 +3,15 @@
 use std::rc::Rc;
 
 use weir_disks::{RingDisk, RingFile};
-use weir_origin::OriginError;
 use weir_store::{Flight, Record};
 use weir_types::{ByteRange, limits};
 
 use super::out::Outgoing;
-use super::remote;
+use super::remote::rest_from_origin;
 use crate::fail::Failure;
 use crate::object::counts;
 use crate::object::flight_file::{self, is_of_this_node};
-use crate::object::partial::{Remote, changed};
+use crate::object::partial::retried;
 use crate::object::place::Place;
 use crate::shard::Shard;
 
@@ -46,8 +45,7 @@ pub(super) async fn body(
     counts::read(shard, place, 0, out.sent);
     match followed {
         Err(failure) if is_of_this_node(&failure) => rest_from_origin(shard, out, place, record, range).await,
-        Err(Failure::Origin(OriginError::Changed { .. })) => Err(changed()),
-        done => done,
+        done => done.map_err(retried),
     }
 }
 
@@ -79,22 +77,6 @@ async fn follow(
             return Ok(());
         }
     }
-}
-
-/// Sends the part of `range` that is not sent yet from the origin, past this node's disks. Fails if the
-/// origin has another version.
-async fn rest_from_origin(
-    shard: &Rc<Shard>,
-    out: &mut Outgoing<'_>,
-    place: &Place,
-    record: &Record,
-    range: ByteRange,
-) -> Result<(), Failure> {
-    let rest = out.rest_of(range);
-    if rest.len > 0 && out.sent > 0 && record.remote.as_ref().is_none_or(|remote| remote.etag.is_none()) {
-        return Err(changed());
-    }
-    remote::body(shard, out, Remote::of(shard, place, record).cursor(rest)).await
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use crate::object::latest::{self, Cached};
 use crate::object::opened::{self, Opened};
 use crate::object::partial::{Cursor, Remote};
 use crate::object::place::Place;
-use crate::object::{counts, flight_file, room};
+use crate::object::{cold, counts, flight_file, room};
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
 pub use out::Outgoing;
@@ -204,6 +204,8 @@ pub async fn local(
                 let other = Box::pin(opened::another(shard, place, &opened)).await;
                 other.ok_or(Failure::Store(error))?
             }
+            // The read finds the damage again, and goes on at the origin.
+            Err(Failure::Store(_)) if cold::may_fetch(place) => opened,
             brought => brought?,
         },
         false => opened,
@@ -230,6 +232,13 @@ pub async fn send(
         Source::Local { opened, again } => match body(shard, &mut out, &opened, again, range).await {
             Err(Failure::Store(error)) if place.has_spare(opened.object.record()) => {
                 Box::pin(rest_of_copy(shard, &mut out, place, &opened, range, error)).await
+            }
+            Err(Failure::Store(error)) if cold::may_fetch(place) => {
+                Box::pin(async {
+                    latest::discard(shard, place, &error).await;
+                    remote::rest_from_origin(shard, &mut out, place, &readable.record, range).await
+                })
+                .await
             }
             done => done,
         },

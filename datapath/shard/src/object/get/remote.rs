@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use weir_origin::OriginError;
-use weir_store::{FlightError, StoreError};
+use weir_store::{FlightError, Record, StoreError};
 use weir_types::{ByteRange, RangeSpec, limits};
 
 use super::out::Outgoing;
@@ -94,8 +94,9 @@ async fn by_flight(
     if !place.keeps_copies() {
         return Ok(Look::Unkept);
     }
-    let (flight, unkept) = match (fill::join(shard, place).await.map_err(unjoined), range) {
-        (Err(look), _) => return look,
+    let (flight, unkept) = match (fill::join(shard, place).await, range) {
+        // A read needs no committer. So it goes on if the disk takes no changes, or has too many waiting.
+        (Err(_), _) => return Ok(Look::Unkept),
         (Ok(Joined::Present), _) => return Ok(Look::Again),
         (Ok(Joined::Follows(flight)), _) => (flight, None),
         (Ok(Joined::Leads(lead)), None) => {
@@ -137,16 +138,6 @@ async fn by_flight(
     }
 }
 
-/// A read needs no committer. So it goes on if the disk takes no changes, or has too many waiting.
-fn unjoined(failure: Failure) -> Result<Look, Failure> {
-    match failure {
-        Failure::Overloaded(_) | Failure::Store(StoreError::Poisoned(_) | StoreError::NotOwner) => {
-            Ok(Look::Unkept)
-        }
-        failure => Err(failure),
-    }
-}
-
 /// Opens the object without a flight: from its blocks if it has a header, else from its origin.
 async fn unkept(
     shard: &Rc<Shard>,
@@ -171,6 +162,22 @@ async fn unkept(
 /// The object of a range that begins after its end. A failed condition of the request takes precedence over that.
 async fn outside(shard: &Rc<Shard>, place: &Place) -> Result<Readable, Failure> {
     Ok(Readable::of_remote(&Remote::of(shard, place, &cold::head_origin(shard, place).await?)))
+}
+
+/// Sends the part of `range` that is not sent yet from the origin, past this node's disks. Fails if the
+/// origin has another version.
+pub(super) async fn rest_from_origin(
+    shard: &Rc<Shard>,
+    out: &mut Outgoing<'_>,
+    place: &Place,
+    record: &Record,
+    range: ByteRange,
+) -> Result<(), Failure> {
+    let rest = out.rest_of(range);
+    if rest.len > 0 && out.sent > 0 && record.remote.as_ref().is_none_or(|remote| remote.etag.is_none()) {
+        return Err(partial::changed());
+    }
+    body(shard, out, Remote::of(shard, place, record).cursor(rest).at_origin().await?).await
 }
 
 /// Sends the range of a cursor.

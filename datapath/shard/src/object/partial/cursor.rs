@@ -18,7 +18,7 @@ use crate::fail::Failure;
 use crate::object::fill::Joined;
 use crate::object::opened::Opened;
 use crate::object::place::Place;
-use crate::object::{counts, flight_file, room};
+use crate::object::{counts, flight_file, latest, room};
 
 /// The most blocks of a gap that one request reads past the disks. The cursor looks for each of them first.
 const GAP_BLOCKS_MAX: u64 = 256;
@@ -78,6 +78,14 @@ impl Cursor {
         }
     }
 
+    /// Reads the range from the origin, even if the node has a copy.
+    pub(crate) async fn at_origin(mut self) -> Result<Self, Failure> {
+        if self.range.len > 0 {
+            self.open.push_back(self.origin(self.at).await.map_err(retried)?);
+        }
+        Ok(self)
+    }
+
     /// Marks the read as the one that made the object's header.
     pub(crate) fn first(self) -> Self {
         Self { is_first: true, ..self }
@@ -113,10 +121,7 @@ impl Cursor {
 
     /// The next bytes, or `None` at the end of the range.
     pub(crate) async fn next(&mut self) -> Result<Option<Step>, Failure> {
-        match self.step().await {
-            Err(Failure::Origin(OriginError::Changed { .. })) => Err(changed()),
-            step => step,
-        }
+        self.step().await.map_err(retried)
     }
 
     async fn step(&mut self) -> Result<Option<Step>, Failure> {
@@ -172,11 +177,11 @@ impl Cursor {
     /// Drops the file of the last step, of which only `good` bytes could be read. The origin sends the others.
     pub(crate) async fn recover(&mut self, good: u64, error: StoreError) -> Result<(), Failure> {
         let Some((place, start)) = self.last_file.take() else { return Err(error.into()) };
-        self.remote.discard(&place, &error).await;
+        latest::discard(&self.remote.shard, &place, &error).await;
         self.at = start + good;
         self.open.clear();
         if self.at < self.end() {
-            self.open.push_back(self.origin(self.at).await?);
+            self.open.push_back(self.origin(self.at).await.map_err(retried)?);
         }
         Ok(())
     }
@@ -282,6 +287,11 @@ impl Cursor {
         };
         Ok(Stretch { end: end.min(feed.end), source: Source::Origin(feed), base: 0, is_hit: false })
     }
+}
+
+/// Turns the origin's refusal of an old version into an error that clients retry.
+pub(crate) fn retried(failure: Failure) -> Failure {
+    if matches!(failure, Failure::Origin(OriginError::Changed { .. })) { changed() } else { failure }
 }
 
 /// The error for an object that changed after the answer began. No condition of the client failed, so the same request

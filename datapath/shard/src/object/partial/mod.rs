@@ -27,7 +27,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use weir_origin::{OriginError, OriginStream};
-use weir_store::{Change, Record};
+use weir_store::Record;
 use weir_types::{BlocksId, Bucket, ByteRange, RangeSpec, reserved};
 
 use crate::fail::Failure;
@@ -37,7 +37,7 @@ use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
 use crate::shard::Shard;
 pub(crate) use begin::{Began, begin, commit_header, id_of};
-pub(crate) use cursor::{Cursor, Step, changed};
+pub(crate) use cursor::{Cursor, Step, changed, retried};
 use feed::Feed;
 pub use pieces::Pieces;
 pub use progress::Partials;
@@ -113,19 +113,10 @@ impl Remote {
     async fn open(&self, block: &Place) -> Option<(Rc<Opened>, bool)> {
         match opened::open(&self.shard, block).await {
             Ok(opened) => return Some(opened),
-            Err(error) if error.is_damage() => Box::pin(self.discard(block, &error)).await,
+            Err(error) if error.is_damage() => Box::pin(latest::discard(&self.shard, block, &error)).await,
             Err(_) => {}
         }
         None
-    }
-
-    /// Removes a block or a whole copy that cannot be read.
-    async fn discard(&self, place: &Place, why: &(dyn std::error::Error + Sync)) {
-        tracing::warn!(bucket = %self.place.bucket, name = %place.name, "a cached file is dropped: {why}");
-        let evict = Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() };
-        if let Err(error) = place.change(&self.shard, evict).await {
-            tracing::debug!(name = %place.name, "it stays: {error}");
-        }
     }
 
     /// The header or the whole copy that the name has now, if it is of this version.
