@@ -35,7 +35,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.mountpath }} of {{ $labels.instance }} is above space.highwm"
-          description: "Eviction frees space only in buckets with lru.enabled. Otherwise delete objects or add a disk."
+          description: "Nothing more can be evicted. Set lru.enabled for remote buckets, remove pins, delete objects or add a disk."
       - alert: WeirDamage
         expr: increase(weir_disk_corrupt_blocks_total[1h]) > 0
         labels: { severity: critical }

@@ -25,7 +25,7 @@ use crate::mirror::repair;
 use crate::resilver::{self, Pass};
 use crate::set::{Disk, Disks};
 use crate::uring::{RingDisk, RingFile, Role};
-use crate::{blocks, relocate, replicas};
+use crate::{blocks, relocate, replicas, room};
 
 /// Buffers of the walker's reactor. Each file copy in progress uses two.
 const BUFFERS: usize = 64;
@@ -76,7 +76,12 @@ impl WalkerPort {
     /// Carries out a change of a name, as a shard would. The change must not bring a work file.
     pub async fn change(&self, change: Change<RingFile>) -> Result<Outcome<RingFile>, CommitError> {
         let moves = self.moves.clone();
-        let work = move |volumes: Rc<Volumes>| async move { change_by_name(&volumes, &moves, change).await };
+        let work = move |volumes: Rc<Volumes>| async move {
+            match change {
+                Change::Evict { bucket, name } => room::partial::evict(&volumes, &moves, bucket, name).await,
+                change => change_by_name(&volumes, &moves, change).await,
+            }
+        };
         self.run(work).await?
     }
 
@@ -199,11 +204,14 @@ impl WalkerThread {
             reactor.block_on(async move {
                 let volumes = Rc::new(Volumes::new(handle.clone(), Role::Background, disks));
                 let blocks = blocks::run(volumes.clone(), own.clone());
+                let evictor = room::evictor::run(volumes.clone(), own.clone());
                 let copies = delayed::run(waiting, volumes.clone(), own);
                 let begun =
-                    handle.spawn(copies).and_then(|()| handle.spawn(blocks)).map_err(|_| StartError::Io {
-                        what: "walker".into(),
-                        error: std::io::Error::other("no room for a task"),
+                    handle.spawn(copies).and(handle.spawn(blocks)).and(handle.spawn(evictor)).map_err(|_| {
+                        StartError::Io {
+                            what: "walker".into(),
+                            error: std::io::Error::other("no room for a task"),
+                        }
                     });
                 if tell.send(begun).is_err() {
                     return;

@@ -20,6 +20,7 @@ use weir_types::limits;
 
 use crate::StartError;
 use crate::admission::Admission;
+use crate::room::Room;
 use crate::set::{Disk, DiskId, Duty};
 use crate::uring::{RingDisk, RingFile, Role};
 
@@ -196,6 +197,7 @@ async fn begin(
         id: DiskId::next(),
         path: Arc::new(config.path.clone()),
         digest,
+        room: Arc::new(Room::new(&config.path, mountpath.space().total())),
         mountpath,
         buffered_only,
         commits,

@@ -20,6 +20,7 @@ mod promotion;
 pub mod relocate;
 pub mod replicas;
 pub mod resilver;
+pub mod room;
 pub mod set;
 pub mod uring;
 mod usage;

@@ -19,6 +19,7 @@ use weir_cluster::hrw;
 use weir_store::Mountpath;
 
 use crate::committer::CommitPort;
+use crate::room::Room;
 use crate::uring::RingFile;
 
 /// Identifies one attachment of a mountpath. It is unique in this process.
@@ -48,6 +49,8 @@ pub struct Disk {
     pub buffered_only: Arc<AtomicBool>,
     /// Sends changes to its committer.
     pub commits: CommitPort,
+    /// The state of eviction.
+    pub room: Arc<Room>,
     /// Its role in the disk set.
     pub duty: Duty,
 }

@@ -234,7 +234,7 @@ impl Making<'_> {
                 },
                 false => None,
             };
-            put::room(&place, None)?;
+            put::room(&place, None).await?;
             let mut file = ArchiveFile::begin(&place, form).await?;
             if let Some(old) = &old {
                 file.copy(shard, &place, old)

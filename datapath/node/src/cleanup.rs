@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
+use weir_cluster::{ClusterView, hrw};
 use weir_control::{BackendError, ColdObject};
+use weir_disks::room::Room;
 use weir_disks::{CommitError, Disk, RingDisk, WalkerPort};
 use weir_shard::idle_appends;
 use weir_store::{Change, ListQuery, StoreError, Volume};
-use weir_types::{Bucket, BucketName, ObjectName, Provider, limits};
+use weir_types::{BlocksId, Bucket, BucketName, ObjectName, Provider, limits};
 
 use crate::failures::commit_error;
 
@@ -18,8 +20,8 @@ const WORK_DIR: &str = "%wk";
 /// Names that an eviction reads from the index at a time.
 const PAGE_NAMES: usize = 10_000;
 
-/// The cached copies on a disk that were not read since `unread_since_ns`, starting with the one unread for
-/// longest. At most EVICTIONS_MAX are returned.
+/// The objects and blocks on a disk that were not read since `unread_since_ns`, starting with the one unread for
+/// longest. At most EVICTIONS_MAX are returned. Pinned names and the headers of partial objects are left out.
 pub(crate) async fn coldest(
     walker: &WalkerPort,
     disk: &Disk,
@@ -28,10 +30,13 @@ pub(crate) async fn coldest(
 ) -> Result<Vec<ColdObject>, BackendError> {
     // The greatest entry is the one that was read most recently. It is dropped first.
     let mut kept: BinaryHeap<ColdObject> = BinaryHeap::new();
-    for bucket in buckets {
-        let of = bucket.clone();
-        let coldest =
-            walker.call(disk, move |volume| async move { coldest_of(&volume, &of, unread_since_ns).await });
+    let view = walker.moves().view().ok_or_else(|| BackendError::Busy("the node is starting".into()))?;
+    let blocks = buckets.iter().filter(|bucket| bucket.is_remote()).map(|bucket| (bucket, bucket.blocks()));
+    for (bucket, stored) in buckets.iter().map(|bucket| (bucket, bucket.clone())).chain(blocks) {
+        let (bucket, view, room) = (bucket.clone(), view.clone(), disk.room.clone());
+        let coldest = walker.call(disk, move |volume| async move {
+            coldest_of(&volume, &room, &view, (&bucket, &stored), unread_since_ns).await
+        });
         kept.extend(coldest.await.map_err(commit_error)??);
         while kept.len() > limits::EVICTIONS_MAX {
             kept.pop();
@@ -40,27 +45,35 @@ pub(crate) async fn coldest(
     Ok(kept.into_sorted_vec())
 }
 
-/// Like [`coldest`], for one bucket. The whole scan runs on the walker, which does other work in between.
+/// Like [`coldest`], for the files that `stored` has of a bucket. The whole scan runs on the walker, which does other
+/// work in between.
 ///
-/// The time of an object's last read is only in its file. But that time is never before the object was written, and the
-/// index of names has the write time. So the scan opens only objects written before the cutoff. The cutoff is
-/// `unread_since_ns`, or the latest read among the candidates once their list is full.
+/// The time of an object's last read is in its file, unless `room` remembers a later one. That time is never before the
+/// object was written, and the index of names has the write time. So the scan opens only objects written before the
+/// cutoff. The cutoff is `unread_since_ns`, or the latest read among the candidates once their list is full.
 async fn coldest_of(
     volume: &Volume<RingDisk>,
-    bucket: &Bucket,
+    room: &Room,
+    view: &ClusterView,
+    (bucket, stored): (&Bucket, &Bucket),
     unread_since_ns: u64,
 ) -> Result<BinaryHeap<ColdObject>, BackendError> {
     let mut kept: BinaryHeap<ColdObject> = BinaryHeap::new();
     let mut query = ListQuery { limit: PAGE_NAMES, ..ListQuery::default() };
     loop {
-        let page = volume.list(bucket, &query).await?;
+        let page = volume.list(stored, &query).await?;
         for row in page.rows.iter() {
             let warmest = kept.peek().filter(|_| kept.len() >= limits::EVICTIONS_MAX);
             let before_ns = warmest.map_or(unread_since_ns, |object| object.accessed_ns);
-            if row.object()?.modified_ns >= before_ns {
+            let (listed, block) = (row.object()?, BlocksId::of_name(row.name).filter(|_| stored != bucket));
+            let read_ns = room.last_read_ns(hrw::object_digest(stored, row.name)).unwrap_or(0);
+            let is_pinned = view.cache.of(bucket, block.map_or(row.name, |(object, ..)| object)).pinned;
+            if listed.modified_ns.max(read_ns) >= before_ns || listed.partial().is_some() || is_pinned {
                 continue;
             }
-            let object = last_read(volume, bucket, row.object_name()?).await?;
+            let object = last_read(volume, stored, row.object_name()?).await?;
+            let object =
+                object.map(|object| ColdObject { accessed_ns: object.accessed_ns.max(read_ns), ..object });
             kept.extend(object.filter(|object| object.accessed_ns < before_ns));
             if kept.len() > limits::EVICTIONS_MAX {
                 kept.pop();

@@ -19,6 +19,7 @@ pub(crate) fn outcome(
     told.map_err(|_| no_room())?.map_err(|failure| match failure {
         CopyFailure::Later(why) => BackendError::Busy(why),
         CopyFailure::Never(why) => BackendError::Failed(why),
+        CopyFailure::NoRoom(why) => BackendError::NoRoom(why),
     })
 }
 

@@ -17,6 +17,8 @@ pub(crate) struct MemoryBounds {
     pub(crate) journaled: usize,
     /// Cached small objects that are read often.
     pub(crate) hot: usize,
+    /// The tables of reads that the eviction uses, summed over all mountpaths.
+    pub(crate) reads: usize,
     /// Maximum number of client connections of all shards.
     pub(crate) connections: usize,
     /// The most memory that one connection uses.
@@ -33,6 +35,7 @@ impl MemoryBounds {
             to_commit: mountpaths * limits::COMMIT_BODIES_BYTES_MAX,
             journaled: mountpaths * limits::JOURNAL_UNFILED_BYTES_MAX,
             hot,
+            reads: mountpaths * limits::REMEMBERED_NAMES_MAX * size_of::<u64>(),
             connections: shards * limits::CONNECTIONS_MAX,
             // A request's head, and the part of its body that arrived with it.
             connection: limits::HEAD_BYTES_MAX + (64 << 10),
@@ -46,23 +49,26 @@ impl MemoryBounds {
             + self.to_commit
             + self.journaled
             + self.hot
+            + self.reads
             + limits::MESSAGES_BYTES_MAX
     }
 }
 
 impl fmt::Display for MemoryBounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { io_buffers, indexes, to_commit, journaled, hot, connections, connection } = self;
+        let Self { io_buffers, indexes, to_commit, journaled, hot, reads, connections, connection } = self;
         write!(
             f,
             "{} MiB ({} MiB I/O buffers, {} MiB listing indexes, {} MiB small objects on their way to the disks, {} MiB journaled \
-             objects, {} MiB objects in demand, {} MiB large JSON bodies) and {connections} connections of up to {} KiB",
+             objects, {} MiB objects in demand, {} MiB reads of cached copies, {} MiB large JSON bodies) and \
+             {connections} connections of up to {} KiB",
             self.sum() >> 20,
             io_buffers >> 20,
             indexes >> 20,
             to_commit >> 20,
             journaled >> 20,
             hot >> 20,
+            reads >> 20,
             limits::MESSAGES_BYTES_MAX >> 20,
             connection >> 10,
         )

@@ -273,8 +273,7 @@ mod tests {
 
     #[test]
     fn inherited() {
-        let mut config = ClusterConfig::default();
-        config.features = Features(0b1_0011);
+        let config = ClusterConfig { features: Features(0b1_0011), ..ClusterConfig::default() };
         let ais = BucketProps::inherit(&config, &bucket(Provider::Ais));
         let aws = BucketProps::inherit(&config, &bucket(Provider::Aws));
         assert!(!ais.lru.enabled && aws.lru.enabled);

@@ -80,7 +80,7 @@ pub(crate) struct Beyond<'b> {
 
 impl NameLocks {
     /// The current view. `None` before the first one.
-    pub(crate) fn view(&self) -> Option<Arc<ClusterView>> {
+    pub fn view(&self) -> Option<Arc<ClusterView>> {
         Some(self.views.get()?.load_full())
     }
 

@@ -44,7 +44,7 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
-        put::room(place, body.announced()).map_err(named)?;
+        put::room(place, body.announced()).await.map_err(named)?;
         if let Some(handle) = &handle {
             self.appending(place, handle).await?;
             if handle.parts >= PARTS_MAX {
@@ -97,7 +97,7 @@ impl Ais<'_, '_> {
                 format!("flush of an append came with {bytes} bytes: expected none, append them before");
             return Err(AisError::Bad(text).into());
         }
-        put::room(place, None).map_err(named)?;
+        put::room(place, None).await.map_err(named)?;
         match self.appending(place, &handle).await {
             // A missing upload is no error if this handle was already flushed: the client may have missed the answer.
             Err(refusal) if !self.is_flushed(place, &handle).await => return Err(refusal),
@@ -169,7 +169,7 @@ impl Ais<'_, '_> {
         let present = match present {
             Some(object) => {
                 let all = ByteRange { start: 0, len: object.record().size };
-                put::room(place, Some(all.len))?;
+                put::room(place, Some(all.len)).await?;
                 Some(put::copy_in(&object, all, place, &[DIGESTED]).await?)
             }
             None => None,

@@ -18,7 +18,7 @@ use super::errors::{Refusal, about};
 impl Ais<'_, '_> {
     pub(super) async fn create_upload(&self, conn: &mut Conn, place: &Place) -> Result<Handled, Refusal> {
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
-        put::room(place, None).map_err(named)?;
+        put::room(place, None).await.map_err(named)?;
         let (shard, attrs) = (self.request.shard, Attrs::default());
         let id = match place.bucket.is_remote() {
             true => Box::pin(through::begin_upload(shard, place, ObjectHeaders::default(), attrs)).await,
@@ -38,7 +38,7 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
-        put::room(place, body.announced()).map_err(named)?;
+        put::room(place, body.announced()).await.map_err(named)?;
         if body.announced() == Some(0) {
             return Err(empty_part(place, number));
         }

@@ -59,7 +59,7 @@ impl Ais<'_, '_> {
                 old => Some(old.map_err(|error| self.member_refused(place, &path, error))?),
             },
         };
-        put::room(place, Some(size)).map_err(named)?;
+        put::room(place, Some(size)).await.map_err(named)?;
         let mut new = ArchiveFile::begin(place, Form::Archive(format)).await.map_err(named)?;
         if let Some(old) = &old {
             new.copy(shard, place, old).await.map_err(|error| self.member_refused(place, &path, error))?;

@@ -37,7 +37,7 @@ impl Ais<'_, '_> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         if !place.bucket.is_remote() {
-            put::admit(place, body.announced()).map_err(named)?;
+            put::admit(place, body.announced()).await.map_err(named)?;
         }
         let head = &self.request.head;
         let sent = PutHeaders::read(
@@ -83,7 +83,7 @@ impl Ais<'_, '_> {
         stated: &[Checksum],
     ) -> Result<Arc<Record>, Failure> {
         let size = body.announced();
-        let is_passed = through::is_passed(place, size)?;
+        let is_passed = through::is_passed(place, size).await?;
         let headers = through::headers(&custom, &ContentHeaders::default(), String::new(), None);
         let mut write = Through::begin(self.request.shard, place, headers, ChangeConditions::default())?;
         let kinds = through::kinds(place, stated.iter().map(|sum| sum.kind));

@@ -115,7 +115,7 @@ impl ArchiveFile {
             };
             return Ok(self.copy_bytes(place, old, shared).await?);
         };
-        put::room(place, Some(old.bytes()))?;
+        put::room(place, Some(old.bytes())).await?;
         let mut reader = unpacked.reader(shard)?;
         while let Some(piece) = reader.next().await? {
             self.write(&piece).await?;
@@ -128,7 +128,7 @@ impl ArchiveFile {
     async fn copy_bytes(&mut self, place: &Place, old: &Old<'_>, start: u64) -> Result<(), Failure> {
         let stop = old.end.min(old.bytes());
         let range = ByteRange { start, len: stop - start };
-        put::room(place, Some(range.len))?;
+        put::room(place, Some(range.len)).await?;
         old.whole
             .read(range, async |piece, bytes| self.write(piece.get(bytes).unwrap_or_default()).await)
             .await?;

@@ -29,11 +29,11 @@ impl S3<'_, '_> {
         if !place.bucket.is_remote() {
             op.encryption.refuse()?;
         }
-        put::room(place, None)?;
+        put::room(place, None).await?;
         let source = self.source(&op.source, None, place).await?;
         let facts = Facts::of(source.record());
         op.source_conditions.check_source(&facts.etag, facts.mtime_ns)?;
-        put::room(place, Some(source.size()))?;
+        put::room(place, Some(source.size())).await?;
         let all = source.all();
         let kept = facts.checksums.first().map(|sum| sum.kind).or(op.checksum);
         let flexible = op.checksum.or(kept).map(|kind| kind.kind());

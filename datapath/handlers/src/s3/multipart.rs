@@ -37,7 +37,7 @@ impl S3<'_, '_> {
         if !place.bucket.is_remote() {
             op.attrs.encryption.refuse()?;
         }
-        put::room(place, None)?;
+        put::room(place, None).await?;
         let checksum = match op.checksum {
             Some(kind) => Some((kind, ChecksumType::resolve(kind, op.checksum_type)?)),
             None => None,
@@ -68,7 +68,7 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         self.unwrap(body, &op.body)?;
-        put::room(place, op.body.length)?;
+        put::room(place, op.body.length).await?;
         let upload = self.upload(place, &op.upload_id).await?;
         let plan = match upload_checksum(&upload.record) {
             Some((kind, _)) => op.body.wanting(kind)?,
@@ -104,13 +104,13 @@ impl S3<'_, '_> {
         place: &Place,
         op: UploadPartCopy,
     ) -> Result<Handled, Refusal> {
-        put::room(place, None)?;
+        put::room(place, None).await?;
         let upload = self.upload(place, &op.upload_id).await?;
         let source = self.source(&op.source, op.range, place).await?;
         let facts = Facts::of(source.record());
         op.source_conditions.check_source(&facts.etag, facts.mtime_ns)?;
         let range = multipart::resolve_copy_range(op.range, source.size())?;
-        put::room(place, Some(range.len))?;
+        put::room(place, Some(range.len)).await?;
         let asked = upload_checksum(&upload.record);
         let kinds = part_kinds(place, asked.map(|(kind, _)| kind.kind()));
         let prepared = source.copy_in(range, place, &kinds).await?;

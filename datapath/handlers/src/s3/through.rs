@@ -29,7 +29,7 @@ impl S3<'_, '_> {
         op: PutObject,
     ) -> Result<Handled, Refusal> {
         self.unwrap(body, &op.body)?;
-        let is_passed = through::is_passed(place, op.body.length)?;
+        let is_passed = through::is_passed(place, op.body.length).await?;
         let (attrs, mut write) = self.begin_through(place, &op.attrs, &op.conditions)?;
         let encryption = op.attrs.encryption;
         let kinds = through::kinds(place, op.body.kinds());

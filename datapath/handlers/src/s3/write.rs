@@ -34,7 +34,7 @@ impl S3<'_, '_> {
         let shard = self.request.shard;
         op.attrs.encryption.refuse()?;
         self.unwrap(body, &op.body)?;
-        put::admit(place, op.body.length)?;
+        put::admit(place, op.body.length).await?;
         let kinds = put::kinds(place, op.body.kinds().into_iter().chain(etag_kind(place)));
         let writer = put::receive(shard, conn, body, place, place.durability(), &kinds).await?;
         let trailers = body.aws_trailers()?;

@@ -45,6 +45,8 @@ pub enum CopyFailure {
     Later(String),
     /// A retry would fail too.
     Never(String),
+    /// No copy of a remote object could be kept.
+    NoRoom(String),
 }
 
 /// Starts a copy. If there is no room for it, `done` is dropped, which its receiver notices.
@@ -100,7 +102,7 @@ async fn copy(shard: &Rc<Shard>, task: &CopyTask) -> Result<Option<u64>, Failure
 /// Stores a copy of an object, with its metadata, at a place.
 pub async fn keep(shard: &Rc<Shard>, source: Source<'_>, to: &Place, if_absent: bool) -> Result<(), Failure> {
     crate::peers::moves::own(shard, to).await?;
-    put::room(to, Some(source.size()))?;
+    put::room(to, Some(source.size())).await?;
     let record = source.record();
     let mut custom = record.custom.clone();
     // The storage class describes the object at its origin, not the copy.

@@ -7,12 +7,13 @@ use std::rc::Rc;
 
 use futures_channel::oneshot;
 use weir_auth::Grant;
+use weir_store::{FlightError, StoreError};
 use weir_types::{Access, Bucket, ObjectName};
 
 use crate::fail::Failure;
 use crate::object::copies::{self, CopyFailure};
 use crate::object::place::PlaceError;
-use crate::object::{fill, get};
+use crate::object::{fill, get, room};
 use crate::peers::moves;
 use crate::shard::Shard;
 
@@ -47,6 +48,10 @@ pub(crate) fn start(shard: &Rc<Shard>, task: FetchTask) {
 fn failure(failure: Failure) -> CopyFailure {
     match failure {
         Failure::Origin(error) if error.is_passing() => CopyFailure::Later(error.to_string()),
+        Failure::Store(StoreError::Flight(FlightError::NoSpace)) => CopyFailure::NoRoom(
+            "no room for a copy: the disk or the budget is taken by this job's copies, pinned ones, or users' objects"
+                .into(),
+        ),
         failure => copies::failure(failure),
     }
 }
@@ -62,6 +67,7 @@ async fn fetch(
     let allowed = grant.require(Access::GET, bucket).map_err(|_| Failure::Place(PlaceError::Masked))?;
     let place = shard.place(bucket, name, allowed).await?;
     moves::own(shard, &place).await?;
+    room::note_prefetch(&place);
     match get::head(shard, &place).await {
         Ok(record) if record.partial().is_none() => return Ok(None),
         Err(error) if !error.is_not_found() => return Err(error.into()),

@@ -73,7 +73,7 @@ async fn promote(shard: &Shard, task: &PromoteTask) -> Result<Option<u64>, Failu
                 Failure::Store(StoreError::NotFound { bucket: place.bucket.clone(), name: name.clone() })
             })?;
             let source = Source::There(Box::new(fetched));
-            put::admit(&place, Some(source.size()))?;
+            put::admit(&place, Some(source.size())).await?;
             let all = source.all();
             source.copy_in(all, &place, &put::kinds(&place, None)).await?
         }
@@ -100,7 +100,7 @@ async fn open(shard: &Shard, place: &Place, file: &str) -> Result<(RingFile, u64
 
 async fn copy_in(shard: &Shard, place: &Place, file: &str) -> Result<Prepared<RingFile>, Failure> {
     let (file, size) = open(shard, place, file).await?;
-    put::admit(place, Some(size))?;
+    put::admit(place, Some(size)).await?;
     let (volume, kinds) = (place.volume(), put::kinds(place, None));
     let mut writer = volume.writer(&put::options(Some(size), place.durability(), &kinds)).await?;
     let mut buf = volume.disk().heap(limits::IO_BUFFER_BYTES);

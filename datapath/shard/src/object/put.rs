@@ -11,42 +11,32 @@ use weir_types::{ChecksumKind, limits};
 
 use crate::fail::Failure;
 use crate::http::body::Body;
-use crate::object::get;
 use crate::object::place::Place;
+use crate::object::{get, room};
 use crate::shard::Shard;
 
 /// Refuses a write that would fail anyway, before any of its body is read.
-pub fn admit(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
+pub async fn admit(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
     if place.bucket.is_remote() {
         return Err(Failure::Unsupported("this kind of write does not reach the origin of a remote bucket"));
     }
-    room(place, announced)
+    room(place, announced).await
 }
 
 /// Refuses a write for which the disk or the bucket's quota has no room.
-pub fn room(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
-    room_on_disk(place, announced)?;
+pub async fn room(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
+    room_on_disk(place, announced).await?;
     place.within_quota(announced.unwrap_or(0))
 }
 
-/// Refuses a write for which the disk has no room. Replicas and slices need only this check: the quota counts an
-/// object once, at its owner, and must never stop a repair.
-pub(crate) fn room_on_disk(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
+/// Refuses a write for which the disk has no room, even after cached copies have given way. Replicas and slices need
+/// only this check: the quota counts an object once, at its owner, and must never stop a repair.
+pub(crate) async fn room_on_disk(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
     let mountpath = place.volume().mountpath();
     if let Some(why) = mountpath.poisoned() {
         return Err(StoreError::Poisoned(why.to_owned()).into());
     }
-    let no_space = |operation| {
-        let disk = weir_store::DiskError::of_file(operation, weir_store::DiskErrorKind::NoSpace);
-        Err(StoreError::NoSpace(disk).into())
-    };
-    if place.is_out_of_space() {
-        return Err(Failure::Full(place.fill_in_words()));
-    }
-    if announced.unwrap_or(0) > mountpath.space().free {
-        return no_space("allocate");
-    }
-    Ok(())
+    room::for_write(place, announced.unwrap_or(0)).await
 }
 
 /// The kinds of checksums that a PUT computes: the bucket's first, then the others, each once.

@@ -1,12 +1,44 @@
-//! Decides whether a disk takes another copy of a remote object, or another block.
+//! Tells the evictor ([`weir_disks::room`]) of reads, fills and writes, and waits for it where a disk is full.
 
+use weir_cluster::Fill;
+use weir_disks::mirror::Named;
+use weir_store::{DiskError, DiskErrorKind, StoreError};
+
+use crate::fail::Failure;
 use crate::object::place::Place;
 use crate::shard::Shard;
 
 /// Whether to keep `bytes` more at this place. If not, the reader gets them straight from the origin.
 pub(crate) async fn for_copy(_shard: &Shard, place: &Place, bytes: u64) -> bool {
-    place.volume().mountpath().space().free >= bytes && !place.is_out_of_space()
+    place.keeps_copies() && place.disk().room.for_copy(place.volume(), &place.view, named(place), bytes).await
+}
+
+/// Has cached copies evicted until a user's write fits. Fails if it does not fit without them either.
+pub(crate) async fn for_write(place: &Place, bytes: u64) -> Result<(), Failure> {
+    let space = place.disk().room.for_write(place.volume(), &place.view, named(place), bytes).await;
+    // The error and the metrics show the committer's figure, which lags a little. So that figure must agree.
+    if place.view.config.space.fill(space.used, space.total()) == Fill::Out && place.is_out_of_space() {
+        return Err(Failure::Full(place.fill_in_words()));
+    }
+    if bytes > space.free {
+        return Err(StoreError::NoSpace(DiskError::of_file("allocate", DiskErrorKind::NoSpace)).into());
+    }
+    Ok(())
 }
 
 /// Notes a read of an object, a cached copy or a block.
-pub(crate) fn note_read(_shard: &Shard, _place: &Place) {}
+#[inline]
+pub(crate) fn note_read(_shard: &Shard, place: &Place) {
+    if place.object().0.is_remote() {
+        place.disk().room.note_read(named(place));
+    }
+}
+
+/// Notes that a job wants a copy of the object. The evictor keeps it while the job runs.
+pub(crate) fn note_prefetch(place: &Place) {
+    place.disk().room.note_prefetch(place.digest());
+}
+
+fn named(place: &Place) -> Named<'_> {
+    Named { bucket: &place.bucket, name: &place.name, digest: place.digest() }
+}

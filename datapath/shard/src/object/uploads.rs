@@ -8,6 +8,7 @@ use weir_store::{
 
 use crate::fail::Failure;
 use crate::object::place::Place;
+use crate::object::room;
 use crate::peers::moves;
 use crate::shard::Shard;
 use weir_types::reserved;
@@ -80,6 +81,24 @@ pub async fn assemble(
     seams: Seams,
 ) -> Result<Prepared<RingFile>, Failure> {
     let place = place.again(shard, Some(id)).await?;
+    match join(shard, &place, id, choice.clone(), seams).await {
+        // The file system cannot share the parts' blocks, so the object needs their space a second time.
+        Err(Failure::Store(StoreError::NoSpace(_))) => {
+            let bytes = parts(shard, &place, id).await?.iter().map(|part| part.record.size).sum();
+            room::for_write(&place, bytes).await?;
+            join(shard, &place, id, choice, seams).await
+        }
+        joined => joined,
+    }
+}
+
+async fn join(
+    shard: &Shard,
+    place: &Place,
+    id: &str,
+    choice: Vec<PartChoice>,
+    seams: Seams,
+) -> Result<Prepared<RingFile>, Failure> {
     let (bucket, name, id) = (place.bucket.clone(), place.name.clone(), id.to_owned());
     let (durability, kind) = (place.durability(), place.info().props.checksum_kind());
     let work = move |volume: weir_store::Volume<RingDisk>| async move {

@@ -1,5 +1,6 @@
-//! Watches how full this target's disks are. It logs when a disk passes a watermark, and begins an eviction
-//! when a disk is too full.
+//! Watches how full this target's disks are. It logs when a disk passes a watermark. It begins an eviction job when
+//! a disk is too full and an `ais://` bucket has `lru.enabled`. Cached copies need no job: the node's evictor
+//! removes them before a disk is that full.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -27,8 +28,8 @@ pub(super) struct Capacity {
 }
 
 impl Capacity {
-    /// Checks the disks if a check is due. Begins an eviction if a disk is too full and some bucket allows
-    /// it.
+    /// Checks the disks if a check is due. Begins an eviction if a disk is too full and an `ais://` bucket
+    /// allows it.
     pub(super) async fn tend(&mut self, core: &Core, view: &ClusterView, own: &NodeId) {
         let rest = rest(&view.config);
         if self.looked.is_some_and(|at| runtime::since(at) < rest) {
@@ -40,7 +41,8 @@ impl Capacity {
         let order = JobOrder::MakeRoom { target: own.clone() };
         let others = |job: &Job| job.runs() && job.order.kind() == order.kind() && job.order != order;
         let runs = view.jobs.iter().any(|job| others(job) && job.parts.contains_key(own));
-        if !self.full.is_empty() && !runs && !evict::switched_on(view).is_empty() {
+        if !self.full.is_empty() && !runs && evict::switched_on(view).iter().any(|bucket| !bucket.is_remote())
+        {
             self.evictions.tend(core, view, self.times, self.times, order).await;
         }
     }

@@ -1,13 +1,15 @@
 //! Frees space on disks that are too full, by removing the least recently read objects first (`lru`).
 //!
-//! An eviction that a user begins removes copies of remote objects. An eviction that a target begins by
+//! An eviction that a user begins removes copies and blocks of remote objects. An eviction that a target begins by
 //! itself removes objects of buckets with `lru.enabled`. In a bucket that is not remote, these are the only
-//! copies.
+//! copies. Pinned names stay in both.
 
 use std::collections::BTreeMap;
 
+use futures_util::future::join_all;
 use weir_cluster::ClusterView;
 use weir_store::{StoreError, Terms};
+use weir_types::limits::EVICTIONS_TOGETHER_MAX;
 use weir_types::{Access, Bucket};
 
 use super::Progress;
@@ -23,27 +25,13 @@ pub(super) async fn copies(core: &Core, buckets: &[Bucket], progress: &Progress)
     let Ok(view) = core.view() else { return };
     let remote = view.bmd.iter().map(|(bucket, _)| bucket).filter(|bucket| bucket.is_remote());
     let chosen = remote.filter(|bucket| buckets.is_empty() || buckets.contains(bucket));
-    evict(core, &view, chosen.cloned().collect(), u64::MAX, progress).await;
+    evict(core, &view, chosen.cloned().collect(), progress).await;
 }
 
 /// Evicts objects of all buckets that allow automatic eviction, from each mountpath above the high watermark.
 pub(super) async fn make_room(core: &Core, progress: &Progress) {
     let Ok(view) = core.view() else { return };
-    evict(core, &view, switched_on(&view), u64::MAX, progress).await;
-}
-
-/// Makes room for a job that fills the disks with remote objects. On each mountpath above the high watermark, evicts
-/// copies of remote objects that were last read before the job began. Returns the number of bytes freed.
-pub(super) async fn for_job(core: &Core, began_ns: u64) -> u64 {
-    let Ok(view) = core.view() else { return 0 };
-    let remote = view.bmd.iter().map(|(bucket, _)| bucket).filter(|bucket| bucket.is_remote());
-    let progress = Progress::default();
-    evict(core, &view, remote.cloned().collect(), began_ns, &progress).await;
-    let done = progress.done();
-    if let Some(error) = done.error {
-        tracing::warn!("not every disk has room for the job: {error}");
-    }
-    done.bytes
+    evict(core, &view, switched_on(&view), progress).await;
 }
 
 /// The buckets that allow automatic eviction.
@@ -57,8 +45,8 @@ pub(super) fn switched_on(view: &ClusterView) -> Vec<Bucket> {
     on.map(|(bucket, _)| bucket.clone()).collect()
 }
 
-/// Evicts objects of these buckets that were last read before `before_ns`.
-async fn evict(core: &Core, view: &ClusterView, buckets: Vec<Bucket>, before_ns: u64, progress: &Progress) {
+/// Evicts objects of these buckets from all file systems at once. Says why, if a disk stays too full or none is.
+async fn evict(core: &Core, view: &ClusterView, buckets: Vec<Bucket>, progress: &Progress) {
     // One eviction at a time: two would each free the whole excess.
     let _turn = loop {
         match core.evicting.try_lock() {
@@ -71,60 +59,107 @@ async fn evict(core: &Core, view: &ClusterView, buckets: Vec<Bucket>, before_ns:
         Ok(mountpaths) => mountpaths,
         Err(error) => return progress.fail(error.to_string()),
     };
-    let mut freed: BTreeMap<(&str, [i32; 2]), u64> = BTreeMap::new();
-    for mountpath in mountpaths.iter().filter(|mountpath| mountpath.disabled.is_none()) {
-        let excess = view.config.space.excess(mountpath.used, mountpath.total());
-        // Mountpaths on one file system share its excess.
-        let before = freed.entry((mountpath.device.as_str(), mountpath.fs_id)).or_default();
-        let goal = excess.saturating_sub(*before);
-        if goal == 0 || buckets.is_empty() {
-            continue;
-        }
-        let unread_since_ns = before_ns.min(now_ns().saturating_sub(nanos(view.config.lru.dont_evict_time)));
-        match free(core, mountpath, (&buckets, unread_since_ns), goal, progress).await {
-            Ok(bytes) => *before = before.saturating_add(bytes),
-            Err(error) => progress.fail(format!("{}: {error}", mountpath.path)),
-        }
+    let excess = |mountpath: &MountpathFacts| view.config.space.excess(mountpath.used, mountpath.total());
+    // Mountpaths on one file system share its excess.
+    let mut full: BTreeMap<(&str, [i32; 2]), Vec<&MountpathFacts>> = BTreeMap::new();
+    for mountpath in
+        mountpaths.iter().filter(|mountpath| mountpath.disabled.is_none() && excess(mountpath) > 0)
+    {
+        full.entry((mountpath.device.as_str(), mountpath.fs_id)).or_default().push(mountpath);
     }
+    if full.is_empty() {
+        return progress.explain(format!("no disk is above space.highwm ({} %)", view.config.space.highwm));
+    }
+    let remote = buckets.iter().filter(|bucket| bucket.is_remote());
+    let eviction = Eviction {
+        core,
+        view,
+        blocks: remote.map(|bucket| (bucket.blocks(), bucket.clone())).collect(),
+        buckets: &buckets,
+        unread_since_ns: now_ns().saturating_sub(nanos(view.config.lru.dont_evict_time)),
+        progress,
+    };
+    join_all(full.values().map(|sharing| eviction.free_all(sharing, excess(sharing[0])))).await;
 }
 
-/// Frees `goal` bytes if there are enough objects to evict. Returns the number of bytes freed.
-async fn free(
-    core: &Core,
-    mountpath: &MountpathFacts,
-    (buckets, unread_since_ns): (&[Bucket], u64),
-    goal: u64,
-    progress: &Progress,
-) -> Result<u64, BackendError> {
-    let mut freed = 0;
-    loop {
-        let cold = core.backend.coldest(&mountpath.path, buckets, unread_since_ns).await?;
-        let before = freed;
-        for object in cold {
-            if freed >= goal || progress.is_over() {
+struct Eviction<'e> {
+    core: &'e Core,
+    view: &'e ClusterView,
+    buckets: &'e [Bucket],
+    /// The remote buckets, by the buckets of their blocks.
+    blocks: BTreeMap<Bucket, Bucket>,
+    unread_since_ns: u64,
+    progress: &'e Progress,
+}
+
+impl Eviction<'_> {
+    /// Frees `goal` bytes on the mountpaths of one file system.
+    async fn free_all(&self, mountpaths: &[&MountpathFacts], mut goal: u64) {
+        for mountpath in mountpaths {
+            match self.free(mountpath, goal).await {
+                Ok(freed) if freed >= goal => return,
+                Ok(freed) => goal -= freed,
+                Err(error) => return self.progress.fail(format!("{}: {error}", mountpath.path)),
+            }
+        }
+        if let Some(mountpath) = mountpaths.first().filter(|_| !self.progress.is_over()) {
+            let why = format!(
+                "{} stays above space.lowwm: its other data is pinned, was read within lru.dont_evict_time ({} s), or \
+                 belongs to buckets that this job does not evict from",
+                mountpath.path,
+                self.view.config.lru.dont_evict_time.as_secs(),
+            );
+            tracing::info!("{why}");
+            self.progress.explain(why);
+        }
+    }
+
+    /// Frees `goal` bytes if there are enough objects to evict. Returns the number of bytes freed.
+    async fn free(&self, mountpath: &MountpathFacts, goal: u64) -> Result<u64, BackendError> {
+        let mut freed = 0;
+        loop {
+            let cold = self.core.backend.coldest(&mountpath.path, self.buckets, self.unread_since_ns).await?;
+            let (before, mut cold) = (freed, cold.iter());
+            while freed < goal && !self.progress.is_over() && cold.len() > 0 {
+                let (mut planned, mut batch) = (freed, Vec::new());
+                while planned < goal
+                    && batch.len() < EVICTIONS_TOGETHER_MAX
+                    && let Some(object) = cold.next()
+                {
+                    planned += object.bytes;
+                    batch.push(self.remove(object));
+                }
+                freed += join_all(batch).await.into_iter().sum::<Result<u64, _>>()?;
+            }
+            if freed == before || freed >= goal || self.progress.is_over() {
                 return Ok(freed);
             }
-            let evicted = loop {
-                match evict_one(core, &object).await {
-                    Err(error) if passes(&error) && !progress.is_over() => runtime::sleep(AGAIN).await,
-                    evicted => break evicted?,
-                }
-            };
-            if evicted {
-                freed += object.bytes;
-                progress.count(object.bytes);
+        }
+    }
+
+    /// Evicts one object or block. Returns the number of bytes freed.
+    async fn remove(&self, object: &ColdObject) -> Result<u64, BackendError> {
+        loop {
+            match evict_one(self.core, object).await {
+                Err(error) if passes(&error) && !self.progress.is_over() => runtime::sleep(AGAIN).await,
+                Err(error) => return Err(error),
+                Ok(false) => return Ok(0),
+                Ok(true) => break,
             }
         }
-        if freed == before || freed >= goal {
-            // Nothing else may be evicted, or enough is freed.
-            return Ok(freed);
+        self.progress.count(object.bytes);
+        match self.blocks.get(&object.bucket) {
+            Some(remote) => self.view.ledger.evicted(remote, 0, object.bytes),
+            None if object.bucket.is_remote() => self.view.ledger.evicted(&object.bucket, 1, object.bytes),
+            None => {}
         }
+        Ok(object.bytes)
     }
 }
 
 async fn evict_one(core: &Core, object: &ColdObject) -> Result<bool, BackendError> {
     let ColdObject { bucket, name, .. } = object;
-    if bucket.is_remote() {
+    if bucket.is_remote() || bucket.holds_blocks() {
         return core.backend.evict_object(bucket, name).await;
     }
     // No origin can restore this object. So only its owner removes it, after taking it over from any other

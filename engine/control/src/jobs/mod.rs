@@ -20,7 +20,6 @@
 //! | `index_shards` | builds the indexes that shards lack |
 //! | `origin_names` | lists a remote bucket once for all targets |
 //! | `shared_listing` | keeps the pages of such a listing |
-//! | `room` | frees space for a job that fills the disks |
 //! | `rebalance` | moves objects to their owners |
 //! | `received` | counts the objects that rebalances bring to this target |
 //! | `mirror` | creates, removes and verifies copies |
@@ -53,7 +52,6 @@ pub(crate) mod rebalance;
 mod received;
 mod remove;
 pub(crate) mod resilver;
-mod room;
 mod shared_listing;
 pub(crate) mod sync_replicas;
 mod walk;

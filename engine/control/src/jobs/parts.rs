@@ -1,6 +1,6 @@
 //! Runs this target's parts of jobs, and begins the jobs that a target begins by itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -36,6 +36,8 @@ const AGAIN: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(crate) struct Parts {
     running: Mutex<BTreeMap<JobId, Arc<Progress>>>,
+    /// The messages of the parts that ended last. The replicated state has no place for them.
+    ended: Mutex<VecDeque<(JobId, String)>>,
     /// The listings that this target makes for others.
     pub(crate) listings: Listings,
     /// The files that this target downloads from URLs.
@@ -55,6 +57,8 @@ pub(crate) struct Progress {
     error: Mutex<Option<String>>,
     /// A message for users: how many names the part could not process yet, and why.
     left: Mutex<Option<String>>,
+    /// A message for users: why the part did less than they may expect.
+    why: Mutex<Option<String>>,
 }
 
 impl Progress {
@@ -85,6 +89,11 @@ impl Progress {
         *self.left.lock() = (names > 0).then(|| format!("{names} left: {why}"));
     }
 
+    /// Notes why the part did less than a user may expect. That is no error, and shows after the part's end too.
+    pub(crate) fn explain(&self, why: String) {
+        *self.why.lock() = Some(why);
+    }
+
     /// Whether the part must stop.
     pub(crate) fn is_over(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
@@ -104,6 +113,11 @@ impl Parts {
     /// The progress of a part that runs here, and its message about names that it could not process yet.
     pub(crate) fn progress(&self, job: &JobId) -> Option<(Done, Option<String>)> {
         self.running.lock().get(job).map(|progress| (progress.done(), progress.left.lock().clone()))
+    }
+
+    /// The explanation of a part that has ended here, if it gave one.
+    pub(crate) fn explanation(&self, job: &JobId) -> Option<String> {
+        self.ended.lock().iter().find(|(id, _)| id == job).map(|(_, why)| why.clone())
     }
 }
 
@@ -257,6 +271,11 @@ impl Core {
         let owners = self.view().ok().and_then(|view| view.bmd.owners_version(&job.order));
         if AssertUnwindSafe(work).catch_unwind().await.is_err() {
             progress.fail("it panicked".into());
+        }
+        if let Some(why) = progress.why.lock().take() {
+            let mut ended = self.parts.ended.lock();
+            ended.truncate(weir_types::limits::JOBS_KEPT_MAX - 1);
+            ended.push_front((job.id.clone(), why));
         }
         loop {
             let (id, target, done, now_ns) =

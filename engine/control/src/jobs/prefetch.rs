@@ -2,8 +2,10 @@
 //!
 //! Each target downloads the objects that it owns. A cached object costs no request to the origin, so a part can be
 //! repeated from its beginning. An object that the origin lacks is an error only if the user gave a list of names.
+//!
+//! The evictor makes room for the downloads, and keeps the job's objects while the job runs.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures_util::{Stream, StreamExt, stream};
 use weir_cluster::{Job, NodeId, PrefetchOrder, Selection};
@@ -13,7 +15,6 @@ use weir_types::{ObjectName, Template};
 use super::Progress;
 use super::copy::expect_same_owners;
 use super::origin_names::{OriginNames, Wanted, is_same, looked_up};
-use super::room::Room;
 use super::shared_listing::Listed;
 use super::walk::{Patience, is_there, may_recover, turns};
 use crate::BackendError;
@@ -27,19 +28,12 @@ pub(super) async fn objects(
     own: &NodeId,
     progress: &Progress,
 ) {
-    let room = Room::for_job(job.started_ns);
     let follows = core.view().is_ok_and(|view| {
         view.bucket(&order.bucket).is_ok_and(|bucket| bucket.props.versioning.follows_origin())
     });
     let latest = order.latest || follows;
-    let work = Work { core, order, progress, room, latest, is_over: AtomicBool::new(false) };
-    loop {
-        work.pass(job, own).await;
-        // An eviction may have removed objects that this job found cached. Another pass finds them missing.
-        if !work.room.has_evicted() || !work.goes_on() {
-            break;
-        }
-    }
+    let (is_over, without_room) = Default::default();
+    Work { core, order, progress, latest, is_over, without_room }.pass(job, own).await;
     if let Ok(view) = core.view() {
         expect_same_owners(&view, job, progress);
     }
@@ -62,11 +56,12 @@ struct Work<'w> {
     core: &'w Core,
     order: &'w PrefetchOrder,
     progress: &'w Progress,
-    room: Room,
     /// Whether cached objects that have changed at the origin are downloaded again.
     latest: bool,
     /// Whether an error has ended the part.
     is_over: AtomicBool,
+    /// The number of objects for which there was no room.
+    without_room: AtomicUsize,
 }
 
 impl Work<'_> {
@@ -136,7 +131,10 @@ impl Work<'_> {
             // If the retries have run out and no other object arrived meanwhile, the failure is not specific
             // to this object, so the part ends.
             let all_fail = may_recover(&error) && self.progress.done().objects == before;
-            if all_fail || matches!(error, BackendError::NoRoom(_)) {
+            // One object may just be too large. Many show that the tier or the budget is full.
+            let is_full = matches!(error, BackendError::NoRoom(_))
+                && self.without_room.fetch_add(1, Ordering::Relaxed) >= PREFETCH_TOGETHER_MAX;
+            if all_fail || is_full {
                 self.is_over.store(true, Ordering::Relaxed);
             }
             return self.progress.fail(format!("{}: {error}", asked.name));
@@ -146,7 +144,6 @@ impl Work<'_> {
     /// Downloads an object, unless it is cached. Returns its size if it was downloaded.
     async fn fetched(&self, asked: &Asked) -> Result<Option<u64>, BackendError> {
         let (backend, bucket, name) = (&self.core.backend, &self.order.bucket, &asked.name);
-        self.room.keep(self.core).await?;
         if self.latest
             && let Some(record) = backend.object(bucket, name).await?
         {
@@ -155,7 +152,7 @@ impl Work<'_> {
                 None => looked_up(self.core, bucket, name).await?,
             };
             match listed {
-                Some(listed) if is_same(&record, &listed) && record.partial().is_none() => return Ok(None),
+                // The fetch finds the copy, and keeps it for this job.
                 Some(listed) if is_same(&record, &listed) => {}
                 Some(_) => drop(backend.evict_object(bucket, name).await?),
                 None => return self.missing(),

@@ -278,7 +278,10 @@ impl State {
             (Some(view), Command::ResetConfig { now_ns }) => {
                 // A reset keeps the attached clusters. Otherwise their buckets would have no origin.
                 let backend = view.config.backend.clone();
-                set_config(view, ClusterConfig { backend, ..ClusterConfig::default() }, now_ns);
+                let mut config = ClusterConfig { backend, ..ClusterConfig::default() };
+                // Nodes of all versions must get the same result. The sender restores this default by a second command.
+                config.lru.enabled = false;
+                set_config(view, config, now_ns);
                 None
             }
             (Some(view), command) => apply_to_bucket(view, command)?,

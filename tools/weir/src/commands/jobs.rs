@@ -122,10 +122,18 @@ impl Waiting {
         if status.aborted || !status.err.is_empty() {
             return Err(ToolError::Job { id: status.id, state: status.err });
         }
-        let value = json!({ "job": id, "kind": status.kind, "objects": done.objects, "bytes": done.bytes });
+        let mut value =
+            json!({ "job": id, "kind": status.kind, "objects": done.objects, "bytes": done.bytes });
+        // The job has ended well, also if a target cannot be asked for its explanation.
+        let parts = context.client.job_parts(Which::Id(id)).unwrap_or_default().into_values().flatten();
+        let notes: BTreeSet<String> = parts.map(|part| part.left).filter(|note| !note.is_empty()).collect();
+        if !notes.is_empty() {
+            value["notes"] = json!(notes);
+        }
         context.output.result(&value, |out| {
             let s = if done.objects == 1 { "" } else { "s" };
-            writeln!(out, "{verb} {} object{s}, {}", done.objects, size(done.bytes))
+            writeln!(out, "{verb} {} object{s}, {}", done.objects, size(done.bytes))?;
+            notes.iter().try_for_each(|note| writeln!(out, "{note}"))
         })
     }
 }

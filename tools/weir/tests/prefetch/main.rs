@@ -110,33 +110,6 @@ fn a_target_that_is_killed_goes_on_after_its_return() {
 }
 
 #[test]
-fn a_full_tier_loses_the_objects_that_were_read_least_recently() {
-    let dir = tempfile::tempdir().unwrap();
-    let origin = origin(200);
-    let cluster = Cluster::start(dir.path(), 1, origin.port);
-    let fetched = |prefix: &str| {
-        let before = origin.counts().gets;
-        let id = cluster.begin(BUCKET, PREFETCH, &json!({ "template": prefix }));
-        assert_eq!(cluster.ended(&id), "");
-        origin.counts().gets - before
-    };
-    assert_eq!(fetched("even/"), 100);
-    // From here on the disk is above its high watermark, but it still accepts objects.
-    let config =
-        json!({"space": {"cleanupwm": 1, "lowwm": 1, "highwm": 1}, "lru": {"dont_evict_time": "0s"}});
-    cluster.ok("PUT /v1/cluster", &json!({"action": "set-config", "value": config}));
-    assert_eq!(fetched("odd/"), 100);
-    let is_cached = |name: &str| {
-        let line = format!("HEAD /v1/objects/b/{name}?provider=aws&presence=2");
-        let target = cluster.nodes[1].port;
-        nodes::ask(target, &line, &[], b"").is_some_and(|answer| answer.status == 200)
-    };
-    let cached: Vec<String> = (0..200).map(name).filter(|name| is_cached(name)).collect();
-    let odd: Vec<String> = (0..200).map(name).filter(|name| name.starts_with("odd/")).collect();
-    assert_eq!(cached, odd);
-}
-
-#[test]
 fn a_bucket_that_is_not_cached_is_copied_with_one_listing() {
     let dir = tempfile::tempdir().unwrap();
     let origin = origin(2500);

@@ -30,7 +30,7 @@ pub(super) async fn store(shard: &Rc<Shard>, bucket: &Bucket, name: &ObjectName)
     };
     pieces.ticket = fields("ticket").next().and_then(|ticket| ticket.parse().ok());
     let size = fields("size").next().and_then(|size| size.parse().ok());
-    put::admit(&place, size)?;
+    put::admit(&place, size).await?;
     let kinds = put::kinds(&place, None);
     let volume = place.volume();
     let mut writer = volume.writer(&put::options(size, place.durability(), &kinds)).await?;

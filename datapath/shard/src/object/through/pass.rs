@@ -17,8 +17,8 @@ use crate::object::place::Place;
 use crate::object::{cold, put};
 
 /// Whether a body of this size must be passed on without a copy. A small body needs no room: it fits in the journal.
-pub fn is_passed(place: &Place, size: Option<u64>) -> Result<bool, Failure> {
-    match put::room(place, size) {
+pub async fn is_passed(place: &Place, size: Option<u64>) -> Result<bool, Failure> {
+    match put::room(place, size).await {
         Ok(()) => Ok(false),
         Err(Failure::Full(_) | Failure::Store(StoreError::NoSpace(_))) if size.is_some() => {
             Ok(size > Some(limits::JOURNAL_OBJECT_BYTES_MAX))

@@ -100,7 +100,7 @@ pub async fn store(
     to: &Place,
 ) -> Result<(), Failure> {
     crate::peers::moves::own(shard, to).await?;
-    put::room(to, None)?;
+    put::room(to, None).await?;
     if to.bucket.is_remote() {
         let prepared = write(shard, how, object, source, to, &through::kinds(to, None)).await?;
         return Box::pin(through::store(shard, to, prepared, Attrs::default(), false)).await;

@@ -117,7 +117,7 @@ async fn receive(
         Some(_) => Vec::new(),
         None => record.checksums.iter().map(|sum| sum.kind).collect(),
     };
-    put::room_on_disk(place, Some(record.size))?;
+    put::room_on_disk(place, Some(record.size)).await?;
     let volume = place.volume();
     let mut writer = volume.writer(&put::options(Some(record.size), place.durability(), &kinds)).await?;
     // From the heap, not the pool. Otherwise two nodes could each hold their last pool buffer and wait for each

@@ -76,7 +76,12 @@ pub(super) async fn change(
             present.expect_effect(&config)?;
             Command::SetConfig { config, now_ns }
         }
-        ClusterPut::ResetConfig => Command::ResetConfig { now_ns },
+        ClusterPut::ResetConfig => {
+            core.raft.propose(Command::ResetConfig { now_ns }).await.map_err(error::of)?;
+            // That command switches eviction off, as it does in nodes of earlier versions.
+            let config = weir_cluster::ConfigPatch::new([("lru.enabled".into(), "true".into())], false)?;
+            Command::SetConfig { config, now_ns }
+        }
         ClusterPut::StartJob(msg) => return jobs::start_kind(core, msg).await,
         ClusterPut::StopJob(msg) => return jobs::stop(core, &msg, &asked.body).await,
         ClusterPut::ResetStats { .. } => return Err(Unsupported::new("reset", "statistics").into()),

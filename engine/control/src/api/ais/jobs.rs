@@ -353,7 +353,10 @@ pub(super) fn running_rebalance(core: &Core, view: &ClusterView, target: &NodeId
 fn snap(core: &Core, job: &Job, target: &NodeId) -> Option<Snap> {
     let received = core.received.of(&job.id);
     let mut snap = match job.parts.get(target) {
-        Some(part) if part.ended_ns.is_some() => snap_of(job, part, part.done.clone()),
+        Some(part) if part.ended_ns.is_some() => {
+            let ctlmsg = core.parts.explanation(&job.id).unwrap_or_default();
+            Snap { ctlmsg, ..snap_of(job, part, part.done.clone()) }
+        }
         Some(part) => {
             let (done, left) = core.parts.progress(&job.id).unwrap_or_default();
             Snap { ctlmsg: left.unwrap_or_default(), ..snap_of(job, part, done) }

@@ -105,6 +105,7 @@ fn configuration_is_set_and_kept() {
     let node = node.restarted();
     assert_eq!(config(&node)["checksum"]["type"], "md5");
     node.ok("PUT /v1/cluster", &action("reset-config", "null"));
+    assert_eq!(config(&node)["lru"]["enabled"], true);
     assert_eq!(config(&node)["checksum"]["type"], "xxhash2");
     node.ok("PUT /v1/cluster", &action("stop", r#"{"ID":"Ab3kQ9z0x","Kind":"lru"}"#));
 }

@@ -37,7 +37,6 @@ use weir_types::{Bucket, ObjectName, Template};
 
 use super::Progress;
 use super::copy::expect_same_owners;
-use super::room::Room;
 use super::walk::{AGAIN, is_there};
 use crate::core::Core;
 use crate::{BackendError, now_ns, runtime};
@@ -137,7 +136,6 @@ pub(super) async fn files(core: &Core, job: &Job, order: &DownloadOrder, progres
         tasks: &tasks,
         throttle: Arc::new(Throttle::new(bytes_max)),
         headers: order.headers.clone().into(),
-        room: Room::for_job(job.started_ns),
     };
     match &order.links {
         Links::Named(links) => {
@@ -165,7 +163,6 @@ struct Work<'w> {
     tasks: &'w Tasks,
     throttle: Arc<Throttle>,
     headers: Arc<[(String, String)]>,
-    room: Room,
 }
 
 impl Work<'_> {
@@ -236,7 +233,6 @@ impl Work<'_> {
     /// Downloads a file once. Returns its size, or `None` if the bucket has the same file.
     async fn tried(&self, name: &ObjectName, link: &str, task: &Arc<Task>) -> Result<Option<u64>, Problem> {
         let backend = &self.core.backend;
-        self.room.keep(self.core).await.map_err(problem)?;
         let ask = Ask {
             method: Method::GET,
             link: link.to_owned(),

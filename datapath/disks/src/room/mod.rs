@@ -1,0 +1,231 @@
+//! Keeps room on the disks by evicting cached copies of remote objects. Decision 58 has the reasons.
+//!
+//! Shards tell each disk's [`Room`] of reads, fills and writes. The evictor runs on the walker. It frees space before
+//! a disk reaches `space.highwm`, and keeps the names under a budget within their share. It never removes an object
+//! that no origin has.
+//!
+//! | file | its part |
+//! |---|---|
+//! | `history` | remembers the reads of names |
+//! | `policy` | decides the order of eviction |
+//! | `queue` | the fills and writes that wait for room |
+//! | `budget` | this target's share of a rule's budget |
+//! | `evictor` | decides when to evict, and how much |
+//! | `round` | frees a number of bytes |
+//! | `survey` | finds the copies that go first |
+//! | `stretches` | bounds the work of a survey |
+//! | `partial` | finds blocks without a header, and headers without blocks |
+
+mod budget;
+pub(crate) mod evictor;
+mod history;
+pub(crate) mod partial;
+mod policy;
+mod queue;
+mod round;
+#[cfg(test)]
+mod simulation;
+mod stretches;
+mod survey;
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use arc_swap::ArcSwap;
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+use weir_cluster::{ClusterView, Fill};
+use weir_store::{Disk as _, Space, Volume};
+use weir_types::limits::{self, EVICTION_PARTS as PARTS};
+
+use crate::committer::now_ns;
+use crate::mirror::Named;
+use crate::uring::RingDisk;
+use budget::Budget;
+use history::{History, State};
+use policy::Trend;
+use queue::{Ask, Need, Queue};
+use stretches::{Position, Stretches};
+
+/// A write of less than one of this many parts of a disk needs no look at the free space, unless the disk is nearly
+/// full.
+const SMALL_WRITE_PARTS: u64 = 1024;
+
+/// The state of eviction on one disk. All threads share it.
+pub struct Room {
+    /// Identifies the file system. Mountpaths on one file system share their space.
+    device: Option<u64>,
+    history: History,
+    trend: Trend,
+    queue: Queue,
+    /// The budgets of the target. All disks have the same.
+    budgets: ArcSwap<Vec<Arc<Budget>>>,
+    latest_fill: Mutex<Option<Position>>,
+    stretches: Mutex<Stretches>,
+    is_due: AtomicBool,
+    evictor: AtomicWaker,
+}
+
+impl Room {
+    /// The state for the mountpath at `path`, whose file system has `total` bytes.
+    pub(crate) fn new(path: &Path, total: u64) -> Self {
+        let names = usize::try_from(total / limits::DISK_BYTES_OF_REMEMBERED_NAME).unwrap_or(usize::MAX);
+        Self {
+            device: std::fs::metadata(path).ok().map(|found| found.dev()),
+            history: History::new(names.clamp(limits::REMEMBERED_NAMES_MIN, limits::REMEMBERED_NAMES_MAX)),
+            trend: Trend::default(),
+            queue: Queue::default(),
+            budgets: ArcSwap::default(),
+            latest_fill: Mutex::default(),
+            stretches: Mutex::default(),
+            is_due: AtomicBool::new(false),
+            evictor: AtomicWaker::new(),
+        }
+    }
+
+    /// Notes a read of a cached copy or block. It takes no lock.
+    #[inline]
+    pub fn note_read(&self, named: Named<'_>) {
+        if let Some(age_ms) = self.history.read(named.digest, now_ms()) {
+            self.trend.read(age_ms);
+            let budgets = self.budgets.load();
+            budgets
+                .iter()
+                .filter(|budget| budget.covers(named.bucket, named.name.as_str()))
+                .for_each(|budget| budget.trend.read(age_ms));
+        }
+    }
+
+    /// Notes that a job wants a copy of the name. The copy stays until a client reads it or the job ends, unless a
+    /// write needs its space.
+    pub fn note_prefetch(&self, digest: u64) {
+        self.history.prefetch(digest, now_ms());
+    }
+
+    /// The time of the name's last read in nanoseconds since 1970, if this process remembers one.
+    pub fn last_read_ns(&self, digest: u64) -> Option<u64> {
+        self.history.past(digest).map(|past| past.read_ms.saturating_mul(1_000_000))
+    }
+
+    /// Whether a copy of `bytes` may be stored. Waits for the evictor if that is behind.
+    pub async fn for_copy(
+        &self,
+        volume: &Volume<RingDisk>,
+        view: &ClusterView,
+        named: Named<'_>,
+        bytes: u64,
+    ) -> bool {
+        let is_for_job = self.history.past(named.digest).is_some_and(|past| past.state == State::Prefetched);
+        let ask = Ask { need: if is_for_job { Need::Job } else { Need::Fill }, bytes };
+        for budget in
+            self.budgets.load_full().iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()))
+        {
+            if !budget.take(ask, view.index, || self.wake()).await {
+                return false;
+            }
+        }
+        let space = self.wait(volume, view, ask).await;
+        let fits = view.config.space.fill(space.used, space.total()) < Fill::Out && bytes <= space.free;
+        if fits {
+            self.note_fill(named, bytes, space.total());
+        }
+        fits
+    }
+
+    /// Has copies evicted until a user's write of `bytes` fits, as far as possible. Returns the disk's space after that.
+    pub async fn for_write(
+        &self,
+        volume: &Volume<RingDisk>,
+        view: &ClusterView,
+        named: Named<'_>,
+        bytes: u64,
+    ) -> Space {
+        let seen = volume.mountpath().space();
+        let total = seen.total();
+        if named.bucket.is_remote() && bytes > 0 {
+            // The write leaves a copy. No budget refuses it: the evictor removes the excess afterwards.
+            self.budgets
+                .load()
+                .iter()
+                .filter(|budget| budget.covers(named.bucket, named.name.as_str()))
+                .for_each(|budget| budget.add(bytes));
+            self.note_fill(named, bytes, total);
+        }
+        let is_far = seen.used.saturating_add(total / PARTS) <= marks(&view.config.space, total).writes;
+        if is_far && bytes < total / SMALL_WRITE_PARTS {
+            return seen;
+        }
+        // Boxed, so that connections do not hold the state of the wait.
+        Box::pin(self.wait(volume, view, Ask { need: Need::Write, bytes })).await
+    }
+
+    /// Waits until the bytes fit below the mark for their need, or until waiting is of no use. Returns the space.
+    async fn wait(&self, volume: &Volume<RingDisk>, view: &ClusterView, ask: Ask) -> Space {
+        let mut space = space_now(volume).await;
+        let marks = marks(&view.config.space, space.total());
+        let limit = if ask.need == Need::Write { marks.writes } else { marks.fills };
+        let may_fit = ask.bytes <= if ask.need == Need::Write { space.total() } else { limit };
+        let mut waiter = None;
+        while !self.queue.take(ask, limit.checked_sub(space.used)) {
+            let waiter = waiter.get_or_insert_with(|| self.queue.join(ask));
+            if !may_fit || !waiter.pause(view.index, || self.wake()).await {
+                self.queue.take(ask, Some(u64::MAX));
+                // The evictor may have freed space just before it gave up.
+                return space_now(volume).await;
+            }
+            space = space_now(volume).await;
+        }
+        if space.used.saturating_add(ask.bytes) > marks.begin {
+            self.wake();
+        }
+        space
+    }
+
+    fn note_fill(&self, named: Named<'_>, bytes: u64, total: u64) {
+        let (now_ms, budgets) = (now_ms(), self.budgets.load());
+        let budgets = || budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
+        let soon_ms =
+            budgets().map(|budget| budget.trend.soon_ms()).min().unwrap_or_else(|| self.trend.soon_ms());
+        let age_ms = self.history.fill(named.digest, now_ms, soon_ms);
+        self.trend.fill(bytes, age_ms, total / PARTS, now_ms);
+        budgets().for_each(|budget| budget.trend.fill(bytes, age_ms, budget.share / PARTS, now_ms));
+        self.queue.note_fill();
+        *self.latest_fill.lock() = Some((named.bucket.clone(), named.name.as_str().to_owned()));
+    }
+
+    fn wake(&self) {
+        if !self.is_due.swap(true, Ordering::AcqRel) {
+            self.evictor.wake();
+        }
+    }
+}
+
+/// Amounts of used bytes on a disk, in rising order.
+#[derive(Clone, Copy)]
+struct Marks {
+    /// An eviction ends here.
+    end: u64,
+    /// An eviction begins above this mark, so that the disk stays below `space.highwm`.
+    begin: u64,
+    /// Fills wait above this mark. The space beyond it is for users' writes.
+    fills: u64,
+    /// Writes wait above this mark (`space.out_of_space`).
+    writes: u64,
+}
+
+fn marks(space: &weir_cluster::Space, total: u64) -> Marks {
+    let [_, high, writes] = space.marks(total);
+    let begin = high.saturating_sub(total / PARTS);
+    Marks { end: begin.saturating_sub(total / PARTS), begin, fills: high.midpoint(writes), writes }
+}
+
+/// Asks the file system, which answers from memory. The committer's figure may be a second old.
+async fn space_now(volume: &Volume<RingDisk>) -> Space {
+    volume.disk().space().await.unwrap_or_else(|_| volume.mountpath().space())
+}
+
+fn now_ms() -> u64 {
+    now_ns() / 1_000_000
+}

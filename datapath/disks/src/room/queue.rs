@@ -1,0 +1,181 @@
+//! The fills and writes that wait for room on a disk or under a budget. The evictor reads here how much they need,
+//! and says here when it cannot free more.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use weir_ring::Handle;
+use weir_types::limits;
+
+/// Pause between two looks of a waiter.
+const LOOK: Duration = Duration::from_millis(4);
+/// Admitted bytes count as used for this time, and at most twice as long. By then their writer has allocated them.
+const UNALLOCATED: Duration = Duration::from_millis(25);
+
+/// Why room is needed. A greater need may evict more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Need {
+    /// A client's read makes a copy.
+    Fill,
+    /// A prefetch makes a copy. It also evicts from buckets without `lru.enabled`.
+    Job,
+    /// A user stores data. It evicts every copy that is not pinned.
+    Write,
+}
+
+/// A request for room.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Ask {
+    pub(super) need: Need,
+    pub(super) bytes: u64,
+}
+
+impl Ask {
+    /// The evictor's own request, when nobody waits.
+    pub(super) const AHEAD: Self = Self { need: Need::Fill, bytes: 0 };
+}
+
+/// Says that the evictor could not meet a request. Requests that need no less get no other answer for a while.
+#[derive(Clone, Copy)]
+pub(super) struct Refusal {
+    pub(super) ask: Ask,
+    pub(super) until: Instant,
+    /// The log index of the view. A later view may have other rules.
+    pub(super) index: u64,
+    /// The value of [`Queue::fills`] before the evictor looked.
+    pub(super) fills: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Queue(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The number of waiters with each request.
+    waiting: BTreeMap<Ask, u64>,
+    refusal: Option<Refusal>,
+    fills: u64,
+    /// All bytes that were admitted.
+    admitted: u64,
+    /// The bytes that were admitted in the current period of [`UNALLOCATED`], and in the one before.
+    recent: [u64; 2],
+    period_began: Option<Instant>,
+}
+
+impl State {
+    /// Jobs and writes fail without room, so each new copy is worth another try for them.
+    fn refuses(&self, ask: Ask, index: u64) -> bool {
+        self.refusal.is_some_and(|refusal| {
+            let is_current = index <= refusal.index && Instant::now() < refusal.until;
+            let is_same = ask.need == Need::Fill || self.fills == refusal.fills;
+            is_current && is_same && ask.need <= refusal.ask.need && ask.bytes >= refusal.ask.bytes
+        })
+    }
+}
+
+impl Queue {
+    /// Admits a request if it fits into `room` bytes, together with those that were admitted just before.
+    pub(super) fn take(&self, ask: Ask, room: Option<u64>) -> bool {
+        let (mut state, now) = (self.0.lock(), Instant::now());
+        let age = state.period_began.map_or(Duration::MAX, |began| now.saturating_duration_since(began));
+        if age >= UNALLOCATED {
+            state.recent = [0, if age < 2 * UNALLOCATED { state.recent[0] } else { 0 }];
+            state.period_began = Some(now);
+        }
+        let needed = state.recent.iter().fold(ask.bytes, |sum, bytes| sum.saturating_add(*bytes));
+        let fits = room.is_some_and(|room| needed <= room);
+        if fits {
+            state.recent[0] = state.recent[0].saturating_add(ask.bytes);
+            state.admitted = state.admitted.wrapping_add(ask.bytes);
+        }
+        fits
+    }
+
+    /// Adds a request. It stays in the queue until the waiter is dropped.
+    pub(super) fn join(&self, ask: Ask) -> Waiter<'_> {
+        *self.0.lock().waiting.entry(ask).or_default() += 1;
+        let seconds = match ask.need {
+            Need::Fill => limits::FILL_WAIT_SECONDS_MAX,
+            Need::Job | Need::Write => limits::WRITE_WAIT_SECONDS_MAX,
+        };
+        Waiter { queue: self, ask, until: Instant::now() + Duration::from_secs(seconds) }
+    }
+
+    /// The requests that the evictor has not refused, with the number of each. [`Ask::AHEAD`] is among them.
+    pub(super) fn open(&self, index: u64) -> Vec<(Ask, u64)> {
+        let state = self.0.lock();
+        let all = state.waiting.iter().map(|(ask, count)| (*ask, *count)).chain([(Ask::AHEAD, 1)]);
+        all.filter(|(ask, _)| !state.refuses(*ask, index)).collect()
+    }
+
+    pub(super) fn refuse(&self, refusal: Refusal) {
+        self.0.lock().refusal = Some(refusal);
+    }
+
+    pub(super) fn note_fill(&self) {
+        self.0.lock().fills += 1;
+    }
+
+    /// The number of new copies so far.
+    pub(super) fn fills(&self) -> u64 {
+        self.0.lock().fills
+    }
+
+    /// The bytes that were admitted so far. The number wraps around.
+    pub(super) fn admitted(&self) -> u64 {
+        self.0.lock().admitted
+    }
+}
+
+/// A request in the queue.
+pub(super) struct Waiter<'q> {
+    queue: &'q Queue,
+    ask: Ask,
+    until: Instant,
+}
+
+impl Waiter<'_> {
+    /// Wakes the evictor and waits a moment. Returns `false` at once if the time is over, or if the evictor has
+    /// refused under the view with this log index.
+    pub(super) async fn pause(&self, index: u64, wake: impl Fn()) -> bool {
+        if Instant::now() >= self.until || self.queue.0.lock().refuses(self.ask, index) {
+            return false;
+        }
+        wake();
+        Handle::current().sleep(LOOK).await;
+        true
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let mut state = self.queue.0.lock();
+        match state.waiting.get_mut(&self.ask) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(state.waiting.remove(&self.ask)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_covers_only_requests_that_could_get_no_more() {
+        let queue = Queue::default();
+        let ask = |need, bytes| Ask { need, bytes };
+        let asks = [ask(Need::Fill, 5), ask(Need::Fill, 9), ask(Need::Job, 9), ask(Need::Write, 9)];
+        let waiters = asks.map(|ask| queue.join(ask));
+        let until = Instant::now() + Duration::from_secs(3600);
+        queue.refuse(Refusal { ask: ask(Need::Job, 9), until, index: 4, fills: 0 });
+        let open = |index| Vec::from_iter(queue.open(index).into_iter().map(|(ask, _)| ask));
+        assert_eq!(open(4), [asks[0], asks[3], Ask::AHEAD]);
+        assert_eq!(open(5).len(), 5, "the rules may have changed");
+        queue.note_fill();
+        assert_eq!(open(4), [asks[0], asks[2], asks[3], Ask::AHEAD]);
+        drop(waiters);
+        assert_eq!(open(4), [Ask::AHEAD]);
+    }
+}

@@ -1,0 +1,295 @@
+//! Finds the copies on a disk that go first. A survey reads the index of names and opens no file.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::ops::ControlFlow;
+
+use weir_cluster::{ClusterView, hrw};
+use weir_store::{ListQuery, ListedObject, StoreError, Volume};
+use weir_types::{BlocksId, Bucket, limits};
+
+use super::history::{Past, State};
+use super::now_ms;
+use super::policy::{Order, Rank};
+use super::stretches::{Found, Position};
+use crate::handles::Volumes;
+use crate::set::Disk;
+use crate::uring::RingDisk;
+
+/// Names that are read at a time. The walker does other work in between.
+const PAGE_NAMES: usize = 2000;
+/// A block may be committed before its header, and a header before its first block. After this many milliseconds
+/// both are there.
+const PAIRED_MILLIS: u64 = 10_000;
+
+/// The copies or the blocks of a remote bucket's objects with one prefix.
+#[derive(Clone)]
+pub(super) struct Part {
+    pub(super) remote: Bucket,
+    /// The bucket that has the files: `remote`, or the bucket of its blocks.
+    pub(super) stored: Bucket,
+    pub(super) prefix: String,
+    /// Whether these copies go only after all others.
+    is_last: bool,
+}
+
+impl Part {
+    pub(super) fn both(remote: &Bucket, prefix: &str, is_last: bool) -> [Self; 2] {
+        let part = |stored| Self { remote: remote.clone(), stored, prefix: prefix.to_owned(), is_last };
+        [part(remote.clone()), part(remote.blocks())]
+    }
+
+    pub(super) fn has_blocks(&self) -> bool {
+        !self.stored.is_remote()
+    }
+
+    /// The name of the object that a stored name belongs to, if the object has the prefix.
+    pub(super) fn object_of<'n>(&self, name: &'n str) -> Option<&'n str> {
+        let block = self.has_blocks().then(|| BlocksId::of_name(name)).flatten();
+        Some(block.map_or(name, |(object, ..)| object)).filter(|object| object.starts_with(&self.prefix))
+    }
+}
+
+/// A copy or block that may be evicted. Candidates are ordered as they go.
+pub(super) struct Candidate {
+    pub(super) rank: (bool, Rank),
+    pub(super) disk: usize,
+    pub(super) part: usize,
+    pub(super) name: String,
+    pub(super) bytes: u64,
+    pub(super) past: Past,
+}
+
+impl Ord for Candidate {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.rank.cmp(&other.rank)
+    }
+}
+impl PartialOrd for Candidate {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+impl PartialEq for Candidate {
+    fn eq(&self, other: &Self) -> bool {
+        self.rank == other.rank
+    }
+}
+impl Eq for Candidate {}
+
+/// A partial object, of which a survey has seen the header or a block.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Partial {
+    pub(super) part: usize,
+    pub(super) object: String,
+    pub(super) id: BlocksId,
+}
+
+/// One disk, as the evictor reads it.
+pub(super) struct Opened<'v> {
+    volumes: &'v Volumes,
+    pub(super) disk: &'v Disk,
+    pub(super) volume: Volume<RingDisk>,
+}
+
+impl<'v> Opened<'v> {
+    /// The disks that can be opened and accept changes.
+    pub(super) fn all(volumes: &'v Volumes, disks: &'v [Disk]) -> Vec<Self> {
+        let usable = disks.iter().filter(|disk| disk.mountpath.poisoned().is_none());
+        usable.filter_map(|disk| Some(Self { volumes, disk, volume: volumes.of(disk).ok()? })).collect()
+    }
+
+    /// Fails if the disk is about to be closed. Its committer ends only after the evictor has let go of it.
+    pub(super) fn expect_in_service(&self) -> Result<(), StoreError> {
+        let disks = self.volumes.disks();
+        let is_in_service = disks.closes_by().is_none() && disks.load().has(self.disk.id);
+        is_in_service.then_some(()).ok_or(StoreError::Unavailable("the disk is being closed"))
+    }
+
+    /// Calls `visit` for the names with a prefix, in order, until it breaks. Returns the name at which it did.
+    pub(super) async fn each(
+        &self,
+        bucket: &Bucket,
+        (prefix, after): (&str, &str),
+        mut visit: impl FnMut(&str, &ListedObject) -> ControlFlow<()>,
+    ) -> Result<Option<String>, StoreError> {
+        let (prefix, start_after) = (prefix.to_owned(), after.to_owned());
+        let mut query = ListQuery { prefix, start_after, limit: PAGE_NAMES, ..ListQuery::default() };
+        loop {
+            self.expect_in_service()?;
+            let page = self.volume.list(bucket, &query).await?;
+            for row in page.rows.iter() {
+                if visit(row.name, &row.object()?).is_break() {
+                    return Ok(Some(row.name.to_owned()));
+                }
+            }
+            let Some(next) = page.next else { return Ok(None) };
+            query.start_after = next;
+            self.volumes.handle().yield_now().await;
+        }
+    }
+
+    /// The bytes of all copies and blocks of these parts.
+    pub(super) async fn count(&self, parts: &[Part]) -> Result<u64, StoreError> {
+        let mut bytes = 0u64;
+        for part in parts {
+            let add = |name: &str, listed: &ListedObject| {
+                if listed.partial().is_none() && part.object_of(name).is_some() {
+                    bytes = bytes.saturating_add(listed.size);
+                }
+                ControlFlow::Continue(())
+            };
+            self.each(&part.stored, (&part.prefix, ""), add).await?;
+        }
+        Ok(bytes)
+    }
+}
+
+/// The question of a survey.
+#[derive(Clone, Copy)]
+pub(super) struct Survey<'s> {
+    pub(super) view: &'s ClusterView,
+    /// Sorted by their stored buckets.
+    pub(super) parts: &'s [Part],
+    /// Copies that a job has asked for after this time stay, in milliseconds since 1970.
+    pub(super) held_since_ms: u64,
+    /// The bytes to find.
+    pub(super) bytes: u64,
+}
+
+/// The answer of a survey.
+#[derive(Default)]
+pub(super) struct Surveyed {
+    pub(super) candidates: BinaryHeap<Candidate>,
+    candidate_bytes: u64,
+    /// A random choice among the partial objects.
+    pub(super) partials: BTreeMap<u64, Partial>,
+    pub(super) found: Found,
+    /// The last name that was read, unless the survey has reached the end.
+    pub(super) last: Option<Position>,
+}
+
+impl Survey<'_> {
+    /// Reads a bounded number of names after a position. `at` is the disk's number for the candidates.
+    pub(super) async fn run(
+        &self,
+        (at, disk): (usize, &Opened<'_>),
+        order: &Order,
+        after: Option<&Position>,
+    ) -> Result<Surveyed, StoreError> {
+        let now_ms = now_ms();
+        let mut all =
+            Surveyed { found: Found { oldest_ms: now_ms, ..Found::default() }, ..Surveyed::default() };
+        let mut names = 0;
+        for (number, part) in self.parts.iter().enumerate() {
+            let after = match after {
+                Some((bucket, _)) if part.stored < *bucket => continue,
+                Some((bucket, name)) if part.stored == *bucket => name.as_str(),
+                _ => "",
+            };
+            let visit = |name: &str, listed: &ListedObject| {
+                all.sample(number, part, name, listed, now_ms);
+                if let Some((rank, past)) = self.rank(disk.disk, order, part, name, listed) {
+                    let candidate = Candidate {
+                        rank,
+                        disk: at,
+                        part: number,
+                        name: String::new(),
+                        bytes: listed.size,
+                        past,
+                    };
+                    all.add(candidate, name, self.bytes);
+                }
+                names += 1;
+                if names < limits::SURVEY_NAMES_MAX {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
+            };
+            if let Some(last) = disk.each(&part.stored, (&part.prefix, after), visit).await? {
+                all.last = Some((part.stored.clone(), last));
+                break;
+            }
+        }
+        all.found.is_spent = all.candidates.is_empty();
+        Ok(all)
+    }
+
+    /// `None` for a name that must stay. A header stays, because its eviction would drop all blocks of its object.
+    fn rank(
+        &self,
+        disk: &Disk,
+        order: &Order,
+        part: &Part,
+        name: &str,
+        listed: &ListedObject,
+    ) -> Option<((bool, Rank), Past)> {
+        let rules = self.view.cache.of(&part.remote, part.object_of(name)?);
+        let arrived_ms = listed.modified_ns / 1_000_000;
+        let known = disk.room.history.past(hrw::object_digest(&part.stored, name));
+        let past = known.unwrap_or(Past { read_ms: arrived_ms, reads: 1, state: State::Cached });
+        if rules.pinned || listed.partial().is_some() || self.is_held(past) {
+            return None;
+        }
+        let past = Past { read_ms: past.read_ms.max(arrived_ms), ..past };
+        let rank = if rules.no_cache {
+            (false, Rank::Unwanted)
+        } else {
+            (part.is_last, order.rank(arrived_ms, past))
+        };
+        Some((rank, past))
+    }
+
+    pub(super) fn is_held(&self, past: Past) -> bool {
+        past.state == State::Prefetched && past.read_ms >= self.held_since_ms
+    }
+}
+
+impl Surveyed {
+    /// Keeps the first candidates that have `bytes` together. Only those get their names.
+    fn add(&mut self, candidate: Candidate, name: &str, bytes: u64) {
+        self.found.popularity.add(candidate.past.reads, on_disk(candidate.bytes));
+        if !matches!(candidate.rank.1, Rank::Valued(_)) {
+            self.found.oldest_ms = self.found.oldest_ms.min(candidate.past.read_ms.max(1));
+        }
+        let is_full = self.candidate_bytes >= bytes || self.candidates.len() >= limits::EVICTIONS_MAX;
+        if is_full && self.candidates.peek().is_none_or(|last| candidate >= *last) {
+            return;
+        }
+        self.candidate_bytes += candidate.bytes;
+        self.candidates.push(Candidate { name: name.to_owned(), ..candidate });
+        while let Some(last) = self.candidates.peek()
+            && (self.candidate_bytes - last.bytes >= bytes || self.candidates.len() > limits::EVICTIONS_MAX)
+        {
+            self.candidate_bytes -= last.bytes;
+            self.candidates.pop();
+        }
+    }
+
+    /// Each survey chooses other partial objects, because the time is part of their keys.
+    fn sample(&mut self, number: usize, part: &Part, name: &str, listed: &ListedObject, now_ms: u64) {
+        let block = || BlocksId::of_name(name).map(|(object, id, _)| (object, id));
+        let partial = if part.has_blocks() { block() } else { listed.partial().map(|id| (name, id)) };
+        let is_settled = listed.modified_ns / 1_000_000 + PAIRED_MILLIS < now_ms;
+        let Some((object, id)) = partial.filter(|_| is_settled) else { return };
+        let key = BuildHasherDefault::<DefaultHasher>::new().hash_one((number, id, now_ms));
+        let is_full = self.partials.len() >= limits::SURVEY_PARTIALS_MAX;
+        if !is_full || self.partials.last_key_value().is_some_and(|(last, _)| key < *last) {
+            self.partials.entry(key).or_insert_with(|| Partial {
+                part: number,
+                object: object.to_owned(),
+                id,
+            });
+            if self.partials.len() > limits::SURVEY_PARTIALS_MAX {
+                self.partials.pop_last();
+            }
+        }
+    }
+}
+
+/// About the space that a file of this size takes.
+pub(super) fn on_disk(bytes: u64) -> u64 {
+    bytes.max(1).div_ceil(4096).saturating_mul(4096)
+}

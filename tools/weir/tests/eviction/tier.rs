@@ -1,0 +1,179 @@
+//! A cluster with default settings whose targets have small file systems, in front of an origin.
+
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use serde_json::{Value, json};
+
+use super::cluster::Cluster;
+use super::nodes::{Answer, ask, content, until};
+use super::origin::Origin;
+use super::rig::LoopMount;
+
+pub(crate) const MIB: usize = 1 << 20;
+/// The size of most objects.
+pub(crate) const OBJECT: usize = 256 << 10;
+/// Clients that read at the same time.
+const READERS: usize = 4;
+
+/// The fields are dropped in this order.
+pub(crate) struct Tier {
+    pub(crate) cluster: Cluster,
+    pub(crate) origin: Origin,
+    _mounts: Vec<LoopMount>,
+    dir: tempfile::TempDir,
+}
+
+impl Tier {
+    /// One target with a disk of 64 MiB. `None` if this process may not mount.
+    pub(crate) fn small() -> Option<Self> {
+        let dir = tempfile::tempdir().unwrap();
+        let Some(mount) = LoopMount::make(&dir.path().join("n1"), "mp1", 64) else {
+            eprintln!("not run: this process may not mount");
+            return None;
+        };
+        Some(Self::start(dir, 1, vec![mount]))
+    }
+
+    /// Targets with plenty of room.
+    pub(crate) fn large(targets: u16) -> Self {
+        Self::start(tempfile::tempdir().unwrap(), targets, Vec::new())
+    }
+
+    fn start(dir: tempfile::TempDir, targets: u16, mounts: Vec<LoopMount>) -> Self {
+        let origin = Origin::start();
+        let cluster = Cluster::start(dir.path(), targets, origin.port);
+        cluster.ok("HEAD /v1/buckets/b?provider=aws", &Value::Null);
+        cluster.ok("POST /v1/buckets/own?provider=ais", &json!({"action": "create-bck"}));
+        Self { cluster, origin, _mounts: mounts, dir }
+    }
+
+    /// Sends a request to the first target.
+    pub(crate) fn of(&self, line: &str, fields: &[&str], body: &[u8]) -> Answer {
+        ask(self.cluster.nodes[1].port, line, fields, body).unwrap_or_else(|| panic!("no answer to {line}"))
+    }
+
+    /// A metric of the first target's disk.
+    pub(crate) fn figure(&self, name: &str) -> usize {
+        let text = self.of("GET /metrics", &[], b"").text();
+        let line = text.lines().find(|line| line.starts_with(&format!("{name}{{"))).unwrap();
+        line.rsplit(' ').next().unwrap().parse().unwrap()
+    }
+
+    /// The size of the first target's disk.
+    pub(crate) fn size(&self) -> usize {
+        self.figure("weir_disk_bytes_total")
+    }
+
+    /// Puts objects of `bytes` together at the origin, and returns their names.
+    pub(crate) fn dataset(&self, prefix: &str, bytes: usize) -> Vec<String> {
+        let names = Vec::from_iter((0..bytes / OBJECT).map(|n| format!("{prefix}/{n:04}")));
+        names.iter().for_each(|name| self.origin.put(name, body(name, OBJECT), name));
+        names
+    }
+
+    /// Reads objects and checks their bytes. Returns the number of GETs that the origin got meanwhile.
+    pub(crate) fn read(&self, names: &[String]) -> usize {
+        let (before, next) = (self.origin.counts().gets, AtomicUsize::new(0));
+        let reader = || {
+            while let Some(name) = names.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let got = self.of(&format!("GET /s3/b/{name}"), &[], b"");
+                assert!(got.status == 200 && got.body == body(name, OBJECT), "{name}: {}", got.head);
+            }
+        };
+        std::thread::scope(|scope| (0..READERS).for_each(|_| drop(scope.spawn(reader))));
+        self.origin.counts().gets - before
+    }
+
+    /// Reads a little of some blocks of an object. Returns the number of GETs that the origin got meanwhile.
+    pub(crate) fn read_blocks(
+        &self,
+        name: &str,
+        content: &[u8],
+        blocks: impl Iterator<Item = usize>,
+    ) -> usize {
+        let before = self.origin.counts().gets;
+        for at in blocks.map(|block| block * MIB + 5) {
+            let got =
+                self.of(&format!("GET /s3/b/{name}"), &[&format!("Range: bytes={at}-{}", at + 999)], b"");
+            assert!(got.status == 206 && got.body == content[at..at + 1000], "{name}: {}", got.head);
+        }
+        self.origin.counts().gets - before
+    }
+
+    /// Sets a cache rule for a prefix of the remote bucket.
+    pub(crate) fn rule(&self, prefix: &str, mut rule: Value) {
+        (rule["bucket"], rule["prefix"]) = (json!("s3://b"), json!(prefix));
+        self.cluster.ok("PUT /v1/cache", &rule);
+    }
+
+    pub(crate) fn configure(&self, config: &Value) {
+        self.cluster.ok("PUT /v1/cluster", &json!({"action": "set-config", "value": config}));
+    }
+
+    /// Prefetches a prefix, and returns the job's error.
+    pub(crate) fn prefetch(&self, prefix: &str) -> String {
+        let line = "POST /v1/buckets/b?provider=aws";
+        self.cluster.ended(&self.cluster.begin(line, "prefetch-listrange", &json!({ "template": prefix })))
+    }
+
+    /// Runs the `weir` command, and returns its output.
+    pub(crate) fn weir(&self, arguments: &[&str]) -> String {
+        let mut command = std::process::Command::new(super::nodes::WEIR);
+        command.env("AIS_ENDPOINT", format!("http://127.0.0.1:{}", self.cluster.nodes[0].port));
+        let output = command.args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    pub(crate) fn restart(&mut self) {
+        self.cluster.nodes[1].kill();
+        self.cluster.nodes[1].start();
+        let line = "HEAD /v1/buckets/b?provider=aws";
+        until("the target is back", || {
+            ask(self.cluster.nodes[1].port, line, &[], b"").filter(|a| a.status == 200)
+        });
+    }
+
+    /// The paths and sizes of the files on all disks whose paths contain `text`.
+    pub(crate) fn files(&self, text: &str) -> Vec<(String, usize)> {
+        let mut dirs =
+            Vec::from_iter((1..self.cluster.nodes.len()).map(|n| self.dir.path().join(format!("n{n}/mp1"))));
+        let mut files = Vec::new();
+        while let Some(dir) = dirs.pop() {
+            // The evictor may remove a file or a directory meanwhile.
+            for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+                match entry.metadata() {
+                    Ok(found) if found.is_dir() => dirs.push(entry.path()),
+                    Ok(found) => files.push((entry.path().display().to_string(), found.len() as usize)),
+                    Err(_) => {}
+                }
+            }
+        }
+        files.retain(|(path, _)| path.contains(text));
+        files
+    }
+
+    pub(crate) fn bytes(&self, text: &str) -> usize {
+        self.files(text).iter().map(|(_, bytes)| bytes).sum()
+    }
+}
+
+/// The content of an object. It repeats a short piece, which keeps the tests quick.
+pub(crate) fn body(name: &str, bytes: usize) -> Vec<u8> {
+    let piece = content(digest(name), 1021);
+    let mut all = piece.repeat(bytes.div_ceil(piece.len()));
+    all.truncate(bytes);
+    all
+}
+
+/// The names in an order that the seed decides.
+pub(crate) fn shuffled(names: &[String], seed: u64) -> Vec<String> {
+    let mut names = names.to_vec();
+    names.sort_by_cached_key(|name| digest(&format!("{seed} {name}")));
+    names
+}
+
+fn digest(text: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(text)
+}
