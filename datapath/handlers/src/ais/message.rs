@@ -102,3 +102,18 @@ async fn receive(conn: &mut Conn, body: &mut Body) -> Result<Message, Refusal> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_share_one_limit_and_give_their_memory_back() {
+        let [mut first, mut second] = [(); 2].map(|()| Message { bytes: Vec::new(), held: 0 });
+        assert!(first.hold(1000).is_ok() && first.hold(MESSAGES_BYTES_MAX - 10).is_ok());
+        assert!(second.hold(10).is_ok());
+        assert!(matches!(second.hold(11), Err(Refusal::Answer(AisError::Unavailable { .. }, true))));
+        drop(first);
+        assert!(second.hold(MESSAGES_BYTES_MAX).is_ok());
+    }
+}
