@@ -53,7 +53,7 @@ pub enum CopyFailure {
 pub(crate) fn start(shard: &Rc<Shard>, task: CopyTask) {
     let owner = shard.clone();
     let copying = async move {
-        let copied = copy(&owner, &task).await.map_err(failure);
+        let copied = copy(&owner, &task).await.map_err(failure_of_copy);
         // The receiver is gone if the job was aborted.
         let _ = task.done.send(copied);
     };
@@ -182,6 +182,15 @@ pub fn failure(failure: Failure) -> CopyFailure {
         _ => false,
     };
     if passes { CopyFailure::Later(text) } else { CopyFailure::Never(text) }
+}
+
+/// Like [`failure`], but an origin that is briefly down counts as temporary too. A copy may be repeated after any
+/// answer of an origin, unlike an append to an archive.
+pub(crate) fn failure_of_copy(error: Failure) -> CopyFailure {
+    match &error {
+        Failure::Origin(origin) if origin.is_passing() => CopyFailure::Later(error.to_string()),
+        _ => failure(error),
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::archive_rig::members;
 use super::nodes::{Cluster, until};
-use super::origin::FaultOrigin;
+use super::origin::{Fault, FaultOrigin};
 use super::{job, ok, origin_for, tar};
 
 /// Number of objects of a job. With two targets, most runs have sources and results at both.
@@ -122,6 +122,8 @@ fn jobs_write_the_origins_content() {
     let names = outdate_all("c");
     let copy =
         json!({"action": "copy-listrange", "value": {"objnames": names, "tobck": remote, "prepend": "to-"}});
+    // The first checks meet an origin that fails for longer than one request tries.
+    world.origin.fail("GET", &[Fault::Refuse(500, "InternalError"); 5 * NAMES]);
     for _ in 0..2 {
         job(cluster, "POST /v1/buckets/remote?provider=aws", &copy);
         for name in &names {
