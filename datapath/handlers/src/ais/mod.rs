@@ -14,6 +14,7 @@ mod multipart;
 pub(crate) mod put_member;
 mod read;
 mod redirect;
+mod stand_in;
 mod transform;
 mod write;
 
@@ -24,9 +25,10 @@ use weir_http::Method;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::{Handled, Request, overloaded};
-use weir_shard::object::place::{Located, Place, PlaceError};
+use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::peers::moves;
-use weir_shard::peers::relay::{Around, Held};
+use weir_shard::peers::relay::{Around, Held, is_reachable};
+use weir_shard::peers::stand_in::is_allowed;
 use weir_shard::{ControlOp, Failure, Op, Side, Transforming};
 use weir_types::{Access, Bucket, Checksum, ChecksumKind, ObjectName};
 
@@ -142,19 +144,7 @@ impl Ais<'_, '_> {
         self.caught_up(asked).await?;
         let place = match self.locate(asked.bucket, asked.name, access(&op)).await? {
             Located::Here(place) => place,
-            Located::There(there) => {
-                return match (op, self.request.side) {
-                    // The owner of the source asks this node to make the copy.
-                    (ObjectOp::Copy { to, name, .. }, Side::Peers) => {
-                        self.copy_from(conn, asked, &there, &to, &name).await
-                    }
-                    (ObjectOp::Transform { to, name, pipeline, job }, Side::Peers) => {
-                        let how = Transforming { pipeline, job };
-                        Box::pin(self.transform_from(conn, asked, &there, (&to, &name), &how)).await
-                    }
-                    _ => self.elsewhere(conn, body, asked, &there).await,
-                };
-            }
+            Located::There(there) => return self.of_other(conn, body, asked, op, &there).await,
         };
         let mut was_here = false;
         if self.request.held().is_none() {
@@ -178,6 +168,46 @@ impl Ais<'_, '_> {
         let may_be_elsewhere = || was_here || self.request.may_be_elsewhere(&place);
         let done = self.here(conn, body, &place, op).await;
         done.map_err(|refusal| refusal.unless_moving(AisError::status, may_be_elsewhere))
+    }
+
+    /// Answers a request for an object that another node owns.
+    async fn of_other(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        asked: &redirect::Asked<'_>,
+        op: ObjectOp,
+        owner: &There,
+    ) -> Result<Handled, Refusal> {
+        let is_copy = matches!(op, ObjectOp::Copy { .. } | ObjectOp::Transform { .. });
+        let has_stand_ins = is_allowed(&owner.view, &owner.bucket);
+        if is_copy && self.request.side == Side::Peers {
+            self.copy_of_other(conn, asked, op, owner).await
+        } else if is_copy && has_stand_ins && !is_reachable(self.request.shard, owner).await {
+            Box::pin(self.copy_without_owner(conn, body, asked, op, owner)).await
+        } else if has_stand_ins && stand_in::can_answer(&op) {
+            self.read_remote(conn, body, asked, op, owner).await
+        } else {
+            self.elsewhere(conn, body, asked, owner).await
+        }
+    }
+
+    /// Copies or transforms an object of another node to a name of this node.
+    async fn copy_of_other(
+        &self,
+        conn: &mut Conn,
+        asked: &redirect::Asked<'_>,
+        op: ObjectOp,
+        owner: &There,
+    ) -> Result<Handled, Refusal> {
+        match op {
+            ObjectOp::Copy { to, name, .. } => self.copy_from(conn, asked, owner, &to, &name).await,
+            ObjectOp::Transform { to, name, pipeline, job } => {
+                let how = Transforming { pipeline, job };
+                Box::pin(self.transform_from(conn, asked, owner, (&to, &name), &how)).await
+            }
+            _ => Err(AisError::Internal("expected a copy or a transform".into()).into()),
+        }
     }
 
     /// Carries out a request for an object of this target.

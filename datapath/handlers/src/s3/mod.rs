@@ -27,6 +27,7 @@ use weir_shard::object::transform;
 use weir_shard::peers::fields::REACHED_HEADER;
 use weir_shard::peers::moves::{self, Fate};
 use weir_shard::peers::relay::{Around, Held, Payload, Relay};
+use weir_shard::peers::stand_in;
 use weir_shard::{ControlOp, Failure, Op, Side};
 use weir_types::{Access, Bucket, BucketName, ObjectName, Provider, limits};
 
@@ -60,6 +61,9 @@ pub(crate) async fn serve(
         (Err(behind), _) => Err(behind.into()),
         (Ok(()), S3Op::Object { bucket, key, op }) => match s3.locate(&bucket, &key, op.access()).await {
             Ok(Located::Here(place)) => s3.here(conn, body, &bucket, &place, op, kind).await,
+            Ok(Located::There(there)) if reads(&op) && stand_in::is_allowed(&there.view, &there.bucket) => {
+                s3.read_remote(conn, body, (&bucket, &key), op, &there, kind).await
+            }
             Ok(Located::There(there)) => s3.pass_on(conn, body, &bucket, &op, &there, kind).await,
             Err(refusal) => Err(refusal),
         },
@@ -196,6 +200,36 @@ impl<'h> S3<'_, 'h> {
         let request = &Request { head, ..*self.request };
         let relay = Relay { request, grant: &self.grant, there, op: kind, host_bucket, held: false };
         Ok(relay.serve(conn, body, payload).await?)
+    }
+
+    /// Has the owner of a remote object answer a read, or else a stand-in.
+    async fn read_remote(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        (bucket, key): (&BucketName, &ObjectName),
+        op: ObjectOp,
+        owner: &There,
+        kind: Op,
+    ) -> Result<Handled, Refusal> {
+        let (request, grant) = (self.request, &self.grant);
+        if request.side == Side::Public {
+            let host_bucket = request.is_virtual_hosted().then_some(bucket.as_str());
+            let relay = Relay { request, grant, there: owner, op: kind, host_bucket, held: false };
+            let there = match relay.serve(conn, body, Payload::Nothing).await {
+                Err(failure) if stand_in::is_unanswered(&failure) => {
+                    stand_in::choose(request.shard, owner, key).await.ok_or(failure)?
+                }
+                answered => return Ok(answered?),
+            };
+            if !there.is_this_node() {
+                return Ok(Relay { there: &there, ..relay }.serve(conn, body, Payload::Nothing).await?);
+            }
+        }
+        let permit = self.permit(op.access(), &owner.bucket, key)?;
+        let place = request.shard.place_as_stand_in(owner.view.clone(), &owner.bucket, key, permit);
+        // Boxed: each connection would hold the state of this future twice.
+        Box::pin(self.object(conn, body, &place.map_err(Failure::from)?, op)).await
     }
 
     /// The URL of the object, as the client addressed it.

@@ -344,6 +344,11 @@ pub struct There {
 }
 
 impl There {
+    /// Whether the target is this node. Only a stand-in can be.
+    pub fn is_this_node(&self) -> bool {
+        self.view.me.target.as_ref() == Some(&self.owner)
+    }
+
     /// The owner's entry in the cluster map.
     pub fn node(&self) -> Option<&Node> {
         self.view.smap.targets.get(&self.owner)

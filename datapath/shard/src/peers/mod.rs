@@ -4,3 +4,4 @@ pub mod fields;
 pub mod moves;
 pub mod relay;
 pub mod replicas;
+pub mod stand_in;

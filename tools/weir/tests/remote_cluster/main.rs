@@ -2,6 +2,7 @@
 
 #[path = "../archive_rig/mod.rs"]
 mod archive_rig;
+mod away;
 #[path = "../nodes/mod.rs"]
 mod nodes;
 #[path = "../../../../datapath/origin/tests/support/origin.rs"]

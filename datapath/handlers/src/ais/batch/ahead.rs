@@ -12,15 +12,25 @@ use futures_util::future::{Either, select};
 use futures_util::stream::FuturesOrdered;
 use weir_ais::{BatchItem, BatchRequest};
 use weir_auth::Grant;
+use weir_shard::object::place::{Place, PlaceError};
 use weir_shard::object::source;
 use weir_shard::{Failure, Shard};
-use weir_types::limits;
+use weir_types::{Access, limits};
 
 use super::item::{self, Found, Mode, Unread};
 use crate::archive::MemberError;
 
 /// An item with its number in the request.
 pub(super) type Next = (usize, Result<Found, Unread>);
+
+/// Why this node reads items.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    /// It owns them.
+    Owner,
+    /// They are remote objects whose owner is away.
+    StandIn,
+}
 
 /// Number of items that all batches of this process have reserved for reading ahead, beyond one for each batch.
 static AHEAD: AtomicUsize = AtomicUsize::new(0);
@@ -50,6 +60,7 @@ pub(super) fn ahead(
     request: Rc<BatchRequest>,
     numbers: Vec<usize>,
     mode: Mode,
+    role: Role,
 ) -> Result<mpsc::Receiver<Next>, Failure> {
     let (mut give, taken) = mpsc::channel(0);
     let (owner, grant) = (shard.clone(), grant.clone());
@@ -59,13 +70,7 @@ pub(super) fn ahead(
             let (shard, grant, request) = (&owner, &grant, &request);
             async move {
                 let item = request.items.get(number)?;
-                if request.latest
-                    && item.version.is_none()
-                    && let Err(unread) = refresh(shard, grant, item).await
-                {
-                    return Some((number, Err(unread)));
-                }
-                Some((number, item::read(shard, grant, item, mode).await))
+                Some((number, one(shard, grant, item, (mode, role), request.latest).await))
             }
         };
         let (mut numbers, mut ready) = (numbers.into_iter(), VecDeque::new());
@@ -104,8 +109,29 @@ pub(super) fn ahead(
     Ok(taken)
 }
 
-/// Compares the cached copy of an item with its origin.
-async fn refresh(shard: &Rc<Shard>, grant: &Grant, item: &BatchItem) -> Result<(), Unread> {
-    let place = item::place_of(shard, grant, item).await?;
-    Ok(source::refresh(shard, &place).await.map_err(MemberError::from)?)
+/// Reads one item. `latest` is [`BatchRequest::latest`].
+async fn one(
+    shard: &Rc<Shard>,
+    grant: &Grant,
+    item: &BatchItem,
+    (mode, role): (Mode, Role),
+    latest: bool,
+) -> Result<Found, Unread> {
+    let place =
+        place_of(shard, grant, item, role).await.map_err(|error| MemberError::from(Failure::from(error)))?;
+    if latest && item.version.is_none() {
+        source::refresh(shard, &place).await.map_err(MemberError::from)?;
+    }
+    item::read(shard, place, item, mode).await
+}
+
+async fn place_of(shard: &Shard, grant: &Grant, item: &BatchItem, role: Role) -> Result<Place, PlaceError> {
+    let view = shard.view();
+    let bucket = view.behind(&item.bucket);
+    let permit = grant.require_object(Access::GET, &bucket, item.object.as_str());
+    let permit = permit.map_err(|_| PlaceError::Masked)?;
+    match role {
+        Role::Owner => shard.place(&bucket, &item.object, permit).await,
+        Role::StandIn => shard.place_as_stand_in(view.clone(), &bucket, &item.object, permit),
+    }
 }

@@ -11,7 +11,7 @@ use weir_shard::http::answer::start_head;
 use weir_shard::http::serve::Handled;
 use weir_shard::{Failure, Op, Shard};
 
-use super::ahead::{Next, ahead};
+use super::ahead::{Next, Role, ahead};
 use super::frames::{Frame, REASON_BYTES_MAX};
 use super::item::{Found, Mode};
 use crate::ais::Ais;
@@ -32,7 +32,7 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let numbers = (0..request.items.len()).collect();
-        let mut items = ahead(shard, &self.grant, request, numbers, mode)?;
+        let mut items = ahead(shard, &self.grant, request, numbers, mode, Role::Owner)?;
         let mut out = Vec::with_capacity(GATHER_BYTES);
         start_head(&mut out, 200, &shard.date()).finish(BodyLength::Absent, false);
         let sent = async {

@@ -4,13 +4,12 @@ use std::rc::Rc;
 
 use weir_ais::BatchItem;
 use weir_archive::ArchiveError;
-use weir_auth::Grant;
 use weir_shard::object::place::{Place, PlaceError};
 use weir_shard::object::{cold, get, latest};
 use weir_shard::peers::moves;
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
-use weir_types::{Access, ByteRange, RangeSpec, limits};
+use weir_types::{ByteRange, RangeSpec, limits};
 
 use crate::archive::{self, MemberError, Part};
 
@@ -118,11 +117,10 @@ impl From<MemberError> for Unread {
 /// Reads the data that `mode` asks for from an item.
 pub(super) async fn read(
     shard: &Rc<Shard>,
-    grant: &Grant,
+    place: Place,
     item: &BatchItem,
     mode: Mode,
 ) -> Result<Found, Unread> {
-    let place = place_of(shard, grant, item).await?;
     if !matches!(mode, Mode::Content | Mode::Sizes) {
         return of_archive(shard, place, item, mode).await;
     }
@@ -183,15 +181,6 @@ async fn of_archive(shard: &Rc<Shard>, place: Place, item: &BatchItem, mode: Mod
 
 fn is_missing(part: &Result<Part, MemberError>) -> bool {
     matches!(part, Err(MemberError::Failure(failure)) if failure.is_not_found())
-}
-
-pub(super) async fn place_of(shard: &Shard, grant: &Grant, item: &BatchItem) -> Result<Place, Unread> {
-    let denied = |_| MemberError::from(Failure::Place(PlaceError::Masked));
-    let view = shard.view();
-    let bucket = view.behind(&item.bucket);
-    let permit = grant.require_object(Access::GET, &bucket, item.object.as_str()).map_err(denied)?;
-    let placed = shard.place(&bucket, &item.object, permit).await;
-    Ok(placed.map_err(|error| MemberError::from(Failure::from(error)))?)
 }
 
 /// The wanted range of an object or a member of this size.

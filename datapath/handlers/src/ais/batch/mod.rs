@@ -22,16 +22,18 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use weir_ais::{
-    AisError, BatchOut, BatchRequest, BatchResponse, BatchRoute, CONTENT_JSON, Cname, Query, admit_direct,
+    AisError, BatchItem, BatchOut, BatchRequest, BatchResponse, BatchRoute, CONTENT_JSON, Cname, Query,
+    admit_direct,
 };
 use weir_archive::Format;
-use weir_cluster::{NodeId, OnDemand};
+use weir_cluster::{Node, NodeId, OnDemand};
 use weir_conn::Conn;
 use weir_http::BodyLength;
 use weir_shard::http::answer::{add_field, start_head};
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::{PlaceError, There};
+use weir_shard::peers::{relay, stand_in};
 use weir_shard::{Failure, Op, Side};
 use weir_types::{Access, RangeError};
 
@@ -78,7 +80,7 @@ impl Ais<'_, '_> {
         self.permitted(&request).await?;
         match (&view.me.target, &view.me.gateway) {
             (None, Some(gateway)) => {
-                let there = self.assembler(&request)?;
+                let there = self.assembler(&request).await?;
                 self.redirect(conn, Op::Get, &there, gateway.as_str(), REDIRECT).await
             }
             _ => self.assemble(conn, request).await,
@@ -97,21 +99,34 @@ impl Ais<'_, '_> {
         Ok(())
     }
 
-    /// The target that owns most items.
-    fn assembler(&self, request: &BatchRequest) -> Result<There, Refusal> {
-        let view = self.request.shard.view();
+    /// The reachable target that owns most items. If no owner is reachable, a stand-in for the first item.
+    async fn assembler(&self, request: &BatchRequest) -> Result<There, Refusal> {
+        let (shard, view) = (self.request.shard, self.request.shard.view());
         let mut owned: HashMap<&NodeId, usize> = HashMap::new();
-        for item in &request.items {
-            if let Some(owner) = view.owner(&item.bucket, item.object.as_str()).filter(|node| node.is_here())
-            {
-                *owned.entry(&owner.id).or_default() += 1;
+        let owner_of = |item: &BatchItem| view.owner(&view.behind(&item.bucket), item.object.as_str());
+        for owner in request.items.iter().filter_map(owner_of) {
+            *owned.entry(&owner.id).or_default() += 1;
+        }
+        let mut owners: Vec<_> = owned.into_iter().collect();
+        owners.sort_by_key(|(_, items)| std::cmp::Reverse(*items));
+        let no_target = || Failure::Place(PlaceError::NoTarget);
+        let first = request.items.first().ok_or_else(no_target)?;
+        let bucket = view.behind(&first.bucket).into_owned();
+        let there =
+            |owner: &NodeId| There { view: view.clone(), bucket: bucket.clone(), owner: owner.clone() };
+        for (owner, _) in &owners {
+            if relay::is_reachable(shard, &there(owner)).await {
+                return Ok(there(owner));
             }
         }
-        let most = owned.into_iter().max_by_key(|(_, items)| *items).map(|(owner, _)| owner.clone());
-        let owner = most.ok_or(Failure::Place(PlaceError::NoTarget))?;
-        let bucket = request.items.first().map(|item| (*item.bucket).clone());
-        let bucket = bucket.ok_or(Failure::Place(PlaceError::NoTarget))?;
-        Ok(There { view: view.clone(), bucket, owner })
+        let away = there(owners.first().ok_or_else(no_target)?.0);
+        match stand_in::choose(shard, &away, &first.object).await {
+            Some(there) => Ok(there),
+            // The client may reach a target that this node cannot.
+            None => {
+                Ok(Some(away).filter(|away| away.node().is_some_and(Node::is_here)).ok_or_else(no_target)?)
+            }
+        }
     }
 
     /// Answers with the archive.

@@ -3,6 +3,7 @@
 //!
 //! If a stream breaks, the items that have not arrived are planned again under the current cluster map. A node
 //! that is marked away cannot give its items, and a node that does not answer is given up after a bounded time.
+//! This target stands in for such a node's remote items, and reads them from their origins.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -12,19 +13,20 @@ use std::time::{Duration, Instant};
 use futures_channel::mpsc;
 use futures_util::StreamExt as _;
 use futures_util::future::{Either, join_all, select};
-use weir_ais::BatchRequest;
+use weir_ais::{BatchItem, BatchRequest};
 use weir_auth::{Grant, RelayedRequest};
-use weir_cluster::NodeId;
+use weir_cluster::{ClusterView, NodeId};
 use weir_conn::{Conn, ConnError, full};
 use weir_disks::committer::now_ns;
 use weir_http::{Framing, HeaderSlots, HttpError, Method, RequestHead, parse_reply};
 use weir_shard::object::place::There;
 use weir_shard::peers::relay::{self, LinkError};
+use weir_shard::peers::stand_in;
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
 use weir_types::limits;
 
-use super::ahead::{Next, ahead};
+use super::ahead::{Next, Role, ahead};
 use super::frames::{Frame, HEAD_BYTES};
 use super::item::{Found, Mode, Unread, Why};
 
@@ -52,6 +54,16 @@ pub(crate) struct Sources<'s> {
     of: Vec<usize>,
     /// When the first failure since the last received item happened. `None` if there was no such failure.
     failing_since: Option<Instant>,
+    /// Owners that did not answer, and accept no connections.
+    silent: Vec<NodeId>,
+}
+
+/// The node that reads an item.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Reader<'v> {
+    Nobody,
+    Here(Role),
+    Owner(&'v NodeId),
 }
 
 struct Source {
@@ -80,7 +92,8 @@ impl<'s> Sources<'s> {
     ) -> Self {
         let of = vec![0; request.items.len()];
         let sources = Vec::new();
-        let mut this = Self { shard, grant, request, mode, sources, of, failing_since: None };
+        let mut this =
+            Self { shard, grant, request, mode, sources, of, failing_since: None, silent: Vec::new() };
         this.add(numbers).await;
         this
     }
@@ -88,19 +101,18 @@ impl<'s> Sources<'s> {
     /// Adds sources for these items.
     async fn add(&mut self, numbers: impl IntoIterator<Item = usize>) {
         let view = self.shard.view();
-        let mut owned: BTreeMap<Option<&NodeId>, VecDeque<usize>> = BTreeMap::new();
+        let mut owned: BTreeMap<Reader<'_>, VecDeque<usize>> = BTreeMap::new();
         for number in numbers {
             let Some(item) = self.request.items.get(number) else { continue };
-            let owner = view.owner(&item.bucket, item.object.as_str()).map(|node| &node.id);
-            owned.entry(owner).or_default().push_back(number);
+            owned.entry(self.reader(&view, item)).or_default().push_back(number);
         }
         let begun = owned.into_iter().map(|(owner, items)| {
             let (view, this) = (&view, &*self);
             async move {
                 let feed = match owner {
-                    None => Feed::Gone("no target is in service".into()),
-                    Some(owner) if view.me.target.as_ref() == Some(owner) => this.here(&items),
-                    Some(owner) => {
+                    Reader::Nobody => Feed::Gone("no target is in service".into()),
+                    Reader::Here(role) => this.here(&items, role),
+                    Reader::Owner(owner) => {
                         let bucket = items.front().and_then(|number| this.request.items.get(*number));
                         let bucket = (*bucket?.bucket).clone();
                         let there = There { view: view.clone(), bucket, owner: owner.clone() };
@@ -120,9 +132,24 @@ impl<'s> Sources<'s> {
         }
     }
 
-    fn here(&self, items: &VecDeque<usize>) -> Feed {
+    fn reader<'v>(&self, view: &'v ClusterView, item: &BatchItem) -> Reader<'v> {
+        let bucket = view.behind(&item.bucket);
+        let Some(owner) = view.owner(&bucket, item.object.as_str()) else { return Reader::Nobody };
+        let is_away = !owner.is_here() || self.silent.contains(&owner.id);
+        // Only the owner knows whether an archive has a stored index.
+        let can_stand_in = view.me.target.is_some() && self.mode != Mode::Indexed;
+        if view.me.target.as_ref() == Some(&owner.id) {
+            Reader::Here(Role::Owner)
+        } else if is_away && can_stand_in && stand_in::is_allowed(view, &bucket) {
+            Reader::Here(Role::StandIn)
+        } else {
+            Reader::Owner(&owner.id)
+        }
+    }
+
+    fn here(&self, items: &VecDeque<usize>, role: Role) -> Feed {
         let numbers = items.iter().copied().collect();
-        match ahead(self.shard, self.grant, self.request.clone(), numbers, self.mode) {
+        match ahead(self.shard, self.grant, self.request.clone(), numbers, self.mode, role) {
             Ok(items) => Feed::Here(items),
             Err(failure) => Feed::Gone(failure.to_string()),
         }
@@ -183,9 +210,16 @@ impl<'s> Sources<'s> {
             return;
         }
         tracing::debug!("items of a batch are planned again: {error}");
-        source.feed = Feed::Gone(error);
+        let broken = std::mem::replace(&mut source.feed, Feed::Gone(error));
         let items = std::mem::take(&mut source.items);
-        self.shard.handle.sleep(AGAIN).await;
+        match broken {
+            Feed::There(there, _)
+                if !self.silent.contains(&there.owner) && !relay::is_reachable(self.shard, &there).await =>
+            {
+                self.silent.push(there.owner);
+            }
+            _ => self.shard.handle.sleep(AGAIN).await,
+        }
         // Boxed: this path is rare.
         Box::pin(self.add(items)).await;
     }

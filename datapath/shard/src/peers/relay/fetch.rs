@@ -17,6 +17,7 @@ use crate::fail::Failure;
 use crate::object::place::There;
 use crate::object::transform::Transforming;
 use crate::peers::fields::{NEED_HEADER, RECORD_HEADER};
+use crate::peers::stand_in;
 use crate::shard::Shard;
 use weir_ring::Buf;
 
@@ -54,8 +55,25 @@ pub(super) struct Asked<'a> {
 }
 
 impl<'s> Fetched<'s> {
-    /// Requests an object, or a range of it.
+    /// Requests an object, or a range of it, from its owner or else from a stand-in.
     pub(crate) async fn open(
+        shard: &'s Shard,
+        grant: &Grant,
+        owner: &There,
+        object: (&Bucket, &ObjectName),
+        wanted: Wanted,
+    ) -> Result<Self, Failure> {
+        match Self::open_at(shard, grant, owner, object, wanted).await {
+            Err(failure) if stand_in::is_unanswered(&failure) => {
+                let there = stand_in::choose(shard, owner, object.1).await.ok_or(failure)?;
+                // The stand-in may be this node. It then asks itself, so that copies have one way to read.
+                Box::pin(Self::open_at(shard, grant, &there, object, wanted)).await
+            }
+            opened => opened,
+        }
+    }
+
+    async fn open_at(
         shard: &'s Shard,
         grant: &Grant,
         there: &There,

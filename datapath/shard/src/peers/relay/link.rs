@@ -17,6 +17,8 @@ use crate::fail::Failure;
 /// Bytes to receive at a time while waiting for the head of an answer. The body of a small answer comes
 /// along.
 const REPLY_BYTES: usize = 64 << 10;
+/// How long the result of a probe holds. A dead peer then costs each shard one connection attempt in this time.
+const PROBE_HOLDS: Duration = Duration::from_secs(1);
 
 /// Why a peer gave no answer.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +46,8 @@ pub(crate) struct Links {
     pub(crate) conns: PeerConns,
     idle: RefCell<HashMap<SocketAddr, Vec<(Instant, Conn)>>>,
     under_way: RefCell<HashMap<NodeId, usize>>,
+    /// When the shard last connected to a peer, and whether the peer accepted.
+    probed: RefCell<HashMap<SocketAddr, (Instant, bool)>>,
 }
 
 /// Permission to send one request to a peer. The number of requests in progress is bounded.
@@ -90,9 +94,34 @@ impl Links {
         None
     }
 
+    /// Whether the peer's process accepts connections. The kernel closes the idle connections of a process that dies, so
+    /// an open one is proof enough. Otherwise this opens a connection, and keeps it as the next proof.
+    pub(super) async fn is_reachable(&self, handle: &Handle, to: Address<'_>) -> bool {
+        let now = handle.now();
+        let is_open = |(since, conn): &(Instant, Conn)| is_young(*since, now) && sys::is_quiet(&conn.sock);
+        if let Some(kept) = self.idle.borrow_mut().get_mut(&to.0) {
+            while kept.pop_if(|last| !is_open(last)).is_some() {
+                // A closed connection outdates the last result.
+                self.probed.borrow_mut().remove(&to.0);
+            }
+            if !kept.is_empty() {
+                return true;
+            }
+        }
+        let last = self.probed.borrow().get(&to.0).copied();
+        if let Some((_, accepted)) = last.filter(|(at, _)| now.saturating_duration_since(*at) < PROBE_HOLDS) {
+            return accepted;
+        }
+        // Other requests take the last result meanwhile, so that they do not all probe.
+        self.probed.borrow_mut().insert(to.0, (now, last.is_none_or(|(_, accepted)| accepted)));
+        let link = self.fresh(handle, to).await.ok();
+        link.map(|link| self.keep(link, handle.now())).is_some()
+    }
+
     /// Closes connections that were idle for too long, for instance after a burst or because their peer has
     /// left.
     pub(crate) fn sweep(&self, now: Instant) {
+        self.probed.borrow_mut().retain(|_, (at, _)| is_young(*at, now));
         self.idle.borrow_mut().retain(|_, kept| {
             kept.retain(|(since, _)| is_young(*since, now));
             !kept.is_empty()
@@ -102,6 +131,7 @@ impl Links {
     /// Opens a new connection.
     async fn fresh(&self, handle: &Handle, (to, id): Address<'_>) -> Result<Link, LinkError> {
         let conn = self.conns.open(handle, to, id).await;
+        self.probed.borrow_mut().insert(to, (handle.now(), conn.is_ok()));
         Ok(Link::new(to, conn.map_err(|why| LinkError::Away(format!("{to}: {why}")))?))
     }
 

@@ -339,6 +339,16 @@ fn address(there: &There) -> Result<Address<'_>, LinkError> {
     Ok((SocketAddr::new(ip, net.port), there.owner.as_str()))
 }
 
+/// Whether a target is not marked away and accepts connections. A killed process fails this test at once. A frozen one,
+/// or a host without power, fails it when it is marked away.
+pub async fn is_reachable(shard: &Shard, there: &There) -> bool {
+    let is_here = shard.shared.view.load().smap.targets.get(&there.owner).is_some_and(|node| node.is_here());
+    match address(there) {
+        Ok(to) if is_here => shard.links.is_reachable(&shard.handle, to).await,
+        _ => false,
+    }
+}
+
 /// Opens a connection to a target for one long request.
 pub async fn connect(shard: &Shard, there: &There) -> Result<(Conn, SocketAddr), LinkError> {
     let (to, id) = address(there)?;

@@ -1,0 +1,107 @@
+//! Answers requests for a remote object of another node. If that node is away, a stand-in reads from the origin.
+
+use weir_ais::{ObjectOp, Presence, Redirect};
+use weir_conn::Conn;
+use weir_shard::http::body::Body;
+use weir_shard::http::serve::Handled;
+use weir_shard::object::place::{Located, There};
+use weir_shard::peers::relay::{self, Payload, Relay};
+use weir_shard::peers::stand_in;
+use weir_shard::{Failure, Side};
+use weir_types::Access;
+
+use super::errors::{self, Refusal};
+use super::redirect::Asked;
+use super::{Ais, access};
+
+/// Whether a stand-in can answer the request. It cannot tell whether the owner has a cached copy.
+pub(super) fn can_answer(op: &ObjectOp) -> bool {
+    match op {
+        ObjectOp::Get(_)
+        | ObjectOp::GetMembers(_)
+        | ObjectOp::GetTransformed(..)
+        | ObjectOp::HeadMember(_) => true,
+        ObjectOp::Head(args) => !args.presence.in_cluster_only() && args.presence != Presence::ExistsOutside,
+        _ => false,
+    }
+}
+
+impl Ais<'_, '_> {
+    /// Has the owner answer a read, or else a stand-in.
+    pub(super) async fn read_remote(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        asked: &Asked<'_>,
+        op: ObjectOp,
+        owner: &There,
+    ) -> Result<Handled, Refusal> {
+        let shard = self.request.shard;
+        if self.request.side == Side::Peers {
+            return Box::pin(self.stand_in(conn, body, asked, op, owner)).await;
+        }
+        // A client that is redirected to a dead node gets no answer at all, so look first.
+        if relay::is_reachable(shard, owner).await {
+            match self.elsewhere(conn, body, asked, owner).await {
+                Err(Refusal::Answer(..)) if !relay::is_reachable(shard, owner).await => {}
+                answered => return answered,
+            }
+        }
+        let Some(there) = stand_in::choose(shard, owner, asked.name).await else {
+            return self.elsewhere(conn, body, asked, owner).await;
+        };
+        match &there.view.me.gateway {
+            // Boxed: each connection would hold the state of this future twice.
+            _ if there.is_this_node() => Box::pin(self.stand_in(conn, body, asked, op, &there)).await,
+            Some(gateway) if asked.marker.is_none() => {
+                let status = Redirect::status(self.request.head.method);
+                self.redirect(conn, asked.kind, &there, gateway.as_str(), status).await
+            }
+            _ => self.pass_to(conn, body, asked, &there).await,
+        }
+    }
+
+    async fn stand_in(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        asked: &Asked<'_>,
+        op: ObjectOp,
+        There { view, bucket, .. }: &There,
+    ) -> Result<Handled, Refusal> {
+        let permit = self.grant.require_object(access(&op), bucket, asked.name.as_str());
+        let permit = permit.map_err(|denied| errors::denied(&denied))?;
+        let place = self.request.shard.place_as_stand_in(view.clone(), bucket, asked.name, permit);
+        self.here(conn, body, &place.map_err(Failure::from)?, op).await
+    }
+
+    /// Copies or transforms a remote object whose owner is away. The owner of the new name does it, and reads from a
+    /// stand-in.
+    pub(super) async fn copy_without_owner(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        asked: &Asked<'_>,
+        op: ObjectOp,
+        owner: &There,
+    ) -> Result<Handled, Refusal> {
+        if let ObjectOp::Copy { to, name, .. } | ObjectOp::Transform { to, name, .. } = &op
+            && let Located::There(there) = self.locate(to, name, Access::PUT).await?
+        {
+            return self.pass_to(conn, body, asked, &there).await;
+        }
+        self.copy_of_other(conn, asked, op, owner).await
+    }
+
+    async fn pass_to(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        asked: &Asked<'_>,
+        there: &There,
+    ) -> Result<Handled, Refusal> {
+        let (request, grant) = (self.request, &self.grant);
+        let relay = Relay { request, grant, there, op: asked.kind, host_bucket: None, held: false };
+        Ok(relay.serve(conn, body, Payload::Nothing).await?)
+    }
+}
