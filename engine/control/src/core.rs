@@ -9,9 +9,9 @@ use weir_types::{Bucket, BucketName, Provider};
 
 use crate::budgets::Reports;
 use crate::disks::DiskRates;
-use crate::gather::listings::Listings;
 use crate::handle::of_bucket;
 use crate::jobs::{Parts, Received};
+use crate::listings::Listings;
 use crate::metrics_text::Figures;
 use crate::origin_lookups::OriginLookups;
 use crate::peers::{CoreLink, PeerService};

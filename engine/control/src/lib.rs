@@ -26,6 +26,7 @@ mod etl;
 mod gather;
 mod handle;
 mod jobs;
+mod listings;
 mod log;
 mod members;
 mod metrics_text;

@@ -5,7 +5,6 @@
 
 mod away;
 mod count;
-pub(crate) mod listings;
 mod merge;
 mod remove;
 mod union;

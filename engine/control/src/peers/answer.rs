@@ -164,7 +164,7 @@ impl PeerService {
                 _ => PeerAnswer::Failed("it is starting".into()),
             },
             PeerCall::Listing(call) => match self.core.core() {
-                Some(core) => match gather::listings::answer(core, *call).await {
+                Some(core) => match crate::listings::answer(core, *call).await {
                     Ok(bytes) => PeerAnswer::Page(bytes),
                     Err(e) => PeerAnswer::Failed(e.to_string()),
                 },

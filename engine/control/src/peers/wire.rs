@@ -12,8 +12,8 @@ use weir_store::{CommitId, Sizes};
 use weir_types::{Bucket, ObjectName};
 
 use crate::budgets::{BudgetsReport, BudgetsTotal};
-use crate::gather::listings::ListingCall;
 use crate::gather::{Removed, WireTerms};
+use crate::listings::ListingCall;
 use crate::raft::command::{Applied, Command, Refused};
 use crate::raft::types::{RaftId, Types};
 use crate::{MountpathChange, MountpathFacts, PromoteCall, Upload};

@@ -18,7 +18,7 @@ use super::node::on_worker;
 use super::{Answer, below, bucket, directory, error, on_mask};
 use crate::api::Asked;
 use crate::core::Core;
-use crate::gather::listings::{Copies, Held};
+use crate::listings::{Copies, Held};
 use crate::{BackendError, ControlError, ControlResponse, LocalPage, RemoteEntry, RemotePage};
 
 /// Returns one page of a bucket.

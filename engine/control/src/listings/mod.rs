@@ -1,7 +1,7 @@
 //! The listings of remote buckets that clients get: from the origin, from a stored listing, or from an inventory.
 //!
 //! Jobs do not use this module's stored listings. They ask the origin, because they delete and copy by its answers.
-//! [Decision 59](../../../../../docs/decisions/0059-stored-listings.md) has the reasons.
+//! [Decision 59](../../../../docs/decisions/0059-stored-listings.md) has the reasons.
 //!
 //! | file | its part |
 //! |---|---|

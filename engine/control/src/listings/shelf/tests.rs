@@ -5,7 +5,7 @@ use weir_types::limits::STORED_LISTINGS_BYTES_MAX;
 use weir_types::{BucketName, Provider};
 
 use super::*;
-use crate::gather::listings::stored::span;
+use crate::listings::stored::span;
 use crate::{RemoteEntry, RemotePage};
 
 /// Names with their sizes.
