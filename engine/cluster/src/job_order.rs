@@ -97,6 +97,19 @@ pub enum JobOrder {
         /// The prefix of the shards.
         prefix: String,
     },
+    /// Save the listing of a remote bucket as its inventory.
+    CreateInventory {
+        /// The bucket.
+        bucket: Bucket,
+        /// ID of the bucket.
+        bid: u64,
+        /// The inventory's name.
+        name: String,
+        /// Only names with this prefix.
+        prefix: String,
+        /// The target that lists the origin and keeps the inventory.
+        target: NodeId,
+    },
 }
 
 impl JobOrder {
@@ -121,6 +134,7 @@ impl JobOrder {
             Self::Archive(_) => "archive",
             Self::Sort(_) => "dsort",
             Self::IndexShards { .. } => "index-shard",
+            Self::CreateInventory { .. } => "create-inventory",
         }
     }
 
@@ -181,6 +195,7 @@ impl JobOrder {
             Self::RemoveObjects { bucket, .. }
             | Self::DeleteAtOrigin { bucket, .. }
             | Self::IndexShards { bucket, .. }
+            | Self::CreateInventory { bucket, .. }
             | Self::MakeCopies { bucket, .. } => Some(bucket),
             Self::CopyObjects(order) => Some(&order.from),
             Self::Promote(order) => Some(&order.bucket),
@@ -205,9 +220,10 @@ impl JobOrder {
     /// The only target that takes part; `None` if all do.
     pub fn target(&self) -> Option<&NodeId> {
         match self {
-            Self::Resilver { target } | Self::EvenCopies { target } | Self::MakeRoom { target } => {
-                Some(target)
-            }
+            Self::Resilver { target }
+            | Self::EvenCopies { target }
+            | Self::MakeRoom { target }
+            | Self::CreateInventory { target, .. } => Some(target),
             Self::Promote(order) => order.target.as_ref(),
             _ => None,
         }

@@ -11,7 +11,7 @@ use crate::copy_action::{bucket_copy, objects_copy, rename, workers};
 use crate::error::Unsupported;
 use crate::json_fields::Fields;
 use crate::settings_json::assignments;
-use crate::{ActionMsg, AisError, LsoMsg, Pipeline, Presence, SummaryMsg};
+use crate::{ActionMsg, AisError, InventoryMsg, LsoMsg, Pipeline, Presence, SummaryMsg};
 
 /// Upper limit of copies per object.
 const COPIES_MAX: u8 = 32;
@@ -30,8 +30,11 @@ pub enum BucketGet {
     Summary(SummaryMsg),
     /// Count the shards that have an index.
     ShardSummary(SummaryMsg),
-    /// Not implemented.
-    Unsupported(Unsupported),
+    /// Describe inventories.
+    Inventories {
+        /// Only inventories of this name; empty for all.
+        name: String,
+    },
 }
 
 impl BucketGet {
@@ -43,7 +46,7 @@ impl BucketGet {
         Ok(match msg.action.as_str() {
             "summary-bck" => Self::Summary(SummaryMsg::read(&value)?),
             "summary-shard" => Self::ShardSummary(SummaryMsg::read(&value)?),
-            "show-inventory" => Self::Unsupported(Unsupported::new(msg.action, "bucket")),
+            "show-inventory" => Self::Inventories { name: msg.name },
             "list" if value.is_null() => Self::ListBuckets { name: one_name(path, msg.name)? },
             "list" if named => Self::ListObjects(LsoMsg::read(&value)?),
             "list" => return Err(AisError::Bad("list-objects: expected a bucket name".into())),
@@ -86,6 +89,8 @@ pub enum BucketPost {
         /// The prefix of the shards.
         prefix: String,
     },
+    /// Save the listing of a remote bucket.
+    CreateInventory(InventoryMsg),
     /// Not implemented.
     Unsupported(Unsupported),
 }
@@ -114,9 +119,8 @@ impl BucketPost {
             "index-shard" => Self::IndexShards {
                 prefix: Fields::of(&msg.value()?, "message of index-shard")?.text("prefix")?.to_owned(),
             },
-            "rechunk" | "create-inventory" => {
-                Self::Unsupported(Unsupported::new(msg.action, bucket.to_string()))
-            }
+            "create-inventory" => Self::CreateInventory(InventoryMsg::read(&msg.value()?, bucket)?),
+            "rechunk" => Self::Unsupported(Unsupported::new(msg.action, bucket.to_string())),
             "etl-bck" => {
                 let copy = bucket_copy(&msg.value()?, bucket, to, outside)?;
                 Self::Transform(Box::new(transform(&msg.value()?, copy)?))
@@ -207,8 +211,11 @@ pub enum BucketDelete {
     Objects(Selection),
     /// Delete some objects of a remote bucket at its origin.
     AtOrigin(Selection),
-    /// Not implemented.
-    Unsupported(Unsupported),
+    /// Delete the bucket's inventory.
+    Inventory {
+        /// Only an inventory of this name; empty for any.
+        name: String,
+    },
 }
 
 impl BucketDelete {
@@ -236,7 +243,7 @@ impl BucketDelete {
                 Ok(Self::AtOrigin(selected))
             }
             "delete-listrange" | "evict-listrange" => Ok(Self::Objects(selection(&msg.value()?)?)),
-            "destroy-inventory" => Ok(Self::Unsupported(Unsupported::new(msg.action, bucket.to_string()))),
+            "destroy-inventory" => Ok(Self::Inventory { name: msg.name }),
             _ => Err(msg.unknown("DELETE bucket")),
         }
     }
@@ -300,7 +307,7 @@ mod tests {
             read(r#"{"action":"summary-bck","value":{"uuid":""}}"#, ""),
             Ok(BucketGet::Summary(_))
         ));
-        assert!(matches!(read(r#"{"action":"show-inventory"}"#, "b"), Ok(BucketGet::Unsupported(_))));
+        assert!(matches!(read(r#"{"action":"show-inventory"}"#, "b"), Ok(BucketGet::Inventories { .. })));
         for (body, path) in [
             (r#"{"action":"list","value":{}}"#, ""),
             (r#"{"action":"list","name":"a","value":null}"#, "b"),

@@ -119,6 +119,14 @@ pub enum AisError {
     /// The job does not exist.
     #[error("xaction {0} not found")]
     JobNotFound(String),
+    /// The bucket has no such inventory.
+    #[error("inventory {name:?} of {bucket} does not exist")]
+    InventoryNotFound {
+        /// The bucket.
+        bucket: Bucket,
+        /// The name in the request; empty for any.
+        name: String,
+    },
     /// The multipart upload does not exist.
     #[error("multipart upload {id:?} of {object} does not exist")]
     UploadNotFound {

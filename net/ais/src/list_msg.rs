@@ -28,6 +28,9 @@ impl LsoFlags {
     pub const NO_DIRS: Self = Self(1 << 13);
     pub const IS_S3: Self = Self(1 << 14);
     pub const INVENTORY: Self = Self(1 << 15);
+    /// The flags that a listing from an inventory refuses.
+    pub const NOT_OF_INVENTORY: Self =
+        Self(Self::MISSING.0 | Self::ARCH_DIR.0 | Self::NOT_CACHED.0 | Self::DIFF.0);
 
     /// Whether any bit of `flag` is set.
     pub fn has(self, flag: Self) -> bool {
@@ -42,7 +45,7 @@ pub struct LsoMsg {
     pub uuid: String,
     /// List only names with this prefix.
     pub prefix: String,
-    /// List only names after this one. Only AIS buckets support it.
+    /// List only names after this one. A listing from an origin does not support it.
     pub start_after: String,
     /// The last name that the client received; empty on the first page.
     pub token: String,
@@ -145,12 +148,19 @@ impl LsoMsg {
         if self.flags.has(LsoFlags::CACHED) && self.flags.has(LsoFlags::NOT_CACHED) {
             return Err(AisError::Bad("list-objects: flags cached and not-cached exclude each other".into()));
         }
-        if bucket.is_remote() && !self.start_after.is_empty() && !self.flags.has(LsoFlags::CACHED) {
-            return Err(crate::Unsupported::new("list with start_after", bucket.to_string()).into());
-        }
         let refused = |name| Err(crate::Unsupported::new(name, bucket.to_string()).into());
         if self.flags.has(LsoFlags::INVENTORY) {
-            return refused("list the inventory of");
+            return match (bucket.is_remote(), self.flags.has(LsoFlags::NOT_OF_INVENTORY)) {
+                (false, _) => Err(AisError::NotRemote { action: "list-inventory", bucket: bucket.clone() }),
+                (true, true) => Err(AisError::Bad(
+                    "list-objects: an inventory excludes the flags missing, arch-dir, not-cached and diff"
+                        .into(),
+                )),
+                (true, false) => Ok(()),
+            };
+        }
+        if bucket.is_remote() && !self.start_after.is_empty() && !self.flags.has(LsoFlags::CACHED) {
+            return refused("list with start_after");
         }
         // `DIFF` compares cached objects with the origin, so it needs a listing that asks the origin.
         let has_origin = bucket.is_remote() && !self.flags.has(LsoFlags::CACHED);
@@ -161,7 +171,7 @@ impl LsoMsg {
     /// at once.
     pub fn page_entries(&self, bucket: &Bucket) -> usize {
         let max = match bucket.provider {
-            _ if self.flags.has(LsoFlags::CACHED) => LIST_PAGE_MAX,
+            _ if self.flags.has(LsoFlags::CACHED) || self.flags.has(LsoFlags::INVENTORY) => LIST_PAGE_MAX,
             Provider::Ais => LIST_PAGE_MAX,
             Provider::Aws | Provider::Gcp | Provider::Oci => 1000,
             Provider::Azure => 5000,

@@ -30,6 +30,7 @@ impl AisError {
             Self::ObjectNotFound { .. }
             | Self::DeleteNotFound { .. }
             | Self::JobNotFound(_)
+            | Self::InventoryNotFound { .. }
             | Self::UploadNotFound { .. }
             | Self::MountpathNotFound(_)
             | Self::NodeNotFound(_) => 404,
@@ -66,9 +67,10 @@ impl AisError {
             Self::Cluster(ClusterError::BucketNotFound(b)) if b.is_remote() => "ErrRemoteBckNotFound",
             Self::Cluster(ClusterError::BucketNotFound(_)) => "ErrBckNotFound",
             Self::Cluster(ClusterError::NotEnoughTargets { .. }) => "ErrNotEnoughTargets",
-            Self::ObjectNotFound { .. } | Self::UploadNotFound { .. } | Self::NodeNotFound(_) => {
-                "ErrNotFound"
-            }
+            Self::ObjectNotFound { .. }
+            | Self::UploadNotFound { .. }
+            | Self::InventoryNotFound { .. }
+            | Self::NodeNotFound(_) => "ErrNotFound",
             Self::JobNotFound(_) => "ErrXactNotFound",
             Self::RemoteMismatch { .. } => "ErrRemoteMetadataMismatch",
             Self::Unsupported(_) | Self::Cluster(ClusterError::NoEffect { .. }) => "ErrUnsupp",

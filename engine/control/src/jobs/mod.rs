@@ -14,6 +14,7 @@
 //! | `copy` | copies objects, and renames buckets |
 //! | `prefetch` | downloads remote objects |
 //! | `download` | creates objects from URLs |
+//! | `inventory` | saves the listing of a remote bucket |
 //! | `archive` | puts objects into one archive |
 //! | `archive_call` | the requests of such jobs to the node's shards |
 //! | `archive_names` | the names that a selection stands for |
@@ -42,6 +43,7 @@ mod copy;
 mod download;
 mod evict;
 mod index_shards;
+mod inventory;
 mod mirror;
 mod origin_names;
 mod parts;

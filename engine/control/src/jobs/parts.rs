@@ -18,8 +18,8 @@ use super::protection::Comparison;
 use super::protection::Underprotected;
 use super::shared_listing::Listings;
 use super::{
-    archive, cleanup, copy, download, evict, index_shards, mirror, prefetch, promote, rebalance, remove,
-    resilver, sync_replicas,
+    archive, cleanup, copy, download, evict, index_shards, inventory, mirror, prefetch, promote, rebalance,
+    remove, resilver, sync_replicas,
 };
 use crate::ControlError;
 use crate::core::Core;
@@ -258,6 +258,7 @@ impl Core {
                 JobOrder::IndexShards { bucket, bid, prefix } => {
                     index_shards::run(self, bucket, *bid, prefix, progress).await
                 }
+                JobOrder::CreateInventory { .. } => inventory::create(self, job, progress).await,
                 JobOrder::CleanUp => cleanup::clean(self, progress).await,
                 JobOrder::Resilver { .. } => resilver::run(self, progress).await,
                 JobOrder::Promote(order) => promote::files(self, order, &target, progress).await,

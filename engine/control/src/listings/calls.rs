@@ -27,6 +27,12 @@ pub(crate) enum ListingCall {
     Writes { bucket: Bucket, since: Option<WritesCursor> },
     /// Evict these copies, because they are outdated.
     Evict { bucket: Bucket, names: Vec<ObjectName> },
+    /// The descriptions of its inventories: of the bucket with this ID, or of all.
+    Inventories { bid: Option<u64> },
+    /// A page of a bucket's inventory. The answer is `None` if the target has none of this name.
+    InventoryPage { bid: u64, name: String, part: Part },
+    /// Delete a bucket's inventory.
+    DestroyInventory { bid: u64 },
 }
 
 /// An origin's refusal or failure, which the client gets as if its own node had asked the origin.
@@ -82,6 +88,7 @@ pub(crate) fn answer(
     call: ListingCall,
 ) -> BoxFuture<'static, Result<Vec<u8>, ControlError>> {
     Box::pin(async move {
+        let inventories = &core.listings.inventories;
         match call {
             ListingCall::Page { bucket, part, ttl } => {
                 match stored::page(&core, &bucket, &part.into(), ttl).await {
@@ -98,6 +105,13 @@ pub(crate) fn answer(
                 let evict = |name| async move { backend.evict_object(bucket, &name).await.map(drop) };
                 stream::iter(names).map(Ok).try_for_each_concurrent(TOGETHER_MAX, evict).await?;
                 encoded(&())
+            }
+            ListingCall::Inventories { bid } => encoded(&inventories.described(bid).await?),
+            ListingCall::InventoryPage { bid, name, part } => {
+                encoded(&inventories.page(bid, name, part.into()).await?)
+            }
+            ListingCall::DestroyInventory { bid } => {
+                encoded(&inventories.retain(move |other| other != bid).await?)
             }
         }
     })

@@ -11,10 +11,12 @@
 //! | `shelf` | the pages of one bucket, and which of them are current |
 //! | `reader` | builds a client's page out of stored ones |
 //! | `names` | the form of a page in memory, on disk and between nodes |
+//! | `inventory` | listings that a user has saved to a disk |
 //! | `calls` | the requests between nodes |
 
 mod calls;
 mod copies;
+mod inventory;
 mod names;
 mod outdated;
 mod reader;
@@ -35,6 +37,7 @@ use crate::{ControlError, RemotePage, RemoteQuery, runtime};
 use calls::Refusal;
 pub(crate) use calls::{ListingCall, answer};
 pub(crate) use copies::{Copies, Held};
+pub(crate) use inventory::{Description, NewInventory};
 use names::Names;
 
 /// Pause between two searches for listings and inventories that no bucket needs.
@@ -43,11 +46,12 @@ const TIDY: Duration = Duration::from_secs(60);
 /// The stored listings and the inventories of this process.
 pub(crate) struct Listings {
     stored: stored::Stored,
+    inventories: inventory::Inventories,
 }
 
 impl Listings {
-    pub(crate) fn new(_state_dir: &Path) -> Self {
-        Self { stored: stored::Stored::default() }
+    pub(crate) fn new(state_dir: &Path) -> Self {
+        Self { stored: stored::Stored::default(), inventories: inventory::Inventories::new(state_dir) }
     }
 
     /// Drops the stored listing of a bucket.
@@ -125,6 +129,13 @@ impl Core {
             let stores =
                 |bucket: &Bucket| view.bmd.get(bucket).and(view.cache.metadata_ttl(bucket)).is_some();
             self.listings.stored.retain(stores);
+            let core = self.clone();
+            let exists = move |bid| {
+                core.view().ok().is_none_or(|view| view.bmd.iter().any(|(_, info)| info.bid == bid))
+            };
+            if let Err(error) = self.listings.inventories.retain(exists).await {
+                tracing::warn!("the inventories of removed buckets are not deleted yet: {error}");
+            }
         }
     }
 }

@@ -21,7 +21,7 @@ pub(crate) const CACHED: u64 = 1 << 6;
 pub(crate) struct World {
     pub(crate) cluster: Cluster,
     pub(crate) origin: Origin,
-    _dir: tempfile::TempDir,
+    pub(crate) dir: tempfile::TempDir,
 }
 
 impl World {
@@ -33,7 +33,7 @@ impl World {
             origin.port
         );
         std::fs::write(dir.path().join("weir.toml"), settings).unwrap();
-        let world = Self { cluster: Cluster::start(dir.path(), 1, targets, false), origin, _dir: dir };
+        let world = Self { cluster: Cluster::start(dir.path(), 1, targets, false), origin, dir };
         world.ok(0, &format!("HEAD {BUCKET}"), b"");
         world
     }

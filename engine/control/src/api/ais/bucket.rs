@@ -8,7 +8,9 @@ use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, ClusterError, JobO
 use weir_types::{Access, Bucket, Provider};
 
 use super::node::on_worker;
-use super::{Answer, backing, error, header_json, jobs, json, mirror, on_bucket, on_cluster, on_mask};
+use super::{
+    Answer, backing, error, header_json, inventory, jobs, json, mirror, on_bucket, on_cluster, on_mask,
+};
 use crate::api::Asked;
 use crate::core::Core;
 use crate::raft::command::Command;
@@ -159,12 +161,15 @@ pub(super) async fn patch(core: &Core, bucket: Bucket, asked: &Asked<'_>) -> Ans
     mirror::follow(core, &bucket, command).await
 }
 
-/// DELETE: destroys or evicts a bucket, or some of its objects.
+/// DELETE: destroys or evicts a bucket, some of its objects, or its inventory.
 pub(super) async fn delete(core: &Core, bucket: Bucket, keep_md: bool, asked: &Asked<'_>) -> Answer {
     let behind = backing::behind(core, bucket.clone())?;
     let action = BucketDelete::read(&asked.body, &behind);
     // A destroy removes the `ais://` bucket itself, not the remote bucket that it may stand for.
     let bucket = if matches!(action, Ok(BucketDelete::Destroy)) { bucket } else { behind };
+    if let Ok(BucketDelete::Inventory { name }) = &action {
+        return inventory::destroy(core, &bucket, name, asked).await;
+    }
     if let Ok(BucketDelete::Objects(selection) | BucketDelete::AtOrigin(selection)) = &action {
         on_bucket(asked, Access::DELETE_OBJECT, &bucket)?;
         let info = core.view().map_err(error::of)?.bmd.expect(&bucket)?.clone();
@@ -191,8 +196,7 @@ pub(super) async fn delete(core: &Core, bucket: Bucket, keep_md: bool, asked: &A
         BucketDelete::Destroy | BucketDelete::Evict => {
             core.destroy_bucket(bucket, Some(info.bid)).await.map_err(error::of)?;
         }
-        BucketDelete::Objects(_) | BucketDelete::AtOrigin(_) => {}
-        BucketDelete::Unsupported(what) => return Err(what.into()),
+        BucketDelete::Objects(_) | BucketDelete::AtOrigin(_) | BucketDelete::Inventory { .. } => {}
     }
     Ok(ControlResponse::new(200))
 }

@@ -122,8 +122,18 @@ async fn read(core: &Arc<Core>, bucket: &Bucket, msg: &LsoMsg, asked: &Asked<'_>
     if has(LsoFlags::DIFF) {
         return compared(core, bucket, &query).await.map_err(error::of);
     }
-    let _ = asked;
-    let (page, copies) = core.client_page(bucket, &query).await.map_err(error::of)?;
+    let name = asked.inventory().or(has(LsoFlags::INVENTORY).then_some(""));
+    let saved = match name {
+        Some(name) => core.inventory_page(bucket, name, &query).await.map_err(error::of)?,
+        None => None,
+    };
+    let (page, copies) = match (saved, name) {
+        (Some(page), _) => (page, None),
+        (None, Some(name)) if has(LsoFlags::INVENTORY) => {
+            return Err(AisError::InventoryNotFound { bucket: bucket.clone(), name: name.to_owned() });
+        }
+        (None, _) => core.client_page(bucket, &query).await.map_err(error::of)?,
+    };
     let copies = match copies {
         Some(copies) => copies,
         None => core.copies_on(bucket, &query, &page).await.map_err(error::of)?,

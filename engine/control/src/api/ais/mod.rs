@@ -12,6 +12,7 @@ mod download;
 mod error;
 mod etl;
 mod host;
+mod inventory;
 mod jobs;
 mod list;
 mod members;
@@ -139,7 +140,9 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
             BucketGet::ShardSummary(msg) => {
                 shards::summarize(core, &query_behind(core, query)?, msg, asked).await
             }
-            BucketGet::Unsupported(what) => Err(what.into()),
+            BucketGet::Inventories { name } => {
+                inventory::show(core, &query_behind(core, query)?, &name, asked).await
+            }
         },
         AisOp::BucketHead { bucket, dont_add, presence, summary } => match summary {
             None => bucket::head(core, &bucket, dont_add, presence, asked).await,
@@ -158,6 +161,7 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
                 BucketPost::MakeCopies(copies) => mirror::make_copies(core, from, copies, asked).await,
                 BucketPost::IndexShards { prefix } => shards::index(core, from, prefix, asked).await,
                 BucketPost::Encode(props) => mirror::protect(core, from, props, asked).await,
+                BucketPost::CreateInventory(msg) => inventory::create(core, from, msg, asked).await,
                 BucketPost::Unsupported(what) => Err(what.into()),
             }
         }

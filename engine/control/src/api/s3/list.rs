@@ -133,8 +133,14 @@ async fn remote(
     query: &ListQuery,
     asked: &Asked<'_>,
 ) -> Result<Found, ControlError> {
-    let _ = asked;
-    let (page, _) = core.client_page(bucket, query).await?;
+    let saved = match asked.inventory() {
+        Some(name) => core.inventory_page(bucket, name, query).await?,
+        None => None,
+    };
+    let page = match saved {
+        Some(page) => page,
+        None => core.client_page(bucket, query).await?.0,
+    };
     let entries = page.entries.into_iter().map(|e| Listed {
         size: e.size,
         mtime_ns: e.modified_ns.unwrap_or(0),

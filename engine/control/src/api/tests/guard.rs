@@ -1,5 +1,7 @@
 //! Tests of grants, limits, panics and shutdown.
 
+use std::time::{Duration, Instant};
+
 use weir_auth::{Credentials, Directory, Gate, Secret, SharedDirectory, TrustedNetwork};
 use weir_cluster::BucketPropsPatch;
 use weir_types::{Access, Rule};
@@ -135,6 +137,30 @@ fn a_prefix_is_all_that_its_user_sees() {
     assert!(status == 200 && answer.matches("AccessDenied").count() == 1, "{answer}");
     assert_eq!(node.memory.names(&ais("b1")), ["bob/1"]);
     assert_eq!(node.get("POST /b2?delete", delete).0, 403);
+
+    // A stored listing and an inventory have the names of all users.
+    node.memory.at_origin(&aws("far"), &["ann/1", "bob/1"]);
+    let (admin, far) = (|request: &str| with(&node, Access::ALL, request), "/v1/buckets/far?provider=aws");
+    let (create, show) = (action("create-inventory", "{}"), action("show-inventory", "null"));
+    let (_, job) = node.get(&admin(&format!("POST {far}")), &create);
+    node.ok(&admin("PUT /v1/cache"), r#"{"bucket":"s3://far","metadata_ttl":"1h"}"#);
+    assert!(node.get(&admin("GET /far"), "").1.contains("bob/1"));
+    let (status, begun) = (admin("GET /v1/cluster?what=status"), Instant::now());
+    while node.json(&status, &format!(r#"{{"ID":"{job}"}}"#))["end_time"] == 0 {
+        assert!(begun.elapsed() < Duration::from_secs(60), "the inventory is not created");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    assert!(node.get(&admin(&format!("GET {far}")), &show).1.contains(r#""ntotal":2"#));
+    let below = Rule::within(aws("far"), "ann/", Access::LIST_OBJECTS);
+    users.replace(Directory::new([("ann".into(), vec![below])], [], []));
+    for field in ["", "\nAis-Bucket-Inventory: true"] {
+        let (status, page) = node.get(&format!("GET /far?prefix=ann%2F{field}"), "");
+        assert!(status == 200 && page.contains("ann/1") && !page.contains("bob"), "{page}");
+        assert_eq!(node.get(&format!("GET /far{field}"), "").0, 403);
+    }
+    assert_eq!(node.get(&format!("GET {far}"), &show), (200, "{}".into()));
+    assert_eq!(node.get(&format!("POST {far}"), &create).0, 403);
+    assert_eq!(node.get(&format!("DELETE {far}"), &action("destroy-inventory", "null")).0, 403);
 }
 
 #[test]
