@@ -36,8 +36,8 @@ struct Suspect<'c> {
 
 fn signs(copy: &ListedObject, listed: Option<&RemoteEntry>) -> Signs {
     let Some(listed) = listed else { return ABSENT };
-    let Some(remote) = &copy.remote else { return OTHER_ETAG };
     let sign = |sign: Signs, holds: bool| if holds { sign } else { 0 };
+    let Some(remote) = &copy.remote else { return sign(OTHER_SIZE, copy.size != listed.size) };
     let etags = remote.etag.as_deref().zip(listed.etag.as_deref());
     let is_same = etags.map(|(here, there)| opaque(here) == opaque(there));
     let times = remote.modified_ns.zip(listed.modified_ns);
@@ -106,7 +106,7 @@ async fn is_current(core: &Core, bucket: &Bucket, suspect: &Suspect<'_>) -> Opti
     let query = core.remote_query(bucket, ListQuery::default()).ok()?;
     let query = RemoteQuery { only: Some(suspect.name.clone()), as_read: true, ..query };
     let page = core.backend.remote_page(bucket, &query).await.ok()?;
-    Some(signs(&suspect.held.object, page.entries.first()) == 0)
+    Some(signs(&suspect.held.object, page.entries.iter().find(|entry| entry.name == suspect.name)) == 0)
 }
 
 /// Evicts copies at the target with this ID. An empty ID is this process's.

@@ -155,14 +155,15 @@ fn a_remote_bucket_shows_what_is_here() {
         page.entries.into_iter().map(|e| (e.name, e.flags.0)).collect()
     };
     let plain = |names: &[(&str, u16)]| names.iter().map(|(n, f)| ((*n).to_owned(), *f)).collect::<Vec<_>>();
-    assert_eq!(shown("{}"), plain(&[("a", 0), ("b", 64), ("c", 0), ("d/e", 64)]));
-    // Flags: cached, then not-cached.
+    // Flag: cached. Only a listing of the origin shows that an object is gone there, and drops its copy.
     assert_eq!(shown(r#"{"flags":"1"}"#), plain(&[("b", 64), ("d/e", 64), ("gone", 64)]));
+    assert_eq!(shown("{}"), plain(&[("a", 0), ("b", 64), ("c", 0), ("d/e", 64)]));
+    // Flags: not-cached, then no-recursion.
     assert_eq!(shown(r#"{"flags":"512"}"#), plain(&[("a", 0), ("c", 0)]));
     assert_eq!(shown(r#"{"flags":"2048"}"#), plain(&[("a", 0), ("b", 64), ("c", 0), ("d/", 256)]));
     // Flags: no-recursion with no-dirs. With cached in addition, only local objects are listed.
     assert_eq!(shown(r#"{"flags":"10240"}"#), plain(&[("a", 0), ("b", 64), ("c", 0)]));
-    assert_eq!(shown(r#"{"flags":"10241"}"#), plain(&[("b", 64), ("d/", 256), ("gone", 64)]));
+    assert_eq!(shown(r#"{"flags":"10241"}"#), plain(&[("b", 64), ("d/", 256)]));
     for size in 1..6 {
         let (names, _) = pages(&node, "/v1/buckets/r?provider=aws", size, "");
         assert_eq!(names, ["a", "b", "c", "d/e"], "pages of {size}");

@@ -143,7 +143,7 @@ fn a_prefix_is_all_that_its_user_sees() {
     let (admin, far) = (|request: &str| with(&node, Access::ALL, request), "/v1/buckets/far?provider=aws");
     let (create, show) = (action("create-inventory", "{}"), action("show-inventory", "null"));
     let (_, job) = node.get(&admin(&format!("POST {far}")), &create);
-    node.ok(&admin("PUT /v1/cache"), r#"{"bucket":"s3://far","metadata_ttl":"1h"}"#);
+    node.json(&admin("PUT /v1/cache"), r#"{"bucket":"s3://far","metadata_ttl":"1h"}"#);
     assert!(node.get(&admin("GET /far"), "").1.contains("bob/1"));
     let (status, begun) = (admin("GET /v1/cluster?what=status"), Instant::now());
     while node.json(&status, &format!(r#"{{"ID":"{job}"}}"#))["end_time"] == 0 {
