@@ -61,7 +61,7 @@ impl NodeBackend {
         if bucket.slices_of().is_some() || self.walker.moves().has_replicas(bucket)? {
             return Ok(());
         }
-        match self.disks.load().away.first().filter(|_| !bucket.is_remote()) {
+        match self.disks.load().away.first().filter(|_| !bucket.is_remote() && !bucket.holds_blocks()) {
             Some(away) => Err(BackendError::Busy(format!(
                 "mountpath {} is out of service: enable it, or detach it to give up its objects",
                 away.path.display()
@@ -284,6 +284,7 @@ impl Backend for NodeBackend {
 
     fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool> {
         Box::pin(async move {
+            self.origins.guard().note_change(bucket, name);
             let change = Change::Evict { bucket: bucket.clone(), name: name.clone() };
             match self.walker.change(change).await {
                 Ok(_) => Ok(true),

@@ -4,6 +4,11 @@ use std::fmt;
 
 use weir_types::limits;
 
+/// Stored listings, answers of origins about single names, and the progress of readers in partial objects, in bytes.
+const REMOTE_FACTS_BYTES_MAX: usize = limits::STORED_LISTINGS_BYTES_MAX
+    + limits::ORIGIN_ANSWERS_BYTES_MAX
+    + limits::PARTIAL_OBJECTS_FOLLOWED_MAX * (4 << 10);
+
 /// The most memory that each part of a node can use, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct MemoryBounds {
@@ -50,6 +55,7 @@ impl MemoryBounds {
             + self.journaled
             + self.hot
             + self.reads
+            + REMOTE_FACTS_BYTES_MAX
             + limits::MESSAGES_BYTES_MAX
     }
 }
@@ -60,8 +66,8 @@ impl fmt::Display for MemoryBounds {
         write!(
             f,
             "{} MiB ({} MiB I/O buffers, {} MiB listing indexes, {} MiB small objects on their way to the disks, {} MiB journaled \
-             objects, {} MiB objects in demand, {} MiB reads of cached copies, {} MiB large JSON bodies) and \
-             {connections} connections of up to {} KiB",
+             objects, {} MiB objects in demand, {} MiB reads of cached copies, {} MiB facts about remote objects, \
+             {} MiB large JSON bodies) and {connections} connections of up to {} KiB",
             self.sum() >> 20,
             io_buffers >> 20,
             indexes >> 20,
@@ -69,6 +75,7 @@ impl fmt::Display for MemoryBounds {
             journaled >> 20,
             hot >> 20,
             reads >> 20,
+            REMOTE_FACTS_BYTES_MAX >> 20,
             limits::MESSAGES_BYTES_MAX >> 20,
             connection >> 10,
         )

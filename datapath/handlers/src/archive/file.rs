@@ -19,7 +19,7 @@ use weir_shard::{Failure, Shard};
 use weir_store::{Attrs, Buffer as _, Condition, Expected, Prepared, Record, StoreError, Terms, Writer};
 use weir_types::{ByteRange, limits, reserved};
 
-use super::{Archive, MemberError, Packing, open};
+use super::{Archive, MemberError, Packing, open, version_of};
 
 /// The archive to which members are added.
 pub(crate) struct Old<'s> {
@@ -37,7 +37,9 @@ impl<'s> Old<'s> {
         let archive = open(shard, place, mime).await?;
         let (end, dialect) = archive.end().await?;
         let whole = open_whole(shard, place).await?;
-        if whole.record().commit != archive.commit() {
+        // A remote archive that the node could not keep has no commit, only the origin's version.
+        let is_same_version = version_of(whole.record()) == version_of(archive.opened.object.record());
+        if whole.record().commit != archive.commit() || !is_same_version {
             return Err(Failure::Overloaded("the archive was changed meanwhile").into());
         }
         Ok(Self { archive, whole, end, dialect })
