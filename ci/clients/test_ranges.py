@@ -4,13 +4,15 @@ import contextlib
 import io
 import json
 import random
+import subprocess
 import tarfile
 import urllib.parse
 import zipfile
 
 import pytest
-from harness import data
+from harness import data, disks
 from harness.data import MIB
+from harness.node import binary
 from harness.origin import Origin
 from harness.readers import Read, lose, together, wait_for
 from harness.tier import Tier, ask
@@ -334,3 +336,37 @@ def test_every_kind_of_read_works_without_a_copy(node, tier, why):
         assert tier.s3("PUT", "copy", x_amz_copy_source=f"/{tier.bucket}/o").status == 200
         assert once(tier.origin.port, "GET", f"/{tier.bucket}/copy").body == data.content("o", 3 * MIB)
         assert [tier.cached(name) for name in ("written", "copy")] == [0, 0]
+
+
+@pytest.mark.root
+def test_an_object_larger_than_a_disk_is_cached_on_several(start, origin, tmp_path):
+    with contextlib.ExitStack() as stack:
+        paths = [stack.enter_context(disks.memory(tmp_path / f"disk{n}", "40m")) for n in range(4)]
+        node = start("small-disks", mountpath_dirs=paths, origins=[origin.url])
+        stack.callback(node.stop)
+        tier = Tier(node.port, origin, "larger")
+        tier.make("fits", 60 * MIB)
+        Read(tier.port, "/s3/larger/fits", "fits", 60 * MIB)
+        with tier.counting() as seen:
+            Read(tier.port, "/s3/larger/fits", "fits", 60 * MIB)
+        assert (seen["bytes"], tier.cached("fits")) == (0, 60 * MIB)
+        # This one is larger than all disks together, so its blocks displace others and each other.
+        tier.make("huge", 200 * MIB)
+        for _ in range(2):
+            Read(tier.port, "/s3/larger/huge", "huge", 200 * MIB)
+        assert 60 * MIB < tier.cached("huge") < 160 * MIB
+
+
+def test_blocks_move_with_their_disks(start, origin):
+    node = start("moving", mountpaths=3, origins=[origin.url])
+    tier = Tier(node.port, origin, "moving")
+    for name in "abcdef":
+        tier.make(name, GIB)
+        tier.read(name, 0, 3 * MIB)
+    for disk in node.mountpaths[:2]:
+        subprocess.run([binary(), "mountpath", "detach", disk, "--endpoint", node.url], check=True, capture_output=True)
+        wait_for(lambda disk=disk: str(disk).encode() not in once(node.port, "GET", "/v1/daemon?what=mountpaths").body, 60)
+    with tier.counting() as seen:
+        for name in "abcdef":
+            tier.read(name, 0, 3 * MIB)
+    assert seen == NOTHING

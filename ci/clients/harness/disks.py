@@ -55,3 +55,16 @@ def disk(path, size):
         # The ring of a process that has ended keeps its files for a moment.
         undo.callback(run, "umount", "--lazy", path)
         yield Disk(path, device)
+
+
+@contextlib.contextmanager
+def memory(path, size):
+    """Mounts a small file system in memory at `path`."""
+    if os.geteuid():
+        pytest.skip("needs root")
+    path.mkdir()
+    run("mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", path)
+    try:
+        yield path
+    finally:
+        run("umount", "--lazy", path)

@@ -39,6 +39,10 @@ fn an_attached_cluster_is_read_written_and_detached() {
         assert!(page.contains(next), "{page}");
     }
 
+    let ranged = content(5, crate::ranges::BYTES);
+    far.of(0, "PUT /s3/data/ranged", &[], &ranged);
+    near.caches_ranges("/v1/objects/data/ranged?namespace=@far", &ranged);
+
     let by_uuid = format!("/v1/objects/data/d.e?namespace=@{}", attached[0]["uuid"].as_str().unwrap());
     near.weir(&["prefetch", "ais://@far/data/d.e"]);
     far.of(0, "PUT /s3/data/d.e", &[], b"new");

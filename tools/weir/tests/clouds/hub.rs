@@ -74,3 +74,18 @@ fn a_repository_is_listed_and_fetched_and_the_token_stays_at_the_hub() {
     assert_eq!([ask("GET", "me/set/none").status, ask("GET", "me").status], [404, 404]);
     assert!(ask("GET", "me/other/x").text().contains("does not exist, or"));
 }
+
+#[test]
+fn ranges_of_a_file_are_cached() {
+    let weights = content(1, crate::ranges::BYTES);
+    let (hash, bytes) = (hex::encode(Sha256::digest(&weights)), weights.clone());
+    let files = Server::start(move |asked| {
+        Reply::new(200, bytes.clone()).with("ETag", "\"of-the-store\"").in_range(asked)
+    });
+    let link = format!("{}/blob", files.url());
+    let hub = Server::start(move |_| {
+        Reply::new(302, "").with("Location", &link).with("X-Linked-ETag", format!("\"{hash}\""))
+    });
+    let world = World::start(&format!("[[origins]]\nprovider = 'hf'\nendpoint = '{}'", hub.url()));
+    world.caches_ranges("/v1/objects/models/me/net/model.safetensors?namespace=@hf", &weights);
+}

@@ -13,6 +13,7 @@ mod server;
 mod attached;
 mod hdfs;
 mod hub;
+mod ranges;
 mod web;
 
 use std::process::{Child, Command, Stdio};
@@ -105,6 +106,10 @@ fn google_cloud_storage_behind_a_node() {
     let listed = node.ask("GET /s3/data?list-type=2&delimiter=/", &[], b"").text();
     assert!(listed.contains("<Prefix>dir/</Prefix>"), "{listed}");
 
+    let ranged = content(5, ranges::BYTES);
+    google.put("data", "ranged", &ranged);
+    node.caches_ranges("/v1/objects/data/ranged?provider=gcp", &ranged);
+
     // A cold read, then one from the copy.
     google.server.asked();
     for _ in 0..2 {
@@ -195,6 +200,9 @@ fn azure_blob_storage_behind_a_node() {
         azure.server.url()
     ));
     assert!(node.weir(&["ls", "az://data"]).contains("dir/old"));
+    let ranged = content(5, ranges::BYTES);
+    azure.put("data", "ranged", &ranged);
+    node.caches_ranges("/v1/objects/data/ranged?provider=azure", &ranged);
     azure.server.asked();
     for _ in 0..2 {
         assert!(node.ask("GET /s3/data/dir/old", &[], b"").body == old);

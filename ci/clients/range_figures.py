@@ -1,0 +1,104 @@
+"""Figures of partial objects. It runs only by name:
+
+    pytest ci/clients/range_figures.py -s
+
+The tests print their figures, and assert only counts and bytes. perf/README.md has the results. With WEIR_OLD, the path of an
+older `weir`, cold whole GETs are compared with that program.
+"""
+
+import json
+import os
+import shutil
+import subprocess
+
+import pytest
+from harness.data import MIB
+from harness.figures import say, timed
+from harness.node import binary
+from harness.origin import Origin
+from harness.readers import Read
+from harness.tier import Tier
+from harness.wire import once
+
+pytestmark = pytest.mark.timeout(900)
+ROUNDS = 5
+
+
+@pytest.fixture
+def origin():
+    server = Origin()
+    yield server
+    server.stop()
+
+
+def load(url, mode, prefix, *flags):
+    command = [binary(), "load", mode, "--api", "s3", "--endpoint", url, "--bucket", "tier", "--name-prefix", prefix, "--quiet", "--json", "-"]
+    report = json.loads(subprocess.run([*command, *map(str, flags)], capture_output=True, text=True, check=True).stdout)
+    assert report["errors"] == 0, report
+    return report
+
+
+def test_warm_ranges(start, origin):
+    """The partial object is one block longer than the part that is read, and lacks that block."""
+    node, size = start("warm", mountpaths=1, origins=[origin.url], buffers=512), 512 * MIB
+    tier = Tier(node.port, origin, "tier")
+    for state in ("whole", "partial"):
+        tier.make(f"{state}/00000000", size + MIB, "seed")
+    Read(node.port, "/s3/tier/whole/00000000")
+    for at in reversed(range(0, size, 8 * MIB)):
+        tier.read("partial/00000000", at, 8 * MIB, "seed")
+    assert [tier.cached(f"{state}/00000000") for state in ("whole", "partial")] == ["whole", size]
+    os.sync()
+    with tier.counting() as seen:
+        for range_size in ("4KiB", "64KiB", "1MiB", "8MiB"):
+            def rate(state, range_size=range_size):
+                report = load(node.url, "range", f"{state}/", "--names", 1, "--size", size, "--range-size", range_size,
+                              "--connections", 16, "--duration", "2s", "--warmup", "1s")
+                return report["operations"] / report["seconds"]
+
+            say(f"warm ranges of {range_size}, partial to whole", [rate("partial") / rate("whole") for _ in range(ROUNDS)])
+    assert seen["bytes"] == 0
+    node.stop()
+    shutil.rmtree(node.base)
+
+
+def test_a_forward_reader_of_a_cold_object(start, origin):
+    tier = Tier(start("forward", mountpaths=1, origins=[origin.url]).port, origin, "tier")
+    tier.make("o", 256 * MIB)
+    origin.set(delay_ms=50, conn=10e6)
+
+    def forward(port, size):
+        for at in range(0, size, MIB):
+            assert once(port, "GET", "/tier/o", headers=[("Range", f"bytes={at}-{at + MIB - 1}")]).status == 206
+
+    say("ranges of 1 MiB in order from the origin, MiB/s", 16 / timed(forward, origin.port, 16 * MIB))
+    with tier.counting() as seen:
+        say("the same cold through Weir, MiB/s", 256 / timed(forward, tier.port, 256 * MIB))
+    say("GETs at the origin", seen["gets"])
+    assert seen["bytes"] == 256 * MIB
+
+
+@pytest.mark.skipif("WEIR_OLD" not in os.environ, reason="WEIR_OLD names no older program")
+@pytest.mark.parametrize(("size", "count", "connections"), [(16 << 10, 4000, 64), (MIB, 500, 16), (512 * MIB, 1, 1)])
+def test_cold_whole_gets(start, origin, monkeypatch, size, count, connections):
+    nodes = [start("new", mountpaths=1, origins=[origin.url], buffers=512)]
+    with monkeypatch.context() as patch:
+        patch.setenv("WEIR_BIN", os.environ["WEIR_OLD"])
+        nodes.append(start("old", mountpaths=1, origins=[origin.url], buffers=512))
+    origin.set(delay_ms=5)
+    rates, costs = [], []
+    for turn in range(ROUNDS):
+        origin.make("tier", f"{turn}/", size, count=count, etag="e")
+        spent = {}
+        for node in nodes[:: 1 if turn % 2 else -1]:
+            cpu = node.cpu_seconds()
+            report = load(node.url, "get", f"{turn}/", "--names", count, "--size", size, "--connections", connections,
+                          "--order", "sequential", "--operations", count)
+            spent[node] = report["seconds"], node.cpu_seconds() - cpu
+            assert once(node.port, "DELETE", "/v1/buckets/tier?provider=aws", b'{"action":"evict-remote-bck"}').status == 200
+        rates.append(spent[nodes[1]][0] / spent[nodes[0]][0])
+        costs.append(spent[nodes[0]][1] / spent[nodes[1]][1])
+    say(f"cold GETs of {size >> 10} KiB, rate relative to the older program", rates)
+    say("CPU time relative to it", costs)
+    for node in nodes:
+        node.stop()
