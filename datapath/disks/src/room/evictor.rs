@@ -254,7 +254,9 @@ impl<'q> Attempt<'q> {
             Err(error) => tracing::warn!("cached copies cannot be evicted: {error}"),
         }
         let Some(bytes) = refused else { return };
-        let (ask, until) = (Ask { need: round.goal.need(), bytes }, Instant::now() + rest(took));
+        // Only a round in vain needs a long pause. The time of evictions says nothing about the next survey.
+        let pause = if freed.as_ref().is_ok_and(|freed| freed.bytes > 0) { REST_MIN } else { rest(took) };
+        let (ask, until) = (Ask { need: round.goal.need(), bytes }, Instant::now() + pause);
         for (queue, fills) in self.fills {
             queue.refuse(Refusal { ask, until, index: round.view.index, fills });
         }

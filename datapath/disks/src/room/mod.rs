@@ -36,7 +36,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
-use weir_cluster::{ClusterView, Fill};
+use weir_cluster::{ClusterView, Fill, JobOrder};
 use weir_store::{Disk as _, Space, Volume};
 use weir_types::limits::{self, EVICTION_PARTS as PARTS};
 
@@ -57,6 +57,8 @@ const SMALL_WRITE_PARTS: u64 = 1024;
 pub struct Room {
     /// Identifies the file system. Mountpaths on one file system share their space.
     device: Option<u64>,
+    /// When the disk was attached, in milliseconds since 1970.
+    attached_ms: u64,
     history: History,
     trend: Trend,
     queue: Queue,
@@ -75,6 +77,7 @@ impl Room {
         Self {
             device: std::fs::metadata(path).ok().map(|found| found.dev()),
             history: History::new(names.clamp(limits::REMEMBERED_NAMES_MIN, limits::REMEMBERED_NAMES_MAX)),
+            attached_ms: now_ms(),
             trend: Trend::default(),
             queue: Queue::default(),
             budgets: ArcSwap::default(),
@@ -117,7 +120,8 @@ impl Room {
         named: Named<'_>,
         bytes: u64,
     ) -> bool {
-        let is_for_job = self.history.past(named.digest).is_some_and(|past| past.state == State::Prefetched);
+        let is_for_job = self.history.past(named.digest).is_some_and(|past| past.state == State::Prefetched)
+            && fetching_since_ms(view).is_some();
         let ask = Ask { need: if is_for_job { Need::Job } else { Need::Fill }, bytes };
         for budget in
             self.budgets.load_full().iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()))
@@ -219,6 +223,13 @@ fn marks(space: &weir_cluster::Space, total: u64) -> Marks {
     let [_, high, writes] = space.marks(total);
     let begin = high.saturating_sub(total / PARTS);
     Marks { end: begin.saturating_sub(total / PARTS), begin, fills: high.midpoint(writes), writes }
+}
+
+/// The start of the oldest running job that downloads copies, in milliseconds since 1970.
+fn fetching_since_ms(view: &ClusterView) -> Option<u64> {
+    let running = view.jobs.iter().filter(|job| job.runs());
+    let fetching = running.filter(|job| matches!(job.order, JobOrder::Prefetch(_) | JobOrder::Download(_)));
+    fetching.map(|job| job.started_ns / 1_000_000).min()
 }
 
 /// Asks the file system, which answers from memory. The committer's figure may be a second old.

@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{join_all, try_join_all};
-use weir_cluster::{ClusterView, JobOrder, hrw};
+use weir_cluster::{ClusterView, hrw};
 use weir_store::{Change, StoreError};
 use weir_types::{BlocksId, ObjectName, limits};
 
 use super::budget::Budget;
-use super::now_ms;
 use super::partial::drop_if_empty;
 use super::policy::Rank;
 use super::queue::{Ask, Need};
 use super::stretches::Stretches;
 use super::survey::{Candidate, Opened, Part, Partial, Survey, on_disk};
+use super::{fetching_since_ms, now_ms};
 use crate::change::change_by_name;
 use crate::handles::Volumes;
 use crate::locks::NameLocks;
@@ -81,7 +81,9 @@ impl Round<'_> {
             let survey = Survey {
                 view: self.view,
                 parts: &self.parts,
-                held_since_ms: self.held_since_ms(),
+                held_since_ms: fetching_since_ms(self.view)
+                    .filter(|_| goal.need() < Need::Write)
+                    .unwrap_or(u64::MAX),
                 bytes: most - freed.bytes,
             };
             let surveys = self.disks.iter().enumerate().zip(stretches.iter_mut());
@@ -121,14 +123,6 @@ impl Round<'_> {
     /// The bytes that an eviction frees: a budget counts sizes, and a file system counts its blocks.
     fn weight(&self, bytes: u64) -> u64 {
         if self.budget.is_some() { bytes } else { on_disk(bytes) }
-    }
-
-    /// The start of the oldest running job that downloads copies. Writes evict its copies too.
-    fn held_since_ms(&self) -> u64 {
-        let running = self.view.jobs.iter().filter(|job| job.runs() && self.goal.need() < Need::Write);
-        let filling =
-            running.filter(|job| matches!(job.order, JobOrder::Prefetch(_) | JobOrder::Download(_)));
-        filling.map(|job| job.started_ns / 1_000_000).min().unwrap_or(u64::MAX)
     }
 
     /// The candidates of the next stretch of a disk that has any.

@@ -181,6 +181,7 @@ impl Survey<'_> {
         let now_ms = now_ms();
         let mut all =
             Surveyed { found: Found { oldest_ms: now_ms, ..Found::default() }, ..Surveyed::default() };
+        let paired_ms = now_ms.saturating_sub(PAIRED_MILLIS).max(disk.disk.room.attached_ms);
         let mut names = 0;
         for (number, part) in self.parts.iter().enumerate() {
             let after = match after {
@@ -189,7 +190,9 @@ impl Survey<'_> {
                 _ => "",
             };
             let visit = |name: &str, listed: &ListedObject| {
-                all.sample(number, part, name, listed, now_ms);
+                if listed.modified_ns / 1_000_000 < paired_ms {
+                    all.sample(number, part, name, listed, now_ms);
+                }
                 if let Some((rank, past)) = self.rank(disk.disk, order, part, name, listed) {
                     let candidate = Candidate {
                         rank,
@@ -272,8 +275,7 @@ impl Surveyed {
     fn sample(&mut self, number: usize, part: &Part, name: &str, listed: &ListedObject, now_ms: u64) {
         let block = || BlocksId::of_name(name).map(|(object, id, _)| (object, id));
         let partial = if part.has_blocks() { block() } else { listed.partial().map(|id| (name, id)) };
-        let is_settled = listed.modified_ns / 1_000_000 + PAIRED_MILLIS < now_ms;
-        let Some((object, id)) = partial.filter(|_| is_settled) else { return };
+        let Some((object, id)) = partial else { return };
         let key = BuildHasherDefault::<DefaultHasher>::new().hash_one((number, id, now_ms));
         let is_full = self.partials.len() >= limits::SURVEY_PARTIALS_MAX;
         if !is_full || self.partials.last_key_value().is_some_and(|(last, _)| key < *last) {

@@ -38,7 +38,7 @@ fn a_scan_leaves_pinned_and_hot_copies_and_the_objects_of_users() {
     tier.rule("pinned/", json!({"pin": true}));
     assert_eq!(tier.of("PUT /s3/own/kept", &[], &body("kept", MIB)).status, 200);
     assert_eq!(tier.read(&pinned), pinned.len());
-    tier.restart();
+    tier.restart_without(&[]);
     assert_eq!((0..4).map(|_| tier.read(&hot)).sum::<usize>(), hot.len());
     let scan = tier.dataset("scan", 3 * tier.size());
     assert_eq!(tier.read(&scan), scan.len());
@@ -170,4 +170,36 @@ fn blocks_are_evicted_like_copies_and_their_header_goes_last() {
     tier.configure(&json!({"lru": {"dont_evict_time": "0s"}}));
     tier.weir(&["job", "start", "lru", "--wait"]);
     until("blocks and header are gone", || tier.files("/pinned/").is_empty().then_some(()));
+}
+
+#[test]
+fn blocks_without_a_header_go_first() {
+    let Some(mut tier) = Tier::small() else { return };
+    let (old, content) = (tier.dataset("old", MIB), body("partial", 12 * MIB));
+    tier.read(&old);
+    for name in ["orphans/p", "intact/p"] {
+        tier.origin.put(name, content.clone(), "e");
+        tier.read_blocks(name, &content, [9, 5, 1].into_iter());
+        until("the blocks are stored", || (tier.bytes(&format!("/{name}.")) >= 3 * MIB).then_some(()));
+    }
+    let header = tier.files("/orphans/p").into_iter().filter(|(_, bytes)| *bytes == 0);
+    tier.restart_without(&Vec::from_iter(header));
+    let (before, scan) = (tier.bytes("/orphans/"), tier.dataset("scan", tier.size()));
+    let mut turns = scan.chunks(1);
+    while tier.bytes("/orphans/") == before {
+        assert!(tier.bytes("/old/") == MIB || tier.bytes("/orphans/") < before, "older copies go later");
+        tier.read(turns.next().unwrap());
+    }
+    assert_eq!(tier.read_blocks("intact/p", &content, [9, 5, 1].into_iter()), 0);
+}
+
+#[test]
+fn all_disks_of_a_target_make_room() {
+    let Some(mut tier) = Tier::small() else { return };
+    tier.add_disk();
+    let (old, new) = (tier.dataset("old", 2 * tier.size()), tier.dataset("new", tier.size() / 2));
+    assert_eq!((tier.read(&old), tier.read(&new), tier.read(&new)), (old.len(), new.len(), 0));
+    for disk in ["/mp1/", "/mp2/"] {
+        assert!(tier.files("/new/").iter().any(|(path, _)| path.contains(disk)), "{disk}");
+    }
 }

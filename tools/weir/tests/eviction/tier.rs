@@ -20,7 +20,7 @@ const READERS: usize = 4;
 pub(crate) struct Tier {
     pub(crate) cluster: Cluster,
     pub(crate) origin: Origin,
-    _mounts: Vec<LoopMount>,
+    mounts: Vec<LoopMount>,
     dir: tempfile::TempDir,
 }
 
@@ -45,7 +45,7 @@ impl Tier {
         let cluster = Cluster::start(dir.path(), targets, origin.port);
         cluster.ok("HEAD /v1/buckets/b?provider=aws", &Value::Null);
         cluster.ok("POST /v1/buckets/own?provider=ais", &json!({"action": "create-bck"}));
-        Self { cluster, origin, _mounts: mounts, dir }
+        Self { cluster, origin, mounts, dir }
     }
 
     /// Sends a request to the first target.
@@ -126,8 +126,17 @@ impl Tier {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    pub(crate) fn restart(&mut self) {
+    /// Gives the first target a second disk of 64 MiB.
+    pub(crate) fn add_disk(&mut self) {
+        let home = self.dir.path().join("n1");
+        self.mounts.push(LoopMount::make(&home, "mp2", 64).unwrap());
+        self.weir(&["mountpath", "attach", home.join("mp2").to_str().unwrap()]);
+    }
+
+    /// Kills the first target, removes these files, and starts it again.
+    pub(crate) fn restart_without(&mut self, files: &[(String, usize)]) {
         self.cluster.nodes[1].kill();
+        files.iter().for_each(|(path, _)| std::fs::remove_file(path).unwrap());
         self.cluster.nodes[1].start();
         let line = "HEAD /v1/buckets/b?provider=aws";
         until("the target is back", || {
@@ -138,7 +147,7 @@ impl Tier {
     /// The paths and sizes of the files on all disks whose paths contain `text`.
     pub(crate) fn files(&self, text: &str) -> Vec<(String, usize)> {
         let mut dirs =
-            Vec::from_iter((1..self.cluster.nodes.len()).map(|n| self.dir.path().join(format!("n{n}/mp1"))));
+            Vec::from_iter((1..self.cluster.nodes.len()).map(|n| self.dir.path().join(format!("n{n}"))));
         let mut files = Vec::new();
         while let Some(dir) = dirs.pop() {
             // The evictor may remove a file or a directory meanwhile.
