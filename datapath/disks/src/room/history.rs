@@ -95,15 +95,19 @@ impl History {
         Some(now_ms.saturating_sub(past.read_ms)).filter(|age| *age > 0)
     }
 
-    /// Notes a new copy. If the name was evicted, returns the time since its last read in milliseconds. A time below
-    /// `soon_ms` shows that the eviction was a mistake.
+    /// Notes a new copy. If the name had one before, returns the time since its last read in milliseconds. After an
+    /// eviction, a time below `soon_ms` shows a mistake.
+    ///
+    /// The earlier copy may have gone in another way. Blocks do, when their object becomes a plain file.
     pub(super) fn fill(&self, digest: u64, now_ms: u64, soon_ms: u64) -> Option<u64> {
-        let past = self.past(digest).unwrap_or(Past { read_ms: now_ms, reads: 0, state: State::Cached });
-        let age = (past.state == State::Evicted).then(|| now_ms.saturating_sub(past.read_ms));
-        let state = match age {
-            Some(age) if age < soon_ms => State::Missed,
-            Some(_) => State::Cached,
-            None => past.state,
+        let known = self.past(digest);
+        let earlier = known.filter(|past| past.state != State::Prefetched);
+        let age = earlier.map(|past| now_ms.saturating_sub(past.read_ms));
+        let past = known.unwrap_or(Past { read_ms: now_ms, reads: 0, state: State::Cached });
+        let state = match past.state {
+            State::Evicted if age < Some(soon_ms) => State::Missed,
+            State::Evicted => State::Cached,
+            state => state,
         };
         self.set(digest, past.read_again(now_ms, state));
         age
@@ -165,6 +169,7 @@ mod tests {
         assert_eq!(history.fill(7, NOW + 15, 11), Some(10));
         assert_eq!(history.past(7), Some(Past { read_ms: NOW + 15, reads: 4, state: State::Missed }));
         assert_eq!(history.read(8, NOW), Some(UNKNOWN_AGE));
+        assert_eq!(history.fill(8, NOW + 3, 0), Some(3), "the copy has gone without an eviction");
     }
 
     #[test]

@@ -42,7 +42,7 @@ struct Window {
     began_ms: u64,
     bytes: u64,
     fills: u64,
-    /// Fills of names that were evicted before.
+    /// Fills of names that had a copy before.
     refills: u64,
 }
 
@@ -62,7 +62,7 @@ impl Trend {
         self.ages[(power * 4) as usize + (age >> (power - 2) & 3) as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Notes a new copy. `age_ms` is the time since the last read of a name that was evicted.
+    /// Notes a new copy. `age_ms` is the time since the last read of a name that had one before.
     pub(super) fn fill(&self, bytes: u64, age_ms: Option<u64>, window_bytes: u64, now_ms: u64) {
         let mut windows = self.windows.lock();
         if windows.current.bytes >= window_bytes && windows.current.fills >= WINDOW_FILLS_MIN {
