@@ -246,9 +246,9 @@ fn room_is_made_where_a_disk_passes_the_high_watermark() {
         }
     }
     node.memory.put_at(&own, "lately", 10, crate::now_ns());
-    for bucket in ["a?provider=aws", "own?provider=ais"] {
-        let on = action("set-bprops", r#"{"lru":{"enabled":true}}"#);
-        node.ok(&format!("PATCH /v1/buckets/{bucket}"), &on);
+    for (bucket, enabled) in [("b?provider=aws", false), ("own?provider=ais", true)] {
+        let set = action("set-bprops", &json!({"lru": {"enabled": enabled}}).to_string());
+        node.ok(&format!("PATCH /v1/buckets/{bucket}"), &set);
     }
     let config = json!({"lru": {"capacity_upd_time": "1s"}, "periodic": {"stats_time": "1s"}});
     node.ok("PUT /v1/cluster", &action("set-config", &config.to_string()));
