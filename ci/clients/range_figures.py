@@ -32,7 +32,8 @@ def origin():
 
 
 def load(url, mode, prefix, *flags):
-    command = [binary(), "load", mode, "--api", "s3", "--endpoint", url, "--bucket", "tier", "--name-prefix", prefix, "--quiet", "--json", "-"]
+    command = [binary(), "load", mode, "--api", "s3", "--endpoint", url, "--bucket", "tier", "--name-prefix", prefix,
+               "--quiet", "--json", "-"]
     report = json.loads(subprocess.run([*command, *map(str, flags)], capture_output=True, text=True, check=True).stdout)
     assert report["errors"] == 0, report
     return report

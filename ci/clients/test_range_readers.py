@@ -238,6 +238,6 @@ def test_the_second_pass_takes_nothing_from_the_origin(urls, origin, reader, tmp
         read(url)
     both = origin.counts()
     print(f"{reader.__name__}, {len(urls)} nodes: {bucket.size} bytes stored; first pass {first['bytes'] / bucket.size:.3f} of them in "
-          f"{first['get_total']} GETs; later passes {both['bytes'] - first['bytes']} bytes in {both['get_total'] - first['get_total']} GETs")
+          f"{first['get_total']} GETs; later passes {both['bytes'] - first['bytes']} bytes")
     assert first["bytes"] <= 1.05 * bucket.size
     assert both["bytes"] == first["bytes"]
