@@ -208,6 +208,18 @@ fn the_figures_are_those_of_the_origin_and_the_same_everywhere() {
         assert!(text.contains("hit rate") && text.contains("75.0 %"), "{text}");
     }
 
+    // Each byte and each object is either still cached or counted as evicted.
+    weir(&cluster, "cache set s3://b --budget 2K");
+    let evicted = until("the bucket keeps its budget", || {
+        let now = figures(&cluster);
+        let sum =
+            |fields: &[&str]| fields.iter().map(|field| now[field].as_u64().unwrap() as usize).sum::<usize>();
+        let all = (sum(&["cached_bytes", "evicted_bytes"]), sum(&["cached_objects", "evicted_objects"]));
+        (sum(&["cached_bytes"]) <= 2048 && all == (whole + MIB, sizes.len() + 1))
+            .then(|| sum(&["evicted_bytes"]))
+    });
+    assert!(metric(&cluster, "evicted_bytes_total") >= evicted as u64);
+
     cluster.nodes[2].kill();
     let text = weir(&cluster, "cache");
     assert!(text.contains("does not answer: the figures lack its share"), "{text}");
