@@ -45,7 +45,7 @@ pub struct Transforming {
 pub(crate) fn start(shard: &Rc<Shard>, task: TransformTask) {
     let owner = shard.clone();
     let transforming = async move {
-        let done = run(&owner, &task).await.map_err(copies::failure);
+        let done = run(&owner, &task).await.map_err(copies::failure_of_copy);
         // The receiver is gone if the job was aborted.
         let _ = task.done.send(done);
     };
