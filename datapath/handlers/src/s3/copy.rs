@@ -66,8 +66,8 @@ impl S3<'_, '_> {
         self.answer(conn, Op::Copy, Answer::new(200).body("application/xml", body)).await
     }
 
-    /// Opens the source of a copy to `to`, on whichever node it is, if the caller may read it. If `range` is given, another
-    /// node sends only that range (first and last byte, inclusive).
+    /// Opens the source of a copy to `to`, on whichever node it is, if the caller may read it. If `range` is given,
+    /// another node sends only that range (first and last byte, inclusive).
     pub(super) async fn source(
         &self,
         source: &CopySource,

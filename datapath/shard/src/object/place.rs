@@ -1,11 +1,13 @@
 //! Where an object is: its bucket's properties, and the disk of this node that its name belongs to.
 
+mod there;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use weir_auth::Permit;
-use weir_cluster::{BucketInfo, ClusterError, ClusterView, Fill, Node, NodeId, Policy, Protected, hrw};
+use weir_cluster::{BucketInfo, ClusterError, ClusterView, Fill, NodeId, Policy, Protected, hrw};
 use weir_disks::{
     CommitError, Disk, DiskSet, RingDisk, RingFile,
     change::{self, Home},
@@ -19,6 +21,7 @@ use weir_types::{Access, Bucket, BucketName, ObjectName, limits};
 use crate::fail::Failure;
 use crate::object::cold;
 use crate::shard::Shard;
+pub use there::There;
 
 /// How often a node that is behind checks whether it has caught up.
 const CATCH_UP_TICK: Duration = Duration::from_millis(5);
@@ -330,29 +333,6 @@ pub enum Located {
     Here(Place),
     /// On another node.
     There(Box<There>),
-}
-
-/// Another target that owns a name or may hold its object, under one cluster view.
-#[derive(Clone, Debug)]
-pub struct There {
-    /// The view.
-    pub view: Arc<ClusterView>,
-    /// The bucket of the name.
-    pub bucket: Bucket,
-    /// ID of the target.
-    pub owner: NodeId,
-}
-
-impl There {
-    /// Whether the target is this node. Only a stand-in can be.
-    pub fn is_this_node(&self) -> bool {
-        self.view.me.target.as_ref() == Some(&self.owner)
-    }
-
-    /// The owner's entry in the cluster map.
-    pub fn node(&self) -> Option<&Node> {
-        self.view.smap.targets.get(&self.owner)
-    }
 }
 
 impl Shard {

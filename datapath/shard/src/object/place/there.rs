@@ -1,0 +1,29 @@
+//! The place of a name on another target.
+
+use std::sync::Arc;
+
+use weir_cluster::{ClusterView, Node, NodeId};
+use weir_types::Bucket;
+
+/// Another target that owns a name or may hold its object, under one cluster view.
+#[derive(Clone, Debug)]
+pub struct There {
+    /// The view.
+    pub view: Arc<ClusterView>,
+    /// The bucket of the name.
+    pub bucket: Bucket,
+    /// ID of the target.
+    pub owner: NodeId,
+}
+
+impl There {
+    /// Whether the target is this node. Only a stand-in can be.
+    pub fn is_this_node(&self) -> bool {
+        self.view.me.target.as_ref() == Some(&self.owner)
+    }
+
+    /// The owner's entry in the cluster map.
+    pub fn node(&self) -> Option<&Node> {
+        self.view.smap.targets.get(&self.owner)
+    }
+}
