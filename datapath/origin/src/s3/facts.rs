@@ -20,9 +20,13 @@ const CHECKSUMS: [(&str, ChecksumKind); 5] = [
 /// The metadata in the head of an answer about an object of `size` bytes.
 pub(super) fn object<B>(response: &Response<B>, size: u64) -> OriginObject {
     let facts = facts(response.headers(), size);
+    let is_whole = text(response.headers(), "content-range")
+        .is_some_and(|range| range == format!("bytes 0-{}/{size}", size.saturating_sub(1)));
     match response.status() {
         // Some servers send the checksum of the range here. It is not the checksum of the object.
-        StatusCode::PARTIAL_CONTENT => OriginObject { checksum: None, stated_checksum: None, ..facts },
+        StatusCode::PARTIAL_CONTENT if !is_whole => {
+            OriginObject { checksum: None, stated_checksum: None, ..facts }
+        }
         _ => facts,
     }
 }
@@ -194,6 +198,15 @@ mod tests {
         check("4waSgw==-2", "COMPOSITE", true);
         check("4waSgw==-2", "FULL_OBJECT", true);
         check("4waSgw==", "COMPOSITE", false);
+    }
+
+    #[test]
+    fn only_a_range_of_all_bytes_has_the_objects_checksums() {
+        for (range, is_whole) in [("bytes 0-8/9", true), ("bytes 0-7/9", false), ("bytes 1-8/9", false)] {
+            let answer = response(206, &[("content-range", range), ("x-amz-checksum-crc32c", "4waSgw==")]);
+            let facts = object(&answer, 9);
+            assert_eq!((facts.checksum.is_some(), facts.stated_checksum.is_some()), (is_whole, is_whole));
+        }
     }
 
     #[test]
