@@ -207,6 +207,10 @@ impl Ais<'_, '_> {
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         let custom = custom_patch(&self.message(conn, body).await?)?;
         reserved::refuse(&custom).map_err(reserved_key)?;
+        if weir_shard::object::get::head(shard, place).await.is_ok_and(|record| record.partial().is_some()) {
+            // A partial object counts as not cached: its header is replaced when the object becomes whole.
+            return Err(named(place.absent().into()));
+        }
         if replace {
             let with_own = |record: &Record| {
                 let mut custom = custom.clone();

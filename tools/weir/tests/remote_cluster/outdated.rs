@@ -146,3 +146,16 @@ fn jobs_write_the_origins_content() {
     let expected: Vec<_> = (0..NAMES).map(|i| (format!("{i}.x"), b"new".to_vec())).collect();
     assert_eq!(members(&world.at_origin("sorted-0.tar"), ".tar", dir), expected);
 }
+
+#[test]
+fn a_partial_object_is_checked_and_takes_no_metadata() {
+    let world = World::start();
+    let cluster = &world.cluster;
+    world.origin.put_as("large", &vec![1; 6 << 20], "old");
+    ok(cluster, "GET /s3/remote/large", &["Range: bytes=0-9"], b"");
+    let patch = "PATCH /v1/objects/remote/large?provider=aws";
+    assert_eq!(super::archive_rig::follow(cluster, patch, &[], br#"{"value":{"k":"v"}}"#).status, 404);
+    world.origin.put("large", b"new");
+    ok(cluster, "PUT /s3/remote/copy", &["x-amz-copy-source: remote/large"], b"");
+    assert_eq!(world.at_origin("copy"), b"new");
+}
