@@ -8,15 +8,17 @@ older `weir`, cold whole GETs are compared with that program.
 
 import json
 import os
+import random
 import shutil
 import subprocess
 
 import pytest
+from harness import disks
 from harness.data import MIB
 from harness.figures import say, timed
 from harness.node import binary
 from harness.origin import Origin
-from harness.readers import Read
+from harness.readers import Read, together
 from harness.tier import Tier
 from harness.wire import once
 
@@ -77,6 +79,28 @@ def test_a_forward_reader_of_a_cold_object(start, origin):
         say("the same cold through Weir, MiB/s", 256 / timed(forward, tier.port, 256 * MIB))
     say("GETs at the origin", seen["gets"])
     assert seen["bytes"] == 256 * MIB
+
+
+@pytest.mark.root
+@pytest.mark.parametrize(("size", "step"), [(MIB, 8 * MIB), (4 * MIB, 2 * MIB), (24 * MIB, 8 * MIB)], ids=["small", "halves", "parts"])
+def test_epochs_over_twice_the_tier(start, origin, tmp_path, size, step):
+    """Four readers take whole objects in ranges of `step` bytes."""
+    with disks.memory(tmp_path / "disk", "1g") as disk:
+        node, count = start("epochs", mountpath_dirs=[disk], origins=[origin.url]), 2048 * MIB // size
+        tier, names = Tier(node.port, origin, "tier"), [f"o{n:08}" for n in range(count)]
+        origin.make("tier", "o", size, count=count, etag="e")
+
+        def read(names):
+            for name in names:
+                for at in range(0, size, step):
+                    assert tier.s3("GET", name, Range=f"bytes={at}-{at + step - 1}").status == 206
+
+        for epoch in (1, 2, 3):
+            random.Random(epoch).shuffle(names)
+            with tier.counting() as seen:
+                together([lambda n=n: read(names[n::4]) for n in range(4)])
+            say(f"objects of {size >> 20} MiB, hits of epoch {epoch} in percent", 100 - 100 * seen["bytes"] / (count * size))
+        node.stop()
 
 
 @pytest.mark.skipif("WEIR_OLD" not in os.environ, reason="WEIR_OLD names no older program")

@@ -194,14 +194,15 @@ impl Cursor {
             // Boxed: a warm read would hold the state of this future.
             return Box::pin(self.missing(at, block)).await;
         };
-        if self.is_clients {
-            room::note_read(&remote.shard, &block);
-        }
         // The table of readers has a lock. Small reads take it once for each block.
         let ahead = (at.is_multiple_of(CACHE_BLOCK_BYTES) || self.is_first)
             .then(|| self.ahead(number, false))
             .flatten();
         let is_hit = ahead.is_none();
+        // The download of a block counts as its first read, also if it came ahead of its reader.
+        if self.is_clients && is_hit {
+            room::note_read(&remote.shard, &block);
+        }
         if let Some(ahead) = ahead.filter(|ahead| !ahead.is_empty()) {
             Box::pin(download::request(remote, None, ahead)).await;
         }
