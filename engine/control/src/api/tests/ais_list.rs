@@ -155,6 +155,7 @@ fn a_remote_bucket_shows_what_is_here() {
         page.entries.into_iter().map(|e| (e.name, e.flags.0)).collect()
     };
     let plain = |names: &[(&str, u16)]| names.iter().map(|(n, f)| ((*n).to_owned(), *f)).collect::<Vec<_>>();
+    node.ok("HEAD /v1/buckets/r?provider=aws", "");
     // Flag: cached. Only a listing of the origin shows that an object is gone there, and drops its copy.
     assert_eq!(shown(r#"{"flags":"1"}"#), plain(&[("b", 64), ("d/e", 64), ("gone", 64)]));
     assert_eq!(shown("{}"), plain(&[("a", 0), ("b", 64), ("c", 0), ("d/e", 64)]));
