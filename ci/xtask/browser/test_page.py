@@ -99,16 +99,25 @@ def checked(page, name):
     assert weak == []
 
 
+def work_until_drawn(page, charts, work):
+    """A step of the history has ten seconds, and needs work in it."""
+    drawn = "at => [...document.querySelectorAll(at + ' svg')].every(svg => svg.querySelector('path.get').getAttribute('d'))"
+    for _ in range(120):
+        if page.evaluate(drawn, charts):
+            return
+        work()
+        page.wait_for_timeout(500)
+    raise AssertionError(f"a chart of {charts} stays empty")
+
+
 def test_a_cluster_under_load(browser, cluster):
     cluster.weir("create", "ais://load")
     page = opened(browser, cluster, DESKTOP, "light")
     expect(page.locator("#state")).to_have_text("all well")
-    drawn = "[...document.querySelectorAll('svg')].every(svg => svg.querySelector('path.get').getAttribute('d'))"
-    while not page.evaluate(drawn):
-        # A step of the history has ten seconds, and needs work in it.
-        cluster.weir("load", "mixed", "--endpoint", cluster.url, "--bucket", "load", "--size", "64KiB", "--names", "50",
-                     "--prefill", "--duration", "5s", "--connections", "4")
-        page.wait_for_timeout(100)
+    expect(page.locator("#remote")).to_be_hidden()
+    work_until_drawn(page, "#charts", lambda: cluster.weir(
+        "load", "mixed", "--endpoint", cluster.url, "--bucket", "load", "--size", "64KiB", "--names", "50",
+        "--prefill", "--duration", "5s", "--connections", "4"))
     assert sum(cluster.state()["history"]["gets"]) > 0
     # The values under the pointer.
     box = page.locator("svg").first.bounding_box()
@@ -118,6 +127,19 @@ def test_a_cluster_under_load(browser, cluster):
     checked(page, "desktop-light")
     checked(opened(browser, cluster, DESKTOP, "dark"), "desktop-dark")
     checked(opened(browser, cluster, PHONE, "light"), "phone-light")
+
+
+def test_the_cache_of_a_remote_bucket(browser, cluster):
+    def read():
+        request = urllib.request.Request(f"{cluster.url}/s3/sample/shard-000.bin", headers={"Range": "bytes=0-999"})
+        assert len(urllib.request.urlopen(request).read()) == 1000
+
+    read()
+    page = opened(browser, cluster, DESKTOP, "light")
+    work_until_drawn(page, "#cache-charts", read)
+    expect(page.locator("#cache tbody tr")).to_contain_text("s3://sample")
+    checked(page, "desktop-cache")
+    checked(opened(browser, cluster, PHONE, "dark"), "phone-dark-cache")
 
 
 def test_a_problem_and_its_remedy(browser, cluster):
