@@ -17,8 +17,8 @@
 //! loss, readers therefore trust the object only once all its bytes were read and checked.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use futures_util::future::join_all;
 use weir_types::{Bucket, ObjectName};
@@ -56,7 +56,8 @@ pub struct Committer<D: Disk> {
     volume: Volume<D>,
     /// Directories that survive a power loss, because this process synced their parents.
     known_dirs: HashSet<DiskPath>,
-    flights: HashMap<(Bucket, ObjectName), Arc<Flight<D::File>>>,
+    /// Weak, because a flight keeps its work file open. One that ends without a commit must give that space back.
+    flights: HashMap<(Bucket, ObjectName), Weak<Flight<D::File>>>,
     /// Directories in `%wk/` that wait to be removed with their contents.
     discarded: housekeeping::Discarded<D>,
     /// Directories of completed uploads that could not be moved to `%wk/` yet.

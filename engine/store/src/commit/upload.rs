@@ -1,6 +1,6 @@
 //! Plans multipart uploads, and decides which request leads a cold flight (the download of a remote object).
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use weir_types::limits::{COMMIT_QUEUE_MAX, PARTS_MAX, UPLOADS_MAX};
 use weir_types::{Bucket, ObjectName};
@@ -164,15 +164,20 @@ impl<D: Disk> Committer<D> {
     pub(super) fn cold(&mut self, step: &mut Step<D::File>) -> Outcome<D::File> {
         let (bucket, Some(name)) = &step.name else { return Outcome::Destroyed };
         if self.flights.len() >= FLIGHTS_MAX {
-            self.flights.retain(|_, flight| !flight.is_over());
+            self.flights.retain(|_, flight| flight.upgrade().is_some_and(|flight| !flight.is_over()));
         }
         let (key, map_version) = ((bucket.clone(), name.clone()), self.mountpath().map_version());
-        match self.flights.get(&key).filter(|flight| flight.takes_readers(map_version)) {
-            Some(flight) => Outcome::Follow(Arc::clone(flight)),
+        match self
+            .flights
+            .get(&key)
+            .and_then(Weak::upgrade)
+            .filter(|flight| flight.takes_readers(map_version))
+        {
+            Some(flight) => Outcome::Follow(flight),
             None => {
                 let flight = Flight::new(map_version);
                 let lead = flight.lead();
-                self.flights.insert(key, flight);
+                self.flights.insert(key, Arc::downgrade(&flight));
                 Outcome::Lead(lead)
             }
         }
@@ -180,7 +185,8 @@ impl<D: Disk> Committer<D> {
 
     /// Ends the flights of a bucket that is being removed: their objects must not bring the bucket back.
     pub(super) fn break_flights(&self, bucket: &Bucket) {
-        for (_, flight) in self.flights.iter().filter(|((b, _), _)| b == bucket) {
+        let of_bucket = self.flights.iter().filter(|((b, _), _)| b == bucket);
+        for flight in of_bucket.filter_map(|(_, flight)| flight.upgrade()) {
             flight.break_off(FlightError::Abandoned);
         }
     }

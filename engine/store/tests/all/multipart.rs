@@ -208,6 +208,8 @@ fn a_failed_flight_fails_for_all_and_leaves_nothing() {
         };
         assert_eq!(block_on(flight.wait(0)), Err(want.clone()));
         assert_eq!(block_on(flight.head()).err(), Some(want));
+        // The work file takes space as long as anybody has the flight. The lead of a broken one is still alive here.
+        assert_eq!(std::sync::Arc::strong_count(&flight), if how == 2 { 2 } else { 1 });
         drop(writer);
     }
     n.settle();
