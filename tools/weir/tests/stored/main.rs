@@ -43,9 +43,14 @@ fn unpack(archive: &Path, dir: &Path) {
 }
 
 #[test]
-fn data_of_the_first_version_opens() {
+fn data_of_released_versions_opens() {
+    // One after the other, because the stored nodes have fixed addresses.
+    ["d10e579.tar.gz", "14351e95.tar.gz"].into_iter().for_each(opens);
+}
+
+fn opens(archive: &str) {
     let dir = tempfile::tempdir().unwrap();
-    unpack(&archives().join("d10e579.tar.gz"), dir.path());
+    unpack(&archives().join(archive), dir.path());
     let read = |name: &str| std::fs::read(dir.path().join(name)).unwrap();
     let recorded: Vec<Recorded> = serde_json::from_slice(&read("answers.json")).unwrap();
     let begun: Vec<Begun> = serde_json::from_slice(&read("begun.json")).unwrap();
@@ -54,7 +59,7 @@ fn data_of_the_first_version_opens() {
     let mut world = World::start(dir.path(), Path::new(WEIR));
     let compare = |world: &World, when: &str| {
         let found: Vec<String> = recorded.iter().flat_map(|answer| answer.differences(world)).collect();
-        assert!(found.is_empty(), "{when}: {} differences:\n{}", found.len(), found.join("\n"));
+        assert!(found.is_empty(), "{archive}, {when}: {} differences:\n{}", found.len(), found.join("\n"));
     };
     compare(&world, "first start");
     assert_eq!(world.origin.count("GET"), 0, "cached objects were read from their origin");

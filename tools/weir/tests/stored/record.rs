@@ -39,8 +39,9 @@ const OBJECTS: [(&str, usize); 19] = [
 ];
 
 /// Buckets of each cluster: the name, the properties at creation, and the properties that are set after the objects are
-/// stored. Some properties have no effect in the first version.
+/// stored. The first version also accepts properties that have no effect.
 fn buckets() -> [(&'static str, Value, Value); 6] {
+    let without_effect = |props: Value| if is_first() { props } else { json!({}) };
     let none = || json!({});
     [
         ("data", none(), none()),
@@ -51,18 +52,32 @@ fn buckets() -> [(&'static str, Value, Value); 6] {
             json!({"checksum": {"type": "sha256"}}),
             json!({"access": "ro", "extra": {"custom": "a note"}}),
         ),
-        ("fronted", none(), json!({"backend_bck": {"name": "remote", "provider": "aws"}})),
+        ("fronted", none(), without_effect(json!({"backend_bck": {"name": "remote", "provider": "aws"}}))),
         (
             "settings",
             json!({"lru": {"enabled": true}, "write_policy": {"data": "delayed"}}),
-            json!({"versioning": {"validate_warm_get": true}, "features": "2048", "chunks": {"objsize_limit": "1GiB"}}),
+            without_effect(
+                json!({"versioning": {"validate_warm_get": true}, "features": "2048", "chunks": {"objsize_limit": "1GiB"}}),
+            ),
         ),
     ]
 }
 
-/// Settings of the cluster. The last two have no effect in the first version.
-const CLUSTER: &str = r#"{"space": {"cleanupwm": 60, "lowwm": 70, "highwm": 89, "out_of_space": 97},
-    "lru": {"dont_evict_time": "3h"}, "fshc": {"test_files": 5}, "net": {"http": {"use_https": true}}, "log": {"level": "4"}}"#;
+/// Whether the archive is that of the first version.
+fn is_first() -> bool {
+    std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| archive.ends_with("d10e579.tar.gz"))
+}
+
+/// Settings of the cluster. The first version also accepts settings that have no effect.
+fn cluster_settings() -> Value {
+    let mut settings = json!({"space": {"cleanupwm": 60, "lowwm": 70, "highwm": 89, "out_of_space": 97},
+        "lru": {"dont_evict_time": "3h"}, "fshc": {"test_files": 5}});
+    if is_first() {
+        settings["net"] = json!({"http": {"use_https": true}});
+        settings["log"] = json!({"level": "4"});
+    }
+    settings
+}
 
 /// Content of an object: lines that compress well. Each has the object's name and a rounded line number.
 pub(crate) fn text(name: &str, len: usize) -> Vec<u8> {
@@ -184,7 +199,7 @@ fn store(world: &World, node: usize) -> Begun {
         node,
         "PUT /v1/cluster",
         &[],
-        format!(r#"{{"action": "set-config", "value": {CLUSTER}}}"#).as_bytes(),
+        json!({"action": "set-config", "value": cluster_settings()}).to_string().as_bytes(),
     );
     Begun::new(world, node)
 }

@@ -4,6 +4,7 @@
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 
 use crate::nodes::{Answer, ask, free_ports, until};
 use crate::origin::FaultOrigin;
@@ -23,7 +24,7 @@ const KEY: (&str, &str) = ("trainer", "a secret of that time");
 pub(crate) struct World {
     pub(crate) dir: PathBuf,
     program: PathBuf,
-    pub(crate) origin: FaultOrigin,
+    pub(crate) origin: &'static FaultOrigin,
     ports: [u16; NODES.len()],
     running: Vec<Child>,
     bearer: String,
@@ -58,12 +59,15 @@ pub(crate) fn configure(dir: &Path) {
 impl World {
     /// Starts all nodes.
     pub(crate) fn start(dir: &Path, program: &Path) -> Self {
-        let listener = until("another test has ended", || TcpListener::bind((HOST, ORIGIN)).ok());
+        // It keeps its port until the process ends.
+        static SERVER: LazyLock<FaultOrigin> = LazyLock::new(|| {
+            FaultOrigin::on(until("another test has ended", || TcpListener::bind((HOST, ORIGIN)).ok()))
+        });
         let first = free_ports(NODES.len() as u16);
         let mut world = Self {
             dir: dir.to_owned(),
             program: program.to_owned(),
-            origin: FaultOrigin::on(listener),
+            origin: &SERVER,
             ports: std::array::from_fn(|i| first + i as u16),
             running: Vec::new(),
             bearer: String::new(),
