@@ -57,7 +57,7 @@ def test_warm_ranges(start, origin):
             def rate(state, range_size=range_size):
                 report = load(node.url, "range", f"{state}/", "--names", 1, "--size", size, "--range-size", range_size,
                               "--connections", 16, "--duration", "2s", "--warmup", "1s")
-                return report["operations"] / report["seconds"]
+                return report["requests_per_second"]
 
             say(f"warm ranges of {range_size}, partial to whole", [rate("partial") / rate("whole") for _ in range(ROUNDS)])
     assert seen["bytes"] == 0
@@ -82,11 +82,11 @@ def test_a_forward_reader_of_a_cold_object(start, origin):
 
 
 @pytest.mark.root
-@pytest.mark.parametrize(("size", "step"), [(MIB, 8 * MIB), (4 * MIB, 2 * MIB), (24 * MIB, 8 * MIB)], ids=["small", "halves", "parts"])
-def test_epochs_over_twice_the_tier(start, origin, tmp_path, size, step):
-    """Four readers take whole objects in ranges of `step` bytes."""
-    with disks.memory(tmp_path / "disk", "1g") as disk:
-        node, count = start("epochs", mountpath_dirs=[disk], origins=[origin.url]), 2048 * MIB // size
+@pytest.mark.parametrize(("gib", "size", "step"), [(1, MIB, 8 * MIB), (1, 4 * MIB, 2 * MIB), (1, 24 * MIB, 8 * MIB), (8, 24 * MIB, 8 * MIB)])
+def test_epochs_over_twice_the_tier(start, origin, tmp_path, gib, size, step):
+    """Four readers take whole objects in ranges of `step` bytes. The disk has `gib` GiB, in memory."""
+    with disks.memory(tmp_path / "disk", f"{gib}g") as disk:
+        node, count = start("epochs", mountpath_dirs=[disk], origins=[origin.url]), gib * 2048 * MIB // size
         tier, names = Tier(node.port, origin, "tier"), [f"o{n:08}" for n in range(count)]
         origin.make("tier", "o", size, count=count, etag="e")
 
@@ -99,12 +99,12 @@ def test_epochs_over_twice_the_tier(start, origin, tmp_path, size, step):
             random.Random(epoch).shuffle(names)
             with tier.counting() as seen:
                 together([lambda n=n: read(names[n::4]) for n in range(4)])
-            say(f"objects of {size >> 20} MiB, hits of epoch {epoch} in percent", 100 - 100 * seen["bytes"] / (count * size))
+            say(f"{gib} GiB, objects of {size >> 20} MiB, hits of epoch {epoch} in percent", 100 - 100 * seen["bytes"] / (count * size))
         node.stop()
 
 
 @pytest.mark.skipif("WEIR_OLD" not in os.environ, reason="WEIR_OLD names no older program")
-@pytest.mark.parametrize(("size", "count", "connections"), [(16 << 10, 4000, 64), (MIB, 500, 16), (512 * MIB, 1, 1)])
+@pytest.mark.parametrize(("size", "count", "connections"), [(16 << 10, 4000, 64), (MIB, 500, 16), (64 * MIB, 8, 1)])
 def test_cold_whole_gets(start, origin, monkeypatch, size, count, connections):
     nodes = [start("new", mountpaths=1, origins=[origin.url], buffers=512)]
     with monkeypatch.context() as patch:
