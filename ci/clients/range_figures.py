@@ -82,7 +82,8 @@ def test_a_forward_reader_of_a_cold_object(start, origin):
 
 
 @pytest.mark.root
-@pytest.mark.parametrize(("gib", "size", "step"), [(1, MIB, 8 * MIB), (1, 4 * MIB, 2 * MIB), (1, 24 * MIB, 8 * MIB), (8, 24 * MIB, 8 * MIB)])
+@pytest.mark.parametrize(("gib", "size", "step"), [(1, MIB, 8 * MIB), (1, 4 * MIB, 2 * MIB), (1, 24 * MIB, 8 * MIB),
+                                                   (8, 24 * MIB, 8 * MIB)])
 def test_epochs_over_twice_the_tier(start, origin, tmp_path, gib, size, step):
     """Four readers take whole objects in ranges of `step` bytes. The disk has `gib` GiB, in memory."""
     with disks.memory(tmp_path / "disk", f"{gib}g") as disk:
