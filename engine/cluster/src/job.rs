@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use weir_types::Bucket;
-use weir_types::limits::{JOBS_KEPT_MAX, JOBS_RUNNING_MAX};
+use weir_types::limits::{GAPS_NAMED_MAX, JOBS_KEPT_MAX, JOBS_RUNNING_MAX};
 
-use crate::{ClusterError, JobId, JobOrder, NodeId, Smap, SortReport};
+use crate::{ClusterError, Gaps, JobId, JobOrder, NodeId, Smap, SortReport};
 
 /// A job that the cluster has started. Each target carries out its own part, and resumes it after a restart.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -37,13 +37,53 @@ pub struct Part {
 
 /// The result of a part.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "StoredDone", into = "StoredDone")]
 pub struct Done {
     /// Number of objects processed.
     pub objects: u64,
     /// Total size of the objects in bytes, if known.
     pub bytes: u64,
-    /// The first error.
+    /// The first error. If the part only left input out, and that counts as a failure, it is the text of `gaps`.
     pub error: Option<String>,
+    /// The input that the part left out.
+    pub gaps: Gaps,
+}
+
+/// [`Done`] in the log and in snapshots.
+#[derive(Serialize, Deserialize)]
+struct StoredDone {
+    objects: u64,
+    bytes: u64,
+    error: Option<String>,
+}
+
+impl From<Done> for StoredDone {
+    fn from(Done { objects, bytes, error, gaps }: Done) -> Self {
+        Self { objects, bytes, error: gaps.stored(error) }
+    }
+}
+
+impl From<StoredDone> for Done {
+    fn from(StoredDone { objects, bytes, error }: StoredDone) -> Self {
+        let (gaps, error) = error.as_deref().and_then(Gaps::read).unwrap_or((Gaps::default(), error));
+        Self { objects, bytes, error, gaps }
+    }
+}
+
+impl Done {
+    /// Whether the part failed only because it left input out.
+    fn fails_by_gaps(&self) -> bool {
+        self.gaps.count > 0 && self.error == Some(self.gaps.to_string())
+    }
+
+    /// Keeps only so many names of the gaps.
+    fn name_only(&mut self, names: usize) {
+        let fails_by_gaps = self.fails_by_gaps();
+        self.gaps.first.truncate(names);
+        if fails_by_gaps {
+            self.error = Some(self.gaps.to_string());
+        }
+    }
 }
 
 impl Job {
@@ -61,6 +101,20 @@ impl Job {
     /// The first error of any part.
     pub fn error(&self) -> Option<&str> {
         self.parts.values().find_map(|part| part.done.error.as_deref())
+    }
+
+    /// The input that the ended parts left out.
+    pub fn gaps(&self) -> Gaps {
+        let mut all = Gaps::default();
+        self.parts.values().for_each(|part| all.merge(&part.done.gaps));
+        all
+    }
+
+    /// The job's error for users: the first one that is more than a gap, or else the gaps of all parts.
+    pub fn failure(&self) -> Option<String> {
+        let mut others = self.parts.values().filter(|part| !part.done.fails_by_gaps());
+        let other = others.find_map(|part| part.done.error.clone());
+        other.or_else(|| self.error().map(|_| self.gaps().to_string()))
     }
 
     fn settle(&mut self, now_ns: u64) {
@@ -167,9 +221,11 @@ impl Jobs {
     }
 
     /// Notes the end of a target's part. Only the first report counts.
-    pub fn end_part(&mut self, id: &JobId, target: &NodeId, done: Done, now_ns: u64) {
+    pub fn end_part(&mut self, id: &JobId, target: &NodeId, mut done: Done, now_ns: u64) {
         let Some(job) = self.jobs.get_mut(id) else { return };
         let job = Arc::make_mut(job);
+        // The record stays small in a large cluster too.
+        done.name_only(GAPS_NAMED_MAX.saturating_sub(job.gaps().first.len()).max(1));
         if let Some(part) = job.parts.get_mut(target).filter(|part| part.ended_ns.is_none()) {
             *part = Part { ended_ns: Some(now_ns), done };
         }
@@ -194,7 +250,8 @@ impl Jobs {
         let concerned: Vec<(JobId, u64)> =
             self.iter().filter(|job| !is_taken_over(job)).filter_map(ends).collect();
         for (id, now_ns) in concerned {
-            let error = Some(format!("t[{target}] left the cluster"));
+            let error =
+                Some(format!("t[{target}] left the cluster before it ended its part: start the job again"));
             self.end_part(&id, target, Done { error, ..Done::default() }, now_ns);
         }
     }
@@ -247,10 +304,34 @@ mod tests {
         let job = jobs.get("job000001").unwrap();
         assert_eq!((job.ended_ns, job.stopped.as_deref()), (Some(10), Some("user abort")));
         assert_eq!(job.parts[&target(1)], Part { ended_ns: Some(7), done: done(2) });
-        assert_eq!(job.error(), Some("t[target03] left the cluster"));
+        assert!(job.error().unwrap().starts_with("t[target03] left the cluster"));
         assert!(!jobs.stop(&job_id(1), "too late") && !jobs.stop(&job_id(2), "unknown"));
         jobs.start(job_id(2), order(Provider::Ais), 11, Vec::new());
         assert!(!jobs.get("job000002").unwrap().runs(), "nobody has anything to do");
+    }
+
+    #[test]
+    fn the_gaps_of_all_parts_add_up_and_never_hide_an_error() {
+        let mut jobs = Jobs::default();
+        jobs.start(job_id(1), order(Provider::Ais), 5, (1..=4).map(target).collect());
+        let mut end = |n: usize, gaps: usize, error: fn(&Gaps) -> Option<String>| {
+            let mut done = Done::default();
+            (0..gaps).for_each(|i| done.gaps.add(&format!("{n}-{i}"), "gone"));
+            done.error = error(&done.gaps);
+            let bytes = postcard::to_stdvec(&done).unwrap();
+            assert_eq!(postcard::from_bytes::<Done>(&bytes).unwrap(), done);
+            let (_, _, error): (u64, u64, Option<String>) = postcard::from_bytes(&bytes).unwrap();
+            assert!(error.is_some(), "earlier versions read the record, and see that something is wrong");
+            jobs.end_part(&job_id(1), &target(n), done, 6);
+            let job = jobs.get("job000001").unwrap();
+            (job.failure(), job.parts[&target(n)].done.gaps.first.len())
+        };
+        assert_eq!(end(1, 1, |_| None), (None, 1));
+        let both = r#"left out 2 inputs: "1-0", "2-0": gone"#;
+        assert_eq!(end(2, 1, |gaps| Some(gaps.to_string())), (Some(both.into()), 1));
+        let (failure, named) = end(3, 20, |gaps| Some(gaps.to_string()));
+        assert!(failure.unwrap().starts_with("left out 22 inputs") && named == GAPS_NAMED_MAX - 2);
+        assert_eq!(end(4, 5, |_| Some("disk".into())), (Some("disk".into()), 1));
     }
 
     #[test]

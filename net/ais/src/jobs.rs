@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use weir_cluster::{Gap, Gaps};
 use weir_types::Bucket;
 
 use crate::json_fields::Fields;
@@ -162,6 +163,24 @@ pub struct SnapStats {
     pub in_bytes: u64,
 }
 
+/// Weir's own: the input that a job left out. AIS's clients ignore it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftOut {
+    /// Number of inputs.
+    pub count: u64,
+    /// The first ones.
+    pub first: Vec<Gap>,
+    /// Both as a sentence. If the job's `err` equals it, nothing else went wrong.
+    pub text: String,
+}
+
+impl LeftOut {
+    /// `None` if nothing was left out.
+    pub fn of(gaps: Gaps) -> Option<Self> {
+        (gaps.count > 0).then(|| Self { text: gaps.to_string(), count: gaps.count, first: gaps.first })
+    }
+}
+
 /// The state of a job on one target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "AIS's fields")]
@@ -187,6 +206,8 @@ pub struct Snap {
     pub stats: SnapStats,
     pub aborted: bool,
     pub is_idle: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub left_out: Option<LeftOut>,
 }
 
 impl Snap {
@@ -208,6 +229,7 @@ impl Snap {
             stats: SnapStats::default(),
             aborted: false,
             is_idle: end_ns.is_some(),
+            left_out: None,
         }
     }
 }
@@ -222,6 +244,8 @@ pub struct JobStatus {
     /// When the job ended, in nanoseconds since 1970; 0 while it runs.
     pub end_time: u64,
     pub aborted: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub left_out: Option<LeftOut>,
 }
 
 /// The name of a job in the answer to `running_all`: `kind[uuid]`.

@@ -63,7 +63,7 @@ pub use etl::{EtlMessage, EtlOp, EtlProblem, Pipeline};
 pub use head_props::HeadProps;
 pub use headers::{ChunkFacts, EcFacts, HeaderSink, Location, ObjectFacts, PutHeaders};
 pub use inventory::{INVENTORY_HEADER, INVENTORY_NAME_HEADER, InventoryInfo, InventoryMsg};
-pub use jobs::{JobBuckets, JobMsg, JobQuery, JobStatus, Snap, SnapStats, StartMsg, running_name};
+pub use jobs::{JobBuckets, JobMsg, JobQuery, JobStatus, LeftOut, Snap, SnapStats, StartMsg, running_name};
 pub use list::{EntryFacts, EntryFlags, LsoEntry, LsoRes};
 pub use list_msg::{LsoFlags, LsoMsg, Shown, member_token};
 pub use message::MessageSize;

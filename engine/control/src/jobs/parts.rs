@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join3;
 use parking_lot::Mutex;
-use weir_cluster::{ClusterView, CopyOrder, Done, Job, JobId, JobOrder, NodeId};
+use weir_cluster::{ClusterView, CopyOrder, Done, Gaps, Job, JobId, JobOrder, NodeId};
 
 use super::auto_jobs::AutoJob;
 use super::capacity::Capacity;
@@ -55,6 +55,9 @@ pub(crate) struct Progress {
     bytes: AtomicU64,
     stop: AtomicBool,
     error: Mutex<Option<String>>,
+    gaps: Mutex<Gaps>,
+    /// Whether the gaps make the part fail.
+    has_omitted: AtomicBool,
     /// A message for users: how many names the part could not process yet, and why.
     left: Mutex<Option<String>>,
     /// A message for users: why the part did less than they may expect.
@@ -84,6 +87,17 @@ impl Progress {
         self.error.lock().get_or_insert(what);
     }
 
+    /// Notes an input that the part leaves out. The part goes on, and fails at its end.
+    pub(crate) fn omit(&self, name: &str, why: &str) {
+        self.pass_over(name, why);
+        self.has_omitted.store(true, Ordering::Relaxed);
+    }
+
+    /// Like [`Self::omit`], for a gap that AIS counts as success. AIS's clients see no error, but `weir` does.
+    pub(crate) fn pass_over(&self, name: &str, why: &str) {
+        self.gaps.lock().add(name, why);
+    }
+
     /// Notes how many names the part could not process yet, and the reason for the first of them.
     pub(crate) fn leave(&self, names: u64, why: &str) {
         *self.left.lock() = (names > 0).then(|| format!("{names} left: {why}"));
@@ -101,10 +115,13 @@ impl Progress {
 
     /// The progress so far.
     pub(crate) fn done(&self) -> Done {
+        let gaps = self.gaps.lock().clone();
+        let omitted = || self.has_omitted.load(Ordering::Relaxed).then(|| gaps.to_string());
         Done {
             objects: self.objects.load(Ordering::Relaxed),
             bytes: self.bytes.load(Ordering::Relaxed),
-            error: self.error.lock().clone(),
+            error: self.error.lock().clone().or_else(omitted),
+            gaps,
         }
     }
 }

@@ -2,6 +2,14 @@
 
 /// Jobs that run at a time.
 pub const JOBS_RUNNING_MAX: usize = 64;
+/// Places among [`JOBS_RUNNING_MAX`] that only administrators and the nodes themselves may take.
+pub const JOBS_RESERVED: usize = 8;
+/// Inputs that a job names of those it left out. It counts all of them.
+pub const GAPS_NAMED_MAX: usize = 10;
+/// Bytes of the name of such an input, and of its reason. The replicated state keeps them as long as the job.
+pub const GAP_TEXT_BYTES_MAX: usize = 400;
+/// Objects that a target has other targets work on at a time, for all jobs. Each takes a connection that Raft shares.
+pub const JOB_STEPS_ELSEWHERE_MAX: usize = 8;
 /// Ended jobs whose status is kept.
 pub const JOBS_KEPT_MAX: usize = 500;
 /// Objects that a target copies at a time for one job.

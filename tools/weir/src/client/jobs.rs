@@ -28,6 +28,8 @@ pub(crate) struct Part {
     #[serde(default, rename(deserialize = "ctlmsg"))]
     pub(crate) left: String,
     pub(crate) aborted: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) left_out: Option<LeftOut>,
     stats: Stats,
 }
 
@@ -131,6 +133,37 @@ pub(crate) struct Status {
     #[serde(rename(deserialize = "end_time"))]
     pub(crate) ended_ns: u64,
     pub(crate) aborted: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) left_out: Option<LeftOut>,
+}
+
+/// The input that a job left out.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct LeftOut {
+    pub(crate) count: u64,
+    /// The first names, with their reasons.
+    first: Value,
+    /// Both as a sentence.
+    pub(crate) text: String,
+}
+
+impl Status {
+    /// Fails if the job was stopped or had an error that is more than a gap.
+    pub(crate) fn expect_no_error(&self) -> Result<(), ToolError> {
+        let gaps = self.left_out.as_ref().map(|left_out| &left_out.text);
+        if !self.aborted && (self.err.is_empty() || gaps == Some(&self.err)) {
+            return Ok(());
+        }
+        let state = gaps.map_or_else(|| self.err.clone(), |gaps| format!("{}; {gaps}", self.err));
+        Err(ToolError::Job { id: self.id.clone(), state })
+    }
+
+    /// Fails if the job left input out, unless that is allowed.
+    pub(crate) fn expect_no_gaps(&self, are_allowed: bool) -> Result<(), ToolError> {
+        let Some(left_out) = self.left_out.as_ref().filter(|_| !are_allowed) else { return Ok(()) };
+        let state = format!("{} (--allow-gaps accepts an incomplete result)", left_out.text);
+        Err(ToolError::Job { id: self.id.clone(), state })
+    }
 }
 
 /// Selects jobs.

@@ -40,6 +40,9 @@ pub(crate) struct WaitArgs {
     /// Stop waiting after this many seconds. The jobs continue
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
+    /// Succeed although a job left input out, such as objects that do not exist
+    #[arg(long)]
+    allow_gaps: bool,
 }
 
 /// Parts by target.
@@ -104,7 +107,8 @@ fn targets(context: &Context, id: &str, parts: &ByTarget) -> Result<(), ToolErro
         }
         let buckets = parts.values().flatten().map(Part::buckets).next().unwrap_or_default();
         writeln!(out, "{} {id} {}", status.kind, printable(&buckets))?;
-        writeln!(out, "{table}")
+        writeln!(out, "{table}")?;
+        status.left_out.iter().try_for_each(|left_out| writeln!(out, "{}", printable(&left_out.text)))
     })
 }
 
@@ -117,18 +121,24 @@ pub(crate) fn wait(context: &Context, args: &WaitArgs) -> Result<(), ToolError> 
     }
     let value = ended.iter().map(|(status, done)| {
         json!({ "id": status.id, "kind": status.kind, "objects": done.objects, "bytes": done.bytes,
-            "aborted": status.aborted, "error": status.err })
+            "aborted": status.aborted, "error": status.err, "left_out": status.left_out })
     });
     let value: Vec<_> = value.collect();
     context.output.result(&value, |out| {
         for (status, Tally { objects, bytes }) in &ended {
             let state = state(true, status.aborted, &status.err, "");
+            let state = with_gaps(state, status.left_out.as_ref().map_or(0, |left_out| left_out.count));
             writeln!(out, "{} {}: {objects} objects, {}: {state}", status.kind, status.id, size(*bytes))?;
+            if let Some(left_out) =
+                status.left_out.as_ref().filter(|_| args.allow_gaps && status.err.is_empty())
+            {
+                writeln!(out, "{}", printable(&left_out.text))?;
+            }
         }
         Ok(())
     })?;
-    let failed = ended.into_iter().map(|(status, _)| status).find(|s| s.aborted || !s.err.is_empty());
-    failed.map_or(Ok(()), |status| Err(ToolError::Job { id: status.id, state: status.err }))
+    ended.iter().try_for_each(|(status, _)| status.expect_no_error())?;
+    ended.iter().try_for_each(|(status, _)| status.expect_no_gaps(args.allow_gaps))
 }
 
 /// Waits until a job has ended, and returns its status and its totals. `lines` prints lines of progress if there is no
@@ -206,7 +216,8 @@ impl Whole<'_> {
         let said = |of: fn(&Part) -> &str| {
             self.parts.iter().map(|(_, part)| of(part)).find(|text| !text.is_empty()).unwrap_or_default()
         };
-        state(self.is_over(), aborted, said(|part| &part.err), said(|part| &part.left))
+        let gaps = self.parts.iter().filter_map(|(_, part)| Some(part.left_out.as_ref()?.count)).sum();
+        with_gaps(state(self.is_over(), aborted, said(|part| &part.err), said(|part| &part.left)), gaps)
     }
 
     fn row(&self) -> [String; 7] {
@@ -247,6 +258,11 @@ fn state(is_over: bool, aborted: bool, error: &str, left: &str) -> String {
         (false, _) if !left.is_empty() => format!("runs; {}", printable(left)),
         (false, _) => "runs".into(),
     }
+}
+
+/// Adds the number of inputs that a job left out to its state.
+fn with_gaps(state: String, gaps: u64) -> String {
+    if gaps == 0 { state } else { format!("{state} ({gaps} left out in all)") }
 }
 
 /// Formats an RFC 3339 time without fractions of a second.

@@ -12,7 +12,7 @@ use super::{Context, job};
 use crate::client::{Payload, Which};
 use crate::complete;
 use crate::error::ToolError;
-use crate::output::size;
+use crate::output::{printable, size};
 use crate::uri::BucketUri;
 
 #[derive(Subcommand, Debug)]
@@ -41,6 +41,9 @@ pub(crate) struct StartArgs {
     /// Wait until the job has ended; fails if the job does
     #[arg(long)]
     wait: bool,
+    /// With --wait: succeed although the job leaves input out
+    #[arg(long, requires = "wait")]
+    allow_gaps: bool,
 }
 
 #[derive(Args, Debug)]
@@ -62,6 +65,9 @@ pub(crate) struct Waiting {
     /// Print progress lines even if standard error is not a terminal
     #[arg(long, conflicts_with = "no_wait")]
     progress: bool,
+    /// Succeed although the job leaves input out, such as objects that do not exist
+    #[arg(long, conflicts_with = "no_wait")]
+    allow_gaps: bool,
 }
 
 pub(crate) fn run(context: &Context, command: JobCommand) -> Result<(), ToolError> {
@@ -98,11 +104,16 @@ pub(super) fn begin(
 
 fn start(context: &Context, args: &StartArgs) -> Result<(), ToolError> {
     let begun = begin(context, &args.kind, &args.buckets, args.node.as_deref())?;
-    let waiting = Waiting { no_wait: !args.wait, progress: false };
-    waiting.follow(context, begun.as_deref(), "worked on")
+    let waiting = Waiting { no_wait: !args.wait, progress: false, allow_gaps: false };
+    waiting.allowing_gaps(args.allow_gaps).follow(context, begun.as_deref(), "worked on")
 }
 
 impl Waiting {
+    /// Also allows gaps if another flag of the command does.
+    pub(super) fn allowing_gaps(self, is_allowed: bool) -> Self {
+        Self { allow_gaps: self.allow_gaps || is_allowed, ..self }
+    }
+
     /// Waits for a job that a command has started, and prints its outcome. With `--no-wait`, it prints only the ID.
     pub(super) fn follow(self, context: &Context, job: Option<&str>, verb: &str) -> Result<(), ToolError> {
         let Some(id) = job else {
@@ -119,9 +130,7 @@ impl Waiting {
             });
         }
         let (status, done) = job::wait_for(context, id, None, self.progress)?;
-        if status.aborted || !status.err.is_empty() {
-            return Err(ToolError::Job { id: status.id, state: status.err });
-        }
+        status.expect_no_error()?;
         let mut value =
             json!({ "job": id, "kind": status.kind, "objects": done.objects, "bytes": done.bytes });
         // The job has ended well, also if a target cannot be asked for its explanation.
@@ -130,11 +139,19 @@ impl Waiting {
         if !notes.is_empty() {
             value["notes"] = json!(notes);
         }
+        if let Some(left_out) = &status.left_out {
+            value["left_out"] = json!(left_out);
+        }
         context.output.result(&value, |out| {
             let s = if done.objects == 1 { "" } else { "s" };
             writeln!(out, "{verb} {} object{s}, {}", done.objects, size(done.bytes))?;
+            // Gaps that are not allowed are named in the error.
+            if let Some(left_out) = status.left_out.as_ref().filter(|_| self.allow_gaps) {
+                writeln!(out, "{}", printable(&left_out.text))?;
+            }
             notes.iter().try_for_each(|note| writeln!(out, "{note}"))
-        })
+        })?;
+        status.expect_no_gaps(self.allow_gaps)
     }
 }
 

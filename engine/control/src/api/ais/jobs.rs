@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use weir_ais::{
-    AisError, BckJson, JobBuckets, JobMsg, JobQuery, JobStatus, Snap, StartMsg, Unsupported, What,
+    AisError, BckJson, JobBuckets, JobMsg, JobQuery, JobStatus, LeftOut, Snap, StartMsg, Unsupported, What,
     running_name,
 };
 use weir_cluster::{ClusterView, Done, Job, JobId, JobOrder, Jobs, NodeId, Part, Role, Selection, Smap};
@@ -337,9 +337,10 @@ fn status(job: &Job) -> JobStatus {
     JobStatus {
         kind: job.order.kind().into(),
         uuid: job.id.to_string(),
-        err: aborted.or(job.error()).unwrap_or_default().to_owned(),
+        err: aborted.map(str::to_owned).or_else(|| job.failure()).unwrap_or_default(),
         end_time: job.ended_ns.unwrap_or(0),
         aborted: aborted.is_some(),
+        left_out: LeftOut::of(job.gaps()),
     }
 }
 
@@ -386,6 +387,7 @@ fn snap_of(job: &Job, part: &Part, done: Done) -> Snap {
         None => (snap.stats.loc_objs, snap.stats.loc_bytes) = (done.objects, done.bytes),
     }
     snap.err = done.error.unwrap_or_default();
+    snap.left_out = LeftOut::of(done.gaps);
     if let Some(why) = job.stopped.as_ref().filter(|_| part.ended_ns.is_some()) {
         (snap.aborted, snap.abort_err) = (true, why.clone());
     }
@@ -409,7 +411,7 @@ mod tests {
             let order = JobOrder::Rebalance { version: 3 };
             jobs.start(id.clone(), order, 1, vec![target("left0001"), target("left0002")]);
         }
-        let done = Done { objects: 5, bytes: 50, error: None };
+        let done = Done { objects: 5, bytes: 50, ..Done::default() };
         jobs.end_part(&job, &target("left0001"), done, 2);
         jobs.leave(&target("left0002"), |_| false);
         let query = JobQuery { id: "g7".into(), ..JobQuery::default() };
