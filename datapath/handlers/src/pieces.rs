@@ -98,7 +98,7 @@ impl From<Unread> for ReadFailure {
     fn from(unread: Unread) -> Self {
         match unread.why {
             Why::Missing => Self::Missing,
-            Why::Range | Why::Damaged => Self::Never(unread.text),
+            Why::Range | Why::Damaged | Why::Forbidden => Self::Never(unread.text),
             Why::Failed | Why::Elsewhere => Self::Later(unread.text),
         }
     }

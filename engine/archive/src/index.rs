@@ -1,5 +1,5 @@
-//! The index of a shard: where each member is. A scanner fills the index as it reads the archive's headers, and lookups
-//! are possible at any time.
+//! The index of a shard: where each member is. A scanner fills the index as it reads the archive's headers. Of
+//! several members with one name the last counts, so only a complete index answers lookups correctly.
 //!
 //! A row takes 32 bytes plus its name. A hash table of row numbers finds a name without storing a second copy of it.
 
@@ -8,24 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 use hashbrown::HashTable;
 use weir_types::limits::MEMBER_NAME_BYTES_MAX;
 
-use crate::ArchiveError;
-
-/// The kind of a member. Indexes on disk store the variant's number.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(u8)]
-pub enum Kind {
-    /// A regular file, stored as it is.
-    File,
-    /// A regular file in a zip archive, compressed by deflate.
-    Deflated,
-    /// A directory.
-    Directory,
-    /// A header that belongs to all members after it.
-    Global,
-    /// A link, a device, a sparse file, or a file that is encrypted or compressed in another way. It has a
-    /// name, and its content cannot be read.
-    Other,
-}
+use crate::{ArchiveError, Kind};
 
 /// A member of an archive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,7 +33,17 @@ pub struct Entry<'i> {
 impl Entry<'_> {
     /// Whether it is a regular file that can be read.
     pub fn is_file(&self) -> bool {
-        matches!(self.kind, Kind::File | Kind::Deflated)
+        matches!(self.kind, Kind::File | Kind::Link | Kind::Stored { .. } | Kind::Deflated { .. })
+    }
+
+    /// Whether listings show it: all members but directories and global headers.
+    pub fn is_listed(&self) -> bool {
+        !matches!(self.kind, Kind::Directory | Kind::Global)
+    }
+
+    /// The checksum that indexes store: the CRC-32 for a file of a zip archive, and otherwise the crc32c.
+    pub(crate) fn sum(&self) -> u32 {
+        self.kind.crc32().or(self.crc32c).unwrap_or(0)
     }
 
     /// This entry without its name, so that it does not borrow from the index.
@@ -66,8 +59,10 @@ struct Row {
     name_end: u32,
     /// Bytes from the first header to the content.
     gap: u32,
-    crc32c: u32,
-    kind: Kind,
+    /// See [`Entry::sum`].
+    sum: u32,
+    /// The number of the [`Kind`].
+    kind: u8,
     checked: bool,
 }
 
@@ -77,7 +72,7 @@ pub struct Index {
     names: Vec<u8>,
     /// Packed sizes of a zip archive's members. Empty for others.
     packed: Vec<u64>,
-    /// Row numbers by member name. If several members have the same name, the table has the first one.
+    /// Row numbers by member name. If several members have the same name, the table has the last one.
     table: HashTable<u32>,
     hasher: RandomState,
     bytes_max: usize,
@@ -121,14 +116,15 @@ impl Index {
             size: entry.size,
             name_end: self.names.len() as u32,
             gap,
-            crc32c: entry.crc32c.unwrap_or(0),
-            kind: entry.kind,
+            sum: entry.sum(),
+            kind: entry.kind.number(),
             checked: entry.crc32c.is_some(),
         });
-        if entry.kind != Kind::Global && self.find(entry.name).is_none() {
+        if entry.kind != Kind::Global {
             let (rows, names, hasher) = (&self.rows, &self.names, &self.hasher);
-            let hash = |number: &u32| hasher.hash_one(plain(name_at(rows, names, *number as usize)));
-            self.table.insert_unique(hash(&number), number, hash);
+            let name = |number: &u32| plain(name_at(rows, names, *number as usize));
+            let hash = |number: &u32| hasher.hash_one(name(number));
+            self.table.entry(hash(&number), |other| name(other) == plain(entry.name), hash).insert(number);
         }
         Ok(())
     }
@@ -136,11 +132,11 @@ impl Index {
     /// Sets the checksum of the member that was added last.
     pub fn checked(&mut self, crc32c: u32) {
         if let Some(row) = self.rows.last_mut() {
-            (row.crc32c, row.checked) = (crc32c, true);
+            (row.sum, row.checked) = (crc32c, true);
         }
     }
 
-    /// The number of the first member with this name. One leading slash is ignored, in `name` and in the member's name.
+    /// The number of the last member with this name. One leading slash is ignored, in `name` and in the member's name.
     pub fn find(&self, name: &[u8]) -> Option<usize> {
         let name = plain(name);
         let is_it = |number: &u32| plain(name_at(&self.rows, &self.names, *number as usize)) == name;
@@ -152,13 +148,18 @@ impl Index {
         let row = self.rows.get(number)?;
         Some(Entry {
             name: name_at(&self.rows, &self.names, number),
-            kind: row.kind,
+            kind: Kind::of_number(row.kind, row.sum)?,
             header: row.header,
             data: row.header + u64::from(row.gap),
             size: row.size,
             packed: self.packed.get(number).copied().unwrap_or(row.size),
-            crc32c: row.checked.then_some(row.crc32c),
+            crc32c: row.checked.then_some(row.sum),
         })
+    }
+
+    /// A member by its number, unless a later member has its name.
+    pub fn current(&self, number: usize) -> Option<Entry<'_>> {
+        self.get(number).filter(|entry| entry.kind == Kind::Global || self.find(entry.name) == Some(number))
     }
 
     /// All members, in the order of the archive.
@@ -214,15 +215,15 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_a_name_is_found() {
+    fn the_last_of_a_name_is_found() {
         let mut index = Index::new(1 << 20);
         for (i, name) in ["a", "/d/b", "a", "", "c"].into_iter().enumerate() {
             index.add(&entry(name, i as u64 * 1024, i as u64)).unwrap();
         }
         index.checked(7);
         for (name, expected) in [
-            ("a", Some(0)),
-            ("/a", Some(0)),
+            ("a", Some(2)),
+            ("/a", Some(2)),
             ("d/b", Some(1)),
             ("/d/b", Some(1)),
             ("c", Some(4)),
@@ -232,6 +233,7 @@ mod tests {
         }
         assert_eq!(index.get(1), Some(entry("/d/b", 1024, 1)));
         assert_eq!(index.get(4), Some(Entry { crc32c: Some(7), ..entry("c", 4096, 4) }));
+        assert_eq!((index.current(0), index.current(2)), (None, index.get(2)));
         assert_eq!((index.len(), index.get(5)), (5, None));
     }
 
@@ -239,7 +241,7 @@ mod tests {
     fn packed_sizes_appear_with_the_first_that_differs() {
         let mut index = Index::new(1 << 20);
         index.add(&entry("a", 0, 5)).unwrap();
-        index.add(&Entry { packed: 3, kind: Kind::Deflated, ..entry("b", 9, 9) }).unwrap();
+        index.add(&Entry { packed: 3, kind: Kind::Deflated { crc32: 1 }, ..entry("b", 9, 9) }).unwrap();
         index.add(&entry("c", 20, 7)).unwrap();
         assert_eq!(index.entries().map(|e| e.packed).collect::<Vec<_>>(), [5, 3, 7]);
     }

@@ -7,6 +7,7 @@
 mod error;
 mod format;
 mod index;
+mod kind;
 mod listing;
 mod pack;
 pub mod pages;
@@ -14,12 +15,14 @@ mod pattern;
 mod pieces;
 pub mod records;
 mod scanner;
+mod streams;
 pub mod tar;
 pub mod zip;
 
 pub use error::ArchiveError;
 pub use format::Format;
-pub use index::{Entry, Index, Kind};
+pub use index::{Entry, Index};
+pub use kind::{Kind, Unreadable};
 pub use listing::{Listed, list, listed};
 pub use pack::{Codec, Packer, unpacker};
 pub use pattern::Pattern;

@@ -1,28 +1,31 @@
 //! Compression of archives. These readers and writers block, so they belong on threads of their own.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 
 use flate2::Compression;
-use flate2::read::{DeflateDecoder, MultiGzDecoder};
+use flate2::read::DeflateDecoder;
 use flate2::write::GzEncoder;
-use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
+use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
+
+use crate::streams::{Gzip, Lz4};
 
 /// The compression of an archive or of one member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Codec {
     /// gzip.
     Gzip,
-    /// An lz4 frame.
+    /// lz4 frames.
     Lz4,
     /// Raw deflate without a header, as in zip archives.
     Deflate,
 }
 
-/// Unpacks `input` as it is read.
+/// Unpacks `input` as it is read. The checksums of gzip and lz4 follow the content, so only a read to the end verifies
+/// them all.
 pub fn unpacker<'r>(codec: Codec, input: impl Read + 'r) -> Box<dyn Read + 'r> {
     match codec {
-        Codec::Gzip => Box::new(MultiGzDecoder::new(input)),
-        Codec::Lz4 => Box::new(FrameDecoder::new(input)),
+        Codec::Gzip => Box::new(Gzip::new(BufReader::new(input))),
+        Codec::Lz4 => Box::new(Lz4::new(BufReader::new(input))),
         Codec::Deflate => Box::new(DeflateDecoder::new(input)),
     }
 }
@@ -41,7 +44,7 @@ impl<W: Write> Packer<W> {
         match codec {
             Codec::Gzip => Some(Self::Gzip(GzEncoder::new(output, Compression::fast()))),
             Codec::Lz4 => {
-                let info = FrameInfo::new().block_size(BlockSize::Max256KB);
+                let info = FrameInfo::new().block_size(BlockSize::Max256KB).content_checksum(true);
                 Some(Self::Lz4(Box::new(FrameEncoder::with_frame_info(info, output))))
             }
             Codec::Deflate => None,

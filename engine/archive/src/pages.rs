@@ -12,18 +12,20 @@ use crate::{Entry, Format, Index, Kind};
 
 /// Bytes of a page. With its checksum it has 4 KiB.
 pub const PAGE_BYTES: usize = 4092;
-const MAGIC: &[u8; 8] = b"WEIRIX01";
+const MAGIC: &[u8; 8] = b"WEIRIX02";
 /// Bytes of a member's entry, without its name or hash.
 const ENTRY_BYTES: usize = 38;
 /// Members that fit into a page of the table.
 const ROWS_MAX: usize = (PAGE_BYTES - size_of::<u16>()) / (size_of::<u128>() + ENTRY_BYTES);
 /// Members in an average page of the table. About one page in a hundred is full, and continues in the next one.
 const ROWS_MEAN: usize = 56;
-const KINDS: [Kind; 5] = [Kind::File, Kind::Deflated, Kind::Directory, Kind::Global, Kind::Other];
+/// The version of [`MAGIC`] in a stamp. A new index overwrites an old one without a sync, so a crash may mix their
+/// pages. With this part of the stamp, a reader accepts only pages of its own version.
+const STAMP_VERSION: u32 = 2 << 8;
 
 /// The number that identifies a shard's format on disk. Each page's checksum includes this number.
 pub fn stamp(format: Format) -> u32 {
-    match format {
+    let number = match format {
         Format::Tar => 1,
         Format::TarGz => 2,
         Format::TarLz4 => 3,
@@ -31,7 +33,8 @@ pub fn stamp(format: Format) -> u32 {
         Format::TfRecord => 5,
         Format::TfRecordGz => 6,
         Format::MsgPack => 7,
-    }
+    };
+    STAMP_VERSION | number
 }
 
 /// Page 0.
@@ -183,15 +186,15 @@ fn put_entry(out: &mut Vec<u8>, entry: &Entry<'_>) {
     out.extend_from_slice(
         [entry.header, entry.data, entry.size, entry.packed].map(u64::to_le_bytes).as_flattened(),
     );
-    out.extend_from_slice(&entry.crc32c.unwrap_or(0).to_le_bytes());
-    out.extend_from_slice(&[u8::from(entry.crc32c.is_some()), entry.kind as u8]);
+    out.extend_from_slice(&entry.sum().to_le_bytes());
+    out.extend_from_slice(&[u8::from(entry.crc32c.is_some()), entry.kind.number()]);
 }
 
 fn take_entry(rest: &mut &[u8]) -> Option<Entry<'static>> {
     let mut number = || take(rest).map(u64::from_le_bytes);
     let (header, data, size, packed) = (number()?, number()?, number()?, number()?);
     let (sum, [has_sum, kind]) = (u32::from_le_bytes(take(rest)?), take(rest)?);
-    let kind = *KINDS.get(usize::from(kind))?;
+    let kind = Kind::of_number(kind, sum)?;
     Some(Entry { name: b"", kind, header, data, size, packed, crc32c: (has_sum == 1).then_some(sum) })
 }
 
@@ -212,8 +215,8 @@ mod tests {
             // Some names occur twice, and some have the maximum length.
             let name = |n: u64| format!("/{:0>1$}", n % 19_000, if n % 500 == 7 { 1023 } else { 1 });
             for n in 0..count {
-                let (kind, crc32c) =
-                    (KINDS[if n % 20 < 5 { n as usize % 5 } else { 0 }], (n % 3 > 0).then_some(n as u32));
+                let kind = Kind::all(n as u32)[if n % 20 < 12 { n as usize % 20 } else { 0 }];
+                let crc32c = (n % 3 > 0 && kind.crc32().is_none()).then_some(n as u32);
                 let (header, size) = (n << 30, n << 20);
                 let name = name(n).into_bytes();
                 index
@@ -229,6 +232,7 @@ mod tests {
             let mut loaded = Index::new(usize::MAX);
             head.list().for_each(|page| load(&pages[&page], &mut loaded).unwrap());
             assert!(loaded.entries().eq(index.entries()));
+            assert!(count < 2 || loaded.get(1).unwrap().kind == Kind::Deflated { crc32: 1 });
             for name in (0..count + 10).map(name) {
                 let name = &name.as_bytes()[1..];
                 let mut answers = head.pages_of(name).map(|page| look_up(&pages[&page], name).unwrap());

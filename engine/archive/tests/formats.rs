@@ -290,7 +290,9 @@ fn archives_of_other_programs_are_read() {
             let packed = &zip[data..data + entry.packed as usize];
             let mut content = Vec::new();
             match entry.kind {
-                Kind::Deflated => drop(unpacker(Codec::Deflate, packed).read_to_end(&mut content).unwrap()),
+                Kind::Deflated { .. } => {
+                    content = unpacked(Codec::Deflate, packed).unwrap();
+                }
                 _ => content.extend_from_slice(packed),
             }
             (String::from_utf8(entry.name.to_vec()).unwrap(), content)
@@ -340,6 +342,53 @@ fn damaged_archives_end_in_errors() {
         }
     }
     assert!(refused > rounds / 10, "only {refused} were refused");
+}
+
+fn unpacked(codec: Codec, bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut all = Vec::new();
+    unpacker(codec, bytes).read_to_end(&mut all).ok().map(|_| all)
+}
+
+#[test]
+fn compressed_streams_are_read_to_their_end_or_fail() {
+    let dir = tempfile::tempdir().unwrap();
+    let text = "the content of a frame ".repeat(20);
+    std::fs::write(dir.path().join("in"), &text).unwrap();
+    let lz4 = |options: &[&str]| run("lz4", &[options, &["-c", "in"]].concat(), dir.path());
+    let skippable = b"\x5a\x2a\x4d\x18\x03\0\0\0abc".to_vec();
+    // An empty block after the 7 bytes of the header.
+    let mut with_empty_block = lz4(&[]);
+    with_empty_block.splice(7..7, [0, 0, 0, 0x80]);
+    let frames =
+        [lz4(&["-BX", "--content-size"]), skippable, with_empty_block, lz4(&["-BD", "--no-frame-crc"])];
+    let gzip = [
+        packed(Codec::Gzip, text.as_bytes()),
+        packed(Codec::Gzip, b""),
+        packed(Codec::Gzip, text.as_bytes()),
+    ];
+    for (codec, parts, copies) in [(Codec::Lz4, &frames[..], 3), (Codec::Gzip, &gzip[..], 2)] {
+        let (all, expected) = (parts.concat(), text.repeat(copies).into_bytes());
+        assert_eq!(unpacked(codec, &all).as_ref(), Some(&expected), "{codec:?}");
+        assert_eq!(unpacked(codec, &[&all[..], &[0; 20_000]].concat()), Some(expected), "{codec:?}");
+        assert_eq!(unpacked(codec, &[&all[..], b"other bytes"].concat()), None, "{codec:?}");
+        let ends: Vec<usize> = (1..=parts.len()).map(|count| parts[..count].concat().len()).collect();
+        for end in 1..all.len() {
+            assert_eq!(unpacked(codec, &all[..end]).is_some(), ends.contains(&end), "{codec:?} cut at {end}");
+        }
+    }
+}
+
+#[test]
+fn a_tar_continues_after_its_end_mark() {
+    let of = |name: &str| tar_of(&vec![(name.into(), b"text".to_vec())], Dialect::Pax);
+    let (first, second) = (of("a"), of("b"));
+    let read =
+        |parts: &[&[u8]]| scan(&parts.concat(), 100, false).ok().map(|(index, end)| (index.len(), end));
+    assert_eq!(read(&[&first, &second, &[0; 700]]), Some((2, 3072)));
+    assert_eq!(read(&[&first, &[b's'; 2000]]), Some((1, 1024)), "a signature follows");
+    assert_eq!(read(&[&first, b"x", &second[1..]]), None, "the next header is damaged");
+    assert_eq!(read(&[&first, &second[..400]]), None, "the next header is cut");
+    assert_eq!(read(&[&first[..1536], &second[512..]]), None, "the next header is erased");
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //! nodes write.
 
 mod archive_rig;
+#[path = "archives/irregular.rs"]
+mod irregular;
 mod nodes;
 
 use std::fs;
@@ -211,8 +213,8 @@ fn members_are_added() {
         let member = follow(&cluster, &format!("GET /v1/objects/b/{shard}?archpath=d/b"), &[], b"");
         assert!(member.body == content(9, 300_000), "{shard}: {}", member.status);
     }
-    // If two members have the same name, a read returns the first.
-    assert_eq!(follow(&cluster, "GET /v1/objects/b/new.tar?archpath=a", &[], b"").body, b"one");
+    // If two members have the same name, a read returns the last.
+    assert_eq!(follow(&cluster, "GET /v1/objects/b/new.tar?archpath=a", &[], b"").body, content(9, 9));
     assert_eq!(put("new.tar", "only", "0", b"alone").status, 200);
     assert_eq!(follow(&cluster, "GET /v1/objects/b/new.tar?archpath=a", &[], b"").status, 404);
     // Appends to archives of the other formats, both new archives and those that other programs made.

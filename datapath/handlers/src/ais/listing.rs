@@ -15,7 +15,7 @@ use weir_shard::http::answer::Answer;
 use weir_types::{Access, Bucket, ObjectName};
 
 use super::Ais;
-use super::batch::{Mode, Sources};
+use super::batch::{Mode, Sources, Unread, Why};
 use crate::archive::decode_files;
 
 /// Objects whose members are asked for at a time.
@@ -48,7 +48,7 @@ impl Ais<'_, '_> {
         let unreadable = || AisError::Internal("a page of a listing is not readable".into());
         let objects = LsoRes::read(&page.body).ok_or_else(unreadable)?;
         let grant = Grant::of_job("list-archives", [(wanted.bucket.clone(), Access::GET)]);
-        let page = self.page_with_members(&wanted, &grant, objects).await;
+        let page = self.page_with_members(&wanted, &grant, objects).await?;
         let accept = self.request.head.header("accept").unwrap_or_default();
         Ok(match accepts_msgpack(accept) {
             true => Answer::new(200).body(CONTENT_MSGPACK, page.msgpack()),
@@ -56,7 +56,12 @@ impl Ais<'_, '_> {
         })
     }
 
-    async fn page_with_members(&self, wanted: &WithMembers, grant: &Grant, mut page: LsoRes) -> LsoRes {
+    async fn page_with_members(
+        &self,
+        wanted: &WithMembers,
+        grant: &Grant,
+        mut page: LsoRes,
+    ) -> Result<LsoRes, AisError> {
         let (bucket, msg) = (Arc::new(wanted.bucket.clone()), &wanted.msg);
         let limit = msg.page_entries(&bucket);
         let objects = std::mem::take(&mut page.entries);
@@ -65,7 +70,7 @@ impl Ais<'_, '_> {
         for window in objects.chunks(WINDOW) {
             if page.entries.len() >= limit {
                 page.continuation_token = before;
-                return page;
+                return Ok(page);
             }
             let room = limit - page.entries.len();
             let mut items = Vec::new();
@@ -94,12 +99,11 @@ impl Ais<'_, '_> {
             for object in window {
                 if page.entries.len() >= limit {
                     page.continuation_token = before;
-                    return page;
+                    return Ok(page);
                 }
                 let next = numbers.next_if(|(_, item)| item.object.as_str() == object.name);
                 let files = match next {
-                    // An archive that cannot be read is listed like any object.
-                    Some((number, _)) => members.collect(number, u64::MAX).await.ok(),
+                    Some((number, _)) => files_of(object, members.collect(number, u64::MAX).await)?,
                     None => None,
                 };
                 let begun = within.take().filter(|(archive, _)| *archive == object.name).map(|(_, n)| n);
@@ -111,7 +115,7 @@ impl Ais<'_, '_> {
                 for (sent, (name, size)) in (begun.unwrap_or(0)..).zip(decode_files(&files)) {
                     if page.entries.len() >= limit {
                         page.continuation_token = member_token(&before, &object.name, sent);
-                        return page;
+                        return Ok(page);
                     }
                     page.entries.push(LsoEntry {
                         name: format!(
@@ -127,7 +131,19 @@ impl Ais<'_, '_> {
                 before.clone_from(&object.name);
             }
         }
-        page
+        Ok(page)
+    }
+}
+
+/// The encoded files of an archive. `None` if it is damaged or gone: it is then listed like any object. A passing
+/// failure ends the listing, because the archive would look as if it had no members.
+fn files_of(archive: &LsoEntry, read: Result<Vec<u8>, Unread>) -> Result<Option<Vec<u8>>, AisError> {
+    match read {
+        Err(Unread { why: Why::Failed | Why::Elsewhere, text }) => {
+            let what = format!("the members of {:?} cannot be listed: {text}", archive.name);
+            Err(AisError::Unavailable { what, retry_s: 1 })
+        }
+        read => Ok(read.ok()),
     }
 }
 

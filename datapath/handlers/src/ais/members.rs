@@ -8,13 +8,12 @@ use weir_http::BodyLength;
 use weir_shard::Op;
 use weir_shard::http::answer::{Answer, add_field, start_head};
 use weir_shard::http::serve::Handled;
-use weir_shard::object::get::SendFailure;
 use weir_shard::object::place::Place;
 use weir_types::{ByteRange, ObjectName, RangeSpec};
 
 use super::Ais;
 use super::errors::{Refusal, about};
-use crate::archive::{self, Archive, MemberError};
+use crate::archive::{self, Archive, MemberError, Unsent};
 
 impl Ais<'_, '_> {
     pub(super) async fn get_members(
@@ -26,40 +25,31 @@ impl Ais<'_, '_> {
         if members.latest {
             self.refresh(place).await?;
         }
-        // Report an invalid pattern before the archive is opened, which may download it.
-        let pattern = match &members.pick {
-            Pick::One(_) => None,
-            Pick::Fitting { mode, text } => {
-                let pattern = Pattern::new(mode, text).map_err(|e| AisError::Bad(e.to_string()))?;
-                if self.request.head.header("range").is_some_and(|range| !range.is_empty()) {
-                    let what = format!("a range of several members of {}/{}", place.bucket, place.name);
-                    return Err(AisError::from(Unsupported::new("read", what)).into());
-                }
-                Some(pattern)
-            }
+        let (mode, text) = match &members.pick {
+            Pick::One(path) => return self.get_member(conn, place, &members.mime, path).await,
+            Pick::Fitting { mode, text } => (mode, text),
         };
-        let archive = self.open_archive(place, &members.mime).await?;
-        match (&members.pick, pattern) {
-            (Pick::One(path), _) => self.get_member(conn, place, &archive, path).await,
-            (Pick::Fitting { text, .. }, Some(pattern)) => {
-                self.get_fitting(conn, place, &archive, &pattern, text).await
-            }
-            (Pick::Fitting { .. }, None) => {
-                Err(AisError::Internal("a choice of members without a pattern".into()).into())
-            }
+        // Report an invalid pattern before the archive is opened, which may download it.
+        let pattern = Pattern::new(mode, text).map_err(|e| AisError::Bad(e.to_string()))?;
+        if self.request.head.header("range").is_some_and(|range| !range.is_empty()) {
+            let what = format!("a range of several members of {}/{}", place.bucket, place.name);
+            return Err(AisError::from(Unsupported::new("read", what)).into());
         }
+        let archive = archive::open(self.request.shard, place, &members.mime).await;
+        let archive = archive.map_err(|error| self.member_refused(place, "", error))?;
+        self.get_fitting(conn, place, &archive, &pattern, text).await
     }
 
     async fn get_member(
         &self,
         conn: &Conn,
         place: &Place,
-        archive: &Archive,
+        mime: &str,
         path: &str,
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let failed = |error| self.member_refused(place, path, error);
-        let entry = archive.find(path).await.map_err(failed)?;
+        let (archive, entry) = archive::open_member(shard, place, mime, path).await.map_err(failed)?;
         let asked = self.request.head.header("range").filter(|value| !value.is_empty());
         let wanted = match asked.map(|range| RangeSpec::parse(range).and_then(|r| r.resolve(entry.size))) {
             None => ByteRange { start: 0, len: entry.size },
@@ -92,19 +82,19 @@ impl Ais<'_, '_> {
         shard.add_staleness(&mut fields);
         add_field(&mut fields, "Content-Type", Format::Tar.content_type());
         fields.finish(BodyLength::Length(selection.bytes()), self.request.keep);
-        let sent = selection.send(shard, conn, head).await;
+        let sent = selection.send(conn, place, head).await;
         self.sent(place, 200, sent)
     }
 
     /// Ends a GET whose answer was sent, completely or not.
-    fn sent(&self, place: &Place, status: u16, sent: Result<(), SendFailure>) -> Result<Handled, Refusal> {
+    fn sent(&self, place: &Place, status: u16, sent: Result<(), Unsent>) -> Result<Handled, Refusal> {
         match sent {
             Ok(()) => Ok(Handled { op: Op::Get, status, broken: false }),
             Err(failed) if failed.head_left => {
-                failed.error.log_cut(&self.request.id_text());
+                archive::failure(failed.error).log_cut(&self.request.id_text());
                 Err(Refusal::Broken { status })
             }
-            Err(failed) => Err(about(failed.error, &self.node(), &place.bucket, &place.name)),
+            Err(failed) => Err(self.member_refused(place, "", failed.error)),
         }
     }
 
@@ -138,19 +128,14 @@ impl Ais<'_, '_> {
         let Pick::One(path) = &members.pick else {
             return Err(AisError::Internal("HEAD of several members".into()).into());
         };
-        let archive = self.open_archive(place, &members.mime).await?;
-        let entry = archive.find(path).await.map_err(|error| self.member_refused(place, path, error))?;
+        let found = archive::open_member(self.request.shard, place, &members.mime, path).await;
+        let (_, entry) = found.map_err(|error| self.member_refused(place, path, error))?;
         let mut answer = Answer::new(200).header(names::PRESENT, "true");
         for (name, value) in checksum(&entry) {
             answer = answer.header(name, value);
         }
         answer.length = Some(entry.size);
         self.answer(conn, Op::Head, answer).await
-    }
-
-    async fn open_archive(&self, place: &Place, mime: &str) -> Result<Archive, Refusal> {
-        let opened = archive::open(self.request.shard, place, mime).await;
-        opened.map_err(|error| self.member_refused(place, "", error))
     }
 
     /// The name of a member in messages: the archive's name, a slash, and the member's path.
@@ -165,7 +150,7 @@ impl Ais<'_, '_> {
                 let object = self.member_name(place, path);
                 AisError::ObjectNotFound { node: self.node(), object }.into()
             }
-            MemberError::Archive(error) => {
+            error @ (MemberError::Archive(_) | MemberError::Unreadable(..)) => {
                 let archive = Cname::new(&place.bucket, &place.name);
                 AisError::Bad(format!("{archive}: {error}")).into()
             }

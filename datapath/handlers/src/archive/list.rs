@@ -1,4 +1,5 @@
-//! Lists the files of an archive by name, as listings show them.
+//! Lists the files of an archive by name, as listings show them. Each name appears once, and members that cannot be
+//! read appear too.
 
 use futures_channel::oneshot;
 use weir_archive::Entry;
@@ -21,8 +22,8 @@ impl Archive {
         while at < self.members.index().len() {
             {
                 let index = self.members.index();
-                let entries = (at..at + STEP).filter_map(|number| index.get(number));
-                let of_files = entries.filter(Entry::is_file);
+                let entries = (at..at + STEP).filter_map(|number| index.current(number));
+                let of_files = entries.filter(Entry::is_listed);
                 files.extend(of_files.map(|entry| (entry.name.to_vec(), entry.size)));
             }
             at += STEP;

@@ -1,8 +1,9 @@
 //! Finds the members of an archive once, and shares the result among all requests.
 //!
 //! A large archive has a stored index, in which one read finds a member. Otherwise one task reads the
-//! archive's headers, fills an index in memory, and stores it. A request gets its member as soon as the task
-//! has reached that member. The task reads small members on the way, so that each gets a checksum.
+//! archive's headers, fills an index in memory, and stores it. Requests wait for the end of the task, because a later
+//! member may have the same name, and because the checksum of a compressed archive comes last. The task reads small
+//! members on the way, so that each gets a checksum.
 
 use std::any::Any;
 use std::cell::{Cell, Ref, RefCell};
@@ -43,7 +44,10 @@ pub(crate) struct Members {
 /// Why the members of an archive cannot all be known.
 #[derive(Clone, Debug)]
 enum ScanError {
+    /// The members before the fault can be read.
     Archive(ArchiveError),
+    /// A compressed archive was not unpacked to its end, so any of its members may be damaged.
+    Unverified(ArchiveError),
     Store(StoreError),
 }
 
@@ -60,7 +64,7 @@ impl From<StoreError> for ScanError {
 impl From<ScanError> for MemberError {
     fn from(error: ScanError) -> Self {
         match error {
-            ScanError::Archive(error) => Self::Archive(error),
+            ScanError::Archive(error) | ScanError::Unverified(error) => Self::Archive(error),
             ScanError::Store(error) => error.into(),
         }
     }
@@ -68,7 +72,7 @@ impl From<ScanError> for MemberError {
 impl From<MemberError> for ScanError {
     fn from(error: MemberError) -> Self {
         match error {
-            MemberError::Archive(error) => Self::Archive(error),
+            MemberError::Archive(error) => Self::Unverified(error),
             MemberError::Failure(Failure::Store(error)) => Self::Store(error),
             _ => Self::Store(StoreError::GivenUp("the archive could not be unpacked")),
         }
@@ -128,8 +132,7 @@ impl Members {
         self.index.borrow()
     }
 
-    /// Waits until the member `path` is found, or until it is certain that there is none. In a file of
-    /// records, a numeric `path` is the index of a record.
+    /// Finds the last member with the name `path`. In a file of records, a numeric `path` is the index of a record.
     pub(super) async fn find(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
@@ -143,16 +146,14 @@ impl Members {
                 None => self.stored.set(None),
             }
         }
-        self.fill(shard, opened)?;
-        poll_fn(|cx| {
-            let index = self.index.borrow();
-            let number = place.or_else(|| index.find(path.as_bytes()));
-            if let Some(entry) = number.and_then(|number| index.get(number)) {
-                return Poll::Ready(Ok(entry.unnamed()));
-            }
-            self.poll_ended(cx.waker()).map(|ended| ended.and(Err(MemberError::Missing)))
-        })
-        .await
+        let ended = self.all(shard, opened).await;
+        let is_usable = matches!(*self.ended.borrow(), Some(Ok(_) | Err(ScanError::Archive(_))));
+        let index = self.index.borrow();
+        let number = place.or_else(|| index.find(path.as_bytes())).filter(|_| is_usable);
+        match number.and_then(|number| index.get(number)) {
+            Some(entry) => Ok(entry.unnamed()),
+            None => ended.and(Err(MemberError::Missing)),
+        }
     }
 
     /// Waits until all members are known. Returns where the end mark of a tar begins.
@@ -177,11 +178,6 @@ impl Members {
             }
         }
     }
-
-    /// Wakes all requests that wait for a member.
-    fn wake(&self) {
-        self.waiting.take().into_iter().for_each(Waker::wake);
-    }
 }
 
 impl Derived for Members {
@@ -202,7 +198,7 @@ impl Drop for Scan {
     fn drop(&mut self) {
         let gone = || Err(ScanError::Store(StoreError::GivenUp("the archive's members were not all found")));
         self.members.ended.borrow_mut().get_or_insert_with(gone);
-        self.members.wake();
+        self.members.waiting.take().into_iter().for_each(Waker::wake);
     }
 }
 
@@ -293,15 +289,19 @@ impl Scan {
         let begin = |slot| Unpacked::begin(&self.shard, slot, self.opened.clone(), codec, all, 0);
         let mut unpacked = Slot::of_scan().and_then(begin).map_err(MemberError::from)?;
         let mut scanner = Scanner::new(self.members.format, None);
-        while !scanner.ended() {
-            let Some(piece) = unpacked.next().await? else { break };
-            self.feed(&mut scanner, &piece)?;
+        let mut fed = Ok(());
+        // The stream is read beyond the end of the tar, and beyond a fault in it, to verify the members so far.
+        while let Some(piece) = unpacked.next().await? {
+            fed = fed.and_then(|()| self.feed(&mut scanner, &piece));
+            if fed.is_err() && self.members.index().is_empty() {
+                break;
+            }
             if self.shard.handle.now() > give_up {
                 let what = "it takes too long to unpack";
-                return Err(ArchiveError::Damaged { what, at: scanner.at() }.into());
+                return Err(ScanError::Unverified(ArchiveError::Damaged { what, at: scanner.at() }));
             }
         }
-        Ok(scanner.finish()?)
+        Ok(fed.and_then(|()| scanner.finish())?)
     }
 
     async fn zip(&self) -> Result<u64, ScanError> {
@@ -314,15 +314,12 @@ impl Scan {
         let mut pieces = Pieces::of(&self.opened, range);
         while let Some(piece) = pieces.next().await? {
             reader.feed(piece.bytes(), &mut self.members.index.borrow_mut())?;
-            self.members.wake();
         }
         reader.finish()?;
         Ok(directory.offset)
     }
 
     fn feed(&self, scanner: &mut Scanner, bytes: &[u8]) -> Result<(), ArchiveError> {
-        let fed = scanner.feed(bytes, &mut self.members.index.borrow_mut());
-        self.members.wake();
-        fed
+        scanner.feed(bytes, &mut self.members.index.borrow_mut())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Uncompressed members are ranges of the object, and are sent like any range. These are members of a plain tar,
 //! records, and uncompressed members of a zip archive. All other members come from a stream that a separate thread
-//! unpacks.
+//! unpacks. A whole member of a zip archive is compared with its CRC-32 on the way.
 
 mod file;
 mod list;
@@ -16,9 +16,9 @@ mod unpack;
 use std::rc::Rc;
 
 use weir_archive::tar::{BLOCK_BYTES, Dialect};
-use weir_archive::{ArchiveError, Codec, Entry, Format, Kind, zip};
+use weir_archive::{ArchiveError, Codec, Entry, Format, Kind, Unreadable, zip};
 use weir_shard::object::get::{self, Seekable};
-use weir_shard::object::opened::Opened;
+use weir_shard::object::opened::{self, Opened};
 use weir_shard::object::partial::Pieces;
 use weir_shard::object::place::Place;
 use weir_shard::{Failure, Shard};
@@ -30,9 +30,10 @@ pub(crate) use list::decode as decode_files;
 pub(crate) use members::Members;
 pub(crate) use pack::Packing;
 use part::Content;
-pub(crate) use part::Part;
+pub(crate) use part::{Part, Unsent};
 use threads::Slot;
 use unpack::Unpacked;
+pub(crate) use unpack::failure;
 
 /// Why a member cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +41,9 @@ pub(crate) enum MemberError {
     /// The archive has no such member.
     #[error("the archive has no such file")]
     Missing,
+    /// The archive has the member, but its content cannot be read.
+    #[error("the member {0:?} cannot be read: it is {1}")]
+    Unreadable(String, Unreadable),
     /// The object is no archive, or a damaged one.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
@@ -84,6 +88,30 @@ pub(crate) async fn open(shard: &Rc<Shard>, place: &Place, mime: &str) -> Result
     Ok(Archive { shard: shard.clone(), opened, again, members, counted })
 }
 
+/// Opens an archive, and finds a member that can be read. Falls back to another copy of a damaged object.
+pub(crate) async fn open_member(
+    shard: &Rc<Shard>,
+    place: &Place,
+    mime: &str,
+    path: &str,
+) -> Result<(Archive, Entry<'static>), MemberError> {
+    let mut archive = open(shard, place, mime).await?;
+    let mut found = archive.members.find(shard, &archive.opened, path).await;
+    if matches!(found, Err(MemberError::Failure(Failure::Store(_))))
+        && let Some(copy) = Box::pin(opened::another(shard, place, &archive.opened)).await
+    {
+        archive.members = Members::of(shard, &copy, archive.members.format()).await;
+        found = archive.members.find(shard, &copy, path).await;
+        archive.opened = copy;
+    }
+    let entry = found?;
+    match entry.kind {
+        Kind::Unreadable(why) => Err(MemberError::Unreadable(path.into(), why)),
+        _ if entry.is_file() => Ok((archive, entry)),
+        _ => Err(MemberError::Missing),
+    }
+}
+
 /// Opens an object, or a range of it. `wanted` gets the size of the object and returns the range. `sum` is the
 /// crc32c of that range, if it is known. `expected` is the range as far as it is known without the size.
 pub(crate) async fn object(
@@ -96,7 +124,14 @@ pub(crate) async fn object(
     let found = get::open_seekable(shard, place, expected).await?;
     let ByteRange { start, len: size } = wanted(found.opened.object.size())?;
     found.count(shard, place, size);
-    Ok(Part { opened: found.opened, again: found.again, content: Content::Range(start), size, sum })
+    Ok(Part {
+        opened: found.opened,
+        again: found.again,
+        content: Content::Range(start),
+        size,
+        sum,
+        check: None,
+    })
 }
 
 /// Reads and verifies a range into memory.
@@ -133,19 +168,6 @@ impl Archive {
         Ok(Some(self.members.index().entries().filter(Entry::is_file).count() as u64))
     }
 
-    /// Finds a member that can be read.
-    pub(crate) async fn find(&self, path: &str) -> Result<Entry<'static>, MemberError> {
-        let entry = self.members.find(&self.shard, &self.opened, path).await?;
-        match entry.kind {
-            Kind::File | Kind::Deflated => Ok(entry),
-            Kind::Directory | Kind::Global => Err(MemberError::Missing),
-            Kind::Other => {
-                let what = "the member is a link, sparse, encrypted or packed in an unknown way";
-                Err(ArchiveError::Damaged { what, at: entry.header }.into())
-            }
-        }
-    }
-
     /// Where the end mark of a tar begins, and how it stores long names.
     pub(crate) async fn end(&self) -> Result<(u64, Dialect), MemberError> {
         let end = match self.members.stored() {
@@ -162,7 +184,7 @@ impl Archive {
         let codec = self.members.format().codec()?;
         let (opened, again) = (self.opened.clone(), self.again);
         let content = Content::Packed { codec, packed: opened.object.all(), from: 0 };
-        Some(Part { opened, again, content, size: end, sum: None })
+        Some(Part { opened, again, content, size: end, sum: None, check: None })
     }
 
     /// The directory of a zip archive: its bytes and the number of its members. `None` if the archive cannot grow,
@@ -212,7 +234,9 @@ impl Archive {
                     return Err(ArchiveError::Truncated { end: all.len, expected }.into());
                 }
                 match entry.kind {
-                    Kind::Deflated => packed(Codec::Deflate, ByteRange { start, len: entry.packed }, 0),
+                    Kind::Deflated { .. } => {
+                        packed(Codec::Deflate, ByteRange { start, len: entry.packed }, 0)
+                    }
                     _ => range(start),
                 }
             }
@@ -222,6 +246,7 @@ impl Archive {
             found.count(&self.shard, place, wanted.len);
         }
         let sum = entry.crc32c.filter(|_| wanted.len == entry.size);
-        Ok(Part { opened, again, content, size: wanted.len, sum })
+        let check = zip::Check::of(entry).filter(|_| wanted.len == entry.size).map(Box::new);
+        Ok(Part { opened, again, content, size: wanted.len, sum, check })
     }
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use weir_archive::Codec;
+use weir_archive::{ArchiveError, Codec, zip};
 use weir_conn::Conn;
 use weir_disks::uring::RingBuf;
 use weir_shard::object::get::{self, Outgoing, Readable, SendFailure};
@@ -38,6 +38,15 @@ pub(crate) struct Part {
     pub(super) size: u64,
     /// crc32c of these bytes, if it is known.
     pub(super) sum: Option<u32>,
+    /// For a whole member of a zip archive: the check against the archive's own checksum.
+    pub(super) check: Option<Box<zip::Check>>,
+}
+
+/// Why members were not sent completely.
+pub(crate) struct Unsent {
+    pub(crate) error: MemberError,
+    /// Whether the head was sent. Then only closing the connection tells the client about the error.
+    pub(crate) head_left: bool,
 }
 
 impl Part {
@@ -59,13 +68,15 @@ impl Part {
         if let Content::Range(start) = self.content {
             let range = ByteRange { start, len: self.size };
             get::choose_way(&self.opened, range)?;
-            return match bytes_of(&self.opened, range).await {
+            let bytes = match bytes_of(&self.opened, range).await {
                 Err(error) => match Box::pin(opened::another(shard, place, &self.opened)).await {
-                    Some(copy) => Ok(bytes_of(&copy, range).await?),
-                    None => Err(error.into()),
+                    Some(copy) => bytes_of(&copy, range).await?,
+                    None => return Err(error.into()),
                 },
-                read => Ok(read?),
+                Ok(bytes) => bytes,
             };
+            self.check.clone().map_or(Ok(()), |mut check| check.feed(&bytes))?;
+            return Ok(bytes);
         }
         let slot = Slot::short().await?;
         let (mut reader, mut all) = (self.reader_with(shard, || Ok(slot))?, Vec::new());
@@ -87,14 +98,19 @@ impl Part {
         slot: impl FnOnce() -> Result<Slot, Failure>,
     ) -> Result<PartReader, Failure> {
         let opened = self.opened.clone();
-        Ok(match self.content {
-            Content::Range(start) => {
-                PartReader::Range(Pieces::of(&opened, ByteRange { start, len: self.size }))
-            }
+        let source = match self.content {
+            Content::Range(start) => Source::Range(Pieces::of(&opened, ByteRange { start, len: self.size })),
             Content::Packed { codec, packed, from } => {
-                PartReader::Packed(Unpacked::begin(shard, slot()?, opened, codec, packed, from)?, self.size)
+                Source::Packed(Unpacked::begin(shard, slot()?, opened, codec, packed, from)?)
             }
-        })
+        };
+        Ok(PartReader { source, size: self.size, left: self.size, check: self.check.clone() })
+    }
+
+    /// The range of the object, if the bytes can be sent as they are, without a check of their own.
+    fn plain(&self) -> Option<ByteRange> {
+        let (Content::Range(start), None) = (self.content, &self.check) else { return None };
+        Some(ByteRange { start, len: self.size })
     }
 
     /// Sends the bytes as the rest of an answer whose head is already sent. Falls back to another copy of the object if
@@ -106,14 +122,13 @@ impl Part {
         place: &Place,
     ) -> Result<(), Failure> {
         let mut out = Outgoing::headless(conn);
-        let done = match (self.send_within(shard, &mut out).await, self.content) {
-            (Err(Failure::Store(error)), Content::Range(start))
+        let done = match (self.send_within(shard, &mut out, place).await, self.plain()) {
+            (Err(MemberError::Failure(Failure::Store(error))), Some(range))
                 if place.has_spare(self.opened.object.record()) =>
             {
-                let range = ByteRange { start, len: self.size };
                 Box::pin(get::rest_of_copy(shard, &mut out, place, &self.opened, range, error)).await
             }
-            (done, _) => done,
+            (done, _) => done.map_err(unpack::failure),
         };
         shard.metrics.bytes_out.fetch_add(out.sent, Relaxed);
         done
@@ -126,40 +141,54 @@ impl Part {
         conn: &Conn,
         place: &Place,
         head: Vec<u8>,
-    ) -> Result<(), SendFailure> {
+    ) -> Result<(), Unsent> {
         if let Some((buf, bytes)) = self.alone(shard, place).await {
             let sent = conn.send_two(&head, buf.get(bytes).unwrap_or_default()).await;
             shard.metrics.bytes_out.fetch_add(self.size, Relaxed);
-            return sent.map_err(|error| SendFailure { error: error.into(), head_left: true });
+            return sent.map_err(|error| Unsent { error: Failure::from(error).into(), head_left: true });
         }
-        if let Content::Range(start) = self.content {
+        if let Some(range) = self.plain() {
             // `get::send` falls back to another copy of the object if this one is damaged.
             let readable = Readable::of(self.opened.clone(), self.again);
-            let range = ByteRange { start, len: self.size };
-            return get::send(shard, conn, place, readable, range, head).await;
+            let sent = get::send(shard, conn, place, readable, range, head).await;
+            return sent
+                .map_err(|SendFailure { error, head_left }| Unsent { error: error.into(), head_left });
         }
         let mut out = Outgoing::new(conn, head);
-        let done = match self.send_within(shard, &mut out).await {
-            Ok(()) => out.flush().await,
+        let done = match self.send_within(shard, &mut out, place).await {
+            Ok(()) => out.flush().await.map_err(MemberError::from),
             Err(error) => Err(error),
         };
         shard.metrics.bytes_out.fetch_add(out.sent, Relaxed);
-        done.map_err(|error| SendFailure { error, head_left: out.head_left() })
+        done.map_err(|error| Unsent { error, head_left: out.head_left() })
     }
 
     /// Sends these bytes as a part of an answer.
-    pub(super) async fn send_within(&self, shard: &Rc<Shard>, out: &mut Outgoing<'_>) -> Result<(), Failure> {
-        match self.content {
-            Content::Range(start) => {
-                let range = ByteRange { start, len: self.size };
-                get::body(shard, out, &self.opened, self.again, range).await
-            }
-            Content::Packed { .. } => {
-                let mut reader = self.reader(shard)?;
-                while let Some(piece) = reader.next().await? {
-                    out.send_bytes(&piece).await?;
+    pub(super) async fn send_within(
+        &self,
+        shard: &Rc<Shard>,
+        out: &mut Outgoing<'_>,
+        place: &Place,
+    ) -> Result<(), MemberError> {
+        if let Some(range) = self.plain() {
+            return Ok(get::body(shard, out, &self.opened, self.again, range).await?);
+        }
+        if let Content::Range(start) = self.content {
+            get::choose_way_of(shard, &self.opened, self.again, ByteRange { start, len: self.size })?;
+        }
+        let (mut reader, mut is_first_copy) = (self.reader(shard)?, true);
+        loop {
+            match (reader.next().await, self.content) {
+                (Ok(Some(piece)), _) => out.send_bytes(&piece).await?,
+                (Ok(None), _) => return Ok(()),
+                (Err(MemberError::Failure(Failure::Store(error))), Content::Range(start))
+                    if is_first_copy =>
+                {
+                    let copy = Box::pin(opened::another(shard, place, &self.opened)).await.ok_or(error)?;
+                    let rest = ByteRange { start: start + self.size - reader.left, len: reader.left };
+                    (reader.source, is_first_copy) = (Source::Range(Pieces::of(&copy, rest)), false);
                 }
-                Ok(())
+                (Err(error), _) => return Err(error),
             }
         }
     }
@@ -187,26 +216,35 @@ impl Part {
 }
 
 /// Reads a part piece by piece.
-pub(crate) enum PartReader {
+pub(crate) struct PartReader {
+    source: Source,
+    size: u64,
+    /// Bytes that are left to read.
+    left: u64,
+    check: Option<Box<zip::Check>>,
+}
+
+enum Source {
     /// Verified blocks of an object.
     Range(Pieces),
-    /// Unpacked bytes, and the number of bytes that are left to read.
-    Packed(Unpacked, u64),
+    /// Unpacked bytes, which may continue beyond the part.
+    Packed(Unpacked),
 }
 
 impl PartReader {
-    /// The next bytes, or `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<u8>>, Failure> {
-        match self {
-            Self::Range(pieces) => Ok(pieces.next().await?.map(|piece| piece.bytes().to_vec())),
-            Self::Packed(_, 0) => Ok(None),
-            Self::Packed(unpacked, left) => {
-                let piece = unpacked.next().await.map_err(unpack::failure)?;
-                let mut piece = piece.ok_or_else(unpack::ended_early)?;
-                piece.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
-                *left -= piece.len() as u64;
-                Ok(Some(piece))
-            }
-        }
+    /// The next bytes, or `None` at the end. A part that fails its check never gives its last bytes.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<u8>>, MemberError> {
+        let was_left = self.left;
+        let piece = match &mut self.source {
+            _ if was_left == 0 => Some(Vec::new()),
+            Source::Range(pieces) => pieces.next().await?.map(|piece| piece.bytes().to_vec()),
+            Source::Packed(unpacked) => unpacked.next().await?,
+        };
+        let (end, expected) = (self.size - was_left, self.size);
+        let mut piece = piece.ok_or(ArchiveError::Truncated { end, expected })?;
+        piece.truncate(usize::try_from(was_left).unwrap_or(usize::MAX));
+        self.left -= piece.len() as u64;
+        self.check.as_mut().map_or(Ok(()), |check| check.feed(&piece))?;
+        Ok((was_left > 0).then_some(piece))
     }
 }

@@ -1,62 +1,77 @@
-//! Sends several members of an archive as one tar. Members of a tar keep their original headers.
+//! Sends several members of an archive as one tar. Members of a tar keep their original headers. A hard link becomes a
+//! regular file, because the answer may lack the file that it names.
 
-use std::rc::Rc;
+use std::collections::BTreeMap;
 
 use weir_archive::tar::{self, Dialect, END_BYTES};
-use weir_archive::{ArchiveError, Codec, Format, Kind, Pattern};
+use weir_archive::{ArchiveError, Codec, Entry, Format, Kind, Pattern};
 use weir_conn::Conn;
-use weir_shard::object::get::{Outgoing, SendFailure, body};
-use weir_shard::{Failure, Shard};
+use weir_shard::Failure;
+use weir_shard::object::get::{Outgoing, body};
+use weir_shard::object::place::Place;
 use weir_types::ByteRange;
 
 use super::unpack::{self, Unpacked};
-use super::{Archive, MemberError, Slot};
+use super::{Archive, MemberError, Slot, Unsent};
+
+/// Memory for the files that the chosen hard links of a compressed tar name, in bytes.
+const LINKED_BYTES_MAX: u64 = 4 << 20;
+/// Further hard links in one answer. Each unpacks the archive again up to its file.
+const UNPACKED_AGAIN_MAX: usize = 32;
 
 /// The members of an archive that fit a pattern.
 pub(crate) struct Selection<'a> {
     archive: &'a Archive,
-    /// Ranges of the unpacked tar, each from a member's header to the end of its padding. Adjacent ranges are merged.
-    ranges: Vec<ByteRange>,
-    /// Numbers of the members of a zip archive, which get new headers.
-    numbers: Vec<usize>,
+    steps: Vec<Step>,
+    /// Offsets and sizes of the linked files that are kept in memory.
+    linked: BTreeMap<u64, u64>,
     bytes: u64,
+}
+
+/// A part of the answer.
+enum Step {
+    /// A range of the unpacked tar, from a member's header to the end of its padding. Adjacent ranges are merged.
+    Range(ByteRange),
+    /// The number of a member that gets a new header: a hard link, or a file of a zip archive.
+    Member(usize),
 }
 
 impl Archive {
     /// Chooses members. `None` if none fits.
     pub(crate) async fn select(&self, pattern: &Pattern) -> Result<Option<Selection<'_>>, MemberError> {
-        if self.members.format().records().is_some() {
+        let format = self.members.format();
+        if format.records().is_some() {
             let what = "records have no headers for a tar: ask for one record by its number";
             return Err(ArchiveError::Unsupported(what).into());
         }
         self.all().await?;
         let index = self.members.index();
-        let (mut ranges, mut numbers, mut bytes) = (Vec::<ByteRange>::new(), Vec::new(), END_BYTES as u64);
+        let mut chosen =
+            Selection { archive: self, steps: Vec::new(), linked: BTreeMap::new(), bytes: END_BYTES as u64 };
         // A global tar header applies to the members after it, so it is sent with the next chosen member.
         let mut globals = Vec::new();
         for (number, entry) in index.entries().enumerate() {
-            let end = entry.data + entry.size + tar::padding(entry.size);
-            let range = ByteRange { start: entry.header, len: end - entry.header };
-            if self.members.format() == Format::Zip {
-                if entry.is_file() && pattern.fits(entry.name) {
-                    numbers.push(number);
-                    bytes += header_of(entry.name, entry.size).len() as u64;
-                    bytes += entry.size + tar::padding(entry.size);
+            if entry.kind == Kind::Global {
+                globals.push(entry);
+                continue;
+            }
+            if !pattern.fits(entry.name) || index.current(number).is_none() {
+                continue;
+            }
+            globals.drain(..).for_each(|global| chosen.add_range(&global));
+            match (entry.kind, format) {
+                (Kind::Directory, Format::Zip) => {}
+                (Kind::Unreadable(why), Format::Zip) => {
+                    return Err(MemberError::Unreadable(String::from_utf8_lossy(entry.name).into(), why));
                 }
-            } else if entry.kind == Kind::Global {
-                globals.push(range);
-            } else if pattern.fits(entry.name) {
-                for range in globals.drain(..).chain([range]) {
-                    bytes += range.len;
-                    match ranges.last_mut() {
-                        Some(last) if last.start + last.len == range.start => last.len += range.len,
-                        _ => ranges.push(range),
-                    }
-                }
+                (Kind::Link, _) | (_, Format::Zip) => chosen.add_member(number, &entry),
+                _ => chosen.add_range(&entry),
             }
         }
-        let selection = Selection { archive: self, ranges, numbers, bytes };
-        Ok(Some(selection).filter(|selection| selection.bytes > END_BYTES as u64))
+        if format.codec().is_some() {
+            chosen.plan_links()?;
+        }
+        Ok(Some(chosen).filter(|chosen| !chosen.steps.is_empty()))
     }
 }
 
@@ -67,90 +82,164 @@ fn header_of(name: &[u8], size: u64) -> Vec<u8> {
 }
 
 impl Selection<'_> {
+    fn add_range(&mut self, entry: &Entry<'_>) {
+        let len = entry.data + entry.size + tar::padding(entry.size) - entry.header;
+        self.bytes += len;
+        match self.steps.last_mut() {
+            Some(Step::Range(last)) if last.start + last.len == entry.header => last.len += len,
+            _ => self.steps.push(Step::Range(ByteRange { start: entry.header, len })),
+        }
+    }
+
+    fn add_member(&mut self, number: usize, entry: &Entry<'_>) {
+        self.bytes += header_of(entry.name, entry.size).len() as u64 + entry.size + tar::padding(entry.size);
+        self.steps.push(Step::Member(number));
+    }
+
+    /// Chooses the linked files of a compressed tar to keep in memory. The stream has passed a file when its link comes.
+    fn plan_links(&mut self) -> Result<(), ArchiveError> {
+        let (index, mut room, mut again) = (self.archive.members.index(), LINKED_BYTES_MAX, 0);
+        for step in &self.steps {
+            let Step::Member(number) = step else { continue };
+            let Some(link) = index.get(*number).filter(|link| !self.linked.contains_key(&link.data)) else {
+                continue;
+            };
+            if link.size <= room {
+                room -= link.size;
+                self.linked.insert(link.data, link.size);
+            } else {
+                again += 1;
+            }
+        }
+        let what = "too many of the members are hard links to large files: choose fewer, or use a tar without compression";
+        if again > UNPACKED_AGAIN_MAX { Err(ArchiveError::Unsupported(what)) } else { Ok(()) }
+    }
+
     /// Size of the tar in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Sends a head, then the tar.
-    pub(crate) async fn send(
-        &self,
-        shard: &Rc<Shard>,
-        conn: &Conn,
-        head: Vec<u8>,
-    ) -> Result<(), SendFailure> {
+    pub(crate) async fn send(&self, conn: &Conn, place: &Place, head: Vec<u8>) -> Result<(), Unsent> {
         let mut out = Outgoing::new(conn, head);
-        let format = self.archive.members.format();
-        let done = match (format, format.codec()) {
-            (Format::Zip, _) => self.zipped(shard, &mut out).await,
-            (_, Some(codec)) => self.packed(shard, &mut out, codec).await,
-            (_, None) => self.plain(shard, &mut out).await,
-        };
-        let done = match done {
-            Ok(()) => fill(&mut out, END_BYTES as u64).await,
-            Err(error) => Err(error),
-        };
-        shard.metrics.bytes_out.fetch_add(out.sent, std::sync::atomic::Ordering::Relaxed);
-        done.map_err(|error| SendFailure { error, head_left: out.head_left() })
+        let done = self.send_steps(&mut out, place).await;
+        self.archive.shard.metrics.bytes_out.fetch_add(out.sent, std::sync::atomic::Ordering::Relaxed);
+        done.map_err(|error| Unsent { error, head_left: out.head_left() })
     }
 
-    async fn plain(&self, shard: &Rc<Shard>, out: &mut Outgoing<'_>) -> Result<(), Failure> {
-        let Archive { opened, again, .. } = self.archive;
-        for range in &self.ranges {
-            // Some programs leave out the padding after the last member.
-            let here = opened.object.size().saturating_sub(range.start).min(range.len);
-            body(shard, out, opened, *again, ByteRange { start: range.start, len: here }).await?;
-            fill(out, range.len - here).await?;
-        }
-        Ok(())
-    }
-
-    async fn packed(&self, shard: &Rc<Shard>, out: &mut Outgoing<'_>, codec: Codec) -> Result<(), Failure> {
-        let Some(first) = self.ranges.first() else { return Ok(()) };
-        let all = self.archive.opened.object.all();
-        let opened = self.archive.opened.clone();
-        let mut unpacked = Unpacked::begin(shard, Slot::of_stream()?, opened, codec, all, first.start)?;
-        let (mut at, mut piece) = (first.start, Vec::new());
-        for range in &self.ranges {
-            let end = range.start + range.len;
-            while at < end {
-                if piece.is_empty() {
-                    let next = unpacked.next().await.map_err(unpack::failure)?;
-                    let Some(next) = next else {
-                        fill(out, end - at).await?;
-                        break;
+    async fn send_steps(&self, out: &mut Outgoing<'_>, place: &Place) -> Result<(), MemberError> {
+        let Archive { shard, opened, again, members, .. } = self.archive;
+        let mut stream = members.format().codec().map(|codec| Stream::of(self.archive, codec));
+        let linked = self.load_linked().await?;
+        for step in &self.steps {
+            match step {
+                Step::Member(number) => self.send_member(out, place, *number, &linked).await?,
+                Step::Range(range) => {
+                    let sent = match &mut stream {
+                        Some(stream) => {
+                            stream.read(*range, async |bytes| out.send_bytes(bytes).await).await?
+                        }
+                        None => {
+                            let len = opened.object.size().saturating_sub(range.start).min(range.len);
+                            body(shard, out, opened, *again, ByteRange { len, ..*range }).await?;
+                            len
+                        }
                     };
-                    piece = next;
-                }
-                let skipped = usize::try_from(range.start.saturating_sub(at)).unwrap_or(usize::MAX);
-                let skipped = skipped.min(piece.len());
-                piece.drain(..skipped);
-                at += skipped as u64;
-                if at >= range.start {
-                    let wanted = usize::try_from(end - at).unwrap_or(usize::MAX).min(piece.len());
-                    out.send_bytes(&piece[..wanted]).await?;
-                    piece.drain(..wanted);
-                    at += wanted as u64;
+                    // Some programs leave out the padding after the last member.
+                    fill(out, range.len - sent).await?;
                 }
             }
         }
-        Ok(())
+        Ok(fill(out, END_BYTES as u64).await?)
     }
 
-    async fn zipped(&self, shard: &Rc<Shard>, out: &mut Outgoing<'_>) -> Result<(), Failure> {
-        for number in &self.numbers {
-            let found = {
-                let index = self.archive.members.index();
-                index.get(*number).map(|entry| (entry.unnamed(), header_of(entry.name, entry.size)))
+    /// Reads the linked files in one pass. Returns their content by their offsets.
+    async fn load_linked(&self) -> Result<BTreeMap<u64, Vec<u8>>, MemberError> {
+        let mut loaded = BTreeMap::new();
+        let Some(codec) = self.archive.members.format().codec() else { return Ok(loaded) };
+        let mut stream = Stream::of(self.archive, codec);
+        for (&start, &len) in &self.linked {
+            let content: &mut Vec<u8> = loaded.entry(start).or_default();
+            let keep = async |bytes: &[u8]| {
+                content.extend_from_slice(bytes);
+                Ok(())
             };
-            let Some((entry, header)) = found else { continue };
-            out.send_bytes(&header).await?;
-            let all = ByteRange { start: 0, len: entry.size };
-            let part = self.archive.part(&entry, all).await.map_err(unpack::failure)?;
-            part.send_within(shard, out).await?;
-            fill(out, tar::padding(entry.size)).await?;
+            if stream.read(ByteRange { start, len }, keep).await? < len {
+                return Err(unpack::ended_early().into());
+            }
         }
-        Ok(())
+        Ok(loaded)
+    }
+
+    async fn send_member(
+        &self,
+        out: &mut Outgoing<'_>,
+        place: &Place,
+        number: usize,
+        linked: &BTreeMap<u64, Vec<u8>>,
+    ) -> Result<(), MemberError> {
+        let found = {
+            let index = self.archive.members.index();
+            index.get(number).map(|entry| (entry.unnamed(), header_of(entry.name, entry.size)))
+        };
+        let Some((entry, header)) = found else { return Ok(()) };
+        out.send_bytes(&header).await?;
+        match linked.get(&entry.data) {
+            Some(content) => out.send_bytes(content).await?,
+            None => {
+                let part = self.archive.part(&entry, ByteRange { start: 0, len: entry.size }).await?;
+                part.send_within(&self.archive.shard, out, place).await?;
+            }
+        }
+        Ok(fill(out, tar::padding(entry.size)).await?)
+    }
+}
+
+/// Reads ranges of a compressed tar in ascending order. Unpacking begins with the first read.
+struct Stream<'a> {
+    archive: &'a Archive,
+    codec: Codec,
+    unpacked: Option<Unpacked>,
+    /// The latest unpacked bytes, and the offset at which they begin.
+    piece: Vec<u8>,
+    at: u64,
+}
+
+impl<'a> Stream<'a> {
+    fn of(archive: &'a Archive, codec: Codec) -> Self {
+        Self { archive, codec, unpacked: None, piece: Vec::new(), at: 0 }
+    }
+
+    /// Passes the bytes of a range to `each`. Returns their number, which is less than asked if the tar ends before.
+    async fn read(
+        &mut self,
+        range: ByteRange,
+        mut each: impl AsyncFnMut(&[u8]) -> Result<(), Failure>,
+    ) -> Result<u64, MemberError> {
+        let Archive { shard, opened, .. } = self.archive;
+        let unpacked = match &mut self.unpacked {
+            Some(unpacked) => unpacked,
+            none => {
+                let (slot, all) = (Slot::of_stream()?, opened.object.all());
+                self.at = range.start;
+                none.insert(Unpacked::begin(shard, slot, opened.clone(), self.codec, all, range.start)?)
+            }
+        };
+        let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
+        let mut done = 0;
+        while done < range.len {
+            let rest = self.piece.get(number(range.start + done - self.at)..).unwrap_or_default();
+            let wanted = rest.get(..number(range.len - done)).unwrap_or(rest);
+            if wanted.is_empty() {
+                let Some(next) = unpacked.next().await? else { break };
+                self.at += std::mem::replace(&mut self.piece, next).len() as u64;
+            } else {
+                each(wanted).await?;
+                done += wanted.len() as u64;
+            }
+        }
+        Ok(done)
     }
 }
 

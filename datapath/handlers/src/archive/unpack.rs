@@ -56,6 +56,8 @@ pub(crate) struct Unpacked {
     pieces: mpsc::Receiver<io::Result<Vec<u8>>>,
     /// Why the object could not be read to its end.
     failed: Rc<RefCell<Option<StoreError>>>,
+    /// Position of the next piece, in unpacked bytes.
+    at: u64,
 }
 
 impl Unpacked {
@@ -88,7 +90,7 @@ impl Unpacked {
             }
         };
         shard.handle.spawn(feed).map_err(|_| Failure::Overloaded("no room for another task"))?;
-        Ok(Self { pieces, failed })
+        Ok(Self { pieces, failed, at: from })
     }
 
     /// The next bytes, or `None` at the end.
@@ -99,10 +101,19 @@ impl Unpacked {
         }
         match piece {
             None => Ok(None),
-            Some(Ok(piece)) => Ok(Some(piece)),
+            Some(Ok(piece)) => {
+                self.at += piece.len() as u64;
+                Ok(Some(piece))
+            }
             Some(Err(error)) => {
                 tracing::debug!("an archive cannot be unpacked: {error}");
-                Err(ArchiveError::Damaged { what: "it cannot be unpacked", at: 0 }.into())
+                let what = match error.kind() {
+                    io::ErrorKind::UnexpectedEof => {
+                        "its compressed bytes end early, in the piece that begins"
+                    }
+                    _ => "it cannot be unpacked or does not match its checksum, in the piece that begins",
+                };
+                Err(ArchiveError::Damaged { what, at: self.at }.into())
             }
         }
     }
@@ -142,13 +153,13 @@ fn fill(reader: &mut dyn Read, buf: &mut [u8]) -> io::Result<usize> {
     Ok(at)
 }
 
-/// Converts an error that comes after an answer's head was sent. That head promised more bytes than the archive has.
-pub(super) fn failure(error: MemberError) -> Failure {
+/// Converts an error that comes after an answer's head was sent. Only the log can tell the cause.
+pub(crate) fn failure(error: MemberError) -> Failure {
     match error {
         MemberError::Failure(failure) => failure,
         other => {
-            tracing::warn!("an archive changed its content: {other}");
-            ended_early()
+            tracing::warn!("a member cannot be read: {other}");
+            StoreError::GivenUp("the archive is damaged within a member").into()
         }
     }
 }

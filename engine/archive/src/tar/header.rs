@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::Kind;
+use crate::{Kind, Unreadable};
 
 pub(super) type Block = [u8; 512];
 
@@ -10,6 +10,7 @@ const NAME: Range<usize> = 0..100;
 const SIZE: Range<usize> = 124..136;
 const CHECKSUM: Range<usize> = 148..156;
 const TYPE: usize = 156;
+const LINK: Range<usize> = 157..257;
 const MAGIC: Range<usize> = 257..263;
 const PREFIX: Range<usize> = 345..500;
 /// Offset in the header of the flag "another block of an old GNU sparse map follows". `SPARSE_MORE_AGAIN` is the offset
@@ -27,6 +28,16 @@ pub(super) fn is_valid(block: &Block) -> bool {
         signed += i64::from(byte as i8);
     }
     stated == unsigned || i64::try_from(stated) == Ok(signed)
+}
+
+/// Whether the block has the mark of a header, whatever its checksum.
+pub(super) fn has_magic(block: &Block) -> bool {
+    block[MAGIC].starts_with(b"ustar")
+}
+
+/// The name of the member to which a link points.
+pub(super) fn link(block: &Block) -> &[u8] {
+    until_nul(&block[LINK])
 }
 
 pub(super) fn type_of(block: &Block) -> u8 {
@@ -55,8 +66,14 @@ pub(super) fn kind(of: u8, name: &[u8]) -> (Kind, bool) {
         0 if name.ends_with(b"/") => (Kind::Directory, false),
         0 | b'0' | b'7' => (Kind::File, true),
         b'5' => (Kind::Directory, false),
-        b'1'..=b'6' => (Kind::Other, false),
-        _ => (Kind::Other, true),
+        b'1' => (Kind::Link, false),
+        b'2' => (Kind::Unreadable(Unreadable::Symlink), false),
+        b'3' | b'4' | b'6' => (Kind::Unreadable(Unreadable::Special), false),
+        // The types of GNU tar: a directory of an incremental backup, a sparse file, and the archive's label.
+        b'D' => (Kind::Directory, true),
+        b'S' => (Kind::Unreadable(Unreadable::Sparse), true),
+        b'V' => (Kind::Global, true),
+        _ => (Kind::Unreadable(Unreadable::Special), true),
     }
 }
 
@@ -81,6 +98,7 @@ fn number(field: &[u8]) -> Option<u64> {
 #[derive(Default, Debug, PartialEq, Eq)]
 pub(super) struct Pax {
     pub(super) name: Option<Vec<u8>>,
+    pub(super) link: Option<Vec<u8>>,
     pub(super) size: Option<u64>,
     pub(super) sparse: bool,
 }
@@ -97,6 +115,7 @@ impl Pax {
             let value = record.get(equals + 1..)?;
             match record.get(..equals)? {
                 b"path" if pax.name.is_none() || !pax.sparse => pax.name = Some(value.to_vec()),
+                b"linkpath" => pax.link = Some(value.to_vec()),
                 b"size" => pax.size = Some(std::str::from_utf8(value).ok()?.parse().ok()?),
                 b"GNU.sparse.name" => (pax.name, pax.sparse) = (Some(value.to_vec()), true),
                 key if key.starts_with(b"GNU.sparse.") => pax.sparse = true,
@@ -135,7 +154,7 @@ mod tests {
     fn records() {
         assert_eq!(Pax::read(b""), Some(Pax::default()));
         let pax = Pax::read(b"14 path=d/a=b\n13 size=1234\n11 mtime=1\n").unwrap();
-        assert_eq!(pax, Pax { name: Some(b"d/a=b".to_vec()), size: Some(1234), sparse: false });
+        assert_eq!(pax, Pax { name: Some(b"d/a=b".to_vec()), size: Some(1234), ..Pax::default() });
         assert!(Pax::read(b"22 GNU.sparse.major=1\n").unwrap().sparse);
         for bad in [
             &b"x"[..],

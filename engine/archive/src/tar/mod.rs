@@ -2,7 +2,7 @@
 //!
 //! An archive is a sequence of blocks of 512 bytes. Each member has a header, then its content, filled up with
 //! zeros to whole blocks. Names and sizes that do not fit into the header stand in members of their own before
-//! it. A block of zeros ends the archive.
+//! it. Blocks of zeros end the archive. Another archive may follow them, as after `cat a.tar b.tar`.
 
 mod header;
 mod scan;

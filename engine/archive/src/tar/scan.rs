@@ -6,9 +6,11 @@
 use crc_fast::{CrcAlgorithm::Crc32Iscsi, Digest};
 use weir_types::limits::{MEMBER_CHECKED_BYTES_MAX, MEMBER_HEADERS_BYTES_MAX};
 
-use super::BLOCK_BYTES;
 use super::header::{self, Block, Pax};
-use crate::{ArchiveError, Entry, Index, Kind};
+use super::{BLOCK_BYTES, END_BYTES};
+use crate::{ArchiveError, Entry, Index, Kind, Unreadable};
+
+const SPARSE: Kind = Kind::Unreadable(Unreadable::Sparse);
 
 /// Reads the headers of one archive and adds its members to an index.
 pub struct Scanner {
@@ -21,6 +23,8 @@ pub struct Scanner {
     filled: usize,
     /// Offset of the first header of the next member, which may be an extension header. `None` until one was read.
     first: Option<u64>,
+    /// Offset of the blocks of zeros that follow the last member so far. `None` if no such block follows it.
+    mark: Option<u64>,
     /// The content of an extension header (PAX or GNU) that is being read.
     extension: Vec<u8>,
     next: Pax,
@@ -39,8 +43,8 @@ enum State {
     SparseMap { size: u64 },
     /// Reading a member's content, then its padding.
     Content { left: u64, filling: u64 },
-    /// After the block of zeros that ends the archive.
-    End { at: u64 },
+    /// After the end mark, at bytes that are neither zeros nor another archive.
+    End,
 }
 
 impl Scanner {
@@ -53,6 +57,7 @@ impl Scanner {
             block: Box::new([0; 512]),
             filled: 0,
             first: None,
+            mark: None,
             extension: Vec::new(),
             next: Pax::default(),
             sum: None,
@@ -66,7 +71,7 @@ impl Scanner {
 
     /// Whether the end of the archive was read. The bytes after it do not matter.
     pub fn ended(&self) -> bool {
-        matches!(self.state, State::End { .. })
+        self.state == State::End
     }
 
     /// Bytes from the current position that the caller may leave out by [`Scanner::skip`]. The checksum of
@@ -95,12 +100,12 @@ impl Scanner {
     pub fn feed(&mut self, mut bytes: &[u8], index: &mut Index) -> Result<(), ArchiveError> {
         while !bytes.is_empty() {
             let used = match self.state {
-                State::End { .. } => return Ok(()),
+                State::End => return Ok(()),
                 State::Header => self.fill(bytes, |this, index| this.header(index), index)?,
                 State::SparseMap { size } => self.fill(
                     bytes,
                     |this, index| match this.block[header::SPARSE_MORE_AGAIN] {
-                        0 => this.begin(Kind::Other, size, index),
+                        0 => this.begin(SPARSE, size, index),
                         _ => this.within_limit(),
                     },
                     index,
@@ -114,10 +119,11 @@ impl Scanner {
     }
 
     /// Ends the scan after the archive's last byte. Returns where further members can be written: at the
-    /// block of zeros, or at the end if there is none.
+    /// last end mark, or at the end if there is none.
     pub fn finish(&self) -> Result<u64, ArchiveError> {
         match self.state {
-            State::End { at } => Ok(at),
+            // The block has the mark of a header if a further archive ends within its first one.
+            _ if let Some(mark) = self.mark.filter(|_| !header::has_magic(&self.block)) => Ok(mark),
             State::Header if self.filled == 0 && self.first.is_none() => Ok(self.at),
             // Some programs omit the padding after the last member.
             State::Content { left: 0, filling } => Ok(self.at + filling),
@@ -152,12 +158,20 @@ impl Scanner {
             if self.first.is_some() {
                 return Err(self.damaged("a header is missing"));
             }
-            self.state = State::End { at: began };
+            self.mark.get_or_insert(began);
             return Ok(());
         }
         if !header::is_valid(&self.block) {
+            // Programs ignore other data after a complete end mark. A single block of zeros may be an erased header.
+            if self.mark.is_some_and(|mark| began - mark >= END_BYTES as u64)
+                && !header::has_magic(&self.block)
+            {
+                self.state = State::End;
+                return Ok(());
+            }
             return Err(ArchiveError::Damaged { what: "expected a tar header", at: began });
         }
+        self.mark = None;
         let of = header::type_of(&self.block);
         let size = header::size(&self.block).ok_or_else(|| self.damaged("a size is not a number"))?;
         if of == b'g' && self.first.is_some() {
@@ -179,8 +193,27 @@ impl Scanner {
         }
         let name = self.next.name.as_deref().unwrap_or_default();
         let (kind, has_content) = header::kind(of, name);
-        let kind = if self.next.sparse && kind == Kind::File { Kind::Other } else { kind };
-        self.begin(kind, if has_content { size } else { 0 }, index)
+        match kind {
+            Kind::Link => self.link(index),
+            Kind::File if self.next.sparse => self.begin(SPARSE, size, index),
+            _ => self.begin(kind, if has_content { size } else { 0 }, index),
+        }
+    }
+
+    /// Adds a hard link. As in an extraction, it names the latest member before it that has the name.
+    fn link(&mut self, index: &mut Index) -> Result<(), ArchiveError> {
+        let target = self.next.link.as_deref().unwrap_or_else(|| header::link(&self.block));
+        match index.find(target).and_then(|number| index.get(number)).map(Entry::unnamed) {
+            Some(file) if file.is_file() => {
+                let name = std::mem::take(&mut self.next).name.unwrap_or_default();
+                self.first = None;
+                index.add(&Entry { name: &name, kind: Kind::Link, ..file })
+            }
+            other => {
+                let why = other.and_then(|other| other.kind.unreadable()).unwrap_or(Unreadable::BrokenLink);
+                self.begin(Kind::Unreadable(why), 0, index)
+            }
+        }
     }
 
     /// Adds a member whose content begins here.
@@ -258,13 +291,13 @@ impl Scanner {
         let extension = std::mem::take(&mut self.extension);
         match of {
             b'L' => self.next.name = Some(header::until_nul(&extension).to_vec()),
-            // The destination of a link.
-            b'K' => {}
+            b'K' => self.next.link = Some(header::until_nul(&extension).to_vec()),
             _ => {
                 let pax = Pax::read(&extension).ok_or_else(|| self.damaged("a PAX header is malformed"))?;
                 if of != b'g' {
                     let name = pax.name.or(self.next.name.take());
-                    self.next = Pax { name, ..pax };
+                    let link = pax.link.or(self.next.link.take());
+                    self.next = Pax { name, link, ..pax };
                 } else if pax != Pax::default() {
                     return Err(self.damaged("a global header states a name or a size"));
                 } else {

@@ -1,8 +1,10 @@
 //! zip archives. A directory at the end of the archive lists the members, so readers begin there.
 
+mod check;
 mod read;
 mod write;
 
+pub use check::Check;
 pub use read::{Directory, DirectoryReader, LOCAL_HEADER_BYTES, TAIL_BYTES_MAX, data_offset};
 pub use write::Writer;
 

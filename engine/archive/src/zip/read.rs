@@ -1,7 +1,7 @@
 //! Reads the directory of a zip archive.
 
 use super::{CENTRAL, DEFLATED, END, END_64, END_64_LOCATOR, EXTRA_64, IN_EXTRA, IN_EXTRA_16, LOCAL, STORED};
-use crate::{ArchiveError, Entry, Index, Kind};
+use crate::{ArchiveError, Entry, Index, Kind, Unreadable};
 
 /// Bytes that [`Directory::locate`] needs from the end of an archive. They cover the end record with the longest
 /// possible comment, and the zip64 end record and locator before it.
@@ -12,6 +12,13 @@ pub const LOCAL_HEADER_BYTES: usize = 30;
 const CENTRAL_BYTES: usize = 46;
 /// Flag of an encrypted member.
 const ENCRYPTED: u16 = 1;
+/// The systems whose archives have a Unix mode for each member: Unix and macOS.
+const WITH_MODES: [u16; 2] = [3, 19];
+/// The bits of a mode that give the type of a file, and two of the types. A member that zip read from a pipe has
+/// the type of the pipe, so all other types count as regular files.
+const TYPE: u32 = 0o170_000;
+const DIRECTORY: u32 = 0o040_000;
+const SYMLINK: u32 = 0o120_000;
 
 /// Reads little-endian numbers. A position outside the bytes gives `None`.
 #[derive(Clone, Copy)]
@@ -152,12 +159,15 @@ fn entry_of<'b>(fields: Fields<'b>, name: &'b [u8], extra: &'b [u8]) -> Option<E
         large?.u64(taken - 8)
     };
     let (size, packed, header) = (number(24)?, number(20)?, number(42)?);
+    let (crc32, has_mode) = (fields.u32(16)?, WITH_MODES.contains(&(fields.u16(4)? >> 8)));
+    let of_mode = if has_mode { (fields.u32(38)? >> 16) & TYPE } else { 0 };
     let kind = match method {
-        _ if name.ends_with(b"/") => Kind::Directory,
-        _ if flags & ENCRYPTED != 0 => Kind::Other,
-        STORED if size == packed => Kind::File,
-        DEFLATED => Kind::Deflated,
-        _ => Kind::Other,
+        _ if name.ends_with(b"/") || (of_mode == DIRECTORY && size == 0) => Kind::Directory,
+        _ if of_mode == SYMLINK => Kind::Unreadable(Unreadable::Symlink),
+        _ if flags & ENCRYPTED != 0 => Kind::Unreadable(Unreadable::Encrypted),
+        STORED if size == packed => Kind::Stored { crc32 },
+        DEFLATED => Kind::Deflated { crc32 },
+        _ => Kind::Unreadable(Unreadable::Method),
     };
     Some(Entry { name, kind, header, data: header, size, packed, crc32c: None })
 }

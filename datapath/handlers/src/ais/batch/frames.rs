@@ -46,7 +46,7 @@ impl Frame {
         let number = u32::from_le_bytes(*head.first_chunk()?) as usize;
         let kind = u32::from_le_bytes(*head.get(4..)?.first_chunk()?);
         let size = u64::from_le_bytes(*head.last_chunk()?);
-        let whys = [Why::Missing, Why::Range, Why::Damaged, Why::Failed, Why::Elsewhere];
+        let whys = [Why::Missing, Why::Range, Why::Damaged, Why::Failed, Why::Elsewhere, Why::Forbidden];
         let frame = match kind {
             CONTENT => Self::Content(size),
             SIZE => Self::Size(size),
@@ -72,6 +72,7 @@ mod tests {
             Frame::Size(7),
             Frame::Unread(Why::Missing, 0),
             Frame::Unread(Why::Elsewhere, REASON_BYTES_MAX),
+            Frame::Unread(Why::Forbidden, 1),
             Frame::Wait,
         ] {
             assert_eq!(Frame::read(&frame.head(70_000)), Some((70_000, frame)));

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use weir_ais::BatchRequest;
+use weir_ais::{BatchRequest, Query};
 use weir_conn::Conn;
 use weir_http::BodyLength;
 use weir_shard::http::answer::start_head;
@@ -13,7 +13,8 @@ use weir_shard::{Failure, Op, Shard};
 
 use super::ahead::{Next, Role, ahead};
 use super::frames::{Frame, REASON_BYTES_MAX};
-use super::item::{Found, Mode};
+use super::item::{Found, Mode, Why};
+use super::sources::FORBIDDEN;
 use crate::ais::Ais;
 use crate::ais::errors::Refusal;
 
@@ -31,6 +32,7 @@ impl Ais<'_, '_> {
         mode: Mode,
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
+        let knows_forbidden = Query::parse(self.request.head.query)?.get(FORBIDDEN).is_some();
         let numbers = (0..request.items.len()).collect();
         let mut items = ahead(shard, &self.grant, request, numbers, mode, Role::Owner)?;
         let mut out = Vec::with_capacity(GATHER_BYTES);
@@ -51,6 +53,10 @@ impl Ais<'_, '_> {
                     }
                 };
                 match next {
+                    Some((number, Err(mut unread))) if unread.why == Why::Forbidden && !knows_forbidden => {
+                        unread.why = Why::Failed;
+                        send(shard, conn, &mut out, (number, Err(unread))).await?;
+                    }
                     Some(next) => send(shard, conn, &mut out, next).await?,
                     None => return flush(conn, &mut out).await,
                 }

@@ -79,12 +79,14 @@ pub(crate) enum Why {
     Missing = 1,
     /// The wanted range is outside.
     Range = 2,
-    /// Its archive or its stored bytes are damaged.
+    /// Its archive or its stored bytes are damaged, or its origin refuses the request for good.
     Damaged = 3,
     /// It cannot be read at present.
     Failed = 4,
     /// Another node owns it, or will soon.
     Elsewhere = 5,
+    /// The caller, or this cluster at the origin, has no right to read it.
+    Forbidden = 6,
 }
 
 /// An item that cannot be read.
@@ -99,7 +101,7 @@ impl From<MemberError> for Unread {
         let text = error.to_string();
         let why = match &error {
             MemberError::Missing => Why::Missing,
-            MemberError::Archive(_) => Why::Damaged,
+            MemberError::Archive(_) | MemberError::Unreadable(..) => Why::Damaged,
             MemberError::Failure(failure) if failure.is_not_found() => Why::Missing,
             MemberError::Failure(Failure::Store(
                 StoreError::Corrupt { .. } | StoreError::Truncated { .. },
@@ -108,6 +110,14 @@ impl From<MemberError> for Unread {
             MemberError::Failure(Failure::Place(PlaceError::Elsewhere(_)) | Failure::Behind) => {
                 Why::Elsewhere
             }
+            MemberError::Failure(Failure::Place(PlaceError::Masked | PlaceError::Denied(_))) => {
+                Why::Forbidden
+            }
+            MemberError::Failure(Failure::Origin(error)) => match error.refusal() {
+                Some((401 | 403, _)) => Why::Forbidden,
+                Some(_) => Why::Damaged,
+                None => Why::Failed,
+            },
             MemberError::Failure(_) => Why::Failed,
         };
         Self { why, text }
@@ -202,8 +212,7 @@ async fn part_of(shard: &Rc<Shard>, place: &Place, item: &BatchItem) -> Result<P
     let part = match item.member() {
         None => archive::object(shard, place, expected_of(item), wanted, item.crc32c).await?,
         Some(member) => {
-            let archive = archive::open(shard, place, "").await?;
-            let entry = archive.find(member).await?;
+            let (archive, entry) = archive::open_member(shard, place, "", member).await?;
             archive.part(&entry, wanted(entry.size)?).await?
         }
     };

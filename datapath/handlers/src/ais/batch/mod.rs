@@ -204,6 +204,7 @@ impl Ais<'_, '_> {
             Why::Missing => AisError::ObjectNotFound { node: self.node(), object },
             Why::Range => AisError::Range { object, error: RangeError::Malformed, size: 0 },
             Why::Damaged => AisError::Bad(format!("{object}: {}", unread.text)),
+            Why::Forbidden => AisError::Forbidden(format!("{object}: {}", unread.text)),
             Why::Failed | Why::Elsewhere => {
                 AisError::Unavailable { what: format!("{object}: {}", unread.text), retry_s: 1 }
             }

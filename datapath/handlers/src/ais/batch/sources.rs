@@ -29,11 +29,14 @@ use weir_types::limits;
 use super::ahead::{Next, Role, ahead};
 use super::frames::{Frame, HEAD_BYTES};
 use super::item::{Found, Mode, Unread, Why};
+use crate::archive;
 
 /// Query parameter of a request between nodes, with the name of its [`Mode`].
 pub(super) const MODE: &str = "mode";
 /// Query parameter of a request between nodes that stands for [`BatchRequest::latest`].
 pub(super) const LATEST: &str = "latest";
+/// Query parameter by which a node says that it knows [`Why::Forbidden`]. Nodes of earlier releases do not.
+pub(super) const FORBIDDEN: &str = "forbidden";
 
 const PATH: &str = "/v1/ml/moss";
 /// Pause before items are planned again.
@@ -162,7 +165,7 @@ impl<'s> Sources<'s> {
         let wanted = items.iter().filter_map(|number| self.request.items.get(*number));
         let body = BatchRequest::body_of(wanted);
         let latest = if self.request.latest { format!("&{LATEST}=true") } else { String::new() };
-        let query = format!("{MODE}={}{latest}", self.mode.as_str());
+        let query = format!("{MODE}={}{latest}&{FORBIDDEN}=true", self.mode.as_str());
         let stream = Stream::open(self.shard, self.grant, &there, &body, &query).await;
         Feed::There(there, stream.map(Box::new).map_err(|error| error.to_string()))
     }
@@ -257,7 +260,7 @@ impl<'s> Sources<'s> {
             Found::Bytes(bytes) => to(&bytes).await?,
             Found::Part(part) => {
                 let mut reader = part.0.reader(self.shard)?;
-                while let Some(bytes) = reader.next().await? {
+                while let Some(bytes) = reader.next().await.map_err(archive::failure)? {
                     to(&bytes).await?;
                 }
             }
