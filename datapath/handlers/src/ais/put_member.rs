@@ -13,6 +13,7 @@ use weir_shard::object::place::Place;
 use weir_shard::object::put;
 use weir_shard::{Failure, Op};
 use weir_store::StoreError;
+use weir_types::Access;
 
 use super::Ais;
 use super::errors::{Refusal, about};
@@ -79,7 +80,12 @@ impl Ais<'_, '_> {
         })?;
         let facts = Facts::of(shard, place, &record, true);
         let mut fields = Fields::default();
-        facts.facts().written(&mut fields);
+        // The checksum of a grown archive tells about its old content, so it needs the right to look at the object.
+        if old.is_none()
+            || self.grant.require_object(Access::HEAD_OBJECT, &place.bucket, place.name.as_str()).is_ok()
+        {
+            facts.facts().written(&mut fields);
+        }
         self.answer(conn, Op::Put, Answer { status: 200, headers: fields.0, ..Answer::default() }).await
     }
 }
