@@ -43,6 +43,8 @@ class Losses(Cluster):
     With `tmpfs_mib`, each mountpath is a file system of that size. It has small journals, so a new target starts quickly.
     """
 
+    patience_seconds = 120
+
     def __init__(self, base, scheme, targets=None, racks=0, tmpfs_mib=0, **more):
         self.ec, least = SCHEMES[scheme]
         with STARTING:
@@ -74,18 +76,22 @@ class Losses(Cluster):
         if not failure:
             shutil.rmtree(self.base)
 
+    def attempt(self, method, target, body=None, headers=(), wire=None):
+        """The answer to one request, after its redirect."""
+        body = json.dumps(body).encode() if isinstance(body, dict) else body
+        answer = (wire.request if wire else lambda *a: once(self.gateway, *a))(method, target, body, headers)
+        if answer.status in (301, 307):
+            there = urllib.parse.urlsplit(answer.header("location"))
+            answer = once(there.port, method, f"{there.path}?{there.query}", body, headers)
+        return answer
+
     def ask(self, method, target, body=None, headers=(), wire=None):
         """The first answer other than 503, after redirects."""
-        body = json.dumps(body).encode() if isinstance(body, dict) else body
-
         def answered():
-            answer = (wire.request if wire else lambda *a: once(self.gateway, *a))(method, target, body, headers)
-            if answer.status in (301, 307):
-                there = urllib.parse.urlsplit(answer.header("location"))
-                answer = once(there.port, method, f"{there.path}?{there.query}", body, headers)
+            answer = self.attempt(method, target, body, headers, wire)
             return answer.status != 503 and answer
 
-        return until(f"{method} {target}", answered)
+        return until(f"{method} {target}", answered, self.patience_seconds)
 
     def must(self, method, target, body=None, headers=(), wire=None):
         """Like `ask`, for a request that must succeed."""
