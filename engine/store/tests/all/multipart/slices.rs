@@ -13,6 +13,11 @@ fn cut(node: &Node, scheme: Scheme, content: &[u8]) -> Vec<Prepared<F>> {
     block_on(cutter.finish()).unwrap()
 }
 
+fn read(node: &Node, slice: &Prepared<F>) -> Vec<u8> {
+    let slice = slice.bytes();
+    Vec::from_iter(slice.chunks().flat_map(|chunk| block_on(slice.read(&node.disk, chunk)).unwrap()))
+}
+
 #[test]
 fn any_slices_give_the_object_if_they_are_enough() {
     let scheme = Scheme { data: 3, parity: 2 };
@@ -37,11 +42,7 @@ fn the_data_slices_give_every_range() {
     let (scheme, cell) = (Scheme { data: 3, parity: 2 }, 128 << 10);
     for size in [1, 1000, 3 * cell, 3 * cell + 1, 7 * cell + 5] {
         let (node, content) = (Node::fresh(), bytes(1, size));
-        let of = |slice: Prepared<F>| {
-            let slice = slice.bytes();
-            Vec::from_iter(slice.chunks().flat_map(|chunk| block_on(slice.read(&node.disk, chunk)).unwrap()))
-        };
-        let slices = Vec::from_iter(cut(&node, scheme, &content).into_iter().map(of));
+        let slices = Vec::from_iter(cut(&node, scheme, &content).iter().map(|slice| read(&node, slice)));
         let edges = [0, 1, cell - 1, cell, 3 * cell, 4 * cell + 1, size - size / 9, size - 1, size];
         for (start, end) in edges.into_iter().flat_map(|start| edges.map(|end| (start, end))) {
             let Some(expected) = content.get(start..end) else { continue };
@@ -75,6 +76,21 @@ fn parity_is_that_of_the_format() {
             checksum::Crc32c::of(&Vec::from_iter((0..100).map(byte)))
         );
     }
+}
+
+/// These bytes are on users' disks. They follow from docs/FORMAT.md, and must never change.
+#[test]
+fn parity_has_fixed_bytes() {
+    let check = |data: u8, expected: &[&str]| {
+        let node = Node::fresh();
+        let slices = cut(&node, Scheme { data, parity: expected.len() as u8 }, b"Weir keeps it.");
+        let parity = slices[data.into()..].iter().map(|slice| hex::encode(read(&node, slice)));
+        assert_eq!(Vec::from_iter(parity), expected, "{data} data slices");
+    };
+    check(2, &["866760d23797a6"]);
+    check(3, &["5df6ef385c", "6929a1d6b5"]);
+    check(4, &["a4a14ce5", "4cf79d38"]);
+    check(8, &["8841", "64d3", "1388"]);
 }
 
 #[test]
