@@ -14,6 +14,8 @@ from harness.data import SHORT  # noqa: E402
 from harness.node import Node, binary  # noqa: E402
 from harness.origin import Origin  # noqa: E402
 
+pytest.register_assert_rewrite("crossings_rows")
+
 # No client library may ask the metadata service of a cloud for keys or a region.
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 
@@ -31,9 +33,9 @@ def pytest_collection_modifyitems(config, items):
     # `big` is run by name only: `-m big`, or a test named on the command line.
     if config.getoption("-m") or any("::" in a for a in config.args):
         return
-    chosen = [i for i in items if "big" not in i.keywords]
-    config.hook.pytest_deselected(items=[i for i in items if "big" in i.keywords])
-    items[:] = chosen
+    for item in items:
+        if "big" in item.keywords:
+            item.add_marker(pytest.mark.skip(reason="marked big: cargo xtask night runs it"))
 
 
 @pytest.fixture(scope="session")
@@ -160,7 +162,7 @@ def ais(request):
 def wire_port(ais):
     """For what is sent byte for byte: one node only, since a gateway redirects."""
     if ais.port is None:
-        pytest.skip("sent byte for byte to one node only")
+        pytest.skip("does not apply to a cluster: the request is sent byte for byte")
     return ais.port
 
 

@@ -170,7 +170,7 @@ def test_head(bucket):
         attributes(bucket.object("absent"))
 
 
-@pytest.mark.skipif(not V1, reason="only 1.26 asks without props")
+@pytest.mark.skipif(not V1, reason="does not apply to this SDK: only 1.26 asks without props")
 def test_head_v1(bucket):
     put(bucket, "o", b"12345")
     h = bucket.object("o").head()

@@ -202,10 +202,12 @@ def test_hostile_names(hostile, part):
         print(f"{sent} requests, {len(opens.paths)} different files opened")
         assert strangers(opens.paths, hostile) == []
     except PermissionError:
-        print("skipped: the watch on opened files needs root and fanotify; the rest is checked")
+        opens = None
         part(hostile)
     assert outside(hostile) == before, "files appeared or changed beside the mountpaths"
     assert canaries(hostile) == [CANARY] * len(canaries(hostile))
+    if opens is None:
+        pytest.skip("the watch on opened files needs root and fanotify; the rest is checked")
 
 
 CALLS = "open,openat,openat2,creat,rename,renameat,renameat2,unlink,unlinkat,mkdir,mkdirat,rmdir,link,linkat,symlink,symlinkat,chdir"

@@ -8,7 +8,7 @@ from aistore.sdk.errors import AISError  # noqa: E402
 from aistore.sdk.list_object_flag import ListObjectFlag  # noqa: E402
 from test_aistore import client, get, names  # noqa: E402
 
-pytestmark = pytest.mark.skipif(not hasattr(Bucket, "create_inventory"), reason="this SDK has no inventories")
+pytestmark = pytest.mark.skipif(not hasattr(Bucket, "create_inventory"), reason="does not apply to this SDK: it has no inventories")
 
 NAMES = ["a/1", "a/2", "a/b/3", "c"]
 

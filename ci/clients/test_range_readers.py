@@ -1,6 +1,6 @@
 """Real clients that read in ranges read their data twice. The second pass takes no byte from the origin.
 
-Each reader writes its data to the origin, and returns a function that reads it through a URL. `requirements-readers.txt` has
+Each reader writes its data to the origin, and returns a function that reads it through a URL. `requirements-training.txt` has
 the libraries that the usual environment lacks.
 """
 

@@ -14,7 +14,7 @@ from pods import Pods, bring_loopback_up, render
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CHART = ROOT / "docs/deploy/helm/weir"
-WEIR, XTASK, HELM = (os.environ[name] for name in ("WEIR_BIN", "WEIR_XTASK", "WEIR_HELM"))
+WEIR, XTASK, HELM = os.environ["WEIR_BIN"], os.environ["WEIR_XTASK"], shutil.which("helm")
 SMALL = pathlib.Path(tempfile.mkdtemp()) / "weir"
 # Of Kubernetes. The first is the oldest that the chart allows.
 VERSIONS = ["1.25", "1.30", "1.37"]

@@ -1,6 +1,6 @@
 //! Fuzzes the parsers of `ci/fuzz` with libFuzzer, on the pinned toolchain.
 
-use crate::steps::{Count, Steps, cargo, host, program, target};
+use crate::steps::{Steps, cargo, host, program, target};
 
 /// The instrumentation that tells libFuzzer which branches an input took, and which values it compared. The parsers
 /// have no `unsafe` code, so they need no sanitizer.
@@ -34,7 +34,7 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String], seconds: u64) {
             "there is no target {unknown}: expected one of {}",
             Vec::from_iter(listed.lines()).join(", ")
         );
-        steps.function("the names of the targets", || (Count { failed: 1, ..Count::default() }, vec![why]));
+        steps.function("the names of the targets", || vec![why]);
         return;
     }
     for name in if named.is_empty() { listed.lines().collect() } else { named } {

@@ -1,7 +1,7 @@
 //! Plain English, as far as it can be counted: forms that make a reader go back to the start of a sentence. Their number
 //! may only go down.
 
-use crate::steps::{Count, root, say};
+use crate::steps::{root, say};
 use std::path::Path;
 use std::process::Command;
 
@@ -19,7 +19,7 @@ const ANYWHERE: &[(&str, &str)] = &[
 const OPENERS: &[&str] = &["what", "who"];
 
 /// Counts the forms in all sources and docs that git knows.
-pub(crate) fn run() -> (Count, Vec<String>) {
+pub(crate) fn run() -> Vec<String> {
     let mut found = Vec::new();
     for path in tracked() {
         let Ok(text) = std::fs::read_to_string(root().join(&path)) else { continue };
@@ -30,9 +30,8 @@ pub(crate) fn run() -> (Count, Vec<String>) {
         }
     }
     let all = found.len();
-    let good = Count { passed: 1, ..Count::default() };
     if all == FORMS {
-        return (good, Vec::new());
+        return Vec::new();
     }
     if std::env::var_os("WEIR_LANGUAGE").is_some() {
         found.iter().for_each(|form| say(form));
@@ -42,7 +41,7 @@ pub(crate) fn run() -> (Count, Vec<String>) {
     } else {
         format!("{all} odd forms, {FORMS} were there: WEIR_LANGUAGE=1 cargo xtask check lists them")
     };
-    (Count { failed: 1, ..Count::default() }, vec![why])
+    vec![why]
 }
 
 fn tracked() -> Vec<String> {

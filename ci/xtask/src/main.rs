@@ -15,6 +15,7 @@ mod linters;
 mod machine;
 mod package;
 mod python;
+mod skips;
 mod steps;
 mod tidy;
 mod together;
@@ -27,10 +28,13 @@ const HELP: &str = "usage: cargo xtask COMMAND
 
   check                 format, lints, and the rules of this source tree. If cargo-deny, ruff and shellcheck are
                         installed: licences, Python programs and shell scripts
-  test [PART...]        check, all tests, clients, power loss on 60 images, and a few chaos rounds, several at a time.
-                        With PARTs: only the tests whose names contain one of them, such as engine/store or boto3
-  night                 the same tests in full: death at every disk call, more seeds, both client generations on one and
-                        on four shards, power loss on 200 images, injected bugs of the reactor, loom, and machine
+  test [--complete] [PART...]
+                        check, all tests, clients, power loss on 60 images, and a few chaos rounds, several at a time.
+                        With PARTs: only the tests whose names contain one of them, such as engine/store or boto3.
+                        With --complete: a test that this host cannot run is a failure
+  night [--complete]    the same tests in full: death at every disk call, more seeds, both client generations on one and
+                        on four shards, the tests marked big, power loss on 200 images, injected bugs of the reactor,
+                        loom, fuzz, upgrades from each release, and machine
   clients [-- ARGS]     real clients against a real node. ARGS go to pytest (for example -m big)
   kill9 [--rounds N]    kill a node with SIGKILL under load, restart it, compare its objects. Default: 50 rounds
   crash [--images N] [--seed S]
@@ -67,9 +71,12 @@ const HELP: &str = "usage: cargo xtask COMMAND
 
 /// Seeds of the simulation in a night.
 const NIGHT_SEEDS: &str = "200";
+/// Time for each fuzz target in a night.
+const NIGHT_FUZZ_SECONDS: u64 = 60;
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let (complete, arguments): (Vec<_>, Vec<_>) =
+        std::env::args().skip(1).partition(|word| word == "--complete");
     let number = |flag: &str, otherwise: u64| -> u64 {
         flags::value(&arguments, flag).and_then(|n| n.parse().ok()).unwrap_or(otherwise)
     };
@@ -115,7 +122,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     }
-    steps.close()
+    steps.close(!complete.is_empty())
 }
 
 fn check(steps: &mut Steps) {
@@ -165,11 +172,16 @@ fn night(steps: &mut Steps) {
     clients::build(steps);
     clients::run(steps, "1", &[]);
     clients::run(steps, "4", &[]);
+    clients::big(steps);
     crash::self_test(steps);
     crash::store(steps, 200, 1);
     chaos::short(steps);
     for scheme in ["replicas", "slices"] {
         chaos::run(steps, &["--protection".into(), scheme.into()], 1, 0);
+    }
+    fuzz::run(steps, &[], NIGHT_FUZZ_SECONDS);
+    for release in upgrade::RELEASES {
+        upgrade::run(steps, &["--from".into(), release.into()]);
     }
     machine::run(steps, &[]);
 }

@@ -11,6 +11,16 @@ const INSTALL: &str = "for pause in 10 30 0; do \"$0\" install --quiet --no-comp
 /// The pytest program of an environment with the packages of a requirements file. Creates the environment if it is
 /// missing or its requirements have changed.
 pub(crate) fn pytest(steps: &mut Steps, name: &str, requirements: impl AsRef<Path>) -> Option<PathBuf> {
+    pytest_on(steps, None, name, requirements)
+}
+
+/// The same on top of another Python, whose packages the environment sees too.
+pub(crate) fn pytest_on(
+    steps: &mut Steps,
+    base: Option<&Path>,
+    name: &str,
+    requirements: impl AsRef<Path>,
+) -> Option<PathBuf> {
     let requirements = root().join(requirements);
     let venv = target().join(format!("venv-{name}"));
     let (pytest, made) = (venv.join("bin/pytest"), venv.join("requirements.txt"));
@@ -21,7 +31,9 @@ pub(crate) fn pytest(steps: &mut Steps, name: &str, requirements: impl AsRef<Pat
     let (venv, requirements) =
         (venv.to_string_lossy().into_owned(), requirements.to_string_lossy().into_owned());
     let what = format!("environment {name}");
-    if !steps.command(&what, program("python3", &["-m", "venv", &venv])) {
+    let mut create = program(base.unwrap_or(Path::new("python3")), &["-m", "venv", &venv]);
+    create.args(base.map(|_| "--system-site-packages"));
+    if !steps.command(&what, create) {
         return None;
     }
     let pip = program("sh", &["-c", INSTALL, &format!("{venv}/bin/pip"), &requirements]);

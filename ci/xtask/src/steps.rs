@@ -6,11 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::skips::Skips;
+
 /// The results of all steps so far.
 #[derive(Debug, Default)]
 pub(crate) struct Steps {
     count: Count,
     failed: Vec<Failed>,
+    skips: Skips,
     /// Whether the tests of the whole workspace have been built. If so, programs come from that build:
     /// building single packages selects other features of the dependencies, and would compile these again.
     pub(crate) all_built: bool,
@@ -27,10 +30,10 @@ struct Failed {
 
 /// Numbers of things that were tested.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Count {
-    pub(crate) passed: u64,
-    pub(crate) failed: u64,
-    pub(crate) skipped: u64,
+struct Count {
+    passed: u64,
+    failed: u64,
+    skipped: u64,
 }
 
 impl Count {
@@ -104,6 +107,12 @@ pub(crate) fn program(name: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> 
     command.args(arguments).current_dir(root());
     // Many container images set this. Each start of a Python client would then compile its packages again.
     command.env_remove("PYTHONDONTWRITEBYTECODE");
+    // pytest names the reasons of skipped tests only if it is asked to.
+    command.env("PYTEST_ADDOPTS", "-rfEs");
+    let given = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::split_paths(&given).chain([target().join("tools/bin")]);
+    // The programs that `.ci/run` has installed come last, so that they hide none of the system.
+    command.envs(std::env::join_paths(path).map(|path| ("PATH", path)));
     command
 }
 
@@ -147,43 +156,53 @@ impl Steps {
         }
     }
 
-    /// Runs a check that is a function. It returns its counts and the errors that it found.
-    pub(crate) fn function(&mut self, what: &str, check: impl FnOnce() -> (Count, Vec<String>)) -> bool {
+    /// Runs a check that is a function. It returns the errors that it found.
+    pub(crate) fn function(&mut self, what: &str, check: impl FnOnce() -> Vec<String>) -> bool {
         say(&format!("== {what}"));
         let begin = Instant::now();
-        let (count, findings) = check();
+        let (count, findings) = (Count::default(), check());
         for finding in &findings {
             say(finding);
         }
         let why = (!findings.is_empty()).then_some(findings);
-        self.end(what, Outcome { count, why, took: begin.elapsed() })
+        self.end(what, Outcome { count, why, skips: Skips::default(), took: begin.elapsed() })
     }
 
     pub(crate) fn skip(&mut self, line: &str) {
         say(&format!("skipped: {line}"));
+        self.skips.add(line, 1);
         self.count.skipped += 1;
     }
 
     /// Adds the outcome of a step. Returns whether it succeeded.
     pub(crate) fn end(&mut self, what: &str, outcome: Outcome) -> bool {
-        let Outcome { count, why, took } = outcome;
+        let Outcome { count, why, skips, took } = outcome;
+        self.skips.merge(&skips);
         let good = why.is_none();
         self.count.add(count);
-        // A step that reports no counts is counted as one test. A failed step counts as a failure even
-        // if none of its tests failed.
-        match (good, count) {
-            (true, Count { passed: 0, skipped: 0, .. }) => self.count.passed += 1,
-            (false, Count { failed: 0, .. }) => self.count.failed += 1,
-            _ => {}
-        }
+        // Only tests count as passed, not builds or lints. A failed step is a failure even if none of its tests failed.
+        self.count.failed += u64::from(!good && count.failed == 0);
         self.failed.extend(why.map(|why| Failed { what: what.to_owned(), why }));
         let verdict = if good { "good" } else { "FAILED" };
         say(&format!("== {what}: {verdict} ({:.0} s)", took.as_secs_f64()));
         good
     }
 
-    /// Prints all failures with their reasons, and the line of totals. Returns the exit status.
-    pub(crate) fn close(self) -> ExitCode {
+    /// Prints all skipped and failed tests with their reasons, and the line of totals. Returns the exit status. With
+    /// `must_be_complete`, a test that this host could not run is a failure.
+    pub(crate) fn close(mut self, must_be_complete: bool) -> ExitCode {
+        for (title, planned) in [("skipped by plan:", true), ("skipped on this host:", false)] {
+            let lines = self.skips.lines(planned);
+            if lines.is_empty() {
+                continue;
+            }
+            say(title);
+            lines.iter().for_each(|line| say(line));
+            if must_be_complete && !planned {
+                self.count.failed += 1;
+                self.failed.push(Failed { what: "--complete: every test must run".into(), why: lines });
+            }
+        }
         for Failed { what, why } in &self.failed {
             say(&format!("FAILED: {what}"));
             why.iter().for_each(|line| say(&format!("    {line}")));
@@ -200,6 +219,7 @@ pub(crate) struct Outcome {
     count: Count,
     /// The reasons if the step failed.
     why: Option<Vec<String>>,
+    skips: Skips,
     pub(crate) took: Duration,
 }
 
@@ -207,12 +227,18 @@ impl Outcome {
     /// Runs a command until it ends. `show` gets each line of its output.
     pub(crate) fn of(mut command: Command, show: &mut dyn FnMut(&str)) -> Self {
         let begin = Instant::now();
-        let mut why = Reasons::default();
-        let (count, good) = run_and_count(&mut command, &mut why, show).unwrap_or_else(|e| {
+        let (mut why, mut skips) = (Reasons::default(), Skips::default());
+        let mut read = |line: &str| {
+            skips.read(line);
+            show(line);
+        };
+        let (mut count, good) = run_and_count(&mut command, &mut why, &mut read).unwrap_or_else(|e| {
             why.add_line(&format!("cannot run {:?}: {e}", command.get_program()));
             (Count::default(), false)
         });
-        Self { count, why: (!good).then(|| why.into_lines()), took: begin.elapsed() }
+        count.passed = count.passed.saturating_sub(skips.returned);
+        count.skipped += skips.returned;
+        Self { count, why: (!good).then(|| why.into_lines()), skips, took: begin.elapsed() }
     }
 }
 
@@ -273,17 +299,18 @@ fn run_and_count(
     // Without bytecode, each start of Python compiles its libraries again, which takes seconds.
     command.env_remove("PYTHONDONTWRITEBYTECODE");
     let mut child = command.stdout(Stdio::piped()).stdin(Stdio::null()).spawn()?;
-    let mut count = Count::default();
+    let (mut count, mut deselected) = (Count::default(), false);
     if let Some(out) = child.stdout.take() {
         for line in BufReader::new(out).split(b'\n') {
             let line = String::from_utf8_lossy(&line?).into_owned();
             show(&line);
             why.add_line(&line);
+            deselected |= line.contains(" deselected in ");
             count.add(closing_line(&line).unwrap_or_default());
         }
     }
     let status = child.wait()?;
-    let skipped_all = status.code() == Some(NOTHING_RAN) && count.skipped > 0;
+    let skipped_all = status.code() == Some(NOTHING_RAN) && (count.skipped > 0 || deselected);
     Ok((count, status.success() || skipped_all))
 }
 

@@ -2,7 +2,7 @@
 //! `unsafe`, and forbidden words.
 
 use crate::arrows;
-use crate::steps::{Count, root};
+use crate::steps::root;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -40,8 +40,8 @@ const PLACES: &[(&str, &[&str], &str)] = &[
     ),
 ];
 
-/// Checks all rules. Returns the counts and the errors.
-pub(crate) fn run() -> (Count, Vec<String>) {
+/// Checks all rules. Returns the errors.
+pub(crate) fn run() -> Vec<String> {
     let root = root();
     let mut findings = manifests(&root);
     let files = tracked(&root);
@@ -56,8 +56,7 @@ pub(crate) fn run() -> (Count, Vec<String>) {
     if files.is_empty() {
         findings.push("no source was found: is this a git checkout?".into());
     }
-    let failed = findings.len() as u64;
-    (Count { passed: files.len() as u64 - failed.min(files.len() as u64), failed, skipped: 0 }, findings)
+    findings
 }
 
 /// The source files that git tracks.

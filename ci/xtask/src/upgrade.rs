@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use crate::flags;
 use crate::steps::{Steps, cargo, program, root, target};
 
-/// The first version whose data and state every later one must open.
-const FIRST: &str = "d10e579";
+/// The versions whose data and state every later one must open, oldest first.
+pub(crate) const RELEASES: [&str; 2] = ["d10e579", "14351e95"];
 
 /// Runs the test with the program of the older version, which it builds unless `--program` names one.
 pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     let value = |flag| flags::value(arguments, flag);
-    let from = value("--from").unwrap_or(FIRST);
+    let from = value("--from").unwrap_or(RELEASES[0]);
     let name: String = from.chars().filter(char::is_ascii_alphanumeric).collect();
     let Some(older) = value("--program")
         .and_then(|path| std::path::absolute(path).ok())

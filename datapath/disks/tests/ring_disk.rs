@@ -5,6 +5,8 @@
 #![allow(unreachable_pub, reason = "the module beside is shared by tests")]
 
 mod real;
+#[path = "../../../ci/skip.rs"]
+mod skip;
 
 use std::path::Path;
 use std::time::Instant;

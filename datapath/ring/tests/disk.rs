@@ -267,9 +267,7 @@ fn attributes_are_read_through_the_ring() {
         let (_keep, dir) = directory();
         let disk = handle.disk_ring().unwrap();
         let file = create(&disk, &dir, "file").await;
-        if sys::fsetxattr(&file, c"user.test", b"value").is_err() {
-            return;
-        }
+        sys::fsetxattr(&file, c"user.test", b"value").expect("TMPDIR keeps extended attributes of users");
         let read = disk.fgetxattr(&file, name("user.test"), 100).await.unwrap();
         assert_eq!(read.as_deref(), Some(b"value".as_slice()));
         assert_eq!(disk.fgetxattr(&file, name("user.absent"), 100).await.unwrap(), None);

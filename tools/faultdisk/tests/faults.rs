@@ -1,6 +1,9 @@
 //! Serves a disk with each fault in turn and uses it through the kernel. If the machine cannot serve a disk,
 //! the test says so and passes.
 
+#[path = "../../../ci/skip.rs"]
+mod skip;
+
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
@@ -18,9 +21,9 @@ struct Rig {
     dir: tempfile::TempDir,
 }
 
-fn rig(test: &str) -> Option<Rig> {
+fn rig() -> Option<Rig> {
     if let Some(missing) = missing(Fs::Ext4) {
-        eprintln!("skipped: {test} needs {missing}, which is not here");
+        skip::skip(&format!("{missing} is not here"));
         return None;
     }
     let dir = tempfile::tempdir().unwrap();
@@ -43,7 +46,7 @@ fn errno(result: std::io::Result<()>) -> Option<i32> {
 
 #[test]
 fn records_in_order() {
-    let Some(rig) = rig("records_in_order") else { return };
+    let Some(rig) = rig() else { return };
     assert_eq!(seq(&rig), 0);
     rig.file.write_all_at(b"hello", 4096).unwrap();
     assert_eq!(seq(&rig), 1);
@@ -60,7 +63,7 @@ fn records_in_order() {
 
 #[test]
 fn faults_reach_the_caller_and_only_where_set() {
-    let Some(rig) = rig("faults_reach_the_caller_and_only_where_set") else { return };
+    let Some(rig) = rig() else { return };
     let set = |line: &str| assert_eq!(answer(&rig.disk, line), "ok");
     let (eio, enospc) = (5, 28);
     let mut buffer = [0; 512];
@@ -86,7 +89,7 @@ fn faults_reach_the_caller_and_only_where_set() {
 
 #[test]
 fn rot_is_not_a_write() {
-    let Some(rig) = rig("rot_is_not_a_write") else { return };
+    let Some(rig) = rig() else { return };
     rig.file.write_all_at(&[0b1010], 999).unwrap();
     assert_eq!(answer(&rig.disk, "flip 999 1"), "ok");
     let mut byte = [0];
@@ -97,7 +100,7 @@ fn rot_is_not_a_write() {
 
 #[test]
 fn a_slow_disk_is_slow() {
-    let Some(rig) = rig("a_slow_disk_is_slow") else { return };
+    let Some(rig) = rig() else { return };
     assert_eq!(answer(&rig.disk, "delay 50 flush"), "ok");
     let start = std::time::Instant::now();
     rig.file.sync_all().unwrap();
@@ -106,7 +109,7 @@ fn a_slow_disk_is_slow() {
 
 #[test]
 fn the_socket_takes_lines() {
-    let Some(rig) = rig("the_socket_takes_lines") else { return };
+    let Some(rig) = rig() else { return };
     let socket = rig.dir.path().join("ctl");
     listen(&socket, rig.disk.clone()).unwrap();
     assert_eq!(send(&socket, "seq").unwrap(), "ok 0");

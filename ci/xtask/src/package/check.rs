@@ -1,10 +1,8 @@
 //! Tests of the packages. The tests unpack each package and run its program. They run the pods of the Helm chart in
 //! namespaces of this host, because not every machine has a container engine or a cluster.
 
-use std::path::PathBuf;
-
 use crate::python;
-use crate::steps::{Build, Steps, program, runs, target};
+use crate::steps::{Build, Steps, program, runs};
 
 const SUITE: &str = "ci/xtask/packages";
 /// The Python packages of that suite.
@@ -12,10 +10,9 @@ pub(crate) const REQUIREMENTS: &str = "ci/xtask/packages/requirements.txt";
 
 /// Makes the packages from the program under test, and runs the suite. It needs Helm, and root for its namespaces.
 pub(crate) fn check(steps: &mut Steps) {
-    let is_installed = |name: &PathBuf| runs(name, &["version"]);
-    let Some(helm) = [target().join("linters/bin/helm"), "helm".into()].into_iter().find(is_installed) else {
+    if !runs("helm", &["version"]) {
         return steps.skip("packages: helm is not installed");
-    };
+    }
     let isolated = || program("unshare", &["--net", "--mount"]);
     if !isolated().arg("true").output().is_ok_and(|output| output.status.success()) {
         return steps.skip("packages: expected the right to make namespaces, as root has it");
@@ -24,7 +21,7 @@ pub(crate) fn check(steps: &mut Steps) {
     if Build::asked().make(steps, &["weir"]) {
         let mut command = isolated();
         command.arg(pytest).args(["-p", "no:cacheprovider", SUITE]);
-        command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_HELM", helm);
+        command.env("WEIR_BIN", Build::asked().binary("weir"));
         // The path of this process cannot be used, because the build of the workspace has replaced that file.
         command.env("WEIR_XTASK", Build::Debug.binary("xtask"));
         steps.test("packages", command);

@@ -17,7 +17,7 @@ use flate2::Compression;
 pub(crate) use check::{REQUIREMENTS, check};
 
 use crate::flags::value;
-use crate::steps::{Count, Steps, cargo, host, root, say, target};
+use crate::steps::{Steps, cargo, host, root, say, target};
 
 /// Documents for people who run nodes.
 const DOCS: [&str; 6] =
@@ -71,13 +71,13 @@ pub(crate) fn binary(steps: &mut Steps, arguments: &[String]) -> Option<PathBuf>
     value(arguments, "--binary").map(PathBuf::from).or_else(|| build(steps))
 }
 
-fn report(made: Result<PathBuf, String>) -> (Count, Vec<String>) {
+fn report(made: Result<PathBuf, String>) -> Vec<String> {
     match made {
         Ok(path) => {
             say(&format!("{}", path.display()));
-            (Count { passed: 1, ..Count::default() }, Vec::new())
+            Vec::new()
         }
-        Err(error) => (Count { failed: 1, ..Count::default() }, vec![error]),
+        Err(error) => vec![error],
     }
 }
 

@@ -4,6 +4,8 @@
 //! that have it.
 
 mod ends;
+#[path = "../../../../ci/skip.rs"]
+mod skip;
 
 use std::collections::HashSet;
 use std::io::{Read, Write};
@@ -155,7 +157,9 @@ fn the_client_may_replace_the_keys() {
 
 #[test]
 fn no_key_encrypts_too_many_records() {
-    let Some(kernel) = kernel().map(|kernel| KernelTls { records_max: 512, ..kernel }) else { return };
+    let Some(kernel) = kernel().map(|kernel| KernelTls { records_max: 512, ..kernel }) else {
+        return skip::skip("needs TLS in the kernel: cargo xtask machine runs it");
+    };
     for suite in [TLS13_AES_128_GCM_SHA256, TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256] {
         for order in ORDERS {
             let mut ends = Ends::new(suite, Some(kernel));
@@ -178,7 +182,9 @@ fn no_key_encrypts_too_many_records() {
 
 #[test]
 fn a_key_may_be_replaced_between_a_head_and_its_body() {
-    let Some(kernel) = kernel().filter(|kernel| kernel.replaces_keys) else { return };
+    let Some(kernel) = kernel().filter(|kernel| kernel.replaces_keys) else {
+        return skip::skip("needs a kernel that replaces TLS keys: cargo xtask machine runs it");
+    };
     // The key is replaced every 15 sends, and each answer takes two. So every second key update falls between a head
     // and its body.
     let mut ends = Ends::new(TLS13_AES_128_GCM_SHA256, Some(KernelTls { records_max: 20, ..kernel }));

@@ -45,7 +45,7 @@ impl Mounted {
 
     fn given(mounted: bool, what: &str, keep: tempfile::TempDir, dir: PathBuf) -> Option<Self> {
         if !mounted {
-            eprintln!("skipped: this machine does not let us mount {what}");
+            crate::skip::skip(&format!("this process may not mount {what}"));
         }
         mounted.then_some(Self { dir, keep: Some(keep) })
     }

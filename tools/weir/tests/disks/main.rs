@@ -9,6 +9,8 @@ mod node;
 mod nodes;
 mod rig;
 mod room;
+#[path = "../../../../ci/skip.rs"]
+mod skip;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -328,7 +330,7 @@ fn names_of_a_mountpath_out_of_service_answer_503_until_it_is_given_up_or_back()
 fn a_detached_file_system_can_be_unmounted_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let Some(mount) = LoopMount::make(dir.path(), "mp2", 256) else {
-        eprintln!("not run: this process may not mount");
+        skip::skip("this process may not mount");
         return;
     };
     let node = Node::serving(dir.path(), &["mp1"]);

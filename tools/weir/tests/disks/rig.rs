@@ -49,7 +49,7 @@ pub(crate) struct FailingDisk {
 impl FailingDisk {
     pub(crate) fn make(dir: &Path, name: &str) -> Option<Self> {
         if let Some(missing) = missing(Fs::Ext4) {
-            eprintln!("not run: {missing} is not here");
+            crate::skip::skip(&format!("{missing} is not here"));
             return None;
         }
         let (serving, at) = (dir.join("served"), dir.join(name));

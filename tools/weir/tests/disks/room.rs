@@ -25,7 +25,7 @@ fn figure(node: &Node, name: &str) -> u64 {
 fn a_disk_that_fills_up_refuses_writes_and_makes_room() {
     let dir = tempfile::tempdir().unwrap();
     let Some(_mount) = LoopMount::make(dir.path(), "mp1", 256) else {
-        eprintln!("not run: this process may not mount");
+        crate::skip::skip("this process may not mount");
         return;
     };
     let node = Node::serving(dir.path(), &["mp1"]);

@@ -24,8 +24,11 @@ echo world > file"#;
 
 #[test]
 fn an_image_runs_in_the_sandbox_without_the_files_of_the_host() {
-    if is_forbidden() || Command::new("podman").arg("--version").output().is_err() {
-        return eprintln!("skipped: this test needs podman and namespaces");
+    if is_forbidden() {
+        return;
+    }
+    if Command::new("podman").arg("--version").output().is_err() {
+        return crate::skip::skip("podman is not installed");
     }
     let dir = tempfile::tempdir().unwrap();
     let run = |program: &str, arguments: &[&str]| {

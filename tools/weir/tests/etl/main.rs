@@ -14,6 +14,8 @@ mod same;
 mod sandbox;
 #[path = "../../../../datapath/origin/tests/clouds/server.rs"]
 mod server;
+#[path = "../../../../ci/skip.rs"]
+mod skip;
 
 use std::fs;
 use std::path::Path;
@@ -34,7 +36,10 @@ fn is_forbidden() -> bool {
     }
     let refused = probe.arg("true").output().ok().filter(|probed| !probed.status.success());
     if let Some(probed) = &refused {
-        eprintln!("skipped: this host forbids namespaces: {}", String::from_utf8_lossy(&probed.stderr));
+        skip::skip(&format!(
+            "this host forbids namespaces: {}",
+            String::from_utf8_lossy(&probed.stderr).trim()
+        ));
     }
     refused.is_some()
 }

@@ -176,7 +176,7 @@ fn a_control_group_limits_memory_that_no_process_has_mapped() {
         return;
     }
     let Some(group) = Path::new("/usr/bin/python3").exists().then(own_cgroup).flatten() else {
-        return eprintln!("skipped: this test needs Python and the right to create a control group");
+        return crate::skip::skip("expected Python, and the right to create a control group");
     };
     let dir = tempfile::tempdir().unwrap();
     let hold = |mib: &str, group: &Path| {

@@ -9,6 +9,8 @@ mod origin;
 #[allow(dead_code, reason = "these tests need no failing disk")]
 #[path = "../disks/rig.rs"]
 mod rig;
+#[path = "../../../../ci/skip.rs"]
+mod skip;
 mod tier;
 
 use nodes::until;

@@ -29,7 +29,7 @@ impl Tier {
     pub(crate) fn small() -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let Some(mount) = LoopMount::make(&dir.path().join("n1"), "mp1", 64) else {
-            eprintln!("not run: this process may not mount");
+            crate::skip::skip("this process may not mount");
             return None;
         };
         Some(Self::start(dir, 1, vec![mount]))
