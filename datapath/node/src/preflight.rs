@@ -17,6 +17,11 @@ const MARK: &[u8] = b"\xef\xbb\xbf";
 /// The directory under which the documentation's examples put the disks. A start creates it if it is missing.
 const DISKS: &str = "/disks";
 
+/// The warning for a node that accepts tokens of other issuers, whichever service they are meant for.
+const NO_AUDIENCES: &str = "auth.audiences is not set: a token that an issuer made for another application is accepted \
+                            too, with the rights that it names or those of the user in its `sub`. Set it to the `aud` of \
+                            tokens for this cluster";
+
 /// Makes the checks of a start without starting: it creates nothing and takes no address. Returns a sentence
 /// for each setting that is allowed but probably a mistake.
 pub fn check(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
@@ -43,7 +48,9 @@ pub(crate) fn before_start(config: &NodeConfig) -> Result<Vec<String>, NodeError
     if let Some(tls) = &config.tls {
         doubts.extend(certificates::check(tls, &config.public_host())?);
     }
-    issuers::configured(config)?;
+    if issuers::configured(config)?.is_some() && config.auth.audiences.is_empty() {
+        doubts.push(NO_AUDIENCES.into());
+    }
     let registry = Registry::read(&config.dir)?;
     for path in config.mountpaths.iter().filter(|path| !registry.knows(path)) {
         can_be(path, &config.dir)?;
@@ -179,6 +186,19 @@ mod tests {
             assert!(relative.contains("expected an absolute path"), "{relative}");
         }
         assert_eq!(std::fs::read_dir(home.path()).unwrap().count(), 0, "nothing was made");
+    }
+
+    #[test]
+    fn issuers_without_audiences_are_told() {
+        let home = tempfile::tempdir().unwrap();
+        let mut config = config(&home.path().join("node"), &home.path().join("mp1"));
+        let is_told =
+            |config: &NodeConfig| before_start(config).unwrap().iter().any(|doubt| doubt == NO_AUDIENCES);
+        assert!(!is_told(&config));
+        config.auth.issuers = vec!["https://127.0.0.1:1".into()];
+        assert!(is_told(&config));
+        config.auth.audiences = vec!["weir".into()];
+        assert!(!is_told(&config));
     }
 
     #[test]

@@ -13,12 +13,18 @@ use weir_types::Rule;
 use crate::Secret;
 use crate::rights::{Rights, Ruled};
 
-/// SHA-256 of a token as it was sent.
+/// SHA-256 of a token, or of a part of it.
 pub type TokenDigest = [u8; 32];
 
-/// The digest under which a token is withdrawn.
+/// Characters of a signature by ES256 or ES384. Those by HS256 are shorter, and those by RSA longer.
+const CURVE_SIGNATURE_CHARS: [usize; 2] = [86, 128];
+
+/// The digest under which a token is withdrawn. It leaves out an ECDSA signature, because the holder of a token can turn
+/// such a signature into a second valid one.
 pub fn token_digest(token: &str) -> TokenDigest {
-    Sha256::digest(token.as_bytes()).into()
+    let signed =
+        token.rsplit_once('.').filter(|(_, signature)| CURVE_SIGNATURE_CHARS.contains(&signature.len()));
+    Sha256::digest(signed.map_or(token, |(message, _)| message)).into()
 }
 
 /// An access key of a user.

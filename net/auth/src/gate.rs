@@ -12,11 +12,11 @@ use crate::body::PayloadMode;
 use crate::grant::Principal;
 use crate::rights::Rights;
 use crate::sigv4::{self, AccessKeys};
-use crate::token::{Claims, Verifier, issue_token};
+use crate::token::{Claims, Signed, Verifier, issue_token};
 use crate::trusted::Exempt;
 use crate::{
-    AuthError, BodyRule, Denied, Grant, OpenRoute, Secret, SharedDirectory, TokenDigest, TokenIssuers,
-    TrustedNetwork, token_digest,
+    AuthError, BodyRule, Denied, Grant, OpenRoute, Secret, SharedDirectory, TokenIssuers, TrustedNetwork,
+    token_digest,
 };
 
 /// The credentials that a gate accepts.
@@ -162,7 +162,7 @@ impl Gate {
                 let admitted = match Presented::of(head) {
                     Ok(Presented::Token(token)) => {
                         let digest = token_digest(token);
-                        let claims = verified(token, digest, tokens.as_deref(), issuers.as_ref())?;
+                        let claims = verified(token, tokens.as_deref(), issuers.as_ref())?;
                         let users = keys.users().load();
                         let (principal, rights) = claims.admit(cluster_uuid, &users, arrival.now)?;
                         if users.has_withdrawn(&digest) {
@@ -208,7 +208,6 @@ impl std::fmt::Debug for Gate {
 /// an issuer's. Each kind accepts only its own algorithms.
 fn verified(
     token: &str,
-    digest: TokenDigest,
     tokens: Option<&Tokens>,
     issuers: Option<&TokenIssuers>,
 ) -> Result<Arc<Claims>, Denied> {
@@ -218,10 +217,10 @@ fn verified(
     if token.len() > TOKEN_BYTES_MAX {
         return Err(Denied::Token);
     }
-    let header = jsonwebtoken::decode_header(token).map_err(|_| Denied::Token)?;
+    let token = Signed::parse(token)?;
     match (tokens, issuers) {
-        (_, Some(issuers)) if TokenIssuers::is_for(&header) => issuers.verify(token, digest, &header),
-        (Some(tokens), _) => tokens.verifier.verify(token).map(Arc::new),
+        (_, Some(issuers)) if TokenIssuers::is_for(&token) => issuers.verify(&token),
+        (Some(tokens), _) => tokens.verifier.verify(&token).map(Arc::new),
         _ => Err(Denied::Token),
     }
 }

@@ -1,23 +1,33 @@
-//! Tokens of other issuers, such as AIS's AuthN server: JSON Web Tokens signed with an RSA key. The gate knows
+//! Tokens of other issuers, such as AIS's AuthN server: JSON Web Tokens signed with a private key. The gate knows
 //! only the public keys. The node fetches them, because this crate does no I/O.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use parking_lot::{Mutex, RwLock};
 use serde::Deserialize;
+use sha2::{Digest, Sha256};
 use weir_types::limits::{ISSUER_KEYS_MAX, KEY_ID_CHARS_MAX, TOKENS_REMEMBERED_MAX};
 
-use crate::token::{Claims, unchecked};
+use crate::token::{Claims, Signed};
 use crate::{AuthError, Denied, TokenDigest, signatures};
 
 /// Shortest modulus of an RSA key, in bytes (RFC 7518, 3.3).
 const MODULUS_BYTES_MIN: usize = 256;
 
 /// The only algorithms for keys of issuers. A token cannot choose HMAC and use the public key as the secret.
-const ALGORITHMS: [Algorithm; 3] = [Algorithm::RS256, Algorithm::RS384, Algorithm::RS512];
+const ALGORITHMS: [Algorithm; 8] = [
+    Algorithm::RS256,
+    Algorithm::RS384,
+    Algorithm::RS512,
+    Algorithm::PS256,
+    Algorithm::PS384,
+    Algorithm::PS512,
+    Algorithm::ES256,
+    Algorithm::ES384,
+];
 
 /// Issuers that a gate trusts, with their public keys. Clones share the keys, so the node can replace them
 /// while the gates are in use. Each clone remembers the tokens that it has verified.
@@ -76,6 +86,12 @@ struct Key {
     n: String,
     #[serde(default)]
     e: String,
+    #[serde(default)]
+    crv: String,
+    #[serde(default)]
+    x: String,
+    #[serde(default)]
+    y: String,
 }
 
 impl Clone for TokenIssuers {
@@ -119,7 +135,9 @@ impl TokenIssuers {
         let keys: Vec<PublicKey> =
             set.keys.into_iter().filter_map(public_key).take(ISSUER_KEYS_MAX).collect();
         if keys.is_empty() {
-            return Err(bad("expected an RSA key of 2048 bits or more, for signatures".into()));
+            return Err(
+                bad("expected a key for signatures: RSA of 2048 bits or more, P-256 or P-384".into()),
+            );
         }
         let count = keys.len();
         self.change(|of| drop(of.insert(issuer.to_owned(), keys)));
@@ -143,27 +161,20 @@ impl TokenIssuers {
     }
 
     /// Whether the token's header names an algorithm that is allowed for the keys of issuers.
-    pub(crate) fn is_for(header: &Header) -> bool {
-        ALGORITHMS.contains(&header.alg)
+    pub(crate) fn is_for(token: &Signed<'_>) -> bool {
+        ALGORITHMS.contains(&token.header.alg)
     }
 
     /// Verifies the signature, the issuer and the audience. The caller checks the times.
-    pub(crate) fn verify(
-        &self,
-        token: &str,
-        digest: TokenDigest,
-        header: &Header,
-    ) -> Result<Arc<Claims>, Denied> {
+    pub(crate) fn verify(&self, token: &Signed<'_>) -> Result<Arc<Claims>, Denied> {
         // Look the token up by its digest first: verifying an RSA signature takes a hundred times as long as hashing.
+        let digest: TokenDigest = Sha256::digest(token.text).into();
         let version = self.shared.keys.read().version;
         if let Some(known) = self.verified.lock().get(&digest).filter(|known| known.version == version) {
             return Ok(known.claims.clone());
         }
-        let key = self.key(token, header)?;
-        let mut validation = Validation::new(header.alg);
-        unchecked(&mut validation);
-        let claims = jsonwebtoken::decode::<Claims>(token, &key.key, &validation);
-        let claims = Arc::new(claims.map_err(|_| Denied::Token)?.claims);
+        let claims = Arc::new(token.claims()?);
+        token.verify(&self.key(token, claims.iss.as_deref().unwrap_or_default())?.key)?;
         let audiences = &self.shared.audiences;
         if !audiences.is_empty() && !claims.is_for_any(audiences) {
             return Err(Denied::Token);
@@ -177,10 +188,9 @@ impl TokenIssuers {
     }
 
     /// The key for a token. Its issuer and key ID are not verified yet, so they only choose among known keys.
-    fn key(&self, token: &str, header: &Header) -> Result<PublicKey, Denied> {
-        let claimed = jsonwebtoken::dangerous::insecure_decode::<Claims>(token).map_err(|_| Denied::Token)?;
-        let issuer = claimed.claims.iss.unwrap_or_default();
-        if !self.shared.issuers.contains(&issuer) {
+    fn key(&self, token: &Signed<'_>, issuer: &str) -> Result<PublicKey, Denied> {
+        let header = &token.header;
+        if !self.shared.issuers.iter().any(|known| known == issuer) {
             let fixed = self.shared.fixed.clone().ok_or(Denied::Token)?;
             return Ok(PublicKey { id: None, algorithm: None, key: fixed });
         }
@@ -189,11 +199,13 @@ impl TokenIssuers {
             return Err(Denied::Token);
         }
         let keys = self.shared.keys.read();
-        let keys = keys.of.get(&issuer).map(Vec::as_slice).unwrap_or_default();
-        let found = match (id, keys) {
-            (Some(id), keys) => keys.iter().find(|key| key.id.as_deref() == Some(id)),
-            (None, [only]) => Some(only),
-            (None, _) => None,
+        let keys = keys.of.get(issuer).map(Vec::as_slice).unwrap_or_default();
+        let is_curve = matches!(header.alg, Algorithm::ES256 | Algorithm::ES384);
+        let mut keys = keys.iter().filter(|key| (key.key.family() == AlgorithmFamily::Ec) == is_curve);
+        let found = match id {
+            Some(id) => keys.find(|key| key.id.as_deref() == Some(id)),
+            // The only key of its family needs no ID.
+            None => keys.next().filter(|_| keys.next().is_none()),
         };
         let Some(found) = found else {
             self.shared.wants_keys.store(true, Ordering::Relaxed);
@@ -212,9 +224,13 @@ fn public_key(key: Key) -> Option<PublicKey> {
     let algorithm = key.alg.as_deref().map(|name| ALGORITHMS.into_iter().find(|a| format!("{a:?}") == name));
     // Three quarters of the text's length, because base64 has six bits per character.
     let is_long = key.n.len() * 3 / 4 >= MODULUS_BYTES_MIN;
-    if key.kty != "RSA" || !is_for_signatures || algorithm == Some(None) || !is_long {
+    if !is_for_signatures || algorithm == Some(None) {
         return None;
     }
-    let decoding = DecodingKey::from_rsa_components(&key.n, &key.e).ok()?;
+    let decoding = match (key.kty.as_str(), key.crv.as_str()) {
+        ("RSA", _) if is_long => DecodingKey::from_rsa_components(&key.n, &key.e).ok()?,
+        ("EC", "P-256" | "P-384") => DecodingKey::from_ec_components(&key.x, &key.y).ok()?,
+        _ => return None,
+    };
     Some(PublicKey { id: key.kid, algorithm: algorithm.flatten(), key: decoding })
 }

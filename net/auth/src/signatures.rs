@@ -5,7 +5,9 @@ use jsonwebtoken::crypto::{CryptoProvider, JwkUtils, JwtSigner, JwtVerifier};
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::signature::{self, Signer, Verifier};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, EncodingKey};
-use ring::signature::{self as rsa, RsaKeyPair, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
+use ring::signature::{
+    self as rsa, RsaKeyPair, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
+};
 use ring::{hmac, rand::SystemRandom};
 
 static PROVIDER: CryptoProvider = CryptoProvider {
@@ -76,10 +78,17 @@ struct Verifying(Algorithm, VerifyingKey);
 enum VerifyingKey {
     Secret(hmac::Key),
     Rsa(DecodingKey, &'static RsaParameters),
+    Curve(UnparsedPublicKey<Vec<u8>>),
 }
 
 impl Verifying {
     fn new(algorithm: Algorithm, key: &DecodingKey) -> Result<Self, Error> {
+        let curve = |by: &'static dyn VerificationAlgorithm| match (key.family(), key.kind()) {
+            (AlgorithmFamily::Ec, DecodingKeyKind::SecretOrDer(point)) => {
+                Ok(Self(algorithm, VerifyingKey::Curve(UnparsedPublicKey::new(by, point.clone()))))
+            }
+            _ => Err(Error::from(ErrorKind::InvalidKeyFormat)),
+        };
         let parameters = match algorithm {
             // Fails for a public key, so that nobody can use it as a secret.
             Algorithm::HS256 => {
@@ -89,6 +98,11 @@ impl Verifying {
             Algorithm::RS256 => &rsa::RSA_PKCS1_2048_8192_SHA256,
             Algorithm::RS384 => &rsa::RSA_PKCS1_2048_8192_SHA384,
             Algorithm::RS512 => &rsa::RSA_PKCS1_2048_8192_SHA512,
+            Algorithm::PS256 => &rsa::RSA_PSS_2048_8192_SHA256,
+            Algorithm::PS384 => &rsa::RSA_PSS_2048_8192_SHA384,
+            Algorithm::PS512 => &rsa::RSA_PSS_2048_8192_SHA512,
+            Algorithm::ES256 => return curve(&ring::signature::ECDSA_P256_SHA256_FIXED),
+            Algorithm::ES384 => return curve(&ring::signature::ECDSA_P384_SHA384_FIXED),
             _ => return Err(ErrorKind::InvalidAlgorithm.into()),
         };
         match key.family() {
@@ -102,6 +116,7 @@ impl Verifier<Vec<u8>> for Verifying {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
         let verified = match &self.1 {
             VerifyingKey::Secret(key) => hmac::verify(key, message, signature),
+            VerifyingKey::Curve(key) => key.verify(message, signature),
             VerifyingKey::Rsa(key, parameters) => match key.kind() {
                 DecodingKeyKind::SecretOrDer(der) => {
                     UnparsedPublicKey::new(*parameters, der).verify(message, signature)

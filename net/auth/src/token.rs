@@ -1,9 +1,11 @@
 //! Bearer tokens: JSON Web Tokens with the claims of AIS's AuthN (`cmd/authn/tok`). This file has those that are
 //! signed with the node's own key, by HS256.
 
+mod signed;
+
 use std::sync::Arc;
 
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header};
 use serde::{Deserialize, Deserializer, Serialize};
 use weir_types::limits::{TOKEN_KEY_BYTES_MIN, TOKEN_SECONDS_MAX};
 use weir_types::{Access, Bucket, BucketName, Namespace, Provider};
@@ -11,8 +13,11 @@ use weir_types::{Access, Bucket, BucketName, Namespace, Provider};
 use crate::grant::Principal;
 use crate::rights::Rights;
 use crate::{AuthError, Denied, Directory, Secret, signatures};
+pub(crate) use signed::Signed;
 
 const SUBJECT_BYTES_MAX: usize = 256;
+/// Seconds by which an issuer's clock may be ahead of this node's. A new token would be refused for that time.
+const CLOCK_SECONDS_MAX: u64 = 60;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Claims {
@@ -21,17 +26,30 @@ pub(crate) struct Claims {
     pub(crate) iss: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     aud: Option<Audience>,
-    exp: u64,
+    exp: Seconds,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    nbf: Option<u64>,
+    nbf: Option<Seconds>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    iat: Option<u64>,
+    iat: Option<Seconds>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     admin: bool,
     #[serde(default, deserialize_with = "or_null", skip_serializing_if = "Vec::is_empty")]
     clusters: Vec<ClusterClaim>,
     #[serde(default, deserialize_with = "or_null", skip_serializing_if = "Vec::is_empty")]
     buckets: Vec<BucketClaim>,
+}
+
+/// Whole seconds since 1970. A token may add a fraction (RFC 7519, 2).
+#[derive(Clone, Copy, Serialize)]
+struct Seconds(u64);
+
+impl<'d> Deserialize<'d> for Seconds {
+    fn deserialize<D: Deserializer<'d>>(from: D) -> Result<Self, D::Error> {
+        match f64::deserialize(from)? {
+            seconds if seconds >= 0.0 => Ok(Self(seconds as u64)),
+            _ => Err(serde::de::Error::custom("a time before 1970")),
+        }
+    }
 }
 
 /// Reads a list. AIS writes an empty one as null.
@@ -104,9 +122,9 @@ pub fn issue_token(
         sub: subject.to_owned(),
         iss: None,
         aud: None,
-        exp: now.saturating_add(seconds),
+        exp: Seconds(now.saturating_add(seconds)),
         nbf: None,
-        iat: Some(now),
+        iat: Some(Seconds(now)),
         admin: access == Access::ALL,
         clusters: match access {
             Access(0) => Vec::new(),
@@ -121,40 +139,30 @@ pub fn issue_token(
 
 /// When a token expires, in seconds since 1970. The signature is not checked. `None` if the text is no token.
 pub fn token_expiry(token: &str) -> Option<u64> {
-    signatures::install();
-    Some(jsonwebtoken::dangerous::insecure_decode::<Claims>(token).ok()?.claims.exp)
+    Some(Signed::parse(token).ok()?.claims().ok()?.exp.0)
 }
 
 /// Checks tokens with one key.
 #[derive(Clone)]
 pub(crate) struct Verifier {
     key: DecodingKey,
-    validation: Validation,
 }
 
 impl Verifier {
     pub(crate) fn new(key: &Secret) -> Self {
-        // The algorithm is fixed, so a token cannot choose a weaker one.
         signatures::install();
-        let mut validation = Validation::new(Algorithm::HS256);
-        unchecked(&mut validation);
-        Self { key: DecodingKey::from_secret(key.expose()), validation }
+        Self { key: DecodingKey::from_secret(key.expose()) }
     }
 
     /// Verifies the signature. The caller checks the times.
-    pub(crate) fn verify(&self, token: &str) -> Result<Claims, Denied> {
-        let decoded = jsonwebtoken::decode::<Claims>(token, &self.key, &self.validation);
-        Ok(decoded.map_err(|_| Denied::Token)?.claims)
+    pub(crate) fn verify(&self, token: &Signed<'_>) -> Result<Claims, Denied> {
+        // The algorithm is fixed, so a token cannot choose a weaker one.
+        if token.header.alg != Algorithm::HS256 {
+            return Err(Denied::Token);
+        }
+        token.verify(&self.key)?;
+        token.claims()
     }
-}
-
-/// Turns off the checks of claims in `jsonwebtoken`, because this crate makes them. Times are checked against the
-/// caller's clock. An audience is required only where the configuration says so, as in AIS with `required_claims`.
-pub(crate) fn unchecked(validation: &mut Validation) {
-    validation.required_spec_claims.clear();
-    validation.validate_exp = false;
-    validation.validate_nbf = false;
-    validation.validate_aud = false;
 }
 
 impl Claims {
@@ -165,10 +173,10 @@ impl Claims {
         users: &Directory,
         now: u64,
     ) -> Result<(Principal, Rights), Denied> {
-        if self.sub.is_empty() || self.nbf.is_some_and(|nbf| now < nbf) {
+        if self.sub.is_empty() || self.nbf.is_some_and(|nbf| now.saturating_add(CLOCK_SECONDS_MAX) < nbf.0) {
             return Err(Denied::Token);
         }
-        if now >= self.exp {
+        if now >= self.exp.0 {
             return Err(Denied::TokenExpired);
         }
         let names_rights = self.admin || !self.clusters.is_empty() || !self.buckets.is_empty();

@@ -276,7 +276,7 @@ fn bad_tokens() -> Vec<Form> {
         form("no algorithm", |k| bearer(k, NONE), Err(Denied::Token)),
         form("expired", claims(|c| c["exp"] = json!(DAY)), Err(Denied::TokenExpired)),
         form("long expired", claims(|c| c["exp"] = json!(0)), Err(Denied::TokenExpired)),
-        form("not yet valid", claims(|c| c["nbf"] = json!(DAY + 1)), Err(Denied::Token)),
+        form("not yet valid", claims(|c| c["nbf"] = json!(DAY + 61)), Err(Denied::Token)),
         form("no expiry", claims(|c| c["exp"] = json!(null)), Err(Denied::Token)),
         form("negative expiry", claims(|c| c["exp"] = json!(-1)), Err(Denied::Token)),
         form("expiry in words", claims(|c| c["exp"] = json!("never")), Err(Denied::Token)),

@@ -1,0 +1,59 @@
+//! The three parts of a token (RFC 7515, 7.1). `jsonwebtoken` refuses a header with a member that is no string, which
+//! some issuers send. So this file reads the parts, and `jsonwebtoken` only verifies the signature.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::{Algorithm, DecodingKey};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use super::Claims;
+use crate::Denied;
+
+/// A token whose signature is not verified yet.
+pub(crate) struct Signed<'t> {
+    pub(crate) text: &'t str,
+    pub(crate) header: Header,
+    /// The header and the claims, as they were signed.
+    message: &'t str,
+    claims: &'t str,
+    signature: &'t str,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Header {
+    pub(crate) alg: Algorithm,
+    pub(crate) kid: Option<String>,
+    /// Extensions that a receiver must understand. This crate knows none.
+    crit: Option<IgnoredAny>,
+}
+
+impl<'t> Signed<'t> {
+    pub(crate) fn parse(text: &'t str) -> Result<Self, Denied> {
+        let (message, signature) = text.rsplit_once('.').ok_or(Denied::Token)?;
+        let (header, claims) = message.split_once('.').ok_or(Denied::Token)?;
+        let header: Header = json(header)?;
+        match header.crit {
+            Some(_) => Err(Denied::Token),
+            None => Ok(Self { text, header, message, claims, signature }),
+        }
+    }
+
+    /// The claims, which anybody may have written until [`Self::verify`] has passed.
+    pub(crate) fn claims(&self) -> Result<Claims, Denied> {
+        json(self.claims)
+    }
+
+    /// Verifies the signature by the header's algorithm. A key of another family fails.
+    pub(crate) fn verify(&self, key: &DecodingKey) -> Result<(), Denied> {
+        match jsonwebtoken::crypto::verify(self.signature, self.message.as_bytes(), key, self.header.alg) {
+            Ok(true) => Ok(()),
+            _ => Err(Denied::Token),
+        }
+    }
+}
+
+fn json<T: DeserializeOwned>(part: &str) -> Result<T, Denied> {
+    let bytes = URL_SAFE_NO_PAD.decode(part).map_err(|_| Denied::Token)?;
+    serde_json::from_slice(&bytes).map_err(|_| Denied::Token)
+}
