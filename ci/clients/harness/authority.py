@@ -25,9 +25,9 @@ class Authority:
                    "-keyout", f"{name}.key", "-out", f"{name}.pem"]
         subprocess.run(command, cwd=self.base, check=True, capture_output=True)
 
-    def sign(self, name, days=3650):
-        """Makes the pair `name.pem` and `name.key` for 127.0.0.1, or replaces it."""
-        self._request(name, days, "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:false",
+    def sign(self, name, days=3650, host="IP:127.0.0.1"):
+        """Makes the pair `name.pem` and `name.key` for a host, or replaces it."""
+        self._request(name, days, "-addext", f"subjectAltName={host}", "-addext", "basicConstraints=critical,CA:false",
                       "-CA", "ca.pem", "-CAkey", "ca.key")
 
     def section(self, client_auth):

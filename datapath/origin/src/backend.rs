@@ -80,6 +80,17 @@ pub(crate) trait Backend: Send + Sync {
 
     fn set_tags<'a>(&'a self, object: Object<'a>, tags: &'a [(String, String)]) -> Answer<'a, ()>;
 
+    fn setting<'a>(
+        &'a self,
+        bucket: &'a RemoteBucket,
+        _object: Option<&'a ObjectName>,
+        name: &'static str,
+    ) -> Answer<'a, Option<Vec<u8>>> {
+        let got = format!("only an S3 origin has the setting {name:?}; use the origin's own tools");
+        let (place, code) = (bucket.canonical(), "NotImplemented".to_owned());
+        Box::pin(async move { Err(OriginError::Denied { place, status: 501, code, got }) })
+    }
+
     fn put<'a>(&'a self, object: Object<'a>, call: &'a PutCall, bodies: Bodies) -> Answer<'a, Written>;
 
     fn delete<'a>(&'a self, object: Object<'a>, conditions: &'a ChangeConditions) -> Answer<'a, ()>;
@@ -258,6 +269,15 @@ impl Backend for Client {
 
     fn set_tags<'a>(&'a self, (bucket, object): Object<'a>, tags: &'a [(String, String)]) -> Answer<'a, ()> {
         Box::pin(self.set_tags(bucket, object, tags))
+    }
+
+    fn setting<'a>(
+        &'a self,
+        bucket: &'a RemoteBucket,
+        object: Option<&'a ObjectName>,
+        name: &'static str,
+    ) -> Answer<'a, Option<Vec<u8>>> {
+        Box::pin(self.setting(bucket, object, name))
     }
 
     fn put<'a>(

@@ -32,7 +32,9 @@ pub struct OriginsConfig {
     pub streams_max: usize,
     /// Chunks buffered per stream.
     pub chunks_max: usize,
-    /// Time limit to connect, TLS included.
+    /// The variables that name proxies and certificate authorities.
+    pub environment: Environment,
+    /// Time limit to connect. Name resolution, a proxy's tunnel and the TLS handshake together get the same time again.
     pub connect_max: Duration,
     /// Time limit from the request to the response head.
     pub head_max: Duration,
@@ -50,6 +52,7 @@ impl Default for OriginsConfig {
             threads: 1,
             streams_max: limits::ORIGIN_STREAMS_MAX,
             chunks_max: limits::ORIGIN_CHUNKS_MAX,
+            environment: Environment::of_process(),
             connect_max: Duration::from_secs(limits::ORIGIN_CONNECT_SECONDS_MAX),
             head_max: Duration::from_secs(limits::ORIGIN_HEAD_SECONDS_MAX),
             stall_max: Duration::from_secs(limits::ORIGIN_STALL_SECONDS_MAX),

@@ -62,7 +62,16 @@ pub(crate) struct Target {
     pub(crate) region: Option<Arc<str>>,
 }
 
+/// The [`Target::region`] of a request, as an extension of it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SignedFor(Option<Arc<str>>);
+
 impl Target {
+    /// Begins a request to this destination.
+    pub(crate) fn request(&self, method: &http::Method) -> http::request::Builder {
+        http::Request::builder().method(method).uri(self.url()).extension(SignedFor(self.region.clone()))
+    }
+
     /// The whole URL.
     pub(crate) fn url(&self) -> String {
         let mark = if self.query.is_empty() { "" } else { "?" };
@@ -121,30 +130,35 @@ impl Endpoint {
     pub(crate) async fn learn(
         &self,
         bucket: Option<&BucketName>,
+        signed_for: &SignedFor,
         head: &HeaderMap,
         error: &OriginError,
     ) -> bool {
         let OriginError::Denied { status, code, .. } = error else { return false };
         let region = head.get("x-amz-bucket-region").and_then(|region| region.to_str().ok());
+        // Compare with the request's own region: another request may have learned the bucket's meanwhile.
+        let region = region.filter(|region| *region != signed_for.0.as_deref().unwrap_or(&self.region));
         match (bucket, region) {
             (Some(bucket), Some(region)) if matches!(status, 301 | 307 | 400) && region::is_valid(region) => {
-                self.note_region(bucket, region)
+                self.note_region(bucket, region);
+                true
             }
             _ if has_ended(*status, code) => self.renewal.replace().await,
             _ => false,
         }
     }
 
-    /// Remembers the region of a bucket. Returns false if there is nothing new.
-    fn note_region(&self, bucket: &BucketName, region: &str) -> bool {
+    /// Remembers the region of a bucket.
+    fn note_region(&self, bucket: &BucketName, region: &str) {
         let mut moved = self.moved.lock();
         if region == self.region {
-            return moved.remove(bucket).is_some();
+            moved.remove(bucket);
+            return;
         }
         if moved.len() >= BUCKETS_MAX {
             moved.clear();
         }
-        moved.insert(bucket.clone(), region.into()).is_none_or(|before| *before != *region)
+        moved.insert(bucket.clone(), region.into());
     }
 
     /// Whether the server decompresses objects of `Content-Encoding: gzip`, unless the request accepts that
@@ -254,7 +268,8 @@ mod tests {
         let learns = |status: u16, region: &str| {
             let mut head = HeaderMap::new();
             head.insert("x-amz-bucket-region", region.parse().unwrap());
-            futures_executor::block_on(endpoint.learn(Some(&moved), &head, &error(status)))
+            let signed_for = SignedFor(endpoint.target(Some(&moved), "k", &[]).region);
+            futures_executor::block_on(endpoint.learn(Some(&moved), &signed_for, &head, &error(status)))
         };
         assert!(!learns(403, "eu-west-9") && !learns(301, "evil.example/"));
         assert!(learns(301, "eu-west-9") && !learns(301, "eu-west-9"));

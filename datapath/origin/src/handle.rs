@@ -16,6 +16,7 @@ use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec};
 use crate::backend::{Accepts, Backend, Clients, Kinds};
 use crate::latest::Questions;
 use crate::left::Notes;
+use crate::rest::ignored_variables;
 use crate::{
     CacheGuard, ListPage, ListQuery, OriginBucket, OriginError, OriginObject, OriginStats, OriginStream,
     OriginsConfig, RemoteBucket,
@@ -33,6 +34,9 @@ impl Origins {
     /// endpoints.
     pub fn start(config: OriginsConfig) -> Result<Self, OriginError> {
         let threads_max = config.threads.max(1);
+        if !config.origins.is_empty() {
+            ignored_variables(&config.environment).iter().for_each(|sentence| tracing::warn!("{sentence}"));
+        }
         let kinds = Kinds::new(config)?;
         let (mut workers, mut threads) = (Vec::new(), Vec::new());
         for n in 0..threads_max {
@@ -177,6 +181,22 @@ impl OriginsHandle {
     pub fn tags(&self, bucket: &RemoteBucket, object: &ObjectName) -> Call<Vec<(String, String)>> {
         let (bucket, object) = (bucket.clone(), object.clone());
         self.at(bucket.kind(), move |origin| async move { origin.tags((&bucket, &object)).await })
+    }
+
+    /// The origin's XML document with a setting of the bucket or of one of its objects. `name` is the setting's name in
+    /// the query of an S3 request. `None` if the origin says that it is not set. The call is refused with status 501
+    /// if the node cannot ask this origin for this setting.
+    pub fn setting(
+        &self,
+        bucket: &RemoteBucket,
+        object: Option<&ObjectName>,
+        name: &'static str,
+    ) -> Call<Option<Vec<u8>>> {
+        let (bucket, object) = (bucket.clone(), object.cloned());
+        self.at(
+            bucket.kind(),
+            move |origin| async move { origin.setting(&bucket, object.as_ref(), name).await },
+        )
     }
 
     /// An object's bytes: all of them, or one range. With `if_match` (an ETag without quotes) only that

@@ -11,6 +11,7 @@ mod files;
 mod google;
 mod http;
 mod limits;
+mod login;
 mod metadata;
 mod oauth;
 mod process;

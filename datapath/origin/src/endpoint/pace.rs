@@ -4,7 +4,7 @@
 //! limit a little below the rate that the origin accepted, and raises it until the next refusal. Each refusal slows
 //! this growth, and time without a refusal speeds it up. So the rate changes in large steps at first, and then stays
 //! close to the origin's limit. After a `Retry-After`, the node sends no request to the bucket for that time. Other
-//! buckets and cached objects are not affected.
+//! buckets and cached objects are not affected. A limit ends when no request has had to wait for it for some time.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -33,6 +33,9 @@ const ROUND: Duration = Duration::from_secs(1);
 /// Length of the periods in which requests are counted.
 const PERIOD: Duration = Duration::from_secs(1);
 
+/// A limit ends after this time without a request that had to wait. The origin may have refused a short burst only.
+const UNUSED_MAX: Duration = Duration::from_secs(10);
+
 /// The paces of all buckets of an endpoint.
 #[derive(Debug, Default)]
 pub(super) struct Paces(Mutex<HashMap<BucketName, Pace>>);
@@ -58,6 +61,12 @@ impl Paces {
     /// the request may be sent again.
     pub(super) fn refused(&self, bucket: &BucketName, after: Option<Duration>) -> Duration {
         self.with(bucket, |pace| pace.refuse(Instant::now(), after.unwrap_or_default()))
+    }
+
+    /// Records that the origin refused a change of this name. Returns whether it has lately refused no other name: then
+    /// the limit is probably that of the name, and not that of the bucket.
+    pub(super) fn is_refused_alone(&self, bucket: &BucketName, name: &str) -> bool {
+        self.with(bucket, |pace| pace.is_refused_alone(Instant::now(), name))
     }
 
     fn with<T>(&self, bucket: &BucketName, work: impl FnOnce(&mut Pace) -> T) -> T {
@@ -93,6 +102,10 @@ struct Pace {
     /// previous one.
     period: Instant,
     taken: [u32; 2],
+    /// The name whose change was last refused, and when.
+    busy: Option<(String, Instant)>,
+    /// When a request last had to wait for the rate.
+    used: Instant,
 }
 
 impl Pace {
@@ -107,6 +120,8 @@ impl Pace {
             settled: now,
             period: now,
             taken: [0; 2],
+            busy: None,
+            used: now,
         }
     }
 
@@ -152,6 +167,11 @@ impl Pace {
         self.reserve(now, Duration::MAX).unwrap_or_default()
     }
 
+    fn is_refused_alone(&mut self, now: Instant, name: &str) -> bool {
+        let before = self.busy.replace((name.to_owned(), now));
+        self.rate.is_none() && before.is_none_or(|(other, at)| other == name || now > at + UNUSED_MAX)
+    }
+
     /// Lowers the rate, unless the refused request was sent before the rate was last lowered.
     fn slow_down(&mut self, now: Instant, pause: Duration) {
         let taken = f64::from(self.taken[0].max(self.taken[1]));
@@ -179,6 +199,7 @@ impl Pace {
         self.lowered = now;
         self.changed = self.closed_until.max(now);
         self.next = self.changed;
+        self.used = self.changed;
         self.settled = self.changed + ROUND;
     }
 
@@ -189,8 +210,11 @@ impl Pace {
         let seconds = now.saturating_duration_since(self.changed).min(PERIOD).as_secs_f64();
         self.changed = self.changed.max(now);
         if self.next >= now {
+            self.used = self.used.max(now);
             self.growth = (self.growth * (seconds / DOUBLING_SECONDS).exp2()).min(GROWTH_MAX);
             self.rate = Some(rate * (1.0 + self.growth * seconds)).filter(|rate| *rate < RATE_MAX);
+        } else if now > self.used + UNUSED_MAX {
+            self.rate = None;
         }
     }
 }

@@ -48,7 +48,10 @@ pub(crate) struct Site {
     pub(super) authority: String,
     pub(super) base: String,
     pub(super) renewal: Arc<Renewal>,
+    /// The pace of all requests, which refused reads lower.
     paces: pace::Paces,
+    /// Changes also keep this pace, which refused changes lower. Origins take far fewer changes than reads.
+    change_paces: pace::Paces,
     /// Whether the last request got no answer.
     silent: AtomicBool,
     /// Whether a request was refused for its credentials.
@@ -84,6 +87,7 @@ impl Site {
             base,
             renewal: Arc::new(renewal),
             paces: pace::Paces::default(),
+            change_paces: pace::Paces::default(),
             silent: AtomicBool::new(false),
             refused: AtomicBool::new(false),
         })
@@ -139,7 +143,25 @@ impl Site {
     ) -> Result<(), OriginError> {
         self.renewal.ready().await?;
         let Some(bucket) = bucket else { return Ok(()) };
-        self.paces.turn(bucket, wait_max).await.map_err(|wait| OriginError::Failed {
+        self.turn(&self.paces, bucket, wait_max).await
+    }
+
+    /// Waits until the bucket's pace of changes allows one more. A change calls this after [`Self::ready`].
+    pub(crate) async fn ready_to_change(
+        &self,
+        bucket: &BucketName,
+        wait_max: Duration,
+    ) -> Result<(), OriginError> {
+        self.turn(&self.change_paces, bucket, wait_max).await
+    }
+
+    async fn turn(
+        &self,
+        paces: &pace::Paces,
+        bucket: &BucketName,
+        wait_max: Duration,
+    ) -> Result<(), OriginError> {
+        paces.turn(bucket, wait_max).await.map_err(|wait| OriginError::Failed {
             place: format!("bucket {bucket} at {}", self.url),
             status: 503,
             got: format!("SlowDown: {:.0} s until the next request may leave", wait.as_secs_f64()),
@@ -153,10 +175,12 @@ impl Site {
     }
 
     /// If `error` asks for fewer requests, lowers the bucket's rate and returns the time until the request may be
-    /// repeated. `after` is the answer's `Retry-After`. For any other error, returns `after` unchanged.
+    /// repeated. `after` is the answer's `Retry-After`. For any other error, returns `after` unchanged. `changed`
+    /// is the name that the request would have changed, and `None` for a read.
     pub(crate) fn slow_down(
         &self,
         bucket: &BucketName,
+        changed: Option<&str>,
         error: &OriginError,
         after: Option<Duration>,
     ) -> Option<Duration> {
@@ -166,7 +190,12 @@ impl Site {
                     || after.is_some()
                     || SLOW_DOWN.iter().any(|code| got.starts_with(code)) =>
             {
-                Some(self.paces.refused(bucket, after))
+                match changed {
+                    None => Some(self.paces.refused(bucket, after)),
+                    // Cloudflare R2 and Google take one write a second for each name, and answer 429 to more.
+                    Some(name) if *status == 429 && self.change_paces.is_refused_alone(bucket, name) => after,
+                    Some(_) => Some(self.change_paces.refused(bucket, after)),
+                }
             }
             _ => after,
         }

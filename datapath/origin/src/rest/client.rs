@@ -109,7 +109,11 @@ impl Web {
         build: impl Fn(Outgoing) -> Built + Send + Sync,
         read: impl Fn(&Response<Vec<u8>>) -> Result<T, Refusal> + Send + Sync,
     ) -> Result<T, OriginError> {
-        let mut retries = Retries::new(self.shared.config.throttled_max.mul_f64(PATIENCE));
+        let patience = self.shared.config.throttled_max.mul_f64(PATIENCE);
+        if let Some(bucket) = asked.about.bucket {
+            asked.site.ready_to_change(&bucket.name, patience).await?;
+        }
+        let mut retries = Retries::new(patience);
         let (mut unsure, mut hops) = (false, Hops::default());
         loop {
             let request = |body| build(body).map(|request| hops.direct(asked.site, request));
@@ -229,6 +233,7 @@ impl Web {
             Refusal::lasting(OriginError::Denied { place: about.place(), status, code, got })
         })?;
         self.shared.counters.request(about.bucket);
+        let changed = (!request.method().is_safe()).then_some(about.object);
         let answer = pin!(self.pools.send(&self.shared.config, site.reach(request.uri()), request));
         // Keep `sent` alive after the answer has arrived, because dropping it may close the connection.
         let sent = pin!(sent);
@@ -238,7 +243,7 @@ impl Web {
         };
         let response = match answer {
             Ok(Ok(response)) => response,
-            Ok(Err(Unanswered::Failed(why))) => return Err(silent(why)),
+            Ok(Err(Unanswered::Unconnected(why) | Unanswered::Failed(why))) => return Err(silent(why)),
             Ok(Err(barred)) => return Err(Refusal::lasting(about.forbidden(barred.to_string()))),
             Err(_) => return Err(silent(format!("no answer within {:?}", self.shared.config.head_max))),
         };
@@ -252,7 +257,7 @@ impl Web {
         let mut refusal = Refusal::of(about, head.status, &head.headers, said(&head.headers, &body), &body);
         let bucket = about.bucket.map(|bucket| &bucket.name);
         if let (Some(bucket), Some(temporary)) = (bucket, &mut refusal.temporary) {
-            temporary.after = site.slow_down(bucket, &refusal.error, temporary.after);
+            temporary.after = site.slow_down(bucket, changed, &refusal.error, temporary.after);
         }
         if head.status == StatusCode::UNAUTHORIZED {
             if site.replace_credentials().await {

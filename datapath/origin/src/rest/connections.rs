@@ -1,25 +1,31 @@
 //! Pools of connections. A pool contacts only the addresses of its [`Reach`], which it checks after the name is
 //! resolved.
 
+mod connector;
+mod proxies;
+
 use std::error::Error;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::OnceLock;
-use std::task::{Context, Poll};
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use http::{Request, Response};
+use http::{Request, Response, Uri, header};
 use hyper::body::Incoming;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
 use weir_types::Reach;
 use weir_types::limits::IO_BUFFER_BYTES;
 
 use super::{Outgoing, chain};
 use crate::OriginsConfig;
+use crate::config::Environment;
+use connector::Connector;
+use proxies::{Proxies, Way};
 
 /// Maximum number of header lines in an answer. 2 KiB of user metadata can take 1,024 lines. The rest is for the
 /// server's own headers.
@@ -28,43 +34,112 @@ const ANSWER_HEADERS_MAX: usize = 1200;
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The connections of one thread, for one reach.
-pub(crate) type Pool = Client<HttpsConnector<HttpConnector<Resolver>>, Outgoing>;
+#[derive(Debug)]
+pub(crate) struct Pool {
+    client: Client<Connector, Outgoing>,
+    proxies: Arc<Proxies>,
+    reach: Option<Reach>,
+}
 
-/// A new pool. Without `tls`, the pool trusts no certificate, and works even if the system has no root certificates.
-pub(crate) fn pool(config: &OriginsConfig, reach: Reach, tls: bool) -> std::io::Result<Pool> {
-    let mut tcp = HttpConnector::new_with_resolver(Resolver(reach));
-    tcp.set_nodelay(true);
-    tcp.enforce_http(false);
-    tcp.set_connect_timeout(Some(config.connect_max));
-    // Ends requests whose bodies the origin does not take.
-    tcp.set_tcp_user_timeout(Some(config.stall_max));
-    let tls = if tls {
-        HttpsConnectorBuilder::new().with_native_roots()?
-    } else {
-        let none = rustls::ClientConfig::builder().with_root_certificates(rustls::RootCertStore::empty());
-        HttpsConnectorBuilder::new().with_tls_config(none.with_no_client_auth())
-    };
-    Ok(Client::builder(TokioExecutor::new())
-        .pool_idle_timeout(IDLE_MAX)
-        .pool_timer(TokioTimer::new())
-        .pool_max_idle_per_host(config.streams_max)
-        .http1_max_buf_size(IO_BUFFER_BYTES)
-        .http1_max_headers(ANSWER_HEADERS_MAX)
-        .build(tls.https_or_http().enable_http1().wrap_connector(tcp)))
+impl Pool {
+    /// A new pool. Without a `reach` it contacts every address, those of metadata services too. Without `tls` it trusts
+    /// no certificate, and works even if the system has no root certificates.
+    pub(crate) fn new(config: &OriginsConfig, reach: Option<Reach>, tls: bool) -> io::Result<Self> {
+        let roots = if tls { authorities(&config.environment)? } else { RootCertStore::empty() };
+        let proxies = Arc::new(Proxies::of(&config.environment));
+        let client = Client::builder(TokioExecutor::new())
+            .pool_idle_timeout(IDLE_MAX)
+            .pool_timer(TokioTimer::new())
+            .pool_max_idle_per_host(config.streams_max)
+            .http1_max_buf_size(IO_BUFFER_BYTES)
+            .http1_max_headers(ANSWER_HEADERS_MAX)
+            .build(Connector::new(config, reach, proxies.clone(), roots));
+        Ok(Self { client, proxies, reach })
+    }
+
+    /// Sends a request, and returns the head of its answer.
+    pub(crate) async fn send(
+        &self,
+        mut request: Request<Outgoing>,
+    ) -> Result<Response<Incoming>, Unanswered> {
+        // An IP address in the URL bypasses the resolver and its check, so check the address here.
+        if let Some(address) =
+            host(request.uri()).parse().ok().filter(|address| !allows(self.reach, *address))
+        {
+            return Err(Unanswered::Barred(address));
+        }
+        if let Way::Forwarded(proxy) = self.proxies.way(request.uri(), self.reach)
+            && let Some(login) = &proxy.login
+        {
+            request.headers_mut().insert(header::PROXY_AUTHORIZATION, login.clone());
+        }
+        let whole = request.body().whole();
+        self.client.request(request).await.map_err(|error| {
+            if !error.is_connect() {
+                return Unanswered::Failed(chain(&error));
+            }
+            // Without a connection the origin has got nothing, not even a request without a body.
+            whole.store(false, Ordering::Release);
+            let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+            let barred = causes.find_map(|cause| cause.downcast_ref::<Unanswered>());
+            barred.cloned().unwrap_or_else(|| Unanswered::Unconnected(chain(&error)))
+        })
+    }
+}
+
+/// The name or address in a URL, without the brackets of an IPv6 address.
+fn host(url: &Uri) -> &str {
+    url.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+fn allows(reach: Option<Reach>, address: IpAddr) -> bool {
+    reach.is_none_or(|reach| reach.allows(address))
+}
+
+/// The authorities of the host, and those in `AWS_CA_BUNDLE`.
+fn authorities(environment: &Environment) -> io::Result<RootCertStore> {
+    let native = rustls_native_certs::load_native_certs();
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(native.certs.into_iter().chain(bundle(environment).unwrap_or_default()));
+    if roots.is_empty() {
+        let causes: String = native.errors.iter().map(|error| format!(" ({error})")).collect();
+        let advice = "install its root certificates, or name a PEM file in SSL_CERT_FILE";
+        return Err(io::Error::other(format!("no authority on this host{causes}; {advice}")));
+    }
+    Ok(roots)
+}
+
+fn bundle(environment: &Environment) -> Result<Vec<CertificateDer<'static>>, String> {
+    let Some(path) = environment.get("AWS_CA_BUNDLE") else { return Ok(Vec::new()) };
+    let found = rustls_native_certs::load_certs_from_paths(Some(Path::new(path)), None);
+    if found.certs.is_empty() {
+        return Err(format!(
+            "AWS_CA_BUNDLE is ignored: expected a readable PEM file with certificates at {path}"
+        ));
+    }
+    Ok(found.certs)
+}
+
+/// A sentence for each variable about proxies or authorities that is set but cannot be used.
+pub(crate) fn ignored_variables(environment: &Environment) -> Vec<String> {
+    Proxies::ignored(environment).chain(bundle(environment).err()).collect()
 }
 
 /// Why a request has no answer.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(super) enum Unanswered {
+pub(crate) enum Unanswered {
     #[error("{0} is no public address, and no entry of [[origins]] allows it")]
     Barred(IpAddr),
+    /// No connection was made, so the request has not left.
+    #[error("{0}")]
+    Unconnected(String),
     #[error("{0}")]
     Failed(String),
 }
 
 /// One pool for each [`Reach`], with and without TLS. Each pool is created at its first use.
 #[derive(Debug, Default)]
-pub(super) struct Pools([[OnceLock<std::io::Result<Pool>>; 2]; 3]);
+pub(super) struct Pools([[OnceLock<io::Result<Pool>>; 2]; 3]);
 
 impl Pools {
     pub(super) async fn send(
@@ -73,44 +148,11 @@ impl Pools {
         reach: Reach,
         request: Request<Outgoing>,
     ) -> Result<Response<Incoming>, Unanswered> {
-        // An IP address in the URL bypasses the resolver and its check, so check the address here.
-        let literal = request.uri().host().and_then(|host| host.trim_matches(['[', ']']).parse().ok());
-        if let Some(address) = literal.filter(|address| !reach.allows(*address)) {
-            return Err(Unanswered::Barred(address));
-        }
         let tls = request.uri().scheme_str() == Some("https");
-        let pool = self.0[reach as usize][usize::from(tls)].get_or_init(|| pool(config, reach, tls));
-        let pool = pool.as_ref().map_err(|error| Unanswered::Failed(format!("certificates: {error}")))?;
-        pool.request(request).await.map_err(|error| {
-            let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
-            let barred = causes.find_map(|cause| cause.downcast_ref::<Unanswered>());
-            barred.cloned().unwrap_or_else(|| Unanswered::Failed(chain(&error)))
-        })
-    }
-}
-
-/// Resolves names to the addresses within a reach.
-#[derive(Clone, Debug)]
-pub(crate) struct Resolver(Reach);
-
-impl tower_service::Service<Name> for Resolver {
-    type Response = std::vec::IntoIter<SocketAddr>;
-    type Error = Box<dyn Error + Send + Sync>;
-    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, name: Name) -> Self::Future {
-        let reach = self.0;
-        Box::pin(async move {
-            let found = tokio::net::lookup_host((name.as_str(), 0)).await?;
-            let (allowed, barred): (Vec<_>, Vec<_>) = found.partition(|address| reach.allows(address.ip()));
-            match barred.first() {
-                Some(address) if allowed.is_empty() => Err(Unanswered::Barred(address.ip()).into()),
-                _ => Ok(allowed.into_iter()),
-            }
-        })
+        let pool =
+            self.0[reach as usize][usize::from(tls)].get_or_init(|| Pool::new(config, Some(reach), tls));
+        let pool =
+            pool.as_ref().map_err(|error| Unanswered::Unconnected(format!("certificates: {error}")))?;
+        pool.send(request).await
     }
 }

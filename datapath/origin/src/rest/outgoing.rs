@@ -25,7 +25,9 @@ pub(crate) struct Outgoing {
     /// The stream, and the bytes of it that are still to come.
     stream: Option<(mpsc::Receiver<Bytes>, u64)>,
     after: Bytes,
-    taken: Option<(oneshot::Sender<()>, Arc<AtomicBool>)>,
+    /// Dropping it resolves [`Taken::over`].
+    taken: Option<oneshot::Sender<()>>,
+    whole: Arc<AtomicBool>,
 }
 
 /// The source of a change's body. Each retry reads the body again from its first byte.
@@ -107,9 +109,14 @@ impl Outgoing {
     pub(crate) fn report(&mut self) -> Taken {
         let (taken, over) = oneshot::channel();
         let is_empty = self.left() == 0;
-        let whole = Arc::new(AtomicBool::new(is_empty));
-        self.taken = (!is_empty).then(|| (taken, whole.clone()));
-        Taken { over, whole }
+        self.whole.store(is_empty, Ordering::Release);
+        self.taken = (!is_empty).then_some(taken);
+        Taken { over, whole: self.whole() }
+    }
+
+    /// The flag behind [`Taken::whole`].
+    pub(super) fn whole(&self) -> Arc<AtomicBool> {
+        self.whole.clone()
     }
 }
 
@@ -139,10 +146,9 @@ impl Body for Outgoing {
         } else {
             return Poll::Ready(None);
         };
-        if self.left() == 0
-            && let Some((_, whole)) = self.taken.take()
-        {
-            whole.store(true, Ordering::Release);
+        if self.left() == 0 {
+            self.whole.store(true, Ordering::Release);
+            self.taken = None;
         }
         Poll::Ready(Some(Ok(Frame::data(bytes))))
     }

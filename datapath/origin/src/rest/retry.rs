@@ -32,7 +32,9 @@ impl Temporary {
             || code.ends_with("ateLimitExceeded");
         let passes = matches!(status, 408 | 500 | 502 | 504)
             // S3 also uses 400 and 409 for failures that the request did not cause.
-            || matches!(code, "InternalError" | "OperationAborted" | "RequestTimeout" | "ServiceUnavailable");
+            || matches!(code, "InternalError" | "OperationAborted" | "RequestTimeout" | "ServiceUnavailable")
+            // The node has verified the body, so it was damaged on the way to the origin.
+            || code == "BadDigest";
         (throttled || passes).then(|| Self { throttled, after: after(head, now) })
     }
 }
@@ -56,15 +58,17 @@ fn after(head: &HeaderMap, now: SystemTime) -> Option<Duration> {
 pub(crate) struct Retries {
     done: u32,
     waited: Duration,
-    /// Limit for the sum of all pauses while the origin asks for fewer requests.
+    /// Limit for the time since the first failure while the origin asks for fewer requests.
     throttled_max: Duration,
     /// No failure is retried after this time. Each pause postpones it.
     until: Option<Instant>,
+    /// The time of the first failure.
+    failed: Option<Instant>,
 }
 
 impl Retries {
     pub(crate) fn new(throttled_max: Duration) -> Self {
-        Self { done: 0, waited: Duration::ZERO, throttled_max, until: None }
+        Self { done: 0, waited: Duration::ZERO, throttled_max, until: None, failed: None }
     }
 
     /// The retries of a read. All tries together share the time limit of one response head. Otherwise an origin that
@@ -77,17 +81,19 @@ impl Retries {
     /// The pause before the next try, or `None` to give up. `chance` is a random number from 0 to 1. It
     /// spreads the retries of many callers.
     ///
-    /// A failure is retried [`ORIGIN_RETRIES_MAX`] times. While the origin asks for fewer requests, the sum of the
-    /// pauses is limited instead. If the origin asks for a pause that would exceed this limit, the call fails at once
+    /// A failure is retried [`ORIGIN_RETRIES_MAX`] times. While the origin asks for fewer requests, the time since
+    /// the first failure is limited instead. If the origin asks for a pause that would exceed this limit, the call fails at once
     /// instead of retrying too early.
     pub(crate) fn pause(&mut self, failure: Temporary, chance: f64) -> Option<Duration> {
         let first = if failure.throttled { THROTTLED_PAUSE } else { PAUSE };
         let half = first.saturating_mul(1 << self.done.min(16)).min(PAUSE_MAX) / 2;
         let pause = failure.after.unwrap_or_default().max(half) + half.mul_f64(chance);
         let is_late = self.until.is_some_and(|until| Instant::now() >= until + self.waited);
+        // Tries count too: each may take long if the origin hangs.
+        let spent = self.failed.get_or_insert_with(Instant::now).elapsed().max(self.waited);
         let goes_on = match failure {
             Temporary { throttled: false, after: None } => self.done < ORIGIN_RETRIES_MAX && !is_late,
-            _ => self.waited + pause <= self.throttled_max,
+            _ => spent + pause <= self.throttled_max,
         };
         self.done += 1;
         self.waited += pause;
@@ -107,6 +113,12 @@ mod tests {
         let mut late = Retries { until: Some(Instant::now()), ..Retries::of_read(MS(60_000)) };
         assert_eq!(read.pause(Temporary::default(), 1.0), Some(PAUSE));
         assert_eq!(late.pause(Temporary::default(), 1.0), None);
+    }
+
+    #[test]
+    fn slow_tries_use_up_the_time_for_retries() {
+        let mut retries = Retries { failed: Some(Instant::now() - MS(3000)), ..Retries::new(MS(3000)) };
+        assert_eq!(retries.pause(Temporary { throttled: true, after: None }, 0.0), None);
     }
 
     #[test]

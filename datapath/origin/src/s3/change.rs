@@ -56,7 +56,7 @@ impl<'a> Ask<'a> {
         }
         let asked = (self.method.as_str(), &target, self.hash.as_str());
         signed::sign(asked, &mut headers, (&endpoint.region, SystemTime::now()), endpoint.credentials());
-        let mut request = Request::builder().method(self.method.clone()).uri(target.url());
+        let mut request = target.request(&self.method);
         for (name, value) in &headers {
             // Metadata may have any characters, so the value goes as bytes.
             request = request.header(name.as_str(), http::HeaderValue::from_bytes(value.as_bytes())?);
@@ -75,9 +75,15 @@ pub(super) struct Tries<'c> {
 }
 
 impl<'c> Tries<'c> {
-    pub(super) fn new(client: &'c Client) -> Self {
-        let retries = Retries::new(client.core.shared.config.throttled_max.mul_f64(PATIENCE));
-        Self { client, retries, unsure: false }
+    /// Waits until the bucket's pace of changes allows the first try.
+    pub(super) async fn begin(
+        client: &'c Client,
+        endpoint: &Endpoint,
+        ask: &Ask<'_>,
+    ) -> Result<Self, OriginError> {
+        let patience = client.core.shared.config.throttled_max.mul_f64(PATIENCE);
+        endpoint.ready_to_change(&ask.bucket.name, patience).await?;
+        Ok(Self { client, retries: Retries::new(patience), unsure: false })
     }
 
     /// Waits before the next try, or returns the error if there is none. `whole`: the origin may have got the
@@ -117,7 +123,7 @@ impl Client {
         ask: &Ask<'_>,
         body: &Bytes,
     ) -> Result<Response<Incoming>, OriginError> {
-        let mut tries = Tries::new(self);
+        let mut tries = Tries::begin(self, endpoint, ask).await?;
         loop {
             let body = Outgoing::memory(body.clone());
             match self.change_once(endpoint, about, ask, body).await {
@@ -137,7 +143,7 @@ impl Client {
         body: &Bytes,
         root: &'static str,
     ) -> Result<(Element, Written), OriginError> {
-        let mut tries = Tries::new(self);
+        let mut tries = Tries::begin(self, endpoint, ask).await?;
         loop {
             let refused = match self.change_once(endpoint, about, ask, Outgoing::memory(body.clone())).await {
                 (Ok(response), _) => {

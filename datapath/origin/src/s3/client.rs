@@ -19,8 +19,8 @@ use super::answer::Refusal;
 use super::route::Routes;
 use super::sign::{self, Signing};
 use super::xml::Element;
-use crate::endpoint::Endpoint;
-use crate::rest::{About, Outgoing, Pool, Retries, Shared, Temporary, chain, pool};
+use crate::endpoint::{Endpoint, SignedFor};
+use crate::rest::{About, Outgoing, Pool, Retries, Shared, Temporary, chain};
 use crate::{OriginConfig, OriginError};
 
 /// The S3 endpoints, which all origin threads share.
@@ -81,7 +81,7 @@ impl Client {
     pub(crate) fn new(core: Arc<Core>) -> Result<Self, OriginError> {
         let config = &core.shared.config;
         let tls = config.bucket_endpoints || core.endpoints.iter().any(|e| e.tls);
-        let http = pool(config, Reach::Host, tls)
+        let http = Pool::new(config, Some(Reach::Host), tls)
             .map_err(|e| OriginError::Config { place: "certificates".into(), got: e.to_string() })?;
         Ok(Self { core, http })
     }
@@ -171,7 +171,9 @@ impl Client {
             }
         })?;
         self.core.shared.counters.request(about.bucket);
-        let answer = match select(self.http.request(request), pin!(sent)).await {
+        let is_change = !request.method().is_safe();
+        let signed_for = request.extensions().get::<SignedFor>().cloned().unwrap_or_default();
+        let answer = match select(pin!(self.http.send(request)), pin!(sent)).await {
             Either::Left((answer, _)) => Ok(answer),
             Either::Right((_, answer)) => {
                 tokio::time::timeout(self.core.shared.config.head_max, answer).await
@@ -179,7 +181,7 @@ impl Client {
         };
         let response = match answer {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => return Err(silent(chain(&error))),
+            Ok(Err(error)) => return Err(silent(error.to_string())),
             Err(_) => return Err(silent(format!("no answer within {:?}", self.core.shared.config.head_max))),
         };
         endpoint.note_answer();
@@ -192,9 +194,10 @@ impl Client {
         let mut refusal = Refusal::of(about, head.status, &head.headers, &body);
         let bucket = about.bucket.map(|bucket| &bucket.name);
         if let (Some(bucket), Some(temporary)) = (bucket, &mut refusal.temporary) {
-            temporary.after = endpoint.slow_down(bucket, &refusal.error, temporary.after);
+            let changed = is_change.then_some(about.object);
+            temporary.after = endpoint.slow_down(bucket, changed, &refusal.error, temporary.after);
         }
-        if endpoint.learn(bucket, &head.headers, &refusal.error).await {
+        if endpoint.learn(bucket, &signed_for, &head.headers, &refusal.error).await {
             refusal.temporary = Some(Temporary::default());
         }
         if refusal.error.is_about_credentials() {
@@ -231,7 +234,7 @@ impl Client {
 
     /// Reads a whole body of limited size. The stall limit holds between two pieces. The error says why it
     /// failed.
-    async fn read(&self, body: Incoming) -> Result<Vec<u8>, String> {
+    pub(super) async fn read(&self, body: Incoming) -> Result<Vec<u8>, String> {
         let mut body = Limited::new(body, ORIGIN_XML_BYTES_MAX);
         let mut bytes = Vec::new();
         loop {
@@ -258,7 +261,7 @@ fn request(endpoint: &Endpoint, ask: &Ask<'_>, now: SystemTime) -> Result<Reques
         now,
     };
     let signed = sign::sign(&signing, endpoint.credentials());
-    let mut request = Request::builder().method(ask.method.clone()).uri(target.url());
+    let mut request = target.request(&ask.method);
     for (name, value) in headers.iter().chain(&signed) {
         request = request.header(*name, value);
     }

@@ -84,7 +84,7 @@ fn stated_checksum(head: &HeaderMap) -> Option<(ChecksumKind, String)> {
 
 /// The object's MD5 in hex, taken from its ETag. The ETag is not an MD5 if the object was uploaded in parts, or
 /// encrypted with keys other than S3's own (S3 API reference, "Object").
-fn md5(head: &HeaderMap) -> Option<(ChecksumKind, String)> {
+pub(super) fn md5(head: &HeaderMap) -> Option<(ChecksumKind, String)> {
     const SSE: &str = "x-amz-server-side-encryption";
     let is_encrypted = text(head, SSE).is_some_and(|kind| kind != "AES256")
         || head.contains_key("x-amz-server-side-encryption-customer-algorithm");

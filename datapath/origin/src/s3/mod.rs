@@ -9,6 +9,7 @@ mod get;
 mod list;
 mod put;
 mod route;
+mod settings;
 mod sign;
 mod signed;
 mod tags;

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_channel::mpsc;
 use futures_util::SinkExt;
-use http::Method;
+use http::{HeaderMap, Method};
 use weir_types::ObjectName;
 
 use super::change::{Ask, Tries, written};
@@ -39,17 +39,19 @@ impl Client {
                 ask.conditions(&call.conditions);
             }
         }
-        if let Some(md5) = call.md5.get() {
+        let stated = call.md5.get();
+        if let Some(md5) = stated {
             ask.header("content-md5", STANDARD.encode(md5));
         }
-        let mut tries = Tries::new(self);
+        let mut tries = Tries::begin(self, &endpoint, &ask).await?;
         loop {
             let (sink, chunks) = mpsc::channel(CHUNKS);
             // If the caller has gone, the call is cancelled.
             bodies.send(BodySink(sink)).await.map_err(|_| tries.ended_by(OriginError::Stopped))?;
             let body = Outgoing::stream(chunks, call.bytes, String::new(), String::new());
             let refused = match self.change_once(&endpoint, about, &ask, body).await {
-                (Ok(response), _) => return Ok(written(response.headers())),
+                (Ok(response), _) if stated.is_some() => return Ok(written(response.headers())),
+                (Ok(response), _) => return checked_by_etag(about, call, response.headers()),
                 (Err(mut refusal), whole) => {
                     if is_conflict(&refusal.error) {
                         // Another write was in progress. A repeated request gets the final answer.
@@ -81,6 +83,18 @@ impl Client {
         let is_same =
             facts.size == call.bytes && facts.etag.is_some() && facts.etag == call.md5.get().map(hex::encode);
         is_same.then_some(Written { etag: facts.etag, version: facts.version, modified: facts.last_modified })
+    }
+}
+
+/// The result of a write whose MD5 was not known in time for the origin to check it. If the ETag is an MD5, it shows
+/// whether the origin has stored the right bytes.
+fn checked_by_etag(about: About<'_>, call: &PutCall, head: &HeaderMap) -> Result<Written, OriginError> {
+    match (call.md5.get().map(hex::encode), super::facts::md5(head)) {
+        (Some(sent), Some((_, stored))) if !sent.eq_ignore_ascii_case(&stored) => {
+            Err(OriginError::Checksum { place: about.place(), kind: "md5", got: sent, expected: stored }
+                .unsure())
+        }
+        _ => Ok(written(head)),
     }
 }
 

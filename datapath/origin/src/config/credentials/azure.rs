@@ -5,8 +5,7 @@ use std::path::Path;
 use percent_encoding::utf8_percent_encode;
 
 use super::environment::Environment;
-use super::http::Ask;
-use super::limits::{ANSWER_MAX, METADATA_MAX};
+use super::http::{Ask, Service};
 use super::{Keys, files, oauth};
 use crate::OriginError;
 use crate::endpoint::QUERY;
@@ -23,7 +22,8 @@ pub(super) async fn find(environment: &Environment) -> Result<Keys, OriginError>
         let scope = format!("{STORAGE}.default");
         let fields = [("grant_type", "client_credentials"), ("client_id", client), ("scope", &scope)];
         if let Some(secret) = get("AZURE_CLIENT_SECRET") {
-            return oauth::exchange(&url, &[&fields[..], &[("client_secret", secret)]].concat()).await;
+            return oauth::exchange(environment, &url, &[&fields[..], &[("client_secret", secret)]].concat())
+                .await;
         }
         if let Some(path) = get("AZURE_FEDERATED_TOKEN_FILE") {
             let missing = || OriginError::Config {
@@ -36,7 +36,7 @@ pub(super) async fn find(environment: &Environment) -> Result<Keys, OriginError>
                 ("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"),
                 ("client_assertion", token.trim()),
             ];
-            return oauth::exchange(&url, &[&fields[..], &assertion].concat()).await;
+            return oauth::exchange(environment, &url, &[&fields[..], &assertion].concat()).await;
         }
     }
     let resource = utf8_percent_encode(STORAGE, QUERY);
@@ -45,7 +45,7 @@ pub(super) async fn find(environment: &Environment) -> Result<Keys, OriginError>
     let client = client.unwrap_or_default();
     if let (Some(endpoint), Some(header)) = (get("IDENTITY_ENDPOINT"), get("IDENTITY_HEADER")) {
         let url = format!("{endpoint}?api-version=2019-08-01&resource={resource}{client}");
-        return oauth::token(Ask::get(&url, vec![("x-identity-header", header.to_owned())], ANSWER_MAX))
+        return oauth::token(Ask::get(&url, vec![("x-identity-header", header.to_owned())], Service::Local))
             .await;
     }
     let host = get("AZURE_POD_IDENTITY_AUTHORITY_HOST").unwrap_or("http://169.254.169.254");
@@ -53,7 +53,7 @@ pub(super) async fn find(environment: &Environment) -> Result<Keys, OriginError>
         "{}/metadata/identity/oauth2/token?api-version=2018-02-01&resource={resource}{client}",
         host.trim_end_matches('/')
     );
-    let answer = oauth::token(Ask::get(&url, vec![("metadata", "true".to_owned())], METADATA_MAX)).await;
+    let answer = oauth::token(Ask::get(&url, vec![("metadata", "true".to_owned())], Service::Local)).await;
     answer.map_err(|error| OriginError::Config {
         place: "Azure credentials".into(),
         got: format!(

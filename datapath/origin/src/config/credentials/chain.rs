@@ -20,6 +20,9 @@ pub(super) async fn find(
         | Credentials::Sas(_)
         | Credentials::Token(_)
         | Credentials::User(_) => Ok(credentials.fixed()),
+        Credentials::Profile(name) if environment.get("AWS_PROFILE") == Some(name.as_str()) => {
+            profile_or_role(environment).await.map(Some)
+        }
         Credentials::Profile(name) => of_profile(environment, name).await.map(Some),
         Credentials::Chain => first(environment).await.map(Some),
         Credentials::Google(file) => google::find(environment, file).await.map(Some),
@@ -39,12 +42,16 @@ async fn first(environment: &Environment) -> Result<Keys, OriginError> {
     if let Some(keys) = Credentials::of(environment).fixed() {
         return Ok(keys);
     }
-    if let Some(name) = environment.get("AWS_PROFILE") {
-        return of_profile(environment, name).await;
-    }
+    profile_or_role(environment).await
+}
+
+/// The credential of the environment's profile. If that profile has only other settings, such as a region, this is the
+/// role of the host.
+async fn profile_or_role(environment: &Environment) -> Result<Keys, OriginError> {
     let files = Files::read(environment)?;
-    if files.profile("default").is_some()
-        && let Some(keys) = profile::keys(environment, &files, "default").await?
+    let name = environment.get("AWS_PROFILE").or_else(|| files.profile("default").map(|_| "default"));
+    if let Some(name) = name
+        && let Some(keys) = profile::keys(environment, &files, name).await?
     {
         return Ok(keys);
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Prefixes of the environment variables that the node reads, besides `HOME`.
+/// Prefixes of the environment variables that the node reads, besides `HOME` and those of proxies.
 const PREFIXES: [&str; 7] =
     ["AWS_", "GOOGLE_", "GCLOUD_", "GCE_METADATA_", "CLOUDSDK_", "AZURE_", "IDENTITY_"];
 
@@ -14,13 +14,15 @@ const PREFIXES: [&str; 7] =
 pub struct Environment(Arc<BTreeMap<String, String>>);
 
 impl Environment {
-    /// The variables of this process: `HOME` and those of the clouds.
+    /// The variables of this process: `HOME`, and those of the clouds and of proxies.
     pub(crate) fn of_process() -> Self {
         let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         };
         let is_read = |(name, _): &(String, String)| {
-            name == "HOME" || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            name == "HOME"
+                || name.to_ascii_lowercase().ends_with("_proxy")
+                || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
         };
         std::env::vars_os().filter_map(text).filter(is_read).collect()
     }

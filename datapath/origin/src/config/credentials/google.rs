@@ -10,8 +10,7 @@ use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use serde::Deserialize;
 
 use super::environment::Environment;
-use super::http::Ask;
-use super::limits::{ANSWER_MAX, METADATA_MAX};
+use super::http::{Ask, Service};
 use super::oauth::{self, bearer};
 use super::{Keys, answer, files};
 use crate::OriginError;
@@ -84,18 +83,18 @@ pub(super) async fn find(environment: &Environment, file: &str) -> Result<Keys, 
             got: "no file; expected Google credentials in JSON".into(),
         };
         let text = files::text(Path::new(&path))?.ok_or_else(missing)?;
-        return of_file(&path, &text).await;
+        return of_file(environment, &path, &text).await;
     }
     let login = environment.file("CLOUDSDK_CONFIG", "~/.config/gcloud");
     if let Some(path) = login.map(|dir| dir.join("application_default_credentials.json"))
         && let Some(text) = files::text(&path)?
     {
-        return of_file(&path.display().to_string(), &text).await;
+        return of_file(environment, &path.display().to_string(), &text).await;
     }
     let host = environment.get("GCE_METADATA_HOST").unwrap_or("metadata.google.internal");
     let url = format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/token");
     let headers = vec![("metadata-flavor", "Google".to_owned())];
-    oauth::token(Ask::get(&url, headers, METADATA_MAX)).await.map_err(|error| OriginError::Config {
+    oauth::token(Ask::get(&url, headers, Service::Local)).await.map_err(|error| OriginError::Config {
         place: "Google credentials".into(),
         got: format!(
             "none in GOOGLE_APPLICATION_CREDENTIALS, from gcloud, or from the metadata server ({error}); for a public \
@@ -119,7 +118,7 @@ fn path(environment: &Environment, file: &str) -> Option<String> {
     named.or_else(|| environment.get("GOOGLE_APPLICATION_CREDENTIALS")).map(str::to_owned)
 }
 
-async fn of_file(path: &str, text: &str) -> Result<Keys, OriginError> {
+async fn of_file(environment: &Environment, path: &str, text: &str) -> Result<Keys, OriginError> {
     let bad = |got: String| OriginError::Config { place: path.to_owned(), got };
     let identity: Identity = serde_json::from_str(text).map_err(|e| {
         // The error's own text could repeat a part of the key.
@@ -148,15 +147,15 @@ async fn of_file(path: &str, text: &str) -> Result<Keys, OriginError> {
             let assertion = assertion(claims, &private_key_id, &private_key, SystemTime::now());
             let assertion = assertion.map_err(|why| bad(format!("private_key: {why}")))?;
             let grant = ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer");
-            oauth::exchange(url, &[grant, ("assertion", &assertion)]).await?
+            oauth::exchange(environment, url, &[grant, ("assertion", &assertion)]).await?
         }
         Identity::AuthorizedUser { client_id, client_secret, refresh_token, token_uri } => {
             let secret = [("client_secret", client_secret.as_str()), ("refresh_token", &refresh_token)];
             let fields = [("grant_type", "refresh_token"), ("client_id", &client_id), secret[0], secret[1]];
-            oauth::exchange(token_uri.as_deref().unwrap_or(TOKENS), &fields).await?
+            oauth::exchange(environment, token_uri.as_deref().unwrap_or(TOKENS), &fields).await?
         }
         Identity::ExternalAccount { audience, subject_token_type, token_url, credential_source, .. } => {
-            let subject = credential_source.token().await.map_err(bad)?;
+            let subject = credential_source.token(environment).await.map_err(bad)?;
             let fields = [
                 ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
                 ("requested_token_type", "urn:ietf:params:oauth:token-type:access_token"),
@@ -165,7 +164,7 @@ async fn of_file(path: &str, text: &str) -> Result<Keys, OriginError> {
                 ("subject_token_type", &subject_token_type),
                 ("subject_token", &subject),
             ];
-            oauth::exchange(&token_url, &fields).await?
+            oauth::exchange(environment, &token_url, &fields).await?
         }
         Identity::ImpersonatedServiceAccount { .. } => {
             return Err(bad(
@@ -174,7 +173,7 @@ async fn of_file(path: &str, text: &str) -> Result<Keys, OriginError> {
         }
     };
     match target {
-        Some((url, delegates)) => impersonate(&url, &delegates, &keys).await,
+        Some((url, delegates)) => impersonate(environment, &url, &delegates, &keys).await,
         None => Ok(keys),
     }
 }
@@ -182,7 +181,7 @@ async fn of_file(path: &str, text: &str) -> Result<Keys, OriginError> {
 impl Subject {
     /// Reads the token that the external identity provider issued. Kubernetes replaces the token's file, so it is read
     /// each time.
-    async fn token(&self) -> Result<String, String> {
+    async fn token(&self, environment: &Environment) -> Result<String, String> {
         let text = match (&self.file, &self.url) {
             (Some(path), _) => {
                 let text = files::text(Path::new(path)).map_err(|error| error.to_string())?;
@@ -197,7 +196,7 @@ impl Subject {
                     Ok((known?, value.clone()))
                 });
                 let headers = headers.collect::<Result<_, String>>()?;
-                let body = oauth::body(Ask::get(url, headers, ANSWER_MAX)).await;
+                let body = oauth::body(Ask::get(url, headers, Service::Remote(environment))).await;
                 String::from_utf8_lossy(&body.map_err(|error| error.to_string())?).into_owned()
             }
             (None, None) => return Err("credential_source; expected one with a file or a URL".into()),
@@ -216,7 +215,12 @@ impl Subject {
 }
 
 /// The token of another service account.
-async fn impersonate(url: &str, delegates: &[String], keys: &Keys) -> Result<Keys, OriginError> {
+async fn impersonate(
+    environment: &Environment,
+    url: &str,
+    delegates: &[String],
+    keys: &Keys,
+) -> Result<Keys, OriginError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Answer {
@@ -226,7 +230,7 @@ async fn impersonate(url: &str, delegates: &[String], keys: &Keys) -> Result<Key
     let body = serde_json::json!({ "scope": [STORAGE], "delegates": delegates }).to_string();
     let authorization = ("authorization", format!("Bearer {}", keys.secret));
     let headers = vec![authorization, ("content-type", "application/json".to_owned())];
-    let ask = Ask { method: Method::POST, url, headers, body, within: ANSWER_MAX };
+    let ask = Ask { method: Method::POST, url, headers, body, service: Service::Remote(environment) };
     let bad = |got: String| OriginError::Config { place: format!("a token from {url}"), got };
     let answer: Answer = serde_json::from_slice(&oauth::body(ask).await?)
         .map_err(|_| bad("an answer without a token".into()))?;

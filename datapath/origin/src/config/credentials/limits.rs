@@ -11,11 +11,13 @@ pub(super) const SEARCH_PAUSE: Duration = Duration::from_secs(2);
 /// Time limit of one search, including all roles that it assumes. A `credential_process` that prompts a person must
 /// also finish within this time.
 pub(super) const SEARCH_MAX: Duration = Duration::from_secs(60);
-/// Time limit of one request to STS, SSO or the endpoint of a container.
+/// Time limit of one request to a credential service. Azure's metadata service promises an answer within this time.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// Time limit of one request to the metadata service. It is on the same host and answers within milliseconds.
-/// On hosts without one, a connection attempt ends by this limit.
-pub(super) const METADATA_MAX: Duration = Duration::from_secs(1);
+/// Time limit to connect to a metadata service. On hosts without one, the attempt ends by this limit.
+pub(super) const LOCAL_CONNECT_MAX: Duration = Duration::from_secs(1);
+/// The pause before each retry of a request that a credential service could not answer at the moment.
+pub(super) const RETRY_PAUSES: [Duration; 3] =
+    [Duration::from_millis(200), Duration::from_millis(800), Duration::from_secs(2)];
 /// Largest answer with a credential, in bytes. A real one has about 2 KiB.
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Largest configuration, credentials or token file, in bytes. Files of companies with hundreds of accounts have

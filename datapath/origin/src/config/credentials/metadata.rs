@@ -6,8 +6,7 @@ use std::path::Path;
 use http::{Method, StatusCode, Uri};
 
 use super::environment::Environment;
-use super::http::Ask;
-use super::limits::{ANSWER_MAX, METADATA_MAX};
+use super::http::{Ask, Service};
 use super::{Keys, answer, files};
 use crate::OriginError;
 
@@ -36,7 +35,7 @@ pub(super) async fn of_container(environment: &Environment) -> Result<Option<Key
         None => environment.get("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(str::to_owned),
     };
     let headers = token.into_iter().map(|token| ("authorization", token)).collect();
-    let (status, body) = Ask::get(&url, headers, ANSWER_MAX).send().await?;
+    let (status, body) = Ask::get(&url, headers, Service::Local).send().await?;
     read(&url, status, &body).map(Some)
 }
 
@@ -67,7 +66,7 @@ pub(super) async fn of_instance(environment: &Environment) -> Result<Option<Keys
         url: &format!("{base}/latest/api/token"),
         headers: vec![("x-aws-ec2-metadata-token-ttl-seconds", "300".into())],
         body: String::new(),
-        within: METADATA_MAX,
+        service: Service::Local,
     };
     let token = match ask.send().await {
         Ok((StatusCode::OK, token)) => String::from_utf8_lossy(&token).trim().to_owned(),
@@ -82,14 +81,14 @@ pub(super) async fn of_instance(environment: &Environment) -> Result<Option<Keys
     };
     let headers = vec![("x-aws-ec2-metadata-token", token)];
     let roles = format!("{base}/latest/meta-data/iam/security-credentials/");
-    let (status, body) = Ask::get(&roles, headers.clone(), METADATA_MAX).send().await?;
+    let (status, body) = Ask::get(&roles, headers.clone(), Service::Local).send().await?;
     let body = String::from_utf8_lossy(&body);
     let role = body.lines().next().unwrap_or_default().trim();
     if status == StatusCode::NOT_FOUND || role.is_empty() {
         return Ok(None);
     }
     let url = format!("{roles}{role}");
-    let (status, body) = Ask::get(&url, headers, METADATA_MAX).send().await?;
+    let (status, body) = Ask::get(&url, headers, Service::Local).send().await?;
     read(&url, status, &body).map(Some)
 }
 

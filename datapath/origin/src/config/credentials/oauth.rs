@@ -7,8 +7,8 @@ use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 
 use super::Keys;
-use super::http::Ask;
-use super::limits::ANSWER_MAX;
+use super::environment::Environment;
+use super::http::{Ask, Service};
 use crate::OriginError;
 use crate::endpoint::QUERY;
 
@@ -31,11 +31,15 @@ enum Seconds {
 }
 
 /// Asks for a token with a form.
-pub(super) async fn exchange(url: &str, fields: &[(&str, &str)]) -> Result<Keys, OriginError> {
+pub(super) async fn exchange(
+    environment: &Environment,
+    url: &str,
+    fields: &[(&str, &str)],
+) -> Result<Keys, OriginError> {
     let pair = |(name, value): &(&str, &str)| format!("{name}={}", utf8_percent_encode(value, QUERY));
     let body = fields.iter().map(pair).collect::<Vec<_>>().join("&");
     let headers = vec![("content-type", "application/x-www-form-urlencoded".to_owned())];
-    token(Ask { method: Method::POST, url, headers, body, within: ANSWER_MAX }).await
+    token(Ask { method: Method::POST, url, headers, body, service: Service::Remote(environment) }).await
 }
 
 /// Sends a request whose answer has a token.

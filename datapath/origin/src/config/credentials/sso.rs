@@ -5,23 +5,13 @@ use std::time::{Duration, SystemTime};
 use http::StatusCode;
 use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
-use sha1::{Digest, Sha1};
 
 use super::environment::Environment;
-use super::files::{self, Files, Section};
-use super::http::Ask;
-use super::limits::ANSWER_MAX;
-use super::{Keys, answer};
+use super::files::{Files, Section};
+use super::http::{Ask, Service};
+use super::{Keys, login};
 use crate::OriginError;
 use crate::endpoint::QUERY;
-
-/// The login in AWS's cache.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Login {
-    access_token: String,
-    expires_at: String,
-}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -65,14 +55,16 @@ pub(super) async fn of_profile(
         Some(session) => session,
         None => setting("sso_start_url")?,
     };
-    let token = login(environment, cached_as)
+    let token = login::token(environment, cached_as, region)
+        .await
         .map_err(|got| bad(format!("{got}; log in as the node's user: aws sso login --profile {name}")))?;
 
     let base = environment.service("SSO", || format!("https://portal.sso.{region}.amazonaws.com"));
     let encode = |text| utf8_percent_encode(text, QUERY);
     let url =
         format!("{base}/federation/credentials?role_name={}&account_id={}", encode(role), encode(account));
-    let (status, body) = Ask::get(&url, vec![("x-amz-sso_bearer_token", token)], ANSWER_MAX).send().await?;
+    let (status, body) =
+        Ask::get(&url, vec![("x-amz-sso_bearer_token", token)], Service::Remote(environment)).send().await?;
     if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
         return Err(OriginError::Unreachable { endpoint: url, got: status.to_string() });
     }
@@ -85,17 +77,4 @@ pub(super) async fn of_profile(
         answer.role_credentials;
     let ends = SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(expiration));
     Ok(Some(Keys { id, secret, session: Some(session_token), ends }))
-}
-
-/// The token of a login that has not ended.
-fn login(environment: &Environment, cached_as: &str) -> Result<String, String> {
-    let name = hex::encode(Sha1::digest(cached_as));
-    let path =
-        environment.file("", &format!("~/.aws/sso/cache/{name}.json")).ok_or("no HOME with a login")?;
-    let text = files::text(&path).map_err(|error| error.to_string())?.ok_or("no login")?;
-    let login: Login = serde_json::from_str(&text).map_err(|_| format!("no login in {}", path.display()))?;
-    match answer::instant(&login.expires_at)? > SystemTime::now() {
-        true => Ok(login.access_token),
-        false => Err(format!("a login that ended at {}", login.expires_at)),
-    }
 }

@@ -12,8 +12,7 @@ use sha2::{Digest, Sha256};
 
 use super::environment::Environment;
 use super::files::Section;
-use super::http::Ask;
-use super::limits::ANSWER_MAX;
+use super::http::{Ask, Service};
 use super::sigv4::{self, Signable};
 use super::{Keys, answer, files};
 use crate::OriginError;
@@ -115,7 +114,9 @@ impl<'a> Role<'a> {
         // The signature covers this header, so it must be sent in this form.
         headers.push(("host", host));
         let (status, answer) =
-            Ask { method: Method::POST, url: &url, headers, body, within: ANSWER_MAX }.send().await?;
+            Ask { method: Method::POST, url: &url, headers, body, service: Service::Remote(environment) }
+                .send()
+                .await?;
         if status.is_server_error() {
             return Err(OriginError::Unreachable { endpoint: url, got: status.to_string() });
         }

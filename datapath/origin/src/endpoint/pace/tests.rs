@@ -157,3 +157,26 @@ fn an_origin_that_was_down_is_not_held_back() {
     }
     assert_eq!(pace.rate, None);
 }
+
+#[test]
+fn a_limit_that_no_request_waits_for_ends() {
+    let begin = Instant::now();
+    let mut pace = Pace::new(begin);
+    assert!((0..3).all(|_| pace.leave(begin, begin)));
+    pace.refuse(begin, Duration::ZERO);
+    for second in [2, 5, 8, 11] {
+        assert!(pace.rate.is_some(), "{second}");
+        assert_eq!(pace.reserve(begin + Duration::from_secs(second), Duration::MAX), Ok(Duration::ZERO));
+    }
+    assert_eq!(pace.rate, None);
+}
+
+#[test]
+fn refusals_of_two_names_are_about_the_bucket() {
+    let begin = Instant::now();
+    let mut pace = Pace::new(begin);
+    let refusals = [(0, "latest"), (1, "latest"), (2, "other"), (30, "latest")];
+    let alone =
+        refusals.map(|(second, name)| pace.is_refused_alone(begin + Duration::from_secs(second), name));
+    assert_eq!(alone, [true, true, false, true]);
+}

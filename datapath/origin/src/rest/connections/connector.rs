@@ -1,0 +1,257 @@
+//! Makes one connection within a time limit: it resolves the name, connects directly or through a proxy, and makes the
+//! TLS handshake.
+
+use std::error::Error;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use http::Uri;
+use hyper::rt::{Read, ReadBufCursor, Write};
+use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
+use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
+use hyper_util::rt::TokioIo;
+use rustls::{ClientConfig, RootCertStore};
+use tokio::net::TcpStream;
+use tower_service::Service;
+use weir_types::Reach;
+
+use super::proxies::{Proxies, Proxy, Way};
+use super::{Unanswered, allows, host};
+use crate::OriginsConfig;
+use crate::rest::chain;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Makes the connections of one pool.
+#[derive(Clone, Debug)]
+pub(super) struct Connector {
+    tls: HttpsConnector<Dialer>,
+    proxies: Arc<Proxies>,
+    reach: Option<Reach>,
+    /// Time limit of all steps together.
+    within: Duration,
+}
+
+impl Connector {
+    pub(super) fn new(
+        config: &OriginsConfig,
+        reach: Option<Reach>,
+        proxies: Arc<Proxies>,
+        roots: RootCertStore,
+    ) -> Self {
+        let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let tls = HttpsConnector::from((Dialer::new(config, reach, proxies.clone()), tls));
+        Self { tls, proxies, reach, within: config.connect_max * 2 }
+    }
+}
+
+impl Service<Uri> for Connector {
+    type Response = Link;
+    type Error = Failure;
+    type Future = BoxFuture<'static, Result<Link, Failure>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, url: Uri) -> Self::Future {
+        let is_forwarded = matches!(self.proxies.way(&url, self.reach), Way::Forwarded(_));
+        let (connecting, within) = (self.tls.call(url), self.within);
+        Box::pin(async move {
+            let late = |_| format!("no connection within {within:?}, TLS handshake included");
+            let stream = tokio::time::timeout(within, connecting).await.map_err(late)??;
+            Ok(Link { stream, is_forwarded })
+        })
+    }
+}
+
+/// Makes the connection that lies below TLS.
+#[derive(Clone, Debug)]
+struct Dialer {
+    to_origin: HttpConnector<Resolver>,
+    /// The operator has named the proxy, so it may have any address.
+    to_proxy: HttpConnector<Resolver>,
+    proxies: Arc<Proxies>,
+    reach: Option<Reach>,
+}
+
+impl Dialer {
+    fn new(config: &OriginsConfig, reach: Option<Reach>, proxies: Arc<Proxies>) -> Self {
+        let tcp = |reach| {
+            let mut tcp = HttpConnector::new_with_resolver(Resolver(reach));
+            tcp.set_nodelay(true);
+            tcp.enforce_http(false);
+            tcp.set_connect_timeout(Some(config.connect_max));
+            // Ends requests whose bodies the origin does not take.
+            tcp.set_tcp_user_timeout(Some(config.stall_max));
+            tcp
+        };
+        Self { to_origin: tcp(reach), to_proxy: tcp(None), proxies, reach }
+    }
+
+    async fn dial(&self, url: Uri, way: Way<'_>) -> Result<TokioIo<TcpStream>, Failure> {
+        match way {
+            Way::Direct => Ok(self.to_origin.clone().call(url).await?),
+            Way::Forwarded(proxy) => {
+                self.to_proxy.clone().call(proxy.url.clone()).await.map_err(|error| blame(proxy, &error))
+            }
+            Way::Tunnel(proxy) => self.tunnel(proxy, url).await,
+            Way::CheckedTunnel(proxy) => {
+                let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
+                let mut last = Failure::from("the name has no address");
+                for address in resolve(host(&url), port, self.reach).await? {
+                    match self.tunnel(proxy, address.to_string().parse()?).await {
+                        Ok(stream) => return Ok(stream),
+                        Err(failure) => last = failure,
+                    }
+                }
+                Err(last)
+            }
+        }
+    }
+
+    async fn tunnel(&self, proxy: &Proxy, to: Uri) -> Result<TokioIo<TcpStream>, Failure> {
+        let mut tunnel = Tunnel::new(proxy.url.clone(), self.to_proxy.clone());
+        if let Some(login) = &proxy.login {
+            tunnel = tunnel.with_auth(login.clone());
+        }
+        tunnel.call(to).await.map_err(|error| blame(proxy, &error))
+    }
+}
+
+fn blame(proxy: &Proxy, error: &dyn Error) -> Failure {
+    format!("proxy {}: {}; NO_PROXY names the hosts that need no proxy", proxy.url, chain(error)).into()
+}
+
+impl Service<Uri> for Dialer {
+    type Response = TokioIo<TcpStream>;
+    type Error = Failure;
+    type Future = BoxFuture<'static, Result<Self::Response, Failure>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, url: Uri) -> Self::Future {
+        let dialer = self.clone();
+        Box::pin(async move {
+            let way = dialer.proxies.way(&url, dialer.reach);
+            dialer.dial(url, way).await
+        })
+    }
+}
+
+/// The addresses of a name that lie within a reach.
+async fn resolve(name: &str, port: u16, reach: Option<Reach>) -> Result<Vec<SocketAddr>, Failure> {
+    let found = tokio::net::lookup_host((name, port)).await?;
+    let (allowed, barred): (Vec<_>, Vec<_>) = found.partition(|address| allows(reach, address.ip()));
+    match barred.first() {
+        Some(address) if allowed.is_empty() => Err(Unanswered::Barred(address.ip()).into()),
+        _ => Ok(allowed),
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Resolver(Option<Reach>);
+
+impl Service<Name> for Resolver {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = Failure;
+    type Future = BoxFuture<'static, Result<Self::Response, Failure>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: Name) -> Self::Future {
+        let reach = self.0;
+        Box::pin(async move { Ok(resolve(name.as_str(), 0, reach).await?.into_iter()) })
+    }
+}
+
+/// A connection. It tells hyper whether a proxy reads its requests, which then need whole URLs.
+pub(super) struct Link {
+    stream: MaybeHttpsStream<TokioIo<TcpStream>>,
+    is_forwarded: bool,
+}
+
+impl Connection for Link {
+    fn connected(&self) -> Connected {
+        self.stream.connected().proxy(self.is_forwarded)
+    }
+}
+
+impl Read for Link {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buf)
+    }
+}
+
+impl Write for Link {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// If the proxy resolved the name again, its owner could change the address after the check.
+    #[tokio::test]
+    async fn a_proxy_gets_the_checked_address_and_not_the_name() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
+        let proxy = Proxy { url, login: None };
+        let dial = async |reach| {
+            let dialer = Dialer::new(&OriginsConfig::default(), Some(reach), Arc::default());
+            dialer.dial(Uri::from_static("http://localhost/a"), Way::CheckedTunnel(&proxy)).await.map(drop)
+        };
+        assert!(dial(Reach::Public).await.unwrap_err().is::<Unanswered>());
+        let serve = async {
+            let mut client = BufReader::new(listener.accept().await.unwrap().0);
+            let mut line = String::new();
+            client.read_line(&mut line).await.unwrap();
+            client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            line
+        };
+        let (dialled, line) = tokio::join!(dial(Reach::Host), serve);
+        dialled.unwrap();
+        let address: SocketAddr = line.split(' ').nth(1).unwrap().parse().unwrap();
+        assert!(line.starts_with("CONNECT ") && address.ip().is_loopback() && address.port() == 80, "{line}");
+    }
+}

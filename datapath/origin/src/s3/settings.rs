@@ -1,0 +1,51 @@
+//! Reads the settings of a bucket or of an object, such as its lifecycle rules or its retention.
+
+use weir_types::ObjectName;
+
+use super::client::{Ask, Client};
+use super::xml::Element;
+use crate::rest::About;
+use crate::{OriginError, RemoteBucket};
+
+/// The settings that say what happens to objects: the name in the query, and the root element of the document. Others
+/// name accounts, roles and queues of the origin's owner, which the node's clients need not learn.
+const SETTINGS: [(&str, &str); 7] = [
+    ("versioning", "VersioningConfiguration"),
+    ("lifecycle", "LifecycleConfiguration"),
+    ("tagging", "Tagging"),
+    ("object-lock", "ObjectLockConfiguration"),
+    ("encryption", "ServerSideEncryptionConfiguration"),
+    ("retention", "Retention"),
+    ("legal-hold", "LegalHold"),
+];
+
+impl Client {
+    /// The origin's document, unchanged. `None` if the origin says that the setting is not set.
+    pub(crate) async fn setting(
+        &self,
+        bucket: &RemoteBucket,
+        object: Option<&ObjectName>,
+        name: &str,
+    ) -> Result<Option<Vec<u8>>, OriginError> {
+        let endpoint = self.route(bucket).await?;
+        let key = object.map_or("", ObjectName::as_str);
+        let about = About::object(&endpoint, bucket, key);
+        let Some((_, root)) = SETTINGS.iter().find(|(known, _)| *known == name) else {
+            let why = format!("this node does not pass on the setting {name:?}; use the origin's own tools");
+            return Err(about.unsupported(&why));
+        };
+        let query = [(name, "")];
+        let ask = Ask { key, ..Ask::of_bucket(&bucket.name, &query) };
+        let response = match self.note(bucket, self.ask(&endpoint, about, &ask).await) {
+            Err(OriginError::Denied { status: 404, .. }) => return Ok(None),
+            response => response?,
+        };
+        let xml =
+            self.read(response.into_body()).await.map_err(|got| about.protocol("a whole answer", got))?;
+        // A server that ignores the query sends a listing or the object, and the caller may have no right to them.
+        match Element::parse(&xml) {
+            Ok(document) if document.name == *root => Ok(Some(xml)),
+            _ => Err(about.unsupported(&format!("its answer about the setting {name:?} is no <{root}>"))),
+        }
+    }
+}
