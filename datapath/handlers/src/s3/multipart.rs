@@ -75,7 +75,7 @@ impl S3<'_, '_> {
             None => op.body,
         };
         let kinds = part_kinds(place, plan.kinds());
-        let to_origin = through::part_of(&upload, op.part);
+        let to_origin = through::part_of(&upload, op.part).map(|part| part.with_md5(plan.md5));
         let (writer, outgoing) = match &to_origin {
             Some(part) => Box::pin(through::receive_part(shard, conn, body, place, &kinds, part)).await?,
             None => (put::receive(shard, conn, body, place, place.durability(), &kinds).await?, None),

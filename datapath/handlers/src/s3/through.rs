@@ -30,7 +30,8 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         self.unwrap(body, &op.body)?;
         let is_passed = through::is_passed(place, op.body.length).await?;
-        let (attrs, mut write) = self.begin_through(place, &op.attrs, &op.conditions)?;
+        let (attrs, write) = self.begin_through(place, &op.attrs, &op.conditions)?;
+        let mut write = write.with_md5(op.body.md5);
         let encryption = op.attrs.encryption;
         let kinds = through::kinds(place, op.body.kinds());
         let (checksum, record) = if is_passed {

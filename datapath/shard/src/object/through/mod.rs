@@ -12,6 +12,8 @@
 //! | 6. commit the work file under the identity that the origin gave | the new object | none |
 //! | 7. answer the client | the new object | the new object |
 //!
+//! Each request states the MD5 of its body, so step 2 sends only bytes whose MD5 is known. Step 5 sends the others.
+//!
 //! [Decision 32](../../../../../docs/decisions/0032-write-through.md) has the reasons.
 
 mod pass;
@@ -179,6 +181,11 @@ pub async fn delete(shard: &Rc<Shard>, place: &Place, conditions: ChangeConditio
     Ok(())
 }
 
+/// The origin's S3 document with a setting of the object, such as `retention`. `None` if it is not set.
+pub async fn setting(shard: &Shard, place: &Place, name: &'static str) -> Result<Option<Vec<u8>>, Failure> {
+    Ok(cold::origins(shard, place)?.setting(&cold::remote_bucket(place), Some(&place.name), name).await?)
+}
+
 /// Deletes this node's copy, because another target has changed the object at its origin.
 pub(crate) async fn forget(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
     Changing::begin(shard, place)?.delete_copies().await
@@ -189,6 +196,8 @@ pub struct Through {
     changing: Changing,
     headers: ObjectHeaders,
     conditions: ChangeConditions,
+    /// The MD5 that the client has stated for the body.
+    md5: Option<[u8; 16]>,
     outgoing: Option<send::Outgoing>,
 }
 
@@ -200,10 +209,16 @@ impl Through {
         headers: ObjectHeaders,
         conditions: ChangeConditions,
     ) -> Result<Self, Failure> {
-        Ok(Self { changing: Changing::begin(shard, place)?, headers, conditions, outgoing: None })
+        Ok(Self { changing: Changing::begin(shard, place)?, headers, conditions, md5: None, outgoing: None })
     }
 
-    /// Step 2: receives the body. A large one is sent on while it arrives.
+    /// Notes the MD5 that the client states. The caller must compare it with the body before the write is finished.
+    #[must_use]
+    pub fn with_md5(self, md5: Option<[u8; 16]>) -> Self {
+        Self { md5, ..self }
+    }
+
+    /// Step 2: receives the body. A large one is sent on while it arrives, if it goes in parts or its MD5 is stated.
     pub async fn receive(
         &mut self,
         conn: &mut Conn,
@@ -211,12 +226,13 @@ impl Through {
         kinds: &[ChecksumKind],
     ) -> Result<Writer<RingDisk>, Failure> {
         let Changing { shard, place, .. } = &self.changing;
-        let (writer, outgoing) = receive(shard, conn, body, place, kinds, |size| send::Target::Object {
+        let size = streamed(body).filter(|size| self.md5.is_some() || *size > limits::ORIGIN_PUT_BYTES_MAX);
+        let early = size.map(|size| send::Target::Object {
             size,
             headers: Box::new(self.headers.clone()),
             conditions: self.conditions.clone(),
-        })
-        .await?;
+        });
+        let (writer, outgoing) = receive(shard, conn, body, place, kinds, early, self.md5).await?;
         self.outgoing = outgoing;
         Ok(writer)
     }
@@ -230,7 +246,7 @@ impl Through {
         self.changing.prepare_to_send().await?;
         let Changing { shard, place, .. } = &self.changing;
         let written = match self.outgoing.take() {
-            Some(outgoing) => outgoing.finish(&prepared).await,
+            Some(outgoing) => outgoing.finish().await,
             None => {
                 let (headers, conditions) = (Box::new(self.headers), self.conditions);
                 let target = send::Target::Object { size: prepared.size, headers, conditions };
@@ -302,29 +318,31 @@ pub(crate) async fn store(
     }
 }
 
-/// Receives a body. If it is large and its length is known, it is sent to the origin while it arrives.
+/// The length of a body that is worth sending while it arrives.
+fn streamed(body: &Body) -> Option<u64> {
+    body.announced().filter(|size| *size > limits::IO_BUFFER_BYTES as u64)
+}
+
+/// Receives a body. With an `early` request, it is sent to the origin while it arrives.
 async fn receive(
     shard: &Rc<Shard>,
     conn: &mut Conn,
     body: &mut Body,
     place: &Place,
     kinds: &[ChecksumKind],
-    target: impl FnOnce(u64) -> send::Target,
+    early: Option<send::Target>,
+    md5: Option<[u8; 16]>,
 ) -> Result<(Writer<RingDisk>, Option<send::Outgoing>), Failure> {
-    let size = body.announced();
-    let streamed = size.filter(|size| *size > limits::IO_BUFFER_BYTES as u64);
-    let writer = place.volume().writer(&options(size, kinds)).await?;
-    let outgoing = match streamed {
-        Some(size) => Some(send::Outgoing::begin(shard, place, &writer, target(size))?),
-        None => None,
-    };
+    let writer = place.volume().writer(&options(body.announced(), kinds)).await?;
+    let outgoing =
+        early.map(|target| send::Outgoing::begin(shard, place, &writer, md5, target)).transpose()?;
     let advance = |written| outgoing.iter().for_each(|outgoing| outgoing.advance(written));
     let writer = put::receive_into(shard, conn, body, place, writer, advance).await?;
     Ok((writer, outgoing))
 }
 
-/// The checksums to compute for a body that goes to an origin. If the origin's answer is lost, the MD5 shows whether
-/// the origin has stored the object.
+/// The checksums to compute for a body that goes to an origin. The origin checks the MD5. If its answer is lost, the MD5
+/// shows whether it has stored the object.
 pub fn kinds(place: &Place, more: impl IntoIterator<Item = ChecksumKind>) -> Vec<ChecksumKind> {
     put::kinds(place, more.into_iter().chain([ChecksumKind::Md5]))
 }

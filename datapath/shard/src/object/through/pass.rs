@@ -50,7 +50,7 @@ impl Through {
         kinds: &[ChecksumKind],
     ) -> Result<Passing, Failure> {
         let place = &self.changing.place;
-        let md5 = BodyDigest::default();
+        let md5 = BodyDigest::new(self.md5.map(Into::into).unwrap_or_default());
         let call = PutCall {
             bytes: body.announced().ok_or_else(|| Failure::Full(place.fill_in_words()))?,
             md5: md5.clone(),
@@ -110,7 +110,7 @@ impl Passing {
         let Self { through: Through { mut changing, .. }, tries, mut sink, last, md5, answer, .. } = self;
         changing.prepare_to_send().await?;
         if let Some(sum) = md5_of(&self.checksums) {
-            // This cannot fail: no other code sets the MD5.
+            // This fails only if the client has stated the same MD5.
             let _ = md5.set(sum);
         }
         // If the origin has ended the request, its answer says why.

@@ -17,7 +17,8 @@ use weir_origin::{
     Written,
 };
 use weir_store::{Flight, FlightError, FlightHead, Lead, Prepared, Writer};
-use weir_types::{ByteRange, ObjectName, limits};
+use weir_types::checksum::Hasher;
+use weir_types::{ByteRange, ChecksumKind, ObjectName, limits};
 
 use crate::fail::Failure;
 use crate::object::cold;
@@ -37,6 +38,16 @@ pub(crate) enum Target {
 pub struct PartOf {
     pub(crate) upload: String,
     pub(crate) number: u32,
+    /// The MD5 that the client has stated for the part.
+    pub(super) md5: Option<[u8; 16]>,
+}
+
+impl PartOf {
+    /// Notes the MD5 that the client states. The caller must compare it with the body before the part is finished.
+    #[must_use]
+    pub fn with_md5(self, md5: Option<[u8; 16]>) -> Self {
+        Self { md5, ..self }
+    }
 }
 
 /// The bytes of a body, as far as they have arrived.
@@ -49,7 +60,6 @@ enum Source {
 /// A body that is sent while it arrives. Dropping it breaks the request off, and the origin keeps nothing.
 pub struct Outgoing {
     lead: Lead<RingFile>,
-    md5: BodyDigest,
     sent: oneshot::Receiver<Result<Written, Failure>>,
 }
 
@@ -59,20 +69,21 @@ impl Outgoing {
         shard: &Rc<Shard>,
         place: &Place,
         writer: &Writer<RingDisk>,
+        md5: Option<[u8; 16]>,
         target: Target,
     ) -> Result<Self, Failure> {
         let lead = Lead::of_upload();
         lead.begin(FlightHead::default(), writer);
-        let (md5, source) = (BodyDigest::default(), Source::File(lead.flight().clone()));
+        let source = Source::File(lead.flight().clone());
         let (tell, sent) = oneshot::channel();
-        let (owner, place, digest) = (shard.clone(), place.clone(), md5.clone());
+        let (owner, place) = (shard.clone(), place.clone());
         let sending = async move {
-            let done = send(&owner, &place, &source, digest, target).await;
+            let done = send(&owner, &place, &source, md5, target).await;
             // The receiver has gone if the body was refused.
             let _ = tell.send(done);
         };
         shard.handle.spawn(sending).map_err(|_| Failure::Overloaded("no room for another task"))?;
-        Ok(Self { lead, md5, sent })
+        Ok(Self { lead, sent })
     }
 
     /// Records that the first `written` bytes are in the work file and can be sent.
@@ -81,11 +92,7 @@ impl Outgoing {
     }
 
     /// Releases the last piece, once the whole body is known to be correct. Returns the origin's answer.
-    pub(crate) async fn finish(self, prepared: &Prepared<RingFile>) -> Result<Written, Failure> {
-        if let Some(md5) = super::md5_of(&prepared.checksums) {
-            // This cannot fail: no other code sets the MD5.
-            let _ = self.md5.set(md5);
-        }
+    pub(crate) async fn finish(self) -> Result<Written, Failure> {
         self.lead.finish();
         self.sent.await.unwrap_or(Err(OriginError::Unsure(Box::new(OriginError::Stopped)).into()))
     }
@@ -103,17 +110,17 @@ pub(crate) async fn prepared(
         (None, Some(flight)) => Source::File(flight),
         (None, None) => return Err(FlightError::Abandoned.into()),
     };
-    let md5 = super::md5_of(&prepared.checksums);
-    send(shard, place, &source, Arc::new(md5.map(Into::into).unwrap_or_default()), target).await
+    send(shard, place, &source, super::md5_of(&prepared.checksums), target).await
 }
 
 async fn send(
     shard: &Shard,
     place: &Place,
     source: &Source,
-    md5: BodyDigest,
+    md5: Option<[u8; 16]>,
     target: Target,
 ) -> Result<Written, Failure> {
+    let md5 = BodyDigest::new(md5.map(Into::into).unwrap_or_default());
     let (disk, origins) = (place.volume().disk(), cold::origins(shard, place)?);
     let to = Destination { disk, origins, bucket: cold::remote_bucket(place), name: &place.name };
     match target {
@@ -140,9 +147,13 @@ struct Destination<'s> {
 
 impl Destination<'_> {
     /// Sends one request whose body begins at `start`. If `held`, its last piece waits until the whole body is
-    /// known to be correct.
+    /// known to be correct. If the call has no MD5, the request waits until its bytes have arrived and are hashed.
     async fn put(&self, source: &Source, start: u64, call: PutCall, held: bool) -> Result<Written, Failure> {
         let range = ByteRange { start, len: call.bytes };
+        if call.md5.get().is_none() {
+            let md5 = source.md5(self.disk, range).await?;
+            call.md5.get_or_init(|| md5);
+        }
         // Start the request only once the first bytes are ready, because origins close idle connections.
         source.wait_for(range, held).await?;
         let (mut tries, answer) = self.origins.put(&self.bucket, self.name, call);
@@ -224,31 +235,49 @@ impl Source {
         let end = range.start + range.len;
         let mut at = range.start;
         while at < end {
-            let most = (end - at).min(limits::IO_BUFFER_BYTES as u64);
-            let bytes = match self {
-                Self::Memory(content) => {
-                    let range = at as usize..(at + most) as usize;
-                    Bytes::copy_from_slice(content.get(range).unwrap_or_default())
-                }
-                Self::File(flight) => {
-                    let progress = flight.wait(at).await?;
-                    let len = most.min(progress.written.saturating_sub(at));
-                    if held && at + len == end && !progress.finished {
-                        flight.finished().await?;
-                    }
-                    Bytes::copy_from_slice(&flight.read(disk, at, len as usize).await?)
-                }
-            };
-            if bytes.is_empty() {
-                let short = format!("the body ended at {at} bytes: expected {end}");
-                return Err(FlightError::Store(short).into());
-            }
+            let bytes = self.piece(disk, at, end).await?;
             at += bytes.len() as u64;
+            if let Self::File(flight) = self
+                && held
+                && at == end
+            {
+                flight.finished().await?;
+            }
             if !sink.send(bytes).await {
                 return Ok(());
             }
         }
         Ok(())
+    }
+
+    /// The MD5 of a range, once all of it has arrived.
+    async fn md5(&self, disk: &RingDisk, range: ByteRange) -> Result<[u8; 16], Failure> {
+        let end = range.start + range.len;
+        let (mut at, mut hasher) = (range.start, Hasher::new(ChecksumKind::Md5));
+        while at < end {
+            let bytes = self.piece(disk, at, end).await?;
+            at += bytes.len() as u64;
+            hasher.update(&bytes);
+        }
+        Ok(super::md5_of(&[hasher.finish()]).unwrap_or_default())
+    }
+
+    /// The next bytes from `at` on, once they have arrived: at least one, and none from `end` on.
+    async fn piece(&self, disk: &RingDisk, at: u64, end: u64) -> Result<Bytes, Failure> {
+        let most = (end - at).min(limits::IO_BUFFER_BYTES as u64) as usize;
+        let bytes = match self {
+            Self::Memory(content) => {
+                Bytes::copy_from_slice(content.get(at as usize..at as usize + most).unwrap_or_default())
+            }
+            Self::File(flight) => {
+                flight.wait(at).await?;
+                Bytes::copy_from_slice(&flight.read(disk, at, most).await?)
+            }
+        };
+        if bytes.is_empty() {
+            return Err(FlightError::Store(format!("the body ended at {at} bytes: expected {end}")).into());
+        }
+        Ok(bytes)
     }
 }
 

@@ -11,7 +11,7 @@ use weir_store::{Attrs, Etag, PartChoice, Prepared, Record, StoreError, UploadIn
 use weir_types::{ChecksumKind, reserved};
 
 use super::send::{self, Outgoing, PartOf, Target};
-use super::{Changing, receive};
+use super::{Changing, receive, streamed};
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::cold;
@@ -26,7 +26,7 @@ pub fn origin_upload(upload: &UploadInfo) -> Option<String> {
 
 /// The part of the upload at the origin that has this number.
 pub fn part_of(upload: &UploadInfo, number: u32) -> Option<PartOf> {
-    origin_upload(upload).map(|upload| PartOf { upload, number })
+    origin_upload(upload).map(|upload| PartOf { upload, number, md5: None })
 }
 
 /// Begins an upload at the origin and on this target. Returns the ID of the local upload.
@@ -48,7 +48,7 @@ pub async fn begin_upload(
     created
 }
 
-/// Receives a part. A large one is sent to the origin while it arrives.
+/// Receives a part. A large one whose MD5 the client has stated is sent to the origin while it arrives.
 pub async fn receive_part(
     shard: &Rc<Shard>,
     conn: &mut Conn,
@@ -57,7 +57,9 @@ pub async fn receive_part(
     kinds: &[ChecksumKind],
     part: &PartOf,
 ) -> Result<(Writer<RingDisk>, Option<Outgoing>), Failure> {
-    receive(shard, conn, body, place, kinds, |size| Target::Part { size, of: part.clone() }).await
+    let early =
+        streamed(body).filter(|_| part.md5.is_some()).map(|size| Target::Part { size, of: part.clone() });
+    receive(shard, conn, body, place, &super::kinds(place, kinds.iter().copied()), early, part.md5).await
 }
 
 /// Sends a verified part, or its unsent rest, to the origin. Returns the ETag that the origin gave.
@@ -70,7 +72,7 @@ pub async fn finish_part(
 ) -> Result<Option<Etag>, Failure> {
     let id = part.upload.clone();
     let written = match outgoing {
-        Some(outgoing) => outgoing.finish(prepared).await,
+        Some(outgoing) => outgoing.finish().await,
         None => send::prepared(shard, place, prepared, Target::Part { size: prepared.size, of: part }).await,
     };
     Ok(written.map_err(|failure| of_upload(failure, id))?.etag.map(Etag::Text))
