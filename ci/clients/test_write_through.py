@@ -13,6 +13,7 @@ from harness.programs import aws_environment, program
 from harness.readers import lose, wait_for
 
 boto3 = pytest.importorskip("boto3")
+ClientError = pytest.importorskip("botocore.exceptions").ClientError
 moto = pytest.importorskip("moto.server")
 KEY, SECRET = ORIGIN_KEYS["AWS_ACCESS_KEY_ID"], ORIGIN_KEYS["AWS_SECRET_ACCESS_KEY"]
 KEYS = {"aws_access_key_id": KEY, "aws_secret_access_key": SECRET, "region_name": "us-east-1"}
@@ -119,6 +120,53 @@ def test_conditions_are_the_origins(before):
         node.put_object(Bucket=bucket, Key="once", Body=b"second", IfNoneMatch="*")
     assert refused.value.response["ResponseMetadata"]["HTTPStatusCode"] == 412
     assert read(node, bucket, "once") == read(direct, bucket, "once") == b"first"
+
+
+def outcome(call, **arguments):
+    """The answer of a call without its transport, or the code of its error."""
+    try:
+        return {name: value for name, value in call(**arguments).items() if name != "ResponseMetadata"}
+    except ClientError as error:
+        return error.response["Error"]["Code"]
+
+
+def test_settings_are_the_origins(before, tree):
+    urls, direct, plain = before
+    node, bucket = client(urls[0]), f"{plain}-locked"
+    direct.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
+    rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 7}}
+    direct.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
+    direct.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": "team", "Value": "a&b"}]})
+    direct.put_object(Bucket=bucket, Key="held", Body=b"x", ObjectLockLegalHoldStatus="ON")
+    for change, arguments in [
+        (node.put_bucket_versioning, {"VersioningConfiguration": {"Status": "Suspended"}}),
+        (node.delete_bucket_lifecycle, {}),
+        (node.delete_bucket_tagging, {}),
+        (node.delete_bucket_encryption, {}),
+        (node.put_object_lock_configuration, {"ObjectLockConfiguration": {"ObjectLockEnabled": "Enabled"}}),
+        (node.put_bucket_acl, {"ACL": "private"}),
+        (node.put_object_acl, {"Key": "held", "ACL": "private"}),
+        (node.put_object_legal_hold, {"Key": "held", "LegalHold": {"Status": "OFF"}}),
+    ]:
+        assert outcome(change, Bucket=bucket, **arguments) == "NotImplemented", change.__name__
+    for name in ("get_bucket_versioning", "get_bucket_lifecycle_configuration", "get_bucket_tagging", "get_bucket_encryption",
+                 "get_object_lock_configuration"):
+        for one in (bucket, plain):
+            ours, theirs = (outcome(getattr(side, name), Bucket=one) for side in (node, direct))
+            if isinstance(theirs, dict):
+                # This value comes in a header, not in the document.
+                theirs.pop("TransitionDefaultMinimumObjectSize", None)
+            assert ours == theirs, (name, one)
+    assert outcome(node.get_bucket_versioning, Bucket=bucket) == {"Status": "Enabled"}
+    assert outcome(node.get_object_legal_hold, Bucket=bucket, Key="held") == {"LegalHold": {"Status": "ON"}}
+    assert outcome(node.get_bucket_replication, Bucket=bucket) == "NotImplemented"
+    assert outcome(node.get_bucket_cors, Bucket=bucket) == "NoSuchCORSConfiguration", "CORS is about the node's endpoint"
+    # rclone asks for the versioning before it purges.
+    rclone = ["env", "-u", "AWS_CA_BUNDLE", program("rclone"), "--config", tree.parent / "rclone.conf"]
+    remote = f":s3,provider=Other,env_auth,endpoint='{urls[0]}',no_check_bucket:{bucket}/tree"
+    run(*rclone, "copy", tree, remote)
+    run(*rclone, "purge", remote)
+    assert "Contents" not in direct.list_objects_v2(Bucket=bucket, Prefix="tree/")
 
 
 @pytest.fixture

@@ -440,6 +440,15 @@ impl Backend for NodeBackend {
         Box::pin(remote::look(self, bucket, origin))
     }
 
+    fn remote_setting<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        origin: &'a RemoteOrigin,
+        name: &'static str,
+    ) -> BackendFuture<'a, Option<Vec<u8>>> {
+        Box::pin(remote::setting(self, bucket, origin, name))
+    }
+
     fn remote_buckets(&self, kind: OriginKind) -> BackendFuture<'_, Vec<Bucket>> {
         Box::pin(remote::buckets(self, kind))
     }

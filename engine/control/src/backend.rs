@@ -281,6 +281,16 @@ pub trait Backend: Send + Sync + 'static {
     /// not.
     fn remote_head<'a>(&'a self, bucket: &'a Bucket, origin: &'a RemoteOrigin) -> BackendFuture<'a, ()>;
 
+    /// The origin's S3 document with a setting of the bucket, such as `lifecycle`. `None` if it is not set.
+    fn remote_setting<'a>(
+        &'a self,
+        _bucket: &'a Bucket,
+        _origin: &'a RemoteOrigin,
+        name: &'static str,
+    ) -> BackendFuture<'a, Option<Vec<u8>>> {
+        Box::pin(async move { Err(BackendError::Unsupported(format!("the setting {name} of an origin"))) })
+    }
+
     /// All buckets at the origins of `provider` that the node's credentials can see.
     fn remote_buckets(&self, kind: OriginKind) -> BackendFuture<'_, Vec<Bucket>>;
 

@@ -151,7 +151,7 @@ pub(crate) fn refuse_unsupported<H: RequestHead + ?Sized>(head: &H) -> Result<()
     const LOCKS: [&str; 3] =
         ["x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date", "x-amz-object-lock-legal-hold"];
     if LOCKS.iter().any(|name| head.header(name).is_some_and(|v| !v.eq_ignore_ascii_case("off"))) {
-        return Err(S3Error::new(S3Code::InvalidRequest, "the bucket has no object lock configuration"));
+        return Err(S3Error::new(S3Code::InvalidRequest, "this server does not lock objects"));
     }
     for name in ["x-amz-website-redirect-location", "x-amz-write-offset-bytes"] {
         if head.header(name).is_some() {

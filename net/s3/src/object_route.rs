@@ -18,6 +18,7 @@ use crate::op::{
 };
 use crate::request::{Query, RequestHead, decode};
 use crate::route::method_not_allowed;
+use crate::settings::Setting;
 use crate::storage::StorageClass;
 use crate::tags::Tags;
 use crate::uploads::ListParts;
@@ -56,8 +57,8 @@ fn check_version(version: Option<&str>) -> Result<()> {
 fn get<H: RequestHead + ?Sized>(head: &H, query: &Query) -> Result<ObjectOp> {
     const ABSENT: [(&str, Absent); 3] =
         [("torrent", Absent::Error(S3Code::NoSuchKey)), ("retention", NO_LOCK), ("legal-hold", NO_LOCK)];
-    if let Some((_, absent)) = ABSENT.iter().find(|(name, _)| query.has(name)) {
-        return Ok(ObjectOp::Absent(*absent));
+    if let Some((name, absent)) = ABSENT.iter().find(|(name, _)| query.has(name)) {
+        return Ok(ObjectOp::Absent(Setting::Read(name), *absent));
     }
     if query.has("acl") {
         return Ok(ObjectOp::GetAcl);
@@ -111,8 +112,8 @@ fn put<H: RequestHead + ?Sized>(
     bucket: &BucketName,
     key: &ObjectName,
 ) -> Result<ObjectOp> {
-    if query.has("retention") || query.has("legal-hold") {
-        return Ok(ObjectOp::Absent(NO_LOCK));
+    if let Some(name) = ["retention", "legal-hold"].into_iter().find(|name| query.has(name)) {
+        return Ok(ObjectOp::Absent(Setting::Change(name), NO_LOCK));
     }
     if let Some(name) = ["renameObject", "encryption"].iter().find(|name| query.has(name)) {
         return Err(S3Error::not_implemented(name));

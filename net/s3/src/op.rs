@@ -8,6 +8,7 @@ use crate::conditions::{ReadConditions, WriteConditions};
 use crate::error::{Result, S3Code, S3Error};
 use crate::flexible::{ChecksumType, FlexibleKind};
 use crate::listing::{ListObjects, ListVersions};
+use crate::settings::Setting;
 use crate::storage::StorageClass;
 use crate::tags::Tags;
 use crate::uploads::{ListBuckets, ListParts, ListUploads};
@@ -75,7 +76,7 @@ pub enum BucketOp {
     DeleteTagging,
     /// A subresource that no bucket of this server has. Answer: `NoSuchBucket` if the bucket does not exist,
     /// else this value.
-    Absent(Absent),
+    Absent(Setting, Absent),
     /// Deletes a subresource that no bucket has. Answer: 204 if the bucket exists, because the delete is
     /// idempotent.
     DeleteAbsent(&'static str),
@@ -155,7 +156,7 @@ pub enum ObjectOp {
     /// Answer: [`ListParts::render`].
     ListParts(ListParts),
     /// A subresource that no object has. Answer: `NoSuchKey` if the object does not exist, else this value.
-    Absent(Absent),
+    Absent(Setting, Absent),
 }
 
 /// Parameters of GetObject and HeadObject.
@@ -390,7 +391,7 @@ impl BucketOp {
             | Self::GetVersioning
             | Self::GetAcl
             | Self::GetTagging
-            | Self::Absent(_) => Access::HEAD_BUCKET,
+            | Self::Absent(..) => Access::HEAD_BUCKET,
         }
     }
 
@@ -412,7 +413,7 @@ impl BucketOp {
             Self::GetTagging => "GetBucketTagging",
             Self::PutTagging(_) => "PutBucketTagging",
             Self::DeleteTagging => "DeleteBucketTagging",
-            Self::Absent(_) => "GetBucketSubresource",
+            Self::Absent(..) => "GetBucketSubresource",
             Self::DeleteAbsent(_) => "DeleteBucketSubresource",
         }
     }
@@ -434,7 +435,7 @@ impl ObjectOp {
     pub fn access(&self) -> Access {
         match self {
             Self::Get(_) => Access::GET,
-            Self::Head(_) | Self::GetAttributes(_) | Self::GetTagging | Self::GetAcl | Self::Absent(_) => {
+            Self::Head(_) | Self::GetAttributes(_) | Self::GetTagging | Self::GetAcl | Self::Absent(..) => {
                 Access::HEAD_OBJECT
             }
             Self::Put(_)
@@ -470,7 +471,7 @@ impl ObjectOp {
             Self::CompleteUpload(_) => "CompleteMultipartUpload",
             Self::AbortUpload { .. } => "AbortMultipartUpload",
             Self::ListParts(_) => "ListParts",
-            Self::Absent(_) => "GetObjectSubresource",
+            Self::Absent(..) => "GetObjectSubresource",
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::listing::{ListObjects, ListVersions};
 use crate::names::{bucket_name, check_new_bucket};
 use crate::op::{Absent, BucketOp, CreateBucket, S3Op};
 use crate::request::{Query, RequestHead};
+use crate::settings::Setting;
 use crate::uploads::{ListBuckets, ListUploads};
 
 /// The operation of an S3 request. Errors are checked in this order: address, method, parameters, headers.
@@ -115,12 +116,12 @@ fn subresource(query: &Query) -> Option<&'static str> {
 fn bucket_op<H: RequestHead + ?Sized>(head: &H, query: &Query) -> Result<BucketOp> {
     if let Some((name, answer)) = absent(query) {
         return match head.method() {
-            "GET" => Ok(BucketOp::Absent(*answer)),
+            "GET" => Ok(BucketOp::Absent(Setting::Read(name), *answer)),
             // S3's answer for a bucket without versioning. No bucket of this server has versions.
-            "PUT" if *name == "object-lock" => Ok(BucketOp::Absent(Absent::Refused(
-                S3Code::InvalidBucketState,
-                "object lock needs a bucket that keeps versions",
-            ))),
+            "PUT" if *name == "object-lock" => Ok(BucketOp::Absent(
+                Setting::Change(name),
+                Absent::Refused(S3Code::InvalidBucketState, "object lock needs a bucket that keeps versions"),
+            )),
             "DELETE" if matches!(answer, Absent::Error(_)) => Ok(BucketOp::DeleteAbsent(name)),
             "PUT" | "POST" | "DELETE" => Err(S3Error::not_implemented(name)),
             _ => Err(method_not_allowed("GET")),

@@ -83,7 +83,7 @@ fn headers_of_buckets() {
 fn absent_bucket_settings_have_their_own_codes() {
     let absent =
         |name: &str| match route(&PlainHead::new("GET", &format!("/bucket?{name}")), &S3Config::default()) {
-            Ok(S3Op::Bucket { op: BucketOp::Absent(absent), .. }) => absent,
+            Ok(S3Op::Bucket { op: BucketOp::Absent(_, absent), .. }) => absent,
             other => panic!("{name}: {other:?}"),
         };
     let codes = [

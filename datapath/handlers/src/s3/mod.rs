@@ -16,7 +16,7 @@ use weir_conn::{Conn, ConnError};
 use weir_s3::body::{BodyPlan, Framing};
 use weir_s3::chunked::{ChunkVerifier, ChunkedBody, Unverified};
 use weir_s3::conditions::WriteConditions;
-use weir_s3::{ObjectOp, S3Code, S3Config, S3Error, S3Op};
+use weir_s3::{ObjectOp, S3Code, S3Config, S3Error, S3Op, Setting};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::ids::{HOST_ID, REQUEST_ID, host_id};
@@ -309,6 +309,7 @@ impl<'h> S3<'_, 'h> {
             ObjectOp::PutTagging(plan) => self.put_tagging(conn, body, place, &plan).await,
             ObjectOp::DeleteTagging => self.set_tags(conn, place, None, 204).await,
             ObjectOp::GetAcl => self.acl(conn, place).await,
+            ObjectOp::PutAcl(..) if place.bucket.is_remote() => Err(Setting::unchangeable("acl").into()),
             ObjectOp::PutAcl(_, plan) => self.put_acl(conn, body, place, &plan).await,
             ObjectOp::CreateUpload(create) => self.create_upload(conn, place, create).await,
             ObjectOp::UploadPart(part) => self.upload_part(conn, body, place, part).await,
@@ -316,7 +317,10 @@ impl<'h> S3<'_, 'h> {
             ObjectOp::CompleteUpload(complete) => self.complete_upload(conn, body, place, complete).await,
             ObjectOp::AbortUpload { upload_id } => self.abort_upload(conn, place, upload_id).await,
             ObjectOp::ListParts(list) => self.list_parts(conn, place, &list).await,
-            ObjectOp::Absent(absent) => self.absent(conn, place, absent).await,
+            ObjectOp::Absent(setting, _) if place.bucket.is_remote() => {
+                Box::pin(self.setting_at_origin(conn, place, setting)).await
+            }
+            ObjectOp::Absent(_, absent) => self.absent(conn, place, absent).await,
         }
     }
 
@@ -412,7 +416,7 @@ fn reads(op: &ObjectOp) -> bool {
             | ObjectOp::GetAttributes(_)
             | ObjectOp::GetTagging
             | ObjectOp::GetAcl
-            | ObjectOp::Absent(_)
+            | ObjectOp::Absent(..)
     )
 }
 

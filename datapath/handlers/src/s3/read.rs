@@ -5,16 +5,16 @@ use weir_http::{BodyLength, FieldLines};
 use weir_s3::attributes::AttributesView;
 use weir_s3::conditions::ReadConditions;
 use weir_s3::op::{Absent, GetAttributes, GetObject};
-use weir_s3::render;
 use weir_s3::tags::{OBJECT_TAGS_MAX, Tags};
 use weir_s3::uploads::PartView;
+use weir_s3::{S3Code, S3Error, Setting, render};
 use weir_shard::http::answer::{Answer, add_field, report, start_head};
 use weir_shard::http::hot;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::latest::{self, Cached};
 use weir_shard::object::opened::{self, Dialect};
 use weir_shard::object::place::Place;
-use weir_shard::object::{cold, get};
+use weir_shard::object::{cold, get, through};
 use weir_shard::{Failure, Op};
 use weir_store::Record;
 use weir_types::ByteRange;
@@ -195,6 +195,18 @@ impl S3<'_, '_> {
         self.record(place).await?;
         let owner = super::config(self.request).owner;
         self.answer(conn, Op::Head, Answer::new(200).body(XML, render::private_acl(&owner))).await
+    }
+
+    /// Answers with the origin's document about the lock of a remote object.
+    pub(super) async fn setting_at_origin(
+        &self,
+        conn: &mut Conn,
+        place: &Place,
+        setting: Setting,
+    ) -> Result<Handled, Refusal> {
+        let xml = through::setting(self.request.shard, place, setting.to_read_at_origin()?).await?;
+        let xml = xml.ok_or_else(|| S3Error::from(S3Code::NoSuchObjectLockConfiguration))?;
+        self.answer(conn, Op::Head, Answer::new(200).body(XML, xml)).await
     }
 
     pub(super) async fn absent(

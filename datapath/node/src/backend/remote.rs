@@ -73,6 +73,22 @@ pub(super) async fn look(
     node.origin(remote.kind())?.head_bucket(&remote).await.map(drop).map_err(|e| refusal(bucket, e))
 }
 
+/// The origin's document with a setting of the bucket.
+pub(super) async fn setting(
+    node: &NodeBackend,
+    bucket: &Bucket,
+    origin: &RemoteOrigin,
+    name: &'static str,
+) -> Result<Option<Vec<u8>>, BackendError> {
+    let remote = remote_bucket(bucket, origin);
+    node.origin(remote.kind())?.setting(&remote, None, name).await.map_err(|error| match error {
+        OriginError::Denied { status: 405 | 501, place, got, .. } => {
+            BackendError::Unsupported(format!("{place}: {got}"))
+        }
+        error => refusal(bucket, error),
+    })
+}
+
 /// Lists the buckets at all origins of one kind. The returned buckets have no namespace.
 pub(super) async fn buckets(node: &NodeBackend, kind: OriginKind) -> Result<Vec<Bucket>, BackendError> {
     let found =

@@ -2,12 +2,12 @@
 
 use weir_cluster::{BucketInfo, BucketPropsPatch};
 use weir_s3::uploads::{BucketEntry, ListBuckets};
-use weir_s3::{S3Code, S3Error, check_new_bucket, documents};
+use weir_s3::{S3Code, S3Error, Setting, check_new_bucket, documents};
 use weir_types::{Access, Bucket, BucketName, Provider};
 
 use super::{Answer, Asked, error, rendered};
 use crate::core::Core;
-use crate::{ControlError, ControlResponse, Refused};
+use crate::{BackendError, ControlError, ControlResponse, Refused, RemoteOrigin};
 
 /// Lists the buckets of the cluster and of its origins that the caller may list.
 pub(super) async fn list_buckets(core: &Core, query: &ListBuckets, asked: &Asked<'_>) -> Answer {
@@ -80,4 +80,18 @@ pub(super) fn put_versioning(body: &[u8]) -> Answer {
         true => Err(S3Error::not_implemented("keeping old versions of objects")),
         false => Ok(ControlResponse::new(200)),
     }
+}
+
+/// The origin's document with a setting of a remote bucket. `None` if the setting is not set there.
+pub(super) async fn setting_at_origin(
+    core: &Core,
+    bucket: &Bucket,
+    setting: Setting,
+) -> Result<Option<Vec<u8>>, S3Error> {
+    let name = setting.to_read_at_origin()?;
+    let origin = RemoteOrigin::of(&*core.view().map_err(error::of)?, bucket);
+    core.backend.remote_setting(bucket, &origin, name).await.map_err(|failure| match failure {
+        BackendError::Unsupported(why) => S3Error::new(S3Code::NotImplemented, why),
+        failure => error::of(failure),
+    })
 }

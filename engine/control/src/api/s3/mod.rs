@@ -65,6 +65,11 @@ async fn on_bucket(core: &Arc<Core>, name: BucketName, op: BucketOp, asked: &Ask
         return bucket::create(core, name, asked).await;
     }
     let (bucket, info) = find(core, &name, &op, asked).await?;
+    if let Some(setting) = op.setting_of_origin().filter(|_| bucket.is_remote())
+        && let Some(xml) = bucket::setting_at_origin(core, &bucket, setting).await?
+    {
+        return Ok(document(xml));
+    }
     match op {
         BucketOp::Create(_) => Err(S3Code::InternalError.into()),
         BucketOp::Delete => bucket::delete(core, bucket, &info).await,
@@ -86,7 +91,7 @@ async fn on_bucket(core: &Arc<Core>, name: BucketName, op: BucketOp, asked: &Ask
         BucketOp::GetTagging => Err(S3Code::NoSuchTagSet.into()),
         BucketOp::PutTagging(_) => Err(S3Error::not_implemented("PutBucketTagging")),
         BucketOp::DeleteTagging | BucketOp::DeleteAbsent(_) => Ok(ControlResponse::new(204)),
-        BucketOp::Absent(absent) => Ok(document(absent.answer()?.into())),
+        BucketOp::Absent(_, absent) => Ok(document(absent.answer()?.into())),
     }
 }
 
