@@ -64,6 +64,14 @@ pub enum ArchiveError {
     /// A field of a record has no counterpart in another format.
     #[error("the field {0:?} has neither bytes nor numbers: it can only be copied to the same format")]
     Field(String),
+    /// Another format would lose a part of a field.
+    #[error("the field {field:?} cannot be converted, because {why}: sort into the format of the input")]
+    Lossy {
+        /// Name of the field.
+        field: String,
+        /// The loss.
+        why: &'static str,
+    },
     /// A format cannot store a sample.
     #[error("a sample of {bytes} bytes does not fit into a record: {why}")]
     LargeSample {

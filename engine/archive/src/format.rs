@@ -30,8 +30,13 @@ const EXTENSIONS: [(&str, Format); 5] = [
     (".zip", Format::Zip),
 ];
 /// Extensions of record files, longer ones first.
-const OF_RECORDS: [(&str, Format); 3] =
-    [(".tfrecord.gz", Format::TfRecordGz), (".tfrecord", Format::TfRecord), (".msgpack", Format::MsgPack)];
+const OF_RECORDS: [(&str, Format); 5] = [
+    (".tfrecords.gz", Format::TfRecordGz),
+    (".tfrecord.gz", Format::TfRecordGz),
+    (".tfrecords", Format::TfRecord),
+    (".tfrecord", Format::TfRecord),
+    (".msgpack", Format::MsgPack),
+];
 
 impl Format {
     /// Bytes that [`Format::of_magic`] needs.

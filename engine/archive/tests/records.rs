@@ -2,7 +2,7 @@
 //! tests with real clients check that other programs read this crate's files.
 
 use proptest::prelude::*;
-use weir_archive::records::{KEY, Writer, convert, fields, file_name};
+use weir_archive::records::{KEY, Writer, convert, fields, file_name, files};
 use weir_archive::{ArchiveError, Format, Index, Records, Scanner};
 
 /// Written by TensorFlow 2: `{__key__: d/7, image/encoded: ff d8, label: -3, box: [0.5, 2]}` and
@@ -95,6 +95,34 @@ fn names_of_files() {
     ] {
         assert_eq!(file_name(sample, field), expected);
     }
+}
+
+#[test]
+fn a_conversion_that_would_lose_values_is_refused() {
+    let of_files = |hex: &str| files(Records::MsgPack, &bytes(hex), "s");
+    for (record, hex) in [
+        ("{f: [a\\nb, c]}", "81 a166 92 a3610a62 a163"),
+        ("{f: [1, nil, 2]}", "81 a166 93 01 c0 02"),
+        ("{f/a: 1, f.a: 2}", "82 a3662f61 01 a3662e61 02"),
+    ] {
+        let refused = of_files(hex).unwrap_err().to_string();
+        assert!(refused.starts_with("the field \"f"), "{record}: {refused}");
+    }
+    for (record, hex) in [
+        ("{f: 1e300}", "81 a166 cb7e37e43c8800759c"),
+        ("{f: [16777217, 0.5]}", "81 a166 92 ce01000001 ca3f000000"),
+    ] {
+        let refused = convert(Records::MsgPack, &bytes(hex), "s", Records::TfRecord).unwrap_err();
+        assert!(matches!(refused, ArchiveError::Lossy { .. }), "{record}: {refused}");
+    }
+    // One value may have line ends. A record without fields, and a key that is no text, are kept too.
+    let file = |name: &str, content: &[u8]| Ok(vec![(name.to_owned(), content.to_vec())]);
+    assert_eq!(of_files("81 a166 a3610a62"), file("s.f", b"a\nb"));
+    assert_eq!(of_files("81 a75f5f6b65795f5f a173"), file("s", b""));
+    let binary_key = "81 a75f5f6b65795f5f c401ff";
+    assert_eq!(of_files(binary_key), file("s.__key__", b"\xff"));
+    let there = convert(Records::MsgPack, &bytes(binary_key), "s", Records::TfRecord).unwrap();
+    assert_eq!(convert(Records::TfRecord, &there, "s", Records::MsgPack), Ok(bytes(binary_key)));
 }
 
 type Sample = (String, Vec<(String, Vec<u8>)>);

@@ -182,14 +182,11 @@ impl ArchiveFile {
             self.content(&record).await?;
             return Ok(self.end_member(size).await?);
         }
-        for field in records::fields(from, record)? {
-            if field.name != records::KEY {
-                let content = field.text()?;
-                let size = content.len() as u64;
-                self.begin_member(&records::file_name(name, field.name), size).await?;
-                self.content(&content).await?;
-                self.end_member(size).await?;
-            }
+        for (name, content) in records::files(from, record, name)? {
+            let size = content.len() as u64;
+            self.begin_member(&name, size).await?;
+            self.content(&content).await?;
+            self.end_member(size).await?;
         }
         Ok(())
     }

@@ -1,9 +1,10 @@
 //! The fields of one record.
 
+use std::collections::HashSet;
 use std::io::Write as _;
 
 use super::example::{self, List};
-use super::{KEY, Records, msgpack};
+use super::{KEY, Records, file_name, msgpack};
 use crate::ArchiveError;
 
 /// A field.
@@ -51,6 +52,35 @@ pub fn fields(form: Records, record: &[u8]) -> Result<Vec<Field<'_>>, ArchiveErr
     Ok(fields)
 }
 
+/// The names and contents of the files that the record of a sample becomes in an archive. A record without fields
+/// becomes an empty file. Fails if the files would lose a part of the record.
+pub fn files(form: Records, record: &[u8], sample: &str) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
+    let (mut files, mut names) = (Vec::new(), HashSet::new());
+    for field in fields(form, record)? {
+        let (mut count, mut has_line_end) = (0u64, false);
+        field.values(|value| {
+            count += 1;
+            has_line_end |= matches!(value, Scalar::Bytes(bytes) if bytes.contains(&b'\n'));
+        })?;
+        if count > 1 && has_line_end {
+            return Err(field.lossy("its values have line ends, and a file has one value in each line"));
+        }
+        let (name, content) = (file_name(sample, field.name), field.text()?);
+        // The names of the files have the key, unless it is no text.
+        if field.name == KEY && (content == sample.as_bytes() || content.is_empty()) {
+            continue;
+        }
+        if !names.insert(name.clone()) {
+            return Err(field.lossy("the file of another field has the same name"));
+        }
+        files.push((name, content));
+    }
+    if files.is_empty() {
+        files.push((file_name(sample, ""), Vec::new()));
+    }
+    Ok(files)
+}
+
 fn each<'b>(form: Records, record: &'b [u8], mut each: impl FnMut(Field<'b>) -> bool) -> Option<()> {
     match form {
         Records::TfRecord => example::features(record, |name, of, list| {
@@ -82,6 +112,10 @@ impl<'b> Field<'b> {
             Values::MsgPack(value) => msgpack::values(value, &mut each),
         };
         read.ok_or_else(|| ArchiveError::Field(self.name.into()))
+    }
+
+    pub(super) fn lossy(&self, why: &'static str) -> ArchiveError {
+        ArchiveError::Lossy { field: self.name.into(), why }
     }
 
     /// The field as the content of a file. Multiple values are separated by newlines.

@@ -15,7 +15,7 @@ mod msgpack;
 mod scan;
 mod write;
 
-pub use field::{Field, Scalar, fields};
+pub use field::{Field, Scalar, fields, files};
 pub use scan::Scanner;
 pub use write::{Writer, convert};
 

@@ -132,15 +132,16 @@ pub(super) fn fields<'b>(record: &'b [u8], mut each: impl FnMut(&'b str, &'b [u8
 /// Calls `each` with the value, or with all values of a list. Returns `None` for values other than bytes and numbers.
 pub(super) fn values<'b>(mut value: &'b [u8], each: &mut dyn FnMut(Scalar<'b>)) -> Option<()> {
     let first = token(value)?.ok()?;
-    if matches!(first.marker, Marker::FixArray(_) | Marker::Array16 | Marker::Array32) {
+    let is_list = matches!(first.marker, Marker::FixArray(_) | Marker::Array16 | Marker::Array32);
+    if is_list {
         value = value.get(first.head as usize..)?;
     }
     while !value.is_empty() {
         let Token { marker, head, len, .. } = token(value)?.ok()?;
         let (bytes, rest) = value.split_at_checked(usize::try_from(head + len).ok()?)?;
         value = rest;
-        // Skip nil, so that a field whose value is nil counts as empty.
-        if marker != Marker::Null {
+        // A field whose value is nil counts as empty. In a list, skipping nil would move the later values.
+        if marker != Marker::Null || is_list {
             each(scalar(marker, bytes.get(head as usize..)?)?);
         }
     }

@@ -157,17 +157,26 @@ pub fn convert(from: Records, record: &[u8], name: &str, to: Records) -> Result<
 }
 
 /// Appends a field as a feature. If the field has both integers and floats, the integers become floats.
+/// TensorFlow's floats have 32 bits, so floats of 64 bits are rounded.
 fn put_feature(out: &mut Vec<u8>, field: &Field<'_>) -> Result<(), ArchiveError> {
-    let (mut bytes, mut integers, mut floats) = (0, 0, 0);
+    let (mut bytes, mut integers, mut floats, mut fit_floats) = (0, 0, 0, true);
     field.values(|value| match value {
         Scalar::Bytes(_) => bytes += 1,
-        Scalar::Integer(_) => integers += 1,
-        Scalar::Single(_) | Scalar::Double(_) => floats += 1,
+        Scalar::Integer(number) => {
+            integers += 1;
+            fit_floats &= number as f32 as i128 == i128::from(number);
+        }
+        Scalar::Single(_) => floats += 1,
+        Scalar::Double(number) => {
+            floats += 1;
+            fit_floats &= (number as f32).is_finite() == number.is_finite();
+        }
     })?;
     let of = match (bytes, integers, floats) {
         (_, 0, 0) => List::Bytes,
         (0, _, 0) => List::Integers,
-        (0, _, _) => List::Floats,
+        (0, _, _) if fit_floats => List::Floats,
+        (0, _, _) => return Err(field.lossy("a number is too large for a float of 32 bits")),
         _ => return Err(ArchiveError::Field(field.name.into())),
     };
     let (mut values, mut numbers) = (Vec::new(), Vec::new());
@@ -202,10 +211,10 @@ fn put_value(out: &mut Vec<u8>, field: &Field<'_>) -> Result<(), ArchiveError> {
     field.values(|value| {
         let _ = match value {
             // Encode the sample's name as a string, so that all readers see text.
-            Scalar::Bytes(bytes) if field.name == KEY => {
-                encode::write_str(out, &String::from_utf8_lossy(bytes)).map(drop)
-            }
-            Scalar::Bytes(bytes) => encode::write_bin(out, bytes),
+            Scalar::Bytes(bytes) => match (field.name == KEY).then(|| std::str::from_utf8(bytes)) {
+                Some(Ok(name)) => encode::write_str(out, name),
+                _ => encode::write_bin(out, bytes),
+            },
             Scalar::Integer(number) => encode::write_sint(out, number).map(drop),
             Scalar::Single(number) => encode::write_f32(out, number),
             Scalar::Double(number) => encode::write_f64(out, number),
