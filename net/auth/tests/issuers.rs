@@ -8,9 +8,13 @@ use std::sync::LazyLock;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use ring::rand::SystemRandom;
+use ring::signature::{self, EcdsaKeyPair, KeyPair, RsaKeyPair};
 use serde_json::{Value, json};
 use signer::{DAY, admit, gate};
-use weir_auth::{Arrival, Denied, Gate, OpenRoute, Principal, TokenIssuers, TrustedNetwork};
+use weir_auth::{
+    Arrival, Denied, Gate, OpenRoute, Principal, TokenIssuers, TrustedNetwork, token_digest, token_expiry,
+};
 use weir_http::{HeaderSlots, parse_head};
 use weir_types::Access;
 
@@ -92,7 +96,7 @@ fn a_token_needs_the_key_of_its_issuer() {
     check("k1", json!({"iss": ISSUER.to_uppercase()}), Denied::Token);
     check("k1", json!({"iss": ""}), Denied::Token);
     check("k1", json!({"exp": DAY}), Denied::TokenExpired);
-    check("k1", json!({"nbf": DAY + 1}), Denied::Token);
+    check("k1", json!({"nbf": DAY + 61}), Denied::Token);
     check("k1", json!({"sub": ""}), Denied::Token);
     // Replacing a key invalidates its tokens, even those that the gate has already verified.
     let narrow = key("k1", json!({"alg": "RS512"}));
@@ -109,7 +113,7 @@ fn keys_that_cannot_sign_tokens_are_passed_over() {
     let check = |keys: &[Value], expected: Option<usize>| {
         assert_eq!(issuers.replace_keys(ISSUER, &document(keys)).ok(), expected, "{keys:?}");
     };
-    check(&[key("a", json!({})), json!({"kty": "EC", "crv": "P-256", "x": "x", "y": "y"})], Some(1));
+    check(&[key("a", json!({})), json!({"kty": "EC", "crv": "P-521", "x": "AQAB", "y": "AQAB"})], Some(1));
     check(&[key("a", json!({"use": "enc"}))], None);
     check(&[key("a", json!({"alg": "HS256"}))], None);
     check(&[key("a", json!({"n": "AQAB"}))], None);
@@ -117,6 +121,73 @@ fn keys_that_cannot_sign_tokens_are_passed_over() {
     check(&vec![key("a", json!({})); 1000], Some(32));
     assert!(issuers.replace_keys(ISSUER, b"<html>").is_err());
     assert!(TokenIssuers::new(vec![], vec![], Some(b"no key")).is_err());
+}
+
+/// A token that `jsonwebtoken` did not write.
+fn signed_by(header: &Value, more: Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
+    let message =
+        format!("{}.{}", BASE64.encode(header.to_string()), BASE64.encode(claims(more).to_string()));
+    format!("{message}.{}", BASE64.encode(sign(message.as_bytes())))
+}
+
+fn rsa(padding: &'static dyn signature::RsaEncoding) -> impl Fn(&[u8]) -> Vec<u8> {
+    let pair = RsaKeyPair::from_der(EncodingKey::from_rsa_pem(PRIVATE).unwrap().inner()).unwrap();
+    move |message| {
+        let mut signed = vec![0; 256];
+        pair.sign(padding, &SystemRandom::new(), message, &mut signed).unwrap();
+        signed
+    }
+}
+
+#[test]
+fn tokens_may_have_the_forms_that_the_standards_allow() {
+    let (issuers, gate) = trusting(&[], None);
+    issuers.replace_keys(ISSUER, &document(&[key("k1", json!({}))])).unwrap();
+    let check = |header: Value, more: Value, expected: Result<(), Denied>| {
+        let token = signed_by(&header, more.clone(), rsa(&signature::RSA_PKCS1_SHA256));
+        assert_eq!(ask(&gate, &token).map(drop), expected, "{header} {more}");
+        assert!(expected.is_err() || token_expiry(&token).is_some(), "it can be withdrawn");
+    };
+    let (plain, now) = (|| json!({"alg": "RS256"}), DAY as f64);
+    check(json!({"alg": "RS256", "gty": ["password"], "ver": 1, "x": null}), json!({}), Ok(()));
+    check(json!({"alg": "RS256", "crit": ["x"], "x": "y"}), json!({}), Err(Denied::Token));
+    check(json!({"alg": "PS256"}), json!({}), Err(Denied::Token));
+    check(plain(), json!({"exp": now + 9.5, "iat": now - 0.25, "nbf": now - 0.25}), Ok(()));
+    check(plain(), json!({"exp": now - 0.5}), Err(Denied::TokenExpired));
+    check(plain(), json!({"nbf": DAY + 60}), Ok(()));
+    for (name, padding) in [("PS256", &signature::RSA_PSS_SHA256), ("PS512", &signature::RSA_PSS_SHA512)] {
+        assert!(ask(&gate, &signed_by(&json!({"alg": name}), json!({}), rsa(padding))).is_ok(), "{name}");
+    }
+}
+
+#[test]
+fn an_issuer_may_have_keys_on_curves() {
+    for (name, curve, by) in [
+        ("ES256", "P-256", &signature::ECDSA_P256_SHA256_FIXED_SIGNING),
+        ("ES384", "P-384", &signature::ECDSA_P384_SHA384_FIXED_SIGNING),
+    ] {
+        let random = SystemRandom::new();
+        let pair = EcdsaKeyPair::generate_pkcs8(by, &random).unwrap();
+        let pair = EcdsaKeyPair::from_pkcs8(by, pair.as_ref(), &random).unwrap();
+        let point = &pair.public_key().as_ref()[1..];
+        let (x, y) = point.split_at(point.len() / 2);
+        let public = json!({"kty": "EC", "crv": curve, "x": BASE64.encode(x), "y": BASE64.encode(y)});
+        let (issuers, gate) = trusting(&[], Some(PUBLIC));
+        assert_eq!(issuers.replace_keys(ISSUER, &document(&[public, key("k1", json!({}))])), Ok(2));
+        assert!(
+            ask(&gate, &token(Algorithm::RS256, None, json!({}))).is_ok(),
+            "the only RSA key needs no ID"
+        );
+        let header = json!({"alg": name});
+        let sign = |message: &[u8]| pair.sign(&random, message).unwrap().as_ref().to_vec();
+        let [one, other] = [(); 2].map(|()| signed_by(&header, json!({}), sign));
+        assert!(ask(&gate, &one).is_ok() && ask(&gate, &other).is_ok() && one != other, "{name}");
+        assert_eq!(token_digest(&one), token_digest(&other), "a withdrawal holds for every signature");
+        // The gate remembers the verified token, and must not take another signature for it.
+        let forged = signed_by(&header, json!({}), |_| vec![1; point.len()]);
+        assert_eq!(ask(&gate, &forged), Err(Denied::Token));
+        assert_eq!(ask(&gate, &signed_by(&header, json!({"iss": "authn"}), sign)), Err(Denied::Token));
+    }
 }
 
 #[test]
