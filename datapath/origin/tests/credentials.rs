@@ -5,6 +5,8 @@
 
 mod fake;
 
+use std::os::unix::fs::PermissionsExt;
+
 use fake::Fake;
 use futures_executor::block_on;
 use weir_origin::{
@@ -131,12 +133,44 @@ fn the_key_of_each_source_arrives() {
     check(Credentials::Chain, &[web[0], web[1], pod[0], pod[1]], Ok("irsa-by-web-token+role"));
     check(Credentials::Chain, &pod, Ok("POD-web-token"));
     check(Credentials::Chain, &[], Ok("INSTANCE"));
+    // The environment's profile may be there only for its region.
+    for credentials in [Credentials::Chain, profile("empty")] {
+        check(credentials, &[pod[0], pod[1], ("AWS_PROFILE", "empty")], Ok("POD-web-token"));
+    }
+    check(Credentials::Chain, &[("AWS_PROFILE", "absent")], Err("no such profile"));
     check(Credentials::Chain, &[("AWS_EC2_METADATA_DISABLED", "true")], Err("anonymous"));
     let foreign = [("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://credentials.example.com/x")];
     check(Credentials::Chain, &foreign, Err("expected https, or http on loopback"));
     // If a configured source fails, the search fails too. It does not fall back to another identity.
     let gone = [("AWS_WEB_IDENTITY_TOKEN_FILE", "/nonexistent"), web[1]];
     check(Credentials::Chain, &gone, Err("/nonexistent"));
+}
+
+#[test]
+fn a_login_is_renewed_with_its_refresh_token() {
+    let world = World::new();
+    world.write(
+        ".aws/config",
+        "[profile sso]\nsso_session = corp\nsso_account_id = 12\nsso_role_name = admin\n\
+         [sso-session corp]\nsso_region = eu-west-1\n",
+    );
+    let log_in = |refresh_token: &str| {
+        let login = serde_json::json!({
+            "accessToken": "old", "expiresAt": "2020-01-01T00:00:00Z", "refreshToken": refresh_token,
+            "clientId": "id", "clientSecret": "secret",
+        });
+        world.write(".aws/sso/cache/ee0bfd2552fbd840c02cc48b6e823320543c450f.json", &login.to_string())
+    };
+    let key = || seen(&start(world.origin(Credentials::Profile("sso".into()), &[])).1, &bucket());
+    let path = log_in("first");
+    assert_eq!([key().unwrap(), key().unwrap()], ["SSO-renewed+sso"; 2]);
+    assert_eq!(world.aws.asked().iter().filter(|line| *line == "POST /token").count(), 1);
+    let saved: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    assert_eq!([&saved["refreshToken"], &saved["clientSecret"]], ["second", "secret"]);
+    assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+    log_in("withdrawn");
+    let refused = key().unwrap_err().to_string();
+    assert!(refused.contains("invalid_grant") && refused.contains("aws sso login"), "{refused}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod support;
 
+use std::net::TcpListener;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use support::origin::{Fault, FaultOrigin};
+use support::script::Script;
 use support::server::Server;
 use support::{bucket, object, origins, origins_with, pattern, run};
 use weir_origin::{
@@ -154,6 +156,7 @@ fn a_put_is_repeated_while_that_may_help() {
     );
     check(&[Fault::Lose], &none, "", true);
     check(&[Fault::Refuse(400, "RequestTimeout")], &none, "", true);
+    check(&[Fault::Flip], &none, "", true);
     check(&[Fault::Refuse(403, "AccessDenied")], &none, "Denied", false);
     check(&[Fault::Refuse(404, "NoSuchBucket")], &none, "BucketNotFound", false);
     check(&[Fault::Refuse(503, "SlowDown"); 30], &none, "Unsure(Failed", false);
@@ -241,4 +244,77 @@ fn a_body_that_ends_early_changes_nothing() {
     server.wait_for("PUT");
     drop((sink, tries, answer));
     assert_eq!(run(handle.head(&bucket("bkt"), &object("o"))).unwrap().size, 3);
+}
+
+#[test]
+fn a_body_whose_md5_comes_late_is_checked_by_the_etag() {
+    let server = FaultOrigin::start();
+    let (_running, handle) = origins(&[&server.url()]);
+    for fault in [Fault::Serve, Fault::Flip] {
+        server.fail("PUT", &[fault]);
+        let call = PutCall { bytes: 4, ..PutCall::default() };
+        let digest = call.md5.clone();
+        let (mut tries, answer) = handle.put(&bucket("bkt"), &object("o"), call);
+        let mut sink = run(tries.next()).unwrap();
+        digest.set(md5(b"body")).unwrap();
+        assert!(run(sink.send(Bytes::from_static(b"body"))));
+        let done = run(answer);
+        assert_eq!(matches!(done, Err(OriginError::Unsure(_))), fault == Fault::Flip, "{done:?}");
+        assert_eq!(done.is_ok(), fault == Fault::Serve, "{done:?}");
+    }
+}
+
+/// The system accepts connections for this listener, and nobody reads them.
+#[test]
+fn changes_end_at_an_origin_that_stays_silent() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    // Without a finished TLS handshake, no request has left.
+    for (scheme, expected) in [("https", "Unreachable"), ("http", "Unsure(Unreachable")] {
+        let url = format!("{scheme}://{}", listener.local_addr().unwrap());
+        let (_running, handle) = origins_with(&[&url], |config| match scheme {
+            "https" => config.connect_max = Duration::from_millis(50),
+            _ => config.head_max = Duration::from_millis(300),
+        });
+        let written = put(&handle, "o", b"new", call(b"new")).0.map(drop);
+        let deleted = run(handle.delete(&bucket("bkt"), &object("o"), ChangeConditions::default()));
+        for error in [written.unwrap_err(), deleted.unwrap_err()] {
+            assert!(format!("{error:?}").starts_with(expected), "{scheme}: {error:?}");
+        }
+    }
+}
+
+#[test]
+fn refused_changes_do_not_hold_up_reads() {
+    let server = Script::start(|head| {
+        let status = match head.split(' ').take(2).collect::<Vec<_>>()[..] {
+            ["DELETE", "/bkt/latest"] => "429 Too Many Requests\r\nRetry-After: 3600",
+            ["DELETE", "/bkt/flood"] => "503 Slow Down\r\nRetry-After: 3600",
+            _ => "200 OK",
+        };
+        format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n")
+    });
+    let (_running, handle) = origins(&[&server.url()]);
+    let deletes =
+        |name: &str| run(handle.delete(&bucket("bkt"), &object(name), ChangeConditions::default())).is_ok();
+    let reads = || run(handle.head(&bucket("bkt"), &object("o"))).is_ok();
+    assert_eq!([deletes("latest"), deletes("latest"), deletes("o"), reads()], [false, false, true, true]);
+    assert_eq!([deletes("flood"), deletes("o"), reads()], [false, false, true]);
+}
+
+#[test]
+fn only_the_document_of_a_setting_is_passed_on() {
+    let server = FaultOrigin::start();
+    let (_running, handle) = origins(&[&server.url()]);
+    let check = |fault: Fault, expected: &str| {
+        server.fail("BUCKET", &[fault]);
+        let got = run(handle.setting(&bucket("bkt"), None, "lifecycle"));
+        let got = got.map(|xml| xml.map(|xml| String::from_utf8(xml).unwrap()));
+        assert!(format!("{got:?}").contains(expected), "{fault:?}: {got:?}");
+    };
+    check(Fault::Unclear(200, "<LifecycleConfiguration/>"), "Ok(Some(\"<LifecycleConfiguration/>");
+    check(Fault::Refuse(404, "NoSuchLifecycleConfiguration"), "Ok(None)");
+    check(Fault::Refuse(404, "NoSuchBucket"), "BucketNotFound");
+    check(Fault::Refuse(403, "AccessDenied"), "status: 403");
+    // This server ignores the query, and lists the bucket.
+    check(Fault::Serve, "status: 501");
 }

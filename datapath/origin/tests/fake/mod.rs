@@ -116,6 +116,16 @@ pub(crate) fn aws(asked: &Asked) -> Answer {
             );
             ("200 OK", String::new(), body)
         }
+        "POST /token" => {
+            let sent: serde_json::Value = serde_json::from_str(&asked.body).unwrap();
+            match ["grantType", "clientId", "clientSecret", "refreshToken"].map(|name| sent[name].as_str()) {
+                [Some("refresh_token"), Some("id"), Some("secret"), Some("first")] => {
+                    let body = r#"{"accessToken":"renewed","expiresIn":3600,"refreshToken":"second"}"#;
+                    ("200 OK", String::new(), body.into())
+                }
+                _ => ("400 Bad Request", String::new(), r#"{"error":"invalid_grant"}"#.into()),
+            }
+        }
         "POST /" => {
             let by = match asked.field("Action") {
                 "AssumeRole" => asked.key(),

@@ -8,6 +8,8 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use weir_types::{ChecksumKind, checksum};
 
 /// A fault that one request gets instead of its normal answer.
@@ -29,6 +31,8 @@ pub(crate) enum Fault {
     Drop,
     /// The answer has status 200, and an error with this code in its document. Nothing is changed.
     ErrorIn200(&'static str),
+    /// A bit of the body flips on the way.
+    Flip,
     /// One key of a mass deletion is refused.
     RefuseKey(&'static str),
     /// The request is carried out. Its answer waits until the test calls [`FaultOrigin::release`].
@@ -208,6 +212,10 @@ fn serve(stream: &TcpStream, shared: &(Mutex<State>, Condvar)) -> io::Result<()>
         reader.read_exact(&mut asked.body)?;
         let reply = match fault {
             None | Some(Fault::Serve) => carry_out(&mut shared.0.lock().unwrap(), &asked),
+            Some(Fault::Flip) => {
+                asked.body[length / 2] ^= 1;
+                carry_out(&mut shared.0.lock().unwrap(), &asked)
+            }
             Some(Fault::Refuse(status, code)) => error(status, code),
             Some(Fault::ErrorIn200(code)) => (200, Vec::new(), error(500, code).2),
             Some(Fault::RefuseKey(key)) => {
@@ -329,6 +337,10 @@ fn carry_out(state: &mut State, asked: &Asked) -> Reply {
     };
     let headers =
         || asked.headers.iter().filter(|(name, _)| own(name)).map(|(k, v)| (k.clone(), v.clone())).collect();
+    let md5 = || STANDARD.encode(checksum::of(ChecksumKind::Md5, &asked.body).value);
+    if asked.headers.get("content-md5").is_some_and(|stated| *stated != md5()) {
+        return error(400, "BadDigest");
+    }
     let present = state.objects.get(&asked.key).cloned();
     if matches!(asked.kind, "PUT" | "COMPLETE" | "DELETE" | "GET" | "RANGE" | "HEAD") {
         let fits =

@@ -3,6 +3,7 @@
 
 mod behind;
 mod chaos;
+mod damage;
 mod delete_job;
 mod latest;
 #[path = "../nodes/mod.rs"]
@@ -24,7 +25,7 @@ use world::{Copy, World};
 const OLD: &[u8] = b"the old object";
 /// Sent after the node has received it whole.
 const SMALL: usize = 50_001;
-/// Sent to the origin while it arrives.
+/// Sent to the origin while it arrives, if the client states its MD5.
 const LARGE: usize = 700_001;
 
 /// One row of the table of failures: a request with a fault, and the state afterwards.
@@ -47,7 +48,7 @@ const ABSENT: &[&str] = &["If-None-Match: *"];
 const OTHER: &[&str] = &["If-Match: \"0123\""];
 const WRONG: &[&str] = &["Content-MD5: 1B2M2Y8AsgTpgAmY7PhCfg=="];
 
-const ROWS: [Row; 22] = [
+const ROWS: [Row; 23] = [
     put("nothing", &[], 200, true, Copy::Current),
     put(
         "the origin is busy for a moment",
@@ -57,6 +58,7 @@ const ROWS: [Row; 22] = [
         Copy::Current,
     ),
     put("an error of the origin", &[Refuse(500, "InternalError")], 200, true, Copy::Current),
+    put("a bit that flips on the way", &[Flip], 200, true, Copy::Current),
     put("a lost request", &[Drop], 200, true, Copy::Current),
     put("a lost answer", &[Lose], 200, true, Copy::Current),
     put(
@@ -363,7 +365,7 @@ fn a_large_object_is_sent_in_parts() {
     let world = World::start();
     world.cached("o", OLD);
     let body = content(7, (64 << 20) + 12_345);
-    world.origin.fail("PART", &[Refuse(500, "InternalError"), Lose]);
+    world.origin.fail("PART", &[Refuse(500, "InternalError"), Lose, Flip]);
     assert_eq!(ask(world.port, "PUT /s3/remote/o", &[], &body).unwrap().status, 200);
     assert!(world.origin.object("o").unwrap().body == body);
     assert_eq!((world.origin.count("PUT"), world.copy("o")), (0, Copy::Current));
