@@ -2,10 +2,16 @@
 
 use regex::bytes::{Regex, RegexBuilder};
 
+use weir_types::folded_classes;
+use weir_types::limits::REQUEST_LINE_BYTES_MAX;
+
 use crate::ArchiveError;
 
 /// Memory of one compiled expression, in bytes.
 const EXPRESSION_BYTES_MAX: usize = 1 << 20;
+
+/// Classes in an expression that ignores case. Each may take 5 ms to compile.
+const FOLDED_CLASSES_MAX: usize = 16;
 
 /// Which members a client wants.
 #[derive(Clone, Debug)]
@@ -31,10 +37,7 @@ impl Pattern {
         let all = matches!(text, "" | "*");
         Ok(match mode {
             "regexp" | "prefix" | "suffix" | "substr" | "wdskey" if all => Self::All,
-            "regexp" => {
-                let built = RegexBuilder::new(text).size_limit(EXPRESSION_BYTES_MAX).build();
-                Self::Expression(built.map_err(|e| ArchiveError::Expression(e.to_string()))?)
-            }
+            "regexp" => Self::Expression(compile(text).map_err(ArchiveError::Expression)?),
             "suffix" => Self::Suffix(bytes()),
             "substr" => Self::Part(bytes()),
             "wdskey" => Self::Key(bytes()),
@@ -60,6 +63,18 @@ impl Pattern {
             Self::Key(key) => key_of(name) == key,
         }
     }
+}
+
+/// Compiles a user's expression.
+fn compile(text: &str) -> Result<Regex, String> {
+    if text.len() > REQUEST_LINE_BYTES_MAX {
+        return Err(format!("{} bytes: expected at most {REQUEST_LINE_BYTES_MAX}", text.len()));
+    }
+    let classes = folded_classes(text);
+    if classes > FOLDED_CLASSES_MAX {
+        return Err(format!("{classes} classes with the flag i: expected at most {FOLDED_CLASSES_MAX}"));
+    }
+    RegexBuilder::new(text).size_limit(EXPRESSION_BYTES_MAX).build().map_err(|error| error.to_string())
 }
 
 /// A name without its last extension. A dot in a directory name does not start an extension.
@@ -95,6 +110,11 @@ mod tests {
         check("wdskey", "d/a", "d/a.left.jpg", false);
         check("wdskey", "d/a.left", "d/a.left.jpg", true);
         check("wdskey", "d.x/a", "d.x/a", true);
+        assert!(Pattern::new("regexp", &"[a-z]".repeat(100)).is_ok());
+        assert!(Pattern::new("regexp", "(?i)[a-z]+[.]JPG").unwrap().fits(b"A.jpg"));
+        for costly in [format!("(?si){}", r"[\s\S]".repeat(17)), "a".repeat(10_000)] {
+            assert!(Pattern::new("regexp", &costly).unwrap_err().to_string().contains("expected at most"));
+        }
         assert!(matches!(Pattern::new("glob", "x"), Err(ArchiveError::Mode(_))));
         assert!(matches!(Pattern::new("regexp", "("), Err(ArchiveError::Expression(_))));
         assert!(matches!(Pattern::new("regexp", "(a{1000}){1000}"), Err(ArchiveError::Expression(_))));

@@ -15,6 +15,8 @@ use crate::SortError;
 const BLOCK_BYTES: usize = 128 << 10;
 /// Longest block in bytes. One value may be larger than a usual block: a sample may have many members.
 const BLOCK_BYTES_MAX: usize = 1 << 30;
+/// One byte of an lz4 block unpacks to at most this many.
+const LZ4_RATIO_MAX: usize = 255;
 const HEAD_BYTES: usize = 8;
 
 /// Writes values.
@@ -119,7 +121,7 @@ impl<T: DeserializeOwned> BlockReader<T> {
             bytes.map_or(usize::MAX, |bytes| u32::from_le_bytes(*bytes) as usize)
         };
         let (packed, unpacked) = (length(0), length(4));
-        if packed > BLOCK_BYTES_MAX || unpacked > BLOCK_BYTES_MAX {
+        if packed > BLOCK_BYTES_MAX || unpacked > BLOCK_BYTES_MAX.min(packed * LZ4_RATIO_MAX) {
             return Err(SortError::Damaged("a block is too long"));
         }
         let Some(block) = rest.get(HEAD_BYTES..HEAD_BYTES + packed) else { return Ok(()) };

@@ -23,13 +23,14 @@ impl ActionMsg {
         if body.iter().all(u8::is_ascii_whitespace) {
             return Ok(Self::default());
         }
-        let json = tree(body, "action message")?;
+        let mut json = tree(body, "action message")?;
         let fields = Fields::of(&json, "action message")?;
-        Ok(Self {
-            action: fields.text("action")?.to_owned(),
-            name: fields.text("name")?.to_owned(),
-            value: fields.get("value").cloned().unwrap_or_default(),
-        })
+        let (action, name) = (fields.text("action")?.to_owned(), fields.text("name")?.to_owned());
+        // The value is moved, because a copy would double the memory of a large message. Of names that differ only in
+        // case, the one in lower case is the last.
+        let mut all = json.as_object_mut().into_iter().flatten();
+        let value = all.rfind(|(key, _)| key.eq_ignore_ascii_case("value")).map(|(_, value)| value.take());
+        Ok(Self { action, name, value: value.unwrap_or_default() })
     }
 
     /// The value, decoded once more if it is JSON inside a string.
