@@ -4,21 +4,21 @@ use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::time::Duration;
 
-use weir_ring::{Buf, Fd, Handle, Watch, sys};
-use weir_types::limits;
+use weir_ring::{Buf, Fd, Handle, Operation, Watch, sys};
 
+use crate::pause::{LOOK, Patience, Pauses, Scarce};
 use crate::tls::{Offloaded, Tls};
 
 /// A send of more bytes than this waits for its turn in the reactor. So a small answer waits for at most one
 /// large send.
 pub const BULK_BYTES_MIN: usize = 64 << 10;
 
-/// Bytes to receive at a time when they are thrown away.
-const DISCARD_BYTES: usize = 64 << 10;
-
 /// Size of the socket's send buffer when files are sent by sendfile, in bytes. More bytes in the queue would
 /// not stay in the processor's caches.
 const SENDFILE_BUFFER_BYTES: usize = 256 << 10;
+
+/// Linux's error number for an operation that was interrupted on request.
+const ECANCELED: i32 = 125;
 
 /// Why a connection ends without another answer.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,10 @@ pub struct Conn {
     pub handle: Handle,
     /// Its socket.
     pub sock: Fd,
-    watch: Watch,
+    pub(crate) watch: Watch,
+    pub(crate) patience: Patience,
+    /// Sent bytes that the client may not have received yet.
+    pub(crate) unconfirmed: Cell<u64>,
     /// The session, if this process encrypts the connection.
     pub(crate) tls: Option<Box<Tls>>,
     /// The TLS state that stays in this process if the kernel encrypts the connection. The bytes then take the code
@@ -63,9 +66,37 @@ pub struct Conn {
 impl Conn {
     /// A connection that is not encrypted.
     pub fn new(handle: Handle, sock: Fd) -> Self {
-        let watch = Watch::new(&handle);
-        let bounded = Cell::new(false);
-        Self { handle, sock, watch, tls: None, offloaded: None, bounded, inbox: None, start: 0, end: 0 }
+        Self {
+            watch: Watch::new(&handle),
+            handle,
+            sock,
+            patience: Patience::default(),
+            unconfirmed: Cell::new(0),
+            tls: None,
+            offloaded: None,
+            bounded: Cell::new(false),
+            inbox: None,
+            start: 0,
+            end: 0,
+        }
+    }
+
+    /// Begins an answer whose reader may pause. Until [`Conn::holds`] is called, it holds nothing but the connection.
+    pub fn allow(&self, pauses: Pauses) {
+        self.patience.allowed.set(pauses);
+        self.patience.release();
+    }
+
+    /// Notes that the present answer holds a resource while its reader pauses.
+    pub fn holds(&self, resource: Scarce) {
+        self.patience.hold(resource);
+    }
+
+    /// Call this after each [`LOOK`] without progress. Fails if the reader has paused for too long.
+    pub(crate) fn check_pause(&self) -> Result<(), ConnError> {
+        let checked = self.patience.check(self.handle.now(), self.handle.buffers().waiting() > 0);
+        // The connection ends, and nothing waits for this reader again.
+        checked.inspect_err(|_| self.unconfirmed.set(0))
     }
 
     /// Encrypts the connection from here on.
@@ -242,8 +273,11 @@ impl Conn {
         }
     }
 
-    /// Sends all of `buf[range]`. Each piece must be sent within the stall limit.
+    /// Sends all of `buf[range]`. Fails if the reader pauses for longer than [`Conn::allow`] says.
     pub async fn send(&self, buf: Buf, range: std::ops::Range<usize>) -> Result<Buf, ConnError> {
+        if buf.pooled() {
+            self.holds(Scarce::Buffers);
+        }
         match &self.tls {
             Some(tls) => {
                 tls.send(self, buf.get(range).unwrap_or_default(), false).await?;
@@ -261,7 +295,6 @@ impl Conn {
         range: std::ops::Range<usize>,
         more: bool,
     ) -> Result<Buf, ConnError> {
-        let within = Duration::from_secs(limits::STALL_SECONDS_MAX);
         let mut at = range.start;
         while at < range.end {
             let piece = at..range.end;
@@ -271,19 +304,25 @@ impl Conn {
             while !self.may_send(piece.len())? {
                 self.has_room().await?;
             }
-            let op = if more {
+            let mut op = if more {
                 self.handle.send_more(&self.sock, buf, piece)
             } else {
                 self.handle.send(&self.sock, buf, piece)
             };
-            match self.watch.run(within, op).await {
-                Err(_) => return Err(ConnError::Stalled(within)),
-                Ok((Err(e), _)) => return Err(e.into()),
-                Ok((Ok(0), _)) => return Err(ConnError::Closed),
-                Ok((Ok(n), back)) => {
-                    at += self.counted(n);
-                    buf = back;
+            // The kernel continues a waiting send only when a third of the socket's buffer is free, which hides the
+            // progress of a slow reader. A new send uses any free space.
+            let sent;
+            (sent, buf) = loop {
+                match self.watch.run(LOOK, &mut op).await {
+                    Ok(done) => break done,
+                    Err(_) => op.interrupt(),
                 }
+            };
+            match sent {
+                Ok(0) => return Err(ConnError::Closed),
+                Ok(n) => at += self.counted(n),
+                Err(error) if error.raw_os_error() == Some(ECANCELED) => self.check_pause()?,
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(buf)
@@ -320,7 +359,9 @@ impl Conn {
     }
 
     /// Notes that the socket has taken `sent` bytes, and returns their number.
-    fn counted(&self, sent: usize) -> usize {
+    pub(crate) fn counted(&self, sent: usize) -> usize {
+        self.patience.note_progress();
+        self.unconfirmed.set(self.unconfirmed.get() + sent as u64);
         if let Some(offloaded) = &self.offloaded {
             offloaded.count(sent);
         }
@@ -361,20 +402,17 @@ impl Conn {
             // Encryption copies the bytes anyway, so a send without copying would save nothing.
             return self.send(buf, range).await.map(|_| false);
         }
-        let within = Duration::from_secs(limits::STALL_SECONDS_MAX);
+        self.holds(Scarce::Buffers);
         let mut copied = false;
         while !range.is_empty() {
-            let op = self.handle.send_zc(&self.sock, buf, range.clone());
-            match self.watch.run(within, op).await {
-                Err(_) => return Err(ConnError::Stalled(within)),
-                Ok((Err(e), _)) => return Err(e.into()),
-                Ok((Ok(done), _)) if done.sent == 0 => return Err(ConnError::Closed),
-                Ok((Ok(done), back)) => {
-                    range.start += done.sent;
-                    copied |= done.copied;
-                    buf = back;
-                }
+            let done;
+            (done, buf) = self.patiently(self.handle.send_zc(&self.sock, buf, range.clone())).await?;
+            let done = done?;
+            if done.sent == 0 {
+                return Err(ConnError::Closed);
             }
+            range.start += self.counted(done.sent);
+            copied |= done.copied;
         }
         Ok(copied)
     }
@@ -400,20 +438,29 @@ impl Conn {
         }
     }
 
-    /// Waits until the socket can take bytes.
+    /// Waits until the socket may take bytes again. The caller must try, because only that shows a slow reader's progress.
     pub async fn writable(&self) -> Result<(), ConnError> {
-        match &self.tls {
-            Some(tls) => tls.flush(self).await,
-            None => self.has_room().await,
+        if let Some(tls) = &self.tls {
+            return tls.flush(self).await;
+        }
+        match self.watch.run(LOOK, self.handle.poll_writable(&self.sock)).await {
+            Ok(done) => Ok(done?),
+            Err(_) => self.check_pause(),
         }
     }
 
     /// Waits until the socket's send buffer has room.
     pub(crate) async fn has_room(&self) -> Result<(), ConnError> {
-        let within = Duration::from_secs(limits::STALL_SECONDS_MAX);
-        match self.watch.run(within, self.handle.poll_writable(&self.sock)).await {
-            Err(_) => Err(ConnError::Stalled(within)),
-            Ok(done) => Ok(done?),
+        Ok(self.patiently(self.handle.poll_writable(&self.sock)).await??)
+    }
+
+    /// Waits for an operation that depends on the reader, for as long as the reader may pause.
+    async fn patiently<O>(&self, mut op: Operation<O>) -> Result<O, ConnError> {
+        loop {
+            match self.watch.run(LOOK, &mut op).await {
+                Ok(done) => return Ok(done),
+                Err(_) => self.check_pause()?,
+            }
         }
     }
 
@@ -425,32 +472,6 @@ impl Conn {
         buf.set_len(bytes.len());
         buf.copy_from_slice(bytes);
         self.send_plain(buf, 0..bytes.len(), more).await.map(drop)
-    }
-
-    /// Ends a connection after its last answer. Returns `false`: no other request may follow.
-    pub async fn end(&mut self) -> bool {
-        if self.is_encrypted() || !self.pending().is_empty() {
-            self.close_after_answer().await;
-        }
-        false
-    }
-
-    /// Closes a connection whose client may still be sending. First closes the sending direction, then discards
-    /// incoming bytes for a bounded time. Without this the client would get a reset in the middle of an upload, and
-    /// some clients then send a shorter upload.
-    pub async fn close_after_answer(&mut self) {
-        self.say_end().await;
-        // The rest is discarded, so no session needs to decrypt it.
-        self.tls = None;
-        let _ = self.handle.shutdown(&self.sock, std::net::Shutdown::Write).await;
-        let give_up = self.handle.now() + Duration::from_secs(limits::STALL_SECONDS_MAX);
-        while self.handle.now() < give_up {
-            let (start, end) = (self.start, self.end);
-            self.consume(end - start);
-            if self.more(Duration::from_secs(2), DISCARD_BYTES).await.is_err() {
-                break;
-            }
-        }
     }
 }
 

@@ -303,6 +303,16 @@ impl<O> Operation<O> {
     pub(crate) fn refused(errno: i32, held: Held, finish: fn(Completion) -> O) -> Self {
         Operation { state: Progress::Refused(Completion { result: -errno, notice: 0, held }), finish }
     }
+
+    /// Asks the kernel to end an operation that waits for a peer. The future still yields the buffer, with the error
+    /// `ECANCELED` or with the result that came first. The kernel may miss the request, so repeat it after a while.
+    pub fn interrupt(&self) {
+        if let Progress::Started(core, index) = &self.state {
+            let ops = core.ops.borrow();
+            let slot = &ops.slots[*index];
+            core.cancel(slot.ring, user_data(*index, slot.generation));
+        }
+    }
 }
 
 impl<O> Future for Operation<O> {

@@ -63,8 +63,12 @@ pub const CONNECTIONS_MAX: usize = 10_000;
 pub const HEAD_SECONDS_MAX: u64 = 10;
 /// Seconds that a connection may be idle between requests.
 pub const IDLE_SECONDS_MAX: u64 = 75;
-/// Seconds without progress in a body, in either direction, before the connection is closed.
+/// Seconds without progress in a request's body, or on a connection that the node opened, before it is closed.
 pub const STALL_SECONDS_MAX: u64 = 30;
+/// Seconds for which a client may take no byte of an answer. A data loader pauses for minutes during a checkpoint.
+pub const PAUSE_SECONDS_MAX: u64 = 900;
+/// The same while other requests lack something that the answer holds, such as buffers.
+pub const SHORT_PAUSE_SECONDS_MAX: u64 = 5;
 /// Bytes per second of a body that a client must send on average. Slower connections are closed.
 pub const BODY_RATE_MIN: u64 = 1 << 10;
 /// Seconds that a client may be behind [`BODY_RATE_MIN`] at the start of a body.
@@ -106,7 +110,7 @@ pub const JOURNAL_AGE_MILLIS_MAX: u64 = 1000;
 pub const OBJECT_BYTES_MAX: u64 = 5 << 40;
 /// Parts of one multipart upload.
 pub const PARTS_MAX: u32 = 10_000;
-/// Open multipart uploads of one mountpath.
+/// Open multipart uploads and appends of one user on one mountpath. All users together may have twice as many.
 pub const UPLOADS_MAX: usize = 10_000;
 
 /// One registered I/O buffer in bytes. Every transfer moves pieces of this size.

@@ -304,7 +304,7 @@ impl State {
             Some(_) => 0,
             None => match sys::send_now(&conn.sock, &[IoSlice::new(records)], more) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
-                sent => sent?,
+                sent => conn.counted(sent?),
             },
         };
         if sent < records.len() {
