@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use weir_types::{Access, Bucket};
+use weir_types::{Access, Bucket, BucketName};
 
 use crate::rights::{Rights, Touched};
 use crate::{BodyRule, Denied, TokenDigest};
@@ -77,6 +77,11 @@ impl Grant {
         Self::new(Principal::Subject(job.into()), Rights::of_entries(Access(0), buckets), BodyRule::Plain)
     }
 
+    /// The same grant with other rights.
+    pub(crate) fn with_rights(self, rights: Rights) -> Self {
+        Self { rights, ..self }
+    }
+
     pub(crate) fn rights(&self) -> &Rights {
         &self.rights
     }
@@ -119,9 +124,24 @@ impl Grant {
 
     /// Permits to list buckets. The caller of this function must ask [`Self::may_see`] about each bucket.
     pub fn require_listing(&self) -> Result<Permit, Denied> {
-        let has =
-            if self.rights.has_somewhere(Access::LIST_BUCKETS) { Access::LIST_BUCKETS } else { Access(0) };
-        permit(has, Access::LIST_BUCKETS)
+        self.expect_somewhere(Access::LIST_BUCKETS).map(|()| Permit { access: Access::LIST_BUCKETS })
+    }
+
+    /// Fails unless the caller has `needed` in any bucket. This is a first check, before the buckets are known.
+    pub fn expect_somewhere(&self, needed: Access) -> Result<(), Denied> {
+        self.rights.has_somewhere(needed).then_some(()).ok_or(Denied::Forbidden(needed))
+    }
+
+    /// Fails unless the caller has `needed` in a bucket with this name. This is a first check, before the bucket's
+    /// provider is known.
+    pub fn expect_by_name(&self, needed: Access, name: &BucketName) -> Result<(), Denied> {
+        self.rights.has_by_name(needed, name).then_some(()).ok_or(Denied::Forbidden(needed))
+    }
+
+    /// Whether the caller may learn the checksums of an object. A checksum reveals a short content.
+    pub fn may_know(&self, bucket: &Bucket, name: &str) -> bool {
+        let has = self.rights.access(Touched::Object(bucket, name));
+        [Access::GET, Access::HEAD_OBJECT, Access::LIST_OBJECTS].into_iter().any(|right| has.allows(right))
     }
 
     /// Whether a bucket may be in a list of buckets for the caller.

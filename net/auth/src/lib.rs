@@ -3,7 +3,7 @@
 //!
 //! There are two kinds of credentials. One is an AWS Signature Version 4 for an access key, in a header or a presigned
 //! query. Access keys are in the configuration file or belong to users of the cluster. The other is a bearer token in
-//! the form of AIS's AuthN. This node signs tokens with HS256, and other issuers sign theirs with RSA keys. The grant
+//! the form of AIS's AuthN. This node signs tokens with HS256, and other issuers sign theirs with private keys. The grant
 //! also decides which decoder reads the body, so no handler can choose a weaker one. This crate knows no sockets,
 //! clocks and bodies: callers pass time and peer address as values.
 
@@ -19,6 +19,7 @@ mod peer_tls;
 mod rights;
 mod sealed;
 mod secret;
+mod shares;
 mod signatures;
 mod sigv4;
 mod token;
@@ -35,6 +36,7 @@ pub use peer::{NOT_KNOWN, PEER_HEADER, Peer, PeerDenied, PeerKey, PeerVerifier, 
 pub use peer_tls::{IntraTls, NodeCertificate, NodeKey, PeerTls, PublicKey};
 pub use sealed::{Opener, SecretsKey, generate_access_key};
 pub use secret::Secret;
+pub use shares::{Share, Shares};
 pub use sigv4::ChunkSigner;
 pub use token::{issue_token, token_expiry};
 pub use trusted::{OpenRoute, TrustedNetwork};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use weir_types::{Access, Bucket, Rule, Scope};
+use weir_types::{Access, Bucket, BucketName, Provider, Rule, Scope};
 
 /// The thing that a request touches.
 #[derive(Clone, Copy, Debug)]
@@ -23,8 +23,10 @@ pub(crate) enum Touched<'a> {
 pub(crate) enum Rights {
     /// Equal access on the cluster and on every bucket. Most callers have such rights, and copying them costs nothing.
     Everywhere(Access),
-    /// The access that the rules give.
+    /// The access that the rules of a user give. An administrator may change them at any time.
     Ruled(Arc<Ruled>),
+    /// The access that a token or a job lists for single buckets.
+    Listed(Arc<Ruled>),
 }
 
 /// Rules of a user, and of the user's key.
@@ -52,7 +54,7 @@ impl Rights {
         }
         match rules.len() {
             1 => Self::Everywhere(cluster),
-            _ => Self::Ruled(Arc::new(Ruled { user: rules, key: None })),
+            _ => Self::Listed(Arc::new(Ruled { user: rules, key: None })),
         }
     }
 
@@ -61,15 +63,30 @@ impl Rights {
         let has = |rules: &[Rule]| rules.iter().any(|rule| rule.allows && rule.access.allows(access));
         match self {
             Self::Everywhere(everywhere) => everywhere.allows(access),
-            Self::Ruled(ruled) => has(&ruled.user) && ruled.key.as_deref().is_none_or(has),
+            Self::Ruled(ruled) | Self::Listed(ruled) => {
+                has(&ruled.user) && ruled.key.as_deref().is_none_or(has)
+            }
         }
+    }
+
+    /// Whether the caller has this access to some objects of a bucket with this name, whatever its provider.
+    pub(crate) fn has_by_name(&self, access: Access, name: &BucketName) -> bool {
+        let rules = match self {
+            Self::Everywhere(_) => &[][..],
+            Self::Ruled(ruled) | Self::Listed(ruled) => &ruled.user,
+        };
+        let has = |bucket: &Bucket| self.access(Touched::Some(bucket)).allows(access);
+        let of_key = if let Self::Ruled(ruled) = self { ruled.key.as_deref() } else { None };
+        let names = |rule: &Rule| matches!(&rule.scope, Scope::Bucket { bucket, .. } if bucket.name == *name && has(bucket));
+        has(&Bucket::global(Provider::Aws, name.clone()))
+            || rules.iter().chain(of_key.unwrap_or_default()).any(names)
     }
 
     /// The caller's access to the thing that a request touches.
     pub(crate) fn access(&self, touched: Touched<'_>) -> Access {
         match self {
             Self::Everywhere(access) => evaluate(&[Rule::everywhere(*access)], touched),
-            Self::Ruled(ruled) => {
+            Self::Ruled(ruled) | Self::Listed(ruled) => {
                 let of_key = ruled.key.as_deref().map_or(Access::ALL, |rules| evaluate(rules, touched));
                 evaluate(&ruled.user, touched) & of_key
             }
@@ -109,8 +126,6 @@ fn applies(rule: &Rule, touched: Touched<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use weir_types::{BucketName, Provider};
-
     use super::*;
 
     fn bucket(name: &str) -> Bucket {
@@ -142,6 +157,17 @@ mod tests {
         ] {
             assert_eq!(rights.access(touched), expected, "{touched:?}");
         }
+    }
+
+    #[test]
+    fn a_name_stands_for_the_buckets_of_all_providers() {
+        let (b, c) = (bucket("b"), bucket("c"));
+        let below = || vec![Rule::within(Bucket::global(Provider::Gcp, b.name.clone()), "ann/", READ)];
+        for rights in [ruled(below(), None), ruled(vec![Rule::everywhere(READ)], Some(below()))] {
+            assert!(rights.has_by_name(Access::GET, &b.name));
+            assert!(!rights.has_by_name(Access::PUT, &b.name) && !rights.has_by_name(Access::GET, &c.name));
+        }
+        assert!(Rights::Everywhere(READ).has_by_name(Access::GET, &c.name));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use weir_http::Head;
 use weir_types::{Access, Bucket, Rule, Scope};
@@ -75,6 +76,13 @@ struct More {
     token: Option<TokenDigest>,
 }
 
+/// The third part of an encoded grant, after [`More`]. Nodes of earlier versions neither send nor read it.
+#[derive(Serialize, Deserialize, Default)]
+struct Source {
+    /// Whether the rights are those of a user of the cluster, and not listed in the token.
+    is_user: bool,
+}
+
 #[derive(Serialize, Deserialize)]
 enum WirePrincipal {
     Anonymous,
@@ -89,7 +97,7 @@ impl Vouching {
         Self { verifier, cluster: cluster.into(), from: from.into(), users }
     }
 
-    /// Makes the checks refuse a redirected request if `users` has withdrawn its credential in the meantime.
+    /// Makes the checks judge a redirected request by the credentials and rights that `users` has when it arrives.
     #[must_use]
     pub fn with_users(self, users: SharedDirectory) -> Self {
         Self { users, ..self }
@@ -116,7 +124,7 @@ impl Vouching {
         let (proof, text, index) = (only(PEER_HEADER)?, only(GRANT_HEADER)?, only(INDEX_HEADER)?);
         let index = index.parse().map_err(|_| Denied::Peer)?;
         self.judge(proof, head.method.as_str(), head.target, text, index, now_ms)?;
-        Ok(ReceivedRequest { grant: decode(text, unchained(head)?)?, index })
+        Ok(ReceivedRequest { grant: decode(text, unchained(head)?)?.0, index })
     }
 
     /// Checks a redirected request by its voucher; `None` if it has none. `index` is the log index in the
@@ -140,15 +148,28 @@ impl Vouching {
         let proof = BASE64.decode(proof).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let proof = proof.ok_or(Denied::Peer)?;
         self.judge(&proof, head.method.as_str(), target, text, index, now_ms)?;
-        let grant = decode(text, unchained(head)?)?;
-        // The client may follow the redirect a minute after it got it, so the credential may have been withdrawn
-        // meanwhile.
+        let (grant, source) = decode(text, unchained(head)?)?;
+        // The client may follow the redirect a minute after it got it. Its credential may have been withdrawn meanwhile,
+        // or its rights changed.
         let users = self.users.load();
-        match grant.principal() {
-            _ if grant.token().is_some_and(|token| users.has_withdrawn(token)) => Err(Denied::TokenWithdrawn),
-            Principal::User { key, .. } if users.key(key).is_none() => Err(Denied::UnknownKey),
-            _ => Ok(grant),
+        if grant.token().is_some_and(|token| users.has_withdrawn(token)) {
+            return Err(Denied::TokenWithdrawn);
         }
+        let rights = match grant.principal() {
+            Principal::User { name, key } => {
+                let known =
+                    users.key(key).filter(|known| known.key.user == *name).ok_or(Denied::UnknownKey)?;
+                if known.key.ends.is_some_and(|end| now_ms / 1000 >= end) {
+                    return Err(Denied::KeyEnded);
+                }
+                known.rights.clone()
+            }
+            Principal::Subject(name) if source.is_user => {
+                users.user(name).cloned().unwrap_or(Rights::Everywhere(Access(0)))
+            }
+            _ => return Ok(grant),
+        };
+        Ok(grant.with_rights(rights))
     }
 
     fn judge(
@@ -193,15 +214,18 @@ fn encode(grant: &Grant) -> String {
     };
     let (cluster, buckets, rules) = match grant.rights() {
         Rights::Everywhere(access) => (*access, Vec::new(), None),
-        Rights::Ruled(ruled) => match entries(grant.rights(), ruled) {
+        Rights::Ruled(ruled) | Rights::Listed(ruled) => match entries(grant.rights(), ruled) {
             Some(buckets) => (grant.rights().access(Touched::Cluster), buckets, None),
             None => (Access(0), Vec::new(), Some((ruled.user.clone(), ruled.key.clone()))),
         },
     };
     let more = More { rules, key, token: grant.token().copied() };
+    let source = Source { is_user: matches!(grant.rights(), Rights::Ruled(_)) };
     // Encoding plain values to memory cannot fail. If it fails all the same, the text is empty, and no node
     // admits it.
-    BASE64.encode(postcard::to_stdvec(&(Wire { principal, cluster, buckets }, more)).unwrap_or_default())
+    BASE64.encode(
+        postcard::to_stdvec(&(Wire { principal, cluster, buckets }, more, source)).unwrap_or_default(),
+    )
 }
 
 /// The rights on each bucket that the rules name. `None` if a rule is about a part of a bucket.
@@ -220,13 +244,11 @@ fn entries(rights: &Rights, ruled: &Ruled) -> Option<Vec<(Bucket, Access)>> {
     ruled.key.is_none().then_some(entries)
 }
 
-fn decode(text: &str, body: BodyRule) -> Result<Grant, Denied> {
+fn decode(text: &str, body: BodyRule) -> Result<(Grant, Source), Denied> {
     let bytes = BASE64.decode(text).map_err(|_| Denied::Peer)?;
     let (wire, rest): (Wire, _) = postcard::take_from_bytes(&bytes).map_err(|_| Denied::Peer)?;
-    let more: More = match rest {
-        [] => More::default(),
-        rest => postcard::from_bytes(rest).map_err(|_| Denied::Peer)?,
-    };
+    let (more, rest) = optional_part::<More>(rest)?;
+    let (source, _) = optional_part::<Source>(rest)?;
     let principal = match (wire.principal, more.key) {
         (WirePrincipal::Anonymous, _) => Principal::Anonymous,
         (WirePrincipal::AccessKey(id), _) => Principal::AccessKey(id.into()),
@@ -237,7 +259,15 @@ fn decode(text: &str, body: BodyRule) -> Result<Grant, Denied> {
         Some((user, key)) => Rights::Ruled(Arc::new(Ruled { user, key })),
         None => Rights::of_entries(wire.cluster, wire.buckets),
     };
-    Ok(Grant::new(principal, rights, body).with_token(more.token))
+    Ok((Grant::new(principal, rights, body).with_token(more.token), source))
+}
+
+/// Reads a part that earlier versions do not send, and returns the bytes after it.
+fn optional_part<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<(T, &[u8]), Denied> {
+    match bytes {
+        [] => Ok((T::default(), bytes)),
+        _ => postcard::take_from_bytes(bytes).map_err(|_| Denied::Peer),
+    }
 }
 
 #[cfg(test)]
@@ -276,7 +306,7 @@ mod tests {
             (ann, ruled(vec![Rule::everywhere(Access::ALL)], Some(vec![below])), None),
         ] {
             let sent = Grant::new(principal, rights, BodyRule::Plain).with_token(token);
-            let got = decode(&encode(&sent), BodyRule::Plain).unwrap();
+            let got = decode(&encode(&sent), BodyRule::Plain).unwrap().0;
             assert_eq!((got.principal(), got.token()), (sent.principal(), sent.token()));
             for touched in [
                 Touched::Cluster,
@@ -319,7 +349,8 @@ mod tests {
         assert!(!rest.is_empty());
         assert_eq!((wire.cluster, wire.buckets.len()), (Access::GET, 1));
         let old = BASE64.encode(postcard::to_stdvec(&wire).unwrap());
-        assert_eq!(decode(&old, BodyRule::Plain).unwrap().rights(), grant().rights());
+        assert_eq!(decode(&old, BodyRule::Plain).unwrap().0.rights(), grant().rights());
+        assert!(postcard::from_bytes::<More>(rest).is_ok());
     }
 
     fn passed(target: &str) -> RelayedRequest<'_> {
