@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use bytes::Bytes;
 use weir_types::limits::ORIGIN_RESUMES_MAX;
@@ -66,6 +67,8 @@ pub(super) struct Reader {
     pub(super) at: u64,
     pub(super) end: u64,
     resumes: u32,
+    /// When the caller got the last bytes.
+    returned: Instant,
     /// Whether it is an error if the server ignores the range and sends the whole object. Each parallel reader would
     /// otherwise download again all bytes before its own position.
     pub(super) only_range: bool,
@@ -73,7 +76,8 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(version: Arc<Version>, body: Option<Body>, at: u64, end: u64) -> Self {
-        Self { bucket: version.bucket.local(), version, body, at, end, resumes: 0, only_range: false }
+        let (bucket, returned) = (version.bucket.local(), Instant::now());
+        Self { bucket, version, body, at, end, resumes: 0, returned, only_range: false }
     }
 
     /// Reads only to `end`. The rest of the body is left on its connection, which is then closed.
@@ -84,8 +88,12 @@ impl Reader {
 
     /// The next bytes, which may be empty. Do not call this after the last byte was returned.
     pub(super) async fn next(&mut self) -> Result<Bytes, OriginError> {
+        let stall_max = self.version.shared.config.stall_max;
+        // An origin closes a connection that is not read. That is no fault, however often the caller pauses.
+        if self.returned.elapsed() >= stall_max {
+            self.resumes = 0;
+        }
         loop {
-            let stall_max = self.version.shared.config.stall_max;
             let why = match &mut self.body {
                 None => String::new(),
                 Some(body) => {
@@ -94,6 +102,7 @@ impl Reader {
                     match came {
                         Ok(bytes) => {
                             self.at += bytes.len() as u64;
+                            self.returned = Instant::now();
                             return Ok(bytes);
                         }
                         Err(why) => why,
