@@ -58,11 +58,22 @@ fn of_backend(error: &BackendError, text: String) -> S3Error {
         BackendError::Store(error) => match error {
             StoreError::NotFound { name, .. } => S3Error::no_such_key(name.as_str()),
             StoreError::Precondition { what, .. } => weir_s3::conditions::refused_write(what, text),
+            StoreError::Outdated { .. } => S3Error::new(S3Code::PreconditionFailed, text),
+            StoreError::BucketClosed { bucket, removing: false } => {
+                S3Error::no_such_bucket(bucket.name.as_str())
+            }
+            StoreError::Path(_) => S3Error::new(S3Code::KeyTooLongError, text),
             StoreError::NoSpace(_) => S3Error::new(S3Code::InsufficientStorage, text),
             StoreError::TooMany { .. } => S3Error::new(S3Code::SlowDown, text),
             StoreError::Poisoned(_)
             | StoreError::NoLease
             | StoreError::NotOwner
+            | StoreError::Unavailable(_)
+            | StoreError::Replicas(_)
+            | StoreError::Contended(_)
+            | StoreError::GivenUp(_)
+            | StoreError::Flight(_)
+            | StoreError::BucketClosed { removing: true, .. }
             | StoreError::Away { .. } => S3Error::new(S3Code::ServiceUnavailable, text),
             _ => S3Error::new(S3Code::InternalError, text),
         },
@@ -75,5 +86,22 @@ fn of_backend(error: &BackendError, text: String) -> S3Error {
         BackendError::NoRoom(_) => S3Error::new(S3Code::InsufficientStorage, text),
         BackendError::Mountpath(_) => S3Error::new(S3Code::InvalidArgument, text),
         BackendError::Busy(_) => S3Error::new(S3Code::SlowDown, text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_that_pass_are_not_internal_errors() {
+        for error in [
+            StoreError::Replicas("t[a] does not answer".into()),
+            StoreError::Contended("the name changed"),
+            StoreError::GivenUp("the disk left"),
+            StoreError::NoLease,
+        ] {
+            assert_eq!(of(BackendError::Store(error)).code, S3Code::ServiceUnavailable);
+        }
     }
 }
