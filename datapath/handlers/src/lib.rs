@@ -15,6 +15,7 @@
 mod ais;
 mod archive;
 mod custom;
+mod message;
 mod pieces;
 mod refusal;
 mod s3;

@@ -69,6 +69,8 @@ pub struct NodeConfig {
     pub domain: String,
     /// How long a stopping node waits for open requests, in seconds.
     pub drain_seconds: u64,
+    /// How long a client may take no byte of an answer, in seconds. A shortage of buffers or connections ends a pause sooner.
+    pub pause_seconds: u64,
     /// Base domain of virtual-hosted S3 requests (`bucket.<domain>`). If empty, only path-style requests
     /// work.
     pub s3_domain: String,
@@ -125,6 +127,7 @@ impl Default for NodeConfig {
             zero_copy: false,
             domain: String::new(),
             drain_seconds: 10,
+            pause_seconds: weir_types::limits::PAUSE_SECONDS_MAX,
             s3_domain: String::new(),
             http_proxy: false,
             tls: None,
@@ -211,6 +214,9 @@ impl NodeConfig {
         if self.buffers < 8 {
             return bad("buffers", format!("{}; expected at least 8", self.buffers));
         }
+        if self.pause_seconds == 0 {
+            return bad("pause_seconds", "0; expected at least 1".into());
+        }
         self.auth.check()?;
         self.audit.check()?;
         origins::check(&self.origins, self.http_proxy)
@@ -295,7 +301,8 @@ mod tests {
     #[test]
     fn impossible_configurations_are_refused() {
         assert!(valid().check().is_ok());
-        let cases: [(&str, NodeConfig); 6] = [
+        let cases: [(&str, NodeConfig); 7] = [
+            ("pause_seconds", NodeConfig { pause_seconds: 0, ..valid() }),
             ("dir", NodeConfig { dir: "".into(), ..valid() }),
             ("mountpaths", NodeConfig { mountpaths: vec![], ..valid() }),
             ("absolute", NodeConfig { mountpaths: vec!["m".into()], ..valid() }),

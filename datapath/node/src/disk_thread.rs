@@ -305,6 +305,9 @@ impl DiskManager {
             {
                 mountpath.close();
             }
+            if begun.elapsed() >= CLOSE_MAX / 4 {
+                weir_shard::Scarce::Disks.note_shortage();
+            }
             if begun.elapsed() >= CLOSE_MAX {
                 tracing::error!("{} is still in use", kept.path.display());
                 return;

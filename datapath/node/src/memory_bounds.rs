@@ -67,7 +67,7 @@ impl fmt::Display for MemoryBounds {
             f,
             "{} MiB ({} MiB I/O buffers, {} MiB listing indexes, {} MiB small objects on their way to the disks, {} MiB journaled \
              objects, {} MiB objects in demand, {} MiB reads of cached copies, {} MiB facts about remote objects, \
-             {} MiB large JSON bodies) and {connections} connections of up to {} KiB",
+             {} MiB large JSON and XML bodies) and {connections} connections of up to {} KiB",
             self.sum() >> 20,
             io_buffers >> 20,
             indexes >> 20,

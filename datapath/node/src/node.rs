@@ -188,6 +188,7 @@ impl Node {
             inbound: senders,
             identity: Identity { gateway: identity.gateway, target: identity.target },
             drain: Drain::default(),
+            pause_max: Duration::from_secs(config.pause_seconds),
             http_proxy: config.http_proxy,
             s3_domain: config.s3_domain.clone(),
             promote,

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use weir_conn::Scarce;
 use weir_ring::{Fd, Mailbox, sys};
 use weir_types::limits;
 
@@ -15,6 +16,9 @@ use crate::shard::{Inbound, Shard, Side};
 
 /// How often a shard that waits for a connection checks whether the node is draining.
 const ACCEPT_TICK: Duration = Duration::from_millis(100);
+
+/// From this number of connections of a shard on, paused readers make room for new connections.
+const CONNECTIONS_SHORT: u64 = limits::CONNECTIONS_MAX as u64 / 10 * 9;
 
 /// A new connection on its way to the shard that will serve it.
 pub struct NewConnection(Fd, SocketAddr, Side);
@@ -40,6 +44,7 @@ pub(crate) async fn accept<H: Handlers>(shard: Rc<Shard>, side: Side, listener: 
             Err(error) => {
                 // Usually the process is out of file descriptors. Some become free when connections end.
                 tracing::warn!(shard = shard.index, "accept: {error}");
+                Scarce::Connections.note_shortage();
                 shard.handle.sleep(Duration::from_millis(20)).await;
                 continue;
             }
@@ -60,6 +65,7 @@ pub(crate) async fn accept<H: Handlers>(shard: Rc<Shard>, side: Side, listener: 
             }
             None => {
                 // Every shard is full. The connection is closed, because a queue would grow without bound.
+                Scarce::Connections.note_shortage();
                 shard.metrics.overloaded.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -115,7 +121,9 @@ struct OpenConnection(Rc<Shard>);
 
 impl OpenConnection {
     fn new(shard: Rc<Shard>) -> Self {
-        shard.metrics.connections.fetch_add(1, Ordering::Relaxed);
+        if shard.metrics.connections.fetch_add(1, Ordering::Relaxed) >= CONNECTIONS_SHORT {
+            Scarce::Connections.note_shortage();
+        }
         Self(shard)
     }
 }

@@ -35,4 +35,4 @@ pub use shard::{
     ControlCall, ControlOp, ControlPort, ControlReply, Identity, Inbound, Reading, Shard, ShardConfig,
     Shared, Side, run,
 };
-pub use weir_conn::{KernelTls, TlsSettings};
+pub use weir_conn::{KernelTls, Scarce, TlsSettings};

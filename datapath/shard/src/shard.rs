@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use weir_ais::AisOp;
 use weir_auth::{Denied, Gate, Grant, Vouching};
 use weir_cluster::{ClusterView, Lease, NodeId};
-use weir_conn::{Handshakes, KernelTls, PeerConns, TlsSettings};
+use weir_conn::{Handshakes, KernelTls, PeerConns, Scarce, TlsSettings};
 use weir_disks::{Disks, Role, StartError, WalkerPort, committer::now_ns, handles::Volumes};
 use weir_etl::Transformers;
 use weir_http::{DateText, OwnedHead, ResponseHead};
@@ -174,6 +174,8 @@ pub struct Shared {
     /// Set when the node shuts down. Then shards accept no new connections, and close the open ones after
     /// their current request.
     pub drain: Drain,
+    /// How long a client may take no byte of an answer.
+    pub pause_max: Duration,
     /// Base domain of virtual-hosted S3 requests. Empty if there is none.
     pub s3_domain: String,
     /// Whether the node acts as an HTTP proxy: a request with an absolute URL then reads that file of a web server.
@@ -444,6 +446,9 @@ async fn until_drained(shard: &Shard) {
         let now = shard.handle.now();
         if now - swept >= LINKS_SWEEP {
             shard.links.sweep(now);
+            if shard.shared.origins.stats().streams >= limits::ORIGIN_STREAMS_MAX as u64 {
+                Scarce::OriginStreams.note_shortage();
+            }
             swept = now;
         }
     }

@@ -14,6 +14,9 @@ use weir_types::{Bucket, BucketName};
 use crate::raft::command::{Applied, Command};
 use crate::{ControlError, ControlRequest, Identity, Overloaded};
 
+/// Places of the queue that lookups of buckets at origins leave free. Any reader can cause lookups, and they may be slow.
+const KEPT_FROM_LOOKUPS: usize = weir_types::limits::CONTROL_QUEUE_MAX / 8;
+
 /// A message to the control thread. The permit is held until the answer is sent, which limits the number of
 /// requests in progress.
 pub(crate) enum Message {
@@ -178,7 +181,11 @@ impl ControlHandle {
         call: Call,
         answer: oneshot::Receiver<Result<T, ControlError>>,
     ) -> impl Future<Output = Result<T, ControlError>> + Send + use<T> {
+        let is_lookup = matches!(call, Call::FindRemote(..) | Call::FindName(..));
         let sent = match self.shared.under_way.clone().try_acquire_owned() {
+            Ok(_) if is_lookup && self.shared.under_way.available_permits() < KEPT_FROM_LOOKUPS => {
+                Err(ControlError::Overloaded)
+            }
             Ok(permit) => {
                 self.shared.messages.send(Message::Call(call, permit)).map_err(|_| ControlError::Stopped)
             }

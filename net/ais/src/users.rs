@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use weir_http::{Method, percent_decode};
+use weir_types::limits::RULES_MAX;
 use weir_types::{Access, Bucket, BucketName, Namespace, Provider, Rule, Scope};
 
 use crate::AisError;
@@ -242,10 +243,11 @@ const MOVES: [Access; 2] = [Access::MOVE_OBJECT, Access::MOVE_BUCKET];
 /// Converts rights, as clients write them, into rules.
 pub fn rules(rights: &[Right]) -> Result<Vec<Rule>, AisError> {
     let mut rules: Vec<Rule> = Vec::new();
-    let mut add = |rule: Rule| match rules.iter_mut().find(|known| known.scope == rule.scope) {
-        Some(known) => known.access = known.access | rule.access,
-        None => rules.push(rule),
-    };
+    let add =
+        |rules: &mut Vec<Rule>, rule: Rule| match rules.iter_mut().find(|known| known.scope == rule.scope) {
+            Some(known) => known.access = known.access | rule.access,
+            None => rules.push(rule),
+        };
     for right in rights {
         let (mut in_buckets, mut on_cluster) = (Access(0), Access(0));
         for word in &right.allow {
@@ -260,19 +262,26 @@ pub fn rules(rights: &[Right]) -> Result<Vec<Rule>, AisError> {
             (in_buckets, on_cluster) = (in_buckets | MOVES[0], on_cluster | MOVES[1]);
         }
         match place(&right.on)? {
-            None if on_cluster.allows(Access::ADMIN) => add(Rule::everywhere(Access::ALL)),
-            None => {
-                add(Rule::everywhere(in_buckets | on_cluster | Access::HEAD_BUCKET | Access::LIST_BUCKETS))
-            }
+            None if on_cluster.allows(Access::ADMIN) => add(&mut rules, Rule::everywhere(Access::ALL)),
+            None => add(
+                &mut rules,
+                Rule::everywhere(in_buckets | on_cluster | Access::HEAD_BUCKET | Access::LIST_BUCKETS),
+            ),
             Some((_, prefix)) if in_buckets.allows(ADMIN_OF_BUCKET) && !prefix.is_empty() => {
                 return Err(AisError::Bad(format!("{:?}: only whole buckets have administrators", right.on)));
             }
             Some((bucket, prefix)) => {
                 // Even a user with rights on only a prefix must be able to check that the bucket exists, and to see it
                 // in lists.
-                add(Rule::within(bucket.clone(), "", Access::HEAD_BUCKET | Access::LIST_BUCKETS));
-                add(Rule::within(bucket, prefix, in_buckets));
+                add(&mut rules, Rule::within(bucket.clone(), "", Access::HEAD_BUCKET | Access::LIST_BUCKETS));
+                add(&mut rules, Rule::within(bucket, prefix, in_buckets));
             }
+        }
+        if rules.len() > RULES_MAX {
+            return Err(AisError::Bad(format!(
+                "too many rights: expected at most {RULES_MAX} buckets and prefixes together; the bucket of a prefix \
+                 counts too"
+            )));
         }
     }
     Ok(rules)

@@ -191,6 +191,11 @@ impl WriteConditions {
         }
     }
 
+    /// Whether a condition names an ETag. The outcome of the request then tells whether the object has it.
+    pub fn names_etag(&self) -> bool {
+        [&self.if_match, &self.if_none_match].iter().any(|tags| matches!(tags, Some(EtagMatch::List(_))))
+    }
+
     /// Reads the conditions of a delete.
     pub fn parse_delete<H: RequestHead + ?Sized>(head: &H) -> Result<Self> {
         let invalid = |name, value: &str| S3Error::argument(name, value, "the condition cannot be read");
@@ -221,8 +226,9 @@ enum Failed {
     Unchanged(&'static str),
 }
 
-/// The error for a write that the store refused because of the condition `what`. `message` is the store's text. The
-/// conditions of a delete on time and size are reported under the names of their S3 headers.
+/// The error for a write that the store refused because of the condition `what`. The conditions of a delete on time
+/// and size are reported under the names of their S3 headers. `message` is the store's text. It has the object's ETag,
+/// which a writer may have no right to know, so it is not used for a client's own condition.
 pub fn refused_write(what: &str, message: String) -> S3Error {
     let condition = match what {
         "If-Match" | "If-None-Match" => what,
@@ -231,7 +237,7 @@ pub fn refused_write(what: &str, message: String) -> S3Error {
         // Clients cannot set this condition.
         _ => return S3Error::new(S3Code::PreconditionFailed, message),
     };
-    S3Error { message: message.into(), ..precondition_failed(condition) }
+    precondition_failed(condition)
 }
 
 /// `PreconditionFailed` with the condition's name. Clients use the name: s3fs raises FileExistsError for

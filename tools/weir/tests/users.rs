@@ -1,6 +1,8 @@
 //! Users of a cluster of real processes. Their keys sign S3 and AIS requests, and allow only as much as their rights.
 //! Once a key is withdrawn at one node, every node refuses it.
 
+#[path = "users/guards.rs"]
+mod guards;
 mod nodes;
 mod signed;
 

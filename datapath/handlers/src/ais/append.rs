@@ -7,6 +7,8 @@
 //! of their content. So **a flush makes an object of exactly the acknowledged data, or fails**. A repeated
 //! append replaces the part of its first try. If several clients use the same handle, the flush is refused.
 //!
+//! The digest leaves out the object's old content, because the caller may have no right to read it.
+//!
 //! The object remembers the flushed handle. A client that missed the answer may repeat the flush, and the handle
 //! distinguishes that retry from a flush of another append.
 
@@ -98,14 +100,18 @@ impl Ais<'_, '_> {
             return Err(AisError::Bad(text).into());
         }
         put::room(place, None).await.map_err(named)?;
-        match self.appending(place, &handle).await {
+        let old_parts = match self.appending(place, &handle).await {
             // A missing upload is no error if this handle was already flushed: the client may have missed the answer.
             Err(refusal) if !self.is_flushed(place, &handle).await => return Err(refusal),
             Err(_) => return self.answer(conn, Op::Put, Answer::new(200)).await,
-            Ok(_) => {}
-        }
-        let parts = self.acknowledged(place, &handle).await?;
+            Ok(old_parts) => old_parts,
+        };
+        let parts = self.acknowledged(place, &handle, old_parts).await?;
         if let Some(stated) = stated {
+            if old_parts > 0 && !self.grant.may_know(&place.bucket, place.name.as_str()) {
+                let text = "a flush with a checksum needs the right to read the object's old content: send no checksum";
+                return Err(AisError::Forbidden(text.into()).into());
+            }
             check_whole(self, place, &handle, &parts, &stated).await.map_err(named)?;
         }
         let choice = parts
@@ -135,12 +141,12 @@ impl Ais<'_, '_> {
     }
 
     /// Checks that the handle belongs to an upload that an append created. First takes that upload from other targets
-    /// that may hold it.
-    async fn appending(&self, place: &Place, handle: &AppendHandle) -> Result<(), Refusal> {
+    /// that may hold it. Returns the number of parts with the object's old content.
+    async fn appending(&self, place: &Place, handle: &AppendHandle) -> Result<u32, Refusal> {
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         let upload = uploads::info(self.request.shard, place, &handle.upload).await.map_err(named)?;
         match parts_at_first(&upload) {
-            Some(first) if handle.parts >= first => Ok(()),
+            Some(first) if handle.parts >= first => Ok(first),
             Some(first) => Err(AisError::Bad(format!(
                 "invalid append handle \"{handle}\": expected one of {first} parts or more"
             ))
@@ -183,22 +189,33 @@ impl Ais<'_, '_> {
             None => Ok(handle),
             Some(copy) => match add(self, place, &handle, copy).await {
                 Err(failure) => Err(given_up(self, place, handle, failure).await),
-                added => added,
+                Ok(_) => Ok(handle.with_part(0, &Checksum::NONE)),
             },
         }
     }
 
     /// The parts that the handle acknowledges.
-    async fn acknowledged(&self, place: &Place, handle: &AppendHandle) -> Result<Vec<PartInfo>, Refusal> {
+    async fn acknowledged(
+        &self,
+        place: &Place,
+        handle: &AppendHandle,
+        old_parts: u32,
+    ) -> Result<Vec<PartInfo>, Refusal> {
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         let mut parts = uploads::parts(self.request.shard, place, &handle.upload).await.map_err(named)?;
         // Ignore parts beyond the handle's count: they were not acknowledged, or the client does not rely on them.
         parts.retain(|part| part.number <= handle.parts);
         let begun = AppendHandle::new(handle.node.clone(), handle.upload.clone());
-        let there = parts.iter().fold(begun, |seen, part| {
-            seen.with_part(part.record.size, part.record.checksum_of(DIGESTED).unwrap_or(&Checksum::NONE))
-        });
-        if there != *handle {
+        let without = |left_out: u32| {
+            parts.iter().fold(begun.clone(), |seen, part| match part.record.checksum_of(DIGESTED) {
+                _ if part.number <= left_out => seen.with_part(0, &Checksum::NONE),
+                sum => seen.with_part(part.record.size, sum.unwrap_or(&Checksum::NONE)),
+            })
+        };
+        let there = without(old_parts);
+        // The handles of earlier versions cover the old content too. Accepting them lets the caller test a guess of it.
+        let is_earlier = || self.grant.may_know(&place.bucket, place.name.as_str()) && without(0) == *handle;
+        if there != *handle && !is_earlier() {
             let text = format!(
                 "the appended data does not match the handle: expected \"{handle}\", got \"{there}\""
             );
@@ -233,7 +250,7 @@ async fn flush_through(
 }
 
 /// The number of parts that hold the object's old content. `None` if no append created the upload.
-fn parts_at_first(upload: &UploadInfo) -> Option<u32> {
+pub(crate) fn parts_at_first(upload: &UploadInfo) -> Option<u32> {
     reserved::value(&upload.record.custom, reserved::APPEND)?.parse().ok()
 }
 

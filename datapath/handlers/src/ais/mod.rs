@@ -2,7 +2,7 @@
 //! handler answers it.
 
 pub(crate) mod announced;
-mod append;
+pub(crate) mod append;
 mod audited;
 pub(crate) mod batch;
 mod errors;
@@ -14,13 +14,14 @@ mod multipart;
 pub(crate) mod put_member;
 mod read;
 mod redirect;
+mod replays;
 mod stand_in;
 mod transform;
 mod write;
 
 use weir_ais::{AisError, AisOp, BatchRoute, ObjectOp, Where};
 use weir_auth::{BodyRule, Grant};
-use weir_conn::{Conn, ConnError};
+use weir_conn::{Conn, ConnError, Scarce};
 use weir_http::Method;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
@@ -58,6 +59,8 @@ pub(crate) async fn serve(
     }
     let ais = Ais { request, grant };
     if BatchRoute::claims(head.path) {
+        conn.holds(Scarce::Buffers);
+        conn.holds(Scarce::PackingThreads);
         return match Box::pin(ais.batch(conn, body)).await {
             Ok(handled) => Ok(handled),
             Err(refusal) => refuse(request, conn, Op::Get, refusal).await,
@@ -223,7 +226,11 @@ impl Ais<'_, '_> {
             ObjectOp::Head(args) => self.head(conn, place, args).await,
             ObjectOp::Put { .. } => self.put(conn, body, place).await,
             // Boxed: these requests are rare, and each connection would hold the state of their futures.
-            ObjectOp::GetMembers(members) => Box::pin(self.get_members(conn, place, members)).await,
+            ObjectOp::GetMembers(members) => {
+                conn.holds(Scarce::Buffers);
+                conn.holds(Scarce::PackingThreads);
+                Box::pin(self.get_members(conn, place, members)).await
+            }
             ObjectOp::HeadMember(members) => Box::pin(self.head_member(conn, place, members)).await,
             ObjectOp::GetTransformed(pipeline, args) => {
                 Box::pin(self.get_transformed(conn, place, &pipeline, args)).await
@@ -297,7 +304,7 @@ impl Ais<'_, '_> {
     }
 
     async fn control(&self, conn: &mut Conn, body: &mut Body, op: AisOp) -> Result<Handled, Refusal> {
-        let mut message = self.message(conn, body).await?;
+        let mut message = self.control_message(conn, body, &op).await?;
         let bytes = std::mem::take(&mut message.bytes);
         if self.request.is_audited() {
             audited::note(self.request, &bytes);
@@ -308,6 +315,9 @@ impl Ais<'_, '_> {
         let mut answer = answered.ok_or_else(busy)?;
         if let Some(wanted) = with_members.filter(|_| answer.status == 200) {
             answer = Box::pin(self.add_members(wanted, answer)).await?;
+        }
+        if self.request.head.method == Method::Get {
+            message.hold_answer(conn, &self.grant, &answer.body)?;
         }
         Ok(self.request.answer(conn, Op::Control, answer).await?)
     }

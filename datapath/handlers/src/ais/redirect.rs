@@ -38,8 +38,14 @@ pub(super) fn vouched(request: &Request<'_>) -> Option<Result<Grant, Denied>> {
     }
     let marker = Query::parse(request.head.query).ok()?.marker()?;
     let taken = vouching.take_redirected(&request.head, marker.index, now_ns() / 1_000_000)?;
-    taken.iter().for_each(|grant| request.note_caller(grant));
-    Some(taken)
+    Some(taken.and_then(|grant| {
+        request.note_caller(&grant);
+        let has_rate = request.shard.view().budgets.rate(grant.principal().name()).is_some();
+        if has_rate && super::replays::is_replay(&marker) {
+            request.pace(&grant)?;
+        }
+        Ok(grant)
+    }))
 }
 
 impl Ais<'_, '_> {

@@ -91,5 +91,6 @@ impl Drop for Slot {
 }
 
 fn busy() -> Failure {
+    weir_conn::Scarce::PackingThreads.note_shortage();
     Failure::Overloaded("too many archives are packed and unpacked")
 }

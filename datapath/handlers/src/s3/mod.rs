@@ -2,6 +2,7 @@
 //! handler answers it.
 
 mod copy;
+mod document;
 mod errors;
 mod facts;
 mod multipart;
@@ -11,7 +12,7 @@ mod through;
 mod write;
 
 use weir_ais::Pipeline;
-use weir_auth::{BodyRule, ChunkSigner, Grant, Permit};
+use weir_auth::{BodyRule, ChunkSigner, Denied, Grant, Permit};
 use weir_conn::{Conn, ConnError};
 use weir_s3::body::{BodyPlan, Framing};
 use weir_s3::chunked::{ChunkVerifier, ChunkedBody, Unverified};
@@ -23,14 +24,15 @@ use weir_shard::http::ids::{HOST_ID, REQUEST_ID, host_id};
 use weir_shard::http::serve::{Handled, Request, overloaded};
 use weir_shard::object::cold;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
-use weir_shard::object::transform;
+use weir_shard::object::{transform, uploads};
 use weir_shard::peers::fields::REACHED_HEADER;
 use weir_shard::peers::moves::{self, Fate};
 use weir_shard::peers::relay::{Around, Held, Payload, Relay};
 use weir_shard::peers::stand_in;
-use weir_shard::{ControlOp, Failure, Op, Side};
-use weir_types::{Access, Bucket, BucketName, ObjectName, Provider, limits};
+use weir_shard::{Failure, Op, Side};
+use weir_types::{Access, Bucket, BucketName, ObjectName, Provider};
 
+use crate::ais::append::parts_at_first;
 use errors::Refusal;
 
 /// The request and its rights, for the handlers of this API.
@@ -145,7 +147,11 @@ impl<'h> S3<'_, 'h> {
         let proxied = proxy::bucket(self.request, bucket).map(|bucket| Ok(Some(bucket)));
         let known =
             match proxied.unwrap_or_else(|| shard.bucket_by_name(bucket)).map_err(|e| errors::cluster(&e))? {
-                None => cold::find_bucket(shard, bucket, key).await?,
+                None => {
+                    // A caller without the right must not cause requests to origins, nor add their buckets.
+                    self.grant.expect_by_name(needed, bucket).map_err(|denied| errors::denied(&denied))?;
+                    cold::find_bucket(shard, bucket, key).await?
+                }
                 known => known,
             };
         let Some(found) = known else {
@@ -241,8 +247,8 @@ impl<'h> S3<'_, 'h> {
         {
             return reached.to_owned();
         }
-        let is_secure =
-            head.header("x-forwarded-proto").is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"));
+        let is_secure = self.request.shard.shared.tls.is_some()
+            || head.header("x-forwarded-proto").is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"));
         let scheme = if is_secure { "https" } else { "http" };
         format!("{scheme}://{}{}", head.host().unwrap_or_default(), head.path)
     }
@@ -258,6 +264,7 @@ impl<'h> S3<'_, 'h> {
         kind: Op,
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
+        self.refuse_guesses(place, &op).await?;
         let is_read = reads(&op);
         let mut was_here = false;
         if self.request.held().is_none() {
@@ -274,6 +281,29 @@ impl<'h> S3<'_, 'h> {
         let may_be_elsewhere = || was_here || self.request.may_be_elsewhere(place);
         let done = self.object(conn, body, place, op).await;
         done.map_err(|refusal| refusal.unless_moving(S3Error::status, may_be_elsewhere))
+    }
+
+    /// Refuses a change whose outcome would tell a caller without the right to read about the object's content.
+    async fn refuse_guesses(&self, place: &Place, op: &ObjectOp) -> Result<(), Refusal> {
+        let (conditions, upload) = match op {
+            ObjectOp::Put(put) => (&put.conditions, None),
+            ObjectOp::Copy(copy) => (&copy.conditions, None),
+            ObjectOp::Delete(delete) => (&delete.conditions, None),
+            ObjectOp::CompleteUpload(complete) => (&complete.conditions, Some(&complete.upload_id)),
+            _ => return Ok(()),
+        };
+        if self.grant.may_know(&place.bucket, place.name.as_str()) {
+            return Ok(());
+        }
+        // The first part of an append is the object's old content. The completion reports a missing upload itself.
+        let upload = match upload {
+            Some(id) => Box::pin(uploads::info(self.request.shard, place, id)).await.ok(),
+            None => None,
+        };
+        if conditions.names_etag() || upload.as_ref().and_then(parts_at_first).is_some() {
+            return Err(errors::denied(&Denied::Forbidden(Access::HEAD_OBJECT)).into());
+        }
+        Ok(())
     }
 
     fn permit(&self, needed: Access, bucket: &Bucket, key: &ObjectName) -> Result<Permit, Refusal> {
@@ -345,28 +375,6 @@ impl<'h> S3<'_, 'h> {
         Ok(transform::answer(self.request, conn, place, pipeline, &fields).await?)
     }
 
-    /// Carries out a request that is not about a single object. The body is read and verified here; the
-    /// control core does the rest.
-    async fn control(&self, conn: &mut Conn, body: &mut Body, op: S3Op) -> Result<Handled, Refusal> {
-        let bytes = match op.body() {
-            Some(plan) => self.document(conn, body, plan).await?,
-            None => Vec::new(),
-        };
-        if self.request.is_audited()
-            && op.name() == "DeleteObjects"
-            && let Ok(asked) = weir_s3::documents::parse_delete(&bytes)
-        {
-            let keys: Vec<String> = asked.objects.into_iter().map(|object| object.key).collect();
-            self.request.trail.note_detail(serde_json::json!(keys).to_string());
-        }
-        match self.request.control(ControlOp::S3(Box::new(op)), self.grant.clone(), bytes).await {
-            Some(answer) => {
-                Ok(self.request.answer(conn, Op::Control, identified(self.request, answer)).await?)
-            }
-            None => Err(S3Error::new(S3Code::SlowDown, "the control core's queue is full").into()),
-        }
-    }
-
     /// Removes S3's chunks from the body and verifies them as the gate has decided. So a handler cannot
     /// choose a weaker check.
     fn unwrap(&self, body: &mut Body, plan: &BodyPlan) -> Result<(), Refusal> {
@@ -382,15 +390,6 @@ impl<'h> S3<'_, 'h> {
         };
         body.unwrap_aws(decoder, verifier, plan.length);
         Ok(())
-    }
-
-    /// Reads and verifies a whole XML document.
-    async fn document(&self, conn: &mut Conn, body: &mut Body, plan: &BodyPlan) -> Result<Vec<u8>, Refusal> {
-        self.unwrap(body, plan)?;
-        let bytes = body.read_all(conn, limits::XML_BYTES_MAX).await.map_err(Failure::from)?;
-        let bytes = bytes.ok_or_else(|| S3Error::from(S3Code::MaxMessageLengthExceeded))?;
-        plan.verify_bytes(&bytes, &body.aws_trailers()?)?;
-        Ok(bytes)
     }
 
     async fn answer(&self, conn: &Conn, op: Op, answer: Answer) -> Result<Handled, Refusal> {

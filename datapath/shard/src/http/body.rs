@@ -226,24 +226,6 @@ impl Body {
         if framing + used == 0 && !ended { Ok(Decoded::NeedsMore) } else { Ok(Decoded::Bytes(written)) }
     }
 
-    /// Reads the whole payload. `None` if it has more than `max` bytes.
-    pub async fn read_all(&mut self, conn: &mut Conn, max: usize) -> Result<Option<Vec<u8>>, BodyError> {
-        if self.announced.is_some_and(|n| n > max as u64) {
-            return Ok(None);
-        }
-        let mut all = Vec::new();
-        while !self.at_end() {
-            let want = self.announced.map_or(8 << 10, |n| (n as usize).saturating_sub(all.len()));
-            let buf = full(conn.handle.buffers().heap(want.clamp(1 << 10, 64 << 10)));
-            let (buf, n) = self.fill(conn, buf, 0).await?;
-            all.extend_from_slice(buf.get(..n).unwrap_or_default());
-            if all.len() > max {
-                return Ok(None);
-            }
-        }
-        Ok(Some(all))
-    }
-
     /// Reads and drops the rest of the body. Call it only if [`NextRequest`] says that the rest is short enough.
     pub(crate) async fn discard(&mut self, conn: &mut Conn) -> Result<(), BodyError> {
         self.aws = None;

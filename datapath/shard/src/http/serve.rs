@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use weir_auth::{Arrival, Denied, Grant, INDEX_HEADER};
-use weir_conn::{Conn, ConnError, full};
+use weir_auth::{Arrival, Denied, Grant, INDEX_HEADER, Shares};
+use weir_conn::{Conn, ConnError, Pauses, Scarce, full};
 use weir_disks::committer::now_ns;
 use weir_http::{Head, HeaderSlots, HttpError, Parsed, parse};
 use weir_ring::{Buf, Fd};
@@ -26,6 +26,9 @@ use crate::shard::{ControlCall, ControlOp, ControlReply, STALE_HEADER, Shard, Si
 
 /// Size of an idle connection's buffer for heads, in bytes. It grows if a head is larger.
 const HEAD_BYTES_REST: usize = 4 << 10;
+
+/// The places in the control core's queue.
+static CONTROL_QUEUE: Shares = Shares::new(limits::CONTROL_QUEUE_MAX);
 
 /// One request, as its handler sees it.
 pub struct Request<'r> {
@@ -111,6 +114,11 @@ impl Request<'_> {
         }
     }
 
+    /// Counts the request towards its caller's rate limit, although [`Request::admit`] did not make its grant.
+    pub fn pace(&self, grant: &Grant) -> Result<(), Denied> {
+        self.shard.pace(grant, now_ns())
+    }
+
     /// Notes the caller for the audit log.
     pub fn note_caller(&self, grant: &Grant) {
         if self.is_audited() {
@@ -176,8 +184,10 @@ impl Request<'_> {
         Ok(Handled { op, status: answer.status, broken: false })
     }
 
-    /// Sends the request to the control core and returns its answer. `None` if the core's queue is full.
+    /// Sends the request to the control core and returns its answer. `None` if the core's queue is full, or if the
+    /// caller has its share of the queue.
     pub async fn control(&self, op: ControlOp, grant: Grant, body: Vec<u8>) -> Option<Answer> {
+        let _place = CONTROL_QUEUE.take(grant.principal(), 1)?;
         let call = ControlCall {
             op,
             head: self.head.to_owned(),
@@ -216,7 +226,10 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
     loop {
         let parsed = match head.receive(&mut conn, &mut slots).await {
             Ok(parsed) => parsed,
-            Err(HeadError::Conn(_)) => return conn.say_end().await,
+            Err(HeadError::Conn(_)) => {
+                conn.say_end().await;
+                break;
+            }
             Err(HeadError::Http(error)) => {
                 let mut out = Vec::new();
                 error.answer(&mut out, &shard.date(), &ids::unread(shard));
@@ -234,6 +247,8 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
         {
             return Box::pin(secure::refuse(shard, &mut conn, 403, denied.to_string())).await;
         }
+        conn.allow(pauses(shard, side, &parsed));
+        conn.holds(Scarce::Disks);
         next.set_reachable(true);
         let keep = Keep { shard, allowed: parsed.keep_alive() && !conn.is_worn_out(), next: &next };
         let request =
@@ -257,8 +272,21 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
         trail.clear();
         conn.rest();
         if !more {
-            return;
+            break;
         }
+    }
+    Box::pin(conn.linger()).await;
+}
+
+/// How long the reader of an answer may take no bytes.
+fn pauses(shard: &Shard, side: Side, head: &Head<'_>) -> Pauses {
+    let in_shortage = Duration::from_secs(limits::SHORT_PAUSE_SECONDS_MAX);
+    match side {
+        Side::Public => Pauses { most: shard.shared.pause_max, in_shortage },
+        // A node reads at the pace of its client. Only that node sees the client's progress, so it sets the limit.
+        Side::Peers if !weir_ais::claims(head.path) => Pauses { most: Duration::MAX, in_shortage },
+        // Jobs and batches read from several nodes in turn, so their streams wait even if all goes well.
+        Side::Peers => Pauses { most: Duration::MAX, ..Pauses::default() },
     }
 }
 

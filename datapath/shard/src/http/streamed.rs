@@ -64,8 +64,7 @@ impl<'c> Streamed<'c> {
 impl Drop for Streamed<'_> {
     fn drop(&mut self) {
         if self.length == BodyLength::Absent {
-            // This fails only if the connection is broken already.
-            let _ = weir_ring::sys::set_linger_reset(&self.conn.sock);
+            self.conn.reset_on_close();
         }
     }
 }

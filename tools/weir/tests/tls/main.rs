@@ -2,6 +2,7 @@
 
 #[path = "../nodes/mod.rs"]
 mod nodes;
+mod pauses;
 mod world;
 
 use std::fs;
@@ -371,4 +372,21 @@ fn files_that_cannot_work_are_refused_before_a_start() {
     check("absent", "", false, "absent.pem");
     check("ended", "", true, "clients refuse it");
     check("node", "advertise = { public = 'elsewhere.example' }", true, "does not name elsewhere.example");
+}
+
+#[test]
+fn a_completed_upload_has_an_https_location() {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::new(dir.path());
+    authority.sign("node", 2090);
+    let node = Node::started(dir.path(), &authority.section("node", ""), &authority.any_client());
+    let mut client = Client::connect(node.port, &authority.any_client()).unwrap();
+    make_bucket(&mut client);
+    let begun = client.ask("POST /b/o?uploads", "", b"").unwrap().text();
+    let upload = begun.split("UploadId>").nth(1).unwrap().trim_end_matches("</");
+    let part = client.ask(&format!("PUT /b/o?partNumber=1&uploadId={upload}"), "", b"x").unwrap();
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", part.field("etag").unwrap());
+    let parts = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
+    let done = client.ask(&format!("POST /b/o?uploadId={upload}"), "", parts.as_bytes()).unwrap().text();
+    assert!(done.contains("<Location>https://127.0.0.1/b/o<"), "{done}");
 }

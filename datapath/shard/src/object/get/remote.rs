@@ -185,6 +185,7 @@ pub(super) async fn body(shard: &Shard, out: &mut Outgoing<'_>, mut cursor: Curs
     while let Some(step) = cursor.next().await? {
         match step {
             Step::Bytes(buf) => {
+                out.conn.holds(weir_conn::Scarce::OriginStreams);
                 let len = buf.len();
                 out.send(buf, 0..len).await?;
             }

@@ -1,7 +1,7 @@
 //! Answers a client with the result of a pipeline.
 
 use weir_ais::Pipeline;
-use weir_conn::Conn;
+use weir_conn::{Conn, Scarce};
 
 use super::{Part, open, transform};
 use crate::Op;
@@ -26,6 +26,7 @@ pub async fn answer(
         return Err(Failure::Unsupported("a range of a transformed object"));
     }
     let source = open(shard, place).await?;
+    conn.holds(Scarce::Transformers);
     let (mut client, mut has_left) = (None, false);
     let done =
         transform(shard, pipeline, "", (&place.bucket, &place.name), source, async |part| match part {

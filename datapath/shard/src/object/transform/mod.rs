@@ -151,7 +151,13 @@ async fn through(
     object: Object<'_>,
     sink: impl AsyncFnMut(Part<'_>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let exchanges = shard.shared.etl.begin(stages).await?;
+    let mut begin = pin!(shard.shared.etl.begin(stages));
+    let exchanges = loop {
+        match shard.handle.timeout(Duration::from_secs(1), begin.as_mut()).await {
+            Ok(exchanges) => break exchanges?,
+            Err(_) => weir_conn::Scarce::Transformers.note_shortage(),
+        }
+    };
     let order =
         |size, first| Order { path: format!("{}/{name}", bucket.name), args: args.to_owned(), size, first };
     let mut budget = Duration::ZERO;

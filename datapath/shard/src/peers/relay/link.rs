@@ -6,8 +6,9 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use weir_auth::{Grant, Share, Shares};
 use weir_cluster::NodeId;
-use weir_conn::{Conn, ConnError, PeerConns};
+use weir_conn::{Conn, ConnError, PeerConns, Scarce};
 use weir_http::{HeaderSlots, HttpError, Reply, parse_reply};
 use weir_ring::{Handle, sys};
 use weir_types::limits;
@@ -19,6 +20,9 @@ use crate::fail::Failure;
 const REPLY_BYTES: usize = 64 << 10;
 /// How long the result of a probe holds. A dead peer then costs each shard one connection attempt in this time.
 const PROBE_HOLDS: Duration = Duration::from_secs(1);
+
+/// The last turns of a shard, which callers get in shares. The others cost no lock.
+const LAST_TURNS: usize = limits::RELAYS_TO_ONE_MAX / 4;
 
 /// Why a peer gave no answer.
 #[derive(Debug, thiserror::Error)]
@@ -41,11 +45,11 @@ pub enum LinkError {
 pub(super) type Address<'a> = (SocketAddr, &'a str);
 
 /// A shard's connections to its peers.
-#[derive(Default)]
 pub(crate) struct Links {
     pub(crate) conns: PeerConns,
     idle: RefCell<HashMap<SocketAddr, Vec<(Instant, Conn)>>>,
     under_way: RefCell<HashMap<NodeId, usize>>,
+    last_turns: Shares,
     /// When the shard last connected to a peer, and whether the peer accepted.
     probed: RefCell<HashMap<SocketAddr, (Instant, bool)>>,
 }
@@ -68,17 +72,31 @@ impl Drop for Turn<'_> {
 
 impl Links {
     pub(crate) fn new(conns: PeerConns) -> Self {
-        Self { conns, ..Self::default() }
+        let (idle, under_way, probed) = Default::default();
+        Self { conns, idle, under_way, last_turns: Shares::new(LAST_TURNS), probed }
+    }
+
+    /// Number of further requests that may go to a peer.
+    fn free_turns(&self, to: &NodeId) -> usize {
+        let under_way = self.under_way.borrow();
+        let (all, to_it) = (under_way.values().sum::<usize>(), under_way.get(to).copied().unwrap_or(0));
+        (limits::RELAYS_MAX - all).min(limits::RELAYS_TO_ONE_MAX - to_it)
+    }
+
+    /// Call this before [`Links::turn`] for a client's request. It fails if the caller has its share of the last turns.
+    pub(crate) fn share(&self, to: &NodeId, grant: &Grant) -> Result<Option<Share<'_>>, Failure> {
+        if self.free_turns(to) > LAST_TURNS {
+            return Ok(None);
+        }
+        self.last_turns.take(grant.principal(), 1).map(Some).ok_or_else(no_turn)
     }
 
     /// Counts a request to a peer. Fails if too many are in progress.
     pub(crate) fn turn(&self, to: &NodeId) -> Result<Turn<'_>, Failure> {
-        let mut under_way = self.under_way.borrow_mut();
-        let (all, to_it) = (under_way.values().sum::<usize>(), under_way.get(to).copied().unwrap_or(0));
-        if all >= limits::RELAYS_MAX || to_it >= limits::RELAYS_TO_ONE_MAX {
-            return Err(Failure::Overloaded("too many requests wait for other nodes"));
+        if self.free_turns(to) == 0 {
+            return Err(no_turn());
         }
-        under_way.insert(to.clone(), to_it + 1);
+        *self.under_way.borrow_mut().entry(to.clone()).or_default() += 1;
         Ok(Turn { links: self, to: to.clone() })
     }
 
@@ -185,6 +203,11 @@ fn is_young(since: Instant, now: Instant) -> bool {
     now.saturating_duration_since(since) < Duration::from_secs(limits::PEER_IDLE_SECONDS_MAX)
 }
 
+fn no_turn() -> Failure {
+    Scarce::Relays.note_shortage();
+    Failure::Overloaded("too many requests wait for other nodes")
+}
+
 /// One connection to a peer.
 pub(super) struct Link {
     to: SocketAddr,
@@ -252,7 +275,7 @@ mod tests {
     #[test]
     fn a_peer_that_lets_a_request_wait_is_not_asked_twice() {
         let (reactor, peer, to) = with_peer();
-        let (links, handle) = (Links::default(), reactor.handle());
+        let (links, handle) = (Links::new(PeerConns::default()), reactor.handle());
         reactor.block_on(async {
             let _open = kept(&links, &handle, &peer, to).await;
             let asked = links.ask(&handle, to, HEAD, Some(Duration::from_millis(50)), true).await;
@@ -265,7 +288,7 @@ mod tests {
     fn repeatable_requests_are_sent_again_after_a_closed_connection() {
         for again in [false, true] {
             let (reactor, peer, to) = with_peer();
-            let (links, handle) = (Links::default(), reactor.handle());
+            let (links, handle) = (Links::new(PeerConns::default()), reactor.handle());
             let (answered, peer) = reactor.block_on(async {
                 let mut end = kept(&links, &handle, &peer, to).await;
                 let served = thread::spawn(move || {
@@ -293,7 +316,7 @@ mod tests {
     #[test]
     fn connections_that_idle_are_closed() {
         let (reactor, peer, to) = with_peer();
-        let (links, handle) = (Links::default(), reactor.handle());
+        let (links, handle) = (Links::new(PeerConns::default()), reactor.handle());
         reactor.block_on(async {
             let begun = handle.now();
             let mut end = kept(&links, &handle, &peer, to).await;
@@ -309,8 +332,18 @@ mod tests {
     }
 
     #[test]
+    fn one_caller_does_not_take_all_turns() {
+        let (links, to) = (Links::new(PeerConns::default()), NodeId::new("node0001").unwrap());
+        let [greedy, other] = ["greedy", "other"].map(|name| Grant::of_job(name, []));
+        let take = |grant: &Grant| Some((links.share(&to, grant).ok()?, links.turn(&to).ok()?));
+        let taken: Vec<_> = std::iter::from_fn(|| take(&greedy)).collect();
+        assert!(taken.len() > limits::RELAYS_TO_ONE_MAX * 9 / 10, "{}", taken.len());
+        assert!(take(&other).is_some());
+    }
+
+    #[test]
     fn one_node_does_not_take_the_turns_of_others() {
-        let links = Links::default();
+        let links = Links::new(PeerConns::default());
         let [one, another, third] = ["node0001", "node0002", "node0003"].map(|id| NodeId::new(id).unwrap());
         let mut turns: Vec<_> =
             (0..limits::RELAYS_TO_ONE_MAX).map(|_| links.turn(&one).ok().unwrap()).collect();

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use weir_auth::{Grant, RelayedRequest};
-use weir_conn::{Conn, full};
+use weir_conn::{Conn, Scarce, full};
 use weir_disks::committer::now_ns;
 use weir_http::{BodyLength, HttpError, Method, Reply};
 use weir_types::limits;
@@ -163,7 +163,9 @@ impl Relay<'_, '_> {
         payload: Payload,
     ) -> Result<Handled, Failure> {
         let shard = self.request.shard;
+        let _share = shard.links.share(&self.there.owner, self.grant)?;
         let _turn = shard.links.turn(&self.there.owner)?;
+        conn.holds(Scarce::Relays);
         let to = address(self.there).map_err(|e| self.failed(e))?;
         let carried = carried(body, payload);
         let waits = match carried {

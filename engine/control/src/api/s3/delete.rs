@@ -1,5 +1,6 @@
 //! Multi-object delete.
 
+use weir_auth::Denied;
 use weir_s3::conditions::{EtagMatch, WriteConditions};
 use weir_s3::documents::{DeleteTarget, parse_delete};
 use weir_s3::{S3Error, render};
@@ -13,14 +14,19 @@ use crate::{BackendError, ControlError};
 /// Deletes up to 1000 objects. Each key has its own outcome, in the order of the request.
 pub(super) async fn objects(core: &Core, bucket: &Bucket, caller: &Asked<'_>) -> Answer {
     let request = parse_delete(&caller.body)?;
-    let permitted = |name: ObjectName| {
+    let permitted = |name: ObjectName, conditions: &WriteConditions| {
+        if conditions.names_etag() && !caller.grant.may_know(bucket, name.as_str()) {
+            return Err(error::denied(Denied::Forbidden(Access::HEAD_OBJECT)));
+        }
         let permit = caller.grant.require_object(Access::DELETE_OBJECT, bucket, name.as_str());
         permit.map(|_| name).map_err(error::denied)
     };
     let mut asked = Vec::new();
     let mut outcomes = Vec::new();
     for DeleteTarget { key, name, conditions } in request.objects {
-        let outcome = name.and_then(permitted).map(|name| asked.push((name, terms(&conditions))));
+        let outcome = name
+            .and_then(|name| permitted(name, &conditions))
+            .map(|name| asked.push((name, terms(&conditions))));
         outcomes.push((key, outcome));
     }
     let mut removed = core.remove_objects(bucket, asked).await.into_iter();

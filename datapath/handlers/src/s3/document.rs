@@ -1,0 +1,82 @@
+//! Reads the XML bodies of requests, and passes the requests that are not about a single object to the control core.
+
+use weir_auth::Denied;
+use weir_conn::Conn;
+use weir_s3::body::BodyPlan;
+use weir_s3::{S3Code, S3Error, S3Op};
+use weir_shard::http::body::Body;
+use weir_shard::http::serve::Handled;
+use weir_shard::{ControlOp, Op};
+use weir_types::limits::XML_BYTES_MAX;
+
+use super::S3;
+use super::errors::{Refusal, denied};
+use crate::message::{Message, Unread};
+
+impl S3<'_, '_> {
+    /// Carries out a request that is not about a single object. The body is read and verified here; the
+    /// control core does the rest.
+    pub(super) async fn control(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        op: S3Op,
+    ) -> Result<Handled, Refusal> {
+        let has_right = || {
+            let Some(name) = op.bucket() else { return Ok(()) };
+            match self.request.shard.bucket_by_name(name) {
+                Ok(Some(bucket)) => self.grant.require_some(op.access(), &bucket).map(drop),
+                _ => self.grant.expect_by_name(op.access(), name),
+            }
+        };
+        let mut message = match op.body() {
+            Some(plan) => self.receive(conn, body, plan, has_right).await?,
+            None => Message::empty(),
+        };
+        let (only_reads, bytes) = (op.body().is_none(), std::mem::take(&mut message.bytes));
+        if self.request.is_audited()
+            && op.name() == "DeleteObjects"
+            && let Ok(asked) = weir_s3::documents::parse_delete(&bytes)
+        {
+            let keys: Vec<String> = asked.objects.into_iter().map(|object| object.key).collect();
+            self.request.trail.note_detail(serde_json::json!(keys).to_string());
+        }
+        let answered = self.request.control(ControlOp::S3(Box::new(op)), self.grant.clone(), bytes).await;
+        let answer =
+            answered.ok_or_else(|| S3Error::new(S3Code::SlowDown, "the control core's queue is full"))?;
+        if only_reads {
+            message.hold_answer(conn, &self.grant, &answer.body)?;
+        }
+        self.answer(conn, Op::Control, answer).await
+    }
+
+    /// Reads and verifies the XML document of a request about an object, for which the caller has a permit.
+    pub(super) async fn document(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        plan: &BodyPlan,
+    ) -> Result<Message, Refusal> {
+        self.receive(conn, body, plan, || Ok(())).await
+    }
+
+    async fn receive(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        plan: &BodyPlan,
+        has_right: impl Fn() -> Result<(), Denied>,
+    ) -> Result<Message, Refusal> {
+        self.unwrap(body, plan)?;
+        let received = Message::receive(conn, body, &self.grant, XML_BYTES_MAX, has_right).await;
+        let mut message = received.map_err(|unread| match unread {
+            Unread::TooLarge(_) => Refusal::from(S3Error::from(S3Code::MaxMessageLengthExceeded)),
+            Unread::Denied(why) => denied(&why).into(),
+            Unread::Failed(failure) => failure.into(),
+        })?;
+        plan.verify_bytes(&message, &body.aws_trailers()?)?;
+        // The text, and the names and conditions that the request keeps of it.
+        message.hold(conn, &self.grant, 4 * message.len())?;
+        Ok(message)
+    }
+}

@@ -1,0 +1,213 @@
+//! Readers that pause or read slowly, on every way by which a node sends: encrypted or not, relayed, from an origin,
+//! out of an archive, and in a batch.
+
+use std::io::{Read, Write};
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+use crate::make_bucket;
+use crate::nodes::{Answer, Cluster, ask, connect, content, head, until};
+use crate::world::{Authority, Client, Node};
+
+/// More than the sockets of two connections hold.
+const BYTES: usize = 20 << 20;
+/// Fits into the sockets, so the node has sent all of it before the client reads.
+const FEW_BYTES: usize = 1 << 20;
+
+/// A download whose request is sent.
+struct Download {
+    way: &'static str,
+    stream: Box<dyn Read + Send>,
+    got: Vec<u8>,
+    bytes: usize,
+}
+
+impl Download {
+    fn begin(
+        way: &'static str,
+        mut stream: impl Read + Write + Send + 'static,
+        request: &str,
+        bytes: usize,
+    ) -> Self {
+        stream.write_all(request.as_bytes()).unwrap();
+        Self { way, stream: Box::new(stream), got: Vec::new(), bytes }
+    }
+
+    fn take(&mut self, bytes: u64) {
+        // `is_complete` reports a broken connection.
+        let _ = self.stream.by_ref().take(bytes).read_to_end(&mut self.got);
+    }
+
+    /// Reads the rest. The answer to a batch has the headers of its archive around the object.
+    fn is_complete(mut self) -> bool {
+        self.take(u64::MAX);
+        let answer = Answer::parse(&self.got).unwrap();
+        assert_eq!(answer.status, 200, "{}: {}", self.way, answer.text());
+        let start = if self.way == "batch" { 512 } else { 0 };
+        answer.body.get(start..start + self.bytes) == Some(&content(1, self.bytes))
+    }
+}
+
+/// A cluster in front of an origin, and a node with TLS.
+struct World {
+    cluster: Cluster,
+    encrypted: Node,
+    authority: Authority,
+    _origin: Cluster,
+}
+
+impl World {
+    fn start(dir: &Path, setting: &str) -> Self {
+        let [origin_dir, cluster_dir] = ["origin", "cluster"].map(|name| dir.join(name));
+        [&origin_dir, &cluster_dir].iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
+        let origin = Cluster::start(&origin_dir, 1, 1, false);
+        origin.create(0, "far");
+        let keys = "access_key = 'key'\nsecret_key = 'the secret'";
+        let endpoint = format!("endpoint = 'http://127.0.0.1:{}'", origin.nodes[1].port);
+        let config = format!("{setting}\n[[origins]]\nprovider = 's3'\n{endpoint}\n{keys}\n");
+        std::fs::write(cluster_dir.join("weir.toml"), config).unwrap();
+        let cluster = Cluster::start(&cluster_dir, 1, 2, false);
+        cluster.create(0, "b");
+        let authority = Authority::new(dir);
+        authority.sign("node", 2090);
+        let section = format!("{setting}\n{}", authority.section("node", ""));
+        let encrypted = Node::started(dir, &section, &authority.any_client());
+        let mut client = Client::connect(encrypted.port, &authority.any_client()).unwrap();
+        make_bucket(&mut client);
+        let (large, owner) = (content(1, BYTES), cluster.owner("b", "a.tar"));
+        for put in [
+            client.ask("PUT /b/large", "", &large).unwrap(),
+            client.ask("PUT /b/few", "", &content(1, FEW_BYTES)).unwrap(),
+            origin.of(1, "PUT /far/large", &[], &large),
+            cluster.of(0, "PUT /b/large", &[], &large),
+            cluster.of(0, "PUT /b/cached", &[], &large),
+            cluster.of(0, "PUT /b/few", &[], &content(1, FEW_BYTES)),
+            cluster.of(owner, "PUT /v1/objects/b/a.tar?archpath=m&pid=gateway1&utm=1", &[], &large),
+        ] {
+            assert_eq!(put.status, 200, "{}", put.text());
+        }
+        // From the third read on, the node sends an object from the page cache.
+        (0..2).for_each(|_| assert!(cluster.of(0, "GET /b/cached", &[], b"").is_whole()));
+        Self { cluster, encrypted, authority, _origin: origin }
+    }
+
+    fn downloads(&self) -> Vec<Download> {
+        let get = |target: &str| head(&format!("GET {target}"), &[]);
+        let plain = |way, node: usize, request: &str, bytes| {
+            Download::begin(way, connect(self.cluster.nodes[node].port).unwrap(), request, bytes)
+        };
+        let encrypted = |way, target, bytes| {
+            let client = Client::connect(self.encrypted.port, &self.authority.any_client()).unwrap();
+            Download::begin(way, client.0, &get(target), bytes)
+        };
+        let owner = |name| self.cluster.owner("b", name);
+        let items = r#"{"in":[{"objname":"large"}],"strm":true}"#;
+        let length = items.len();
+        let batch = format!(
+            "GET /v1/ml/moss/b HTTP/1.0\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n{items}"
+        );
+        vec![
+            plain("from the disk", owner("large"), &get("/b/large"), BYTES),
+            plain("from the page cache", owner("cached"), &get("/b/cached"), BYTES),
+            plain("relayed", 0, &get("/b/large"), BYTES),
+            plain("cold", 0, &get("/far/large"), BYTES),
+            plain("member", owner("a.tar"), &get("/v1/objects/b/a.tar?archpath=m"), BYTES),
+            plain("batch", 3 - owner("large"), &batch, BYTES),
+            encrypted("encrypted", "/b/large", BYTES),
+            plain("in the sockets", owner("few"), &get("/b/few"), FEW_BYTES),
+            plain(
+                "in the sockets, kept open",
+                owner("few"),
+                &get("/b/few").replace("close", "keep-alive"),
+                FEW_BYTES,
+            ),
+            encrypted("in the sockets, encrypted", "/b/few", FEW_BYTES),
+        ]
+    }
+}
+
+/// The ways whose download is cut off if the client reads in this manner at first.
+fn cut_off(
+    downloads: impl IntoIterator<Item = Download>,
+    manner: impl Fn(&mut Download) + Sync,
+) -> Vec<&'static str> {
+    let read = |mut download: Download| {
+        manner(&mut download);
+        Some(download.way).filter(|_| !download.is_complete())
+    };
+    thread::scope(|scope| {
+        let readers = Vec::from_iter(downloads.into_iter().map(|download| scope.spawn(|| read(download))));
+        readers.into_iter().filter_map(|reader| reader.join().unwrap()).collect()
+    })
+}
+
+fn connections(metrics: &Answer) -> usize {
+    let text = metrics.text();
+    text.lines()
+        .find_map(|line| line.strip_prefix("weir_connections{shard=\"0\"} "))
+        .unwrap()
+        .parse()
+        .unwrap()
+}
+
+#[test]
+fn a_download_survives_a_pause() {
+    let dir = tempfile::tempdir().unwrap();
+    let world = World::start(dir.path(), "");
+    let is_night = std::env::var_os("WEIR_NIGHT").is_some();
+    // The node closes a connection that is kept open only after it was idle for more than a minute.
+    let downloads =
+        world.downloads().into_iter().filter(|download| is_night || !download.way.ends_with("open"));
+    let cut = cut_off(downloads, |download| {
+        download.take(100_000);
+        thread::sleep(Duration::from_secs(if is_night { 610 } else { 3 }));
+    });
+    assert_eq!(cut, [""; 0]);
+}
+
+#[test]
+fn the_setting_ends_a_long_pause_but_no_slow_download() {
+    let dir = tempfile::tempdir().unwrap();
+    let world = World::start(dir.path(), "pause_seconds = 5");
+    let large = || world.downloads().into_iter().filter(|download| download.bytes == BYTES);
+    let slow = cut_off(large(), |download| {
+        for _ in 0..70 {
+            download.take(16 << 10);
+            thread::sleep(Duration::from_millis(100));
+        }
+    });
+    assert_eq!(slow, [""; 0]);
+
+    let port = world.cluster.nodes[0].port;
+    let mut paused = Download::begin("relayed", connect(port).unwrap(), &head("GET /b/large", &[]), BYTES);
+    paused.take(100_000);
+    until("only this request has a connection to the gateway", || {
+        (connections(&ask(port, "GET /metrics", &[], b"")?) == 1).then_some(())
+    });
+    assert!(!paused.is_complete());
+}
+
+#[test]
+fn paused_readers_give_way_when_buffers_run_short() {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::new(dir.path());
+    authority.sign("node", 2090);
+    let (section, config) =
+        (format!("buffers = 8\n{}", authority.section("node", "")), authority.any_client());
+    let node = Node::started(dir.path(), &section, &config);
+    let mut client = Client::connect(node.port, &config).unwrap();
+    make_bucket(&mut client);
+    assert_eq!(client.ask("PUT /b/o", "", &content(1, BYTES)).unwrap().status, 200);
+    // Each paused reader holds a buffer, or waits for one.
+    let begin = |_| {
+        let stream = Client::connect(node.port, &config).unwrap().0;
+        Download::begin("paused", stream, &head("GET /b/o", &[]), BYTES)
+    };
+    let paused = Vec::from_iter((0..9).map(begin));
+    until("a reader has given way", || {
+        (connections(&client.ask("GET /metrics", "", b"").unwrap()) < 10).then_some(())
+    });
+    let cut = cut_off(paused, |_| {}).len();
+    assert!((1..9).contains(&cut), "{cut} of 9 were cut off");
+}
