@@ -1,13 +1,22 @@
-//! Fuzz targets: the parsers that read bytes of clients and of disks, each with valid inputs to start from.
+//! Fuzz targets: the parsers that read bytes of clients, disks, origins and peers. Each has valid inputs to start from,
+//! and the large inputs that cost it most.
 //!
 //! A target fails by a panic. Streaming parsers must also give the same result however their input is cut into pieces.
 //! `cargo xtask fuzz` runs the targets under libFuzzer.
 
 mod bodies;
+mod credentials;
+mod disks;
+mod origins;
+mod peers;
 mod requests;
 mod shards;
+mod sorts;
+#[cfg(test)]
+mod tests;
+mod words;
 
-use weir_store::Record;
+use weir_types::limits;
 
 /// A group of parsers that get the same input.
 pub struct Target {
@@ -17,56 +26,82 @@ pub struct Target {
     pub check: fn(&[u8]) -> bool,
     /// Inputs that are accepted.
     pub seeds: fn() -> Vec<Vec<u8>>,
+    /// The largest input that a node passes to these parsers, in bytes.
+    pub limit: usize,
+    /// Costly inputs of about the given size.
+    pub costly: fn(usize) -> Vec<Vec<u8>>,
 }
+
+const fn target(
+    name: &'static str,
+    check: fn(&[u8]) -> bool,
+    seeds: fn() -> Vec<Vec<u8>>,
+    limit: usize,
+    costly: fn(usize) -> Vec<Vec<u8>>,
+) -> Target {
+    Target { name, check, seeds, limit, costly }
+}
+
+/// The size that stands for the limit of a parser that reads a stream of any length.
+const STREAM_BYTES: usize = 8 << 20;
 
 /// All targets.
 pub const TARGETS: &[Target] = &[
-    Target { name: "head", check: requests::head, seeds: requests::heads },
-    Target { name: "chunks", check: requests::chunks, seeds: requests::chunked_bodies },
-    Target { name: "xml", check: bodies::xml, seeds: bodies::documents },
-    Target { name: "json", check: bodies::json, seeds: bodies::messages },
-    Target { name: "shard", check: shards::shard, seeds: shards::shards },
-    Target { name: "zip", check: shards::zip, seeds: shards::zips },
-    Target { name: "sample", check: shards::sample, seeds: shards::samples },
-    Target { name: "record", check: record, seeds: records },
+    target("head", requests::head, requests::heads, limits::HEAD_BYTES_MAX, requests::costly_heads),
+    target("chunks", requests::chunks, requests::chunked_bodies, STREAM_BYTES, requests::costly_chunks),
+    target("credential", credentials::head, credentials::heads, limits::HEAD_BYTES_MAX, credentials::costly),
+    target("claims", credentials::claims, credentials::tokens, limits::TOKEN_BYTES_MAX, bodies::costly_json),
+    target("word", words::word, words::words, limits::HEAD_BYTES_MAX, words::costly_words),
+    target(
+        "template",
+        words::template,
+        words::templates,
+        limits::TEMPLATE_BYTES_MAX,
+        words::costly_templates,
+    ),
+    target("regexp", words::regexp, words::regexps, limits::REQUEST_LINE_BYTES_MAX, words::costly_regexps),
+    target("xml", bodies::xml, bodies::documents, limits::XML_BYTES_MAX, bodies::costly_xml),
+    target("json", bodies::json, bodies::messages, limits::CONTROL_BODY_BYTES_MAX, bodies::costly_json),
+    target("yaml", bodies::yaml, bodies::definitions, limits::ETL_MESSAGE_BYTES_MAX, bodies::costly_yaml),
+    target("shard", shards::shard, shards::shards, STREAM_BYTES, shards::costly_shards),
+    target("zip", shards::zip, shards::zips, STREAM_BYTES, shards::costly_zips),
+    target(
+        "sample",
+        shards::sample,
+        shards::samples,
+        limits::RECORD_BYTES_MAX as usize,
+        shards::costly_samples,
+    ),
+    target("index", shards::index_page, shards::index_pages, weir_archive::pages::PAGE_BYTES, uniform),
+    target(
+        "keymap",
+        sorts::key_map,
+        sorts::key_maps,
+        limits::SORT_KEY_MAP_BYTES_MAX as usize,
+        sorts::costly_maps,
+    ),
+    target("run", sorts::run, sorts::runs, STREAM_BYTES, sorts::costly_runs),
+    target("record", disks::record, disks::records, weir_store::RECORD_BYTES_MAX, uniform),
+    target("identity", disks::identity, disks::identities, 64 << 10, uniform),
+    target("disk", disks::disk, disks::damages, 8 << 10, disks::costly_damages),
+    target("origin", origins::answer, origins::answers, limits::ORIGIN_XML_BYTES_MAX, origins::costly),
+    target("peer", peers::message, peers::messages, limits::PEER_PAGE_BYTES_MAX, uniform),
 ];
-
-/// The metadata record of an object. A record that was read must survive being written again.
-fn record(bytes: &[u8]) -> bool {
-    let mut bytes = bytes.to_vec();
-    // Correct the checksum first. Otherwise the decoder would refuse every mutated record without parsing it.
-    if let Some((envelope, body)) = bytes.split_at_mut_checked(8) {
-        envelope[4..].copy_from_slice(&weir_archive::crc32c(body).to_le_bytes());
-    }
-    let Ok(record) = Record::decode(&bytes) else { return false };
-    assert_eq!(Record::decode(&record.encode()).as_ref(), Ok(&record));
-    true
-}
-
-fn records() -> Vec<Vec<u8>> {
-    let mut record = Record { size: 1 << 20, version: 3, ..Record::default() };
-    let plain = record.encode();
-    record.custom.set("key", "value").expect("the pair is within the limits");
-    vec![plain, record.encode()]
-}
 
 fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Makes an input of at most `size` bytes from each beginning, repeated middle, and end.
+fn repeated<T: AsRef<[u8]>>(size: usize, shapes: &[[T; 3]]) -> Vec<Vec<u8>> {
+    let input = |shape: &[T; 3]| {
+        let [begin, middle, end] = shape.each_ref().map(AsRef::as_ref);
+        [begin, &middle.repeat((size - begin.len() - end.len()) / middle.len()), end].concat()
+    };
+    shapes.iter().map(input).collect()
+}
 
-    /// Each seed must be valid. If the parser refused it at its first byte, the fuzzer would never reach
-    /// the rest of the parser.
-    #[test]
-    fn seeds_are_accepted_and_their_beginnings_are_answered() {
-        for Target { name, check, seeds } in TARGETS {
-            for seed in seeds() {
-                assert!(check(&seed), "{name}: {}", seed.escape_ascii());
-                (0..seed.len()).step_by(7).for_each(|end| _ = check(&seed[..end]));
-            }
-        }
-    }
+/// Inputs for binary formats, in which all lengths and counts are the smallest or the largest.
+fn uniform(size: usize) -> Vec<Vec<u8>> {
+    [0, 1, 0x7f, 0xff].map(|byte| vec![byte; size]).into()
 }

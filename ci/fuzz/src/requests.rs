@@ -13,6 +13,8 @@ pub(crate) fn head(bytes: &[u8]) -> bool {
     let mut other = HeaderSlots::default();
     assert!(matches!(parse_head(&bytes[..length - 1], &mut other), Ok(None)), "a head ends at its last byte");
     let _ = head.header("range").map(RangeSpec::parse);
+    let (kind, value) = (head.header("ais-checksum-type"), head.header("ais-checksum-value"));
+    let _ = weir_ais::PutHeaders::read(kind, value, head.headers("ais-custom-md"));
     let _ = weir_ais::BatchRoute::read(head.method, head.path, head.query);
     let config = S3Config { base_domain: Some("s3.test".into()), ..S3Config::default() };
     weir_s3::route(&head, &config).is_ok() | weir_ais::route(head.method, head.path, head.query).is_ok()
@@ -77,4 +79,26 @@ pub(crate) fn chunked_bodies() -> Vec<Vec<u8>> {
         "5\r\nhello\r\n0\r\nx-amz-checksum-crc32:NhCmhg==\r\n\r\n",
         &format!("5;{signature}\r\nhello\r\n0;{signature}\r\n\r\n"),
     ])
+}
+
+pub(crate) fn costly_heads(size: usize) -> Vec<Vec<u8>> {
+    const PUT: &str = "PUT /b/k HTTP/1.1\r\nHost: h\r\n";
+    let (line, end) = (weir_types::limits::REQUEST_LINE_BYTES_MAX, " HTTP/1.1\r\nHost: h\r\n\r\n");
+    let targets = [["GET /b?", "a&", end], ["GET /v1/objects/b/o?", "a=%41&", end], ["GET /b", "/..", end]];
+    let fields =
+        [("x-amz-tagging: ", "a=b&"), ("x-amz-meta-a: ", "=?UTF-8?B?"), ("If-Match: ", "a,"), ("", "a:\r\n")];
+    let fields = fields.map(|(name, middle)| [format!("{PUT}{name}"), middle.into(), "\r\n\r\n".into()]);
+    [crate::repeated(line, &targets), crate::repeated(size, &fields)].concat()
+}
+
+pub(crate) fn costly_chunks(size: usize) -> Vec<Vec<u8>> {
+    crate::repeated(
+        size,
+        &[
+            ["", "1\r\na\r\n", "0\r\n\r\n"],
+            ["", "0", "\r\n"],
+            ["1", ";a", "\r\n"],
+            ["0\r\n", "a:b\r\n", "\r\n"],
+        ],
+    )
 }

@@ -1,6 +1,6 @@
 //! Shards of samples: tar, zip, TFRecord and MessagePack. No member that an index names may lie outside its shard.
 
-use weir_archive::{Format, Index, Records, Scanner, records, tar, zip};
+use weir_archive::{Format, Index, Records, Scanner, pages, records, tar, zip};
 
 const INDEX_BYTES_MAX: usize = 1 << 20;
 const FORMS: [Records; 2] = [Records::TfRecord, Records::MsgPack];
@@ -99,4 +99,47 @@ pub(crate) fn zips() -> Vec<Vec<u8>> {
     }
     writer.finish(&mut out);
     vec![out]
+}
+
+pub(crate) fn costly_shards(size: usize) -> Vec<Vec<u8>> {
+    let mut member = Vec::new();
+    tar::header(&mut member, "a", 0, 1, tar::Dialect::Pax);
+    let [framed, map] = FORMS.map(file_of_records);
+    let middles = [member, framed, map, vec![0x80], vec![0x91]];
+    crate::repeated(size, &middles.map(|middle| [Vec::new(), middle, Vec::new()]))
+}
+
+pub(crate) fn costly_samples(size: usize) -> Vec<Vec<u8>> {
+    // A MessagePack list or map of `count` items, after `before`.
+    let counted = |before: &[u8], item: &[u8]| {
+        let count = (size - 16) / item.len();
+        [before, &(count as u32).to_be_bytes(), &item.repeat(count)].concat()
+    };
+    // An example of TFRecord, whose features come in many pieces.
+    let features = b"\x0a\x05\x0a\x03\x0a\x01a".repeat(size / 7);
+    vec![counted(b"\x81\xa1a\xdd", b"\x00"), counted(b"\xdf", b"\xa1a\x00"), vec![0x91; size], features]
+}
+
+pub(crate) fn costly_zips(size: usize) -> Vec<Vec<u8>> {
+    let (mut writer, mut out) = (zip::Writer::default(), Vec::new());
+    for _ in 0..size / 128 {
+        writer.begin(&mut out, "a", 0);
+        writer.end(&mut out);
+    }
+    writer.finish(&mut out);
+    vec![out, b"PK\x05\x06".repeat(size / 4)]
+}
+
+/// A page of a shard's stored index.
+pub(crate) fn index_page(page: &[u8]) -> bool {
+    let head = pages::Head::decode(page).map(|head| (head.list(), head.pages_of(b"a.txt").next()));
+    let loaded = pages::load(page, &mut Index::new(INDEX_BYTES_MAX));
+    head.is_some() | loaded.is_some() | pages::look_up(page, b"a.txt").is_some()
+}
+
+pub(crate) fn index_pages() -> Vec<Vec<u8>> {
+    let shard = shards().swap_remove(0);
+    let index = scan(&shard, Format::Tar, None, shard.len()).expect("the shard is valid");
+    let mut encoder = pages::Encoder::new(&index, 0);
+    std::iter::from_fn(|| encoder.next_page(&index)).map(|(_, page)| page).collect()
 }
