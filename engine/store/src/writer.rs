@@ -20,6 +20,9 @@ const BUFFERED_BYTES_MAX: u64 = 32 << 10;
 /// A durable object above this size in bytes is synced by its writer. For a smaller object the committer's sync is
 /// enough: the object bypassed the page cache, or has few bytes.
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
+/// The space that a writer allocates ahead of its content, in bytes: the least and the most. In between it is three
+/// times the content. So a client that stalls holds little more of the disk than it has sent.
+const ALLOCATED_AHEAD_BYTES: [u64; 2] = [1 << 20, 256 << 20];
 /// Pieces of one object that may be on their way to the disk.
 const AHEAD_MAX: usize = 8;
 /// The most writes in progress on one disk, over all objects. Each object may have one write in progress, even beyond
@@ -74,6 +77,8 @@ pub struct Writer<D: Disk> {
     /// Registers this writer for MD5 hashing in parallel lanes.
     _member: Option<lanes::Member>,
     durability: Durability,
+    /// The stated size, if the file's space is allocated ahead of the writes. Otherwise 0.
+    planned: u64,
     allocated: u64,
     ahead: Ahead,
     failed: Option<StoreError>,
@@ -120,6 +125,7 @@ impl<D: Disk> Writer<D> {
                 indexing: Indexing::Nothing,
                 _member: member,
                 durability,
+                planned: 0,
                 allocated: 0,
                 ahead: Ahead::default(),
                 failed,
@@ -130,12 +136,9 @@ impl<D: Disk> Writer<D> {
             mountpath.written(WorkFile::take(&disk, &mountpath, direct).await.map_err(StoreError::from))?;
         // Preallocate only durable objects. A relaxed one gets its space when the kernel writes out the page cache.
         let pieces = |size: &u64| durability == Durability::Durable && *size > IO_BUFFER_BYTES as u64;
-        let allocated = options.size_hint.filter(pieces).unwrap_or(0);
-        if allocated > 0 {
-            mountpath.written(disk.allocate(work.file(), allocated).await.map_err(StoreError::from))?;
-        }
+        let planned = options.size_hint.filter(pieces).unwrap_or(0);
         let body = Gathering::File(work);
-        Ok(Self {
+        let mut writer = Self {
             disk,
             mountpath,
             body,
@@ -144,10 +147,26 @@ impl<D: Disk> Writer<D> {
             indexing: Indexing::Nothing,
             _member: member,
             durability,
-            allocated,
+            planned,
+            allocated: 0,
             ahead: Ahead::default(),
             failed,
-        })
+        };
+        writer.allocate(1).await?;
+        Ok(writer)
+    }
+
+    /// Allocates the next step of the planned space, unless the file has room for `bytes`.
+    async fn allocate(&mut self, bytes: u64) -> Result<(), StoreError> {
+        let Gathering::File(work) = &self.body else { return Ok(()) };
+        if bytes.min(self.planned) <= self.allocated {
+            return Ok(());
+        }
+        let [least, most] = ALLOCATED_AHEAD_BYTES;
+        self.allocated = self.planned.min((bytes + (3 * bytes).clamp(least, most)) / least * least);
+        let (earlier, allocated) =
+            self.ahead.beside(self.disk.allocate(work.file(), self.allocated), 0).await;
+        self.mountpath.written(allocated.map_err(StoreError::from)).and(earlier)
     }
 
     /// Appends the whole content of `buf`, ideally [`IO_BUFFER_BYTES`] at a time, and returns the buffer.
@@ -211,7 +230,7 @@ impl<D: Disk> Writer<D> {
         written.map(|()| ended)
     }
 
-    /// Adds the next piece to the checksums and to the index of a shard.
+    /// Allocates space for the next piece, and adds the piece to the checksums and to the index of a shard.
     async fn sum(&mut self, buf: D::Buf) -> (D::Buf, Result<(), StoreError>) {
         if let Some(error) = &self.failed {
             return (buf, Err(error.clone()));
@@ -223,6 +242,10 @@ impl<D: Disk> Writer<D> {
             return (buf, Err(error));
         }
         let offset = self.summer.size();
+        if let Err(error) = self.allocate(offset + buf.len() as u64).await {
+            self.failed = Some(error.clone());
+            return (buf, Err(error));
+        }
         self.summer.update(&buf);
         self.indexing.feed(&self.mountpath, offset, &buf);
         let mut md5 = None;
