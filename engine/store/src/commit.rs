@@ -30,6 +30,7 @@ use crate::{
 
 mod adopt;
 mod dirs;
+mod full;
 mod housekeeping;
 mod injected;
 #[cfg(any(test, feature = "sim"))]
@@ -37,6 +38,7 @@ mod injected_round;
 mod journaled;
 mod names;
 mod open_names;
+mod open_uploads;
 mod plan;
 mod removal;
 mod replay;
@@ -49,6 +51,7 @@ use crate::generation::{Generations, Slot};
 use injected::Bug;
 #[cfg(any(test, feature = "sim"))]
 pub use injected::InjectedBug;
+pub(crate) use open_uploads::Uploader;
 use step::{Action, Step};
 
 /// The committer of one mountpath. It lives on one thread, and nothing else changes names on that mountpath.
@@ -63,8 +66,7 @@ pub struct Committer<D: Disk> {
     /// Directories of completed uploads that could not be moved to `%wk/` yet.
     over: Vec<DiskPath>,
     sweep: housekeeping::Sweep<D>,
-    /// The number of uploads in progress, by bucket.
-    uploads: HashMap<Bucket, usize>,
+    uploads: open_uploads::OpenUploads,
     /// The journal, which takes small changes first. `None` before [`recover`](Self::recover), and on a
     /// mountpath without a journal.
     journal: Option<Journal<D>>,
@@ -84,7 +86,7 @@ impl<D: Disk> Committer<D> {
             discarded: housekeeping::Discarded::default(),
             over: Vec::new(),
             sweep: housekeeping::Sweep::default(),
-            uploads: HashMap::new(),
+            uploads: open_uploads::OpenUploads::default(),
             journal: None,
             upkeep: names::Upkeep::default(),
             #[cfg(any(test, feature = "sim"))]
@@ -378,7 +380,7 @@ impl<D: Disk> Committer<D> {
         if step.error.is_none() && step.visible {
             assert!(step.names_synced || !step.durable, "{:?}: acknowledged before it is durable", step.name);
             self.mountpath().commits.fetch_add(1, Ordering::Relaxed);
-            self.count_uploads(&step.name, step.uploads_more);
+            self.count_uploads(&mut step);
         }
         if let Some(lead) = step.flight.take() {
             if let (bucket, Some(name)) = &step.name {

@@ -19,6 +19,10 @@ const FORMAT_PLAIN: u16 = 1;
 /// The format while the cluster has protected buckets. It locks out earlier versions of Weir, which would change
 /// objects without changing their replicas.
 const FORMAT_REPLICAS: u16 = 2;
+/// The first line of an identity file.
+const COMMENT: &str = "# Identity of a Weir mountpath. Do not edit, copy or remove.";
+/// A disk writes this many bytes completely or not at all.
+const SECTOR_BYTES: u64 = 512;
 /// Upper bound for the size of an identity file, in bytes.
 const FILE_BYTES_MAX: usize = 4096;
 /// Greatest epoch: it must fit into the upper bits of a sequence number.
@@ -149,13 +153,13 @@ pub(crate) async fn attach<D: Disk>(
         Some(identity) => identity,
         None => create(disk, &dir, attach).await?,
     };
-    let record_bytes_max = match probe::record_bytes_max(disk, &dir).await? {
-        max if is_new && max < RECORD_BYTES_MAX => {
+    let record_bytes_max = match probe::record_bytes_max(disk, &dir).await {
+        Ok(max) if is_new && max < RECORD_BYTES_MAX => {
             return Err(IdentityError::Attributes { got: format!("at most {max} bytes") }.into());
         }
         // The probe found no space, which says nothing about the size limit. This disk has stored records before.
-        0 => RECORD_BYTES_MAX,
-        max => max,
+        Ok(0) | Err(StoreError::NoSpace(_)) if !is_new => RECORD_BYTES_MAX,
+        max => max?,
     };
     if !has_names {
         // Remove the index before the new identity says that the index is up to date.
@@ -165,7 +169,12 @@ pub(crate) async fn attach<D: Disk>(
     if identity.epoch > EPOCH_MAX {
         return Err(IdentityError::EpochsUsedUp.into());
     }
-    write(disk, &dir, &identity.text_with(if keeps_names { &[NAMES_LINE] } else { &[] })).await?;
+    let lines: &[&str] = if keeps_names { &[NAMES_LINE] } else { &[] };
+    match write(disk, &dir, &identity.text_with(lines)).await {
+        // A full disk must start, because only a running node can delete objects.
+        Err(StoreError::NoSpace(full)) if !is_new => overwrite(disk, &dir, &identity, lines, full).await?,
+        written => written?,
+    }
     exists_ok(disk.mkdir(&crate::layout::work_dir()).await)?;
     Ok((identity, record_bytes_max))
 }
@@ -241,17 +250,41 @@ async fn write<D: Disk>(disk: &D, dir: &DiskPath, text: &str) -> Result<(), Stor
         Err(e) if e.kind != DiskErrorKind::NotFound => return Err(e.into()),
         _ => {}
     }
-    let file = disk.create(&new, false).await?;
-    let mut buf = disk.buffer(text.len()).await?;
-    buf.set_len(text.len());
-    buf.copy_from_slice(text.as_bytes());
-    let (_, written) = disk.write(&file, 0, buf).await;
-    written?;
-    disk.sync(&file).await?;
+    fill(disk, &disk.create(&new, false).await?, text).await?;
     disk.rename(&new, &dir.join(FILE)?).await?;
     disk.sync_dir(dir).await?;
     disk.sync_dir(&DiskPath::root()).await?;
     Ok(())
+}
+
+/// Writes the identity into its present file, which needs no inode and no block. The length of the comment keeps the
+/// size of the file. So one sector changes, and the disk has the old or the new identity at any time. Fails with `full`
+/// if the identity does not fit.
+async fn overwrite<D: Disk>(
+    disk: &D,
+    dir: &DiskPath,
+    identity: &Identity,
+    lines: &[&str],
+    full: DiskError,
+) -> Result<(), StoreError> {
+    let file = disk.reopen(&dir.join(FILE)?, false).await?;
+    let size = disk.stat(&file).await?.size;
+    let room = (size as usize).saturating_sub(identity.text_under("", lines).len());
+    if size > SECTOR_BYTES || room == 0 {
+        return Err(StoreError::NoSpace(full));
+    }
+    fill(disk, &file, &identity.text_under(&format!("{COMMENT:room$.room$}"), lines)).await?;
+    // The previous process may have died after it renamed this file, and before it synced the directory.
+    Ok(disk.sync_dir(dir).await?)
+}
+
+/// Writes the content of a file, and syncs it.
+async fn fill<D: Disk>(disk: &D, file: &D::File, text: &str) -> Result<(), DiskError> {
+    let mut buf = disk.buffer(text.len()).await?;
+    buf.set_len(text.len());
+    buf.copy_from_slice(text.as_bytes());
+    disk.write(file, 0, buf).await.1?;
+    disk.sync(file).await
 }
 
 fn exists_ok(made: Result<(), DiskError>) -> Result<(), DiskError> {
@@ -278,7 +311,11 @@ impl Identity {
     }
 
     fn text_with(&self, lines: &[&str]) -> String {
-        let mut text = String::from("# Identity of a Weir mountpath. Do not edit, copy or remove.\n");
+        self.text_under(COMMENT, lines)
+    }
+
+    fn text_under(&self, comment: &str, lines: &[&str]) -> String {
+        let mut text = format!("{comment}\n");
         let Self { cluster, node, mountpath, format, epoch } = self;
         // Writing to a string cannot fail.
         let _ = write!(

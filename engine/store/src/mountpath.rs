@@ -138,6 +138,7 @@ pub struct Mountpath<F> {
     /// Number of committer ticks for which [`journal_lags`](Self::journal_lags) stays true.
     pub(crate) lag_ticks: AtomicUsize,
     pub(crate) read_errors: AtomicU64,
+    pub(crate) has_rebuilt: AtomicBool,
 }
 
 impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
@@ -176,6 +177,7 @@ impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
             growing_indexes: AtomicUsize::new(0),
             lag_ticks: AtomicUsize::new(0),
             read_errors: AtomicU64::new(0),
+            has_rebuilt: AtomicBool::new(false),
         };
         Ok(Arc::new(mountpath))
     }
@@ -265,6 +267,12 @@ impl<F> Mountpath<F> {
     /// so do not cache.
     pub fn generation(&self, slot: Slot) -> Option<u64> {
         self.generations.load(slot)
+    }
+
+    /// Whether the committer has begun to build the index of a bucket since the last call. Such a build drops the
+    /// names whose files are missing.
+    pub fn take_rebuilt(&self) -> bool {
+        self.has_rebuilt.swap(false, Ordering::Relaxed)
     }
 
     /// The counters since the start.

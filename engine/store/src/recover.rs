@@ -3,6 +3,7 @@
 
 use weir_types::Bucket;
 
+use crate::commit::Uploader;
 use crate::layout::{self, BucketDirs};
 use crate::volume::Look;
 use crate::{
@@ -96,26 +97,32 @@ impl<D: Disk> Committer<D> {
         let dirs = BucketDirs::of(bucket)?;
         for id in dirs_in(self.volume().disk(), &dirs.uploads).await? {
             let dir = dirs.uploads.join(&id)?;
-            if self.is_over(&dirs, &dir, &id).await? {
+            if let Some(user) = self.uploader(&dirs, &dir, &id).await? {
+                self.count_upload(bucket, user);
+                found.uploads += 1;
+            } else {
                 self.doom_now(&dir).await?;
                 found.uploads_removed += 1;
-            } else {
-                self.count_upload(bucket);
-                found.uploads += 1;
             }
         }
         Ok(())
     }
 
-    /// Whether an upload never began, or its object is already complete.
-    async fn is_over(&self, dirs: &BucketDirs, dir: &DiskPath, id: &[u8]) -> Result<bool, StoreError> {
+    /// The user of an open upload. `None` if the upload never began, or its object is already complete.
+    async fn uploader(
+        &self,
+        dirs: &BucketDirs,
+        dir: &DiskPath,
+        id: &[u8],
+    ) -> Result<Option<Uploader>, StoreError> {
         let upload = self.volume().locate_at(dir.join(UPLOAD_FILE)?, Access::Buffered).await?;
-        let Look::Here(upload) = upload else { return Ok(true) };
-        let Some(Ok(upload)) = upload.record else { return Ok(upload.record.is_none()) };
-        let Some(name) = &upload.name else { return Ok(true) };
+        let Look::Here(upload) = upload else { return Ok(None) };
+        let Some(Ok(upload)) = upload.record else { return Ok(upload.record.map(|_| Uploader::default())) };
+        let Some(name) = &upload.name else { return Ok(None) };
         let object = self.volume().locate(dirs, name, Access::Buffered).await?.located;
         let record = object.and_then(|o| o.record).and_then(Result::ok);
-        Ok(record.and_then(|r| r.upload).is_some_and(|u| u.as_bytes() == id))
+        let is_complete = record.and_then(|r| r.upload).is_some_and(|u| u.as_bytes() == id);
+        Ok((!is_complete).then(|| Uploader::of(&upload.custom)))
     }
 }
 

@@ -14,6 +14,8 @@ pub const PART_CHECKSUMS: &str = "weir.part-checksums";
 pub const UPLOAD_CHECKSUM: &str = "weir.upload-checksum";
 /// ID of the upload at the origin, for an upload to a remote bucket.
 pub const ORIGIN_UPLOAD: &str = "weir.origin-upload";
+/// A digest of the name of the user who began an upload.
+pub const UPLOADER: &str = "weir.uploader";
 /// Marks an upload that appends to an object. Its value is the number of parts that hold the object's old
 /// content.
 pub const APPEND: &str = "weir.append";

@@ -180,7 +180,7 @@ impl Ais<'_, '_> {
             }
             None => None,
         };
-        let mut attrs = Attrs::default();
+        let mut attrs = uploads::of_user(Attrs::default(), &self.grant)?;
         let first = u32::from(present.is_some()).to_string();
         attrs.custom.set(reserved::APPEND, first).map_err(StoreError::from)?;
         let upload = uploads::create(shard, place, attrs).await?;

@@ -19,7 +19,7 @@ impl Ais<'_, '_> {
     pub(super) async fn create_upload(&self, conn: &mut Conn, place: &Place) -> Result<Handled, Refusal> {
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         put::room(place, None).await.map_err(named)?;
-        let (shard, attrs) = (self.request.shard, Attrs::default());
+        let (shard, attrs) = (self.request.shard, uploads::of_user(Attrs::default(), &self.grant)?);
         let id = match place.bucket.is_remote() {
             true => Box::pin(through::begin_upload(shard, place, ObjectHeaders::default(), attrs)).await,
             false => uploads::create(shard, place, attrs).await,

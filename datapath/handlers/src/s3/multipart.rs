@@ -42,7 +42,7 @@ impl S3<'_, '_> {
             Some(kind) => Some((kind, ChecksumType::resolve(kind, op.checksum_type)?)),
             None => None,
         };
-        let mut attrs = attrs_in(&op.attrs, None, None)?;
+        let mut attrs = uploads::of_user(attrs_in(&op.attrs, None, None)?, &self.grant)?;
         if let Some((kind, form)) = checksum {
             let text = format!("{}:{}", kind.as_str(), form.as_str());
             attrs.custom.set(reserved::UPLOAD_CHECKSUM, text).map_err(StoreError::from)?;

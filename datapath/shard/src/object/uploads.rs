@@ -1,5 +1,7 @@
 //! Multipart uploads, for both APIs. The walker does the work that reads directories or assembles files.
 
+use weir_auth::Grant;
+use weir_cluster::hrw;
 use weir_disks::{RingDisk, RingFile};
 use weir_store::{
     Attrs, Change, Etag, Outcome, PartChoice, PartInfo, Prepared, Record, StoreError, UploadInfo,
@@ -20,6 +22,13 @@ pub enum Seams {
     Kept,
     /// The object has no parts, like one from a PUT.
     Forgotten,
+}
+
+/// Marks the metadata of a new upload with its user. The users of a disk share its limit of open uploads.
+pub fn of_user(mut attrs: Attrs, grant: &Grant) -> Result<Attrs, Failure> {
+    let digest = hrw::digest(grant.principal().name().as_bytes());
+    attrs.custom.set(reserved::UPLOADER, format!("{digest:x}")).map_err(StoreError::from)?;
+    Ok(attrs)
 }
 
 /// Creates an upload and returns its ID.
@@ -101,8 +110,10 @@ async fn join(
 ) -> Result<Prepared<RingFile>, Failure> {
     let (bucket, name, id) = (place.bucket.clone(), place.name.clone(), id.to_owned());
     let (durability, kind) = (place.durability(), place.info().props.checksum_kind());
+    // The file of a remote upload may be read again for its origin, at any offset. Direct I/O forbids that.
+    let cached = place.bucket.is_remote();
     let work = move |volume: weir_store::Volume<RingDisk>| async move {
-        let options = WriteOptions { durability, kinds: &[kind], ..WriteOptions::default() };
+        let options = WriteOptions { durability, cached, kinds: &[kind], ..WriteOptions::default() };
         match seams {
             Seams::Kept => volume.assemble(&bucket, &name, &id, &choice, &options).await,
             Seams::Forgotten => volume.assemble_seamless(&bucket, &name, &id, &choice, &options).await,
@@ -121,6 +132,7 @@ pub fn completed_attrs(
     let mut custom = upload.custom.clone();
     custom.remove(reserved::UPLOAD_CHECKSUM);
     custom.remove(reserved::APPEND);
+    custom.remove(reserved::UPLOADER);
     if let Some(text) = checksum {
         custom.set(reserved::CHECKSUM, text).map_err(StoreError::from)?;
     }

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use weir_types::Bucket;
 
-use super::Committer;
 use super::removal::Removal;
+use super::{Committer, Uploader};
 use crate::layout::BucketDirs;
 use crate::volume::Look;
 use crate::{Access, Blocks, CommitId, Disk, DiskError, DiskErrorKind, DiskPath, Record, StoreError, work};
@@ -142,8 +142,8 @@ impl<D: Disk> Committer<D> {
         self.sweep.buckets.push_back(bucket);
     }
 
-    pub(crate) fn count_upload(&mut self, bucket: &Bucket) {
-        *self.uploads.entry(bucket.clone()).or_default() += 1;
+    pub(crate) fn count_upload(&mut self, bucket: &Bucket, user: Uploader) {
+        self.uploads.add(bucket, user, 1);
     }
 
     /// Checks the next sidecar, and removes it if no object refers to it. Returns `false` once all were

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use weir_types::limits::JOURNAL_ATTRS_BYTES_MAX;
 use weir_types::{Bucket, ObjectName};
 
+use super::full::no_space;
 use super::plan::{created_ns, stale_beside};
 use super::writeback::FILED_AT_ONCE;
 use super::{Bug, Committer};
@@ -24,8 +25,8 @@ use crate::journal::{AppendError, Entry, Key, Kind, OnDisk, entry_bytes};
 use crate::layout::BucketDirs;
 use crate::writer::Body;
 use crate::{
-    Access, Attrs, Change, CombinedChange, CommitId, Committed, Disk, DiskError, DiskErrorKind, Durability,
-    Etag, Outcome, PendingWriteBack, Put, Record, Reply, Request, StoreError, Terms,
+    Access, Attrs, Change, CombinedChange, CommitId, Committed, Disk, Durability, Etag, Outcome,
+    PendingWriteBack, Put, Record, Reply, Request, StoreError, Terms,
 };
 
 /// The most bytes that a record has in addition to the attributes that the client sent.
@@ -120,8 +121,9 @@ impl<D: Disk> Committer<D> {
     async fn journal_group(&mut self, group: Vec<Request<D::File>>, bytes: usize) {
         // Make room before planning. This may write files back, and so change the disk state on which plans
         // are based.
+        let group = self.refuse_objects_if_full(group).await;
         if let Err(error) = self.make_room(bytes).await {
-            return group.into_iter().for_each(|r| (r.reply)(Err(error.clone())));
+            return Box::pin(self.without_journal(group, error)).await;
         }
         let mut planned: Vec<Planned<D::File>> = Vec::with_capacity(group.len());
         let mut refused = Vec::new();
@@ -418,21 +420,9 @@ impl<D: Disk> Committer<D> {
             let Some(journal) = &mut self.journal else { return Ok(()) };
             let ended = journal.end_emptying().await;
             if !self.note_emptied(ended)? && self.is_stuck().await {
-                let disk = DiskError::of_file("journal", DiskErrorKind::NoSpace);
-                return Err(StoreError::NoSpace(disk));
+                return Err(no_space());
             }
         }
-    }
-
-    /// Retries names that the full disk could not take, and returns whether some still do not fit.
-    async fn is_stuck(&mut self) -> bool {
-        let Some(journal) = &mut self.journal else { return false };
-        if !journal.backlog.is_stuck() {
-            return false;
-        }
-        journal.backlog.retry();
-        while self.write_back_some(FILED_AT_ONCE).await {}
-        self.journal.as_ref().is_some_and(|j| j.backlog.is_stuck())
     }
 }
 

@@ -5,6 +5,8 @@
 //! then reads the name's row from its file. Versions of Weir without an index ignore the entry. The rows of relaxed
 //! changes go to a log in the page cache instead.
 
+use std::sync::atomic::Ordering;
+
 use futures_util::future::{LocalBoxFuture, join};
 use weir_types::{Bucket, ObjectName};
 
@@ -99,7 +101,7 @@ impl<D: Disk> Committer<D> {
     async fn restart_names(&mut self) -> bool {
         let space = self.mountpath().space();
         let may = self.upkeep.rebuilds < REBUILDS_MAX && space.free > space.total() / FREE_SHARE_MIN;
-        if !(self.upkeep.lost && may && self.journal.is_some()) {
+        if !(self.upkeep.lost && may && self.journal.is_some()) || self.is_stuck().await {
             return false;
         }
         self.upkeep.rebuilds += 1;
@@ -145,7 +147,7 @@ impl<D: Disk> Committer<D> {
     }
 
     /// Makes room in the journal for the names of these changes. Relaxed changes are counted too, although they may not
-    /// use the room.
+    /// use the room. If a full disk keeps the journal from being emptied, the changes go on without the index.
     pub(super) async fn make_room_for_names(
         &mut self,
         requests: &[Request<D::File>],
@@ -156,7 +158,14 @@ impl<D: Disk> Committer<D> {
         let bytes = |(bucket, name): (&Bucket, Option<&ObjectName>)| {
             entry_bytes(bucket, name.map_or(0, |name| name.as_str().len()), 0, 0)
         };
-        self.make_room(requests.iter().map(|request| bytes(request.change.key())).sum()).await
+        match self.make_room(requests.iter().map(|request| bytes(request.change.key())).sum()).await {
+            Err(StoreError::NoSpace(_)) => {
+                self.drop_names().await?;
+                self.upkeep.lost = true;
+                Ok(())
+            }
+            made => made,
+        }
     }
 
     /// Runs step 2, and in parallel appends the names of durable changes to the journal. Before that, it appends the
@@ -391,8 +400,9 @@ impl<D: Disk> Committer<D> {
         let Some(build) = &mut self.upkeep.build else {
             if self.upkeep.ending.is_none() {
                 self.upkeep.build = Build::begin(&self.volume).await?;
-                if self.upkeep.build.is_none() {
-                    self.upkeep.rebuilds = 0;
+                match self.upkeep.build {
+                    Some(_) => self.mountpath().has_rebuilt.store(true, Ordering::Relaxed),
+                    None => self.upkeep.rebuilds = 0,
                 }
             }
             return Ok(self.upkeep.build.is_some());

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use weir_types::{Bucket, ObjectName};
 
-use super::Committer;
 use super::step::{Action, Listed, Step};
+use super::{Committer, Uploader};
 use crate::layout::BucketDirs;
 use crate::record::RECORD_XATTR;
 use crate::volume::{Found, Located};
@@ -146,13 +146,11 @@ impl<D: Disk> Committer<D> {
         now_ns: u64,
     ) -> Planned<D::File> {
         let dirs = BucketDirs::of(bucket)?;
-        let done_upload = match &upload {
-            Some(id) => {
-                self.volume.upload(bucket, name, id).await?;
-                Some(dirs.uploads.join(id)?)
-            }
+        let uploader = match &upload {
+            Some(id) => Some(Uploader::of(&self.volume.upload(bucket, name, id).await?.record.custom)),
             None => None,
         };
+        let done_upload = upload.as_ref().map(|id| dirs.uploads.join(id)).transpose()?;
         let Found { located, blocked } = self.volume.locate(&dirs, name, Access::Buffered).await?;
         let sure = !terms.is_empty() || attrs.moved.is_some();
         let present = self.present(&dirs, name, located.as_ref(), sure).await?;
@@ -179,7 +177,7 @@ impl<D: Disk> Committer<D> {
         step.listed = Listed::Set(record.clone());
         step.durable = durable;
         step.stale_beside = stale_beside(&dirs.beside, located.as_ref());
-        step.uploads_more = -i8::from(done_upload.is_some());
+        step.uploads_more = uploader.map(|user| (user, -1));
         step.done_upload = done_upload;
         step.outcome =
             Some(Outcome::Committed(Committed { record, replaced_bytes: present.map(|p| p.size) }));
@@ -323,8 +321,11 @@ impl<D: Disk> Committer<D> {
         if !sure {
             return Ok(located.record.clone().and_then(Result::ok));
         }
-        let object = self.volume.object_of(&dirs.beside, name, located.clone()).await?;
-        Ok(object.map(|object| Record::clone(object.record())))
+        match self.volume.object_of(&dirs.beside, name, located.clone()).await {
+            // The sidecar is lost, so readers find no object either.
+            Err(StoreError::Disk(e)) if e.kind == DiskErrorKind::NotFound => Ok(None),
+            object => Ok(object?.map(|object| Record::clone(object.record()))),
+        }
     }
 
     async fn plan_delete(

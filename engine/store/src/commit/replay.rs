@@ -29,9 +29,16 @@ impl<D: Disk> Committer<D> {
         let earlier = journal::read_earlier(&self.volume.disk, boot, self.journal_bugs()).await?;
         let bytes = self.segment_bytes();
         if bytes > 0 && earlier.is_usable(bytes) {
-            self.continue_journal(earlier).await
-        } else {
-            self.replace_journal(earlier, bytes).await
+            return self.continue_journal(earlier).await;
+        }
+        let may_stay = earlier.is_usable(earlier.segment_bytes());
+        match self.replace_journal(earlier, bytes).await {
+            // The disk has no room for the files of the journal's changes, so the journal keeps its size.
+            Err(StoreError::NoSpace(_)) if may_stay => {
+                let earlier = journal::read_earlier(&self.volume.disk, boot, self.journal_bugs()).await?;
+                self.continue_journal(earlier).await
+            }
+            replaced => replaced,
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use weir_types::{Bucket, ObjectName};
 
+use super::Uploader;
 use crate::generation::Slot;
 use crate::work::WorkFile;
 use crate::{DiskPath, Lead, Outcome, Record, Reply, StoreError};
@@ -71,8 +72,8 @@ pub(super) struct Step<F> {
     pub(super) empty_below: Option<(DiskPath, DiskPath)>,
     /// The directory of the upload that this change completes.
     pub(super) done_upload: Option<DiskPath>,
-    /// How much the change adds to the number of uploads in progress.
-    pub(super) uploads_more: i8,
+    /// How much the change adds to the number of a user's uploads in progress.
+    pub(super) uploads_more: Option<(Uploader, i8)>,
     pub(super) flight: Option<Lead<F>>,
 }
 
@@ -96,7 +97,7 @@ impl<F> Step<F> {
             placed_beside: None,
             empty_below: None,
             done_upload: None,
-            uploads_more: 0,
+            uploads_more: None,
             flight: None,
         }
     }

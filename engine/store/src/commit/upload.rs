@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Weak};
 
-use weir_types::limits::{COMMIT_QUEUE_MAX, PARTS_MAX, UPLOADS_MAX};
+use weir_types::limits::{COMMIT_QUEUE_MAX, PARTS_MAX};
 use weir_types::{Bucket, ObjectName};
 
-use super::Committer;
 use super::plan::stale_beside;
 use super::step::{Action, Step};
+use super::{Committer, Uploader};
 use crate::layout::{BucketDirs, UPLOAD_FILE};
 use crate::multipart::part_file;
 use crate::volume::Look;
@@ -44,8 +44,10 @@ impl<D: Disk> Committer<D> {
         if let Some(there) = others {
             return Err(StoreError::NoSuchUpload { id: there.id });
         }
-        if self.uploads.values().sum::<usize>() >= UPLOADS_MAX {
-            return Err(StoreError::TooMany { what: "uploads in progress", max: UPLOADS_MAX });
+        let uploader = Uploader::of(&attrs.custom);
+        // An upload that moves here was admitted elsewhere. A refusal would hold up the job that moves it.
+        if known.is_none() {
+            self.uploads.admit(&uploader)?;
         }
         let durability = if durable { Durability::Durable } else { Durability::Relaxed };
         let disk = &self.volume.disk;
@@ -73,7 +75,7 @@ impl<D: Disk> Committer<D> {
         let action = self.file_action(prepared, &record, &name, &dir, to, Vec::new()).await?;
         let mut step = Step::new(bucket, Some(name), action);
         step.durable = durable;
-        step.uploads_more = 1;
+        step.uploads_more = Some((uploader, 1));
         step.outcome = Some(Outcome::Upload(id));
         Ok(step)
     }
@@ -123,12 +125,12 @@ impl<D: Disk> Committer<D> {
         upload: &str,
         durable: bool,
     ) -> Planned<D::File> {
-        self.volume.upload(&bucket, &name, upload).await?;
+        let uploader = Uploader::of(&self.volume.upload(&bucket, &name, upload).await?.record.custom);
         let path = BucketDirs::of(&bucket)?.uploads.join(upload)?;
         let mut step = Step::new(bucket, Some(name), Action::Tree { path });
         step.durable = durable;
         step.removal = true;
-        step.uploads_more = -1;
+        step.uploads_more = Some((uploader, -1));
         step.outcome = Some(Outcome::Aborted);
         Ok(step)
     }
@@ -147,16 +149,11 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    pub(super) fn count_uploads(&mut self, name: &(Bucket, Option<ObjectName>), more: i8) {
-        match (&name.1, more) {
-            (None, _) => {
-                self.uploads.remove(&name.0);
-            }
-            (_, 0) => {}
-            (_, more) => {
-                let count = self.uploads.entry(name.0.clone()).or_default();
-                *count = count.saturating_add_signed(more.into());
-            }
+    pub(super) fn count_uploads(&mut self, step: &mut Step<D::File>) {
+        match (&step.name, step.uploads_more.take()) {
+            ((bucket, None), _) => self.uploads.remove(bucket),
+            ((bucket, _), Some((user, more))) => self.uploads.add(bucket, user, more),
+            (_, None) => {}
         }
     }
 

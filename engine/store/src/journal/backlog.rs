@@ -50,6 +50,8 @@ pub(crate) struct Backlog {
     line: VecDeque<(u64, Arc<Key>)>,
     /// Names that did not fit on the disk. They have waited longer than all names in the queue.
     stuck: Vec<(u64, Arc<Key>)>,
+    /// The position after the last name that did not fit on the disk.
+    stuck_until: u64,
     entered: u64,
     bytes: usize,
     /// Memory that the previous process's changes took at startup. If this amount exceeds the usual limit, it replaces
@@ -137,6 +139,7 @@ impl Backlog {
     /// Notes that the name from [`next`](Self::next) did not fit on the disk.
     pub(crate) fn stick(&mut self, key: Arc<Key>) {
         if let Some(waiting) = self.names.get(&key) {
+            self.stuck_until = self.stuck_until.max(waiting.place + 1);
             self.stuck.push((waiting.place, key));
         }
     }
@@ -144,6 +147,11 @@ impl Backlog {
     /// Whether some names did not fit on the disk.
     pub(crate) fn is_stuck(&self) -> bool {
         !self.stuck.is_empty()
+    }
+
+    /// Like [`is_stuck`](Self::is_stuck), but also true while those names wait for their retry.
+    pub(crate) fn was_stuck(&self) -> bool {
+        !self.is_past(self.stuck_until)
     }
 
     /// Returns the names that did not fit on the disk to the front of the queue.

@@ -42,6 +42,11 @@ impl SimDisk {
         self.state.lock().capacity = bytes;
     }
 
+    /// Limits the number of files and directories.
+    pub fn set_inodes_max(&self, count: usize) {
+        self.state.lock().inodes_max = Some(count);
+    }
+
     /// Limits the size of an attribute in bytes, like a file system with small blocks. With 0 there are no attributes.
     pub fn set_attribute_bytes_max(&self, bytes: usize) {
         self.state.lock().attribute_bytes_max = bytes;

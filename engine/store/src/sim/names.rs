@@ -91,6 +91,10 @@ impl State {
         if child.is_some() {
             return Err(DiskError::at(operation, path, DiskErrorKind::AlreadyExists));
         }
+        let entries = |inode: &Inode| if let Inode::Dir { cached, .. } = inode { cached.len() } else { 0 };
+        if self.inodes_max.is_some_and(|max| self.inodes.values().map(entries).sum::<usize>() >= max) {
+            return Err(DiskError::at(operation, path, DiskErrorKind::NoSpace));
+        }
         let number = self.next;
         self.next += 1;
         self.inodes.insert(number, inode);

@@ -151,6 +151,8 @@ pub(super) struct State {
     pub(super) inodes: BTreeMap<u64, Inode>,
     pub(super) next: u64,
     pub(super) capacity: u64,
+    /// The most files and directories with a name.
+    pub(super) inodes_max: Option<usize>,
     pub(super) shares: bool,
     pub(super) entries_read: u64,
     /// The largest value of an attribute in bytes. 0: there are no attributes.
@@ -168,6 +170,7 @@ impl State {
             inodes,
             next: ROOT + 1,
             capacity: u64::MAX,
+            inodes_max: None,
             shares: true,
             entries_read: 0,
             attribute_bytes_max: usize::MAX,

@@ -3,6 +3,7 @@
 mod common;
 mod crash;
 mod faults;
+mod full;
 mod given_up;
 mod journal;
 mod journal_crash;
