@@ -23,8 +23,8 @@ pub(crate) use backlog::{Backlog, Key, OnDisk};
 pub(crate) use earlier::{Earlier, read_earlier};
 use format::{BLOCK_BYTES, Place};
 pub(crate) use format::{Entry, Found, Kind, entry_bytes};
-pub(crate) use segment::AppendError;
-use segment::{fill, path, sync_files, write_header};
+pub(crate) use segment::{AppendError, path};
+use segment::{fill, sync_files, write_header};
 
 /// After this many ticks without an entry, the journal switches away from the segment in use. That segment's files then
 /// become durable, and the segment can be emptied.

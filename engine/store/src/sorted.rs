@@ -30,6 +30,7 @@ mod filter;
 mod manifest;
 mod merge;
 mod run;
+mod stamp;
 mod upkeep;
 
 pub(crate) use build::Build;

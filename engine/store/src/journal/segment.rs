@@ -21,7 +21,7 @@ pub(crate) enum AppendError {
 }
 
 /// The path of a segment.
-pub(super) fn path(which: usize) -> Result<DiskPath, DiskError> {
+pub(crate) fn path(which: usize) -> Result<DiskPath, DiskError> {
     let refused = |_| DiskError::at("journal", &DiskPath::root(), DiskErrorKind::Refused);
     let dir = DiskPath::root().join(layout::IDENTITY_DIR).map_err(refused)?;
     dir.join(format!("journal-{which}")).map_err(refused)

@@ -6,11 +6,13 @@
 
 use std::collections::HashMap;
 
+use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 use weir_types::{Bucket, ObjectName};
 
 use super::changes::{self, Changed, ChangedRow};
 use super::run::Run;
+use super::stamp::Stamp;
 use super::{BucketRows, NameIndex, State};
 use crate::blocks::crc32c;
 use crate::layout::IDENTITY_DIR;
@@ -187,7 +189,8 @@ pub(crate) async fn publish<D: Disk>(
     buf.set_len(bytes.len());
     buf.copy_from_slice(&bytes);
     disk.write(&file, 0, buf).await.1?;
-    disk.sync(&file).await?;
+    let (synced, stamp) = join(disk.sync(&file), Stamp::open(disk)).await;
+    let stamp = synced.and(stamp)?;
     sync_names(disk).await?;
     let unused = {
         let mut state = index.state.lock();
@@ -195,10 +198,14 @@ pub(crate) async fn publish<D: Disk>(
         let logs: Vec<String> = logs.collect();
         state.manifests.note_durable(number).into_iter().chain(logs)
     };
-    for name in unused {
-        gone_ok(disk.unlink(&path(&name)).await)?;
-    }
-    Ok(())
+    let removals = async {
+        for name in unused {
+            gone_ok(disk.unlink(&path(&name)).await)?;
+        }
+        Ok(())
+    };
+    let (stamped, removed) = join(stamp.write(disk, number), removals).await;
+    stamped.and(removed)
 }
 
 /// Removes the index from the disk, durably. The next start then builds it anew.
@@ -264,7 +271,8 @@ pub(crate) async fn load<D: Disk>(
     let mut logs: Vec<u64> = names.iter().filter_map(|name| number(name, LOG)).collect();
     logs.sort_unstable();
     let (mut found, mut loaded) = (None, Loaded::default());
-    for number in &manifests {
+    let stamp = Stamp::open(disk).await?.read(disk).await?;
+    for number in manifests.iter().filter(|number| **number >= stamp) {
         match read(disk, *number).await {
             // The process died while it wrote this manifest, so nothing depends on it.
             Ok(None) => continue,
@@ -277,7 +285,7 @@ pub(crate) async fn load<D: Disk>(
     let unused = {
         let mut state = index.state.lock();
         state.on = true;
-        state.manifests.last = manifests.first().copied().unwrap_or(0);
+        state.manifests.last = manifests.first().copied().unwrap_or(0).max(stamp);
         state.next_run = last_run;
         // The manifest's first log may not exist yet. The next start would ignore a log with a smaller number.
         let first_log = found.as_ref().map_or(0, |found| found.first_log);

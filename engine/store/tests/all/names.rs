@@ -153,6 +153,40 @@ fn damage_is_noticed_and_the_index_is_built_anew() {
     }
 }
 
+/// Somebody saves the directory of the index, and puts it back after further changes.
+#[test]
+fn an_old_copy_of_the_index_is_not_trusted() {
+    let path = |text: &str| text.split('/').fold(DiskPath::root(), |dir, part| dir.join(part).unwrap());
+    for (stops, restarts_between) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut random = Random::new(5);
+        let (mut node, mut names) = (fresh(), BTreeSet::new());
+        fill(&mut node, &mut random, &mut names, 100);
+        node.settle();
+        let mut saved = node.disk.inner().files();
+        saved.retain(|path, _| path.starts_with(".weir/names/"));
+        if restarts_between {
+            node = node.restart(Crash::Kept, 1);
+        }
+        fill(&mut node, &mut random, &mut names, 100);
+        if stops {
+            block_on(node.committer.close(|| true)).unwrap();
+        }
+        let disk = node.disk.inner().crash(Crash::Kept, 0);
+        files_of_index(&node).iter().for_each(|file| block_on(disk.unlink(&path(file))).unwrap());
+        for (file, content) in saved {
+            let file = block_on(disk.create(&path(&file), false)).unwrap();
+            block_on(disk.write(&file, 0, content)).1.unwrap();
+        }
+        let mut node = start(disk, kept());
+        check(&node, &names);
+        node.settle();
+        assert!(node.mountpath.take_rebuilt());
+        let node = node.restart(Crash::Kept, 1);
+        assert!(!walks(&node));
+        check(&node, &names);
+    }
+}
+
 /// A build runs while names change.
 #[test]
 fn a_build_beside_changes_loses_nothing() {
