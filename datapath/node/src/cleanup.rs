@@ -120,7 +120,7 @@ pub(crate) async fn drop_idle_appends(
         let of = bucket.clone();
         let idle = walker.call(disk, move |volume| async move { idle_appends(&volume, &of, since_ns).await });
         for append in idle.await.map_err(commit_error)?? {
-            tracing::info!(%bucket, name = %append.name, upload = append.upload, "an append without a flush is dropped");
+            tracing::info!(%bucket, name = %append.name, upload = append.upload, "an abandoned append or upload is dropped");
             let change = Change::DropUpload {
                 bucket: bucket.clone(),
                 name: append.name,

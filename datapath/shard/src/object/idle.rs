@@ -1,10 +1,13 @@
-//! Finds abandoned appends: uploads that an append began, and that have not changed for a long time.
+//! Finds abandoned appends and multipart uploads: those that have not changed for a long time.
 
 use weir_disks::RingDisk;
-use weir_store::{StoreError, UploadInfo, Volume};
-use weir_types::{Bucket, ObjectName, reserved};
+use weir_store::{StoreError, Volume};
+use weir_types::{Bucket, CustomMeta, ObjectName, reserved};
 
-/// Data that was appended to an object, but not flushed.
+/// A multipart upload may rest this much longer than an append, in nanoseconds: a week. Its client may resume it.
+const UPLOAD_GRACE_NS: u64 = 7 * 24 * 3600 * 1_000_000_000;
+
+/// Data that was appended to an object but not flushed, or uploaded but not completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IdleAppend {
     /// The object's name.
@@ -16,7 +19,7 @@ pub struct IdleAppend {
 }
 
 /// The appends of a bucket, on one disk, that have not changed since `since_ns`. Uploads that clients created
-/// as such are not included.
+/// as such are included after another week.
 pub async fn idle_appends(
     volume: &Volume<RingDisk>,
     bucket: &Bucket,
@@ -24,7 +27,8 @@ pub async fn idle_appends(
 ) -> Result<Vec<IdleAppend>, StoreError> {
     let mut idle = Vec::new();
     for upload in volume.uploads(bucket).await? {
-        if !appends(&upload) || upload.record.modified_ns >= since_ns {
+        let since_ns = since_ns.saturating_sub(grace_ns(&upload.record.custom));
+        if upload.record.modified_ns >= since_ns {
             continue;
         }
         let parts = match volume.parts(bucket, &upload.name, &upload.id).await {
@@ -40,6 +44,6 @@ pub async fn idle_appends(
     Ok(idle)
 }
 
-fn appends(upload: &UploadInfo) -> bool {
-    reserved::value(&upload.record.custom, reserved::APPEND).is_some()
+fn grace_ns(custom: &CustomMeta) -> u64 {
+    if reserved::value(custom, reserved::APPEND).is_some() { 0 } else { UPLOAD_GRACE_NS }
 }
