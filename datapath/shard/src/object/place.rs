@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_auth::Permit;
-use weir_cluster::{BucketInfo, ClusterError, ClusterView, Fill, NodeId, Policy, Protected, hrw};
+use weir_cluster::{BucketInfo, ClusterError, ClusterView, Fill, NodeId, Policy, Protected, Replicas, hrw};
 use weir_disks::{
     CommitError, Disk, DiskSet, RingDisk, RingFile,
     change::{self, Home},
@@ -186,13 +186,6 @@ impl Place {
         format!("{path} is full: {percent} % are used, and writes stop above {limit} % (space.out_of_space)")
     }
 
-    /// Refuses a further object of this size if the quota of the bucket does not allow it.
-    pub(crate) fn within_quota(&self, bytes: u64) -> Result<(), Failure> {
-        let Some(quota) = self.view.budgets.quota(&self.bucket) else { return Ok(()) };
-        let refusal = self.view.ledger.refusal(&self.bucket, self.info().bid, quota, bytes);
-        refusal.map_or(Ok(()), |why| Err(Failure::Quota(why)))
-    }
-
     /// Whether this target owns the name under the place's view.
     pub(crate) fn is_own(&self) -> bool {
         self.view.is_own_digest(&self.bucket, self.digest)
@@ -226,12 +219,21 @@ impl Place {
         if self.view.moving.is_none() || self.protected().is_some() {
             return Vec::new();
         }
-        let there = |owner: &NodeId| There {
-            view: self.view.clone(),
-            bucket: self.bucket.clone(),
-            owner: owner.clone(),
-        };
-        self.view.holders_of(self.digest).into_iter().map(there).collect()
+        self.view.holders_of(self.digest).into_iter().map(|owner| self.at(owner)).collect()
+    }
+
+    /// The other targets that may hold an upload of the name. The state keeps no former owners of protected names, so
+    /// these are all present targets, until a sync has moved the uploads.
+    pub(crate) fn holders_of_uploads(&self) -> Vec<There> {
+        if self.protected().is_none() || self.view.bmd.replicas().is_some_and(Replicas::is_settled) {
+            return self.holders();
+        }
+        let others = self.view.smap.targets.values().filter(|node| node.is_here() && !self.view.me.is(node));
+        others.map(|node| self.at(&node.id)).collect()
+    }
+
+    fn at(&self, target: &NodeId) -> There {
+        There { view: self.view.clone(), bucket: self.bucket.clone(), owner: target.clone() }
     }
 
     /// The target that owns the name now, if it is another one.

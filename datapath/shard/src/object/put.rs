@@ -1,6 +1,7 @@
 //! Writes an object: its body goes into a work file, then the committer gives the file its name.
 
 use futures_util::future::join;
+use weir_cluster::Quota;
 use weir_conn::Conn;
 use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_store::{
@@ -26,7 +27,22 @@ pub async fn admit(place: &Place, announced: Option<u64>) -> Result<(), Failure>
 /// Refuses a write for which the disk or the bucket's quota has no room.
 pub async fn room(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
     room_on_disk(place, announced).await?;
-    place.within_quota(announced.unwrap_or(0))
+    within_quota(place, announced.unwrap_or(0)).await
+}
+
+/// Refuses an object of this size if the quota of the bucket does not allow it. An object that replaces another one
+/// counts only with its additional bytes.
+async fn within_quota(place: &Place, bytes: u64) -> Result<(), Failure> {
+    let Some(quota) = place.view.budgets.quota(&place.bucket) else { return Ok(()) };
+    let refusal = |quota: &Quota, bytes| place.view.ledger.refusal(&place.bucket, place.bid(), quota, bytes);
+    let Some(why) = refusal(quota, bytes) else { return Ok(()) };
+    // Boxed: this path is rare, and each connection would hold the state of its future.
+    let why = match Box::pin(place.volume().head(&place.bucket, &place.name)).await {
+        Ok(old) if bytes <= old.size => None,
+        Ok(old) => refusal(&Quota { objects: None, bytes: quota.bytes }, bytes - old.size),
+        Err(_) => Some(why),
+    };
+    why.map_or(Ok(()), |why| Err(Failure::Quota(why)))
 }
 
 /// Refuses a write for which the disk has no room, even after cached copies have given way. Replicas and slices need
@@ -124,7 +140,7 @@ pub async fn commit(
     upload: Option<String>,
 ) -> Result<Committed, Failure> {
     // Check the quota again: the bucket may have grown since admission, and this object's size may have been unknown.
-    place.within_quota(prepared.size)?;
+    within_quota(place, prepared.size).await?;
     let put = Put {
         bucket: place.bucket.clone(),
         name: place.name.clone(),

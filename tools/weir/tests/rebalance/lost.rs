@@ -8,7 +8,7 @@ use super::world::{Clients, World};
 use super::{BUCKET, all_there, path, put, read};
 
 /// Has the bucket keep each object on two targets.
-fn protect(cluster: &Cluster) {
+pub(super) fn protect(cluster: &Cluster) {
     let props =
         r#"{"action":"set-bprops","value":{"ec":{"enabled":true,"objsize_limit":-1,"parity_slices":1}}}"#;
     let line = format!("PATCH /v1/buckets/{BUCKET}?provider=ais");
@@ -122,11 +122,28 @@ fn a_quota_does_not_stop_the_repair() {
         let usage = || world.cluster.of(target, "GET /v1/quotas", &[], b"").text();
         until("the target knows the usage", || usage().contains(r#""used_objects":30"#).then_some(()));
         assert_eq!(world.cluster.of(0, &line, &[], b"x").status, 403);
+        // The owner of the new name refuses a rename, and the client must not retry that.
+        let to = world.cluster.name_of(BUCKET, target);
+        let (from, owner) = (super::name(0), world.cluster.owner(BUCKET, &super::name(0)));
+        let rename = format!(r#"{{"action":"rename-obj","name":"{to}"}}"#);
+        let line = format!("POST /v1/objects/{BUCKET}/{from}?provider=ais");
+        let sent_on = world.cluster.of(0, &line, &[], rename.as_bytes());
+        let (_, target) = sent_on.field("location").unwrap().split_once("/v1/").unwrap();
+        let refused = world.cluster.of(owner, &format!("POST /v1/{target}"), &[], rename.as_bytes());
+        assert!(refused.status == 403 && refused.text().contains("quota"), "{refused:?}");
     }
+    // An object may be replaced by one that is not larger.
+    let (line, old) = (format!("PUT {}", path(2)), super::body(2, 1));
+    assert_eq!(world.cluster.of(0, &line, &[], &[&old[..], b"x"].concat()).status, 403);
+    assert_eq!(world.cluster.of(0, &line, &[], &old).status, 200);
+    assert_eq!(world.cluster.of(0, &format!("PUT {}", path(0)), &[], b"x").status, 200);
     let lost = world.target(1, 0);
     erase(&mut world, 1);
     until("the lost target is removed", || (world.act("rm-unsafe", &lost).status == 200).then_some(()));
     until("each object has two replicas", || (world.files(2) + world.files(3) == 60).then_some(()));
     settled(&world.cluster);
-    all_there(&world, &[1; 30]);
+    assert_eq!(world.cluster.of(0, &format!("GET {}", path(0)), &[], b"").body, b"x");
+    let away = AtomicUsize::new(0);
+    let port = world.cluster.nodes[0].port;
+    (1..30).for_each(|object| assert!(read(port, object, &away) == Some(super::body(object, 1)), "{object}"));
 }

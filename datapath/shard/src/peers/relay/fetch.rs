@@ -14,7 +14,7 @@ use weir_types::{Bucket, ByteRange, ObjectName, RangeError, limits};
 use super::link::{Link, LinkError, Turn};
 use super::{LAST_WORDS, address, answer_within, failed, while_here};
 use crate::fail::Failure;
-use crate::object::place::There;
+use crate::object::place::{PlaceError, There};
 use crate::object::transform::Transforming;
 use crate::peers::fields::{NEED_HEADER, RECORD_HEADER};
 use crate::peers::stand_in;
@@ -208,6 +208,9 @@ pub async fn have_copied(
     let (path, body_bytes) = (path_of(bucket, name), 0);
     let asked = Asked { method: Method::Put, path, query, fields: &fields, body_bytes };
     let (mut link, reply) = ask(shard, grant, there, &asked).await?;
+    if !matches!(reply.status, 200 | 404) {
+        return Err(refusal(there, &mut link, &reply).await);
+    }
     let whole = reply.bytes()
         + reply.length.map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX)).min(1 << 20);
     if reply.keep_alive && link.conn.pending().len() == whole {
@@ -216,8 +219,7 @@ pub async fn have_copied(
     }
     match reply.status {
         200 => Ok(()),
-        404 => Err(StoreError::NotFound { bucket: bucket.clone(), name: name.clone() }.into()),
-        other => Err(failed(there, LinkError::Answered(other))),
+        _ => Err(StoreError::NotFound { bucket: bucket.clone(), name: name.clone() }.into()),
     }
 }
 
@@ -247,15 +249,24 @@ pub(crate) async fn have_transformed(
     match reply.status {
         200 => Ok(()),
         404 => Err(StoreError::NotFound { bucket: bucket.clone(), name: name.clone() }.into()),
-        422 => {
-            let unread = || format!("t[{}] has noted the reason", there.owner);
-            Err(EtlError::Failed(reason(&mut link, &reply).await.unwrap_or_else(unread)).into())
-        }
-        other => Err(failed(there, LinkError::Answered(other))),
+        _ => Err(refusal(there, &mut link, &reply).await),
     }
 }
 
-/// The text of a transformer's error in the answer of another node. `None` if it does not arrive.
+/// The failure for an answer that refuses a copy. A lasting refusal keeps its status and its reason, so that no client
+/// retries it.
+async fn refusal(there: &There, link: &mut Link, reply: &Reply) -> Failure {
+    let lasting: fn(String) -> Failure = match reply.status {
+        403 => |why| PlaceError::Denied(why).into(),
+        422 => |why| EtlError::Failed(why).into(),
+        507 => Failure::Full,
+        other => return failed(there, LinkError::Answered(other)),
+    };
+    let unread = || format!("t[{}] answered {}, and has noted the reason", there.owner, reply.status);
+    lasting(reason(link, reply).await.unwrap_or_else(unread))
+}
+
+/// The text of the error in the answer of another node. `None` if it does not arrive.
 async fn reason(link: &mut Link, reply: &Reply) -> Option<String> {
     // Allow more than the text's limit: an AIS error escapes some characters and has other fields too.
     let most = 2 * limits::ETL_ERROR_BYTES_MAX + 1024;
