@@ -110,6 +110,8 @@ pub async fn change(
         }
         let done = match moves.spread(named.bucket) {
             (1, false) if !has_copies && arrival.is_none() => home.disk().commits.change(change).await,
+            // An upload has no copies, and a target drops it when the name has another owner.
+            _ if matches!(change, Change::DropUpload { .. }) => home.disk().commits.change(change).await,
             (copies, _) => mirror::change(volumes, moves, &home.set, copies, change, arrival).await,
         };
         match done {

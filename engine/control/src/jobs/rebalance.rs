@@ -114,7 +114,7 @@ async fn objects(core: &Core, version: u64, progress: &Progress) {
     while let Some(view) = work.view() {
         let moved = progress.done().objects;
         work.round.lock().begin();
-        // A sync moves the objects of protected buckets.
+        // A sync moves the objects and uploads of protected buckets.
         let is_protected = |bid| view.bmd.replicas().is_some_and(|replicas| replicas.has(bid));
         for (bucket, _) in
             view.bmd.iter().filter(|(bucket, info)| !is_protected(info.bid) && bucket.slices_of().is_none())
@@ -131,6 +131,38 @@ async fn objects(core: &Core, version: u64, progress: &Progress) {
         }
         rest = if progress.done().objects > moved { first } else { (rest * 2).min(longest) };
         runtime::sleep(rest).await;
+    }
+}
+
+/// Moves this target's open uploads to the owners of their names, while `view` returns a view. They do not count as
+/// objects. Calls `leave` with each upload that stays here, and the reason.
+pub(super) async fn uploads(
+    core: &Core,
+    bucket: &Bucket,
+    view: impl Fn() -> Option<Arc<ClusterView>>,
+    leave: impl Fn(&dyn Display, &dyn Display),
+) {
+    let uploads = match core.backend.uploads(bucket).await {
+        Ok(uploads) => uploads,
+        Err(error) => return leave(bucket, &error),
+    };
+    for Upload { key: name, id: upload, .. } in uploads {
+        let Some(view) = view() else { return };
+        let owner = view.owner(bucket, name.as_str());
+        if owner.is_some_and(|owner| view.me.is(owner)) {
+            continue;
+        }
+        let what = format!("upload {upload} of {name}");
+        let Some(owner) = owner.filter(|owner| owner.is_here()) else {
+            leave(&what, &"its owner is away");
+            continue;
+        };
+        // After a timeout the owner continues, and the next round checks the upload again.
+        let within = Duration::from_secs(MOVE_SECONDS_MAX);
+        let call = PeerCall::OwnUpload { bucket: bucket.clone(), name, upload, index: view.index };
+        if let Err(error) = core.ask(owner, call, within).await {
+            leave(&what, &error);
+        }
     }
 }
 
@@ -244,7 +276,10 @@ impl Work<'_> {
             stream::iter(moves).for_each_concurrent(MOVES_TOGETHER_MAX, |one| one).await;
             match next {
                 Some(next) => query.start_after = next,
-                None => return self.uploads(bucket).await,
+                None => {
+                    return uploads(self.core, bucket, || self.view(), |what, why| self.leave(what, why))
+                        .await;
+                }
             }
             if any {
                 runtime::sleep(runtime::since(begun).min(REST_MAX)).await;
@@ -273,32 +308,6 @@ impl Work<'_> {
         match self.moved(view, bucket, owner, &name, bytes).await {
             Ok(()) => self.progress.count(bytes),
             Err(error) => self.leave_object(bucket, &name, &error).await,
-        }
-    }
-
-    /// Moves open uploads to the owners of their names. They do not count as objects.
-    async fn uploads(&self, bucket: &Bucket) {
-        let uploads = match self.core.backend.uploads(bucket).await {
-            Ok(uploads) => uploads,
-            Err(error) => return self.leave(bucket, &error),
-        };
-        for Upload { key: name, id: upload, .. } in uploads {
-            let Some(view) = self.view() else { return };
-            let owner = view.smap.owner(hrw::object_digest(bucket, name.as_str()));
-            if owner.is_some_and(|owner| view.me.is(owner)) {
-                continue;
-            }
-            let what = format!("upload {upload} of {name}");
-            let Some(owner) = owner.filter(|owner| owner.is_here()) else {
-                self.leave(&what, &"its owner is away");
-                continue;
-            };
-            // After a timeout the owner continues, and the next round checks the upload again.
-            let within = Duration::from_secs(MOVE_SECONDS_MAX);
-            let call = PeerCall::OwnUpload { bucket: bucket.clone(), name, upload, index: view.index };
-            if let Err(error) = self.core.ask(owner, call, within).await {
-                self.leave(&what, &error);
-            }
         }
     }
 

@@ -14,7 +14,7 @@
 //! The owner decides while no change of the name is under way. So an object that was deleted while a target was away
 //! is deleted there too, and the last good copy is never removed.
 //!
-//! Objects with the fewest replicas come first.
+//! Objects with the fewest replicas come first. Open uploads move to the owners of their names last.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use weir_store::{CommitId, ListQuery, ListedObject};
 use weir_types::limits::{MOVE_SECONDS_MAX, MOVES_TOGETHER_MAX, SLICED_BYTES_MIN};
 use weir_types::{Bucket, ObjectName, SlicesId};
 
-use super::Progress;
+use super::{Progress, rebalance};
 use crate::core::Core;
 use crate::peers::{PeerAnswer, PeerCall};
 use crate::runtime::{self, Bug, injected};
@@ -42,11 +42,15 @@ const REST_MAX: Duration = Duration::from_millis(500);
 const TOGETHER_IDLE: usize = 64;
 /// Backoff between rounds, from the first value to the last. It doubles after a round without progress.
 const AGAIN: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(5)];
+/// Number of rounds that try to move the open uploads. A damaged upload must not keep the sync from ending.
+const UPLOAD_ROUNDS: usize = 20;
+/// Number of passes after which a scrub reports the objects that it could not compare.
+const SCRUB_PASSES: usize = 3;
 
 /// Carries out this target's part of a sync. It ends when every object that this target has is in sync, or when
 /// a new replica plan replaces `plan`.
 pub(super) async fn run(core: &Core, plan: u64, progress: &Progress) {
-    let work = Work { core, plan, progress, left: Mutex::default() };
+    let work = Work { core, plan, progress, scrubs: false, left: Mutex::default() };
     let [first, longest] = AGAIN;
     let mut rest = first;
     while let Some(view) = work.view() {
@@ -56,17 +60,40 @@ pub(super) async fn run(core: &Core, plan: u64, progress: &Progress) {
         let (left, why) = work.left.lock().clone();
         progress.leave(left, &why);
         if left == 0 {
-            return;
+            return work.uploads().await;
         }
         rest = if progress.done().objects > done { first } else { (rest * 2).min(longest) };
         runtime::sleep(rest).await;
     }
 }
 
+/// This target's part of a scrub, if the bucket is protected: has the owners open every replica of their objects, and
+/// replace the missing ones. A sync compares only listings, which do not show that a file is missing.
+pub(super) async fn scrub(core: &Core, bucket: &Bucket, progress: &Progress) {
+    let mut left = (0, String::new());
+    for _ in 0..SCRUB_PASSES {
+        let view = core.view().ok().filter(|view| view.bmd.is_protected(bucket) && !progress.is_over());
+        let Some(plan) = view.and_then(|view| Some(view.bmd.replicas()?.plan)) else { return };
+        let work = Work { core, plan, progress, scrubs: true, left: Mutex::default() };
+        work.bucket(bucket, None).await;
+        if work.view().is_none() {
+            work.leave(bucket, &"the targets of its replicas changed meanwhile");
+        }
+        left = work.left.into_inner();
+        if left.0 == 0 {
+            return;
+        }
+        runtime::sleep(AGAIN[0]).await;
+    }
+    progress.fail(format!("{} not compared with their replicas: {}; scrub again", left.0, left.1));
+}
+
 struct Work<'w> {
     core: &'w Core,
     plan: u64,
     progress: &'w Progress,
+    /// Whether the work is that of a scrub. It visits every object, and counts only those that needed bytes.
+    scrubs: bool,
     /// Number of objects that this round could not bring in sync, and the reason for the first of them.
     left: Mutex<(u64, String)>,
 }
@@ -127,6 +154,32 @@ impl Work<'_> {
         }
     }
 
+    /// Moves the open uploads of protected buckets to the owners of their names. An owner stops asking other targets
+    /// for uploads when the sync has ended.
+    async fn uploads(&self) {
+        let [mut rest, longest] = AGAIN;
+        for round in 1.. {
+            let Some(view) = self.view() else { return };
+            for (bucket, _) in view.bmd.iter().filter(|(bucket, _)| view.bmd.is_protected(bucket)) {
+                rebalance::uploads(self.core, bucket, || self.view(), |what, why| self.leave(what, why))
+                    .await;
+            }
+            let (left, why) = std::mem::take(&mut *self.left.lock());
+            self.progress.leave(left, &why);
+            if left == 0 {
+                return;
+            }
+            if round == UPLOAD_ROUNDS {
+                let why =
+                    format!("{left} open uploads were not moved, and their clients must begin again: {why}");
+                tracing::error!("{why}");
+                return self.progress.explain(why);
+            }
+            runtime::sleep(rest).await;
+            rest = (rest * 2).min(longest);
+        }
+    }
+
     /// Keeps the sync from ending while a disk is out of service. Once the sync ended, objects that exist
     /// only on that disk would count as deleted.
     async fn expect_all_disks(&self) {
@@ -153,6 +206,8 @@ impl Work<'_> {
                 Err(error) => return self.leave(bucket, &error),
             };
             let items = objects.into_iter().filter_map(|(name, object)| item(&view, bucket, name, object));
+            let items =
+                items.map(|item| Item { is_due: item.is_due || self.scrubs && item.owner.is_none(), ..item });
             let items = items.filter(|item| {
                 witnesses.is_none_or(|count| {
                     let digest = hrw::object_digest(bucket, item.name.as_str());
@@ -246,7 +301,8 @@ impl Work<'_> {
             }
             _ => {
                 let sent = self.core.backend.sync_replicas(bucket, &item.name, None).await;
-                sent.map(|bytes| self.progress.count(bytes)).map_err(ControlError::from)
+                let counted = |bytes| self.progress.add(u64::from(bytes > 0 || !self.scrubs), bytes);
+                sent.map(counted).map_err(ControlError::from)
             }
         };
         if let Err(error) = done {

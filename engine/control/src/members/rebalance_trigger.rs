@@ -135,7 +135,11 @@ fn rest_ns(ended: u32) -> u64 {
 fn leaving(view: &ClusterView) -> Vec<weir_cluster::NodeId> {
     let holds = |id: &str| view.moving.as_ref().is_some_and(|m| m.holders().contains(id));
     let targets = view.smap.targets.values().filter(|t| t.flags.any(NodeFlags::DECOMMISSION));
-    let needs = |id: &str| view.bmd.replicas().is_some_and(|replicas| replicas.needs(id));
+    // The sync that follows a change of owners moves the open uploads of protected buckets.
+    let needs = |id: &str| {
+        let is_here = view.smap.targets.get(id).is_some_and(Node::is_here);
+        view.bmd.replicas().is_some_and(|replicas| replicas.needs(id) || is_here && !replicas.is_settled())
+    };
     targets.filter(|t| !holds(t.id.as_str()) && !needs(t.id.as_str())).map(|t| t.id.clone()).collect()
 }
 

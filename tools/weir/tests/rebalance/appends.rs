@@ -1,5 +1,6 @@
 //! Appends to objects whose names get another owner before the flush.
 
+use crate::lost::{protect, settled};
 use crate::nodes::{Answer, ask, content, until};
 use crate::{BUCKET, World};
 
@@ -55,13 +56,21 @@ impl Open {
 
 #[test]
 fn appends_go_on_when_a_target_joins() {
-    let mut world = World::new(2, 20);
+    go_on_after_a_join(World::new(2, 20), |world| drop(world.rebalanced(1)));
+}
+
+#[test]
+fn appends_of_a_protected_bucket_go_on_when_a_target_joins() {
+    go_on_after_a_join(World::with(2, 20, &[], protect), |world| settled(&world.cluster));
+}
+
+fn go_on_after_a_join(mut world: World, wait_for_moves: impl FnOnce(&World)) {
     let mut open: Vec<Open> = (0..APPENDS).map(|number| Open::begin(&world, number)).collect();
     let added = world.add();
     // Some appends continue before any object has moved, and some during the rebalance.
     world.target(added, 0);
     open.iter_mut().take(APPENDS / 2).for_each(|open| open.add(&world, 5));
-    world.rebalanced(1);
+    wait_for_moves(&world);
     let moved = open.iter().filter(|open| world.cluster.owner(BUCKET, &open.name) == added).count();
     assert!(moved > 0, "no append has the new owner");
     for open in &mut open {

@@ -1,5 +1,6 @@
 //! Multipart uploads whose names get another owner while they are in progress.
 
+use crate::lost::{protect, settled};
 use crate::nodes::{Answer, content, until};
 use crate::{BUCKET, World};
 
@@ -152,4 +153,37 @@ fn uploads_go_on_when_a_target_leaves() {
     assert_eq!(world.act("start-maintenance", &id).status, 200);
     world.rebalanced(1);
     go_on_and_end(&world, open, &[1, 2]);
+}
+
+#[test]
+fn uploads_of_a_protected_bucket_go_on_when_targets_join_and_leave() {
+    let mut world = World::with(2, 20, &[], protect);
+    let begin = |number| {
+        let mut open = Open::begin(&world, number);
+        open.send(&world, 1, 1, content(number as u64, 1000));
+        open
+    };
+    let mut open: Vec<Open> = (0..UPLOADS).map(begin).collect();
+    let is_at_owner =
+        |world: &World, upload: &Open| upload.holders(world) == [world.cluster.owner(BUCKET, &upload.name)];
+    let added = world.add();
+    world.target(added, 0);
+    // Some uploads continue all the time, so their new owners must ask for them. The sync moves the others.
+    until("the new target owns names", || {
+        for upload in &mut open[..4] {
+            upload.listed(&world, 0);
+            upload.send(&world, 0, 1, content(7, 2000));
+        }
+        open.iter().any(|upload| world.cluster.owner(BUCKET, &upload.name) == added).then_some(())
+    });
+    settled(&world.cluster);
+    assert!(open.iter().all(|upload| is_at_owner(&world, upload)));
+    // A target that leaves is stopped as soon as the map has dropped it.
+    let leaver = world.target(added, 0);
+    assert_eq!(world.act("decommission-node", &leaver).status, 200);
+    until("the target has left", || {
+        world.json("GET /v1/cluster?what=smap", b"")?["tmap"].get(&leaver).is_none().then_some(())
+    });
+    assert!(open.iter().all(|upload| is_at_owner(&world, upload)));
+    open.iter().for_each(|upload| upload.complete(&world, 1));
 }

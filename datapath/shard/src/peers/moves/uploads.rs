@@ -28,7 +28,7 @@ use crate::shard::Shard;
 
 /// Takes the upload from all targets that may hold it. Other requests for the same upload wait meanwhile.
 pub(crate) async fn own(shard: &Shard, place: &Place, id: &str) -> Result<(), Failure> {
-    let holders = place.holders();
+    let holders = place.holders_of_uploads();
     if holders.is_empty() {
         return Ok(());
     }
