@@ -357,6 +357,10 @@ impl DiskManager {
     /// Takes failed disks out of service.
     fn look(&mut self, walker: &WalkerPort) {
         let now = self.disks.now();
+        if now.disks.iter().any(|disk| disk.mountpath.take_rebuilt()) {
+            // The new index lacks the names whose files are missing. Other disks or targets may have these objects.
+            walker.moves().out_of_sync().mark();
+        }
         let failed = |disk: &Disk| {
             let errors = disk.mountpath.stats().read_errors;
             let reads = || (errors >= limits::DISK_READ_ERRORS_MAX).then(|| format!("{errors} reads failed"));

@@ -156,6 +156,13 @@ pub fn change<'a>(
                 return Ok(Outcome::Misplaced(Box::new(change)));
             }
             others.settle_doubt(set, copies).await?;
+            let needs_object = match &change {
+                Change::Put(put) => !put.terms.is_empty(),
+                other => matches!(other, Change::Delete { .. } | Change::SetCustom { .. }),
+            };
+            if needs_object && !Box::pin(others.recover(set, copies)).await? {
+                return Ok(Outcome::Misplaced(Box::new(change)));
+            }
             old_slices = others.present_slices(set, copies).await;
         }
         let targets = others.as_ref().map(Others::part).or(arrival.map(Arrival::part));

@@ -8,11 +8,13 @@
 //! | `owner` | gives a change to the other targets |
 //! | `sync` | brings the other targets in line with the owner |
 //! | `restore` | gives the owner the bytes of an object that is damaged there, or only a stub |
+//! | `missing` | gives the owner an object whose file it has lost |
 //! | `slices` | places, joins and removes the slices of large objects |
 //! | `arrivals` | carries out the owner's changes at the other targets, in the owner's order |
 //! | `port` | the messages between them; the shards send these |
 
 mod arrivals;
+mod missing;
 mod owner;
 mod port;
 mod restore;
@@ -29,6 +31,7 @@ use weir_types::Bucket;
 use crate::locks::NameLocks;
 use crate::mirror::dirty::OutOfSync;
 pub use arrivals::{Arrival, Arrivals};
+pub use missing::recover;
 pub(crate) use owner::Others;
 pub use port::{Answer, Delivery, Letter, Order, TargetPort, Undelivered};
 pub use restore::restore;
@@ -44,6 +47,7 @@ pub struct ReplicaState {
     /// Whether this node has lost objects and the cluster does not know that yet. Until the cluster does, this node
     /// may own names whose objects it has lost.
     pub loss: OutOfSync,
+    undone: missing::Undone,
 }
 
 impl ReplicaState {

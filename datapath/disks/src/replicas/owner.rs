@@ -34,8 +34,8 @@ pub(crate) struct Others<'o> {
     plan: u64,
     /// The targets that must have each change.
     pub(super) ids: Vec<NodeId>,
-    /// Whether one of the other targets may have a change that this node has not committed.
-    were_told: Cell<bool>,
+    /// The change that other targets may have, although this node has not committed it.
+    told: Cell<Option<CommitId>>,
     /// The slices that were sent for that change.
     cut: Cell<Option<SlicesId>>,
 }
@@ -55,16 +55,7 @@ impl<'o> Others<'o> {
         moves.replicas.refuse_after_loss()?;
         let ids = name.others().into_iter().cloned().collect();
         let plan = plan_of(&view).unwrap_or(0);
-        Ok(Some(Self {
-            volumes,
-            moves,
-            named,
-            view,
-            plan,
-            ids,
-            were_told: Cell::new(false),
-            cut: Cell::new(None),
-        }))
+        Ok(Some(Self { volumes, moves, named, view, plan, ids, told: Cell::new(None), cut: Cell::new(None) }))
     }
 
     /// Waits while a former owner may still answer reads of the name. Returns `true` if it had to wait. In that case
@@ -96,7 +87,7 @@ impl<'o> Others<'o> {
             view: self.view.clone(),
             plan,
             ids: Vec::new(),
-            were_told: Cell::new(false),
+            told: Cell::new(None),
             cut: Cell::new(None),
         }
     }
@@ -115,9 +106,8 @@ impl<'o> Others<'o> {
 
     /// Undoes a failed change on the other targets, and removes its slices. Returns whether the cleanup is complete.
     pub(crate) async fn take_back(&self, set: &DiskSet, copies: usize) -> bool {
-        if !self.were_told.get() {
-            return true;
-        }
+        let Some(commit) = self.told.get() else { return true };
+        self.moves.replicas.undone.note(self.named.digest, commit);
         if let Err(error) = self.bring_in_sync(set, copies).await {
             let Named { bucket, name, .. } = self.named;
             tracing::debug!(%bucket, %name, "other targets may have a change that was given up: {error}");
@@ -145,7 +135,7 @@ impl<'o> Others<'o> {
     ) -> Result<bool, CommitError> {
         let (turn, record) = (record.commit, Arc::new(record));
         let slices = self.slices_for(&record);
-        self.were_told.set(true);
+        self.told.set(Some(turn));
         if let (Replicate::Put(object), Some(slices)) = (&change, &slices) {
             self.cut.set(Some(slices.id));
             if !Box::pin(slices.store(volume, object, turn)).await? {
@@ -208,29 +198,36 @@ impl<'o> Others<'o> {
 
     /// Tells one target to make a change, and retries while the target does not answer. Returns `false` if the replica
     /// plan has changed meanwhile.
-    pub(super) async fn tell(
+    pub(super) async fn tell(&self, to: &NodeId, turn: CommitId, order: Order) -> Result<bool, StoreError> {
+        let mut answer = self.insist(to, turn, &order).await?;
+        if let (Some(Answer::Differs), Order::SetCustom { over, record }) = (&answer, order) {
+            // The target lacks the version whose metadata changes, so send it the whole replica.
+            answer = self.insist(to, turn, &Order::Own { commit: over, record }).await?;
+        }
+        match answer {
+            Some(Answer::Done) => Ok(true),
+            Some(_) => Err(failed(to, "its answer does not match the request")),
+            None => Ok(false),
+        }
+    }
+
+    /// Repeats a message until the target answers. Returns `None` if the replica plan has changed meanwhile.
+    pub(super) async fn insist(
         &self,
         to: &NodeId,
         turn: CommitId,
-        mut order: Order,
-    ) -> Result<bool, StoreError> {
+        order: &Order,
+    ) -> Result<Option<Answer>, StoreError> {
         let handle = self.volumes.handle();
         let give_up = handle.now() + Duration::from_secs(limits::REPLICA_SECONDS_MAX);
         loop {
-            let answer = self.send(to, turn, order.clone()).await;
-            if let (Ok(Answer::Differs), Order::SetCustom { over, record }) = (&answer, &order) {
-                // The target lacks the version whose metadata changes, so send it the whole replica.
-                order = Order::Own { commit: *over, record: record.clone() };
-                continue;
-            }
-            let why = match answer {
-                Ok(Answer::Done) => return Ok(true),
-                Ok(_) => "its answer does not match the request".into(),
+            let why = match self.send(to, turn, order.clone()).await {
+                Ok(answer) => return Ok(Some(answer)),
                 Err(Undelivered::Later(why)) => why,
                 Err(why) => return Err(undelivered(to, why)),
             };
             if self.moves.view().and_then(|view| plan_of(&view)) != Some(self.plan) {
-                return Ok(false);
+                return Ok(None);
             }
             if handle.now() >= give_up {
                 return Err(failed(to, &why));

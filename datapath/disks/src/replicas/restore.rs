@@ -110,7 +110,7 @@ impl Others<'_> {
         self.volume(set)?.patch(&object, elsewhere).await
     }
 
-    /// Takes the object from a target that has a newer version. Used only for a name whose targets were all
+    /// Takes the object from another target, because it is missing here or all targets of the name were
     /// lost. A stub is stored without the sizes of its parts.
     pub(super) async fn take(
         &self,

@@ -1,6 +1,7 @@
 //! Brings the other targets of a name in line with its owner: after a failed change, after the owner changed, and in
 //! a sync of all replicas.
 //!
+//! An owner that has lost the object takes it from a witness first ([`super::missing`]).
 //! The owner sends its version of the object to each target, or tells the target to remove its replica. If another
 //! target has a greater commit ID, the owner first gives its own object a new commit ID. So the commit IDs of a name
 //! only grow, at every target.
@@ -27,10 +28,10 @@ use crate::relocate::What;
 use crate::set::DiskSet;
 
 /// Other targets with their records of a name.
-type There<'t> = Vec<(&'t NodeId, Option<Box<Record>>)>;
+pub(super) type There<'t> = Vec<(&'t NodeId, Option<Box<Record>>)>;
 
 /// Creates the missing replicas and slices of a name that this target owns. `at` is another target that may
-/// have the object, although it should not. Returns the number of bytes sent.
+/// have the object, although it should not. Returns the number of bytes sent or taken back.
 ///
 /// The name may also be that of a slice on `at`. The slice is then removed, unless the object needs it there.
 #[inline(never)]
@@ -116,8 +117,10 @@ impl Others<'_> {
         self.slices_for(self.present(set, copies).await.ok()?.as_deref()?)
     }
 
-    /// Brings each target in sync. If the object turns out to be damaged here, it is restored first. Returns the bytes sent.
+    /// Brings each target in sync. If the object turns out to be damaged here, it is restored first. Returns the bytes
+    /// sent, and those of an object that was missing here.
     async fn repair(&self, set: &DiskSet, copies: usize, at: Option<&NodeId>) -> Result<u64, CommitError> {
+        let was_missing = matches!(self.present(set, copies).await, Ok(None));
         let mut is_restored = false;
         loop {
             match self.distribute(set, copies, at).await {
@@ -125,6 +128,9 @@ impl Others<'_> {
                     let here = self.present(set, copies).await?.ok_or(error)?;
                     self.restore(set, copies, &here).await?;
                     is_restored = true;
+                }
+                Ok(sent) if was_missing => {
+                    return Ok(sent + self.present(set, copies).await?.map_or(0, |here| here.size));
                 }
                 done => return done,
             }
@@ -219,7 +225,10 @@ impl Others<'_> {
         asked.retain(|id| self.view.me.target.as_ref() != Some(*id));
         let looks = join_all(asked.into_iter().map(|to| self.look(to))).await;
         let there: There<'_> = looks.into_iter().collect::<Result<_, _>>()?;
-        let mut here = self.present(set, copies).await?;
+        let mut here = match self.present(set, copies).await? {
+            None => self.take_missing(set, copies, &there).await?,
+            here => here,
+        };
         let objects = there.iter().filter_map(|(target, record)| Some((*target, record.as_deref()?)));
         if let Some((from, greatest)) = objects.max_by_key(|(_, record)| (record.commit, !record.is_stub()))
             && Some(greatest.commit) > here.as_ref().map(|record| record.commit)

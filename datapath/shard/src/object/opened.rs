@@ -192,7 +192,7 @@ pub(crate) async fn open_record(shard: &Shard, place: &Place) -> Result<(Rc<Open
 }
 
 /// Checks the result `opened` for a protected name that this target owns. If a former owner may have left the replicas
-/// different, brings them in sync and opens the object again.
+/// different, brings them in sync and opens the object again. It also does so if only the replicas have the object.
 async fn without_doubt(
     shard: &Shard,
     place: &Place,
@@ -209,10 +209,14 @@ async fn without_doubt(
         Err(error) if error.is_not_found() => None,
         Err(_) => return opened,
     };
-    if !name.may_differ(version) {
+    let object = (&place.bucket, &place.name);
+    if name.may_differ(version) {
+        replicas::settle_doubt(&shard.volumes, moves, object).await.map_err(of_replicas)?;
+    } else if version.is_some()
+        || !replicas::recover(&shard.volumes, moves, object).await.map_err(of_replicas)?
+    {
         return opened;
     }
-    replicas::settle_doubt(&shard.volumes, moves, (&place.bucket, &place.name)).await.map_err(of_replicas)?;
     open_here(shard, place).await
 }
 

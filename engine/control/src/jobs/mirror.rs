@@ -2,16 +2,19 @@
 //!
 //! * `make-n-copies` creates or removes copies of a bucket's objects, until each has as many as the bucket's
 //!   properties say.
-//! * `scrub` also reads and verifies all copies, and replaces damaged ones from good ones.
+//! * `scrub` also reads and verifies all copies, and replaces damaged ones from good ones. It replaces the missing
+//!   replicas of protected objects, and reports listed objects that have no file.
 //! * `put-copies` repairs all buckets of one target after its process died or a disk failed.
 
 use std::sync::Arc;
 
-use weir_types::Bucket;
+use weir_store::ListQuery;
+use weir_types::{Bucket, ObjectName};
 
-use super::Progress;
-use super::walk::is_there;
+use super::walk::{PAGE, is_there};
+use super::{Progress, sync_replicas};
 use crate::core::Core;
+use crate::{BackendError, LocalPage};
 
 /// Carries out this target's part for one bucket.
 pub(super) async fn copies(core: &Core, bucket: &Bucket, bid: u64, thorough: bool, progress: &Arc<Progress>) {
@@ -35,6 +38,49 @@ pub(super) async fn copies(core: &Core, bucket: &Bucket, bid: u64, thorough: boo
     if let Err(error) = done {
         progress.fail(error.to_string());
     }
+    if thorough {
+        sync_replicas::scrub(core, bucket, progress).await;
+        if let Err(error) = expect_files(core, bucket, progress).await {
+            progress.fail(format!("the listing of {bucket} was not compared with its files: {error}"));
+        }
+    }
+}
+
+/// Fails the part if this target lists objects that none of its disks has. For a protected object, only its owner does.
+async fn expect_files(core: &Core, bucket: &Bucket, progress: &Progress) -> Result<(), BackendError> {
+    let mut query = ListQuery { limit: PAGE, ..ListQuery::default() };
+    let (mut lost, mut first) = (0, None);
+    while let Some(view) = core.view().ok().filter(|_| !progress.is_over()) {
+        let (objects, next) = core.backend.list_page(bucket, &query).await.and_then(LocalPage::read)?;
+        for (name, _) in objects {
+            let is_own = !view.bmd.is_protected(bucket) || view.is_own(bucket, name.as_str());
+            if is_own && is_lost(core, bucket, &name).await? {
+                lost += 1;
+                first.get_or_insert(name);
+            }
+        }
+        let Some(next) = next else { break };
+        query.start_after = next;
+    }
+    if let Some(name) = first {
+        progress.fail(format!(
+            "{lost} listed objects have no file, such as {bucket}/{name}: write them again, or delete them"
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a name is listed and has no file. The pass over the copies reports files that cannot be read.
+async fn is_lost(core: &Core, bucket: &Bucket, name: &ObjectName) -> Result<bool, BackendError> {
+    let has_no_file = async || matches!(core.backend.object(bucket, name).await, Ok(None));
+    if !has_no_file().await {
+        return Ok(false);
+    }
+    // A client may have deleted the object since it was listed, and may write it again.
+    core.backend.settle(bucket).await?;
+    let query = ListQuery { prefix: name.as_str().to_owned(), limit: 1, ..ListQuery::default() };
+    let (listed, _) = core.backend.list_page(bucket, &query).await.and_then(LocalPage::read)?;
+    Ok(listed.iter().any(|(listed, _)| listed == name) && has_no_file().await)
 }
 
 /// Repairs copies that may be out of sync, in all buckets with copies. Copies can get out of sync when this

@@ -6,6 +6,7 @@ mod appends;
 mod copies;
 mod damaged;
 mod lost;
+mod missing;
 #[path = "../nodes/mod.rs"]
 mod nodes;
 mod schemes;
