@@ -219,6 +219,7 @@ fn serve(stream: &TcpStream, shared: &(Mutex<State>, Condvar)) -> io::Result<()>
             Some(Fault::Refuse(status, code)) => error(status, code),
             Some(Fault::ErrorIn200(code)) => (200, Vec::new(), error(500, code).2),
             Some(Fault::RefuseKey(key)) => {
+                asked.headers.remove("content-md5");
                 let body = String::from_utf8_lossy(&asked.body).replace(&format!("<Key>{key}</Key>"), "");
                 carry_out(&mut shared.0.lock().unwrap(), &Asked { body: body.into_bytes(), ..asked });
                 let error = format!("<Error><Key>{key}</Key><Code>AccessDenied</Code></Error>");
