@@ -59,6 +59,10 @@ pub use jobs::{MakeCall, Missing, ReadCall, ReadWhat, Unread};
 pub use log::{LogLine, LogTail};
 pub use metrics_text::metric_label;
 pub use raft::command::{Applied, Command, Refused};
+pub use raft::recovery::{
+    AllowedGaps, DiskFacts, FoundBucket, PROCEDURE, RecoveryError, Restored, SAVED_BYTES_MAX, Saved, restore,
+    salvage,
+};
 pub use request::{ControlOp, ControlRequest, ControlResponse, Overloaded};
 pub(crate) use runtime::now_ns;
 pub use thread::Control;

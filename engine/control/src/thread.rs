@@ -17,6 +17,7 @@ use weir_types::limits::CONTROL_QUEUE_MAX;
 use crate::core::Core;
 use crate::handle::{Call, Message, Shared};
 use crate::raft::db::Db;
+use crate::raft::history::begin_term;
 use crate::raft::node::{RaftNode, identity};
 use crate::removal::Removals;
 use crate::{
@@ -113,6 +114,7 @@ fn runtime(everywhere: Option<CpuSet>) -> Result<tokio::runtime::Runtime, Contro
 async fn prepare(config: ControlConfig, backend: Arc<dyn Backend>) -> Result<Arc<Core>, ControlError> {
     let db = Db::open(&config.state_dir)?;
     let identity = identity(&db, &config).await?;
+    begin_term(&db, &identity, &config).await?;
     let raft = RaftNode::begin(db, identity, &config).await?;
     let removals = Removals::default();
     let link = peers::CoreLink::default();
@@ -149,6 +151,8 @@ async fn begin_company(
     let ids: Vec<String> = identity.me(config.roles).ids().map(ToString::to_string).collect();
     let verifier = PeerVerifier::new(peers_config.key.clone(), identity.cluster.as_str(), ids);
     let listener = peers::listen(peers_config.listen).await?;
+    tokio::spawn(raft.clone().stop_if_outdated(hub.backend.clone()));
+    tokio::spawn(raft.clone().await_restored_leader());
     tokio::spawn(peers::serve(listener, verifier, raft.published().peer_tls(peers_config), hub));
     // A cluster that never encrypts writes no keys to its log, so versions without support for keys can read the log.
     let own = peers_config.tls.as_ref().filter(|(_, mode)| *mode != IntraTls::Off);

@@ -111,6 +111,8 @@ pub enum AisOp {
     Attach,
     /// PUT `/v1/cluster/detach`.
     Detach,
+    /// `GET /v1/cluster/backup`: the agreed state as a file. Weir's own.
+    Backup,
     /// PUT `/v1/cluster/proxy/<id>`: make this gateway the leader.
     SetPrimary {
         /// The gateway's ID as sent.

@@ -333,6 +333,7 @@ fn cluster(method: Method, rest: &str, query: &Query<'_>) -> Result<AisOp, AisEr
             assignments: (rest == "set-config").then(|| assignments(query)),
             transient: query.flag("transient"),
         }),
+        (Method::Get, "backup") => Ok(AisOp::Backup),
         (Method::Put, "attach") => Ok(AisOp::Attach),
         (Method::Put, "detach") => Ok(AisOp::Detach),
         (Method::Put, "load-x509") => Ok(AisOp::LoadCertificate { node: None }),

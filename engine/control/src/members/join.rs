@@ -24,15 +24,20 @@ pub(crate) async fn meet(
     let own = [config.intra_control.authority(), peers.listen.to_string()];
     let is_first = peers.seeds.first().is_none_or(|first| own.contains(first));
     let others: Vec<&String> = peers.seeds.iter().filter(|seed| !own.contains(seed)).collect();
-    let tls = peers.tls(&Me::default(), |_| None);
-    search(&Peers::joining(peers.key.clone(), tls), &others, is_first).await
+    search(peers, &others, is_first).await
+}
+
+/// Whether a process of some cluster runs at one of these control listeners.
+pub(crate) async fn any_answers(peers: &PeersConfig, endpoints: &[&String]) -> bool {
+    matches!(search(peers, endpoints, true).await, Ok(Some(_)))
 }
 
 async fn search(
-    peers: &Peers,
+    config: &PeersConfig,
     seeds: &[&String],
     is_first: bool,
 ) -> Result<Option<ClusterUuid>, ControlError> {
+    let peers = Peers::joining(config.key.clone(), config.tls(&Me::default(), |_| None));
     let begin = runtime::now();
     loop {
         let mut last = String::from("there is none");

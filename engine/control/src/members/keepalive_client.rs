@@ -8,10 +8,10 @@ use weir_types::limits::KEEPALIVE_MILLIS;
 
 use super::PeersState;
 use super::process::processes;
-use crate::ControlError;
 use crate::peers::{Keepalive, KeepaliveAnswer, PeerAnswer, PeerCall, PeerError};
 use crate::raft::node::RaftNode;
 use crate::runtime::{self, Bug, injected};
+use crate::{ControlError, PROCEDURE};
 
 /// Interval between two keepalives.
 const KEEPALIVE: Duration = Duration::from_millis(KEEPALIVE_MILLIS);
@@ -84,10 +84,11 @@ impl RaftNode {
             // The leader knows this process, and needs a moment before it can grant a lease.
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Wait)) => {}
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Removed)) => {
-                self.refused(
-                    peers_state,
-                    "it was taken off the map: give it an empty state directory to join anew",
+                let why = format!(
+                    "it was taken off the map, or the gateways have an old state. Keep its directory and disks, and \
+                     {PROCEDURE}. With another directory and other disks it joins as a new node"
                 );
+                self.refused(peers_state, &why);
             }
             // Only a refusal by a seed counts. An address from the map may have passed to a process of
             // another cluster, whose refusal says nothing about this cluster.
@@ -134,6 +135,9 @@ impl RaftNode {
         let begin = runtime::now();
         loop {
             let lent = peers_state.lent.notified();
+            if let Some(why) = peers_state.outdated.borrow().clone() {
+                return Err(ControlError::NotTaken(why));
+            }
             if self.lease().holds(runtime::now()) && self.is_on_map(peers_state) {
                 return Ok(());
             }

@@ -26,6 +26,10 @@ impl RaftNode {
         if !is_new && !hello.nodes.iter().any(known) {
             return KeepaliveAnswer::Removed;
         }
+        if hello.applied > self.progress().last_log {
+            // The process has a newer state than this one, so this one cannot vouch for it.
+            return KeepaliveAnswer::Wait;
+        }
         let mut leading = peers_state.leading.lock();
         let Some(leading) = leading.as_mut() else { return KeepaliveAnswer::NotLeader };
         let (id, endpoint, now) = (main.id.as_str(), main.intra_control.authority(), runtime::now());

@@ -30,7 +30,7 @@ mod rebalance_trigger;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use join::meet;
+pub(crate) use join::{any_answers, meet};
 pub(crate) use leader_state::{AWAY_AFTER, LeaderState};
 pub(crate) use peers_state::PeersState;
-pub(crate) use process::process_count;
+pub(crate) use process::{process_count, processes};

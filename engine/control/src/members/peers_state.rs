@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use weir_cluster::Node;
 
 use super::LeaderState;
@@ -38,7 +38,9 @@ pub(crate) struct PeersState {
     pub(crate) lent: Notify,
     /// Why the cluster refuses this process, if it does.
     pub(crate) refused: Mutex<Option<String>>,
-    pub(super) db: Db,
+    /// Set when another process has a newer state than this leader: the message for the operator.
+    pub(crate) outdated: watch::Sender<Option<String>>,
+    pub(crate) db: Db,
 }
 
 impl PeersState {
@@ -56,6 +58,7 @@ impl PeersState {
             voting: AtomicBool::new(false),
             lent: Notify::new(),
             refused: Mutex::default(),
+            outdated: watch::Sender::new(None),
             db,
         }
     }

@@ -25,7 +25,7 @@ use weir_types::limits::{
 };
 
 use super::refusals::Refusals;
-use super::{PATH, PeerCall, PeerService, now_ms};
+use super::{PATH, PeerAnswer, PeerCall, PeerService, now_ms};
 use crate::ControlError;
 use crate::raft::command::Command;
 
@@ -170,7 +170,10 @@ impl Server {
         } else if !matches!(call, PeerCall::Who) {
             return Err(forbidden(format!("{}: expected a member of the cluster", call.name())));
         }
-        let answer = self.hub.answer(call).await;
+        let answer = match self.hub.raft.other_history(&call) {
+            Some(why) => PeerAnswer::Failed(why),
+            None => self.hub.answer(call).await,
+        };
         let body = postcard::to_stdvec(&answer).map_err(|e| bad(format!("answer to a node: {e}")))?;
         Ok((StatusCode::OK, body))
     }

@@ -44,6 +44,14 @@ pub(super) mod key {
     pub(crate) const SNAPSHOT_META: &str = "snapshot_meta";
     /// The snapshot's bytes.
     pub(crate) const SNAPSHOT: &str = "snapshot";
+    /// The message with which a gateway refuses to start, after another process has shown a newer state.
+    pub(crate) const OUTDATED: &str = "outdated";
+    /// The term in which that happened.
+    pub(crate) const FORKED: &str = "forked";
+    /// Whether the node was salvaged, and has yet to wait for a restored gateway.
+    pub(crate) const SALVAGED: &str = "salvaged";
+    /// The vote that the last restore wrote, and the state that it replaced.
+    pub(crate) const BEFORE_RESTORE: &str = "before_restore";
 }
 
 /// The format written here. A file with another format is refused.
@@ -100,14 +108,19 @@ impl Db {
         let wrap = |what: String| ControlError::State { path: path.clone(), what };
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|e| wrap(e.to_string()))?;
         let fresh = !path.exists();
-        let database =
-            Database::builder().set_cache_size(CACHE_BYTES).create(&path).map_err(|e| match e {
-                redb::DatabaseError::DatabaseAlreadyOpen => ControlError::Locked { path: path.clone() },
-                e => wrap(e.to_string()),
-            })?;
+        // redb cannot open a file whose creation was interrupted. So a new file gets its name when it is complete.
+        let at = if fresh { path.with_added_extension("new") } else { path.clone() };
+        if fresh && at.exists() {
+            fs::remove_file(&at).map_err(|e| wrap(e.to_string()))?;
+        }
+        let database = Database::builder().set_cache_size(CACHE_BYTES).create(&at).map_err(|e| match e {
+            redb::DatabaseError::DatabaseAlreadyOpen => ControlError::Locked { path: path.clone() },
+            e => wrap(e.to_string()),
+        })?;
         let db = Self { database: Arc::new(database) };
         db.prepare().map_err(|e| wrap(e.to_string()))?;
         if fresh {
+            fs::rename(&at, &path).map_err(|e| wrap(e.to_string()))?;
             // A new file's name is durable only after its directory is synced.
             let sync = |at: &Path| fs::File::open(at).and_then(|d| d.sync_all());
             sync(dir).map_err(|e| wrap(e.to_string()))?;
@@ -203,8 +216,24 @@ impl Db {
 
     /// Writes a single value durably on the caller's thread: for startup, before Raft runs.
     pub(super) fn put_now<T: Serialize>(&self, key: &'static str, value: &T) -> Result<(), DbError> {
+        self.write_now(|tx| put(tx, key, value))
+    }
+
+    /// Runs `read` on the caller's thread, while Raft does not run.
+    pub(super) fn read_now<T>(
+        &self,
+        read: impl FnOnce(&ReadTransaction) -> Result<T, DbError>,
+    ) -> Result<T, DbError> {
+        read(&self.database.begin_read()?)
+    }
+
+    /// Runs `write` on the caller's thread and makes it durable, while Raft does not run.
+    pub(super) fn write_now(
+        &self,
+        write: impl FnOnce(&WriteTransaction) -> Result<(), DbError>,
+    ) -> Result<(), DbError> {
         let tx = self.database.begin_write()?;
-        put(&tx, key, value)?;
+        write(&tx)?;
         tx.commit()?;
         Ok(())
     }

@@ -19,7 +19,7 @@ use weir_cluster::{ClusterView, Ledger, Me};
 
 use super::absence::Absences;
 use super::command::Answer;
-use super::db::{self, Db, DbError, META, key};
+use super::db::{self, Db, DbError, LOG, META, key};
 use super::state::State;
 use super::types::{Entry, LogId, SnapshotMeta, StorageError, StoredMembership, Types};
 use crate::runtime;
@@ -152,16 +152,32 @@ pub(crate) struct Machine {
 impl Machine {
     /// Opens the state machine with the state of the stored snapshot, or with an empty state.
     pub(crate) fn open(db: Db, published: Published) -> Result<Self, DbError> {
-        let mut current = Current::default();
-        if let Some(meta) = db.value_now::<SnapshotMeta>(key::SNAPSHOT_META)? {
-            let bytes = db.snapshot_now()?.unwrap_or_default();
-            current = restored(&meta, &bytes)?;
-        }
+        let current = of_snapshot(&db)?;
         if let Some(view) = current.state.view() {
             published.publish(view);
         }
         Ok(Self { db, current: Arc::new(Mutex::new(current)), published })
     }
+}
+
+fn of_snapshot(db: &Db) -> Result<Current, DbError> {
+    match db.value_now::<SnapshotMeta>(key::SNAPSHOT_META)? {
+        Some(meta) => restored(&meta, &db.snapshot_now()?.unwrap_or_default()),
+        None => Ok(Current::default()),
+    }
+}
+
+/// The state of a stopped node after all entries of its log, and the ID of the last one. The node may not know yet
+/// that its last entries were committed and acknowledged, so they count too.
+pub(super) fn replayed(db: &Db) -> Result<(State, Option<LogId>), DbError> {
+    let mut current = of_snapshot(db)?;
+    let next = current.applied.map_or(0, |id| id.index + 1);
+    db.read_now(|tx| {
+        for row in tx.open_table(LOG)?.range(next..)? {
+            current.apply(db::decode("log entry", row?.1.value())?);
+        }
+        Ok((current.state, current.applied))
+    })
 }
 
 fn restored(meta: &SnapshotMeta, bytes: &[u8]) -> Result<Current, DbError> {

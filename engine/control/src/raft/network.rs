@@ -16,13 +16,15 @@ use openraft::raft::{
 };
 use weir_types::limits::PEER_CALL_MILLIS_MAX;
 
+use super::history::note_outdated;
 use super::machine::Published;
-use super::types::{Peer, RaftId, Types};
-use crate::peers::{PeerAnswer, PeerCall, PeerError, Peers};
+use super::types::{Peer, RaftId, Types, Vote};
+use crate::members::PeersState;
+use crate::peers::{PeerAnswer, PeerCall, PeerError};
 
 /// Creates a link to each peer of the membership.
 pub(crate) struct Links {
-    pub(crate) peers: Option<Arc<Peers>>,
+    pub(crate) peers: Option<Arc<PeersState>>,
     pub(crate) published: Published,
 }
 
@@ -30,7 +32,7 @@ pub(crate) struct Links {
 pub(crate) struct Link {
     id: RaftId,
     peer: Peer,
-    peers: Option<Arc<Peers>>,
+    peers: Option<Arc<PeersState>>,
     published: Published,
 }
 
@@ -98,7 +100,17 @@ impl Link {
             return Err(Broken::unreachable(format!("{}: its endpoint is unknown", self.peer)));
         }
         let within = option.hard_ttl().min(Duration::from_millis(PEER_CALL_MILLIS_MAX));
-        Ok(peers.call(&endpoint, &self.peer.node, &call, within).await?)
+        Ok(peers.peers.call(&endpoint, &self.peer.node, &call, within).await?)
+    }
+
+    /// Handles the answer of a peer that has refused the entries of the leader with `vote`, because it has a newer
+    /// state ([`super::history`]).
+    async fn outdated(&self, vote: Vote, why: String) -> Broken {
+        if let Some(peers) = &self.peers {
+            let message = note_outdated(&peers.db, vote.leader_id.term, &self.peer, &why).await;
+            peers.outdated.send_replace(Some(message));
+        }
+        Broken::unreachable(why)
     }
 
     fn remote<E: std::error::Error>(&self, error: E) -> RPCError<RaftId, Peer, E> {
@@ -114,8 +126,10 @@ impl RaftNetwork<Types> for Link {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftId>, Failed> {
+        let vote = rpc.vote;
         match self.call(PeerCall::Append(Box::new(rpc)), &option).await? {
             PeerAnswer::Append(answer) => answer.map_err(|e| self.remote(e)),
+            PeerAnswer::Failed(why) => Err(self.outdated(vote, why).await.into()),
             other => Err(Broken::unexpected(&other).into()),
         }
     }
@@ -125,8 +139,10 @@ impl RaftNetwork<Types> for Link {
         rpc: InstallSnapshotRequest<Types>,
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<RaftId>, Failed<InstallSnapshotError>> {
+        let vote = rpc.vote;
         match self.call(PeerCall::Snapshot(Box::new(rpc)), &option).await? {
             PeerAnswer::Snapshot(answer) => answer.map_err(|e| self.remote(e)),
+            PeerAnswer::Failed(why) => Err(self.outdated(vote, why).await.into()),
             other => Err(Broken::unexpected(&other).into()),
         }
     }

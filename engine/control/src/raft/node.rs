@@ -16,6 +16,7 @@ use super::db::{Db, DbError, key};
 use super::log::LogStore;
 use super::machine::{Machine, Published};
 use super::network::Links;
+use super::recovery::PROCEDURE;
 use super::types::{Peer, Raft, RaftId};
 use crate::members::{self, PeersState};
 use crate::peers::Peers;
@@ -38,6 +39,10 @@ pub(crate) struct RaftNode {
     lease: Lease,
     identity: Identity,
     id: RaftId,
+    /// Whether the cluster existed before this process. It must not create that cluster again.
+    joins: bool,
+    /// Whether the process was salvaged before this start. It then gives a restored gateway time to lead.
+    pub(super) is_salvaged: bool,
     /// The other processes; `None` if the cluster is this process alone and always will be.
     peers_state: Option<Arc<PeersState>>,
 }
@@ -46,6 +51,9 @@ pub(crate) struct RaftNode {
 /// stored ones.
 pub(crate) async fn identity(db: &Db, config: &ControlConfig) -> Result<Identity, ControlError> {
     let failed = |e: DbError| state_error(config, &e);
+    if let Some(why) = db.value_now(key::OUTDATED).map_err(failed)? {
+        return Err(ControlError::NotTaken(why));
+    }
     if let Some(stored) = db.value_now::<Identity>(key::IDENTITY).map_err(failed)? {
         check("gateway", &stored.gateway, config.gateway.as_ref())?;
         check("target", &stored.target, config.target.as_ref())?;
@@ -56,16 +64,21 @@ pub(crate) async fn identity(db: &Db, config: &ControlConfig) -> Result<Identity
         None => None,
     };
     let joins = found.is_some();
-    let made = Identity {
-        cluster: found.unwrap_or_else(|| ClusterUuid::generate(runtime::random())),
-        gateway: config.gateway.clone().unwrap_or_else(|| NodeId::generate(runtime::random())),
-        target: config.target.clone().unwrap_or_else(|| NodeId::generate(runtime::random())),
-    };
+    let made = new_identity(config, found.unwrap_or_else(|| ClusterUuid::generate(runtime::random())));
     // Write the identity last. If the process dies in between, the next start finds no identity and ignores
     // the stored `JOINS`.
     db.put_now(key::JOINS, &joins).map_err(failed)?;
     db.put_now(key::IDENTITY, &made).map_err(failed)?;
     Ok(made)
+}
+
+/// The configured IDs, or random ones.
+pub(super) fn new_identity(config: &ControlConfig, cluster: ClusterUuid) -> Identity {
+    Identity {
+        cluster,
+        gateway: config.gateway.clone().unwrap_or_else(|| NodeId::generate(runtime::random())),
+        target: config.target.clone().unwrap_or_else(|| NodeId::generate(runtime::random())),
+    }
 }
 
 fn check(role: &'static str, stored: &NodeId, configured: Option<&NodeId>) -> Result<(), ControlError> {
@@ -77,7 +90,7 @@ fn check(role: &'static str, stored: &NodeId, configured: Option<&NodeId>) -> Re
     }
 }
 
-fn state_error(config: &ControlConfig, error: &DbError) -> ControlError {
+pub(super) fn state_error(config: &ControlConfig, error: &DbError) -> ControlError {
     ControlError::State { path: config.state_dir.join(super::db::FILE_NAME), what: error.to_string() }
 }
 
@@ -95,10 +108,12 @@ impl RaftNode {
         let users = Follower::new(config.users.clone(), config.openers.clone());
         let published = Published::new(me).with_users(users);
         let machine = Machine::open(db.clone(), published.clone()).map_err(failed)?;
+        let joins = db.value_now::<bool>(key::JOINS).map_err(failed)?.unwrap_or(false);
+        let is_salvaged = db.value_now::<bool>(key::SALVAGED).map_err(failed)?.unwrap_or(false);
+        let elects = !is_salvaged || config.peers.is_none();
         let peers_state = match &config.peers {
             None => None,
             Some(peers) => {
-                let joins = db.value_now::<bool>(key::JOINS).map_err(failed)?.unwrap_or(false);
                 let member = db.value_now::<bool>(key::MEMBER).map_err(failed)?.unwrap_or(false);
                 let tls = published.peer_tls(peers);
                 let way = Peers::new(peers.key.clone(), tls, identity.cluster.as_str(), id.as_str());
@@ -112,13 +127,12 @@ impl RaftNode {
                 )))
             }
         };
-        let links =
-            Links { peers: peers_state.as_ref().map(|c| c.peers.clone()), published: published.clone() };
-        let raft = Raft::new(id.digest(), raft_config(config)?, links, LogStore::new(db), machine);
+        let links = Links { peers: peers_state.clone(), published: published.clone() };
+        let raft = Raft::new(id.digest(), raft_config(config, elects)?, links, LogStore::new(db), machine);
         let raft = raft.await.map_err(agreement)?;
         let begin = runtime::now();
         let lease = if peers_state.is_none() { Lease::forever(begin) } else { Lease::none(begin) };
-        Ok(Self { raft, published, lease, identity, id: id.digest(), peers_state })
+        Ok(Self { raft, published, lease, identity, id: id.digest(), joins, is_salvaged, peers_state })
     }
 
     /// Starts this process's background work: keepalives, and the leader's periodic work while it leads.
@@ -132,9 +146,13 @@ impl RaftNode {
     /// applied every acknowledged change. If no majority answers, a process with earlier state continues
     /// without a lease: see [`Self::meet`].
     pub(crate) async fn settle(&self, config: &ControlConfig, now_ns: u64) -> Result<(), ControlError> {
-        let alone = !self.raft.is_initialized().await.map_err(agreement)? || self.votes_alone();
+        let is_new = !self.raft.is_initialized().await.map_err(agreement)?;
+        let alone = if is_new { !self.joins } else { self.votes_alone() && !self.is_salvaged };
         match &self.peers_state {
             Some(peers_state) if peers_state.joins() || !alone => self.meet(peers_state).await,
+            None if is_new && self.joins => {
+                Err(ControlError::NotTaken(format!("it has an identity, and no state: {PROCEDURE}")))
+            }
             _ => {
                 if let Some(peers_state) = &self.peers_state {
                     self.ask_seeds(peers_state).await?;
@@ -294,7 +312,7 @@ impl RaftNode {
 }
 
 /// The nodes of this process as the map should show them, the gateway first.
-fn roles(identity: &Identity, config: &ControlConfig) -> Vec<Node> {
+pub(super) fn roles(identity: &Identity, config: &ControlConfig) -> Vec<Node> {
     let of = |id: NodeId, role, flags| {
         let mut node = Node::new(id, role, config.public.clone());
         node.intra_control = config.intra_control.clone();
@@ -319,9 +337,10 @@ pub(crate) struct Progress {
     pub(crate) leads: bool,
 }
 
-fn raft_config(config: &ControlConfig) -> Result<Arc<Config>, ControlError> {
+fn raft_config(config: &ControlConfig, enable_elect: bool) -> Result<Arc<Config>, ControlError> {
     let raft = Config {
         cluster_name: "weir".into(),
+        enable_elect,
         heartbeat_interval: 250,
         // A voter votes for a new candidate only after `election_timeout_max` without a leader. A process
         // stands for election only after the sum of both timeouts.

@@ -32,6 +32,12 @@ struct Image {
     config_updated_ns: u64,
 }
 
+impl From<ClusterView> for State {
+    fn from(view: ClusterView) -> Self {
+        Self { view: Some(view) }
+    }
+}
+
 impl State {
     /// The state in the form that the rest of the node uses; `None` before the cluster exists.
     pub(crate) fn view(&self) -> Option<&ClusterView> {

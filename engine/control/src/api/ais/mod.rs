@@ -117,6 +117,11 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
             on_cluster(asked, Access::ADMIN)?;
             cluster::change(core, assignments, transient, asked).await
         }
+        AisOp::Backup => {
+            on_cluster(asked, Access::ADMIN)?;
+            let backup = core.raft.backup().await.map_err(error::of)?;
+            Ok(ControlResponse::new(200).body("application/octet-stream", backup))
+        }
         AisOp::Attach => {
             on_cluster(asked, Access::ADMIN)?;
             attached::attach(core, asked).await
