@@ -57,6 +57,9 @@ pub enum NodeError {
     /// The cluster refuses this node.
     #[error("{0}")]
     NotTaken(String),
+    /// A backup, a salvage or a restore is refused.
+    #[error("{0}")]
+    Recovery(String),
     /// The control core did not start.
     #[error("control: {0}")]
     Control(String),

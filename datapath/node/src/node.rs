@@ -323,7 +323,7 @@ impl Node {
 }
 
 /// Assigns CPUs to threads.
-struct Cpus {
+pub(crate) struct Cpus {
     shards: Vec<usize>,
     control: Option<usize>,
     /// Shards share cores with each other, the control core or other processes, so no thread may spin.
@@ -331,7 +331,7 @@ struct Cpus {
 }
 
 impl Cpus {
-    fn of(config: &NodeConfig) -> Self {
+    pub(crate) fn of(config: &NodeConfig) -> Self {
         let all = sys::cpus_allowed().unwrap_or_default();
         let shards = config.shard_count();
         let shared = !config.pin || shards >= all.len();
@@ -367,7 +367,7 @@ fn raise_limits(config: &NodeConfig) -> u64 {
     }
 }
 
-fn control_config(config: &NodeConfig, cpus: &Cpus) -> Result<ControlConfig, NodeError> {
+pub(crate) fn control_config(config: &NodeConfig, cpus: &Cpus) -> Result<ControlConfig, NodeError> {
     let net = |host: &str, listen: SocketAddr| match host {
         "" => NetInfo::new(listen.ip().to_string(), listen.port()),
         host => NetInfo::new(host, listen.port()),

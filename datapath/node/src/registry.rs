@@ -9,6 +9,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use weir_control::PROCEDURE;
 use weir_store::{Attach, Identity};
 
 use crate::{NodeError, owner};
@@ -137,6 +138,13 @@ impl Registry {
         let before = self.placed();
         // A node that has lost its registry cannot know which names are on which disk.
         let forgot = self.mountpaths.is_empty() && configured.iter().any(|path| is_marked(path));
+        // Nor can it know whether a disk is missing, or whether it has stopped cleanly.
+        (self.lost, self.even) = (self.lost || forgot, self.even && !forgot);
+        if self.is_older_than(configured) {
+            tracing::warn!(
+                "the node's directory is an older copy than its disks. If buckets are missing, {PROCEDURE}"
+            );
+        }
         for (path, known) in &mut self.mountpaths {
             let told = told.contains(path);
             known.standing = match known.standing {
@@ -165,6 +173,13 @@ impl Registry {
         let all_attached = open.iter().all(|(_, standing)| *standing == Standing::Attached);
         self.settled &= all_attached && !forgot && (same || before.is_empty());
         open
+    }
+
+    /// Whether a known disk was attached later than the registry records. The registry is an old copy then.
+    pub(crate) fn is_older_than(&self, disks: &[PathBuf]) -> bool {
+        let identity =
+            |path: &PathBuf| Identity::parse(&fs::read_to_string(path.join(Identity::PATH)).ok()?).ok();
+        disks.iter().filter(|path| self.knows(path)).filter_map(identity).any(|disk| disk.epoch > self.epoch)
     }
 
     fn placed(&self) -> BTreeSet<String> {
@@ -220,9 +235,11 @@ impl Registry {
     pub(crate) fn refuse_earlier_membership(&self, configured: &[PathBuf]) -> Result<(), NodeError> {
         for path in configured.iter().filter(|_| self.mountpaths.is_empty()) {
             if holds_objects(path)? {
-                let why = "it holds objects of an earlier membership of this node, and the cluster has gone on without \
-                           them: empty it, or give the node its former directory";
-                return Err(NodeError::Mountpath { path: path.display().to_string(), why: why.into() });
+                let why = format!(
+                    "it holds objects of an earlier membership of this node, which may be their last copy. Keep them, \
+                     and {PROCEDURE}"
+                );
+                return Err(NodeError::Mountpath { path: path.display().to_string(), why });
             }
         }
         Ok(())
@@ -309,11 +326,13 @@ pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<()> {
 }
 
 /// Like [`replace`], for a file with these permissions.
-pub(crate) fn replace_with_mode(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
+pub(crate) fn replace_with_mode(path: &Path, bytes: impl AsRef<[u8]>, mode: u32) -> std::io::Result<()> {
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
-    let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&new)?;
-    file.write_all(text.as_bytes())?;
+    // A file that is there already would keep its own mode. If it stays, the next line reports that.
+    let _ = fs::remove_file(&new);
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
+    file.write_all(bytes.as_ref())?;
     file.sync_all()?;
     fs::rename(&new, path)?;
     File::open(path.parent().unwrap_or(path))?.sync_all()

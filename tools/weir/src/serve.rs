@@ -21,12 +21,25 @@ pub(crate) const NOT_TAKEN: u8 = 3;
 
 #[derive(Args, Debug)]
 pub(crate) struct ServeArgs {
-    /// Configuration file in TOML. Flags override it
-    #[arg(long, short, value_name = "FILE", env = "WEIR_CONFIG")]
-    config: Option<PathBuf>,
+    #[command(flatten)]
+    node: ConfigArgs,
     /// Check the configuration and exit, without creating or starting anything
     #[arg(long)]
     check: bool,
+    /// Shut down cleanly when standard input ends, as it does when the parent process exits
+    #[arg(long, hide = true)]
+    until_stdin_ends: bool,
+    /// Log level: error, warn, info, debug, trace. WEIR_LOG overrides it
+    #[arg(long, value_name = "LEVEL", default_value = "info")]
+    log: String,
+}
+
+// The configuration of a node. A doc comment here would replace the help text of the commands.
+#[derive(Args, Debug)]
+pub(crate) struct ConfigArgs {
+    /// Configuration file in TOML. Flags override it
+    #[arg(long, short, value_name = "FILE", env = "WEIR_CONFIG")]
+    config: Option<PathBuf>,
     /// Directory of the node's own state
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -78,17 +91,11 @@ pub(crate) struct ServeArgs {
     /// AWS_SECRET_ACCESS_KEY
     #[arg(long = "origin", value_name = "URL")]
     origins: Vec<String>,
-    /// Shut down cleanly when standard input ends, as it does when the parent process exits
-    #[arg(long, hide = true)]
-    until_stdin_ends: bool,
-    /// Log level: error, warn, info, debug, trace. WEIR_LOG overrides it
-    #[arg(long, value_name = "LEVEL", default_value = "info")]
-    log: String,
 }
 
 pub(crate) fn run(args: ServeArgs) -> Result<(), ToolError> {
     if args.check {
-        return check(args);
+        return check(args.node);
     }
     logging::start(&args.log);
     let is_child = args.until_stdin_ends;
@@ -104,7 +111,7 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), ToolError> {
             weir_node::ask_to_stop();
         });
     }
-    match node::Running::start(config(args)?) {
+    match node::Running::start(config(args.node)?) {
         Ok(running) => {
             STARTED.store(true, Ordering::SeqCst);
             running.wait()
@@ -118,14 +125,14 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), ToolError> {
 }
 
 /// `--check`: reports the errors that startup would find, and warns about each setting that is probably a mistake.
-fn check(args: ServeArgs) -> Result<(), ToolError> {
+fn check(args: ConfigArgs) -> Result<(), ToolError> {
     let doubts = weir_node::check(&config(args)?).map_err(|e| ToolError::Node(e.to_string()))?;
     doubts.iter().for_each(|doubt| eprintln!("warning: {doubt}"));
     writeln!(io::stdout(), "the configuration is valid").map_err(ToolError::Output)
 }
 
 /// Reads the configuration file, and applies the flags to it.
-fn config(args: ServeArgs) -> Result<NodeConfig, ToolError> {
+pub(crate) fn config(args: ConfigArgs) -> Result<NodeConfig, ToolError> {
     let mut config = match &args.config {
         Some(path) => read_config(path).map_err(|e| ToolError::Node(e.to_string()))?,
         None => NodeConfig::default(),
@@ -202,9 +209,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("weir.toml");
         std::fs::write(&path, "dir = '/d'\nmountpaths = ['/m']\nshards = 2\n").unwrap();
-        let args = ServeArgs {
+        let args = ConfigArgs {
             config: Some(path),
-            check: false,
             dir: None,
             listen: Some(([127, 0, 0, 1], 9999).into()),
             role: Some("target".into()),
@@ -221,8 +227,6 @@ mod tests {
             shards: None,
             buffers: Some(64),
             origins: vec!["http://h:1".into()],
-            until_stdin_ends: false,
-            log: String::new(),
         };
         let config = config(args).unwrap();
         assert!(!config.pin);

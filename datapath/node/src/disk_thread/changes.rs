@@ -69,7 +69,7 @@ impl DiskManager {
             Ok(false) => Ok(()),
             Ok(true) => Err(refused(
                 path,
-                "holds objects from an earlier use: remove its directories @* if they are not needed, then attach it",
+                "holds objects from an earlier use, which may be their last copy: move its directories @* elsewhere, then attach it",
             )),
             Err(error) => Err(refused(path, &error.to_string())),
         }

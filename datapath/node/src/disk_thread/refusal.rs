@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use weir_control::PROCEDURE;
 use weir_disks::StartError;
 use weir_store::{IdentityError, StoreError};
 
@@ -26,6 +27,9 @@ pub(super) fn why(path: &Path, error: &StartError, registry: &Registry) -> Strin
         StoreError::Identity(IdentityError::Swapped { got, .. }) => registry
             .path_of(got)
             .map(|other| format!("the disk of {other} is mounted here: mount each disk at its own path")),
+        StoreError::Identity(IdentityError::Foreign { .. }) => {
+            Some(format!("keep the disk as it is. If the node has lost its directory, {PROCEDURE}"))
+        }
         StoreError::Disk(disk) if disk.errno.is_some_and(|errno| DENIED.contains(&errno)) => {
             owner::advice(&path.join(&disk.path), path)
         }

@@ -1,4 +1,7 @@
-//! `weir cluster`: adds, removes and stops nodes, controls their maintenance, and chooses the leader.
+//! `weir cluster`: adds, removes and stops nodes, controls their maintenance, chooses the leader, and saves
+//! and restores the state.
+
+mod recovery;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -29,6 +32,12 @@ pub(crate) enum ClusterCommand {
     Stop(NodeArgs),
     /// Stop the processes of all nodes. Their data and the map stay
     Shutdown(ShutdownArgs),
+    /// Save the state of the running cluster to a file: nodes, buckets, users and settings, but no objects
+    Backup(recovery::BackupArgs),
+    /// On a stopped node: save its copy of the state and the buckets on its disks to a file, for a restore
+    Salvage(Box<recovery::SalvageArgs>),
+    /// On a stopped gateway: rebuild the cluster from the salvaged files and a backup. The newest state counts
+    Restore(Box<recovery::RestoreArgs>),
 }
 
 #[derive(Args, Debug)]
@@ -152,6 +161,9 @@ pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), Tool
             tell(context, &args.node, "stops, and stays on the map", "")
         }
         ClusterCommand::Shutdown(args) => shutdown(context, args.force),
+        ClusterCommand::Backup(args) => recovery::backup(context, &args),
+        ClusterCommand::Salvage(args) => recovery::salvage(context, *args),
+        ClusterCommand::Restore(args) => recovery::restore(context, *args),
     }
 }
 
