@@ -14,12 +14,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use tokio::sync::Mutex;
-use weir_cluster::Node;
+use weir_cluster::{ClusterView, Node};
 use weir_types::Bucket;
 
 use crate::core::Core;
+use crate::gather::may_hold;
 use crate::peers::{PeerAnswer, PeerCall};
 use crate::raft::command::Command;
 use crate::raft::node::RaftNode;
@@ -69,7 +70,7 @@ impl Core {
         // asked. The second round finds it.
         let looks = if self.view()?.moving.is_some() { 2 } else { 1 };
         for _ in 0..looks {
-            let answers = self.at_targets(|| PeerCall::IsEmpty(bucket.clone())).await?;
+            let answers = self.at_holders(bucket, PeerCall::IsEmpty).await?;
             if !answers.iter().all(|answer| matches!(answer, PeerAnswer::Is(true))) {
                 return Ok(false);
             }
@@ -79,12 +80,13 @@ impl Core {
 
     /// Waits until every change of the bucket that has begun on any target is done.
     pub(crate) async fn settle(&self, bucket: &Bucket) -> Result<(), ControlError> {
-        self.at_targets(|| PeerCall::Settle(bucket.clone())).await.map(drop)
+        self.at_holders(bucket, PeerCall::Settle).await.map(drop)
     }
 
     /// Removes the cached copies of a remote bucket that stays in the cluster.
     pub(crate) async fn drop_copies(&self, bucket: &Bucket) -> Result<(), ControlError> {
-        self.at_targets(|| PeerCall::DropCopies(bucket.clone())).await.map(drop)
+        let is_asked = |view: &ClusterView, target: &Node| target.is_here() || may_hold(view, bucket, target);
+        self.at_targets(is_asked, bucket, PeerCall::DropCopies).await.map(drop)
     }
 
     /// Waits until the data of a removed bucket is deleted, at most [`WAIT_MAX`]. The data is invisible
@@ -117,7 +119,7 @@ impl Core {
                 let is_over = match view.bmd.get(bucket) {
                     Some(_) if view.jobs.renaming(bucket).is_some() => false,
                     Some(_) => runtime::since(since) > MARKED_MAX,
-                    None => match self.at_targets(|| PeerCall::RemoveData(bucket.clone())).await {
+                    None => match self.at_targets(|_, _| true, bucket, PeerCall::RemoveData).await {
                         Ok(_) => true,
                         Err(error) => {
                             tracing::warn!("cannot delete the data of {bucket} yet: {error}");
@@ -136,11 +138,31 @@ impl Core {
         }
     }
 
-    /// Sends a request to all targets, this process included. Fails if one does not answer.
-    async fn at_targets(&self, call: impl Fn() -> PeerCall) -> Result<Vec<PeerAnswer>, ControlError> {
+    /// Sends a request to the targets that may have objects of the bucket. Fails if one does not answer.
+    async fn at_holders(
+        &self,
+        bucket: &Bucket,
+        call: fn(Bucket) -> PeerCall,
+    ) -> Result<Vec<PeerAnswer>, ControlError> {
+        self.at_targets(|view, target| may_hold(view, bucket, target), bucket, call).await
+    }
+
+    /// Sends a request about a bucket to some targets, this process included. Fails if one does not answer. The others
+    /// carry the request out all the same.
+    async fn at_targets(
+        &self,
+        is_asked: impl Fn(&ClusterView, &Node) -> bool,
+        bucket: &Bucket,
+        call: fn(Bucket) -> PeerCall,
+    ) -> Result<Vec<PeerAnswer>, ControlError> {
         let view = self.view()?;
-        let asked = view.smap.targets.values().map(|target| self.at_target(target, call()));
-        try_join_all(asked).await
+        let mut asked = Vec::new();
+        for target in view.smap.targets.values() {
+            if is_asked(&view, target) {
+                asked.push(self.at_target(target, call(bucket.clone())));
+            }
+        }
+        join_all(asked).await.into_iter().collect()
     }
 
     /// Sends a request to one target, which may be this process.

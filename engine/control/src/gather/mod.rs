@@ -13,7 +13,7 @@ mod wire;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use weir_cluster::{ClusterView, Node, NodeId};
+use weir_cluster::{ClusterView, Node, NodeFlags, NodeId};
 use weir_store::{ListQuery, Row, Rows};
 use weir_types::Bucket;
 use weir_types::limits::PEER_UPLOADS_MAX;
@@ -132,7 +132,7 @@ impl Core {
         let asked = self.whole_page_of(target, bucket, query);
         let page = match unreached {
             Some(unreached) if unreached.contains(&target.id) => Ok(LocalPage::default()),
-            _ if bucket.is_remote() => self.unless_away(target, asked).await,
+            _ if bucket.is_remote() || unreached.is_some() => self.unless_away(target, asked).await,
             _ => asked.await,
         };
         let mut page = or_empty(page, &target.id, unreached)?;
@@ -175,10 +175,17 @@ impl Core {
         let mut all = Vec::new();
         loop {
             let view = self.view()?;
-            let asked = owners(&view, bucket).map(|target| self.uploads_of(target, bucket));
+            // In a protected bucket, a sync moves the uploads after their names have got new owners.
+            let syncs = |view: &ClusterView| {
+                is_protected(view, bucket)
+                    && view.bmd.replicas().is_some_and(|replicas| !replicas.is_settled())
+            };
+            let mut targets: Vec<&Node> = view.smap.targets.values().collect();
+            targets.retain(|target| may_hold(&view, bucket, target) || (target.is_here() && syncs(&view)));
+            let asked = targets.into_iter().map(|target| self.uploads_of(target, bucket));
             let is_first = all.is_empty();
             all.push(try_join_all(asked).await?.concat());
-            let settled = view.moving.is_none() && self.view()?.moving.is_none();
+            let settled = [&view, &self.view()?].iter().all(|view| view.moving.is_none() && !syncs(view));
             if settled || !is_first {
                 break;
             }
@@ -207,13 +214,14 @@ impl Core {
         }
     }
 
-    /// The mountpaths of all targets.
+    /// The mountpaths of the targets that are present and in service.
     pub(crate) async fn all_mountpaths(&self) -> Result<Vec<MountpathFacts>, ControlError> {
         if self.raft.peers_state().is_none() {
             return Ok(self.backend.mountpaths().await?);
         }
         let view = self.view()?;
-        let asked = view.smap.targets.values().map(async |target| {
+        let targets: Vec<&Node> = view.smap.active_targets().filter(|target| target.is_here()).collect();
+        let asked = targets.into_iter().map(async |target| {
             if self.raft.published().me().is(target) {
                 return Ok(self.backend.mountpaths().await?);
             }
@@ -241,15 +249,23 @@ fn or_empty(
     }
 }
 
-/// The targets that may own objects of the bucket. A listing asks only these. So a protected bucket can be
-/// listed without a lost target whose names have new owners.
+/// The targets that may have objects of the bucket. Requests about the whole bucket ask only these.
 fn owners<'v>(view: &'v ClusterView, bucket: &Bucket) -> impl Iterator<Item = &'v Node> + use<'v> {
-    let info = view.bmd.get(bucket).map(|info| info.bid);
-    let may_own = move |target: &&Node| match (view.bmd.replicas(), info) {
-        (Some(replicas), Some(bid)) => replicas.may_own(bid, target.id.as_str()),
-        _ => true,
-    };
-    view.smap.targets.values().filter(may_own)
+    let owners: Vec<&Node> =
+        view.smap.targets.values().filter(|target| may_hold(view, bucket, target)).collect();
+    owners.into_iter()
+}
+
+/// Whether a target may have objects of the bucket that count. That is not so for a lost target whose protected names
+/// have new owners, or for a target in maintenance that has given its objects away.
+pub(crate) fn may_hold(view: &ClusterView, bucket: &Bucket, target: &Node) -> bool {
+    let id = target.id.as_str();
+    match view.bmd.replicas().zip(view.bmd.get(bucket)) {
+        Some((replicas, info)) if replicas.has(info.bid) => replicas.may_own(info.bid, id),
+        _ if target.is_active() => true,
+        _ if target.flags.any(NodeFlags::MAINTENANCE_REBALANCED) => false,
+        _ => view.moving.as_ref().is_some_and(|moving| moving.holders().contains(id)),
+    }
 }
 
 fn is_protected(view: &ClusterView, bucket: &Bucket) -> bool {

@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
-use weir_cluster::{ClusterView, Node, hrw};
+use weir_cluster::{ClusterView, Node};
 use weir_store::{Condition, StoreError, Terms};
 use weir_types::{Bucket, ObjectName, WriteOutcome};
 
@@ -68,7 +68,7 @@ impl Core {
         let mut of_owner: BTreeMap<_, (&Node, Vec<usize>, Vec<Removal>)> = BTreeMap::new();
         for (i, (name, terms)) in objects.into_iter().enumerate() {
             outcomes.push(Err(ControlError::NoAgreement("no target is in service".into())));
-            if let Some(owner) = view.smap.owner(hrw::object_digest(bucket, name.as_str())) {
+            if let Some(owner) = view.owner(bucket, name.as_str()) {
                 let (_, places, theirs) =
                     of_owner.entry(&owner.id).or_insert((owner, Vec::new(), Vec::new()));
                 places.push(i);
@@ -228,10 +228,16 @@ fn removed_of(outcome: Result<bool, ControlError>) -> Removed {
             | StoreError::NoLease
             | StoreError::NotOwner
             | StoreError::Away { .. }
+            | StoreError::Replicas { .. }
+            | StoreError::Unavailable { .. }
+            | StoreError::Contended { .. }
+            | StoreError::GivenUp { .. }
+            | StoreError::Flight(_)
+            | StoreError::BucketClosed { removing: true, .. }
             | StoreError::Poisoned(_) => Removed::Later(text),
             _ => Removed::Failed(text),
         },
-        ControlError::Backend(BackendError::Busy(_)) => Removed::Later(text),
+        ControlError::Backend(BackendError::Busy(_) | BackendError::Origin(_)) => Removed::Later(text),
         _ => Removed::Failed(text),
     }
 }
