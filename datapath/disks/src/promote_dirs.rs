@@ -16,13 +16,15 @@ use weir_ring::{Fd, OpenHow, sys};
 /// Maximum number of entries of one directory.
 const ENTRIES_MAX: usize = weir_types::limits::PROMOTE_ENTRIES_MAX;
 
-/// The regular files and directories in a directory, by name.
+/// The entries of a directory, by name.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PromotableDir {
     /// The files.
     pub files: Vec<String>,
     /// The directories.
     pub dirs: Vec<String>,
+    /// The entries that cannot be promoted: symbolic links, devices, and names that are not UTF-8.
+    pub others: Vec<String>,
 }
 
 /// The directories in the setting `promote_dirs`. Clones share them.
@@ -106,25 +108,26 @@ impl PromoteDirs {
         })
     }
 
-    /// Lists a directory. Leaves out symbolic links, devices, and names that are not UTF-8.
+    /// Lists a directory.
     pub fn list(&self, path: &str) -> Result<PromotableDir, PromoteError> {
         let dir = self.open_as(path, libc::O_RDONLY | libc::O_DIRECTORY)?;
         let failed = |error| io_error(path, error);
         let mut found = PromotableDir::default();
         for item in sys::read_dir(&dir).map_err(failed)? {
             let item = item.map_err(failed)?;
-            let Ok(name) = String::from_utf8(item.name) else { continue };
-            match item.kind {
-                FileKind::File => found.files.push(name),
-                FileKind::Directory => found.dirs.push(name),
-                FileKind::Symlink | FileKind::Other => {}
+            match (String::from_utf8(item.name), item.kind) {
+                (Ok(name), FileKind::File) => found.files.push(name),
+                (Ok(name), FileKind::Directory) => found.dirs.push(name),
+                (Ok(name), FileKind::Symlink | FileKind::Other) => found.others.push(name),
+                (Err(name), _) => found.others.push(String::from_utf8_lossy(name.as_bytes()).into_owned()),
             }
-            if found.files.len() + found.dirs.len() > ENTRIES_MAX {
+            if found.files.len() + found.dirs.len() + found.others.len() > ENTRIES_MAX {
                 return Err(PromoteError::TooMany { path: path.to_owned() });
             }
         }
         found.files.sort();
         found.dirs.sort();
+        found.others.sort();
         Ok(found)
     }
 
@@ -200,6 +203,7 @@ mod tests {
         let was = dirs.state(&at("in/f")).unwrap();
         assert!(dirs.remove(&at("in/up/secret"), was).is_err() && dirs.list(&at("in/up")).is_err());
         let listed = dirs.list(&at("in")).unwrap();
+        assert_eq!(listed.others, ["link", "up"]);
         assert_eq!((listed.files, listed.dirs), (vec!["f".to_owned()], vec!["sub".to_owned()]));
         assert_eq!(dirs.open(&at("in/f")).unwrap().1, 4);
         fs::write(at("in/new"), b"more").unwrap();

@@ -227,10 +227,10 @@ impl Backend for NodeBackend {
         Box::pin(self.in_promote_dirs(path, |dirs, path| dirs.look(path)))
     }
 
-    fn promotable_dir<'a>(&'a self, path: &'a str) -> BackendFuture<'a, (Vec<String>, Vec<String>)> {
+    fn promotable_dir<'a>(&'a self, path: &'a str) -> BackendFuture<'a, [Vec<String>; 3]> {
         Box::pin(async move {
             let found = self.in_promote_dirs(path, |dirs, path| dirs.list(path)).await?;
-            Ok((found.files, found.dirs))
+            Ok([found.files, found.dirs, found.others])
         })
     }
 

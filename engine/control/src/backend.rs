@@ -110,8 +110,8 @@ pub trait Backend: Send + Sync + 'static {
         Box::pin(async { Err(BackendError::Unsupported("promote".into())) })
     }
 
-    /// The content of a directory to promote: names of files and of directories, each in order.
-    fn promotable_dir<'a>(&'a self, path: &'a str) -> BackendFuture<'a, (Vec<String>, Vec<String>)> {
+    /// The content of a directory to promote: names of files, of directories and of other entries, each in order.
+    fn promotable_dir<'a>(&'a self, path: &'a str) -> BackendFuture<'a, [Vec<String>; 3]> {
         let _ = path;
         Box::pin(async { Err(BackendError::Unsupported("promote".into())) })
     }

@@ -189,6 +189,10 @@ pub fn failure(failure: Failure) -> CopyFailure {
 pub(crate) fn failure_of_copy(error: Failure) -> CopyFailure {
     match &error {
         Failure::Origin(origin) if origin.is_passing() => CopyFailure::Later(error.to_string()),
+        // A target of a replica may be about to be replaced. Jobs on protected buckets limit their retries.
+        Failure::Store(StoreError::Replicas(_)) => CopyFailure::Later(error.to_string()),
+        // The owner of the copy could not write it to its origin.
+        Failure::Peer { error: LinkError::Answered(502 | 504), .. } => CopyFailure::Later(error.to_string()),
         _ => failure(error),
     }
 }
@@ -211,6 +215,9 @@ mod tests {
         let answered = |status| Failure::Peer { node: "t1".into(), error: LinkError::Answered(status) };
         check(answered(503), true);
         check(answered(507), false);
+        for of_copy in [answered(502), Failure::Store(StoreError::Replicas("no lease".into()))] {
+            assert!(matches!(failure_of_copy(of_copy), CopyFailure::Later(_)));
+        }
         check(Failure::Store(StoreError::Poisoned("EIO".into())), false);
         check(Failure::Place(PlaceError::Masked), false);
     }

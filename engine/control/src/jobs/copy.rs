@@ -1,47 +1,27 @@
 //! Copies objects to another bucket, and renames buckets.
 //!
-//! Each target copies the objects of the source that it owns. One of its shards reads an object and the
-//! destination's owner writes it, so no bytes pass through this thread. A copy that exists with the same
-//! content is left alone, so a part can be repeated from its beginning.
+//! The owner of an object has one of its shards read it, and the destination's owner writes it. So no bytes pass
+//! through this thread. A copy that exists with the same content is left alone, so a part can be repeated from its
+//! beginning.
 //!
 //! A job that copies the latest versions first evicts cached objects that have changed at the source's origin. If the
 //! source is also the destination, it then downloads them and is done.
 
 mod gone;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use futures_util::{Stream, StreamExt, stream};
-use weir_cluster::{ClusterView, CopyOrder, EtlOrder, Job, NodeId, Selection};
-use weir_store::{ListQuery, ListedObject, Record};
+use weir_cluster::{ClusterView, CopyOrder, Job, Selection};
+use weir_store::{ListQuery, ListedObject};
 use weir_types::limits::JOB_COPIES_MAX;
 use weir_types::{ObjectName, Template};
 
 use super::Progress;
-use super::origin_names::{OriginNames, Stretch, Wanted, is_same, looked_up};
+use super::origin_names::Stretch;
+use super::share::Share;
 use super::shared_listing::Listed;
-use super::walk::{AGAIN, PAGE, Paged, Patience, at_rest, is_there, may_recover, paged, passes, turns};
-use crate::core::Core;
+use super::step::{Outcome, What};
+use super::walk::PAGE;
 use crate::etl::Transform;
-use crate::runtime;
-use crate::{BackendError, CopyCall, LocalPage};
-
-/// Carries out this target's part.
-pub(super) async fn objects(core: &Core, job: &Job, order: &CopyOrder, own: &NodeId, progress: &Progress) {
-    selected(core, job, order, own, progress, None).await;
-    if let Ok(view) = core.view() {
-        expect_same_owners(&view, job, progress);
-    }
-}
-
-/// Carries out this target's part of a job that transforms objects.
-pub(super) async fn transformed(core: &Core, job: &Job, etl: &EtlOrder, own: &NodeId, progress: &Progress) {
-    let transform = Transform { core, job, etl, progress };
-    selected(core, job, &etl.copy, own, progress, Some(&transform)).await;
-    if let Ok(view) = core.view() {
-        expect_same_owners(&view, job, progress);
-    }
-}
 
 /// Fails the part if the owners changed while it ran, because an object may have been missed. It may have
 /// moved before its old owner copied it. Its new owner may have passed its name by then, or may have no part.
@@ -67,37 +47,29 @@ fn moved_since(view: &ClusterView, job: &Job) -> bool {
     versions.any(|version| view.jobs.rebalances_to(version).all(|other| is_later(other)))
 }
 
-async fn selected(
-    core: &Core,
-    job: &Job,
-    order: &CopyOrder,
-    own: &NodeId,
-    progress: &Progress,
-    transform: Option<&Transform<'_>>,
-) {
-    let work = Work { core, order, progress, transform, is_over: AtomicBool::new(false) };
+/// Carries out a part of a job that copies or transforms objects.
+pub(super) async fn objects(share: &Share<'_>, order: &CopyOrder) {
+    let work = Work { share, order, transform: Transform::of(share.core, share.job) };
     if order.is_rename()
-        && let Err(error) = core.backend.settle(&order.from).await
+        && let Err(error) = share.core.backend.settle(&order.from).await
     {
-        return progress.fail(error.to_string());
+        return share.progress.fail(error.to_string());
     }
     match &order.selection {
         Selection::Names(names) => work.names(names.iter().cloned()).await,
         Selection::Template(text) => match Template::parse(text) {
             Some(template) => work.names(template.names()).await,
-            None => progress.fail(format!("{text:?}: no template")),
+            None => share.progress.fail(format!("{text:?}: no template")),
         },
         Selection::Prefix(prefix) => {
             if order.outside || order.is_latest() {
-                let wanted = Wanted { bucket: &order.from, prefix, flat: order.flat };
-                let names = OriginNames { core, job: &job.id, own, wanted, progress };
-                names.shared_during(work.listed(names.stretches())).await;
+                let names = share.listed(prefix, order.flat);
+                names.shared_during(work.listed(prefix, names.stretches())).await;
             } else {
-                work.all_under(prefix).await;
+                work.stored(prefix).await;
             }
-            // Only the job's first target removes objects that the source lacks. If that target leaves the
-            // cluster, the job fails.
-            if order.synchronizes() && !order.dry_run && job.parts.keys().next() == Some(own) {
+            // Only the job's first part removes objects that the source lacks.
+            if work.removes() && share.job.parts.keys().next() == Some(share.of) {
                 work.remove_gone(prefix).await;
             }
         }
@@ -105,72 +77,52 @@ async fn selected(
 }
 
 struct Work<'w> {
-    core: &'w Core,
+    share: &'w Share<'w>,
     order: &'w CopyOrder,
-    progress: &'w Progress,
     /// Set if the objects are transformed on their way.
-    transform: Option<&'w Transform<'w>>,
-    /// Whether the part must end because retries ran out while no other object was copied, as when an origin is down.
-    is_over: AtomicBool,
+    transform: Option<Transform<'w>>,
 }
 
 impl Work<'_> {
     async fn names(&self, names: impl Iterator<Item = String>) {
-        let mut turns = turns(names);
-        while self.goes_on() {
-            let Some(some) = turns.next() else { return };
-            self.all(some.into_iter().map(|name| Asked { name, size: None, listed: None })).await;
-            tokio::task::yield_now().await;
+        let mut batches = std::pin::pin!(self.share.named(names));
+        while let Some(names) = batches.next().await.filter(|_| self.share.goes_on()) {
+            self.all(names.into_iter().map(|name| Asked { name, size: None, listed: None }).collect()).await;
         }
     }
 
     /// Copies all objects below a prefix that the cluster has whole.
-    async fn all_under(&self, prefix: &str) {
-        loop {
-            // Wait until no objects move between targets, because every target's walk could miss a moving object.
-            let version = at_rest(self.core, || self.goes_on()).await;
-            self.under(prefix).await;
-            if !self.goes_on() || self.core.view().is_ok_and(|view| view.smap.version == version) {
-                return;
-            }
-        }
-    }
-
-    async fn under(&self, prefix: &str) {
-        let mut query = self.query(prefix);
-        while self.goes_on() {
-            let page = self.core.backend.list_page(&self.order.from, &query).await.and_then(LocalPage::read);
-            let (objects, next) = match paged(page, self.progress).await {
-                Paged::Came(page) => page,
-                Paged::Again => continue,
-                Paged::Failed => return,
+    async fn stored(&self, prefix: &str) {
+        let mut at = Some(self.query(prefix));
+        while let Some(mut objects) = self.share.stored(&mut at).await {
+            objects.retain(|(_, object)| object.partial().is_none());
+            let asked = |(name, object): (ObjectName, ListedObject)| Asked {
+                name,
+                size: Some(object.size),
+                listed: None,
             };
-            let asked = |(name, object): (ObjectName, ListedObject)| {
-                let size = Some(object.size);
-                Asked { name, size, listed: None }
-            };
-            let whole = objects.into_iter().filter(|(_, object)| object.partial().is_none());
-            self.all(whole.map(asked)).await;
-            match next {
-                Some(next) => query.start_after = next,
-                None => return,
-            }
+            self.all(objects.into_iter().map(asked).collect()).await;
         }
     }
 
     /// Copies the objects that the origin of a remote bucket lists.
-    async fn listed(&self, stretches: impl Stream<Item = Stretch>) {
+    async fn listed(&self, prefix: &str, stretches: impl Stream<Item = Stretch>) {
         let mut stretches = std::pin::pin!(stretches);
-        while let Some(stretch) = stretches.next().await.filter(|_| self.goes_on()) {
-            if self.order.is_update() && self.order.synchronizes() && !self.order.dry_run {
-                self.evict_gone(&stretch).await;
+        while let Some(stretch) = stretches.next().await.filter(|_| self.share.goes_on()) {
+            if self.order.is_update() && self.removes() {
+                self.evict_gone(prefix, &stretch).await;
             }
             let asked = |listed: Listed| {
                 let (name, size) = (listed.name.clone(), Some(listed.size));
                 Asked { name, size, listed: Some(listed) }
             };
-            self.all(stretch.names.into_iter().map(asked)).await;
+            self.all(stretch.names.into_iter().map(asked).collect()).await;
         }
+    }
+
+    /// Whether the job removes objects that the source lacks.
+    fn removes(&self) -> bool {
+        self.order.synchronizes() && !self.order.dry_run
     }
 
     fn query(&self, prefix: &str) -> ListQuery {
@@ -184,7 +136,7 @@ impl Work<'_> {
     }
 
     /// Copies these objects, several at a time.
-    async fn all(&self, objects: impl Iterator<Item = Asked>) {
+    async fn all(&self, objects: Vec<Asked>) {
         let together = match usize::from(self.order.workers) {
             0 => JOB_COPIES_MAX,
             asked => asked.min(JOB_COPIES_MAX),
@@ -192,111 +144,83 @@ impl Work<'_> {
         stream::iter(objects).for_each_concurrent(together, |asked| self.copy(asked)).await;
     }
 
-    /// Whether the job is still wanted, and both buckets are still those it was begun for.
-    fn goes_on(&self) -> bool {
-        let Ok(view) = self.core.view() else { return false };
-        let CopyOrder { from, from_bid, to, to_bid, .. } = self.order;
-        let is_there = |bucket, bid| bid == 0 || is_there(&view, bucket, bid, self.progress);
-        is_there(from, *from_bid)
-            && is_there(to, *to_bid)
-            && !self.progress.is_over()
-            && !self.is_over.load(Ordering::Relaxed)
-            && self.transform.is_none_or(|transform| transform.goes_on(&view))
-    }
-
+    /// Copies an object, and counts it or notes its gap.
     async fn copy(&self, asked: Asked) {
-        let name = &asked.name;
-        let as_name = match ObjectName::new(self.order.name_of(name.as_str())) {
+        let (name, progress) = (asked.name.as_str(), self.share.progress);
+        match (self.copied(&asked).await, &self.transform) {
+            (Some(Outcome::Done(size) | Outcome::Found { size, .. }), _) => progress.count(size),
+            (Some(Outcome::Needless) | None, _) => {}
+            (Some(Outcome::Missing), _) => self.missing(&asked.name).await,
+            (Some(Outcome::Failed(why) | Outcome::NoRoom(why)), Some(transform)) => {
+                transform.leave_out(name, &why, progress).await;
+            }
+            (Some(Outcome::Failed(why) | Outcome::NoRoom(why)), None) => progress.omit(name, &why),
+        }
+    }
+
+    async fn copied(&self, asked: &Asked) -> Option<Outcome> {
+        let (share, order, name) = (self.share, self.order, &asked.name);
+        let as_name = match ObjectName::new(order.name_of(name.as_str())) {
             Ok(name) => name,
-            Err(error) => return self.progress.fail(format!("the copy of {name}: {error}")),
+            Err(error) => return Some(Outcome::Failed(format!("the name of its copy: {error}"))),
         };
-        let call = CopyCall {
-            from: self.order.from.clone(),
-            name: name.clone(),
-            to: self.order.to.clone(),
-            as_name,
-            if_absent: self.order.is_rename(),
-        };
-        let mut patience = Patience::default();
-        let before = self.progress.done().objects;
-        while self.goes_on() {
-            if !self.core.view().is_ok_and(|view| view.is_own(&call.from, name.as_str())) {
-                if self.order.is_rename() && asked.size.is_some() {
-                    // The object is not at its owner, so its owner may not see it.
-                    self.progress.fail(format!("{name} is not where it belongs: rebalance first"));
+        // Of the objects that an origin lists, only the cached ones are copied, unless the order says otherwise.
+        let must_be_cached = asked.listed.is_some() && !order.outside;
+        if order.is_latest() && !order.dry_run {
+            match share.step(&order.from, name, What::Refresh(asked.listed.clone())).await? {
+                Outcome::Needless | Outcome::Found { is_whole: false, .. } if must_be_cached => {
+                    return Some(Outcome::Needless);
                 }
-                return;
-            }
-            let error = match self.copied(&call, &asked).await {
-                Ok(Some(bytes)) => return self.progress.count(bytes),
-                Ok(None) => match self.remove_if_gone(&call).await {
-                    Ok(()) => return,
-                    Err(error) => error,
-                },
-                Err(error) => error,
-            };
-            let needs_origin = call.from.is_remote() || call.to.is_remote();
-            if !needs_origin && passes(&error) {
-                runtime::sleep(AGAIN).await;
-                continue;
-            }
-            if may_recover(&error) {
-                if patience.again(self.core).await {
-                    continue;
+                Outcome::Needless | Outcome::Found { .. } => {}
+                Outcome::Missing => {
+                    share.step(&order.from, name, What::Remove).await?;
+                    return Some(Outcome::Missing);
                 }
-                // The retries have run out. If no other object was copied meanwhile, the failure is not
-                // specific to this object, so the part ends.
-                let all_fail = self.progress.done().objects == before;
-                self.is_over.fetch_or(all_fail, Ordering::Relaxed);
+                failed => return Some(failed),
             }
-            return self.progress.fail(format!("{name}: {error}"));
         }
-    }
-
-    /// Copies an object once. Returns its size, or `None` if there was nothing to copy.
-    async fn copied(&self, call: &CopyCall, asked: &Asked) -> Result<Option<u64>, BackendError> {
-        let (core, order) = (self.core, self.order);
-        if let Some(transform) = self.transform {
-            let is_outdated = order.is_latest() && !order.dry_run && !self.is_current(asked).await?;
-            return if is_outdated { Ok(None) } else { transform.object(call).await };
-        }
-        if order.dry_run {
-            return self.look(asked).await;
-        }
-        if order.is_latest() && !self.is_current(asked).await? {
-            return Ok(None);
-        }
-        match order.is_update() {
-            true => core.backend.fetch_object(&call.from, &call.name).await,
-            false => core.backend.copy_object(call).await,
-        }
-    }
-
-    /// Evicts the cached copy of a remote object if its origin has another version, or none. Returns whether the
-    /// object is to be copied.
-    async fn is_current(&self, asked: &Asked) -> Result<bool, BackendError> {
-        let (backend, from, name) = (&self.core.backend, &self.order.from, &asked.name);
-        let needs_no_copy = self.order.outside || asked.listed.is_none();
-        let Some(record) = backend.object(from, name).await? else { return Ok(needs_no_copy) };
-        let now = match &asked.listed {
-            Some(listed) => Some(listed.clone()),
-            None => looked_up(self.core, from, name).await?,
+        let what = match asked.size {
+            _ if self.transform.is_some() => What::Copy(as_name),
+            _ if order.dry_run && must_be_cached => {
+                return Some(match share.step(&order.from, name, What::LookUp).await? {
+                    Outcome::Missing | Outcome::Found { is_whole: false, .. } => Outcome::Needless,
+                    other => other,
+                });
+            }
+            Some(size) if order.dry_run => return Some(Outcome::Done(size)),
+            None if order.dry_run => self.look_up(),
+            _ if order.is_update() => What::Fetch,
+            _ => What::Copy(as_name),
         };
-        if !now.as_ref().is_some_and(|now| is_same(&record, now)) {
-            backend.evict_object(from, name).await?;
-        }
-        Ok(now.is_some() && (needs_no_copy || record.partial().is_none()))
+        share.step(&order.from, name, what).await
     }
 
-    /// The size of an object, for a dry run that copies nothing.
-    async fn look(&self, asked: &Asked) -> Result<Option<u64>, BackendError> {
-        match asked.size {
-            Some(_) if asked.listed.is_none() || self.order.outside => Ok(asked.size),
-            _ => {
-                let record = self.core.backend.object(&self.order.from, &asked.name).await?;
-                let is_copied = |record: &Record| record.partial().is_none() || asked.listed.is_none();
-                Ok(record.filter(is_copied).map(|record| record.size))
+    /// The step that asks the source for an object.
+    fn look_up(&self) -> What {
+        if self.order.from.is_remote() { What::LookUpAtOrigin } else { What::LookUp }
+    }
+
+    /// Handles an object that the source does not have.
+    async fn missing(&self, name: &ObjectName) {
+        let (order, progress) = (self.order, self.share.progress);
+        let goes_on = self.transform.as_ref().is_some_and(Transform::continues_on_error);
+        match order.selection {
+            // The user expects that some objects are gone. Those below a prefix are removed after all copies.
+            Selection::Prefix(_) if order.synchronizes() => {}
+            _ if order.synchronizes() => {
+                if self.removes() && (!order.to.is_remote() || order.is_update()) {
+                    self.remove_if_gone(name).await;
+                }
             }
+            // As in AIS, a missing object is an error only if the user gave its name.
+            Selection::Names(_) if !goes_on => progress.omit(name.as_str(), "it does not exist"),
+            Selection::Names(_) | Selection::Template(_) => {
+                progress.pass_over(name.as_str(), "it does not exist")
+            }
+            Selection::Prefix(_) if order.is_rename() => {
+                progress.omit(name.as_str(), "it is listed, but not there")
+            }
+            Selection::Prefix(_) => progress.pass_over(name.as_str(), "it was listed, but is gone"),
         }
     }
 }

@@ -7,35 +7,21 @@ use weir_archive::{Format, PieceOf};
 use weir_store::ListQuery;
 use weir_types::{Bucket, ByteRange, ObjectName, limits};
 
-use super::walk::{PAGE, Paged, Patience, at_rest, is_there, paged};
+use super::share::Share;
+use super::walk::{PAGE, Patience, at_rest};
 use super::{Progress, ReadCall, ReadWhat, Unread};
-use crate::LocalPage;
 use crate::core::Core;
 
-/// Carries out this target's part.
-pub(super) async fn run(core: &Core, bucket: &Bucket, bid: u64, prefix: &str, progress: &Progress) {
-    at_rest(core, || !progress.is_over()).await;
-    let mut query = ListQuery { prefix: prefix.to_owned(), limit: PAGE, ..ListQuery::default() };
-    while let Ok(view) = core.view()
-        && !progress.is_over()
-        && is_there(&view, bucket, bid, progress)
-    {
-        let page = core.backend.list_page(bucket, &query).await.and_then(LocalPage::read);
-        let (mut shards, next) = match paged(page, progress).await {
-            Paged::Came(page) => page,
-            Paged::Again => continue,
-            Paged::Failed => return,
-        };
-        shards.retain(|(name, shard)| {
-            Format::of_shard(name.as_str()).is_some()
-                && shard.partial().is_none()
-                && view.is_own(bucket, name.as_str())
-        });
+/// Carries out a part.
+pub(super) async fn run(share: &Share<'_>, prefix: &str) {
+    let Share { core, bucket, progress, .. } = *share;
+    at_rest(core, || share.goes_on()).await;
+    let mut at = Some(ListQuery { prefix: prefix.to_owned(), limit: PAGE, ..ListQuery::default() });
+    while let Some(mut shards) = share.stored(&mut at).await {
+        shards.retain(|(name, shard)| Format::of_shard(name.as_str()).is_some() && shard.partial().is_none());
         let all: Vec<_> =
             shards.into_iter().map(|(name, shard)| index(core, bucket, name, shard.size, progress)).collect();
         stream::iter(all).for_each_concurrent(limits::SHARD_SCANS_MAX, |one| one).await;
-        let Some(next) = next else { return };
-        query.start_after = next;
     }
 }
 
@@ -52,7 +38,7 @@ async fn index(core: &Core, bucket: &Bucket, name: ObjectName, bytes: u64, progr
             Some(Err(Unread::Missing)) | None => return,
             Some(Err(Unread::Later(_))) if patience.again(core).await => {}
             Some(Err(Unread::Later(why) | Unread::Never(why))) => {
-                return progress.fail(format!("{}: {why}", piece.object));
+                return progress.omit(piece.object.as_str(), &why);
             }
         }
     }

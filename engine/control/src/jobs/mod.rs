@@ -9,6 +9,9 @@
 //! | file | its part |
 //! |---|---|
 //! | `parts` | runs this target's parts, and keeps their progress |
+//! | `absent` | decides what becomes of the part of a target that is away |
+//! | `share` | the names that a part works on |
+//! | `step` | the work on one object, at its owner |
 //! | `walk` | shared code of the jobs that walk over objects |
 //! | `remove` | removes objects, also at their origins |
 //! | `copy` | copies objects, and renames buckets |
@@ -33,6 +36,7 @@
 //! | `protection` | counts objects that lack replicas |
 //! | `sync_replicas` | brings the replicas of protected buckets where they belong |
 
+mod absent;
 mod archive;
 mod archive_call;
 mod archive_names;
@@ -54,10 +58,13 @@ pub(crate) mod rebalance;
 mod received;
 mod remove;
 pub(crate) mod resilver;
+mod share;
 mod shared_listing;
+pub(crate) mod step;
 pub(crate) mod sync_replicas;
 mod walk;
 
+pub(crate) use absent::is_excused;
 pub use archive_call::{MakeCall, Missing, ReadCall, ReadWhat, Unread};
 pub(crate) use archive_names::{Names, object_name};
 pub(crate) use download::{Piece, custom};

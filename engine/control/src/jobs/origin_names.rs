@@ -1,7 +1,7 @@
 //! Provides the names in a remote bucket to the targets of a job. The bucket is listed once for the whole cluster.
 //!
-//! The first target of the job lists the origin and keeps the pages. Every target fetches the names that it
-//! owns from the first target. A target that cannot get a page lists that page at the origin itself. So a
+//! The first target of the job lists the origin and keeps the pages. Every target fetches its share of the
+//! names from the first target. A target that cannot get a page lists that page at the origin itself. So a
 //! target that dies or returns only causes a few more requests.
 
 use std::collections::BTreeSet;
@@ -17,6 +17,7 @@ use weir_types::limits::PEER_CALL_MILLIS_MAX;
 use weir_types::{Bucket, ObjectName};
 
 use super::Progress;
+use super::share::is_in_share;
 use super::shared_listing::{Found, Listed, NamesPage, Position, Question};
 use super::walk::{PAGE, Patience, may_recover};
 use crate::core::Core;
@@ -39,7 +40,7 @@ pub(super) struct Wanted<'w> {
     pub(super) flat: bool,
 }
 
-/// A range of names in the listing, with the objects in that range that one target owns.
+/// A range of names in the listing, with one part's share of the objects in that range.
 pub(super) struct Stretch {
     pub(super) names: Vec<Listed>,
     /// The range begins after this name.
@@ -52,14 +53,14 @@ pub(super) struct Stretch {
 pub(super) struct OriginNames<'n> {
     pub(super) core: &'n Core,
     pub(super) job: &'n JobId,
-    /// This target.
+    /// The target whose part it is.
     pub(super) own: &'n NodeId,
     pub(super) wanted: Wanted<'n>,
     pub(super) progress: &'n Progress,
 }
 
 impl OriginNames<'_> {
-    /// The objects that this target owns, page by page. After an error, which the progress notes, no page
+    /// The objects of the share, page by page. After an error, which the progress notes, no page
     /// follows.
     pub(super) fn pages(&self) -> impl Stream<Item = Vec<Listed>> {
         self.stretches().map(|stretch| stretch.names)
@@ -128,7 +129,7 @@ impl OriginNames<'_> {
         unfinished.filter(|id| if *id == self.own { own_works } else { is_here(id) }).cloned().collect()
     }
 
-    /// The page at a position, with the objects that this target owns.
+    /// The page at a position, with the objects of the share.
     async fn page(&self, at: Position) -> Option<NamesPage> {
         while !self.progress.is_over() {
             match self.asked(&at).await {
@@ -137,7 +138,9 @@ impl OriginNames<'_> {
                 Found::Absent => {
                     let mut page = self.listed(&at).await?;
                     let view = self.core.view().ok()?;
-                    page.names.retain(|listed| view.is_own(self.wanted.bucket, listed.name.as_str()));
+                    let (job, bucket) = (view.jobs.get(self.job.as_str())?, self.wanted.bucket);
+                    page.names
+                        .retain(|listed| is_in_share(&view, job, self.own, bucket, listed.name.as_str()));
                     return Some(page);
                 }
             }

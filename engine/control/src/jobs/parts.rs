@@ -16,10 +16,12 @@ use super::capacity::Capacity;
 use super::download::Downloads;
 use super::protection::Comparison;
 use super::protection::Underprotected;
+use super::share::Share;
 use super::shared_listing::Listings;
+use super::step::Elsewhere;
 use super::{
-    archive, cleanup, copy, download, evict, index_shards, inventory, mirror, prefetch, promote, rebalance,
-    remove, resilver, sync_replicas,
+    absent, archive, cleanup, copy, download, evict, index_shards, inventory, mirror, prefetch, promote,
+    rebalance, remove, resilver, sync_replicas,
 };
 use crate::ControlError;
 use crate::core::Core;
@@ -46,6 +48,10 @@ pub(crate) struct Parts {
     pub(crate) sorts: Sorts,
     /// The number of this target's objects that lack replicas.
     pub(crate) underprotected: Underprotected,
+    /// The steps that other targets carry out for these parts.
+    pub(super) elsewhere: Elsewhere,
+    /// Held from the count of a caller's jobs until its next one has begun.
+    pub(crate) starting: tokio::sync::Mutex<()>,
 }
 
 /// Progress of a part, and whether it must stop.
@@ -98,6 +104,17 @@ impl Progress {
         self.gaps.lock().add(name, why);
     }
 
+    /// Like [`Self::omit`], for gaps that were collected elsewhere.
+    pub(crate) fn omit_all(&self, gaps: &Gaps) {
+        self.gaps.lock().merge(gaps);
+        self.has_omitted.fetch_or(gaps.count > 0, Ordering::Relaxed);
+    }
+
+    /// Like [`Self::pass_over`], for gaps that were collected elsewhere.
+    pub(crate) fn pass_over_all(&self, gaps: &Gaps) {
+        self.gaps.lock().merge(gaps);
+    }
+
     /// Notes how many names the part could not process yet, and the reason for the first of them.
     pub(crate) fn leave(&self, names: u64, why: &str) {
         *self.left.lock() = (names > 0).then(|| format!("{names} left: {why}"));
@@ -113,12 +130,17 @@ impl Progress {
         self.stop.load(Ordering::Relaxed)
     }
 
+    /// The number of objects so far.
+    pub(super) fn objects(&self) -> u64 {
+        self.objects.load(Ordering::Relaxed)
+    }
+
     /// The progress so far.
     pub(crate) fn done(&self) -> Done {
         let gaps = self.gaps.lock().clone();
         let omitted = || self.has_omitted.load(Ordering::Relaxed).then(|| gaps.to_string());
         Done {
-            objects: self.objects.load(Ordering::Relaxed),
+            objects: self.objects(),
             bytes: self.bytes.load(Ordering::Relaxed),
             error: self.error.lock().clone().or_else(omitted),
             gaps,
@@ -182,12 +204,22 @@ impl Core {
     }
 
     async fn part_forever(self: &Arc<Self>, own: &NodeId) {
-        let is_due = |job: &&Arc<Job>| job.parts.get(own).is_some_and(|part| part.ended_ns.is_none());
+        let silent_ns = |id: &NodeId| self.raft.published().absences().since_ns(id);
         loop {
             runtime::sleep(LOOK).await;
             let Ok(view) = self.view() else { continue };
-            for job in view.jobs.iter().filter(is_due) {
-                self.work_at(job, own);
+            for job in view.jobs.iter().filter(|job| job.runs()) {
+                let is_due = job.parts.get(own).is_some_and(|part| part.ended_ns.is_none());
+                let due = if is_due { Some(own) } else { absent::stand_in_for(&view, job, own, silent_ns) };
+                if let Some(target) = due {
+                    self.work_at(job, target);
+                }
+            }
+            // A job may have ended without the part that runs here, because two targets worked on it.
+            for (id, progress) in self.parts.running.lock().iter() {
+                let is_wanted =
+                    view.jobs.get(id.as_str()).is_some_and(|job| job.runs() && job.stopped.is_none());
+                progress.stop.store(!is_wanted, Ordering::Relaxed);
             }
         }
     }
@@ -235,50 +267,52 @@ impl Core {
         }
     }
 
-    /// Starts this target's part unless it runs already, and tells it to stop if the job was stopped.
-    fn work_at(self: &Arc<Self>, job: &Arc<Job>, own: &NodeId) {
-        let mut parts = self.parts.running.lock();
-        let progress = match parts.get(&job.id) {
-            Some(progress) => progress.clone(),
-            None => {
-                let progress = Arc::new(Progress::default());
-                parts.insert(job.id.clone(), progress.clone());
-                let (core, job, own) = (self.clone(), job.clone(), own.clone());
-                let at_work = progress.clone();
-                runtime::spawn(async move { core.work(&job, own, &at_work).await });
-                progress
-            }
-        };
-        progress.stop.store(job.stopped.is_some(), Ordering::Relaxed);
+    /// Starts the part of a target, unless a part of the job runs here already.
+    fn work_at(self: &Arc<Self>, job: &Arc<Job>, target: &NodeId) {
+        self.parts.running.lock().entry(job.id.clone()).or_insert_with(|| {
+            let progress = Arc::new(Progress::default());
+            let (core, job, target, at_work) = (self.clone(), job.clone(), target.clone(), progress.clone());
+            runtime::spawn(async move { core.work(&job, target, &at_work).await });
+            progress
+        });
     }
 
     /// Carries out a part, then commits its end to the log.
     async fn work(&self, job: &Job, target: NodeId, progress: &Arc<Progress>) {
+        let stands_in = !self.raft.published().me().has(target.as_str());
+        let share = |bucket, bid| Share::new(self, job, &target, progress, (bucket, bid));
         let work = async {
             match &job.order {
                 _ if job.stopped.is_some() => {}
+                order if stands_in && !absent::has_shares(order) => {
+                    absent::note_gap(self, job, &target, progress).await
+                }
                 JobOrder::RemoveObjects { bucket, bid, selection } => {
-                    remove::objects(self, job, bucket, *bid, selection, progress).await;
+                    remove::objects(&share(bucket, *bid), selection).await;
                 }
                 JobOrder::DeleteAtOrigin { bucket, bid, selection } => {
-                    remove::delete(self, job, (bucket, *bid, selection), &target, progress).await;
+                    remove::delete(&share(bucket, *bid), selection).await;
                 }
-                JobOrder::CopyObjects(order) => copy::objects(self, job, order, &target, progress).await,
+                JobOrder::CopyObjects(order) => {
+                    copy::objects(&share(&order.from, order.from_bid), order).await
+                }
                 JobOrder::Download(order) => download::files(self, job, order, progress).await,
-                JobOrder::Transform(order) => copy::transformed(self, job, order, &target, progress).await,
+                JobOrder::Transform(etl) => {
+                    copy::objects(&share(&etl.copy.from, etl.copy.from_bid), &etl.copy).await;
+                }
                 JobOrder::Archive(order) => archive::objects(self, job, order, &target, progress).await,
                 JobOrder::Sort(order) => dsort::run(self, job, order, &target, progress).await,
-                JobOrder::Prefetch(order) => prefetch::objects(self, job, order, &target, progress).await,
+                JobOrder::Prefetch(order) => prefetch::objects(&share(&order.bucket, order.bid), order).await,
                 JobOrder::Rebalance { version } => rebalance::run(self, job, *version, progress).await,
                 JobOrder::EvictCold { buckets } => evict::copies(self, buckets, progress).await,
                 JobOrder::MakeRoom { .. } => evict::make_room(self, progress).await,
                 JobOrder::IndexShards { bucket, bid, prefix } => {
-                    index_shards::run(self, bucket, *bid, prefix, progress).await
+                    index_shards::run(&share(bucket, *bid), prefix).await
                 }
                 JobOrder::CreateInventory { .. } => inventory::create(self, job, progress).await,
                 JobOrder::CleanUp => cleanup::clean(self, progress).await,
                 JobOrder::Resilver { .. } => resilver::run(self, progress).await,
-                JobOrder::Promote(order) => promote::files(self, order, &target, progress).await,
+                JobOrder::Promote(order) => promote::files(&share(&order.bucket, order.bid), order).await,
                 JobOrder::MakeCopies { bucket, bid, thorough } => {
                     mirror::copies(self, bucket, *bid, *thorough, progress).await;
                 }

@@ -1,41 +1,40 @@
 //! Downloads objects of a remote bucket before clients read them.
 //!
-//! Each target downloads the objects that it owns. A cached object costs no request to the origin, so a part can be
-//! repeated from its beginning. An object that the origin lacks is an error only if the user gave a list of names.
+//! A cached object costs no request to the origin, so a part can be repeated from its beginning. An object that the
+//! origin lacks is a gap. As in AIS, it is an error only if the user gave a list of names.
 //!
 //! The evictor makes room for the downloads, and keeps the job's objects while the job runs.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::{Stream, StreamExt, stream};
-use weir_cluster::{Job, NodeId, PrefetchOrder, Selection};
+use weir_cluster::{PrefetchOrder, Selection};
 use weir_types::limits::PREFETCH_TOGETHER_MAX;
 use weir_types::{ObjectName, Template};
 
-use super::Progress;
-use super::copy::expect_same_owners;
-use super::origin_names::{OriginNames, Wanted, is_same, looked_up};
+use super::share::Share;
 use super::shared_listing::Listed;
-use super::walk::{Patience, is_there, may_recover, turns};
-use crate::BackendError;
-use crate::core::Core;
+use super::step::{Outcome, What};
 
-/// Carries out this target's part.
-pub(super) async fn objects(
-    core: &Core,
-    job: &Job,
-    order: &PrefetchOrder,
-    own: &NodeId,
-    progress: &Progress,
-) {
-    let follows = core.view().is_ok_and(|view| {
+/// Carries out a part.
+pub(super) async fn objects(share: &Share<'_>, order: &PrefetchOrder) {
+    let follows = share.core.view().is_ok_and(|view| {
         view.bucket(&order.bucket).is_ok_and(|bucket| bucket.props.versioning.follows_origin())
     });
-    let latest = order.latest || follows;
-    let (is_over, without_room) = Default::default();
-    Work { core, order, progress, latest, is_over, without_room }.pass(job, own).await;
-    if let Ok(view) = core.view() {
-        expect_same_owners(&view, job, progress);
+    let work = Work { share, order, latest: order.latest || follows, without_room: AtomicUsize::new(0) };
+    match &order.selection {
+        Selection::Names(names) => work.names(names.iter().cloned()).await,
+        Selection::Template(text) => match Template::parse(text) {
+            Some(template) => work.names(template.names()).await,
+            None => share.progress.fail(format!("{text:?}: no template")),
+        },
+        Selection::Prefix(prefix) => {
+            let names = share.listed(prefix, order.flat);
+            let is_wanted = |listed: &Listed| order.includes(listed.name.as_str());
+            let pages =
+                names.pages().map(|page| page.into_iter().filter(is_wanted).map(Asked::listed).collect());
+            names.shared_during(work.all(pages)).await;
+        }
     }
 }
 
@@ -53,48 +52,19 @@ impl Asked {
 }
 
 struct Work<'w> {
-    core: &'w Core,
+    share: &'w Share<'w>,
     order: &'w PrefetchOrder,
-    progress: &'w Progress,
     /// Whether cached objects that have changed at the origin are downloaded again.
     latest: bool,
-    /// Whether an error has ended the part.
-    is_over: AtomicBool,
     /// The number of objects for which there was no room.
     without_room: AtomicUsize,
 }
 
 impl Work<'_> {
-    /// Downloads all missing objects once.
-    async fn pass(&self, job: &Job, own: &NodeId) {
-        let Self { core, order, progress, .. } = *self;
-        match &order.selection {
-            Selection::Names(names) => self.all(self.own(names.iter().cloned())).await,
-            Selection::Template(text) => match Template::parse(text) {
-                Some(template) => self.all(self.own(template.names())).await,
-                None => progress.fail(format!("{text:?}: no template")),
-            },
-            Selection::Prefix(prefix) => {
-                let wanted = Wanted { bucket: &order.bucket, prefix, flat: order.flat };
-                let names = OriginNames { core, job: &job.id, own, wanted, progress };
-                let is_wanted = |listed: &Listed| order.includes(listed.name.as_str());
-                let pages =
-                    names.pages().map(|page| page.into_iter().filter(is_wanted).map(Asked::listed).collect());
-                names.shared_during(self.all(pages)).await;
-            }
-        }
-    }
-
-    /// The names that this target owns, in batches. The thread serves others after each batch, because a
-    /// template may stand for millions of names.
-    fn own(&self, names: impl Iterator<Item = String>) -> impl Stream<Item = Vec<Asked>> {
-        let batch = move |names: Vec<ObjectName>| async move {
-            tokio::task::yield_now().await;
-            let Ok(view) = self.core.view() else { return Vec::new() };
-            let own = names.into_iter().filter(|name| view.is_own(&self.order.bucket, name.as_str()));
-            own.map(|name| Asked { name, listed: None }).collect()
-        };
-        stream::iter(turns(names)).then(batch)
+    async fn names(&self, names: impl Iterator<Item = String>) {
+        let asked =
+            |names: Vec<ObjectName>| names.into_iter().map(|name| Asked { name, listed: None }).collect();
+        self.all(self.share.named(names).map(asked)).await;
     }
 
     /// Downloads these objects, several at a time.
@@ -103,72 +73,36 @@ impl Work<'_> {
             0 => PREFETCH_TOGETHER_MAX,
             asked => asked.min(PREFETCH_TOGETHER_MAX),
         };
-        let wanted = batches.take_while(|_| std::future::ready(self.goes_on()));
+        let wanted = batches.take_while(|_| std::future::ready(self.share.goes_on()));
         wanted.flat_map(stream::iter).for_each_concurrent(together, |asked| self.object(asked)).await;
     }
 
-    /// Whether the job is still wanted, and the bucket is still the one it was begun for.
-    fn goes_on(&self) -> bool {
-        let Ok(view) = self.core.view() else { return false };
-        is_there(&view, &self.order.bucket, self.order.bid, self.progress)
-            && !self.progress.is_over()
-            && !self.is_over.load(Ordering::Relaxed)
-    }
-
-    async fn object(&self, asked: Asked) {
-        let mut patience = Patience::default();
-        let before = self.progress.done().objects;
-        let is_own = || self.core.view().is_ok_and(|v| v.is_own(&self.order.bucket, asked.name.as_str()));
-        while self.goes_on() && is_own() {
-            let error = match self.fetched(&asked).await {
-                Ok(Some(bytes)) => return self.progress.count(bytes),
-                Ok(None) => return,
-                Err(error) => error,
-            };
-            if may_recover(&error) && patience.again(self.core).await {
-                continue;
-            }
-            // If the retries have run out and no other object arrived meanwhile, the failure is not specific
-            // to this object, so the part ends.
-            let all_fail = may_recover(&error) && self.progress.done().objects == before;
-            // One object may just be too large. Many show that the tier or the budget is full.
-            let is_full = matches!(error, BackendError::NoRoom(_))
-                && self.without_room.fetch_add(1, Ordering::Relaxed) >= PREFETCH_TOGETHER_MAX;
-            if all_fail || is_full {
-                self.is_over.store(true, Ordering::Relaxed);
-            }
-            return self.progress.fail(format!("{}: {error}", asked.name));
+    async fn object(&self, Asked { name, listed }: Asked) {
+        let Share { bucket, progress, .. } = *self.share;
+        let mut outcome = Some(Outcome::Needless);
+        if self.latest {
+            outcome = self.share.step(bucket, &name, What::Refresh(listed)).await;
         }
-    }
-
-    /// Downloads an object, unless it is cached. Returns its size if it was downloaded.
-    async fn fetched(&self, asked: &Asked) -> Result<Option<u64>, BackendError> {
-        let (backend, bucket, name) = (&self.core.backend, &self.order.bucket, &asked.name);
-        if self.latest
-            && let Some(record) = backend.object(bucket, name).await?
-        {
-            let listed = match &asked.listed {
-                Some(listed) => Some(listed.clone()),
-                None => looked_up(self.core, bucket, name).await?,
-            };
-            match listed {
-                // The fetch finds the copy, and keeps it for this job.
-                Some(listed) if is_same(&record, &listed) => {}
-                Some(_) => drop(backend.evict_object(bucket, name).await?),
-                None => return self.missing(),
+        // The fetch also finds a copy that is current, and keeps it for this job.
+        if matches!(outcome, Some(Outcome::Needless | Outcome::Found { .. })) {
+            outcome = self.share.step(bucket, &name, What::Fetch).await;
+        }
+        let missing = "it does not exist at its origin";
+        match outcome {
+            Some(Outcome::Done(bytes)) => progress.count(bytes),
+            Some(Outcome::Missing) => match self.order.selection {
+                Selection::Names(_) => progress.omit(name.as_str(), missing),
+                _ => progress.pass_over(name.as_str(), missing),
+            },
+            Some(Outcome::NoRoom(why)) => {
+                progress.omit(name.as_str(), &why);
+                // One object may just be too large. Many show that the tier or the budget is full.
+                if self.without_room.fetch_add(1, Ordering::Relaxed) >= PREFETCH_TOGETHER_MAX {
+                    self.share.give_up(&name, &why);
+                }
             }
-        }
-        match backend.fetch_object(bucket, name).await? {
-            None if backend.object(bucket, name).await?.is_none() => self.missing(),
-            fetched => Ok(fetched),
-        }
-    }
-
-    /// The outcome for an object that its origin does not have.
-    fn missing(&self) -> Result<Option<u64>, BackendError> {
-        match &self.order.selection {
-            Selection::Names(_) => Err(BackendError::Failed("it does not exist at its origin".into())),
-            _ => Ok(None),
+            Some(Outcome::Failed(why)) => progress.omit(name.as_str(), &why),
+            Some(Outcome::Needless | Outcome::Found { .. }) | None => {}
         }
     }
 }

@@ -6,12 +6,14 @@
 
 use std::time::Duration;
 
-use weir_cluster::{FileState, NodeId, Promotable, PromoteOrder};
+use weir_cluster::{FileState, Node, Promotable, PromoteOrder};
 use weir_types::ObjectName;
 use weir_types::limits::{MOVE_SECONDS_MAX, PROMOTE_ENTRIES_MAX};
 
 use super::Progress;
-use super::walk::{AGAIN, Paged, is_there, paged, passes};
+use super::share::Share;
+use super::step::{Outcome, What};
+use super::walk::{AGAIN, passes};
 use crate::core::Core;
 use crate::peers::{PeerAnswer, PeerCall};
 use crate::{BackendError, PromoteCall, runtime};
@@ -19,9 +21,10 @@ use crate::{BackendError, PromoteCall, runtime};
 /// How often a request to the owner of a name is retried before the file counts as failed.
 const TRIES: u32 = 50;
 
-/// Carries out this target's part.
-pub(super) async fn files(core: &Core, order: &PromoteOrder, own: &NodeId, progress: &Progress) {
-    let work = Work { core, order, own, progress };
+/// Carries out this target's part. It works on all files of its host, whichever share has their names.
+pub(super) async fn files(share: &Share<'_>, order: &PromoteOrder) {
+    let Share { core, progress, .. } = *share;
+    let work = Work { share, core, order, progress };
     match core.backend.promotable(&order.source).await {
         // The source is not on this host: another target has it.
         Ok(Promotable::Nothing) => {}
@@ -31,40 +34,66 @@ pub(super) async fn files(core: &Core, order: &PromoteOrder, own: &NodeId, progr
     }
 }
 
+/// Whether the targets seem to share a directory: there are other present targets, and each has its first file too.
+pub(super) async fn is_shared(core: &Core, source: &str) -> bool {
+    let mut path = source.trim_end_matches('/').to_owned();
+    loop {
+        let Ok([files, dirs, _]) = core.backend.promotable_dir(&path).await else { return false };
+        let Some(first) = files.first().or(dirs.first()) else { return false };
+        path = format!("{path}/{first}");
+        if !files.is_empty() {
+            break;
+        }
+    }
+    let Ok(view) = core.view() else { return false };
+    let others: Vec<&Node> = view.smap.active_targets().filter(|t| t.is_here() && !view.me.is(t)).collect();
+    for other in &others {
+        let answer = core.at_target(other, PeerCall::Promotable { path: path.clone() }).await;
+        if !matches!(answer, Ok(PeerAnswer::Promotable(Ok(Promotable::File)))) {
+            return false;
+        }
+    }
+    !others.is_empty()
+}
+
 struct Work<'w> {
+    share: &'w Share<'w>,
     core: &'w Core,
     order: &'w PromoteOrder,
-    own: &'w NodeId,
     progress: &'w Progress,
 }
 
 impl Work<'_> {
-    fn goes_on(&self) -> bool {
-        let PromoteOrder { bucket, bid, .. } = self.order;
-        let Ok(view) = self.core.view() else { return false };
-        is_there(&view, bucket, *bid, self.progress) && !self.progress.is_over()
-    }
-
     async fn directory(&self) {
         let mut waiting = vec![self.order.source.trim_end_matches('/').to_owned()];
         while let Some(dir) = waiting.pop() {
-            let (files, dirs) = loop {
-                if !self.goes_on() {
+            let [files, dirs, others] = loop {
+                if !self.share.goes_on() {
                     return;
                 }
-                match paged(self.core.backend.promotable_dir(&dir).await, self.progress).await {
-                    Paged::Came(found) => break found,
-                    Paged::Again => {}
-                    Paged::Failed => break (Vec::new(), Vec::new()),
+                match self.core.backend.promotable_dir(&dir).await {
+                    Ok(found) => break found,
+                    Err(error) if passes(&error) => runtime::sleep(AGAIN).await,
+                    Err(error) => {
+                        self.progress.omit(&dir, &error.to_string());
+                        break Default::default();
+                    }
                 }
             };
+            for other in others {
+                self.pass_over(
+                    &format!("{dir}/{other}"),
+                    "it is a link or a special file, or its name is not UTF-8",
+                );
+            }
             for file in files {
                 self.file(format!("{dir}/{file}")).await;
             }
             if self.order.recursive && waiting.len() + dirs.len() <= PROMOTE_ENTRIES_MAX {
                 waiting.extend(dirs.into_iter().rev().map(|inner| format!("{dir}/{inner}")));
             } else if self.order.recursive {
-                self.progress.fail(format!("{dir}: more than {PROMOTE_ENTRIES_MAX} directories wait"));
+                let why = format!("more than {PROMOTE_ENTRIES_MAX} directories wait");
+                dirs.iter().for_each(|inner| self.progress.omit(&format!("{dir}/{inner}"), &why));
             }
         }
     }
@@ -72,21 +101,39 @@ impl Work<'_> {
     async fn file(&self, file: String) {
         let name = match self.order.name_of(&file).map(ObjectName::new) {
             Some(Ok(name)) => name,
-            Some(Err(error)) => return self.progress.fail(format!("{file}: {error}")),
+            Some(Err(error)) => return self.progress.omit(&file, &error.to_string()),
             None => return,
         };
         let mut tries = 0;
-        while self.goes_on() {
+        while self.share.goes_on() {
             match self.made(&file, &name).await {
-                Ok((made, was)) => return self.done(&file, made, was).await,
+                Ok((Some(bytes), was)) => return self.done(&file, bytes, was).await,
+                Ok((None, _)) => return self.compare(&file, &name).await,
                 Err(_) if self.was_taken(&file).await => return,
                 Err(error) if passes(&error) && tries < TRIES => {
                     tries += 1;
                     runtime::sleep(AGAIN).await;
                 }
-                Err(error) => return self.progress.fail(format!("{file}: {error}")),
+                Err(error) => return self.progress.omit(&file, &error.to_string()),
             }
         }
+    }
+
+    /// Notes a gap if the object that stays cannot be this file: it has another size, or is older than the file.
+    async fn compare(&self, file: &str, name: &ObjectName) {
+        let Ok(state) = self.core.backend.file_state(file).await else { return };
+        let found = self.share.step(&self.order.bucket, name, What::LookUp).await;
+        if let Some(Outcome::Found { size, modified_ns, .. }) = found
+            && (size != state.size || u64::try_from(state.modified_ns).is_ok_and(|ns| ns > modified_ns))
+            && modified_ns < self.share.job.started_ns
+        {
+            self.pass_over(file, "an older object has its name, and the job may not overwrite");
+        }
+    }
+
+    /// Notes a gap with its target, because each target that shares a directory counts it.
+    fn pass_over(&self, file: &str, why: &str) {
+        self.progress.pass_over(file, &format!("at t[{}], {why}", self.share.of));
     }
 
     /// Lets the owner create the object. Returns the object's size if one was created. If the source file
@@ -112,7 +159,7 @@ impl Work<'_> {
             bucket: bucket.clone(),
             name: name.clone(),
             file: file.to_owned(),
-            from: (!is_own).then(|| self.own.clone()),
+            from: (!is_own).then(|| self.share.of.clone()),
             overwrite: *overwrite,
         };
         if is_own {
@@ -137,8 +184,7 @@ impl Work<'_> {
             && matches!(self.core.backend.promotable(file).await, Ok(Promotable::Nothing))
     }
 
-    async fn done(&self, file: &str, made: Option<u64>, was: Option<FileState>) {
-        let Some(bytes) = made else { return };
+    async fn done(&self, file: &str, bytes: u64, was: Option<FileState>) {
         self.progress.count(bytes);
         if let Some(was) = was
             && let Err(error) = self.core.backend.remove_promoted(file, was).await

@@ -10,6 +10,8 @@ use weir_cluster::{ClusterView, JobId, NodeId};
 use weir_types::limits::LISTING_BYTES_MAX;
 use weir_types::{Bucket, ObjectName};
 
+use super::share::is_in_share;
+
 /// The first bytes of a question between targets. JSON cannot begin like this, so no query of a client does.
 const MARK: &[u8] = b"\0names";
 /// Memory for an object on a page besides its texts, in bytes.
@@ -42,7 +44,7 @@ pub(super) struct Listed {
 /// One page.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct NamesPage {
-    /// The objects: all of them, or those that one target owns.
+    /// The objects: all of them, or the share of one part.
     pub(super) names: Vec<Listed>,
     /// The place after the page; `None` at the end of the listing.
     pub(super) next: Option<Position>,
@@ -51,7 +53,7 @@ pub(super) struct NamesPage {
 /// The answer to a question for a page.
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) enum Found {
-    /// The page, with the objects that the asking target owns.
+    /// The page, with the share of the asking target.
     Page(NamesPage),
     /// The page is not listed yet: ask again.
     Wait,
@@ -152,12 +154,11 @@ impl Listings {
         match self.0.lock().get_mut(job) {
             Some(Listing::Shared(window)) => {
                 let bucket = window.bucket.clone();
-                let is_owner = |name: &ObjectName| {
-                    view.owner(&bucket, name.as_str()).is_some_and(|owner| owner.id == *who)
-                };
+                let Some(job) = view.jobs.get(job.as_str()) else { return Found::Absent };
+                let has = |name: &ObjectName| is_in_share(view, job, who, &bucket, name.as_str());
                 let (absence, page) = window.take(who, at);
                 page.map_or(absence, |page| {
-                    let names = page.names.iter().filter(|listed| is_owner(&listed.name)).cloned();
+                    let names = page.names.iter().filter(|listed| has(&listed.name)).cloned();
                     Found::Page(NamesPage { names: names.collect(), next: page.next.clone() })
                 })
             }

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use weir_cluster::ClusterView;
 use weir_store::{ListedObject, StoreError};
+use weir_types::Bucket;
 use weir_types::limits::ORIGIN_PATIENCE_SECONDS_MAX;
-use weir_types::{Bucket, ObjectName};
 
 use super::{Progress, rebalance};
 use crate::core::Core;
@@ -13,8 +13,6 @@ use crate::{BackendError, runtime};
 
 /// Number of objects on one page of a listing.
 pub(super) const PAGE: usize = 1000;
-/// Number of names to process before the task yields the thread to others.
-const TURN: usize = 256;
 /// Pause before a retry, when the disk or the cluster was too busy for an object.
 pub(super) const AGAIN: Duration = Duration::from_millis(200);
 
@@ -22,16 +20,6 @@ pub(super) const AGAIN: Duration = Duration::from_millis(200);
 const AGAIN_MAX: Duration = Duration::from_secs(5);
 /// How long such a request is retried.
 const PATIENCE: Duration = Duration::from_secs(ORIGIN_PATIENCE_SECONDS_MAX);
-
-/// Splits names into batches. The caller yields the thread after each batch. Invalid names are left out,
-/// because no object can have them.
-pub(super) fn turns(mut names: impl Iterator<Item = String>) -> impl Iterator<Item = Vec<ObjectName>> {
-    std::iter::from_fn(move || {
-        let mut some = names.by_ref().take(TURN).peekable();
-        some.peek()?;
-        Some(some.filter_map(|name| ObjectName::new(name).ok()).collect())
-    })
-}
 
 /// The bytes that a job counts for an object that it removes or moves. A listing does not say how many bytes of a
 /// partial object are here.
@@ -80,31 +68,6 @@ pub(crate) async fn at_rest(core: &Core, goes_on: impl Fn() -> bool) -> u64 {
             }
         }
         runtime::sleep(AGAIN).await;
-    }
-}
-
-/// The result of a request for a page.
-pub(super) enum Paged<P> {
-    /// The page arrived.
-    Came(P),
-    /// The page may arrive shortly: ask again. The pause before the retry is over already.
-    Again,
-    /// The request failed, and the job's part has noted the error.
-    Failed,
-}
-
-/// Handles the answer to a request for a page: waits before a retry, and notes an error in the job's part.
-pub(super) async fn paged<P>(asked: Result<P, BackendError>, progress: &Progress) -> Paged<P> {
-    match asked {
-        Ok(page) => Paged::Came(page),
-        Err(error) if passes(&error) => {
-            runtime::sleep(AGAIN).await;
-            Paged::Again
-        }
-        Err(error) => {
-            progress.fail(error.to_string());
-            Paged::Failed
-        }
     }
 }
 

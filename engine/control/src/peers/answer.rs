@@ -7,7 +7,7 @@ use weir_types::limits::PEER_CALL_MILLIS_MAX;
 
 use super::{PeerAnswer, PeerCall};
 use crate::core::Core;
-use crate::jobs::sync_replicas;
+use crate::jobs::{step, sync_replicas};
 use crate::raft::node::RaftNode;
 use crate::removal::Removals;
 use crate::{Backend, BackendError, ControlError, gather};
@@ -169,6 +169,10 @@ impl PeerService {
                     Err(e) => PeerAnswer::Failed(e.to_string()),
                 },
                 None => PeerAnswer::Failed("it is starting".into()),
+            },
+            PeerCall::Step { step, index } => match (self.applied(index).await, self.core.core()) {
+                (Ok(()), Some(core)) => PeerAnswer::Stepped(step::here(&core, &step).await),
+                _ => PeerAnswer::Failed("it has not caught up with the cluster yet".into()),
             },
             PeerCall::List { .. }
             | PeerCall::Count { .. }

@@ -13,6 +13,7 @@ use weir_types::{Bucket, ObjectName};
 
 use crate::budgets::{BudgetsReport, BudgetsTotal};
 use crate::gather::{Removed, WireTerms};
+use crate::jobs::step::{Outcome, Retry, Step};
 use crate::listings::ListingCall;
 use crate::raft::command::{Applied, Command, Refused};
 use crate::raft::types::{RaftId, Types};
@@ -158,6 +159,13 @@ pub(crate) enum PeerCall {
     Budgets(Box<BudgetsReport>),
     /// To a target: a request about the listing of a remote bucket. [`PeerAnswer::Page`] has the answer.
     Listing(Box<ListingCall>),
+    /// To the owner of an object: carry out a step of a job.
+    Step {
+        /// The step.
+        step: Box<Step>,
+        /// Log index of the view that makes the receiver its owner.
+        index: u64,
+    },
 }
 
 /// The part of a bucket to list, with the fields of [`weir_store::ListQuery`].
@@ -202,6 +210,7 @@ impl PeerCall {
             Self::SyncReplicas { .. } => "sync-replicas",
             Self::Budgets(_) => "budgets",
             Self::Listing(_) => "listing",
+            Self::Step { .. } => "step",
         }
     }
 }
@@ -305,4 +314,6 @@ pub(crate) enum PeerAnswer {
     Differ(Vec<u32>),
     /// The sums of all processes.
     Budgets(Box<BudgetsTotal>),
+    /// The result of a step of a job.
+    Stepped(Result<Outcome, Retry>),
 }

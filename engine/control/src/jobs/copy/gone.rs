@@ -1,32 +1,34 @@
 //! Removes objects that the source of a copy does not have any more.
 //!
+//! Listings only find the candidates. An object is removed after the source has answered that it lacks this very name.
+//!
 //! Nothing is removed from an origin. So a remote destination keeps such objects, and a remote bucket that is updated
 //! loses only their cached copies.
 
 use std::collections::BTreeSet;
 
-use weir_store::{ListQuery, Terms};
+use futures_util::{StreamExt, stream};
+use weir_store::ListQuery;
+use weir_types::limits::JOB_COPIES_MAX;
 use weir_types::{Bucket, ObjectName};
 
 use super::Work;
-use crate::jobs::origin_names::{Stretch, looked_up};
-use crate::jobs::walk::{Paged, Patience, may_recover, paged};
-use crate::{BackendError, ControlError, CopyCall};
+use crate::ControlError;
+use crate::jobs::origin_names::Stretch;
+use crate::jobs::step::{Outcome, What};
+use crate::jobs::walk::{Patience, may_recover};
 
 /// A page of names, and the name after which the next one begins.
 type Names = (BTreeSet<ObjectName>, Option<String>);
 
 impl Work<'_> {
     /// Removes the objects below a prefix of the destination that the source does not have.
-    ///
-    /// Each part of the destination is listed before the same part of the source. So an object that is created and
-    /// copied meanwhile is never removed.
     pub(super) async fn remove_gone(&self, prefix: &str) {
         if self.order.to.is_remote() {
             return;
         }
         let mut after = String::new();
-        while self.goes_on() {
+        while self.share.goes_on() {
             let Some((mut gone, next)) = self.listing(&self.order.to, prefix, &after).await else { return };
             let mut at = gone.last().cloned().map(|last| (after, last));
             while let Some((from, last)) = at.take() {
@@ -34,69 +36,57 @@ impl Work<'_> {
                 gone.retain(|name| !there.contains(name));
                 at = next.filter(|next| next.as_str() < last.as_str()).map(|next| (next, last));
             }
-            self.remove(gone).await;
+            self.remove_all_if_gone(gone.into_iter().collect()).await;
             let Some(next) = next else { return };
             after = next;
         }
     }
 
-    /// Removes the copy of an object that the job names, if the source does not have it.
-    pub(super) async fn remove_if_gone(&self, call: &CopyCall) -> Result<(), BackendError> {
-        let is_named = !matches!(self.order.selection, weir_cluster::Selection::Prefix(_));
-        if !is_named || !self.order.synchronizes() || self.order.dry_run || call.to.is_remote() {
-            return Ok(());
+    /// Evicts the cached objects of a part of the bucket that its origin does not have.
+    pub(super) async fn evict_gone(&self, prefix: &str, stretch: &Stretch) {
+        let there: BTreeSet<&ObjectName> = stretch.names.iter().map(|listed| &listed.name).collect();
+        let is_within = |name: &str| stretch.until.as_deref().is_none_or(|until| name <= until);
+        let mut at = Some(ListQuery { start_after: stretch.after.clone(), ..self.query(prefix) });
+        while let Some(objects) = self.share.stored(&mut at).await {
+            let mut gone: Vec<ObjectName> = objects.into_iter().map(|(name, _)| name).collect();
+            gone.retain(|name| is_within(name.as_str()) && !there.contains(name));
+            self.remove_all_if_gone(gone).await;
+            at.take_if(|next| !is_within(&next.start_after));
         }
-        let is_there = match call.from.is_remote() {
-            true => looked_up(self.core, &call.from, &call.name).await?.is_some(),
-            false => {
-                // The listing asks every target that may have the object.
-                let query = ListQuery { prefix: call.name.to_string(), limit: 1, ..ListQuery::default() };
-                self.page(&call.from, &query)
-                    .await
-                    .map_err(|error| BackendError::Busy(error.to_string()))?
-                    .0
-                    .contains(&call.name)
+    }
+
+    async fn remove_all_if_gone(&self, names: Vec<ObjectName>) {
+        let each = |name: ObjectName| async move {
+            if self.remove_if_gone(&name).await {
+                self.copy_unlisted(name).await;
             }
         };
-        if !is_there {
-            self.remove([call.as_name.clone()]).await;
-        }
-        Ok(())
+        stream::iter(names).for_each_concurrent(JOB_COPIES_MAX, each).await;
     }
 
-    async fn remove(&self, gone: impl IntoIterator<Item = ObjectName>) {
-        let gone = gone.into_iter().map(|name| (name, Terms::default())).collect();
-        for outcome in self.core.remove_objects(&self.order.to, gone).await {
-            if let Err(error) = outcome {
-                self.progress.fail(format!("cannot remove an object that the source does not have: {error}"));
+    /// Removes an object of the destination if the source lacks it. Returns whether the source has it after all.
+    pub(super) async fn remove_if_gone(&self, name: &ObjectName) -> bool {
+        let (from, to) = (&self.order.from, &self.order.to);
+        let outcome = match self.share.step(from, name, self.look_up()).await {
+            // The step begins only if both buckets are still there.
+            Some(Outcome::Missing) => self.share.step(to, name, What::Remove).await,
+            Some(Outcome::Failed(why)) => {
+                self.share.give_up(name, &format!("it stays, because its source cannot be asked: {why}"));
+                None
             }
+            other => other,
+        };
+        if let Some(Outcome::Failed(why)) = &outcome {
+            let why = format!("the source does not have it, but it cannot be removed: {why}");
+            self.share.progress.omit(name.as_str(), &why);
         }
+        matches!(outcome, Some(Outcome::Found { .. }))
     }
 
-    /// Evicts the cached objects of a part of the bucket that its origin does not list.
-    pub(super) async fn evict_gone(&self, stretch: &Stretch) {
-        let there: BTreeSet<&ObjectName> = stretch.names.iter().map(|listed| &listed.name).collect();
-        let mut query = self.query(self.prefix());
-        query.start_after = stretch.after.clone();
-        let is_within =
-            |name: &ObjectName| stretch.until.as_ref().is_none_or(|until| name.as_str() <= until.as_str());
-        while self.goes_on() {
-            let page = self.core.backend.list_page(&self.order.from, &query).await;
-            let (objects, next) = match paged(page.and_then(crate::LocalPage::read), self.progress).await {
-                Paged::Came(page) => page,
-                Paged::Again => continue,
-                Paged::Failed => return,
-            };
-            let is_past = objects.last().is_some_and(|(name, _)| !is_within(name));
-            for (name, _) in objects.iter().filter(|(name, _)| is_within(name) && !there.contains(name)) {
-                if let Err(error) = self.core.backend.evict_object(&self.order.from, name).await {
-                    self.progress.fail(format!("{name} is not at its origin, and its copy stays: {error}"));
-                }
-            }
-            match next.filter(|_| !is_past) {
-                Some(next) => query.start_after = next,
-                None => return,
-            }
+    /// Brings an object of the destination up to date that the source has, although its listing lacks it.
+    async fn copy_unlisted(&self, name: ObjectName) {
+        if self.order.outside || !self.order.from.is_remote() {
+            self.copy(super::Asked { name, size: None, listed: None }).await;
         }
     }
 
@@ -104,15 +94,14 @@ impl Work<'_> {
     /// job's part and returns `None`.
     async fn listing(&self, bucket: &Bucket, prefix: &str, after: &str) -> Option<Names> {
         let query = ListQuery { start_after: after.to_owned(), ..self.query(prefix) };
-        let mut patience = Patience::default();
-        while self.goes_on() {
+        let (core, mut patience) = (self.share.core, Patience::default());
+        while self.share.goes_on() {
             match self.page(bucket, &query).await {
                 Ok(page) => return Some(page),
-                Err(ControlError::Backend(error))
-                    if may_recover(&error) && patience.again(self.core).await => {}
-                Err(ControlError::NoAgreement(_)) if patience.again(self.core).await => {}
+                Err(ControlError::Backend(error)) if may_recover(&error) && patience.again(core).await => {}
+                Err(ControlError::NoAgreement(_)) if patience.again(core).await => {}
                 Err(error) => {
-                    self.progress.fail(error.to_string());
+                    self.share.progress.fail(error.to_string());
                     return None;
                 }
             }
@@ -121,19 +110,13 @@ impl Work<'_> {
     }
 
     async fn page(&self, bucket: &Bucket, query: &ListQuery) -> Result<Names, ControlError> {
+        let core = self.share.core;
         if !bucket.is_remote() {
-            let (objects, next) = self.core.list_page(bucket, query).await?.read()?;
+            let (objects, next) = core.list_page(bucket, query).await?.read()?;
             return Ok((objects.into_iter().map(|(name, _)| name).collect(), next));
         }
-        let page = self.core.origin_page(bucket, self.core.remote_query(bucket, query.clone())?).await?;
+        let page = core.origin_page(bucket, core.remote_query(bucket, query.clone())?).await?;
         let next = page.last().filter(|_| page.more).map(str::to_owned);
         Ok((page.entries.into_iter().map(|entry| entry.name).collect(), next))
-    }
-
-    fn prefix(&self) -> &str {
-        match &self.order.selection {
-            weir_cluster::Selection::Prefix(prefix) => prefix,
-            _ => "",
-        }
     }
 }
