@@ -163,6 +163,11 @@ impl BucketProps {
         Ok(props)
     }
 
+    /// The patch that turns these properties into `other`, however many targets the cluster has.
+    pub fn patch_to(&self, other: &Self) -> Result<BucketPropsPatch, ClusterError> {
+        Patch::new(effects::differences(self, other), true)
+    }
+
     /// Refuses a patch that changes a property which has no effect in Weir. The current value and the
     /// default are accepted.
     pub fn expect_effect(&self, patch: &BucketPropsPatch) -> Result<(), ClusterError> {

@@ -170,6 +170,14 @@ fn effect(name: &str, rules: &[&[Rule]]) -> Option<Effect> {
     found.map(|(_, effect)| *effect)
 }
 
+/// The assignments that turn `before` into `after`.
+pub(crate) fn differences(before: &dyn Settings, after: &dyn Settings) -> Vec<(String, String)> {
+    let before = values(before);
+    let differs =
+        |(name, value): &(String, Scalar)| *value != Scalar::Section && before.get(name) != Some(value);
+    values(after).into_iter().filter(differs).map(|(name, value)| (name, text(value))).collect()
+}
+
 fn values(settings: &dyn Settings) -> BTreeMap<String, Scalar> {
     let mut all = BTreeMap::new();
     settings.walk("", &mut |name, value| drop(all.insert(name.to_owned(), value)));

@@ -23,7 +23,7 @@ pub(super) async fn begin(core: &Core, order: ArchiveOrder, mime: &str, asked: &
     on_mask(asked, needed, &order.from, &from, "ARCHIVE")?;
     on_mask(asked, at_archive, &order.to, &to, "ARCHIVE")?;
     let order = ArchiveOrder { from_bid: from.bid, to_bid: to.bid, ..order };
-    jobs::start(core, JobOrder::Archive(Box::new(order))).await
+    jobs::start_for(core, JobOrder::Archive(Box::new(order)), asked).await
 }
 
 /// The format that an archive's name implies. Fails if `mime` states another one. The error messages are AIS's.

@@ -180,7 +180,7 @@ pub(super) async fn delete(core: &Core, bucket: Bucket, keep_md: bool, asked: &A
             Ok(BucketDelete::AtOrigin(_)) => JobOrder::DeleteAtOrigin { bucket, bid, selection },
             _ => JobOrder::RemoveObjects { bucket, bid, selection },
         };
-        return jobs::start(core, order).await;
+        return jobs::start_for(core, order, asked).await;
     }
     on_cluster(asked, Access::DESTROY_BUCKET)?;
     let action = action?;

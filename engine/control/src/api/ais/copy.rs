@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use weir_ais::AisError;
-use weir_cluster::{BucketInfo, CopyOrder, JobOrder};
+use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, ClusterView, CopyOrder, JobOrder};
 use weir_types::{Access, Bucket};
 
 use super::{Answer, error, jobs, on_bucket, on_cluster, on_mask};
@@ -25,7 +25,31 @@ pub(super) async fn begin(core: &Core, order: CopyOrder, asked: &Asked<'_>) -> A
     } else {
         allow(core, &order, asked).await?;
     }
-    jobs::start(core, JobOrder::CopyObjects(Box::new(order))).await
+    jobs::start_for(core, JobOrder::CopyObjects(Box::new(order)), asked).await
+}
+
+/// The bucket to create before a job begins, if the job would create one that refuses its writes. A new destination has
+/// the properties of its source. This one has them too, except for the access mask.
+pub(super) fn writable_destination(
+    view: &ClusterView,
+    order: &JobOrder,
+) -> Result<Option<(Bucket, BucketPropsPatch)>, AisError> {
+    let (from, to) = match (order, order.copies()) {
+        (JobOrder::Sort(sort), _) if !sort.dry_run => (&sort.from, &sort.to),
+        (_, Some(copy)) if !copy.dry_run => (&copy.from, &copy.to),
+        _ => return Ok(None),
+    };
+    let props = &view.bmd.expect(from)?.props;
+    if from.is_remote() || view.bmd.get(to).is_some() || props.access.allows(Access::PUT) {
+        return Ok(None);
+    }
+    if order.copies().is_some_and(CopyOrder::is_rename) {
+        return Err(AisError::Forbidden(format!(
+            "bucket {from} takes no objects, and its new name would not either: allow writes, then rename it"
+        )));
+    }
+    let props = BucketProps { access: Access::ALL, ..props.clone() };
+    Ok(Some((to.clone(), BucketProps::inherit(&view.config, to).patch_to(&props)?)))
 }
 
 /// Checks the rights for a rename. The right to rename is enough, as in AIS. But a client with rights on objects of the

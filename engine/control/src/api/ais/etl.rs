@@ -290,5 +290,5 @@ pub(super) async fn begin(core: &Core, order: EtlOrder, asked: &Asked<'_>) -> An
             );
         }
     }
-    jobs::start(core, JobOrder::Transform(Box::new(order))).await
+    jobs::start_for(core, JobOrder::Transform(Box::new(order)), asked).await
 }

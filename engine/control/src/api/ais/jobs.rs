@@ -9,13 +9,16 @@ use weir_ais::{
 };
 use weir_cluster::{ClusterView, Done, Job, JobId, JobOrder, Jobs, NodeId, Part, Role, Selection, Smap};
 use weir_types::Template;
-use weir_types::limits::TEMPLATE_NAMES_MAX;
+use weir_types::limits::{COMMAND_BYTES_MAX, TEMPLATE_NAMES_MAX};
 
-use super::{Answer, behind, download, error, json, mirror, on_demand, others, prefetch, sort};
-use crate::ControlResponse;
+use super::{
+    Answer, behind, copy, download, error, json, mirror, on_demand, others, own_jobs, prefetch, sort,
+};
+use crate::api::Asked;
 use crate::core::Core;
 use crate::jobs::{rebalance, resilver};
 use crate::raft::command::Command;
+use crate::{ControlError, ControlResponse, Refused};
 
 /// All kinds of jobs and their alternative names in AIS. A query about any other kind is an error.
 const JOB_KINDS: [&str; 54] = [
@@ -93,15 +96,39 @@ pub(super) fn bounded(selection: &Selection) -> Result<(), AisError> {
     Ok(())
 }
 
-/// Starts a job under an ID.
+/// Starts a job under an ID from [`own_jobs::new_id`].
 pub(super) async fn start_as(core: &Core, id: JobId, order: JobOrder) -> Result<(), AisError> {
-    let start = Command::StartJob { id, order: Box::new(order), now_ns: crate::now_ns() };
+    let destination = copy::writable_destination(&*core.view().map_err(error::of)?, &order)?;
+    let start = Command::StartJob { id: id.clone(), order: Box::new(order), now_ns: crate::now_ns() };
+    let bytes = postcard::to_stdvec(&start).map_or(usize::MAX, |bytes| bytes.len());
+    if bytes > COMMAND_BYTES_MAX {
+        return Err(AisError::Bad(format!(
+            "the job and its list of names take {bytes} bytes: expected at most {COMMAND_BYTES_MAX}; \
+             divide the list among several jobs, or give a template or a prefix"
+        )));
+    }
+    let _place = own_jobs::place(core, &id).await?;
+    if let Some((bucket, props)) = destination {
+        match core.create_bucket(bucket, props).await {
+            // Another job has created it meanwhile.
+            Ok(_) | Err(ControlError::Refused(Refused::BucketExists(_))) => {}
+            Err(failed) => return Err(error::of(failed)),
+        }
+    }
     core.raft.propose(start).await.map(drop).map_err(error::of)
 }
 
-/// Starts a job, and returns its ID.
+/// Starts a job of an administrator or of the cluster, and returns its ID.
 pub(super) async fn start(core: &Core, order: JobOrder) -> Answer {
-    let id = JobId::generate(crate::runtime::random());
+    answer_with(core, JobId::generate(crate::runtime::random()), order).await
+}
+
+/// Starts a job that belongs to the caller, and returns its ID.
+pub(super) async fn start_for(core: &Core, order: JobOrder, asked: &Asked<'_>) -> Answer {
+    answer_with(core, own_jobs::new_id("", asked)?, order).await
+}
+
+async fn answer_with(core: &Core, id: JobId, order: JobOrder) -> Answer {
     start_as(core, id.clone(), order).await?;
     Ok(ControlResponse::new(200).body("text/plain; charset=utf-8", id.to_string()))
 }
@@ -228,14 +255,18 @@ pub(super) async fn of_cluster(core: &Core, what: &What, body: &[u8]) -> Answer 
     Ok(json(&all))
 }
 
-/// Snapshots of parts whose targets have left the map. They come from the job records, because the targets
+/// Snapshots of parts whose targets are away or have left the map. They come from the job records, because the targets
 /// cannot be asked.
 fn of_the_gone(jobs: &Jobs, smap: &Smap, query: &JobQuery) -> BTreeMap<String, Vec<Snap>> {
     let mut gone: BTreeMap<String, Vec<Snap>> = BTreeMap::new();
     for job in jobs.iter().filter(|job| fits(job, query)) {
-        let parts = job.parts.iter().filter(|(id, _)| !smap.targets.contains_key(id.as_str()));
+        let parts = job.parts.iter().filter(|(id, _)| smap.targets.get(*id).is_none_or(|t| !t.is_here()));
         for (target, part) in parts.filter(|(id, _)| asks(query, id)) {
-            gone.entry(target.to_string()).or_default().push(snap_of(job, part, part.done.clone()));
+            let mut snap = snap_of(job, part, part.done.clone());
+            if part.ended_ns.is_none() {
+                snap.ctlmsg = format!("waits for t[{target}], which is away");
+            }
+            gone.entry(target.to_string()).or_default().push(snap);
         }
     }
     gone
@@ -297,7 +328,10 @@ fn is_about(order: &JobOrder, buckets: &JobBuckets) -> bool {
         (JobBuckets::One(bucket), JobOrder::EvictCold { buckets }) => {
             buckets.is_empty() || buckets.contains(bucket)
         }
-        (JobBuckets::One(bucket), order) => order.bucket().is_none_or(|own| own == bucket),
+        (JobBuckets::One(bucket), order) => {
+            order.bucket().is_none_or(|own| own == bucket)
+                || order.copies().is_some_and(|copy| copy.to == *bucket)
+        }
         _ => is_only_of(order, buckets),
     }
 }

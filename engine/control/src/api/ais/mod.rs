@@ -21,6 +21,7 @@ mod mountpaths;
 mod node;
 mod on_demand;
 mod others;
+mod own_jobs;
 mod prefetch;
 mod promote;
 mod shards;
@@ -98,7 +99,7 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
             others::about(core, &others::addressed(core, asked)?, what, &asked.body).await
         }
         AisOp::Cluster(what) => {
-            on_cluster(asked, Access::SHOW_CLUSTER)?;
+            own_jobs::own_or(asked, &own_jobs::watched(&what, &asked.body), Access::SHOW_CLUSTER)?;
             cluster::about(core, what, asked).await
         }
         AisOp::DaemonPut { assignments } => {
@@ -114,7 +115,8 @@ async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {
             mountpaths::change(core, reverse, no_resilver, label, asked).await
         }
         AisOp::ClusterPut { assignments, transient } => {
-            on_cluster(asked, Access::ADMIN)?;
+            let stopped = if assignments.is_none() { own_jobs::stopped(&asked.body) } else { String::new() };
+            own_jobs::own_or(asked, &stopped, Access::ADMIN)?;
             cluster::change(core, assignments, transient, asked).await
         }
         AisOp::Backup => {

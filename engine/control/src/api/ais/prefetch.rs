@@ -11,7 +11,7 @@ use crate::core::Core;
 /// Starts the job for a client that may read the bucket, and returns its ID.
 pub(super) async fn begin(core: &Core, order: PrefetchOrder, asked: &Asked<'_>) -> Answer {
     let order = checked(core, order, asked).await?;
-    jobs::start(core, JobOrder::Prefetch(Box::new(order))).await
+    jobs::start_for(core, JobOrder::Prefetch(Box::new(order)), asked).await
 }
 
 /// Checks the rights for a prefetch.

@@ -10,6 +10,7 @@ use weir_types::{Access, Bucket};
 use super::{Answer, error, jobs, on_bucket, on_mask};
 use crate::api::Asked;
 use crate::core::Core;
+use crate::gather::may_hold;
 use crate::peers::{PeerAnswer, PeerCall};
 use crate::{ControlResponse, runtime};
 
@@ -29,23 +30,30 @@ pub(super) async fn begin(core: &Core, bucket: Bucket, msg: PromoteMsg, asked: &
         return Err(weir_ais::Unsupported::new("promote", bucket.to_string()).into());
     }
     let view = core.view().map_err(error::of)?;
-    let takes_part = |node: &&Node| msg.node.is_empty() || node.id.as_str() == msg.node;
+    // A target in maintenance has no part in the job, and the job does without a lost target of a protected bucket.
+    let takes_part = |node: &&Node| match msg.node.is_empty() {
+        true => node.is_active() && (node.is_here() || may_hold(&view, &bucket, node)),
+        false => node.id.as_str() == msg.node,
+    };
     let targets: Vec<&Node> = view.smap.targets.values().filter(takes_part).collect();
     if targets.is_empty() {
         return Err(AisError::NodeNotFound(msg.node));
     }
-    let (mut files, mut directories) = (0, 0);
+    let (mut files, mut directories) = (Vec::new(), 0);
     for target in &targets {
         match looked(core, target, &msg.source).await? {
             Promotable::Nothing => {}
-            Promotable::File => files += 1,
+            Promotable::File => files.push(*target),
             Promotable::Directory => directories += 1,
         }
     }
-    if files + directories == 0 {
+    if files.len() + directories == 0 {
         let what = format!("promote: no target has a file or directory {:?}", msg.source);
         return Err(AisError::Bad(what));
     }
+    // One target is enough for one file, so the job need not report those that are away.
+    let is_enough = directories == 0 && view.smap.active_targets().any(|target| !target.is_here());
+    let only = if msg.node.is_empty() { files.first().filter(|_| is_enough) } else { targets.first() };
     let order = PromoteOrder {
         bid: info.bid,
         bucket,
@@ -54,9 +62,9 @@ pub(super) async fn begin(core: &Core, bucket: Bucket, msg: PromoteMsg, asked: &
         recursive: msg.recursive,
         overwrite: msg.overwrite,
         delete_source: msg.delete_source,
-        target: targets.first().filter(|_| !msg.node.is_empty()).map(|target| target.id.clone()),
+        target: only.map(|target| target.id.clone()),
     };
-    let started = jobs::start(core, JobOrder::Promote(Box::new(order))).await?;
+    let started = jobs::start_for(core, JobOrder::Promote(Box::new(order)), asked).await?;
     match directories {
         0 => done(core, started).await,
         _ => Ok(started),

@@ -19,7 +19,7 @@ const PAGE: usize = 256;
 /// `index-shard`: starts the job, and returns its ID.
 pub(super) async fn index(core: &Core, bucket: Bucket, prefix: String, asked: &Asked<'_>) -> Answer {
     let bid = readable(core, &bucket, &prefix, asked).await?;
-    jobs::start(core, JobOrder::IndexShards { bucket, bid, prefix }).await
+    jobs::start_for(core, JobOrder::IndexShards { bucket, bid, prefix }, asked).await
 }
 
 /// `summary-shard`: starts a count, or returns its result.

@@ -3,13 +3,11 @@
 use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
-use weir_cluster::{NetInfo, Node as MapNode, NodeId, Role};
-use weir_types::Bucket;
+use weir_types::{Access, Bucket};
 
 use super::ais_jobs::{by_id, create, wait};
 use super::memory::{ais, aws};
 use super::{Node, action};
-use crate::Command;
 
 /// Requests a copy. Returns the status, and the job's ID or the error.
 fn post(node: &Node, from: &str, to: &str, verb: &str, value: &str) -> (u16, String) {
@@ -70,7 +68,7 @@ fn objects_are_copied_by_name_and_number() {
     create(&node, "a");
     filled(&node, &ais("a"), &["x", "y", "s-08", "s-09", "s-11"]);
     let to = r#""tobck":{"name":"b","provider":"ais","namespace":null}"#;
-    let some = format!(r#"{{{to},"objnames":["x","never"],"prepend":"n-"}}"#);
+    let some = format!(r#"{{{to},"objnames":["x"],"prepend":"n-"}}"#);
     let snap = copied(&node, "a?provider=ais", "", "copy-listrange", &some);
     assert_eq!((&snap["kind"], &snap["stats"]["loc-objs"]), (&json!("copy-listrange"), &json!("1")));
     copied(&node, "a?provider=ais", "", "copy-listrange", &format!(r#"{{{to},"template":"s-{{08..10}}"}}"#));
@@ -88,7 +86,7 @@ fn of_a_remote_bucket_goes_what_is_asked_for() {
     filled(&node, &aws("far"), &["1"]);
     copied(&node, "far?provider=aws", "b", "copy-bck", "null");
     assert_eq!(node.memory.names(&ais("b")), ["1"], "what is here");
-    // A shard would fetch missing objects from the origin. This backend leaves them out, which is no error.
+    // A shard would fetch missing objects from the origin. This backend leaves them out, which AIS counts as success.
     let snap = copied(&node, "far?provider=aws&presence=0", "c", "copy-bck", "null");
     assert_eq!((node.memory.names(&ais("c")), &snap["stats"]["loc-objs"]), (vec!["1".into()], &json!("1")));
     let dry = copied(&node, "far?provider=aws&presence=0", "c", "copy-bck", r#"{"dry_run":true}"#);
@@ -196,17 +194,101 @@ fn a_rename_that_is_stopped_or_cut_off_loses_nothing() {
     assert!(!exists(&node, "a"));
 }
 
+/// Runs a job on selected objects to its end. Returns its error, and the names that it left out.
+fn gaps(node: &Node, from: &str, verb: &str, mut value: Value) -> (String, Vec<String>) {
+    value["tobck"] = json!({"name": "b", "provider": "ais"});
+    let (status, id) = post(node, from, "", verb, &value.to_string());
+    assert_eq!(status, 200, "{id}");
+    let status = wait(node, &id);
+    let first = status["left_out"]["first"].as_array().cloned().unwrap_or_default();
+    assert_eq!(status["left_out"]["count"].as_u64().unwrap_or(0), first.len() as u64, "{status}");
+    let mut names: Vec<String> = first.iter().map(|gap| gap["name"].as_str().unwrap().to_owned()).collect();
+    names.sort();
+    (status["err"].as_str().unwrap().to_owned(), names)
+}
+
 #[test]
-fn a_copy_says_when_a_target_joined_meanwhile() {
+fn input_that_is_left_out_is_named_and_counted() {
     let node = Node::start();
     create(&node, "a");
-    filled(&node, &ais("a"), &["1", "2"]);
-    node.memory.busy.store(true, Ordering::Relaxed);
-    let value = r#"{"tobck":{"name":"b","provider":"ais"},"objnames":["1","2"]}"#;
-    let (status, id) = post(&node, "a?provider=ais", "", "copy-listrange", value);
-    assert_eq!(status, 200, "{id}");
-    let new = MapNode::new(NodeId::new("t9t9t9t9").unwrap(), Role::Target, NetInfo::new("127.0.0.1", 9));
-    super::block_on(node.handle.propose(Command::PutNode(Box::new(new)))).unwrap();
-    node.memory.busy.store(false, Ordering::Relaxed);
-    assert!(wait(&node, &id)["err"].as_str().unwrap().contains("joined meanwhile"));
+    filled(&node, &ais("a"), &["s1", "s3"]);
+    node.memory.at_origin(&aws("far"), &["s1", "s3"]);
+    let (copy, prefetch) = (("a?provider=ais", "copy-listrange"), ("far?provider=aws", "prefetch-listrange"));
+    let dry_remote = ("far?provider=aws", "copy-listrange");
+    let long = "n".repeat(1023);
+    for ((from, verb), value, is_error, names) in [
+        (copy, json!({"objnames": ["s1", "s3"]}), false, &[][..]),
+        (copy, json!({"objnames": ["gone1", "s1", "gone2"]}), true, &["gone1", "gone2"]),
+        (copy, json!({"objnames": ["s1", "../x", ""]}), true, &["", "../x"]),
+        (copy, json!({"objnames": ["s1", "s2"], "dry_run": true}), true, &["s2"]),
+        (copy, json!({"objnames": ["s1"], "prepend": long}), true, &["s1"]),
+        (copy, json!({"template": "s{1..4}"}), false, &["s2", "s4"]),
+        (copy, json!({"objnames": ["s1", "s2"], "synchronize": true}), false, &[]),
+        (dry_remote, json!({"objnames": ["s1", "s2"], "dry_run": true}), true, &["s2"]),
+        (prefetch, json!({"objnames": ["s1", "s2"]}), true, &["s2"]),
+        (prefetch, json!({"template": "s{1..3}"}), false, &["s2"]),
+    ] {
+        let (error, got) = gaps(&node, from, verb, value.clone());
+        assert_eq!(got, names, "{verb} {value}");
+        assert_eq!(
+            error.starts_with(&format!("left out {} input", names.len())),
+            is_error,
+            "{value}: {error}"
+        );
+        assert_eq!(error.is_empty(), !is_error, "{value}: {error}");
+    }
+}
+
+#[test]
+fn a_listing_alone_deletes_nothing() {
+    let node = Node::start();
+    let far = aws("far");
+    create(&node, "b");
+    node.memory.at_origin(&far, &["kept"]);
+    node.memory.lists_nothing.store(true, Ordering::Relaxed);
+    let sync = |to: &str| {
+        let (_, id) =
+            post(&node, &format!("far?provider=aws&bck_to={to}"), "", "copy-bck", r#"{"synchronize":true}"#);
+        wait(&node, &id)["err"].as_str().unwrap().to_owned()
+    };
+    let both = [(ais("b"), "ais%2F%40%23%2Fb%2F"), (far.clone(), "aws%2F%40%23%2Ffar%2F")];
+    for (bucket, to) in &both {
+        filled(&node, bucket, &["gone", "kept"]);
+        assert_eq!(
+            (sync(to), node.memory.names(bucket)),
+            (String::new(), vec!["kept".to_owned()]),
+            "{bucket}"
+        );
+    }
+    // The origin answers for a missing bucket as for an empty one.
+    node.memory.lose_at_origin(&far);
+    for (bucket, to) in &both {
+        assert!(sync(to).contains("does not exist"), "{bucket}");
+    }
+    let named = json!({"objnames": ["kept"], "synchronize": true});
+    assert!(gaps(&node, "far?provider=aws", "copy-listrange", named).0.contains("does not exist"));
+    both.iter().for_each(|(bucket, _)| assert_eq!(node.memory.names(bucket), ["kept"], "{bucket}"));
+}
+
+#[test]
+fn the_copy_of_a_read_only_bucket_takes_objects() {
+    let node = Node::start();
+    create(&node, "a");
+    let props = r#"{"access":"ro","checksum":{"type":"md5"},"durability":"relaxed"}"#;
+    node.ok("PATCH /v1/buckets/a?provider=ais", &action("set-bprops", props));
+    copied(&node, "a?provider=ais", "b", "copy-bck", "null");
+    let props = |name: &str| node.handle.view().bmd.get(&ais(name)).unwrap().props.clone();
+    assert_eq!(props("b"), weir_cluster::BucketProps { access: Access::ALL, ..props("a") });
+    let (status, text) = post(&node, "a?provider=ais", "c", "move-bck", "null");
+    assert!(status == 403 && text.contains("allow writes") && !exists(&node, "c"), "{status} {text}");
+}
+
+#[test]
+fn a_list_of_names_that_is_too_long_is_refused_with_advice() {
+    let node = Node::start();
+    create(&node, "a");
+    let names: Vec<String> = (0..1100).map(|i| format!("{i:01000}")).collect();
+    let value = json!({"tobck": {"name": "b", "provider": "ais"}, "objnames": names});
+    let (status, text) = post(&node, "a?provider=ais", "", "copy-listrange", &value.to_string());
+    assert!(status == 400 && text.contains("divide the list") && !exists(&node, "b"), "{status} {text}");
 }

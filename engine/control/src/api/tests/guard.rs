@@ -69,6 +69,50 @@ fn every_request_needs_its_right() {
 }
 
 #[test]
+fn users_watch_and_stop_their_own_jobs_and_leave_places_for_others() {
+    let node = guarded();
+    let admin = |request: &str| with(&node, Access::ALL, request);
+    node.ok(&admin("POST /v1/buckets/b1?provider=ais"), &action("create-bck", "null"));
+    node.memory.busy.store(true, std::sync::atomic::Ordering::Relaxed);
+    let of = |user: &str, request: &str| {
+        let token = node.gate.issue(user, Access::DELETE_OBJECT, 3600, 1_000_000).unwrap();
+        format!("{request}\nAuthorization: Bearer {token}")
+    };
+    let (delete, order) =
+        ("DELETE /v1/buckets/b1?provider=ais", action("delete-listrange", r#"{"objnames":["o"]}"#));
+    let start_all = |user: &str| {
+        let asked: Vec<_> = (0..40).map(|_| node.submit(&of(user, delete), &order)).collect();
+        let answers = asked.into_iter().map(|answer| block_on(answer).unwrap());
+        let started = answers.inspect(|answer| assert!([200, 503].contains(&answer.status), "{answer:?}"));
+        let ids = started.filter(|answer| answer.status == 200);
+        ids.map(|answer| String::from_utf8_lossy(&answer.body).into_owned()).collect::<Vec<_>>()
+    };
+    let (ann, bob) = (start_all("ann"), start_all("bob"));
+    assert_eq!((ann.len(), bob.len()), (28, 14));
+    assert!(node.get(&of("ann", delete), &order).1.contains("28 of yours run"));
+    assert_eq!(node.get(&admin(delete), &order).0, 200);
+
+    let by_id = format!(r#"{{"id":"{}"}}"#, ann[0]);
+    let stop = action("stop", &by_id);
+    for (request, body) in [
+        ("GET /v1/cluster?what=status", &by_id),
+        ("GET /v1/cluster?what=qryxstats", &by_id),
+        ("PUT /v1/cluster", &stop),
+    ] {
+        let status = |user| node.get(&of(user, request), body).0;
+        assert_eq!((status("bob"), status("ann")), (403, 200), "{request}");
+    }
+    for (request, body) in [
+        ("GET /v1/cluster?what=status", "{}"),
+        ("GET /v1/cluster?what=smap", &by_id),
+        ("PUT /v1/cluster", &action("stop", "{}")),
+        ("PUT /v1/cluster/set-config?checksum.type=md5", &stop),
+    ] {
+        assert_eq!(node.get(&of("ann", request), body).0, 403, "{request} {body}");
+    }
+}
+
+#[test]
 fn a_token_is_refused_while_the_cluster_agrees_on_its_withdrawal() {
     let users = SharedDirectory::default();
     let credentials = Credentials { access_keys: Vec::new(), token_key: Some(Secret::new(KEY)) };

@@ -26,6 +26,8 @@ pub(crate) struct Memory {
     pub(crate) unready: AtomicBool,
     /// Whether the origin is unreachable.
     pub(crate) origin_down: AtomicBool,
+    /// Whether the origin's listings are empty, although it has its objects.
+    pub(crate) lists_nothing: AtomicBool,
     pub(crate) list_calls: AtomicU64,
     pub(crate) removed: Mutex<Vec<Bucket>>,
     /// Work files. The housekeeping keeps those whose names say that they are in use.
@@ -83,6 +85,11 @@ impl Memory {
         };
         let objects = names.iter().map(|n| ((*n).to_owned(), entry(n))).collect();
         self.origin.lock().insert(bucket.clone(), objects);
+    }
+
+    /// Removes a bucket at the origin.
+    pub(crate) fn lose_at_origin(&self, bucket: &Bucket) {
+        self.origin.lock().remove(bucket);
     }
 
     /// Stores the copy of an object that its origin has.
@@ -321,6 +328,15 @@ impl Backend for Memory {
             return ready(Err(e));
         }
         let origin = self.origin.lock();
+        // The answer to a look-up does not tell a missing bucket from a missing object.
+        let is_empty = if query.as_read {
+            !origin.contains_key(bucket)
+        } else {
+            self.lists_nothing.load(Ordering::Relaxed)
+        };
+        if is_empty {
+            return ready(Ok(RemotePage::default()));
+        }
         let Some(objects) = origin.get(bucket) else {
             return ready(Err(BackendError::NoBucket(bucket.clone())));
         };
