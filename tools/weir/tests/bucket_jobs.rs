@@ -125,8 +125,12 @@ fn jobs_are_shown_and_waited_for() {
     let (status, _, error) = weir(&cluster, &["wait", &id, "--timeout", "0"]);
     assert!(status == 1 && error.contains("it goes on"), "{error}");
     let stop = json!({"action": "stop", "value": {"ID": id, "Kind": ""}}).to_string();
+    until("the job says why it waits", || {
+        let shown = weir(&cluster, &["show", "job", &id]).1;
+        shown.contains("runs; waits for t[").then_some(())
+    });
+    // A job that is stopped ends without the target.
     assert_eq!(cluster.of(0, "PUT /v1/cluster", &[], stop.as_bytes()).status, 200);
-    cluster.nodes[2].start();
     let (status, _, error) = weir(&cluster, &["wait", &id]);
     assert!(status == 1 && error.contains("user abort"), "{error}");
     assert!(weir(&cluster, &["show", "job", "--all"]).1.contains("aborted"));
@@ -160,4 +164,66 @@ fn a_rename_goes_on_when_a_target_was_killed() {
         (made.status == 200).then_some(())
     });
     assert_eq!(cluster.of(1, "GET /s3/old/d/1", &[], b"").status, 404);
+}
+
+/// Checks the calls that concern all targets, on a filled bucket and an empty one.
+fn whole_buckets_work(cluster: &Cluster, bucket: &str, empty: &str) {
+    let (status, out, error) = weir(cluster, &["summary", &format!("ais://{bucket}")]);
+    assert!(status == 0 && out.contains(&format!(" {OBJECTS} ")), "{out} {error}");
+    let keys: String = (0..OBJECTS / 2).map(|i| format!("<Object><Key>d/{i}</Key></Object>")).collect();
+    let deleted = cluster.of(
+        0,
+        &format!("POST /s3/{bucket}?delete"),
+        &[],
+        format!("<Delete>{keys}</Delete>").as_bytes(),
+    );
+    assert_eq!(deleted.text().matches("<Deleted>").count(), OBJECTS / 2, "{}", deleted.text());
+    let order = br#"{"action":"delete-listrange","value":{"template":"d/"}}"#;
+    let id = cluster.of(0, &format!("DELETE /v1/buckets/{bucket}?provider=ais"), &[], order).text();
+    assert_eq!((&ended(cluster, 0, &id)["err"], totals(cluster, &id).0), (&json!(""), OBJECTS as u64 / 2));
+    assert_eq!(cluster.of(0, &format!("DELETE /s3/{empty}"), &[], b"").status, 204);
+}
+
+#[test]
+fn a_protected_bucket_is_renamed_and_does_without_a_lost_target() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(dir.path(), 1, 3, false);
+    let protected = json!({"ec": {"enabled": true, "objsize_limit": -1, "parity_slices": 1}});
+    for bucket in ["old", "empty"] {
+        let order = json!({"action": "create-bck", "value": protected}).to_string();
+        let made = cluster.of(0, &format!("POST /v1/buckets/{bucket}?provider=ais"), &[], order.as_bytes());
+        assert_eq!(made.status, 200, "{}", made.text());
+    }
+    fill(&cluster, "old");
+    let (status, out, error) = weir(&cluster, &["mv", "ais://old", "ais://new"]);
+    assert!(status == 0 && out.contains(&format!("{OBJECTS} objects")), "{out} {error}");
+    assert_eq!(cluster.of(0, "HEAD /s3/old", &[], b"").status, 404);
+    cluster.nodes[3].kill();
+    until("its names have new owners", || {
+        (cluster.of(0, "GET /s3/new", &[], b"").status == 200).then_some(())
+    });
+    check(&cluster, "new", "");
+    whole_buckets_work(&cluster, "new", "empty");
+}
+
+#[test]
+fn nothing_waits_for_a_target_that_is_switched_off_in_maintenance() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(dir.path(), 1, 3, false);
+    ["data", "empty"].iter().for_each(|bucket| cluster.create(0, bucket));
+    fill(&cluster, "data");
+    let (map, port) = (cluster.agreed(None), cluster.nodes[3].port.to_string());
+    let mut targets = map["tmap"].as_object().unwrap().iter();
+    let (id, _) = targets.find(|(_, target)| target["public_net"]["daemon_port"] == port).unwrap();
+    let rest = json!({"action": "start-maintenance", "value": {"sid": id}}).to_string();
+    let rebalance = cluster.of(0, "PUT /v1/cluster", &[], rest.as_bytes()).text();
+    assert_eq!(ended(&cluster, 0, &rebalance)["err"], "");
+    cluster.nodes[3].kill();
+    until("it is marked away", || weir(&cluster, &["show", "job", "--all"]).0.eq(&0).then_some(()));
+    whole_buckets_work(&cluster, "data", "empty");
+    // The cluster goes on changing: the target has no objects for a further rebalance.
+    let (id, _) = map["tmap"].as_object().unwrap().iter().find(|(other, _)| *other != id).unwrap();
+    let rest = json!({"action": "start-maintenance", "value": {"sid": id}}).to_string();
+    let rebalance = cluster.of(0, "PUT /v1/cluster", &[], rest.as_bytes()).text();
+    assert_eq!(ended(&cluster, 0, &rebalance)["err"], "");
 }

@@ -112,6 +112,15 @@ fn files_of_a_directory_become_objects_of_their_owners() {
     assert_eq!(world.promoted(&source, &deep), (1, String::new()));
     assert_eq!((here(1), world.object("up/deep/er/g")), (Some(content(1)), Some(b"deep".to_vec())));
     let one = world.id(1);
+    let (_, id) = world.ask(&source, &json!({ "src": source, "obj": "up/", "tid": one }));
+    let left_out = until("the job ends", || {
+        let asked = json!({ "ID": id }).to_string();
+        let answer = world.cluster.ask(0, "GET /v1/cluster?what=status", &[], asked.as_bytes())?;
+        let status: Value = serde_json::from_slice(&answer.body).ok()?;
+        (status["end_time"] != 0).then(|| status["left_out"].clone())
+    });
+    let names: Vec<_> = left_out["first"].as_array().unwrap().iter().map(|gap| gap["name"].clone()).collect();
+    assert_eq!(names, ["link", "f1"].map(|name| json!(format!("{source}/{name}"))), "{left_out}");
     let again = json!({ "src": source, "obj": "up/", "ovw": true, "dls": true, "tid": one });
     assert_eq!(world.promoted(&source, &again), (24, String::new()));
     assert_eq!(here(1), Some(b"another".to_vec()));

@@ -9,7 +9,7 @@ use weir_types::Bucket;
 
 use super::jobs::{Waiting, bucket_json};
 use super::{Context, absent, parallel};
-use crate::client::Payload;
+use crate::client::{ListAsk, Payload};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::printable;
@@ -18,6 +18,8 @@ use crate::uri::{ObjectUri, Uri, bucket_target};
 
 /// Single objects that are copied at once.
 const AT_ONCE: usize = 8;
+/// Names that an origin lists for the count of objects that are not cached. The copy waits for the count.
+const COUNTED_MAX: usize = 100_000;
 
 /// `weir cp ais://a ais://b` copies a bucket. Objects that are there already with the same content stay as they are.
 #[derive(Args, Debug)]
@@ -106,7 +108,53 @@ fn bucket(
     let target = format!("{}&bck_to={}{presence}", bucket_target(&from.bucket), uname(&to.bucket, ""));
     let value = follow.add(json!({ "prefix": from.name, "prepend": to.name }));
     let body = json!({ "action": "copy-bck", "value": value });
-    context.client.begin(Method::POST, &target, &body)
+    // Count before the job begins, because a job with `--latest` replaces cached objects.
+    let copies_cached = !origin && from.bucket != to.bucket && has_origin(context, &from.bucket);
+    let left_out = copies_cached.then(|| uncached(context, from)).flatten();
+    let job = context.client.begin(Method::POST, &target, &body)?;
+    if let Some(left_out) = left_out {
+        context.output.note(&format!("{}; --all copies them too", printable(&left_out)));
+    }
+    Ok(job)
+}
+
+/// Whether the bucket is remote, or stands for a remote one.
+fn has_origin(context: &Context, bucket: &Bucket) -> bool {
+    let has_backend =
+        |props: Value| props["backend_bck"]["name"].as_str().is_some_and(|name| !name.is_empty());
+    bucket.is_remote() || context.client.bucket_props(bucket).is_ok_and(has_backend)
+}
+
+/// Says how many objects below a prefix are not cached. `None` if all are.
+fn uncached(context: &Context, from: &Uri) -> Option<String> {
+    let ask = ListAsk {
+        prefix: from.name.clone(),
+        props: "name,size".into(),
+        flags: ListAsk::NO_DIRS,
+        ..ListAsk::default()
+    };
+    let mut entries = context.client.objects(&from.bucket, ask);
+    let (mut count, mut first) = (0, None);
+    for entry in entries.by_ref().take(COUNTED_MAX) {
+        match entry {
+            Ok(entry) if entry.cached => {}
+            Ok(entry) => {
+                count += 1;
+                first.get_or_insert(entry.name);
+            }
+            Err(error) => {
+                return Some(format!("left out the objects that are not cached, uncounted: {error}"));
+            }
+        }
+    }
+    let what = if count == 1 { "object that is" } else { "objects that are" };
+    let example = first.map(|name| format!(", such as {name:?}")).unwrap_or_default();
+    match entries.next() {
+        None => (count > 0).then(|| format!("left out {count} {what} not cached{example}")),
+        Some(_) => Some(format!(
+            "left out {count} {what} not cached among the first {COUNTED_MAX}{example}, and all such objects after them"
+        )),
+    }
 }
 
 /// Copies the objects that a template stands for.

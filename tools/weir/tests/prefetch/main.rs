@@ -54,7 +54,7 @@ fn the_bucket_is_listed_once_for_all_targets() {
     // A missing object is an error in a list of names, but not in a template.
     let (counts, objects, error) = run(json!({"objnames": [name(0), name(1), "missing"]}));
     assert_eq!((counts.gets, counts.lists, counts.heads, objects), (3, 0, 0, 2));
-    assert!(error.contains("missing: it does not exist at its origin"), "{error}");
+    assert!(error == r#"left out 1 input: "missing": it does not exist at its origin"#, "{error}");
     let (counts, objects, error) = run(json!({"template": "odd/{00001..00019}"}));
     assert_eq!((counts.gets, objects, error.as_str()), (18, 9, ""));
     // Prefetch the remaining objects of one directory, and then the rest of the bucket.
@@ -107,6 +107,73 @@ fn a_target_that_is_killed_goes_on_after_its_return() {
         let evicted = json!({"action": "evict-remote-bck"});
         cluster.ok("DELETE /v1/buckets/b?provider=aws", &evicted);
     }
+}
+
+/// Runs a client command. Returns its exit status, and its standard output and error as one text.
+fn weir(cluster: &Cluster, args: &[&str]) -> (i32, String) {
+    let url = format!("http://127.0.0.1:{}", cluster.nodes[0].port);
+    let output =
+        std::process::Command::new(nodes::WEIR).args(args).env("WEIR_ENDPOINT", url).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[test]
+fn commands_say_which_input_they_left_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let origin = origin(10);
+    let cluster = Cluster::start(dir.path(), 2, origin.port);
+    let (template, cached) =
+        ("s3://b/even/{00000..00003}", r#"left out 8 objects that are not cached, such as "even/00004""#);
+    for (args, status, words) in [
+        (&["prefetch", template][..], 1, "left out 2 inputs"),
+        (&["prefetch", template, "--allow-gaps"], 0, r#""even/00003""#),
+        (&["cp", template, "ais://some"], 1, r#""even/00001""#),
+        (&["cp", template, "ais://some", "--allow-gaps", "--json"], 0, r#""left_out""#),
+        (&["cp", "s3://b", "ais://cached"], 0, cached),
+    ] {
+        let (got, text) = weir(&cluster, args);
+        assert!(got == status && text.contains(words), "{args:?}: {got} {text}");
+    }
+    let id = cluster.begin(BUCKET, PREFETCH, &json!({"objnames": ["gone"]}));
+    assert_eq!((weir(&cluster, &["wait", &id]).0, weir(&cluster, &["wait", &id, "--allow-gaps"]).0), (1, 0));
+    let (status, text) = weir(&cluster, &["cp", "s3://b", "ais://all", "--all"]);
+    assert!(status == 0 && text.starts_with("copied 10 objects") && !text.contains("left out"), "{text}");
+}
+
+/// One target comes back from maintenance, so it has no part. Another one enters maintenance and is switched off.
+#[test]
+fn jobs_are_complete_although_the_owners_change() {
+    let dir = tempfile::tempdir().unwrap();
+    let origin = origin(400);
+    let mut cluster = Cluster::start(dir.path(), 3, origin.port);
+    cluster.ok("HEAD /v1/buckets/b?provider=aws", &Value::Null);
+    let act = |action: &str, node: usize| {
+        let map: Value = serde_json::from_str(&cluster.ok("GET /v1/daemon?what=smap", &Value::Null)).unwrap();
+        let port = cluster.nodes[node].port.to_string();
+        let mut targets = map["tmap"].as_object().unwrap().iter();
+        let (id, _) = targets.find(|(_, target)| target["public_net"]["daemon_port"] == port).unwrap();
+        cluster.begin("PUT /v1/cluster", action, &json!({ "sid": id }))
+    };
+    assert_eq!(cluster.ended(&act("start-maintenance", 1)), "");
+    origin.serve_only(Some(40));
+    let prefetch = cluster.begin(BUCKET, PREFETCH, &json!({"template": "odd/"}));
+    let to = "POST /v1/buckets/b?provider=aws&bck_to=ais%2F%40%23%2Fcopy%2F&presence=0";
+    let copy = cluster.begin(to, "copy-bck", &json!({"prefix": "even/"}));
+    until("the origin has answered", || (origin.counts().gets > 40).then_some(()));
+    act("stop-maintenance", 1);
+    assert_eq!(cluster.ended(&act("start-maintenance", 2)), "");
+    cluster.nodes[2].kill();
+    origin.serve_only(None);
+    assert_eq!([cluster.ended(&prefetch), cluster.ended(&copy)], ["", ""]);
+    assert_eq!(cluster.progress(&copy).0, 200);
+    let before = origin.counts().gets;
+    for i in 0..400usize {
+        let bucket = if i.is_multiple_of(2) { "copy" } else { "b" };
+        let got =
+            nodes::ask(cluster.nodes[0].port, &format!("GET /s3/{bucket}/{}", name(i)), &[], b"").unwrap();
+        assert!(got.body == body(i), "{}: {}", name(i), got.head);
+    }
+    assert_eq!(origin.counts().gets, before, "every object is here");
 }
 
 #[test]

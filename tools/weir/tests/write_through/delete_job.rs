@@ -31,7 +31,7 @@ fn a_job_deletes_objects_at_their_origin() {
     let refusal = Fault::RefuseKey("d/0001");
     world.origin.fail("DELETES", &[Fault::Refuse(503, "SlowDown"), refusal, refusal, refusal]);
     let error = delete(&world, &json!({ "template": "d/" }));
-    assert!(error.contains("1 not deleted (d/0001)") && error.contains("AccessDenied"), "{error}");
+    assert!(error.starts_with(r#"left out 1 input: "d/0001""#) && error.contains("AccessDenied"), "{error}");
     assert_eq!(requests(), [4, 0], "three requests, one of them twice");
     assert_eq!((world.origin.object("d/0001").is_some(), world.copy("d/0002")), (true, Copy::None));
     assert!(world.origin.object("d/0000").is_none() && world.origin.object("d/2099").is_none());
