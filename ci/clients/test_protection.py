@@ -9,6 +9,7 @@ import shutil
 import signal
 import tarfile
 import threading
+import time
 
 import pytest
 from harness.data import MIB, content
@@ -137,6 +138,61 @@ def test_reads_take_only_the_bytes_that_they_need_from_other_targets(scratch):
         rot(next(file for file in slices if file.read_bytes().startswith(data[:100])), 12 * MIB)
         Read(cluster.gateway, "/s3/b/o", 1, size)
         assert is_joined()
+
+
+def test_missing_files_come_back_from_slices(scratch):
+    data = {name: content(1, 40 * MIB if name == "sidecar" else MIB) for name in ("read", "owner", "stub", "slice", "sidecar")}
+    with Losses(scratch("missing"), "3+2") as cluster:
+        def at_owner(name, below="%ob"):
+            return cluster.owner(name).mountpaths[0] / "@ais/b" / below
+
+        for name, body in data.items():
+            cluster.must("PUT", f"/s3/b/{name}", body)
+        until("all files are written", lambda: len(cluster.files()) == len(data) * (3 + 5))
+        whole = set(cluster.files())
+        (at_owner("read") / "read").unlink()
+        assert cluster.must("GET", "/s3/b/read").body == data["read"]
+        until("the owner has joined the slices", lambda: (at_owner("read") / "read").read_bytes() == data["read"])
+        cluster.settled()
+
+        (at_owner("owner") / "owner").unlink()
+        next(file for file in whole if file.name == "stub" and file.parent != at_owner("stub")).unlink()
+        next(file for file in whole if "weir-slices" in str(file) and "%ob/slice" in str(file)).unlink()
+        next(at_owner("sidecar", "%ck").iterdir()).unlink()
+        cluster.weir("scrub", "ais://b")
+        until("all files are back", lambda: set(cluster.files()) == whole)
+        for name, body in data.items():
+            assert (at_owner(name) / name).read_bytes() == body == cluster.must("GET", f"/s3/b/{name}").body, name
+
+
+def make_older(path, days):
+    """Moves the times in a file's record back. They are the only numbers in it that are close to the present."""
+    record, crc = bytearray(os.getxattr(path, "user.weir")), 0xFFFFFFFF
+    for at in range(8, len(record) - 7, 4):
+        value = int.from_bytes(record[at : at + 8], "little")
+        if abs(value - time.time_ns()) < 600 * 10**9:
+            record[at : at + 8] = (value - days * 86_400 * 10**9).to_bytes(8, "little")
+    for byte in record[8:]:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
+    record[4:8] = (crc ^ 0xFFFFFFFF).to_bytes(4, "little")
+    os.setxattr(path, "user.weir", record)
+
+
+def test_cleanup_ends_uploads_that_rested_for_a_week(scratch):
+    # The days since each upload began, and since it got its part.
+    ages = {"abandoned": (9, 8), "paused": (9, 6), "young": (6, 6)}
+    with Losses(scratch("rested"), "2 copies", targets=2) as cluster:
+        for name, (begun, used) in ages.items():
+            upload = cluster.must("POST", f"/s3/b/{name}?uploads").body.split(b"UploadId>")[1][:-2].decode()
+            cluster.must("PUT", f"/s3/b/{name}?partNumber=1&uploadId={upload}", b"part")
+            files = cluster.owner(name).mountpaths[0] / "@ais/b/%mu" / upload
+            make_older(files / "upload", begun)
+            make_older(files / "00001", used)
+        cluster.weir("job", "start", "cleanup", "--wait")
+        listed = cluster.must("GET", "/s3/b?uploads").body.decode()
+        assert [name for name in ages if f"<Key>{name}</Key>" in listed] == ["paused", "young"]
 
 
 def test_a_change_that_waits_for_a_target_is_not_read_from_its_second_disk(scratch):
