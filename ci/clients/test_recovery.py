@@ -278,6 +278,7 @@ def test_a_gateway_with_an_old_copy_stops_even_if_it_has_gone_on_alone(scratch):
         site.fill("b")
 
 
+@pytest.mark.big
 def test_one_of_three_gateways_catches_up_from_an_old_copy_and_all_three_are_refused(scratch):
     with Site(scratch("copies"), 2, gateways=3) as site:
         until("all gateways vote", lambda: site.metric("weir_raft_voters") == 3)
@@ -304,6 +305,33 @@ def test_one_of_three_gateways_catches_up_from_an_old_copy_and_all_three_are_ref
         site.resume()
         assert sorted(site.buckets()) == ["b", "later"]
         site.serves_all()
+
+
+@pytest.mark.big
+def test_nodes_with_both_roles_and_a_target_that_joined_after_the_backup(scratch):
+    site = Site(scratch("both"), 1, gateways=3, intra_tls="required")
+    for node in site.gateways:
+        text = node.config.read_text().replace('role = "gateway"', 'role = "both"')
+        node.config.write_text(f'mountpaths = ["{node.mountpaths[0]}"]\n{text}')
+    late = site.nodes.pop()
+    site.targets = site.nodes
+    with site:
+        site.create("plain")
+        site.fill("b", 40)
+        site.fill("plain", 40)
+        site.shell(BACKUP)
+        site.nodes.append(late)
+        site.bring_back([late], 120)
+        for lost in (site.gateways, site.nodes):
+            site.fill("b", 20)
+            site.fill("plain", 20)
+            site.crash()
+            site.lose_dirs(lost)
+            site.salvage()
+            assert ("is taken in with its objects" in site.shell(WITH_BACKUP)) == (late in lost)
+            site.resume()
+            site.serves_all()
+            until("all gateways vote", lambda: site.metric("weir_raft_voters") == 3)
 
 
 class Single(Site):
