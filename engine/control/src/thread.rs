@@ -153,6 +153,7 @@ async fn begin_company(
     let listener = peers::listen(peers_config.listen).await?;
     tokio::spawn(raft.clone().stop_if_outdated(hub.backend.clone()));
     tokio::spawn(raft.clone().await_restored_leader());
+    tokio::spawn(raft.clone().sync_commits_forever());
     tokio::spawn(peers::serve(listener, verifier, raft.published().peer_tls(peers_config), hub));
     // A cluster that never encrypts writes no keys to its log, so versions without support for keys can read the log.
     let own = peers_config.tls.as_ref().filter(|(_, mode)| *mode != IntraTls::Off);

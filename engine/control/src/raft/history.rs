@@ -25,6 +25,8 @@ use crate::{Backend, ControlConfig, ControlError, Identity, members, runtime};
 /// How long a salvaged gateway holds no election. The restored gateway calls it twice a second. The wait ends, because
 /// the operator may start the salvaged nodes without a restore.
 const RESTORE_WAIT: Duration = Duration::from_secs(8);
+/// Pause between two syncs of the ID of the last committed entry.
+const SYNC_PAUSE: Duration = Duration::from_millis(500);
 
 /// Whether no log can have both entries. In one log, the IDs grow with the index.
 pub(super) fn contradict(one: LogId, other: LogId) -> bool {
@@ -112,6 +114,21 @@ impl RaftNode {
         self.raft().runtime_config().elect(true);
         if let Err(error) = peers_state.db.write(|tx| db::put(tx, key::SALVAGED, &false)).await {
             tracing::warn!("the next start waits for a restored gateway again: {error}");
+        }
+    }
+
+    /// Makes the ID of the last committed entry durable soon after each change. Otherwise a crash would leave the last
+    /// entry as uncommitted, and a gateway with an old copy could replace it unnoticed.
+    pub(crate) async fn sync_commits_forever(self) {
+        let Some(peers_state) = self.peers_state() else { return };
+        let mut synced = 0;
+        loop {
+            runtime::sleep(SYNC_PAUSE).await;
+            let applied = self.progress().applied;
+            // A durable transaction also syncs the lazy ones before it. After a failure the next round tries again.
+            if applied != synced && peers_state.db.write(|_| Ok(())).await.is_ok() {
+                synced = applied;
+            }
         }
     }
 

@@ -29,7 +29,8 @@ impl<'f> Sources<'f> {
         };
         if let Some((name, other)) = clusters.find(|(_, other)| *other != cluster) {
             return Err(RecoveryError(format!(
-                "{name} belongs to cluster {other}, and {first} to cluster {cluster}: expected files of one cluster"
+                "{name} belongs to cluster {other}, and {first} to cluster {cluster}: expected files of one cluster. \
+                 If a node has created or joined a new cluster by mistake, move its directory `control` aside"
             )));
         }
         let states =
