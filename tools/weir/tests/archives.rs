@@ -364,6 +364,13 @@ fn the_index_of_a_large_tar_is_stored_and_rebuilt() {
     reads(&cluster);
     assert!(fs::read(&sidecar).unwrap() == indexed);
 
+    // The pages of an index of version 1 lack the 512 in their checksums. Such an index is built anew.
+    let mut earlier = indexed.clone();
+    earlier.chunks_mut(4096).skip(2).for_each(|page| page[4093] ^= 2);
+    restart_with(&mut cluster, &sidecar, &earlier);
+    reads(&cluster);
+    assert!(fs::read(&sidecar).unwrap() == indexed);
+
     // Cut the index off the sidecar. Earlier versions wrote such sidecars, with only the head and the block checksums.
     restart_with(&mut cluster, &sidecar, &indexed[..8192]);
     assert_eq!(files(&cluster), "0");

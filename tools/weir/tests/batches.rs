@@ -138,6 +138,28 @@ fn many_batches_of_compressed_members_lose_no_item() {
 }
 
 #[test]
+fn an_item_outside_the_prefix_of_a_user_is_forbidden() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), 1, 2, true);
+    cluster.create(0, "b");
+    put(&cluster, "b/own/a", b"x");
+    let rights = json!({"rights": [{"allow": ["read"], "on": "ais://b/own/"}]}).to_string();
+    assert!(cluster.of(0, "POST /v1/users/ann", &[], rights.as_bytes()).status < 300);
+    let token = run(nodes::WEIR, &["token", "--user", "ann", "--key-file", "n0/node/token.key"], dir.path());
+    let bearer = format!("Authorization: Bearer {}", token.trim());
+    // The target that assembles the batch owns the item, or learns the refusal from the other target.
+    for owner in [1, 2] {
+        let name = cluster.name_of("b", owner);
+        let request =
+            json!({"in": [{"objname": "own/a"}, {"objname": "own/a"}, {"objname": name}]}).to_string();
+        let line = "GET /v1/ml/moss/b?provider=ais";
+        let first = nodes::ask(cluster.nodes[0].port, line, &[&bearer], request.as_bytes()).unwrap();
+        let answer = redirected(first, line, &[], request.as_bytes());
+        assert!(answer.status == 403 && answer.text().contains(&name), "{}", answer.text());
+    }
+}
+
+#[test]
 fn missing_items_refuse_the_batch_or_keep_their_place() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = started(dir.path(), false);

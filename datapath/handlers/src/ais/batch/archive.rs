@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::FutureExt as _;
 use weir_archive::tar::{self, Dialect, END_BYTES};
-use weir_archive::{Format, zip};
+use weir_archive::{Format, contained, zip};
 use weir_conn::Conn;
 use weir_disks::committer::now_ns;
 use weir_http::{CHUNK_END, LAST_CHUNK, write_chunk_head};
@@ -157,6 +157,7 @@ impl<'c> ArchiveOut<'c> {
     }
 
     async fn begin_member(&mut self, name: &str, size: u64) -> Result<(), Failure> {
+        let name = &contained(name);
         let mut header = std::mem::take(&mut self.header);
         header.clear();
         match &mut self.form {
