@@ -50,7 +50,7 @@ pub struct MakeTask {
 /// The reaction to a piece that does not exist, or that can never be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OnMissing {
-    /// Leave it out.
+    /// Leave it out, and name it. Only a damaged piece is an error.
     Skip,
     /// Leave it out, and report an error.
     Report,
@@ -234,9 +234,11 @@ impl Making<'_> {
                 },
                 false => None,
             };
+            // An earlier run of the job has added the pieces. This run only counts them, and finds the same gaps.
+            let added = old.as_ref().filter(|old| made_by.as_deref().is_some_and(|job| old.is_made_by(job)));
             put::room(&place, None).await?;
             let mut file = ArchiveFile::begin(&place, form).await?;
-            if let Some(old) = &old {
+            if let (Some(old), None) = (&old, added) {
                 file.copy(shard, &place, old)
                     .await
                     .map_err(|error| problem(&format!("{bucket}/{name}"), error))?;
@@ -245,6 +247,9 @@ impl Making<'_> {
             let is_remote = place.bucket.is_remote();
             let mut making = Making { shard, file, is_remote, mode, missing, watch, members: 0 };
             making.all(&mut pieces).await?;
+            if let Some(old) = added {
+                return Ok(old.bytes());
+            }
             if making.members == 0 && form != Form::Plain {
                 return Err(Problem::Never("there is no object to archive".into()));
             }
@@ -367,20 +372,16 @@ impl Making<'_> {
     /// Handles a piece that cannot be read. A piece is never skipped if a retry may succeed in reading it.
     fn unread(&self, of: &PieceOf, unread: Unread) -> Result<(), Problem> {
         let what = format!("{}/{}: {}", of.bucket, of.object, unread.text);
+        let why = unread.text.clone();
         match (ReadFailure::from(unread), self.missing) {
-            (ReadFailure::Later(_), _) => Err(Problem::Later(what)),
-            (_, OnMissing::Fail) => Err(Problem::Never(what)),
-            (_, OnMissing::Report) => {
-                self.watch.failed(what);
-                Ok(())
+            (ReadFailure::Later(_), _) => return Err(Problem::Later(what)),
+            (_, OnMissing::Fail) => return Err(Problem::Never(what)),
+            (ReadFailure::Missing, missing) => {
+                self.watch.left_out(of.object.as_str(), "it does not exist", missing == OnMissing::Report);
             }
-            // Only missing pieces are skipped silently. A damaged one is reported.
-            (ReadFailure::Never(_), OnMissing::Skip) => {
-                self.watch.failed(what);
-                Ok(())
-            }
-            (ReadFailure::Missing, OnMissing::Skip) => Ok(()),
+            (ReadFailure::Never(_), _) => self.watch.left_out(of.object.as_str(), &why, true),
         }
+        Ok(())
     }
 }
 

@@ -7,7 +7,8 @@ use weir_types::{Bucket, ByteRange, ObjectName};
 
 use crate::{Format, Records};
 
-/// The custom metadata key under which an object stores the ID of the job that made it. Clients do not see this key.
+/// The custom metadata key under which an object stores the ID of the job that made it. An archive that has
+/// grown has several IDs, separated by spaces, the latest first. Clients do not see this key.
 pub const MADE_BY: &str = "weir.made-by";
 
 /// The form of an object that a job makes.

@@ -6,6 +6,12 @@ pub trait Watch: Send + Sync {
     fn moved(&self, objects: u64, bytes: u64);
     /// Reports a failure that the job will not retry.
     fn failed(&self, what: String);
+    /// Reports an input that the job leaves out. Without `is_error`, AIS's clients count the job as a success.
+    fn left_out(&self, name: &str, why: &str, is_error: bool) {
+        if is_error {
+            self.failed(format!("{name}: {why}"));
+        }
+    }
     /// Reports how many names still need a retry, and the reason for the first one. It replaces the previous
     /// report.
     fn left(&self, names: u64, why: &str);

@@ -1,22 +1,25 @@
 //! Requests to `/v1/download`: jobs that create objects from URLs, and their state (AIS: `ext/dload`).
 
+mod links;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_cluster::units::parse_duration;
 use weir_cluster::{DownloadOrder, Links, PrefetchKind, PrefetchOrder, Reach, Selection};
-use weir_http::{Method, percent_decode};
+use weir_http::Method;
 use weir_types::limits::HEAD_BYTES_MAX;
-use weir_types::{Bucket, ObjectName, Template};
+use weir_types::{Bucket, ObjectName};
 
-use crate::bucket_action::short_template;
 use crate::error::Unsupported;
 use crate::json_fields::Fields;
 use crate::list::number_text;
 use crate::shapes::bucket_json;
 use crate::times::{NEVER, rfc3339};
 use crate::{AisError, AisOp, Query};
+use links::{name_of, range, several, whole};
+pub use links::{name_of_link, shown_link};
 
 /// The request header by which an operator allows URLs of this host and of private networks. The feature flag
 /// of the same name allows private networks for every download.
@@ -138,68 +141,6 @@ fn remote(fields: &Fields<'_>, bucket: Bucket, description: String) -> Result<Do
 fn prefetch(bucket: Bucket, selection: Selection, description: String, suffix: String) -> PrefetchOrder {
     let as_what = PrefetchKind::Download { description, suffix };
     PrefetchOrder { as_what, bucket, bid: 0, selection, flat: false, latest: false, workers: 0 }
-}
-
-/// Reads a JSON list of URLs, or a JSON map from object names to URLs. Returns the URLs by object name.
-fn several(objects: &Value) -> Result<BTreeMap<String, String>, AisError> {
-    let text = |value: &Value| match value.as_str() {
-        Some(link) => whole(link),
-        None => Err(AisError::Bad(format!("download objects: expected URLs, got {value}"))),
-    };
-    match objects {
-        Value::Array(links) => {
-            let named = |link| text(link).and_then(|link| Ok((name_of(&link)?, link)));
-            links.iter().map(named).collect()
-        }
-        Value::Object(map) => {
-            let named =
-                |(name, link): (&String, &Value)| Ok((ObjectName::new(name.clone())?.into(), text(link)?));
-            map.iter().map(named).collect()
-        }
-        other => {
-            Err(AisError::Bad(format!("download objects: expected a list or a map of URLs, got {other}")))
-        }
-    }
-}
-
-/// Reads a URL with number ranges. The ranges must be in the last part of the path, which gives the objects
-/// their names.
-fn range(template: &str, subdir: &str) -> Result<Links, AisError> {
-    let (template, subdir) = (whole(short_template(template)?)?, short_template(subdir)?);
-    let path = template.split('?').next().unwrap_or_default();
-    let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
-    if Template::parse(directory).is_some() {
-        let what =
-            format!("{template:?}: several files would get the same name; use ranges after the last slash");
-        return Err(AisError::Bad(what));
-    }
-    name_of(&template)?;
-    let subdir = subdir.trim_matches('/');
-    let directory = if subdir.is_empty() { String::new() } else { format!("{subdir}/") };
-    Ok(Links::Template { template, directory })
-}
-
-/// A URL with its scheme. As in AIS, `http://` is the default.
-fn whole(link: &str) -> Result<String, AisError> {
-    match link.split_once("://") {
-        None if link.is_empty() => Err(AisError::Bad("download request: missing \"link\"".into())),
-        None => Ok(format!("http://{link}")),
-        Some(("http" | "https", _)) => Ok(link.to_owned()),
-        Some(_) => Err(AisError::Bad(format!("{link:?}: expected a URL with http:// or https://"))),
-    }
-}
-
-/// The name that the object of a URL gets: the last part of the path, decoded. `None` if the path has none.
-pub fn name_of_link(link: &str) -> Option<String> {
-    let path = link.split(['?', '#']).next()?.split_once("://")?.1;
-    let (_, name) = path.trim_end_matches('/').rsplit_once('/')?;
-    Some(percent_decode(name).ok()?.into_owned())
-}
-
-fn name_of(link: &str) -> Result<String, AisError> {
-    let name = name_of_link(link)
-        .ok_or_else(|| AisError::Bad(format!("{link:?} gives the object no name: set \"object_name\"")))?;
-    Ok(ObjectName::new(name)?.into())
 }
 
 /// Reads header fields. Go's clients send a list of values for each name.
@@ -420,6 +361,10 @@ mod tests {
             multi(json!(["http://h/a", "http://h/b"])),
             named(&[("a", "http://h/a"), ("b", "http://h/b")])
         );
+        assert_eq!(multi(json!(["http://h/a", "h/a"])), named(&[("a", "http://h/a")]), "one URL twice");
+        for other in ["http://h/de/a", "http://h/a?part=2", "http://h/%61", "http://other/a/"] {
+            assert_eq!(multi(json!(["http://h/a", "http://h/b", other])), Err(400), "{other}");
+        }
         assert_eq!(multi(json!({"n": "http://h/a"})), named(&[("n", "http://h/a")]));
         for bad in [json!(7), json!([7]), json!({"n": 7}), json!({"": "http://h/a"}), json!(null)] {
             assert_eq!(multi(bad.clone()), Err(400), "{bad}");
@@ -431,6 +376,7 @@ mod tests {
             Ok(Links::Template { template: template.clone(), directory: "d/".into() })
         );
         assert_eq!(range("http://h/{1..9}/a"), Err(400), "nine files of one name");
+        assert_eq!(range("http://h/a{1..2}?part={1..9}"), Err(400), "nine files of each name");
         assert_eq!(links(json!({"type": "cloud"})), Err(400));
     }
 

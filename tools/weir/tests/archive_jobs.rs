@@ -3,8 +3,8 @@
 mod archive_rig;
 mod nodes;
 
-use archive_rig::{follow, members, put};
-use nodes::{Cluster, content, until};
+use archive_rig::{follow, members, put, whole};
+use nodes::{Cluster, WEIR, content, until};
 use serde_json::{Value, json};
 
 const OBJECTS: usize = 30;
@@ -81,7 +81,14 @@ fn missing_objects_are_errors_of_a_list_alone() {
     assert!(status["err"].as_str().unwrap().contains("none"), "{status}");
     assert!(members(&get(&cluster, "b/a.tar"), ".tar", dir.path()) == expected([3, 1].into_iter(), "d/"));
     let status = archive(&cluster, &json!({"archname": "b.tar", "template": "d/o{28..99}"}));
-    assert_eq!(status["err"], "");
+    assert_eq!((&status["err"], &status["left_out"]["count"]), (&json!(""), &json!(70)), "{status}");
+    for (flags, code) in [(&[][..], 1), (&["--allow-gaps"], 0)] {
+        let endpoint = format!("http://127.0.0.1:{}", cluster.nodes[0].port);
+        let words = ["--endpoint", &endpoint, "archive", "ais://b/d/o{29..30}", "ais://to/gap.tar"];
+        let output = std::process::Command::new(WEIR).args(words).args(flags).output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.code() == Some(code) && said.contains("d/o30"), "{said}");
+    }
     assert!(members(&get(&cluster, "b/b.tar"), ".tar", dir.path()) == expected(28..OBJECTS, "d/"));
     let status = archive(&cluster, &json!({"archname": "c.tar", "template": "none/"}));
     assert!(status["err"].as_str().unwrap().contains("no object"), "{status}");
@@ -95,6 +102,20 @@ fn missing_objects_are_errors_of_a_list_alone() {
         let answer = cluster.of(0, "PUT /v1/buckets/b?provider=ais", &[], body.as_bytes());
         assert!(answer.status >= 400 && answer.text().contains(part), "{part}: {}", answer.text());
     }
+}
+
+#[test]
+fn no_member_leads_out_of_the_directory_of_an_extraction() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), 1, 1, false);
+    cluster.create(0, "b");
+    ["..%2Fup", "%2Fabs"].iter().for_each(|name| put(&cluster, &format!("b/{name}"), b"x"));
+    let expected = ["%2E%2E/up", "%2Fabs"].map(|name| (name.to_owned(), b"x".to_vec()));
+    assert_eq!(archive(&cluster, &json!({"archname": "a.zip", "objnames": ["../up", "/abs"]}))["err"], "");
+    assert_eq!(members(&get(&cluster, "b/a.zip"), ".zip", dir.path()), expected);
+    let request = json!({"in": [{"objname": "../up"}, {"objname": "/abs"}], "strm": true, "onob": true});
+    let batch = follow(&cluster, "GET /v1/ml/moss/b?provider=ais", &[], request.to_string().as_bytes());
+    assert_eq!(members(&whole(&batch).unwrap(), ".tar", dir.path()), expected);
 }
 
 #[test]

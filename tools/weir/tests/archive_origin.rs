@@ -11,8 +11,9 @@ mod world;
 use std::fs;
 
 use archive_rig::{members, run};
-use nodes::{Answer, ask, content};
-use serde_json::json;
+use nodes::{Answer, ask, content, until};
+use origin::Fault;
+use serde_json::{Value, json};
 use world::{Copy, World};
 
 const MEMBERS: [(&str, usize); 3] = [("a", 10), ("d/b", 400_000), ("c", 7000)];
@@ -106,4 +107,68 @@ fn added_members_reach_the_origin() {
     assert_eq!(put("new.tar", "1", b"x").status, 200);
     let names = members(&world.origin.object("new.tar").unwrap().body, ".tar", dir.path());
     assert_eq!(names.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["a", "d/b", "c", "new"]);
+}
+
+#[test]
+fn an_archive_keeps_its_tags_when_it_grows() {
+    let (world, dir) = (World::start(), tempfile::tempdir().unwrap());
+    let must = |line: &str, fields: &[&str], body: &[u8]| {
+        let answer = ask(world.port, line, fields, body).unwrap();
+        assert_eq!(answer.status, 200, "{line}: {}", answer.text());
+        answer.text()
+    };
+    must("POST /v1/buckets/local?provider=ais", &[], br#"{"action":"create-bck"}"#);
+    let tags = b"<Tagging><TagSet><Tag><Key>split</Key><Value>train</Value></Tag></TagSet></Tagging>";
+    for (bucket, provider) in [("local", "ais"), ("remote", "aws")] {
+        must(&format!("PUT /s3/{bucket}/s.tar"), &[], &tar(dir.path()));
+        must(&format!("PUT /s3/{bucket}/s.tar?tagging"), &[], tags);
+        must(
+            &format!("PUT /v1/objects/{bucket}/s.tar?provider={provider}&archpath=new"),
+            &["Ais-Pine: 1"],
+            b"x",
+        );
+    }
+    assert!(must("GET /s3/local/s.tar?tagging", &[], b"").contains("<Value>train</Value>"));
+    assert_eq!(world.origin.object("s.tar").unwrap().headers["x-amz-tagging"], "split=train");
+}
+
+#[test]
+fn a_job_that_restarts_after_its_write_does_not_append_again() {
+    let (mut world, dir) = (World::start(), tempfile::tempdir().unwrap());
+    world.cached("s.tar", &tar(dir.path()));
+    world.origin.put("new", b"new");
+    // The origin stores the grown archive, and the node dies before it learns of that.
+    world.origin.fail("PUT", &[Fault::Hold]);
+    let order = json!({"action": "archive", "value": {"archname": "s.tar", "objnames": ["new", "none"], "aate": true}});
+    let id = ask(world.port, "PUT /v1/buckets/remote?provider=aws", &[], order.to_string().as_bytes())
+        .unwrap()
+        .text();
+    world.origin.wait_for_held();
+    world.restart();
+    world.origin.release();
+    let status = until("the job ends", || {
+        let query = json!({ "id": id }).to_string();
+        let status = ask(world.port, "GET /v1/cluster?what=status", &[], query.as_bytes())?;
+        let status: Value = serde_json::from_slice(&status.body).ok()?;
+        (status["end_time"].as_u64()? > 0).then_some(status)
+    });
+    let names = members(&world.origin.object("s.tar").unwrap().body, ".tar", dir.path());
+    assert_eq!(names.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["a", "d/b", "c", "new"]);
+    assert_eq!(status["left_out"]["first"][0]["name"], "none", "{status}");
+}
+
+#[test]
+fn a_batch_passes_on_the_refusal_of_an_origin() {
+    let world = World::start();
+    world.cached("open", b"x");
+    world.origin.put("closed", b"x");
+    let request = json!({"in": [{"objname": "open"}, {"objname": "closed"}]}).to_string();
+    for (status, code) in [(403, "AccessDenied"), (400, "InvalidArgument")] {
+        world.origin.heal();
+        ["HEAD", "GET", "RANGE"]
+            .iter()
+            .for_each(|kind| world.origin.fail(kind, &[Fault::Refuse(status, code); 4]));
+        let answer = ask(world.port, "GET /v1/ml/moss/remote?provider=aws", &[], request.as_bytes()).unwrap();
+        assert!(answer.status == status && answer.text().contains("closed"), "{}", answer.text());
+    }
 }

@@ -6,8 +6,12 @@ mod nodes;
 #[path = "prefetch/origin.rs"]
 mod origin;
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::process::Command;
+
 use cluster::Cluster;
-use nodes::{ask, content, until};
+use nodes::{WEIR, ask, content, until};
 use origin::Origin;
 use serde_json::{Value, json};
 
@@ -133,4 +137,111 @@ fn a_remote_bucket_is_downloaded_by_suffix() {
     let begun: Value = serde_json::from_str(&cluster.ok("POST /v1/download", &body)).unwrap();
     let job = ended(&cluster, begun["id"].as_str().unwrap());
     assert_eq!((counts(&job), server.counts().gets), ([1, 0, 0], 1), "{job}");
+}
+
+/// Starts a server that answers by the path of a request, and returns its address.
+fn serve(answer: fn(&str) -> &'static str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let path = head[0].split([' ', '?']).nth(1).unwrap();
+            stream.write_all(format!("HTTP/1.1 {}", answer(path)).as_bytes()).unwrap();
+        }
+    });
+    address
+}
+
+#[test]
+fn encodings_are_kept_and_failures_are_named_without_secrets() {
+    let dir = tempfile::tempdir().unwrap();
+    let address = serve(|path| match path {
+        "/packed" => "200 OK\r\nContent-Encoding: gzip\r\nContent-Length: 2\r\n\r\nzz",
+        "/moved" => "302 Found\r\nLocation: /closed?signature=SECRET\r\nContent-Length: 0\r\n\r\n",
+        "/circle" => "302 Found\r\nLocation: /circle?signature=SECRET\r\nContent-Length: 0\r\n\r\n",
+        "/other" => "302 Found\r\nLocation: ftp://user:SECRET@host/a\r\nContent-Length: 0\r\n\r\n",
+        "/coded" => "200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n",
+        _ => "403 Forbidden\r\nContent-Length: 0\r\n\r\n",
+    });
+    let cluster = Cluster::start(dir.path(), 1, 1);
+    let port = cluster.nodes[0].port;
+    let failing = ["closed", "moved", "circle", "other", "coded"];
+    let link = |path: &&str| format!("http://user:SECRET@{address}/{path}?signature=SECRET");
+    let links: Vec<String> = ["packed"].iter().chain(&failing).map(link).collect();
+    for (flags, code) in [(&[][..], 1), (&["--allow-gaps"], 0)] {
+        let words = ["--endpoint", &format!("http://127.0.0.1:{port}"), "download", "--allow-private"];
+        let output = Command::new(WEIR).args(words).args(flags).args(&links).arg("ais://b").output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.code() == Some(code) && !said.contains("SECRET"), "{said}");
+        assert!(failing.iter().all(|name| said.contains(&format!("{name}: "))), "{said}");
+    }
+    let status = cluster.ok("GET /v1/cluster?what=status_all", &json!({}));
+    assert!(status.contains("left out 5 inputs") && !status.contains("SECRET"), "{status}");
+    let got = ask(port, "GET /s3/b/packed", &[], b"").unwrap();
+    assert_eq!((got.field("content-encoding"), &got.body[..]), (Some("gzip"), &b"zz"[..]));
+}
+
+/// Starts a download of 30 files whose server holds its answers back. Returns when each target waits for the server.
+fn held(cluster: &nodes::Cluster, server: &Origin) -> String {
+    (0..30).for_each(|i| server.put(&format!("f{i}"), content(i, 100), "e"));
+    server.serve_only(Some(0));
+    let template = format!("http://127.0.0.1:{}/files/f{{0..29}}", server.port);
+    let order = json!({"type": "range", "template": template, "bucket": {"name": "b", "provider": "ais"}, "limits": {"connections": 1}});
+    let begun = cluster.of(0, "POST /v1/download", &[ALLOWED], order.to_string().as_bytes());
+    until("all targets ask", || (server.counts().gets >= cluster.running().count() - 1).then_some(()));
+    serde_json::from_slice::<Value>(&begun.body).unwrap()["id"].as_str().unwrap().to_owned()
+}
+
+/// Lets the server answer. Returns the final state of the job, and the files that are no objects then.
+fn released(cluster: &nodes::Cluster, server: &Origin, id: &str) -> (Value, Vec<String>) {
+    server.serve_only(None);
+    let job = until("the download ends", || {
+        let answer = cluster.of(0, "GET /v1/download", &[], json!({ "id": id }).to_string().as_bytes());
+        serde_json::from_slice(&answer.body).ok().filter(|job: &Value| job["all_dispatched"] == true)
+    });
+    let status = |name: &String| {
+        let get = || cluster.of(0, &format!("GET /s3/b/{name}"), &[], b"").status;
+        until("an answer", || Some(get()).filter(|status| *status != 503))
+    };
+    (job, (0..30).map(|i| format!("f{i}")).filter(|name| status(name) != 200).collect())
+}
+
+#[test]
+fn the_files_of_a_lost_target_are_downloaded_by_the_others() {
+    let (dir, server) = (tempfile::tempdir().unwrap(), Origin::start());
+    let mut cluster = nodes::Cluster::start(dir.path(), 1, 3, false);
+    cluster.create(0, "b");
+    let props = json!({"action": "set-bprops", "value": {"ec": {"enabled": true, "objsize_limit": -1, "parity_slices": 1}}});
+    assert_eq!(
+        cluster.of(0, "PATCH /v1/buckets/b?provider=ais", &[], props.to_string().as_bytes()).status,
+        200
+    );
+    until("the bucket is protected", || {
+        cluster.of(0, "GET /metrics", &[], b"").text().contains("\nweir_replicas_settled 1").then_some(())
+    });
+    let id = held(&cluster, &server);
+    cluster.nodes[3].kill();
+    let (job, missing) = released(&cluster, &server, &id);
+    assert!(missing.is_empty() && job["error_cnt"] == 0, "{missing:?}: {job}");
+}
+
+#[test]
+fn the_files_of_a_target_that_joins_are_named() {
+    let (dir, server) = (tempfile::tempdir().unwrap(), Origin::start());
+    let mut cluster = nodes::Cluster::prepare(dir.path(), 1, 2, false, &[]);
+    let joining = cluster.nodes.pop().unwrap();
+    cluster.nodes.iter_mut().for_each(nodes::Node::start);
+    cluster.agreed(None);
+    cluster.create(0, "b");
+    let id = held(&cluster, &server);
+    cluster.nodes.push(joining);
+    cluster.nodes[2].start();
+    cluster.agreed(None);
+    let (job, missing) = released(&cluster, &server, &id);
+    let errors = job["download_errors"].as_array().unwrap();
+    assert!(errors.iter().map(|error| error["name"].as_str().unwrap()).eq(&missing), "{missing:?}: {job}");
+    assert!(errors.iter().all(|error| error["error"].as_str().unwrap().contains("joined")), "{job}");
+    assert_eq!(counts(&job), [30 - missing.len() as u64, 0, missing.len() as u64]);
 }

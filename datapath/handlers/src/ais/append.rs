@@ -242,7 +242,8 @@ async fn flush_through(
     attrs: Attrs,
 ) -> Result<(), Failure> {
     let shard = ais.request.shard;
-    let headers = through::headers(&reserved::visible(&attrs.custom), &attrs.content, String::new(), None);
+    let tags = crate::archive::kept::tags_at_origin(shard, place).await?;
+    let headers = through::headers(&reserved::visible(&attrs.custom), &attrs.content, tags, None);
     Through::begin(shard, place, headers, weir_origin::ChangeConditions::default())?
         .finish(prepared, attrs)
         .await?;

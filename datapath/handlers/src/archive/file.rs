@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use weir_archive::tar::{self, Dialect, END_BYTES};
-use weir_archive::{Form, Format, MADE_BY, Records, records, zip};
+use weir_archive::{Form, Format, Records, records, zip};
 use weir_disks::committer::now_ns;
 use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_origin::ChangeConditions;
@@ -17,9 +17,9 @@ use weir_shard::object::put;
 use weir_shard::object::through::{self, Through};
 use weir_shard::{Failure, Shard};
 use weir_store::{Attrs, Buffer as _, Condition, Expected, Prepared, Record, StoreError, Terms, Writer};
-use weir_types::{ByteRange, limits, reserved};
+use weir_types::{ByteRange, limits};
 
-use super::{Archive, MemberError, Packing, open, version_of};
+use super::{Archive, MemberError, Packing, kept, open, version_of};
 
 /// The archive to which members are added.
 pub(crate) struct Old<'s> {
@@ -46,8 +46,13 @@ impl<'s> Old<'s> {
     }
 
     /// Its size in bytes.
-    fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.whole.record().size
+    }
+
+    /// Whether this job has created the archive or added to it.
+    pub(crate) fn is_made_by(&self, job: &str) -> bool {
+        kept::has_job(&self.whole.record().custom, job)
     }
 }
 
@@ -276,10 +281,10 @@ pub(crate) async fn commit(
     how: Commit<'_>,
 ) -> Result<Arc<Record>, Failure> {
     let record = how.old.map(|old| old.whole.record());
-    // Keep the user's metadata of the old archive: only its content changes.
-    let mut custom = record.map(|record| reserved::visible(&record.custom)).unwrap_or_default();
+    let mut custom = record.map(|record| kept::metadata(&record.custom)).unwrap_or_default();
     if let Some(job) = how.made_by {
-        custom.set(MADE_BY, job).map_err(|_| StoreError::Bug("a job's ID does not fit into metadata"))?;
+        let appends = how.old.is_some() || how.must_be_new;
+        kept::add_job(&mut custom, job, appends && place.bucket.is_remote());
     }
     let content = record.map(|record| record.content.clone()).unwrap_or_default();
     let attrs = Attrs { custom, content, etag: prepared.md5_etag(), ..Attrs::default() };
@@ -288,8 +293,8 @@ pub(crate) async fn commit(
         let if_match = etag.map(|etag| format!("\"{etag}\""));
         let if_none_match = how.must_be_new.then(|| "*".into());
         let conditions = ChangeConditions { if_match, if_none_match };
-        let headers =
-            through::headers(&reserved::visible(&attrs.custom), &attrs.content, String::new(), None);
+        let tags = if record.is_some() { kept::tags_at_origin(shard, place).await? } else { String::new() };
+        let headers = through::headers(&attrs.custom, &attrs.content, tags, None);
         let write = Through::begin(shard, place, headers, conditions)?;
         return Box::pin(write.finish(prepared, attrs)).await;
     }

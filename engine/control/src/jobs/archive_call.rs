@@ -32,7 +32,7 @@ pub struct MakeCall {
 /// The reaction to a piece that does not exist, or that can never be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Missing {
-    /// Leave it out.
+    /// Leave it out, and name it. Only a damaged piece is an error.
     Skip,
     /// Leave it out, and report an error.
     Report,

@@ -7,6 +7,7 @@ use weir_store::ListQuery;
 use weir_types::{Bucket, ObjectName, Template};
 
 use super::Progress;
+use super::away_limit::{Absence, is_any_away};
 use super::walk::{PAGE, Patience, may_recover};
 use crate::core::Core;
 use crate::{BackendError, ControlError, LocalPage};
@@ -55,7 +56,7 @@ impl<'n> Names<'n> {
 
     /// The next names; none at the end. Retries while a target or the origin cannot be reached.
     pub(crate) async fn page(&mut self, progress: &Progress) -> Result<VecDeque<String>, String> {
-        let mut patience = Patience::default();
+        let (mut patience, mut absence) = (Patience::default(), Absence::default());
         loop {
             let error = match self.next().await {
                 Ok(Some(names)) if names.is_empty() && !progress.is_over() => continue,
@@ -66,7 +67,9 @@ impl<'n> Names<'n> {
                 ControlError::Backend(error) => may_recover(error),
                 _ => true,
             };
-            if progress.is_over() || !passes || !patience.again(self.core).await {
+            let waits = !self.bucket.is_remote() && self.core.view().is_ok_and(|view| is_any_away(&view));
+            if progress.is_over() || !passes || absence.is_too_long(waits) || !patience.again(self.core).await
+            {
                 return Err(error.to_string());
             }
         }

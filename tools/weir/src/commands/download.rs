@@ -40,6 +40,9 @@ pub(crate) struct DownloadArgs {
     /// Do not wait: print the ID of the download, which continues in the background
     #[arg(long)]
     no_wait: bool,
+    /// Succeed although some files cannot be downloaded
+    #[arg(long, conflicts_with = "no_wait")]
+    allow_gaps: bool,
 }
 
 pub(crate) fn run(context: &Context, mut args: DownloadArgs) -> Result<(), ToolError> {
@@ -69,7 +72,7 @@ pub(crate) fn run(context: &Context, mut args: DownloadArgs) -> Result<(), ToolE
             writeln!(out, "download {id} has begun: `weir job ls download` shows how far it is")
         });
     }
-    wait(context, &id)
+    wait(context, &id, args.allow_gaps)
 }
 
 /// Maps the name of each object to its URL.
@@ -113,7 +116,7 @@ fn objects(urls: &[String], to: &Uri) -> Result<BTreeMap<String, String>, ToolEr
 }
 
 /// Waits for the end of a download, and prints its outcome.
-fn wait(context: &Context, id: &str) -> Result<(), ToolError> {
+fn wait(context: &Context, id: &str, allows_gaps: bool) -> Result<(), ToolError> {
     let bar = Parts::start(context.progress, "objects");
     loop {
         let state = context.client.json(Method::GET, "/v1/download", Payload::Json(&json!({ "id": id })))?;
@@ -130,7 +133,7 @@ fn wait(context: &Context, id: &str) -> Result<(), ToolError> {
         }
         if flag("all_dispatched") && done + failed >= all {
             bar.end();
-            return outcome(context, id, &state, (done, failed, count("skipped_cnt")));
+            return outcome(context, id, &state, (done, failed, count("skipped_cnt")), allows_gaps);
         }
         sleep(LOOK);
     }
@@ -141,20 +144,31 @@ fn outcome(
     id: &str,
     state: &Value,
     (done, failed, skipped): (u64, u64, u64),
+    allows_gaps: bool,
 ) -> Result<(), ToolError> {
     let errors = state.get("download_errors").and_then(Value::as_array).into_iter().flatten();
     let text =
         |error: &Value, name: &str| printable(error.get(name).and_then(Value::as_str).unwrap_or_default());
     let errors: Vec<_> =
         errors.map(|e| ToolError::Usage(format!("{}: {}", text(e, "name"), text(e, "error")))).collect();
-    let value = json!({ "download": id, "objects": done, "skipped": skipped, "failed": failed });
+    let mut value = json!({ "download": id, "objects": done, "skipped": skipped, "failed": failed });
+    // Gaps that are not allowed are named in the error.
+    let allowed: Vec<String> = errors.iter().filter(|_| allows_gaps).map(ToString::to_string).collect();
+    if !allowed.is_empty() {
+        value["errors"] = json!(allowed);
+    }
     context.output.result(&value, |out| {
         let kept = if skipped > 0 { format!(", {skipped} of them were here already") } else { String::new() };
-        writeln!(out, "downloaded {done} objects{kept}")
+        writeln!(out, "downloaded {done} objects{kept}")?;
+        if !allowed.is_empty() {
+            writeln!(out, "left out {failed}:\n{}", allowed.join("\n"))?;
+        }
+        Ok(())
     })?;
     let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
     match failed {
         0 => Ok(()),
+        _ if allows_gaps => Ok(()),
         _ => Err(ToolError::Some { failed: number(failed), all: number(done + failed), untried: 0, errors }),
     }
 }

@@ -58,9 +58,10 @@ pub(super) async fn store(shard: &Rc<Shard>, bucket: &Bucket, name: &ObjectName)
         }
     }
     let content_type = fields("content-type").next().map(str::to_owned);
+    let encoding = fields("content-encoding").next().map(str::to_owned);
     let attrs = Attrs {
         custom,
-        content: ContentHeaders { content_type, ..ContentHeaders::default() },
+        content: ContentHeaders { content_type, encoding, ..ContentHeaders::default() },
         etag: prepared.md5_etag(),
         ..Attrs::default()
     };

@@ -2,31 +2,30 @@
 
 use std::sync::Arc;
 
-use regex_automata::meta::Regex;
 use weir_ais::{
-    ALLOW_PRIVATE, AisError, DownloadCounts, DownloadJob, DownloadOp, DownloadPart, DownloadQuery,
-    DownloadStart, Unsupported, What,
+    ALLOW_PRIVATE, AisError, DownloadCounts, DownloadError, DownloadJob, DownloadOp, DownloadPart,
+    DownloadQuery, DownloadStart, Unsupported, What,
 };
+use weir_archive::Pattern;
 use weir_cluster::{
     BucketInfo, BucketPropsPatch, ClusterView, Done, DownloadOrder, Features, Job, JobId, JobOrder, Links,
     NodeId, PrefetchKind, Reach, Selection,
 };
 use weir_types::{Access, Bucket, ObjectName, Template};
 
-use super::{Answer, error, jobs, json, on_bucket, on_cluster, on_mask, others, prefetch};
+use super::{Answer, error, jobs, json, on_bucket, on_cluster, on_mask, others, own_jobs, prefetch};
 use crate::ControlResponse;
 use crate::api::Asked;
 use crate::core::Core;
-use crate::jobs::{Piece, custom};
+use crate::jobs::{PART_QUESTION, Piece, custom};
 use crate::raft::command::Command;
-
-/// Prefix of the request body by which a node asks a target for its part of a job. The job's ID follows.
-const MARK: &[u8] = b"\0downloads ";
 
 pub(super) async fn answer(core: &Arc<Core>, op: DownloadOp, asked: &Asked<'_>) -> Answer {
     match op {
         DownloadOp::Show => {
-            on_cluster(asked, Access::SHOW_CLUSTER)?;
+            let short = asked.body.get(..own_jobs::QUERY_BYTES_MAX).unwrap_or(&asked.body);
+            let id = DownloadQuery::read(short).map(|query| query.id).unwrap_or_default();
+            own_jobs::own_or(asked, &id, Access::SHOW_CLUSTER)?;
             show(core, &DownloadQuery::read(&asked.body)?).await
         }
         DownloadOp::Start => start(core, asked).await,
@@ -50,8 +49,7 @@ pub(super) async fn answer(core: &Arc<Core>, op: DownloadOp, asked: &Asked<'_>) 
 
 /// Starts a job, and returns its ID.
 async fn start(core: &Core, asked: &Asked<'_>) -> Answer {
-    let id = format!("dnl-{}", JobId::generate(crate::runtime::random()));
-    let id = JobId::new(id)?;
+    let id = own_jobs::new_id("dnl-", asked)?;
     let order = match DownloadStart::read(&asked.body)? {
         DownloadStart::Remote(order) => {
             JobOrder::Prefetch(Box::new(prefetch::checked(core, *order, asked).await?))
@@ -121,12 +119,11 @@ fn not_found(id: &str) -> AisError {
 /// Shows one job with its files, or all jobs that match.
 async fn show(core: &Core, query: &DownloadQuery) -> Answer {
     let view = core.view().map_err(error::of)?;
-    let bad = |e| AisError::Bad(format!("invalid regular expression {:?}: {e}", query.regex));
-    let regex = Regex::new(&query.regex).map_err(bad)?;
+    let regex = Pattern::new("regexp", &query.regex).map_err(|error| AisError::Bad(error.to_string()))?;
     let mut shown = Vec::new();
     for job in view.jobs.iter().filter(|job| job.order.kind() == "download") {
         let is_meant = match query.id.as_str() {
-            "" => (job.runs() || !query.active_only) && regex.is_match(description(&job.order).as_bytes()),
+            "" => (job.runs() || !query.active_only) && regex.fits(description(&job.order).as_bytes()),
             id => job.id.as_str() == id,
         };
         if is_meant {
@@ -157,7 +154,15 @@ async fn state(core: &Core, view: &ClusterView, job: &Job) -> DownloadJob {
         let is_here = view.smap.targets.get(target).is_some_and(|target| target.is_here());
         let told = if is_here { told(core, target, &job.id).await } else { None };
         // Fall back to the job's record if the target has restarted or cannot be asked.
-        shown.part.add(told.unwrap_or_else(|| counted(&part.done, part.ended_ns.is_some())));
+        let mut its = told.unwrap_or_else(|| counted(&part.done));
+        // An idle part may still gain files, or find gaps.
+        its.counts.all_dispatched = part.ended_ns.is_some();
+        // A part may also fail as a whole. Clients look only at the files, so that counts as a failed file.
+        if let Some(error) = part.done.error.clone().filter(|_| its.counts.errors == 0) {
+            (its.counts.scheduled, its.counts.errors) = (its.counts.scheduled + 1, 1);
+            its.errors.push(DownloadError { name: format!("t[{target}]"), error });
+        }
+        shown.part.add(its);
     }
     shown.total = match &job.order {
         JobOrder::Download(order) if job.runs() => match &order.links {
@@ -173,27 +178,29 @@ async fn state(core: &Core, view: &ClusterView, job: &Job) -> DownloadJob {
 
 /// Asks a target for its part of a job.
 async fn told(core: &Core, target: &NodeId, job: &JobId) -> Option<DownloadPart> {
-    let question = [MARK, job.as_str().as_bytes()].concat();
+    let question = [PART_QUESTION, job.as_str().as_bytes()].concat();
     let answer = others::about(core, target, What::JobSnaps, &question).await.ok()?;
     serde_json::from_slice(&answer.body).ok()
 }
 
 /// Answers another node's request for this target's part of a job. `None` if the body is not such a request.
 pub(super) fn part(core: &Core, view: &ClusterView, body: &[u8]) -> Option<Answer> {
-    let id = std::str::from_utf8(body.strip_prefix(MARK)?).ok()?;
+    let id = std::str::from_utf8(body.strip_prefix(PART_QUESTION)?).ok()?;
     let part = view.jobs.get(id).and_then(|job| {
         let tasks = core.parts.downloads.tasks(&job.id).map(|tasks| tasks.part());
-        tasks.or_else(|| core.parts.progress(&job.id).map(|(done, _)| counted(&done, false)))
+        tasks.or_else(|| core.parts.progress(&job.id).map(|(done, _)| counted(&done)))
     });
     Some(part.map(|part| json(&part)).ok_or_else(|| not_found(id)))
 }
 
-/// Describes a part from the totals in the job's record, without details about its files.
-fn counted(done: &Done, all_dispatched: bool) -> DownloadPart {
-    let errors = u64::from(done.error.is_some());
-    let scheduled = done.objects + errors;
-    let counts = DownloadCounts { scheduled, finished: done.objects, skipped: 0, errors, all_dispatched };
-    DownloadPart { counts, ..DownloadPart::default() }
+/// Describes a part from the job's record, which has the totals and the first gaps.
+fn counted(done: &Done) -> DownloadPart {
+    let (finished, errors) = (done.objects, done.gaps.count);
+    let counts =
+        DownloadCounts { scheduled: finished + errors, finished, errors, ..DownloadCounts::default() };
+    let errors =
+        done.gaps.first.iter().map(|gap| DownloadError { name: gap.name.clone(), error: gap.why.clone() });
+    DownloadPart { counts, errors: errors.collect(), ..DownloadPart::default() }
 }
 
 fn description(order: &JobOrder) -> String {
@@ -224,6 +231,9 @@ async fn next(core: &Core, bucket: Bucket, name: ObjectName, ticket: Option<u64>
             }
             if let Some(kind) = &head.content_type {
                 response = response.with("content-type", kind);
+            }
+            if let Some(encoding) = &head.encoding {
+                response = response.with("content-encoding", encoding);
             }
             custom(&head)
                 .into_iter()

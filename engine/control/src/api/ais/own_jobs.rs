@@ -17,7 +17,7 @@ use crate::core::Core;
 /// Precedes the digest in an ID. No other ID has this character.
 const MARK: char = '_';
 /// Longest request about one job that is read before the caller's rights are known, in bytes.
-const QUERY_BYTES_MAX: usize = 4096;
+pub(super) const QUERY_BYTES_MAX: usize = 4096;
 
 fn digest(asked: &Asked<'_>) -> String {
     format!("{:012x}", hrw::digest(asked.grant.principal().name().as_bytes()) >> 16)

@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
+use weir_ais::shown_link;
 use weir_cluster::Reach;
 
 use super::url::{host_and_port, joined};
@@ -33,7 +34,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// Time that a server may take for the head of its answer.
 const HEAD_MAX: Duration = Duration::from_secs(60);
 
-/// Why a file was not read.
+/// Why a file was not read. The text has no secret of the link.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Problem {
     /// Another try may succeed.
@@ -56,6 +57,13 @@ pub(super) struct Ask {
     pub(super) reach: Reach,
     /// The offset at which to resume and the expected version of the file, if the request continues an earlier one.
     pub(super) rest: Option<(u64, Validator)>,
+}
+
+impl Ask {
+    /// The link for messages, which other users may see.
+    pub(super) fn shown(&self) -> String {
+        shown_link(&self.link)
+    }
 }
 
 /// The client.
@@ -100,12 +108,13 @@ impl Client {
             let to = response.headers().get(LOCATION).and_then(|to| to.to_str().ok()).unwrap_or_default();
             at = uri(&joined(&at, to))?;
         }
-        Err(Problem::Lasting(format!("{}: more than {REDIRECTS_MAX} redirects", ask.link)))
+        Err(Problem::Lasting(format!("{}: more than {REDIRECTS_MAX} redirects", ask.shown())))
     }
 
     /// Sends one request. `own` says whether the user's header fields are for this host.
     async fn send(&self, to: &Uri, ask: &Ask, own: bool) -> Result<Response<Incoming>, Problem> {
-        let invalid = |error: hyper::http::Error| Problem::Lasting(format!("{to}: {error}"));
+        let shown = shown_link(&to.to_string());
+        let invalid = |error: hyper::http::Error| Problem::Lasting(format!("{shown}: {error}"));
         let path = to.path_and_query().map_or("/", |path| path.as_str());
         let (host, port) = host_and_port(to);
         let default = if to.scheme_str() == Some("https") { 443 } else { 80 };
@@ -124,7 +133,7 @@ impl Client {
         }
         let request = request.body(Empty::<Bytes>::new()).map_err(invalid)?;
         let mut sender = self.connect(to, ask.reach).await?;
-        let passing = |what: String| Problem::Passing(format!("{to}: {what}"));
+        let passing = |what: String| Problem::Passing(format!("{shown}: {what}"));
         let answer = timeout(HEAD_MAX, sender.send_request(request)).await;
         answer.map_err(|_| passing(format!("no answer in {HEAD_MAX:?}")))?.map_err(|e| passing(reason(&e)))
     }
@@ -132,8 +141,9 @@ impl Client {
     /// Connects to a host, but only at addresses that `reach` allows. The host name is resolved only once, so
     /// the owner of the name cannot swap the address after the check.
     async fn connect(&self, to: &Uri, reach: Reach) -> Result<SendRequest<Empty<Bytes>>, Problem> {
-        let passing = |what: String| Problem::Passing(format!("{to}: {what}"));
-        let lasting = |what: String| Problem::Lasting(format!("{to}: {what}"));
+        let shown = shown_link(&to.to_string());
+        let passing = |what: String| Problem::Passing(format!("{shown}: {what}"));
+        let lasting = |what: String| Problem::Lasting(format!("{shown}: {what}"));
         let (host, port) = host_and_port(to);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let found = timeout(CONNECT_MAX, lookup_host((host.as_str(), port))).await;
@@ -197,7 +207,9 @@ pub(super) fn reason(error: &dyn Error) -> String {
 fn uri(link: &str) -> Result<Uri, Problem> {
     let uri = link.parse::<Uri>().ok();
     let uri = uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some());
-    uri.ok_or_else(|| Problem::Lasting(format!("{link:?}: expected a URL with http:// or https://")))
+    uri.ok_or_else(|| {
+        Problem::Lasting(format!("{:?}: expected a URL with http:// or https://", shown_link(link)))
+    })
 }
 
 /// The value of a header field, if it is text.

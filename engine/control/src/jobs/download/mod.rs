@@ -7,12 +7,14 @@
 //! | file | its part |
 //! |---|---|
 //! | `client` | connections and requests |
+//! | `owners` | changes of the owners, and the files that no target downloads |
 //! | `url` | parts of URLs |
 //! | `small_file` | a file in memory, for other jobs |
 //! | `transfer` | one file, and its pieces |
 //! | `tasks` | the state of each job's files, for users |
 
 mod client;
+mod owners;
 mod small_file;
 mod tasks;
 mod transfer;
@@ -30,20 +32,21 @@ use hyper::Method;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use weir_ais::name_of_link;
-use weir_cluster::{DownloadOrder, Job, JobId, Links};
+use weir_cluster::{DownloadOrder, Job, JobId, Links, NodeId};
 use weir_store::Record;
 use weir_types::limits::DOWNLOADS_TOGETHER_MAX;
 use weir_types::{Bucket, ObjectName, Template};
 
 use super::Progress;
-use super::copy::expect_same_owners;
 use super::walk::{AGAIN, is_there};
 use crate::core::Core;
 use crate::{BackendError, now_ns, runtime};
 use client::{Ask, Client, Problem};
+use owners::Handled;
+pub(crate) use owners::PART_QUESTION;
 pub(crate) use tasks::Tasks;
 pub(crate) use transfer::Piece;
-use transfer::{FileHead, Task, Throttle, Transfer};
+use transfer::{FileHead, Task, Throttle, Transfer, not_stored};
 
 /// Links to process before the thread serves others.
 const BATCH: usize = 256;
@@ -60,6 +63,8 @@ const SOURCE: (&str, &str) = ("source", "web");
 /// The keys under which an object's custom metadata stores the server's ETag and modification time, as in AIS.
 const ETAG: &str = "ETag";
 const MODIFIED: &str = "LastModified";
+/// The key for the server's `Content-Encoding`. AIS's answers have no content headers, but they have the metadata.
+const ENCODING: &str = "Content-Encoding";
 
 /// A file on its way to a shard.
 struct Open {
@@ -117,6 +122,7 @@ pub(super) async fn files(core: &Core, job: &Job, order: &DownloadOrder, progres
         Err(error) => return progress.fail(error),
     };
     let Ok(view) = core.view() else { return };
+    let Some(own) = &view.me.target else { return };
     let tasks = Arc::new(Tasks::default());
     {
         let mut all = downloads.tasks.lock();
@@ -130,59 +136,67 @@ pub(super) async fn files(core: &Core, job: &Job, order: &DownloadOrder, progres
     };
     let work = Work {
         core,
+        job,
+        own,
         order,
         progress,
         client,
         tasks: &tasks,
         throttle: Arc::new(Throttle::new(bytes_max)),
         headers: order.headers.clone().into(),
+        handled: Mutex::default(),
     };
-    match &order.links {
-        Links::Named(links) => {
-            work.all(links.iter().map(|(name, link)| (name.clone(), link.clone()))).await;
-        }
-        Links::Template { template, directory } => {
-            let named = |link: String| Some((format!("{directory}{}", name_of_link(&link)?), link));
-            match Template::parse(template) {
-                Some(template) => work.all(template.names().filter_map(named)).await,
-                None => work.all(std::iter::once(template.clone()).filter_map(named)).await,
-            }
-        }
-    }
-    tasks.all_begun();
-    if let Ok(view) = core.view() {
-        expect_same_owners(&view, job, progress);
-    }
+    work.follow_owners(&view).await;
+    tasks.set_idle(true);
 }
+
+/// The number of a link in its job, the name of its object, and the link.
+type Link<Name> = (usize, Name, String);
 
 struct Work<'w> {
     core: &'w Core,
+    job: &'w Job,
+    own: &'w NodeId,
     order: &'w DownloadOrder,
     progress: &'w Progress,
     client: Arc<Client>,
     tasks: &'w Tasks,
     throttle: Arc<Throttle>,
     headers: Arc<[(String, String)]>,
+    handled: Mutex<Handled>,
 }
 
 impl Work<'_> {
+    /// All links of the job. A link that gives its object no name has an empty one.
+    fn links(&self) -> impl Iterator<Item = Link<String>> {
+        let all: Box<dyn Iterator<Item = (String, String)> + Send + '_> = match &self.order.links {
+            Links::Named(links) => Box::new(links.iter().map(|(name, link)| (name.clone(), link.clone()))),
+            Links::Template { template: text, directory } => {
+                let template = Template::parse(text);
+                Box::new((0..template.as_ref().map_or(1, Template::count)).map(move |number| {
+                    let link =
+                        template.as_ref().map_or_else(|| text.clone(), |template| template.name(number));
+                    (name_of_link(&link).map(|name| format!("{directory}{name}")).unwrap_or_default(), link)
+                }))
+            }
+        };
+        all.enumerate().map(|(number, (name, link))| (number, name, link))
+    }
+
     /// Downloads the files whose objects this target owns, several at a time.
-    async fn all(&self, links: impl Iterator<Item = (String, String)>) {
+    async fn all(&self) {
         let together = match self.order.connections as usize {
             0 => DOWNLOADS_TOGETHER_MAX,
             asked => asked.min(DOWNLOADS_TOGETHER_MAX),
         };
-        let wanted = self.own(links).take_while(|_| std::future::ready(self.goes_on()));
-        let each = |(name, link)| self.file(name, link);
+        let wanted = self.own().take_while(|_| std::future::ready(self.goes_on()));
+        let each = |link| self.file(link);
         wanted.flat_map(stream::iter).for_each_concurrent(together, each).await;
     }
 
-    /// The links whose objects this target owns, in batches.
-    fn own(
-        &self,
-        links: impl Iterator<Item = (String, String)>,
-    ) -> impl Stream<Item = Vec<(ObjectName, String)>> {
-        let mut links = links;
+    /// The links whose objects this target owns and has not handled, in batches.
+    fn own(&self) -> impl Stream<Item = Vec<Link<ObjectName>>> {
+        let mut links = self.links();
         let batches = std::iter::from_fn(move || {
             let some: Vec<_> = links.by_ref().take(BATCH).collect();
             (!some.is_empty()).then_some(some)
@@ -190,9 +204,10 @@ impl Work<'_> {
         stream::iter(batches).then(move |batch| async move {
             tokio::task::yield_now().await;
             let Ok(view) = self.core.view() else { return Vec::new() };
+            let open = batch.into_iter().filter(|(number, ..)| !self.handled.lock().has(*number));
             let valid =
-                batch.into_iter().filter_map(|(name, link)| Some((ObjectName::new(name).ok()?, link)));
-            valid.filter(|(name, _)| view.is_own(&self.order.bucket, name.as_str())).collect()
+                open.filter_map(|(number, name, link)| Some((number, ObjectName::new(name).ok()?, link)));
+            valid.filter(|(_, name, _)| view.is_own(&self.order.bucket, name.as_str())).collect()
         })
     }
 
@@ -202,8 +217,9 @@ impl Work<'_> {
         is_there(&view, &self.order.bucket, self.order.bid, self.progress) && !self.progress.is_over()
     }
 
-    async fn file(&self, name: ObjectName, link: String) {
-        if !self.goes_on() {
+    async fn file(&self, (number, name, link): Link<ObjectName>) {
+        let has_moved = || self.core.view().is_ok_and(|view| !view.is_own(&self.order.bucket, name.as_str()));
+        if !self.goes_on() || has_moved() {
             return;
         }
         let task = Arc::new(Task { name: name.to_string(), started_ns: now_ns(), ..Task::default() });
@@ -211,6 +227,7 @@ impl Work<'_> {
         let mut pause = PAUSE;
         let outcome = loop {
             match self.tried(&name, &link, &task).await {
+                Err(_) if has_moved() => return self.tasks.withdraw(&task),
                 Err(Problem::Passing(_)) if self.goes_on() && task.may_retry() => {
                     runtime::sleep(pause).await;
                     pause = pause.mul_f64(PAUSE_FACTOR);
@@ -218,16 +235,20 @@ impl Work<'_> {
                 outcome => break outcome,
             }
         };
+        self.handled.lock().add(number);
         match outcome {
             Ok(bytes) => {
                 bytes.into_iter().for_each(|bytes| self.progress.count(bytes));
                 self.tasks.end(&task, Ok(bytes.is_some()));
             }
-            Err(Problem::Passing(why) | Problem::Lasting(why)) => {
-                self.progress.fail(format!("{name}: {why}"));
-                self.tasks.end(&task, Err(why));
-            }
+            Err(Problem::Passing(why) | Problem::Lasting(why)) => self.give_up(&task, why),
         }
+    }
+
+    /// Names a file as a gap of the job, and as an error in the state of its files.
+    fn give_up(&self, task: &Arc<Task>, why: String) {
+        self.progress.omit(&task.name, &why);
+        self.tasks.end(task, Err(why));
     }
 
     /// Downloads a file once. Returns its size, or `None` if the bucket has the same file.
@@ -245,6 +266,7 @@ impl Work<'_> {
         {
             return Ok(None);
         }
+        let shown = ask.shown();
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         let transfer = Transfer {
             client: self.client.clone(),
@@ -257,7 +279,7 @@ impl Work<'_> {
             0 => TRY_MAX,
             millis => Duration::from_millis(millis),
         };
-        let late = Problem::Passing(format!("{link}: not complete after {within:?}"));
+        let late = Problem::Passing(format!("{shown}: not complete after {within:?}"));
         let transfer = async move { tokio::time::timeout(within, transfer.run()).await.unwrap_or(Err(late)) };
         let key = (self.order.bucket.clone(), name.clone());
         let open = &self.core.parts.downloads.open;
@@ -287,9 +309,9 @@ impl Work<'_> {
         match (stored, transfer.await) {
             (Ok(Some(bytes)), _) => Ok(Some(bytes)),
             // If the transfer failed, its error explains the failure better than the shard's.
-            (_, Ok(Err(why))) => Err(why),
+            (_, Ok(Err(why))) if why != not_stored() => Err(why),
             (Err(error), _) => Err(problem(error)),
-            (Ok(None), _) => Err(Problem::Passing("the file was not stored".into())),
+            (Ok(None), _) => Err(not_stored()),
         }
     }
 
@@ -307,16 +329,20 @@ impl Work<'_> {
     }
 }
 
-/// Compares the size, and the ETag or else the time of the last change.
+/// Compares the size, the encoding, and the ETag or else the time of the last change.
 fn is_same(record: &Record, head: &FileHead) -> bool {
     let same = |key: &str, now: &Option<String>| Some(record.custom.get(key)? == now.as_deref()?);
     let is_same = same(ETAG, &head.etag).or_else(|| same(MODIFIED, &head.modified));
-    head.size == Some(record.size) && is_same.unwrap_or(false)
+    head.size == Some(record.size) && head.encoding == record.content.encoding && is_same.unwrap_or(false)
 }
 
 /// The custom metadata of an object that comes from a URL.
 pub(crate) fn custom(head: &FileHead) -> Vec<(&'static str, &str)> {
-    let facts = [(ETAG, head.etag.as_deref()), (MODIFIED, head.modified.as_deref())];
+    let facts = [
+        (ENCODING, head.encoding.as_deref()),
+        (ETAG, head.etag.as_deref()),
+        (MODIFIED, head.modified.as_deref()),
+    ];
     let stated = facts.into_iter().filter_map(|(key, value)| Some((key, value?)));
     std::iter::once(SOURCE).chain(stated).collect()
 }

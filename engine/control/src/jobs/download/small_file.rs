@@ -21,10 +21,10 @@ impl Downloads {
                 Problem::Passing(why) | Problem::Lasting(why) => why,
             })?;
             if response.status() != StatusCode::OK {
-                return Err(format!("{}: the server answers {}", ask.link, response.status()));
+                return Err(format!("{}: the server answers {}", ask.shown(), response.status()));
             }
             let body = Limited::new(response.into_body(), usize::try_from(most).unwrap_or(usize::MAX));
-            let body = body.collect().await.map_err(|error| format!("{}: {error}", ask.link))?;
+            let body = body.collect().await.map_err(|error| format!("{}: {error}", ask.shown()))?;
             Ok(body.to_bytes().to_vec())
         });
         read.await.map_err(|error| error.to_string())?

@@ -48,8 +48,16 @@ impl Tasks {
         }
     }
 
-    pub(super) fn all_begun(&self) {
-        self.0.lock().counts.all_dispatched = true;
+    /// Takes back a file whose object has got another owner.
+    pub(super) fn withdraw(&self, task: &Arc<Task>) {
+        let mut state = self.0.lock();
+        state.counts.scheduled -= 1;
+        state.current.retain(|other| !Arc::ptr_eq(other, task));
+    }
+
+    /// Notes whether this target has no file left under the current owners.
+    pub(super) fn set_idle(&self, is_idle: bool) {
+        self.0.lock().counts.all_dispatched = is_idle;
     }
 
     /// The state, for the node that answers a user.

@@ -38,6 +38,8 @@ pub(crate) struct FileHead {
     pub(crate) size: Option<u64>,
     /// Its `Content-Type`.
     pub(crate) content_type: Option<String>,
+    /// Its `Content-Encoding`. The bytes are stored as they come, so the object needs this field too.
+    pub(crate) encoding: Option<String>,
     /// Its ETag with quotes, as sent.
     pub(crate) etag: Option<String>,
     /// Its `Last-Modified`, as sent.
@@ -47,7 +49,10 @@ pub(crate) struct FileHead {
 impl FileHead {
     pub(super) fn of(headers: &HeaderMap) -> Self {
         let text = |name: &str| field(headers, name).map(str::to_owned);
+        let codings = headers.get_all("content-encoding").iter().filter_map(|value| value.to_str().ok());
+        let codings: Vec<&str> = codings.filter(|coding| !matches!(*coding, "" | "identity")).collect();
         Self {
+            encoding: (!codings.is_empty()).then(|| codings.join(", ")),
             size: field(headers, "content-length").and_then(|size| size.parse().ok()),
             content_type: text("content-type"),
             etag: text("etag"),
@@ -125,23 +130,23 @@ pub(super) struct Transfer {
 impl Transfer {
     pub(super) async fn run(mut self) -> Result<(), Problem> {
         let response = self.client.open(&self.ask).await?;
-        expect_file(&response, &self.ask.link)?;
+        expect_file(&response, &self.ask.shown())?;
         let head = FileHead::of(response.headers());
         self.task.total.store(head.size.unwrap_or(0), Ordering::Relaxed);
         self.task.received.store(0, Ordering::Relaxed);
-        let (validator, size) = (head.validator(), head.size);
-        self.send(Piece::Head(head)).await?;
+        let validator = head.validator();
+        self.send(Piece::Head(head.clone())).await?;
         let mut gathered = BytesMut::new();
         let mut body = response.into_body();
         while let Err(why) = self.receive(body, &mut gathered).await? {
             let at = self.task.received.load(Ordering::Relaxed);
-            let broken = format!("{}: the connection broke after {at} bytes: {why}", self.ask.link);
+            let broken = format!("{}: the connection broke after {at} bytes: {why}", self.ask.shown());
             let Some(validator) = validator.clone().filter(|_| at > 0 && self.task.may_retry()) else {
                 return Err(Problem::Passing(broken));
             };
             tokio::time::sleep(AGAIN).await;
             self.ask.rest = Some((at, validator));
-            body = self.rest(at, size, &broken).await?;
+            body = self.rest(at, &head, &broken).await?;
         }
         if !gathered.is_empty() {
             self.send(Piece::Bytes(gathered.freeze())).await?;
@@ -150,11 +155,13 @@ impl Transfer {
     }
 
     /// Requests the file from byte `at` on.
-    async fn rest(&self, at: u64, size: Option<u64>, broken: &str) -> Result<Incoming, Problem> {
+    async fn rest(&self, at: u64, head: &FileHead, broken: &str) -> Result<Incoming, Problem> {
         let response = self.client.open(&self.ask).await?;
         let range = field(response.headers(), "content-range").unwrap_or_default().to_owned();
         let total = range.rsplit_once('/').and_then(|(_, total)| total.parse().ok());
-        let fits = range.starts_with(&format!("bytes {at}-")) && (size.is_none() || total == size);
+        let fits = range.starts_with(&format!("bytes {at}-"))
+            && (head.size.is_none() || total == head.size)
+            && FileHead::of(response.headers()).encoding == head.encoding;
         match response.status().as_u16() {
             206 if fits => Ok(response.into_body()),
             // The file changed, or the server knows no ranges. The next try begins at the first byte.
@@ -191,9 +198,13 @@ impl Transfer {
     }
 
     async fn send(&self, piece: Piece) -> Result<(), Problem> {
-        // The receiver is gone if the shard failed. Its own error then has the reason.
-        self.pieces.send(piece).await.map_err(|_| Problem::Passing("nobody takes the bytes".into()))
+        // The receiver is gone if the shard failed. The job then reports the shard's error instead.
+        self.pieces.send(piece).await.map_err(|_| not_stored())
     }
+}
+
+pub(super) fn not_stored() -> Problem {
+    Problem::Passing("the file was not stored".into())
 }
 
 /// Fails unless the answer is a whole file whose end can be recognised.
@@ -205,8 +216,13 @@ fn expect_file(response: &Response<Incoming>, link: &str) -> Result<(), Problem>
         }
         status => return Err(Problem::Passing(format!("{link}: the server answers {status}"))),
     }
-    let is_chunked = field(response.headers(), "transfer-encoding").is_some();
-    match is_chunked || response.body().size_hint().exact().is_some() {
+    let coding = field(response.headers(), "transfer-encoding");
+    if let Some(other) = coding.filter(|coding| !coding.eq_ignore_ascii_case("chunked")) {
+        return Err(Problem::Lasting(format!(
+            "{link}: the transfer encoding is {other:?}: expected chunked"
+        )));
+    }
+    match coding.is_some() || response.body().size_hint().exact().is_some() {
         true => Ok(()),
         false => Err(Problem::Lasting(format!("{link}: the server does not say where the file ends"))),
     }
