@@ -125,6 +125,14 @@ fn a_conversion_that_would_lose_values_is_refused() {
     assert_eq!(convert(Records::TfRecord, &there, "s", Records::MsgPack), Ok(bytes(binary_key)));
 }
 
+#[test]
+fn the_fields_of_a_record_are_limited() {
+    let map = |count: u32| [&[0xdf][..], &count.to_be_bytes(), &b"\xa1f\x01".repeat(count as usize)].concat();
+    assert_eq!(fields(Records::MsgPack, &map(65_536)).unwrap().len(), 65_536);
+    let refused = fields(Records::MsgPack, &map(65_537)).unwrap_err().to_string();
+    assert!(refused.contains("more than 65536 fields"), "{refused}");
+}
+
 type Sample = (String, Vec<(String, Vec<u8>)>);
 
 fn written(form: Records, samples: &[Sample]) -> Vec<u8> {

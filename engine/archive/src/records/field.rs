@@ -7,6 +7,9 @@ use super::example::{self, List};
 use super::{KEY, Records, file_name, msgpack};
 use crate::ArchiveError;
 
+/// Fields of a record that is taken apart. Each takes more memory than its three bytes in a record.
+const FIELDS_MAX: usize = 1 << 16;
+
 /// A field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Field<'b> {
@@ -40,7 +43,7 @@ pub fn fields(form: Records, record: &[u8]) -> Result<Vec<Field<'_>>, ArchiveErr
     let mut fields = Vec::new();
     each(form, record, |field| {
         fields.push(field);
-        true
+        fields.len() <= FIELDS_MAX
     })
     .ok_or(ArchiveError::Damaged {
         what: match form {
@@ -49,7 +52,12 @@ pub fn fields(form: Records, record: &[u8]) -> Result<Vec<Field<'_>>, ArchiveErr
         },
         at: 0,
     })?;
-    Ok(fields)
+    match fields.len() <= FIELDS_MAX {
+        true => Ok(fields),
+        false => Err(ArchiveError::Unsupported(
+            "a record has more than 65536 fields: it can only be copied to the same format",
+        )),
+    }
 }
 
 /// The names and contents of the files that the record of a sample becomes in an archive. A record without fields
