@@ -12,6 +12,27 @@ use crate::json_fields::Fields;
 use crate::shapes::bucket_json;
 use crate::{AisError, AisOp, Query};
 
+/// The keys of each object in a specification, by its path. They include AIS's keys for memory and transport, which
+/// change no result and which Weir ignores.
+const KEYS: [(&[&str], &str); 6] = [
+    (
+        &[""],
+        "input_bck input_format input_extension output_bck output_format output_extension output_shard_size \
+         algorithm description dry_run ekm_file ekm_file_sep ekm_sep Config extract_concurrency_max_limit \
+         create_concurrency_max_limit max_mem_usage dsorter_type extended_metrics stream_multiplier \
+         bundle_multiplier",
+    ),
+    (&["input_bck.", "output_bck."], "name provider namespace"),
+    (&["input_bck.namespace.", "output_bck.namespace."], "uuid name"),
+    (&["input_format."], "template objnames"),
+    (&["algorithm."], "kind decreasing seed extension content_key_type"),
+    (
+        &["Config."],
+        "missing_shards duplicated_records ekm_malformed_line ekm_missing_key default_max_mem_usage call_timeout \
+         dsorter_mem_threshold compression bundle_multiplier",
+    ),
+];
+
 /// A request about sorts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SortOp {
@@ -91,6 +112,7 @@ impl SortSpec {
         let spec: Value = serde_json::from_slice(body)
             .map_err(|e| bad(format!("failed to read the specification: {e}")))?;
         let fields = Fields::of(&spec, "specification of a sort")?;
+        expect_known(&spec, "")?;
         let text = |name| fields.text(name).map(|text| text.trim().to_owned());
         let named = |name| fields.get(name).filter(|bck| bck.get("name").is_some_and(|name| name != ""));
         let input = named("input_bck").ok_or_else(|| bad("missing source bucket (input_bck)".into()))?;
@@ -127,8 +149,8 @@ impl SortSpec {
             algorithm,
             has_seed,
             reactions: SortReactions {
-                duplicates: reaction("duplicated_records", SortReaction::Ignore)?,
-                missing_shards: reaction("missing_shards", SortReaction::Ignore)?,
+                duplicates: reaction("duplicated_records", SortReaction::Warn)?,
+                missing_shards: reaction("missing_shards", SortReaction::Warn)?,
                 malformed_lines: reaction("ekm_malformed_line", SortReaction::Abort)?,
                 missing_keys: reaction("ekm_missing_key", SortReaction::Abort)?,
             },
@@ -141,6 +163,24 @@ impl SortSpec {
 
 fn bad(what: String) -> AisError {
     AisError::Bad(format!("dsort: {what}"))
+}
+
+/// Refuses a key that means nothing, because the sort would not do what the user asked for. A key with an empty value
+/// asks for nothing: clients in Go send all fields of their version.
+fn expect_known(value: &Value, path: &str) -> Result<(), AisError> {
+    let keys = KEYS.iter().find(|(paths, _)| paths.contains(&path));
+    let (Some(object), Some((_, keys))) = (value.as_object(), keys) else { return Ok(()) };
+    for (key, value) in object {
+        match keys.split(' ').find(|known| known.eq_ignore_ascii_case(key)) {
+            Some(known) => expect_known(value, &format!("{path}{known}."))?,
+            None if value.is_null() || *value == "" || *value == false || *value == 0 || *value == "0s" => {}
+            None => {
+                let key = format!("{path}{key:.64}");
+                return Err(bad(format!("unknown key {key:?}: expected one of {}", keys.replace(' ', ", "))));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn reaction(config: &Fields<'_>, name: &str, default: SortReaction) -> Result<SortReaction, AisError> {
@@ -220,6 +260,33 @@ mod tests {
         let mut spec = example();
         spec[name] = value;
         SortSpec::read(spec.to_string().as_bytes())
+    }
+
+    #[test]
+    fn unknown_keys_are_refused_at_any_depth() {
+        for (name, value, key) in [
+            ("dryrun", json!(true), "dryrun"),
+            ("missing_shards", json!("abort"), "missing_shards"),
+            ("config", json!({"missing_shard": "abort"}), "Config.missing_shard"),
+            ("algorithm", json!({"kind": "shuffle", "sead": "7"}), "algorithm.sead"),
+            ("input_format", json!({"prefix": "train/"}), "input_format.prefix"),
+            ("output_bck", json!({"bucket": "out"}), "output_bck.bucket"),
+            ("input_bck", json!({"name": "in", "namespace": {"nam": "a"}}), "input_bck.namespace.nam"),
+        ] {
+            let refused = with(name, value).unwrap_err();
+            assert!(
+                refused.status() == 400 && refused.to_string().contains(&format!("{key:?}")),
+                "{refused}"
+            );
+        }
+        for (name, value) in [
+            ("DRY_RUN", json!(true)),
+            ("max_mem_usage", json!("80%")),
+            ("Config", json!({"call_timeout": "10m", "compression": "never", "bundle_multiplier": 4})),
+            ("order_file", json!("")),
+        ] {
+            assert!(with(name, value).is_ok(), "{name}");
+        }
     }
 
     #[test]
