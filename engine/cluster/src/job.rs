@@ -103,8 +103,11 @@ impl Job {
         self.parts.values().find_map(|part| part.done.error.as_deref())
     }
 
-    /// The input that the ended parts left out.
+    /// The input that the ended parts left out. A sort has it in its reports, which outlast restarts of targets.
     pub fn gaps(&self) -> Gaps {
+        if let JobOrder::Sort(order) = &self.order {
+            return order.gaps();
+        }
         let mut all = Gaps::default();
         self.parts.values().for_each(|part| all.merge(&part.done.gaps));
         all

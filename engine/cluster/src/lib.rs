@@ -73,8 +73,8 @@ pub use sections::{Durability, EtagKind, Features};
 pub use settings::{Patch, Scalar, Settings};
 pub use smap::{NetInfo, Node, NodeFlags, Role, Smap};
 pub use sort_order::{
-    KeyMapAt, KeyMapSource, KeyType, SortAlgorithm, SortKey, SortOrder, SortPhase, SortPlan, SortReaction,
-    SortReactions, SortReport,
+    KeyMapAt, KeyMapSource, KeyType, SortAlgorithm, SortAttempt, SortGap, SortKey, SortNotes, SortOrder,
+    SortPhase, SortPlan, SortReaction, SortReactions, SortReport,
 };
 pub use units::Size;
 pub use users::{Seal, TokenDigest, User, UserKey, Users, UsersChange};

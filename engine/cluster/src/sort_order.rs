@@ -4,12 +4,16 @@
 //! The job has three phases. A target begins a phase when all targets have reported the end of the one before. The
 //! reports are a part of the replicated state, so a target that restarts repeats only its current phase.
 
+mod notes;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use weir_types::{Bucket, ObjectName, Template};
 
-use crate::{NodeId, Reach, Selection};
+use crate::{Gaps, NodeId, Reach, Selection};
+
+pub use notes::{SortAttempt, SortGap, SortNotes};
 
 /// Describes which shards to sort, and how.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -128,7 +132,7 @@ pub enum SortReaction {
 /// The reactions to all faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SortReactions {
-    /// Two members of a shard have one name. The first counts.
+    /// Two members or samples of a shard have one name.
     pub duplicates: SortReaction,
     /// A listed shard does not exist.
     pub missing_shards: SortReaction,
@@ -136,6 +140,19 @@ pub struct SortReactions {
     pub malformed_lines: SortReaction,
     /// The key map has no template for a sample. The sample is left out.
     pub missing_keys: SortReaction,
+}
+
+impl SortReactions {
+    /// The reaction to a kind of gap.
+    pub fn to(self, kind: SortGap) -> SortReaction {
+        match kind {
+            SortGap::MissingShard => self.missing_shards,
+            SortGap::Duplicate => self.duplicates,
+            SortGap::MalformedLine => self.malformed_lines,
+            SortGap::MissingKey => self.missing_keys,
+            SortGap::OtherFormat | SortGap::Unreadable => SortReaction::Warn,
+        }
+    }
 }
 
 /// How far a target is.
@@ -153,7 +170,7 @@ pub struct SortReport {
     pub shards: u64,
     /// Bytes of their members.
     pub bytes: u64,
-    /// Number of samples.
+    /// Number of samples in the target's sorted runs.
     pub samples: u64,
     /// Number of shards that had to be unpacked.
     pub unpacked: u64,
@@ -169,8 +186,9 @@ pub struct SortReport {
     pub created: u64,
     /// The map version under which the target has created all new shards that it owns.
     pub created_at: Option<u64>,
-    /// Warnings, the first of each kind.
-    pub warnings: Vec<String>,
+    /// Warnings, gaps and the attempt.
+    #[serde(rename = "warnings")]
+    pub notes: SortNotes,
 }
 
 /// When a target began and ended a phase, in nanoseconds since 1970.
@@ -224,22 +242,12 @@ impl SortReport {
         if self.plan.is_none() {
             self.plan.clone_from(&other.plan);
         }
-        self.warnings.extend(other.warnings.iter().cloned());
+        self.notes.warnings.extend(other.notes.warnings.iter().cloned());
+        other.notes.gaps.iter().for_each(|(kind, gaps)| self.notes.leave_out(*kind, gaps));
     }
 }
 
 impl SortOrder {
-    /// The name of an input shard. `None` if its extension shows another format.
-    pub fn shard_name(&self, name: &str) -> Option<String> {
-        const KNOWN: [&str; 8] =
-            [".tar", ".tgz", ".tar.gz", ".tar.lz4", ".zip", ".tfrecord", ".tfrecord.gz", ".msgpack"];
-        if self.input_extension.is_empty() || name.ends_with(&self.input_extension) {
-            return Some(name.to_owned());
-        }
-        let is_other = KNOWN.iter().any(|known| name.ends_with(known));
-        (!is_other).then(|| format!("{name}{}", self.input_extension))
-    }
-
     /// Whether the user selected a shard of this name.
     pub fn selects(&self, name: &str) -> bool {
         let bare = name.strip_suffix(&self.input_extension).unwrap_or(name);
@@ -252,62 +260,42 @@ impl SortOrder {
         }
     }
 
-    /// The plan, once it exists.
-    pub fn plan(&self) -> Option<&SortPlan> {
-        self.reports.values().find_map(|report| report.plan.as_ref())
+    /// The latest attempt.
+    pub fn attempt(&self) -> SortAttempt {
+        self.reports.values().map(|report| &report.notes.attempt).max().cloned().unwrap_or_default()
     }
 
-    /// Whether all of these targets have ended a phase.
-    pub fn have_ended<'t>(
-        &self,
-        mut targets: impl Iterator<Item = &'t NodeId>,
-        phase: fn(&SortReport) -> SortPhase,
-    ) -> bool {
-        targets.all(|target| self.reports.get(target).is_some_and(|report| phase(report).ended_ns.is_some()))
+    /// A target's report of an attempt.
+    pub fn report(&self, target: &NodeId, attempt: &SortAttempt) -> Option<&SortReport> {
+        self.reports.get(target).filter(|report| report.notes.attempt == *attempt)
+    }
+
+    /// All reports of an attempt.
+    pub fn reports_of<'o>(&'o self, attempt: &SortAttempt) -> impl Iterator<Item = &'o SortReport> {
+        self.reports.values().filter(move |report| report.notes.attempt == *attempt)
+    }
+
+    /// The plan of an attempt, once it exists.
+    pub fn plan(&self, attempt: &SortAttempt) -> Option<&SortPlan> {
+        self.reports_of(attempt).find_map(|report| report.plan.as_ref())
+    }
+
+    /// Whether an attempt has created all new shards. No target ends the last phase before that.
+    pub fn is_complete(&self, attempt: &SortAttempt) -> bool {
+        self.reports_of(attempt).any(|report| report.creation.ended_ns.is_some())
+    }
+
+    /// The input that the latest attempt has left out.
+    pub fn gaps(&self) -> Gaps {
+        let (mut all, attempt) = (Gaps::default(), self.attempt());
+        self.reports_of(&attempt)
+            .flat_map(|report| report.notes.gaps.values())
+            .for_each(|gaps| all.merge(gaps));
+        all
     }
 
     /// Drops the parts that only a running job needs.
     pub(crate) fn forget(&mut self) {
         self.input = Selection::Names(Vec::new());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use weir_types::{BucketName, Provider};
-
-    use super::*;
-
-    #[test]
-    fn names_of_input_shards() {
-        let bucket = Bucket::global(Provider::Ais, BucketName::new("b").unwrap());
-        let order = |input_extension: &str| SortOrder {
-            from: bucket.clone(),
-            from_bid: 1,
-            to: bucket.clone(),
-            to_bid: 1,
-            work: bucket.clone(),
-            input: Selection::Prefix(String::new()),
-            input_extension: input_extension.into(),
-            output: String::new(),
-            output_extension: ".tar".into(),
-            key_map: None,
-            shard_bytes: 0,
-            algorithm: SortAlgorithm::default(),
-            reactions: SortReactions::default(),
-            workers: 0,
-            description: String::new(),
-            dry_run: false,
-            reports: BTreeMap::new(),
-        };
-        for (extension, name, expected) in [
-            (".tar", "s-0", Some("s-0.tar")),
-            (".tar", "s-0.tar", Some("s-0.tar")),
-            (".tar", "s-0.tgz", None),
-            (".tar.gz", "s.0", Some("s.0.tar.gz")),
-            ("", "s-0", Some("s-0")),
-        ] {
-            assert_eq!(order(extension).shard_name(name).as_deref(), expected, "{extension} {name}");
-        }
     }
 }

@@ -25,4 +25,4 @@ pub use key_map::{KeyMap, Lookup};
 pub use merge::{Merge, Merged, sort};
 pub use names::OutputNames;
 pub use plan::{Cut, Planned, Planner};
-pub use sample::{Grouped, InputShard, Member, Position, Sample, group, stem};
+pub use sample::{Grouped, InputShard, Member, Position, Sample, group, records, stem};

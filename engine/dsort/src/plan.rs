@@ -6,12 +6,14 @@
 use std::collections::{HashSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
-use weir_cluster::hrw;
+use weir_cluster::{Gaps, hrw};
 
 use crate::{BlockWriter, OutputNames, Sample, SortError};
 
 /// Bytes of an archive for each member, in addition to its content.
 const HEADER_BYTES: u64 = 512;
+/// Samples of a new shard whose names are compared with each other. It bounds the memory for one huge shard.
+const COMPARED_MAX: usize = 1 << 20;
 
 /// When a shard is full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +51,9 @@ pub struct Planner {
     shard: Option<(Planned, u64)>,
     /// Digests of the shard names used so far. The templates of two groups may produce the same name.
     taken: HashSet<u64>,
+    /// Digests of the names of the samples in the current shard.
+    in_shard: HashSet<u64>,
+    duplicates: Gaps,
     plan: BlockWriter<Sample>,
     directory: BlockWriter<Planned>,
     ended: Vec<Planned>,
@@ -64,14 +69,16 @@ impl Planner {
             group: 0,
             shard: None,
             taken: HashSet::new(),
+            in_shard: HashSet::new(),
+            duplicates: Gaps::default(),
             plan: BlockWriter::default(),
             directory: BlockWriter::default(),
             ended: Vec::new(),
         }
     }
 
-    /// Adds the next sample in order.
-    pub fn push(&mut self, mut sample: Sample) -> Result<(), SortError> {
+    /// Adds the next sample in order. `name` is the name that it has in its new shard.
+    pub fn push(&mut self, mut sample: Sample, name: &str) -> Result<(), SortError> {
         let charge = sample.bytes() + HEADER_BYTES * sample.members.len() as u64;
         let is_full = |cut, charged: u64| matches!(cut, Cut::AtMost(most) if charged + charge > most);
         if sample.group != self.group
@@ -87,6 +94,13 @@ impl Planner {
             Some(shard) => shard,
             None => (self.begin_shard()?, 0),
         };
+        if shard.samples == 0 || self.in_shard.len() == COMPARED_MAX {
+            self.in_shard = HashSet::new();
+        }
+        if !self.in_shard.insert(hrw::digest(name.as_bytes())) {
+            let why = "several samples of this new shard have the name, so readers cannot tell them apart";
+            self.duplicates.add(&format!("{}/{name}", shard.name), why);
+        }
         shard.samples += 1;
         shard.bytes += sample.bytes();
         let bytes = shard.bytes;
@@ -117,6 +131,11 @@ impl Planner {
     /// The shards that were completed since the last call.
     pub fn ended(&mut self) -> Vec<Planned> {
         std::mem::take(&mut self.ended)
+    }
+
+    /// The samples that have the name of an earlier sample in their new shard.
+    pub fn duplicates(&self) -> &Gaps {
+        &self.duplicates
     }
 
     fn begin_shard(&mut self) -> Result<Planned, SortError> {
@@ -156,7 +175,7 @@ mod tests {
     fn plan(names: &[&str], cut: Cut, samples: &[Sample]) -> Result<Vec<(String, Vec<String>)>, SortError> {
         let mut planner =
             Planner::new(names.iter().map(|text| OutputNames::parse(text).unwrap()), ".tar", cut);
-        samples.iter().try_for_each(|sample| planner.push(sample.clone()))?;
+        samples.iter().try_for_each(|sample| planner.push(sample.clone(), sample.name()))?;
         planner.finish()?;
         let (plan, directory) = planner.take();
         let mut entries = BlockReader::<Planned>::default();
@@ -189,6 +208,16 @@ mod tests {
         expect(by_content, &[("s-0.tar", &["a", "b"]), ("s-1.tar", &["c"]), ("s-2.tar", &["d"])]);
         assert_eq!(plan(&["s-{0..1}"], Cut::AtLeast(10), &samples), Err(SortError::TooFewNames(2)));
         expect(plan(&["s-{0..1}"], Cut::AtLeast(10), &[]), &[]);
+    }
+
+    #[test]
+    fn equal_names_count_only_within_a_new_shard() {
+        let mut planner = Planner::new([OutputNames::parse("s-%d").unwrap()], ".tar", Cut::AtLeast(3));
+        for name in ["a", "b", "c", "a", "b", "a", "b"] {
+            planner.push(sample(0, name, 1), name).unwrap();
+        }
+        let Gaps { count, first } = planner.duplicates();
+        assert_eq!((*count, first[0].name.as_str()), (1, "s-1.tar/a"));
     }
 
     #[test]

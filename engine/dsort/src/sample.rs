@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use weir_cluster::Gaps;
 
 /// A member of a shard.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -72,6 +73,11 @@ mod shared {
 }
 
 impl Sample {
+    fn new(shard: &Arc<InputShard>, place: usize, members: Vec<Member>) -> Self {
+        let place = u32::try_from(place).unwrap_or(u32::MAX);
+        Self { group: 0, key: Vec::new(), shard: shard.clone(), place, members }
+    }
+
     /// The name of the first member. It stands for the sample in messages, and is its key by default.
     pub fn name(&self) -> &str {
         self.members.first().map_or("", |member| &member.name)
@@ -106,38 +112,48 @@ pub fn stem(path: &str) -> &str {
 pub struct Grouped {
     /// The samples, without keys, in the order of their first members.
     pub samples: Vec<Sample>,
-    /// Number of members that were left out because an earlier one has the same name.
-    pub duplicates: u64,
-    /// The name of the first duplicate.
-    pub duplicate: Option<String>,
+    /// The members or records whose name occurs again in the shard.
+    pub duplicates: Gaps,
 }
 
-/// Groups the members of a shard into samples. `sample` maps a member's name to its sample's name: see [`stem`].
-pub fn group(
-    shard: &Arc<InputShard>,
-    members: impl IntoIterator<Item = Member>,
-    sample: fn(&str) -> &str,
-) -> Grouped {
-    let mut grouped = Grouped::default();
-    let (mut places, mut names) = (HashMap::new(), HashSet::new());
+/// Groups the members of an archive into samples: see [`stem`]. Of several members with one name, the last takes the
+/// place of the first, and the others are left out.
+pub fn group(shard: &Arc<InputShard>, members: Vec<Member>) -> Grouped {
+    let Grouped { mut samples, mut duplicates } = Grouped::default();
+    let (mut places, mut numbers) = (HashMap::new(), HashMap::new());
     for member in members {
-        if !names.insert(member.name.clone()) {
-            grouped.duplicates += 1;
-            grouped.duplicate.get_or_insert(member.name);
-            continue;
+        let next = samples.len();
+        let place = *places.entry(stem(&member.name).to_owned()).or_insert(next);
+        if place == next {
+            samples.push(Sample::new(shard, place, Vec::with_capacity(1)));
         }
-        let next = grouped.samples.len();
-        let place = *places.entry(sample(&member.name).to_owned()).or_insert(next);
-        match grouped.samples.get_mut(place) {
-            Some(sample) => sample.members.push(member),
-            None => grouped.samples.push(Sample {
-                group: 0,
-                key: Vec::new(),
-                shard: shard.clone(),
-                place: u32::try_from(place).unwrap_or(u32::MAX),
-                members: vec![member],
-            }),
+        let Some(Sample { members, .. }) = samples.get_mut(place) else { continue };
+        let number = *numbers.entry(member.name.clone()).or_insert(members.len());
+        match members.get_mut(number) {
+            Some(earlier) => {
+                duplicates
+                    .add(&format!("{}/{}", shard.name, member.name), "a later member has the same name");
+                *earlier = member;
+            }
+            None => members.push(member),
         }
+    }
+    Grouped { samples, duplicates }
+}
+
+/// Makes a sample of each record of a file, also of records with equal keys. A record without a key is named after its
+/// shard and its position there.
+pub fn records(shard: &Arc<InputShard>, records: Vec<Member>) -> Grouped {
+    let (mut grouped, mut names) = (Grouped::default(), HashSet::new());
+    for (place, mut record) in records.into_iter().enumerate() {
+        if record.name.is_empty() {
+            record.name = format!("{}/{place:08}", stem(&shard.name));
+        } else if !names.insert(record.name.clone()) {
+            grouped
+                .duplicates
+                .add(&format!("{}/{}", shard.name, record.name), "several records have this key");
+        }
+        grouped.samples.push(Sample::new(shard, place, vec![record]));
     }
     grouped
 }
@@ -160,19 +176,33 @@ mod tests {
         }
     }
 
-    #[test]
-    fn members_of_a_sample_keep_their_order() {
-        let shard = Arc::new(InputShard { name: "s.tar".into(), ..InputShard::default() });
-        let names = ["a.jpg", "b.jpg", "a.cls", "b.jpg", "d/a.jpg", "a.jpg.x"];
+    fn shard_of(names: &[&str]) -> (Arc<InputShard>, Vec<Member>) {
         let members = names.iter().zip(1..).map(|(name, size)| Member {
             name: (*name).into(),
             position: Position::At(size * 512),
             size,
         });
-        let Grouped { samples, duplicates, duplicate } = group(&shard, members, stem);
+        (Arc::new(InputShard { name: "s.tar".into(), ..InputShard::default() }), members.collect())
+    }
+
+    #[test]
+    fn records_with_equal_keys_are_all_kept() {
+        let (shard, members) = shard_of(&["a", "", "a", "a.b"]);
+        let Grouped { samples, duplicates } = records(&shard, members);
+        let got: Vec<_> =
+            samples.iter().map(|sample| (sample.name(), sample.bytes(), sample.place)).collect();
+        assert_eq!(got, [("a", 1, 0), ("s/00000001", 2, 1), ("a", 3, 2), ("a.b", 4, 3)]);
+        assert_eq!((duplicates.count, duplicates.first[0].name.as_str()), (1, "s.tar/a"));
+    }
+
+    #[test]
+    fn members_of_a_sample_keep_their_order() {
+        let (shard, members) = shard_of(&["a.jpg", "b.jpg", "a.cls", "b.jpg", "d/a.jpg", "a.jpg.x"]);
+        let Grouped { samples, duplicates } = group(&shard, members);
         let got = samples.iter().map(|s| s.members.iter().map(|m| m.name.as_str()).collect::<Vec<_>>());
         assert!(got.eq([vec!["a.jpg", "a.cls", "a.jpg.x"], vec!["b.jpg"], vec!["d/a.jpg"]]));
-        assert_eq!((duplicates, duplicate.as_deref()), (1, Some("b.jpg")));
+        assert_eq!((duplicates.count, duplicates.first[0].name.as_str()), (1, "s.tar/b.jpg"));
+        assert_eq!(samples[1].bytes(), 4, "the last member of a name counts");
         assert_eq!((samples[0].bytes(), samples[0].place, samples[2].place), (1 + 3 + 6, 0, 2));
         assert_eq!(samples[0].with_extension(".jpg.x").map(|member| member.size), Some(6));
         assert_eq!(samples[0].with_extension(".x"), None);

@@ -1,11 +1,13 @@
 //! The state of a sort in AIS's JSON (`ext/dsort/api_metrics.go`).
 
-use serde::Serialize;
-use weir_cluster::{SortOrder, SortPhase, SortReport};
+use std::collections::BTreeMap;
 
-use crate::BckJson;
+use serde::Serialize;
+use weir_cluster::{SortOrder, SortPhase, SortReaction, SortReport};
+
 use crate::list::number_text;
 use crate::times::{NEVER, rfc3339};
+use crate::{BckJson, LeftOut};
 
 /// How a job ended, or that it runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,6 +46,9 @@ pub struct SortInfo {
     /// The shards that the sort creates, or would create. AIS does not show them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<PlanInfo>,
+    /// The input that the sort left out, by kind. AIS does not show it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub left_out: BTreeMap<&'static str, LeftOut>,
 }
 
 /// The work of a job.
@@ -179,6 +184,12 @@ impl SortInfo {
                 })
                 .collect(),
         });
+        let gaps = report.notes.gaps.iter();
+        let warned = gaps.clone().filter(|(kind, _)| order.reactions.to(**kind) != SortReaction::Ignore);
+        let warnings =
+            warned.map(|(_, gaps)| gaps.to_string()).chain(report.notes.warnings.clone()).collect();
+        let left_out =
+            gaps.filter_map(|(kind, gaps)| Some((kind.as_str(), LeftOut::of(gaps.clone())?))).collect();
         Self {
             id: id.to_owned(),
             src_bck: (&order.from).into(),
@@ -212,7 +223,7 @@ impl SortInfo {
                     moved_shard_count: 0,
                 },
                 description: order.description.clone(),
-                warnings: report.warnings.clone(),
+                warnings,
                 errors: end.errors.clone(),
                 aborted: end.aborted,
                 archived,
@@ -220,6 +231,7 @@ impl SortInfo {
             aborted: end.aborted,
             archived,
             plan,
+            left_out,
         }
     }
 }

@@ -1,26 +1,27 @@
 //! The last phase: creates the new shards that this target owns.
 //!
-//! A target that entered service after the job began has no part in it. The other targets share its new shards: each
-//! writes them into the job's bucket, and copies them to their owner.
+//! A target that entered service after the attempt began has no share in it. The other targets share its new shards:
+//! each writes them into the job's bucket, and copies them to their owner.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_channel::mpsc;
 use futures_util::future::join;
 use futures_util::{SinkExt, StreamExt, stream};
-use weir_archive::{Content, Form, Format, MADE_BY, Piece, PieceOf};
-use weir_cluster::{ClusterView, Node, SortPlan, hrw};
+use weir_archive::{Content, Form, Format, MADE_BY, Piece, PieceOf, records};
+use weir_cluster::{ClusterView, Node, SortOrder, SortPlan, hrw};
 use weir_dsort::{BlockReader, Planned, Sample, stem};
 use weir_types::limits::{SORT_SHARDS_PER_DISK, SORT_SHARDS_TOGETHER};
 use weir_types::{Bucket, ObjectName};
 
+use super::attempts::Failing;
 use super::files::Counted;
 use super::keys::{content_of, records_of};
-use super::{LOOK, Stop, Work, of_sort};
+use super::{Stop, Work};
 use crate::jobs::{MakeCall, Missing, at_rest, object_name, passes};
-use crate::{BackendError, CopyCall, runtime};
+use crate::{BackendError, CopyCall};
 
 /// Bytes of the plan to read at a time.
 const WINDOW_BYTES: u64 = 1 << 20;
@@ -29,31 +30,46 @@ const PAGE: usize = 4096;
 
 /// Carries out the phase. It ends when all new shards exist at all targets. If the owners change meanwhile, each
 /// target looks again for shards that it owns.
-pub(super) async fn run(work: &Work<'_>) -> Result<(), Stop> {
-    let job = work.current().ok_or(Stop::Over)?;
-    let plan = of_sort(&job).and_then(|order| order.plan()).cloned().ok_or(Stop::Over)?;
+pub(super) async fn run(work: &Work<'_>, plan: &SortPlan) -> Result<(), Stop> {
+    // A rebalance does not end while a target is away. Waiting for it only saves work.
+    let all_are_here = || work.core.view().is_ok_and(|view| view.smap.targets.values().all(Node::is_here));
     loop {
-        let version = at_rest(work.core, || work.goes_on().is_ok()).await;
-        work.live.change(|report| (report.to_create, report.created) = (0, 0));
-        all(work, &plan).await?;
+        let version = at_rest(work.core, || work.goes_on().is_ok() && all_are_here()).await;
+        work.live.change(|report| (report.to_create, report.created, report.created_at) = (0, 0, None));
+        all(work, plan).await?;
         work.live.change(|report| report.created_at = Some(version));
         work.report().await?;
-        loop {
-            work.goes_on()?;
-            let job = work.current().ok_or(Stop::Over)?;
-            // Check the map after reading the reports. If it is unchanged, all targets have used the same owners.
-            if !work.core.view().is_ok_and(|view| view.smap.version == version) {
-                break;
+        match work.wait(|order| created(work, order, plan, version)).await? {
+            Pass::Outdated => {}
+            Pass::Created(count) if count >= plan.shards => return Ok(()),
+            Pass::Created(count) => {
+                let (lacking, all) = (plan.shards - count, plan.shards);
+                let what = "new shards were not created: start the sort again";
+                return Err(Stop::Failed(format!("{lacking} of {all} {what}")));
             }
-            let order = of_sort(&job).ok_or(Stop::Over)?;
-            let has_ended =
-                |id| order.reports.get(id).is_some_and(|report| report.created_at == Some(version));
-            if job.parts.iter().all(|(id, part)| part.ended_ns.is_some() || has_ended(id)) {
-                return Ok(());
-            }
-            runtime::sleep(LOOK).await;
         }
     }
+}
+
+/// The result of one pass of all targets over the plan.
+enum Pass {
+    /// The map has changed.
+    Outdated,
+    /// This many new shards exist.
+    Created(u64),
+}
+
+/// The result of the pass under a map version. `None` while a target is still at work.
+fn created(work: &Work<'_>, order: &SortOrder, plan: &SortPlan, version: u64) -> Option<Pass> {
+    if order.is_complete(&work.attempt) {
+        return Some(Pass::Created(plan.shards));
+    }
+    // Check the map after reading the reports. If it is unchanged, all targets have used the same owners.
+    if !work.core.view().is_ok_and(|view| view.smap.version == version) {
+        return Some(Pass::Outdated);
+    }
+    let reports = work.reports(order, |report| report.created_at == Some(version))?;
+    Some(Pass::Created(reports.iter().map(|report| report.created).sum()))
 }
 
 /// Creates all new shards that are this target's share at present.
@@ -69,9 +85,6 @@ async fn all(work: &Work<'_>, plan: &SortPlan) -> Result<(), Stop> {
         }
         let is_end = page.len() < PAGE;
         let view = work.core.view().map_err(|error| Stop::Failed(error.to_string()))?;
-        if !view.smap.active_targets().any(|target| work.job.parts.contains_key(&target.id)) {
-            return Err(Stop::Failed("no target of the job is in service: start the job again".into()));
-        }
         page.retain(|shard| creates(work, &view, &shard.name));
         work.live.change(|report| report.to_create += page.len() as u64);
         let (queues, workers) = queues(work, page);
@@ -89,7 +102,7 @@ async fn all(work: &Work<'_>, plan: &SortPlan) -> Result<(), Stop> {
 
 /// Whether this target creates a new shard under `view`.
 fn creates(work: &Work<'_>, view: &ClusterView, name: &str) -> bool {
-    let has_part = |target: &&Node| work.job.parts.contains_key(&target.id);
+    let has_part = |target: &&Node| work.is_worker(&target.id);
     match view.owner(&work.order.to, name).filter(has_part) {
         Some(owner) => owner.id == *work.own,
         None => {
@@ -113,9 +126,10 @@ fn queues(work: &Work<'_>, shards: Vec<Planned>) -> (Vec<Vec<Planned>>, usize) {
     (disks.into_values().collect(), workers)
 }
 
-/// Creates a new shard, unless an earlier attempt has.
+/// Creates a new shard, unless an earlier pass has.
 async fn one(work: &Work<'_>, plan: &SortPlan, shard: Planned) -> Result<(), Stop> {
     let name = object_name(shard.name.clone()).map_err(|error| Stop::Failed(error.to_string()))?;
+    let mut failing = Failing::default();
     loop {
         work.goes_on()?;
         let view = work.core.view().map_err(|error| Stop::Failed(error.to_string()))?;
@@ -133,16 +147,17 @@ async fn one(work: &Work<'_>, plan: &SortPlan, shard: Planned) -> Result<(), Sto
         };
         match made {
             Ok(()) => break,
-            Err(error) if passes(&error) => runtime::sleep(LOOK).await,
+            Err(error) if passes(&error) => work.pause(&mut failing, &format!("{name}: {error}")).await?,
             Err(_) if work.core.view().is_ok_and(|now| now.smap.version != view.smap.version) => {}
-            Err(error) => return Err(Stop::Failed(format!("{name}: {error}"))),
+            // The writer also fails if the job or the attempt is over.
+            Err(error) => return work.goes_on().and(Err(Stop::Failed(format!("{name}: {error}")))),
         }
     }
     work.live.change(|report| report.created += 1);
     Ok(())
 }
 
-/// Writes a new shard under a name of this target, unless this job has done so.
+/// Writes a new shard under a name of this target, unless this attempt has done so.
 async fn make_once(
     work: &Work<'_>,
     plan: &SortPlan,
@@ -150,10 +165,18 @@ async fn make_once(
     (bucket, name): (&Bucket, &ObjectName),
 ) -> Result<(), BackendError> {
     let present = work.core.backend.object(bucket, name).await.ok().flatten();
-    if present.is_none_or(|record| record.custom.get(MADE_BY) != Some(work.job.id.as_str())) {
+    if present.is_none_or(|record| record.custom.get(MADE_BY) != Some(maker(work).as_str())) {
         work.progress.count(make(work, plan, shard, (bucket, name)).await?);
     }
     Ok(())
+}
+
+/// The mark of this attempt in the metadata of its shards. An earlier attempt may have seen other input.
+fn maker(work: &Work<'_>) -> String {
+    match work.attempt.number {
+        0 => work.job.id.to_string(),
+        number => format!("{}-{number}", work.job.id),
+    }
 }
 
 /// Writes a new shard as `staged` in the job's bucket, and copies it to its owner. The staged shard stays until the job
@@ -188,7 +211,7 @@ async fn make(
         pieces,
         unpack: false,
         missing: Missing::Fail,
-        made_by: Some(work.job.id.to_string()),
+        made_by: Some(maker(work)),
         watch: watch.clone(),
     };
     let (fed, made) = join(feed(work, plan, shard, pages), work.core.backend.make(call)).await;
@@ -214,7 +237,7 @@ async fn feed(
         let is_end = sample.is_none();
         if let Some(sample) = sample {
             let source = source_of(&sample, &from, &own)?;
-            add_pieces(&mut page, &sample, &source, has_records);
+            add_pieces(&mut page, &sample, &source, has_records)?;
         }
         // A failed send means that the writer has failed. The caller gets the error from the writer.
         if (is_end && !page.is_empty() || page.len() >= PAGE)
@@ -230,26 +253,38 @@ async fn feed(
 }
 
 /// Adds the pieces of a sample to `page`. `to_records` says that the new shard is a file of records, not an archive.
-fn add_pieces(page: &mut Vec<Piece>, sample: &Sample, source: &PieceOf, to_records: bool) {
+fn add_pieces(
+    page: &mut Vec<Piece>,
+    sample: &Sample,
+    source: &PieceOf,
+    to_records: bool,
+) -> Result<(), Stop> {
     if let Some(form) = records_of(source) {
-        let record = sample.members.iter().map(|member| match content_of(source, member) {
-            Content::Of(piece) => Content::Record(form, piece),
+        let name = sample.name();
+        page.extend(sample.members.iter().map(|member| match content_of(source, member) {
+            Content::Of(piece) => Piece { name: name.into(), content: Content::Record(form, piece) },
             // An empty record: only the name of the sample is left.
-            _ => Content::Sample(Vec::new()),
-        });
-        page.extend(record.map(|content| Piece { name: sample.name().into(), content }));
-        return;
+            _ if to_records => Piece { name: name.into(), content: Content::Sample(Vec::new()) },
+            content => Piece { name: records::file_name(name, ""), content },
+        }));
+        return Ok(());
     }
     let stem = stem(sample.name());
     let field = |name: &str| name.get(stem.len()..).unwrap_or_default().trim_start_matches('.').to_owned();
     if to_records {
-        let fields = sample.members.iter().map(|member| (field(&member.name), member.size)).collect();
+        let fields: Vec<_> = sample.members.iter().map(|member| (field(&member.name), member.size)).collect();
+        let mut taken = HashSet::from([records::KEY]);
+        if let Some((twice, _)) = fields.iter().find(|(name, _)| !taken.insert(name.as_str())) {
+            let (shard, what) = (&sample.shard.name, "rename the member, or sort into an archive");
+            return Err(Stop::Failed(format!("{shard}/{stem} would get the field {twice:?} twice: {what}")));
+        }
         page.push(Piece { name: stem.into(), content: Content::Sample(fields) });
     }
     page.extend(sample.members.iter().map(|member| Piece {
         name: if to_records { field(&member.name) } else { member.name.clone() },
         content: content_of(source, member),
     }));
+    Ok(())
 }
 
 /// The object that has the members of a sample.

@@ -10,14 +10,13 @@ use weir_archive::{Content, Form, Piece, PieceOf};
 use weir_store::Watch;
 use weir_types::{ByteRange, ObjectName};
 
+use super::attempts::Failing;
 use super::{Stop, Work};
+use crate::BackendError;
 use crate::jobs::{MakeCall, Missing, Progress, ReadCall, ReadWhat, Unread, passes};
-use crate::{BackendError, runtime};
 
 /// Maximum number of names to try in the search for one that this target owns.
 const SALTS: u32 = 100_000;
-/// Pause before a shard is asked again.
-const AGAIN: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// Sends the content of a file, piece by piece.
 pub(super) type Pages = mpsc::Sender<Vec<Piece>>;
@@ -68,8 +67,9 @@ impl Work<'_> {
 
     /// Stores a file. Returns its name.
     pub(super) async fn store(&self, path: &str, content: Content, unpack: bool) -> Result<String, Stop> {
+        self.goes_on()?;
+        let mut failing = Failing::default();
         loop {
-            self.goes_on()?;
             let name = self.own_name(path)?;
             let (mut pages, pieces) = mpsc::channel(0);
             let call = MakeCall { unpack, ..self.call(name.clone(), Form::Plain, pieces) };
@@ -81,43 +81,37 @@ impl Work<'_> {
             };
             match join(send, self.core.backend.make(call)).await.1 {
                 Ok(_) => return Ok(name.to_string()),
-                Err(error) if passes(&error) => self.pause(&error.to_string()).await,
+                Err(error) if passes(&error) => self.pause(&mut failing, &error.to_string()).await?,
                 Err(error) => return Err(Stop::Failed(error.to_string())),
             }
         }
     }
 
-    /// Reads pieces. Waits for targets that are away, as long as the job goes on.
+    /// Reads pieces. Waits for a while if their owner or origin does not answer.
     pub(super) async fn read(
         &self,
         pieces: Vec<PieceOf>,
         what: ReadWhat,
     ) -> Result<Vec<Option<Vec<u8>>>, Stop> {
+        self.goes_on()?;
+        let mut failing = Failing::default();
         loop {
-            self.goes_on()?;
             let read = self.core.backend.read(ReadCall { pieces: pieces.clone(), what }).await;
             let read = read.and_then(|read| {
                 let found = read.into_iter().zip(&pieces).map(|(read, piece)| match read {
                     Ok(bytes) => Ok(Some(bytes)),
                     Err(Unread::Missing) => Ok(None),
-                    Err(Unread::Later(why)) => Err(BackendError::Busy(why)),
+                    Err(Unread::Later(why)) => Err(BackendError::Busy(format!("{}: {why}", piece.object))),
                     Err(Unread::Never(why)) => Err(BackendError::Failed(format!("{}: {why}", piece.object))),
                 });
                 found.collect::<Result<Vec<_>, _>>()
             });
             match read {
                 Ok(read) => return Ok(read),
-                Err(error) if passes(&error) => self.pause(&error.to_string()).await,
+                Err(error) if passes(&error) => self.pause(&mut failing, &error.to_string()).await?,
                 Err(error) => return Err(Stop::Failed(error.to_string())),
             }
         }
-    }
-
-    /// Waits before another try, and meanwhile shows users the reason.
-    pub(super) async fn pause(&self, why: &str) {
-        self.progress.leave(1, why);
-        runtime::sleep(AGAIN).await;
-        self.progress.leave(0, "");
     }
 
     /// A range of one of the job's files.

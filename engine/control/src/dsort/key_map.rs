@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use weir_archive::PieceOf;
-use weir_cluster::KeyMapSource;
+use weir_cluster::{Gaps, KeyMapSource, SortGap};
 use weir_dsort::KeyMap;
 use weir_types::ByteRange;
 use weir_types::limits::SORT_KEY_MAP_BYTES_MAX;
@@ -37,10 +37,13 @@ pub(super) async fn load(work: &Work<'_>) -> Result<Option<KeyMap>, Stop> {
     };
     let separator = at.separator.clone();
     let map = on_worker(move || KeyMap::read(&bytes, &separator)).await?;
-    let map = map.map_err(|error| Stop::Failed(error.to_string()))?;
-    if let Some((line, count)) = map.malformed() {
-        let what = format!("external key map: {count} malformed lines, as {line:?}");
-        work.react(work.order.reactions.malformed_lines, what)?;
-    }
-    Ok(Some(map))
+    map.map(Some).map_err(|error| Stop::Failed(error.to_string()))
+}
+
+/// Notes the lines that the map lacks.
+pub(super) fn note_malformed(work: &Work<'_>, map: &KeyMap) -> Result<(), Stop> {
+    let Some((line, count)) = map.malformed() else { return Ok(()) };
+    let mut gaps = Gaps::default();
+    gaps.add(line, "external key map: a malformed line");
+    work.leave_out(SortGap::MalformedLine, &Gaps { count, ..gaps })
 }

@@ -43,7 +43,7 @@ impl Live {
     }
 
     pub(super) fn warn(&self, what: String) {
-        let warnings = &mut self.0.lock().warnings;
+        let warnings = &mut self.0.lock().notes.warnings;
         if warnings.len() < WARNINGS_MAX {
             warnings.push(what);
         }

@@ -8,13 +8,16 @@
 //!
 //! Runs and plan are objects in a bucket that exists as long as the job runs, so they are stored, moved and removed
 //! like all objects. Each target reports the end of a phase to the replicated state, and begins the next one when all
-//! have reported. After a restart it repeats only its phase, and skips the new shards that exist.
+//! have reported. After a restart it repeats only its phase, and skips the new shards that exist. If a target stays
+//! away, the others begin again without it, or fail: see [`attempts`].
 //!
 //! No phase needs more memory for more samples: they are in files, except for one run and one piece of each file.
 
+mod attempts;
 mod create;
 mod extract;
 mod files;
+mod inputs;
 mod key_map;
 mod keys;
 mod live;
@@ -23,7 +26,10 @@ mod plan;
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_cluster::{Job, JobOrder, NodeId, SortOrder, SortPhase, SortReaction, SortReport, hrw};
+use weir_cluster::{
+    Gaps, Job, JobOrder, NodeId, SortAttempt, SortGap, SortOrder, SortPhase, SortPlan, SortReaction,
+    SortReport, hrw,
+};
 
 use crate::core::Core;
 use crate::jobs::{Progress, is_there};
@@ -35,13 +41,15 @@ pub(crate) use live::Sorts;
 
 /// Pause between two checks of the other targets' reports.
 const LOOK: Duration = Duration::from_millis(50);
-/// Pause before a report is proposed again.
+/// Pause before a report or a request is repeated.
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// Why a target's part ends early.
 enum Stop {
     /// The job was stopped, or another target has failed.
     Over,
+    /// The sort needs a new attempt, or another target has begun one.
+    Again,
     /// This target has failed.
     Failed(String),
 }
@@ -54,47 +62,85 @@ struct Work<'w> {
     own: &'w NodeId,
     progress: &'w Arc<Progress>,
     live: Arc<Live>,
+    attempt: SortAttempt,
 }
 
 /// Carries out this target's part.
 pub(crate) async fn run(core: &Core, job: &Job, order: &SortOrder, own: &NodeId, progress: &Arc<Progress>) {
     let live = core.parts.sorts.open(&job.id, order.reports.get(own));
-    let work = Work { core, job, order, own, progress, live };
-    if let Err(Stop::Failed(why)) = work.phases().await {
-        progress.fail(why);
+    let attempt = live.get().notes.attempt;
+    let mut work = Work { core, job, order, own, progress, live, attempt };
+    if let Err(stop) = work.attempts().await {
+        if let Stop::Failed(why) = stop {
+            progress.fail(why);
+        }
+        // The report only tells users how far the sort came, so one try is enough.
+        let _ = core.raft.propose(work.report_command()).await;
     }
     core.parts.sorts.close(&job.id);
 }
 
 impl Work<'_> {
+    async fn attempts(&mut self) -> Result<(), Stop> {
+        let mut ended = self.phases().await;
+        // A request may fail for the very reason that makes a new attempt due.
+        while ended.is_err()
+            && (matches!(ended, Err(Stop::Again)) || matches!(self.goes_on(), Err(Stop::Again)))
+        {
+            ended = self.follow_attempts().await;
+            if ended.is_ok() {
+                ended = self.phases().await;
+            }
+        }
+        ended
+    }
+
     async fn phases(&self) -> Result<(), Stop> {
+        self.goes_on()?;
+        if !self.is_worker(self.own) {
+            return self.wait(|order| order.is_complete(&self.attempt).then_some(())).await;
+        }
         if self.live.get().extraction.ended_ns.is_none() {
             self.begin(|report| &mut report.extraction);
             extract::run(self).await?;
-            self.end(|report| &mut report.extraction).await?;
+            self.live.change(|report| report.extraction.ended_ns = Some(crate::now_ns()));
         }
-        self.wait(|job, order| order.have_ended(job.parts.keys(), |report| report.extraction)).await?;
+        self.report().await?;
+        let extracted =
+            self.wait(|order| self.reports(order, |report| report.extraction.ended_ns.is_some())).await?;
         if self.live.get().sorting.ended_ns.is_none() {
             self.begin(|report| &mut report.sorting);
             if self.sorts_for_all() {
-                let plan = plan::run(self).await?;
+                let plan = plan::run(self, &extracted).await?;
                 self.live.change(|report| report.plan = Some(plan));
             } else {
-                self.wait(|_, order| order.plan().is_some()).await?;
+                self.plan().await?;
             }
             self.end(|report| &mut report.sorting).await?;
         }
         self.begin(|report| &mut report.creation);
         if !self.order.dry_run {
-            create::run(self).await?;
+            create::run(self, &self.plan().await?).await?;
         }
         self.end(|report| &mut report.creation).await
+    }
+
+    /// Waits for the plan.
+    async fn plan(&self) -> Result<SortPlan, Stop> {
+        self.wait(|order| order.plan(&self.attempt).cloned()).await
+    }
+
+    /// The reports of all targets of this attempt, if each of them fulfils a condition.
+    fn reports(&self, order: &SortOrder, is_ready: impl Fn(&SortReport) -> bool) -> Option<Vec<SortReport>> {
+        let ready = |id| order.report(id, &self.attempt).filter(|report| is_ready(report));
+        let reports: Option<Vec<&SortReport>> = self.workers().map(ready).collect();
+        reports.map(|reports| reports.into_iter().cloned().collect())
     }
 
     /// Whether this target merges the samples of all targets. The job's ID decides, so that jobs spread over
     /// the targets.
     fn sorts_for_all(&self) -> bool {
-        self.is_picked(self.job.parts.keys(), hrw::digest(self.job.id.as_str().as_bytes()))
+        self.is_picked(self.workers(), hrw::digest(self.job.id.as_str().as_bytes()))
     }
 
     /// Whether this target is the one among `targets` that gets the work with this digest.
@@ -112,14 +158,14 @@ impl Work<'_> {
         self.report().await
     }
 
+    fn report_command(&self) -> Command {
+        let report = Box::new(self.live.get());
+        Command::ReportSort { job: self.job.id.clone(), target: self.own.clone(), report }
+    }
+
     async fn report(&self) -> Result<(), Stop> {
         loop {
-            let report = Command::ReportSort {
-                job: self.job.id.clone(),
-                target: self.own.clone(),
-                report: Box::new(self.live.get()),
-            };
-            match self.core.raft.propose(report).await {
+            match self.core.raft.propose(self.report_command()).await {
                 Ok(_) => return Ok(()),
                 Err(error) => {
                     tracing::debug!("{}: cannot commit a progress report yet: {error}", self.job.id)
@@ -130,7 +176,8 @@ impl Work<'_> {
         }
     }
 
-    /// Fails if the job is over: it was stopped, a bucket is gone, or another target has failed.
+    /// Fails if the job is over: it was stopped, a bucket is gone, or another target has failed. Also fails if
+    /// this attempt cannot reach its end.
     fn goes_on(&self) -> Result<(), Stop> {
         let view = self.core.view().map_err(|error| Stop::Failed(error.to_string()))?;
         let SortOrder { from, from_bid, to, to_bid, .. } = self.order;
@@ -139,16 +186,16 @@ impl Work<'_> {
         let has_failed = job.parts.values().any(|part| part.done.error.is_some());
         match self.progress.is_over() || has_failed || !is_same(from, *from_bid) || !is_same(to, *to_bid) {
             true => Err(Stop::Over),
-            false => Ok(()),
+            false => self.expect_workers(&view, job),
         }
     }
 
-    /// Waits until the job's record fulfils a condition.
-    async fn wait(&self, until: impl Fn(&Job, &SortOrder) -> bool) -> Result<(), Stop> {
+    /// Waits until `found` returns a value for the job's record.
+    async fn wait<T>(&self, found: impl Fn(&SortOrder) -> Option<T>) -> Result<T, Stop> {
         loop {
             self.goes_on()?;
-            if self.current().is_some_and(|job| of_sort(&job).is_some_and(|order| until(&job, order))) {
-                return Ok(());
+            if let Some(found) = self.current().and_then(|job| found(of_sort(&job)?)) {
+                return Ok(found);
             }
             runtime::sleep(LOOK).await;
         }
@@ -159,17 +206,40 @@ impl Work<'_> {
         self.core.view().ok()?.jobs.get(self.job.id.as_str()).cloned()
     }
 
-    /// Handles a problem in the input as the user chose: ignores it, adds a warning, or fails the job.
-    fn react(&self, reaction: SortReaction, what: String) -> Result<(), Stop> {
-        match reaction {
-            SortReaction::Ignore => Ok(()),
-            SortReaction::Warn => {
-                self.live.warn(what);
+    /// Notes input that the sort leaves out, or fails if the user chose that.
+    fn leave_out(&self, kind: SortGap, gaps: &Gaps) -> Result<(), Stop> {
+        let Some(first) = first_of(gaps) else { return Ok(()) };
+        if self.order.reactions.to(kind) == SortReaction::Abort {
+            return Err(Stop::Failed(format!("{first} (the setting {} is abort)", kind.as_str())));
+        }
+        self.live.change(|report| report.notes.leave_out(kind, gaps));
+        Ok(())
+    }
+
+    fn leave_out_one(&self, kind: SortGap, name: &str, why: &str) -> Result<(), Stop> {
+        let mut gaps = Gaps::default();
+        gaps.add(name, why);
+        self.leave_out(kind, &gaps)
+    }
+
+    /// Handles equal names in a shard. An archive has one member for a name, so the others are gaps. A file of records
+    /// keeps all records.
+    fn note_duplicates(&self, duplicates: &Gaps, are_records: bool) -> Result<(), Stop> {
+        match (self.order.reactions.duplicates, first_of(duplicates)) {
+            (SortReaction::Ignore, _) if are_records => Ok(()),
+            (SortReaction::Warn, Some(first)) if are_records => {
+                self.live.warn(format!("{first}; all are kept"));
                 Ok(())
             }
-            SortReaction::Abort => Err(Stop::Failed(what)),
+            _ => self.leave_out(SortGap::Duplicate, duplicates),
         }
     }
+}
+
+/// Names the first gap, and counts the others.
+fn first_of(gaps: &Gaps) -> Option<String> {
+    let more = if gaps.count > 1 { format!(" and {} more", gaps.count - 1) } else { String::new() };
+    gaps.first.first().map(|gap| format!("{:?}{more}: {}", gap.name, gap.why))
 }
 
 /// The order of a job that sorts.

@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use futures_util::SinkExt;
 use futures_util::future::join3;
-use weir_archive::{Content, Piece, PieceOf};
-use weir_cluster::{SortOrder, SortPlan};
-use weir_dsort::{Cut, Merge, Merged, OutputNames, Planned, Planner, SortError};
+use weir_archive::{Content, Format, Piece, PieceOf, records};
+use weir_cluster::{Gaps, SortOrder, SortPlan, SortReport};
+use weir_dsort::{Cut, Merge, Merged, OutputNames, Planned, Planner, Sample, SortError, stem};
 use weir_store::ListQuery;
 use weir_types::ObjectName;
 
+use super::attempts::Failing;
 use super::files::{FileOut, Pages};
-use super::{Stop, Work, key_map, of_sort, on_worker};
+use super::{Stop, Work, key_map, on_worker};
 use crate::LocalPage;
+use crate::gather::Unreached;
 use crate::jobs::{ReadWhat, object_name, passes};
 
 /// Total size of the read buffers of all sorted runs during the merge, in bytes.
@@ -39,6 +41,10 @@ struct Run {
 struct Sorting {
     merge: Merge,
     planner: Planner,
+    /// Whether the new shards are files of records.
+    to_records: bool,
+    /// Number of samples that the targets have put into their runs.
+    extracted: u64,
 }
 
 /// The reason why a worker returns.
@@ -48,49 +54,44 @@ enum Turn {
     End,
 }
 
-/// Makes the plan, and returns where it is.
-pub(super) async fn run(work: &Work<'_>) -> Result<SortPlan, Stop> {
+/// Makes the plan out of the runs that these reports name, and returns where it is.
+pub(super) async fn run(work: &Work<'_>, reports: &[SortReport]) -> Result<SortPlan, Stop> {
+    let to_records = Format::of_shard(&work.order.output_extension).and_then(Format::records).is_some();
+    let mut failing = Failing::default();
     loop {
-        let runs = runs(work).await?;
+        let runs = runs(work, reports).await?;
         let sorting = Sorting {
             merge: Merge::new(runs.len(), work.order.algorithm.decreasing),
-            planner: planner(work).await?,
+            planner: planner(work, reports).await?,
+            to_records,
+            extracted: reports.iter().map(|report| report.samples).sum(),
         };
-        let samples = work.begin_file("plan/samples")?;
-        let directory = work.begin_file("plan/directory")?;
+        let samples = work.begin_file(&format!("plan/samples-{}", work.attempt.number))?;
+        let directory = work.begin_file(&format!("plan/directory-{}", work.attempt.number))?;
         let FileOut { name, pages, stored } = samples;
         let FileOut { name: directory, pages: entries, stored: listed } = directory;
         let (made, stored, listed) = join3(merge(work, sorting, runs, pages, entries), stored, listed).await;
-        let mut plan = made?;
+        let (mut plan, duplicates) = made?;
         match stored.and(listed) {
             Ok(_) => {
+                work.note_duplicates(&duplicates, to_records)?;
                 (plan.samples, plan.directory) = (name, directory);
                 return Ok(plan);
             }
-            // Try again. The next attempt chooses the names of its files anew.
-            Err(error) if passes(&error) => work.goes_on()?,
+            // The next try chooses the names of its files anew.
+            Err(error) if passes(&error) => work.pause(&mut failing, &error.to_string()).await?,
             Err(error) => return Err(Stop::Failed(error.to_string())),
         }
     }
 }
 
 /// Finds the runs of all targets.
-async fn runs(work: &Work<'_>) -> Result<Vec<Run>, Stop> {
-    let job = work.current().ok_or(Stop::Over)?;
-    let order = of_sort(&job).ok_or(Stop::Over)?;
+async fn runs(work: &Work<'_>, reports: &[SortReport]) -> Result<Vec<Run>, Stop> {
     let mut runs = Vec::new();
-    for report in order.reports.values() {
+    for report in reports {
         let mut query = ListQuery { prefix: report.runs.clone(), limit: 1000, ..ListQuery::default() };
         loop {
-            work.goes_on()?;
-            let page = match work.core.list_page(&order.work, &query).await {
-                Ok(page) => page,
-                // A target is away. Wait for it, because the merge needs its sorted runs.
-                Err(error) => {
-                    work.pause(&error.to_string()).await;
-                    continue;
-                }
-            };
+            let page = page_of_runs(work, &query).await?;
             let (objects, next) = LocalPage::read(page).map_err(|error| Stop::Failed(error.to_string()))?;
             let run = |(name, object): (ObjectName, weir_store::ListedObject)| Run {
                 name: name.to_string(),
@@ -107,7 +108,26 @@ async fn runs(work: &Work<'_>) -> Result<Vec<Run>, Stop> {
     Ok(runs)
 }
 
-async fn planner(work: &Work<'_>) -> Result<Planner, Stop> {
+/// Lists runs. Waits for every target that does not answer, except for those without a share in this attempt.
+async fn page_of_runs(work: &Work<'_>, query: &ListQuery) -> Result<LocalPage, Stop> {
+    work.goes_on()?;
+    let mut failing = Failing::default();
+    loop {
+        let unreached = Unreached::default();
+        let page = work.core.list_reached(&work.order.work, query, &unreached).await;
+        let view = work.core.view().map_err(|error| Stop::Failed(error.to_string()))?;
+        let mut needed =
+            view.smap.targets.values().filter(|target| target.is_here() || work.is_worker(&target.id));
+        let why = match (page, needed.find(|target| unreached.contains(&target.id))) {
+            (Ok(page), None) => return Ok(page),
+            (Ok(_), Some(target)) => format!("{target} does not list the files of the sort"),
+            (Err(error), _) => error.to_string(),
+        };
+        work.pause(&mut failing, &why).await?;
+    }
+}
+
+async fn planner(work: &Work<'_>, reports: &[SortReport]) -> Result<Planner, Stop> {
     let SortOrder { output, output_extension, shard_bytes, .. } = work.order;
     let failed = |error: SortError| Stop::Failed(error.to_string());
     if let Some(map) = key_map::load(work).await? {
@@ -117,26 +137,23 @@ async fn planner(work: &Work<'_>) -> Result<Planner, Stop> {
     }
     let names = OutputNames::parse(output).map_err(failed)?;
     let bytes = match (shard_bytes, names.count()) {
-        (0, Some(count)) => {
-            let job = work.current().ok_or(Stop::Over)?;
-            let all: u64 = of_sort(&job).map_or(0, |order| order.reports.values().map(|r| r.bytes).sum());
-            all.div_ceil(count.max(1))
-        }
+        (0, Some(count)) => reports.iter().map(|report| report.bytes).sum::<u64>().div_ceil(count.max(1)),
         (bytes, _) => *bytes,
     };
     Ok(Planner::new([names], output_extension, Cut::AtLeast(bytes.max(1))))
 }
 
+/// Writes the plan. Also returns the samples whose names occur twice in a new shard.
 async fn merge(
     work: &Work<'_>,
     mut sorting: Sorting,
     mut runs: Vec<Run>,
     mut pages: Pages,
     mut entries: Pages,
-) -> Result<SortPlan, Stop> {
+) -> Result<(SortPlan, Gaps), Stop> {
     let (least, most) = WINDOW_BYTES;
     let window = (WINDOWS_BYTES / runs.len().max(1) as u64).clamp(least, most);
-    let mut plan = SortPlan::default();
+    let (mut plan, mut planned) = (SortPlan::default(), 0);
     loop {
         work.goes_on()?;
         let turn;
@@ -149,6 +166,7 @@ async fn merge(
         let ended = sorting.planner.ended();
         expect_new_names(work, &ended).await?;
         for shard in ended {
+            planned += shard.samples;
             plan.shards += 1;
             plan.bytes += shard.bytes;
             if plan.first.len() < SHOWN {
@@ -162,18 +180,23 @@ async fn merge(
                 && pages.send(vec![piece]).await.is_err()
             {
                 // The writer has failed. The caller gets the error from the writer.
-                return Ok(plan);
+                return Ok((plan, Gaps::default()));
             }
         }
         match turn {
             Turn::Write => {}
             Turn::Needs(needed) => feed(work, &mut sorting.merge, &mut runs, needed, window).await?,
+            Turn::End if planned < sorting.extracted => {
+                let (lost, all) = (sorting.extracted - planned, sorting.extracted);
+                let what = "are missing from the files of the sort: start the sort again";
+                return Err(Stop::Failed(format!("{lost} of {all} samples {what}")));
+            }
             Turn::End => {
                 for pages in [&mut pages, &mut entries] {
                     // If this send fails, the caller gets the error from the writer.
                     let _ = pages.send(Vec::new()).await;
                 }
-                return Ok(plan);
+                return Ok((plan, sorting.planner.duplicates().clone()));
             }
         }
     }
@@ -183,7 +206,10 @@ async fn merge(
 fn step(sorting: &mut Sorting) -> Result<Turn, SortError> {
     for _ in 0..TURN {
         match sorting.merge.step()? {
-            Merged::Next(sample) => sorting.planner.push(sample)?,
+            Merged::Next(sample) => {
+                let name = new_name(&sample, sorting.to_records);
+                sorting.planner.push(sample, &name)?;
+            }
             Merged::Needs(needed) => return Ok(Turn::Needs(needed)),
             Merged::End => {
                 sorting.planner.finish()?;
@@ -195,6 +221,15 @@ fn step(sorting: &mut Sorting) -> Result<Turn, SortError> {
         }
     }
     Ok(Turn::Write)
+}
+
+/// The name that a sample has in its new shard.
+fn new_name(sample: &Sample, to_records: bool) -> String {
+    match Format::of_shard(&sample.shard.name).and_then(Format::records) {
+        None => stem(sample.name()).into(),
+        Some(_) if to_records => sample.name().into(),
+        Some(_) => records::file_name(sample.name(), ""),
+    }
 }
 
 /// Reads the next piece of each of these runs.

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use regex_automata::meta::Regex;
 use weir_ais::{AisError, SortEnd, SortInfo, SortOp, SortSpec, What};
-use weir_archive::Format;
+use weir_archive::{Format, Pattern};
 use weir_cluster::{
     BucketInfo, ClusterView, Features, Job, JobId, JobOrder, KeyMapAt, KeyMapSource, NodeId, Reach,
     Selection, SortKey, SortOrder, SortReport,
@@ -14,7 +13,7 @@ use weir_dsort::OutputNames;
 use weir_types::limits::TEMPLATE_NAMES_MAX;
 use weir_types::{Access, Bucket, BucketName, Namespace, Provider, Template};
 
-use super::{Answer, error, jobs, json, on_bucket, on_cluster, on_mask, others};
+use super::{Answer, error, jobs, json, on_bucket, on_cluster, on_mask, others, own_jobs};
 use crate::api::Asked;
 use crate::core::Core;
 use crate::dsort::of_sort;
@@ -31,7 +30,7 @@ pub(super) async fn answer(core: &Arc<Core>, op: SortOp, asked: &Asked<'_>) -> A
     match op {
         SortOp::Start => start(core, asked).await,
         SortOp::Show { id } => {
-            on_cluster(asked, Access::SHOW_CLUSTER)?;
+            own_jobs::own_or(asked, &id, Access::SHOW_CLUSTER)?;
             show(core, &id).await
         }
         SortOp::List { regex, active_only } => {
@@ -61,7 +60,7 @@ pub(super) async fn answer(core: &Arc<Core>, op: SortOp, asked: &Asked<'_>) -> A
 
 async fn start(core: &Core, asked: &Asked<'_>) -> Answer {
     let spec = SortSpec::read(&asked.body)?;
-    let id = JobId::new(format!("srt-{}", JobId::generate(crate::runtime::random())))?;
+    let id = own_jobs::new_id("srt-", asked)?;
     let order = checked(core, spec, &id, asked).await?;
     jobs::start_as(core, id.clone(), JobOrder::Sort(Box::new(order))).await?;
     Ok(ControlResponse::new(200).body("text/plain; charset=utf-8", id.to_string()))
@@ -218,53 +217,61 @@ async fn show(core: &Core, id: &str) -> Answer {
     let view = core.view().map_err(error::of)?;
     let job = view.jobs.get(id).ok_or_else(|| not_found(id))?;
     let order = of_sort(job).ok_or_else(|| not_found(id))?;
-    let mut targets = BTreeMap::new();
-    for target in job.parts.keys() {
-        let report = report(core, &view, job, order, target).await;
-        targets.insert(target.to_string(), SortInfo::new(id, order, &report, &end(job), now_ns()));
+    let mut reports = reports(core, &view, job, order).await;
+    // The first target shows the gaps of all, so that clients need not merge them.
+    if let Some(((_, first), others)) = reports.split_first_mut() {
+        for (kind, gaps) in others.iter_mut().flat_map(|(_, report)| std::mem::take(&mut report.notes.gaps)) {
+            first.notes.leave_out(kind, &gaps);
+        }
     }
-    Ok(json(&targets))
+    let end = end(job, order);
+    let info = |(target, report): &(&NodeId, SortReport)| {
+        (target.to_string(), SortInfo::new(id, order, report, &end, now_ns()))
+    };
+    Ok(json(&reports.iter().map(info).collect::<BTreeMap<_, _>>()))
 }
 
 async fn list(core: &Core, regex: &str, active_only: bool) -> Answer {
     let view = core.view().map_err(error::of)?;
-    let regex = Regex::new(regex).map_err(|e| bad(format!("invalid regular expression {regex:?}: {e}")))?;
+    let regex = Pattern::new("regexp", regex).map_err(bad)?;
     let mut jobs = Vec::new();
     for job in view.jobs.iter().filter(|job| job.runs() || !active_only) {
-        let Some(order) = of_sort(job).filter(|order| regex.is_match(order.description.as_bytes())) else {
+        let Some(order) = of_sort(job).filter(|order| regex.fits(order.description.as_bytes())) else {
             continue;
         };
-        let mut all: Option<SortReport> = None;
-        for target in job.parts.keys() {
-            let report = report(core, &view, job, order, target).await;
-            match &mut all {
-                Some(all) => all.add(&report),
-                None => all = Some(report),
-            }
-        }
-        jobs.push(SortInfo::new(job.id.as_str(), order, &all.unwrap_or_default(), &end(job), now_ns()));
+        let mut reports = reports(core, &view, job, order).await.into_iter().map(|(_, report)| report);
+        let mut all = reports.next().unwrap_or_default();
+        reports.for_each(|report| all.add(&report));
+        jobs.push(SortInfo::new(job.id.as_str(), order, &all, &end(job, order), now_ns()));
     }
     Ok(json(&jobs))
 }
 
-/// The progress of a target: from the target itself while its part runs, and from its last report otherwise.
-async fn report(
+/// The progress of each target that has a share in the latest attempt.
+async fn reports<'j>(
     core: &Core,
     view: &ClusterView,
-    job: &Job,
+    job: &'j Job,
     order: &SortOrder,
-    target: &NodeId,
-) -> SortReport {
+) -> Vec<(&'j NodeId, SortReport)> {
+    let (mut reports, attempt) = (Vec::new(), order.attempt());
+    for target in job.parts.keys().filter(|target| !attempt.absent.contains(*target)) {
+        let live = live_report(core, view, job, target).await.filter(|live| live.notes.attempt == attempt);
+        reports.push((target, live.or_else(|| order.report(target, &attempt).cloned()).unwrap_or_default()));
+    }
+    reports
+}
+
+/// The progress of a target from the target itself, while its part runs.
+async fn live_report(core: &Core, view: &ClusterView, job: &Job, target: &NodeId) -> Option<SortReport> {
     let runs = job.parts.get(target).is_some_and(|part| part.ended_ns.is_none());
     let is_here = view.smap.targets.get(target).is_some_and(|target| target.is_here());
-    if runs && is_here {
-        let question = [MARK, job.id.as_str().as_bytes()].concat();
-        let told = others::about(core, target, What::JobSnaps, &question).await;
-        if let Some(report) = told.ok().and_then(|answer| serde_json::from_slice(&answer.body).ok()) {
-            return report;
-        }
+    if !runs || !is_here {
+        return None;
     }
-    order.reports.get(target).cloned().unwrap_or_default()
+    let question = [MARK, job.id.as_str().as_bytes()].concat();
+    let told = others::about(core, target, What::JobSnaps, &question).await;
+    serde_json::from_slice(&told.ok()?.body).ok()
 }
 
 /// Answers another node's request for this target's progress in a sort. `None` if the body is not such a request.
@@ -274,11 +281,14 @@ pub(super) fn part(core: &Core, body: &[u8]) -> Option<Answer> {
     Some(report.map(|report| json(&report)).ok_or_else(|| not_found(id)))
 }
 
-fn end(job: &Job) -> SortEnd {
-    let errors = job.stopped.iter().map(String::as_str).chain(job.error());
-    SortEnd {
-        ended_ns: job.ended_ns,
-        aborted: job.stopped.is_some() || job.error().is_some(),
-        errors: errors.map(str::to_owned).collect(),
-    }
+fn end(job: &Job, order: &SortOrder) -> SortEnd {
+    let mut errors: Vec<String> =
+        job.stopped.as_deref().into_iter().chain(job.error()).map(str::to_owned).collect();
+    let (aborted, attempt) = (!errors.is_empty(), order.attempt());
+    let created: u64 = order.reports_of(&attempt).map(|report| report.created).sum();
+    let plan = order.plan(&attempt).filter(|plan| aborted && !order.dry_run && created < plan.shards);
+    errors.extend(
+        plan.map(|plan| format!("up to {} of {} new shards are missing", plan.shards - created, plan.shards)),
+    );
+    SortEnd { ended_ns: job.ended_ns, aborted, errors }
 }
