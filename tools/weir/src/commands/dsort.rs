@@ -1,5 +1,6 @@
 //! Sorts the samples of shards into new shards.
 
+use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -19,6 +20,9 @@ use crate::uri::Uri;
 
 /// Interval for polling a sort.
 const LOOK: Duration = Duration::from_millis(300);
+
+/// The reactions of AIS to a fault of the input.
+const REACTIONS: [&str; 3] = ["ignore", "warn", "abort"];
 
 /// A sample is all files of a shard whose paths are equal up to the first dot of the name: d/1.jpg and d/1.cls.
 #[derive(Args, Debug)]
@@ -47,12 +51,56 @@ pub(crate) struct DsortArgs {
     /// A list of samples and the names of their shards: an object as in ais://data/map.txt, or a web address
     #[arg(long, value_name = "URL")]
     key_map: Option<String>,
+    /// The reaction to a shard that does not exist. With ignore or warn, the command succeeds without the shard
+    #[arg(long, value_name = "REACTION", value_parser = REACTIONS)]
+    missing_shards: Option<String>,
+    /// The reaction to equal names in an input shard or in a new one. Of the members of an archive, the last counts
+    #[arg(long, value_name = "REACTION", value_parser = REACTIONS)]
+    duplicated_records: Option<String>,
+    /// The reaction to a malformed line of the key map. The default is abort
+    #[arg(long, value_name = "REACTION", value_parser = REACTIONS, requires = "key_map")]
+    ekm_malformed_line: Option<String>,
+    /// The reaction to a sample that the key map lacks. The default is abort
+    #[arg(long, value_name = "REACTION", value_parser = REACTIONS, requires = "key_map")]
+    ekm_missing_key: Option<String>,
+    /// Succeed although the sort leaves input out, such as missing shards or symbolic links
+    #[arg(long, conflicts_with = "no_wait")]
+    allow_gaps: bool,
     /// Show the new shards without creating them
     #[arg(long)]
     dry_run: bool,
     /// Do not wait: print the ID of the job, which continues in the background
     #[arg(long)]
     no_wait: bool,
+}
+
+impl DsortArgs {
+    /// The reactions that the user chose, by the names of AIS's settings.
+    fn reactions(&self) -> BTreeMap<&'static str, &str> {
+        let all = [
+            ("missing_shards", &self.missing_shards),
+            ("duplicated_records", &self.duplicated_records),
+            ("ekm_malformed_line", &self.ekm_malformed_line),
+            ("ekm_missing_key", &self.ekm_missing_key),
+        ];
+        all.into_iter().filter_map(|(name, reaction)| Some((name, reaction.as_deref()?))).collect()
+    }
+}
+
+/// The texts of the warnings, and of the gaps that no flag allows.
+fn complaints<'t>(args: &DsortArgs, targets: &'t [Value]) -> (Vec<&'t str>, Vec<&'t str>) {
+    let reactions = args.reactions();
+    let kinds = targets.iter().filter_map(|target| target.get("left_out")?.as_object()).flatten();
+    let refused = kinds.filter(|(kind, _)| !args.allow_gaps && !reactions.contains_key(kind.as_str()));
+    let refused: Vec<&str> = refused.filter_map(|(_, gaps)| gaps.get("text")?.as_str()).collect();
+    let warnings = targets.iter().flat_map(|target| texts(target, "warnings"));
+    (warnings.filter(|warning| !refused.contains(warning)).collect(), refused)
+}
+
+/// The warnings or the errors in a target's status.
+fn texts<'t>(target: &'t Value, name: &str) -> Vec<&'t str> {
+    let texts = target.get("Metrics").and_then(|metrics| metrics.get(name)?.as_array());
+    texts.into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
 pub(crate) fn run(context: &Context, args: &DsortArgs) -> Result<(), ToolError> {
@@ -71,10 +119,14 @@ pub(crate) fn run(context: &Context, args: &DsortArgs) -> Result<(), ToolError> 
     let (shards, bytes) = (number("shards"), number("bytes"));
     let samples: u64 =
         targets.iter().map(|target| count(target, "local_extraction", "extracted_record_count")).sum();
-    let value = json!({ "job": id, "samples": samples, "shards": shards, "bytes": bytes, "plan": plan });
+    let (warnings, refused) = complaints(args, &targets);
+    let left_out = targets.iter().find_map(|target| target.get("left_out"));
+    let value = json!({ "job": id, "samples": samples, "shards": shards, "bytes": bytes, "plan": plan,
+        "warnings": warnings, "left_out": left_out });
     context.output.result(&value, |out| {
         let verb = if args.dry_run { "would go" } else { "went" };
         writeln!(out, "{samples} samples {verb} into {shards} shards, {}", size(bytes))?;
+        warnings.iter().try_for_each(|warning| writeln!(out, "{}", printable(warning)))?;
         let first = plan.get("first").and_then(Value::as_array).filter(|_| args.dry_run);
         let Some(first) = first.filter(|first| !first.is_empty()) else { return Ok(()) };
         let mut table = table(["shard", "samples", "bytes"]);
@@ -88,7 +140,12 @@ pub(crate) fn run(context: &Context, args: &DsortArgs) -> Result<(), ToolError> 
             0 => Ok(()),
             more => writeln!(out, "and {more} more"),
         }
-    })
+    })?;
+    if refused.is_empty() {
+        return Ok(());
+    }
+    let state = format!("{} (--allow-gaps accepts an incomplete result)", refused.join("; "));
+    Err(ToolError::Job { id, state })
 }
 
 /// The specification of the sort in AIS's JSON.
@@ -124,6 +181,7 @@ fn spec(args: &DsortArgs) -> Result<Value, ToolError> {
         "algorithm": algorithm,
         "ekm_file": args.key_map.as_deref().unwrap_or_default(),
         "dry_run": args.dry_run,
+        "Config": args.reactions(),
         "description": format!("{}/{}", args.from.bucket, args.from.name),
     }))
 }
@@ -152,11 +210,11 @@ fn wait(context: &Context, id: &str) -> Result<Vec<Value>, ToolError> {
         let is_set = |name: &str| targets.iter().any(|target| target.get(name) == Some(&Value::Bool(true)));
         if is_set("archived") {
             bar.end();
-            let errors =
-                targets.iter().filter_map(|target| target.get("Metrics")?.get("errors")?.get(0)?.as_str());
-            return match errors.map(str::to_owned).next() {
-                Some(state) => Err(ToolError::Job { id: id.to_owned(), state }),
-                None => Ok(targets),
+            let state = targets.first().map(|target| texts(target, "errors").join("; ")).unwrap_or_default();
+            return if state.is_empty() {
+                Ok(targets)
+            } else {
+                Err(ToolError::Job { id: id.to_owned(), state })
             };
         }
         sleep(LOOK);
