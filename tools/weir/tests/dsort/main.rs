@@ -1,7 +1,11 @@
 //! Sorts samples of shards between real processes.
 
+#[path = "../archive_rig/mod.rs"]
 mod archive_rig;
+mod gaps;
+#[path = "../nodes/mod.rs"]
 mod nodes;
+mod targets;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -67,13 +71,19 @@ fn begin(cluster: &Cluster, spec: &Value) -> String {
     answer.text()
 }
 
+/// The state of each target that has a share in a sort.
+fn status(cluster: &Cluster, id: &str) -> Option<Vec<Value>> {
+    let answer =
+        cluster.ask(0, &format!("GET /v1/sort?uuid={id}"), &[], b"").filter(|answer| answer.status == 200)?;
+    let targets: BTreeMap<String, Value> = serde_json::from_slice(&answer.body).ok()?;
+    assert!(!targets.is_empty());
+    Some(targets.into_values().collect())
+}
+
 /// Waits for the end of a sort, and returns the state of each target.
 fn ended(cluster: &Cluster, id: &str) -> Vec<Value> {
     until("the sort ends", || {
-        let answer = cluster.ask(0, &format!("GET /v1/sort?uuid={id}"), &[], b"")?;
-        let targets: BTreeMap<String, Value> = serde_json::from_slice(&answer.body).ok()?;
-        assert_eq!(targets.len(), cluster.nodes.len() - 1);
-        targets.values().all(|target| target["archived"] == true).then(|| targets.into_values().collect())
+        status(cluster, id).filter(|targets| targets.iter().all(|target| target["archived"] == true))
     })
 }
 
