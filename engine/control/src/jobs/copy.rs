@@ -62,11 +62,18 @@ pub(super) async fn objects(share: &Share<'_>, order: &CopyOrder) {
             None => share.progress.fail(format!("{text:?}: no template")),
         },
         Selection::Prefix(prefix) => {
+            let mark = share.owners_mark();
             if order.outside || order.is_latest() {
                 let names = share.listed(prefix, order.flat);
                 names.shared_during(work.listed(prefix, names.stretches())).await;
             } else {
                 work.stored(prefix).await;
+            }
+            let copies_cached = order.from.is_remote() && !order.outside && !order.is_update();
+            if copies_cached && share.goes_on() && share.owners_changed(mark) {
+                let why = "the owners changed meanwhile, and the cluster dropped cached objects that may not be \
+                           copied yet: copy all objects, or prefetch them first";
+                share.progress.fail(why.into());
             }
             // Only the job's first part removes objects that the source lacks.
             if work.removes() && share.job.parts.keys().next() == Some(share.of) {

@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::{Stream, StreamExt, stream};
-use weir_cluster::{PrefetchOrder, Selection};
+use weir_cluster::{NodeId, PrefetchOrder, Selection};
 use weir_types::limits::PREFETCH_TOGETHER_MAX;
 use weir_types::{ObjectName, Template};
 
@@ -18,10 +18,39 @@ use super::step::{Outcome, What};
 
 /// Carries out a part.
 pub(super) async fn objects(share: &Share<'_>, order: &PrefetchOrder) {
+    let mut mark = share.owners_mark();
+    pass(share, order, true).await;
+    let mut has_changed = share.owners_changed(mark);
+    // A name that gets a new owner loses its cached copy, so look at all names again.
+    while has_changed && share.goes_on() {
+        mark = share.owners_mark();
+        for of in to_repeat(share) {
+            let again = Share::new(share.core, share.job, &of, share.progress, (&order.bucket, order.bid));
+            pass(&again, order, false).await;
+        }
+        has_changed = share.owners_mark() > mark;
+    }
+}
+
+/// The targets whose shares this part downloads again: its own, and those that have ended if it is the first at work.
+fn to_repeat(share: &Share<'_>) -> Vec<NodeId> {
+    let mut targets = vec![share.of.clone()];
+    let job = share.core.view().ok().and_then(|view| view.jobs.get(share.job.id.as_str()).cloned());
+    let parts = job.iter().flat_map(|job| &job.parts);
+    let (ended, at_work): (Vec<_>, Vec<_>) = parts.partition(|(_, part)| part.ended_ns.is_some());
+    if at_work.first().is_some_and(|(id, _)| *id == share.of) {
+        targets.extend(ended.into_iter().map(|(id, _)| id.clone()));
+    }
+    targets
+}
+
+/// Downloads the objects of a share that are not cached.
+async fn pass(share: &Share<'_>, order: &PrefetchOrder, is_first: bool) {
     let follows = share.core.view().is_ok_and(|view| {
         view.bucket(&order.bucket).is_ok_and(|bucket| bucket.props.versioning.follows_origin())
     });
-    let work = Work { share, order, latest: order.latest || follows, without_room: AtomicUsize::new(0) };
+    let latest = is_first && (order.latest || follows);
+    let work = Work { share, order, latest, is_first, without_room: AtomicUsize::new(0) };
     match &order.selection {
         Selection::Names(names) => work.names(names.iter().cloned()).await,
         Selection::Template(text) => match Template::parse(text) {
@@ -33,7 +62,11 @@ pub(super) async fn objects(share: &Share<'_>, order: &PrefetchOrder) {
             let is_wanted = |listed: &Listed| order.includes(listed.name.as_str());
             let pages =
                 names.pages().map(|page| page.into_iter().filter(is_wanted).map(Asked::listed).collect());
-            names.shared_during(work.all(pages)).await;
+            match is_first {
+                true => names.shared_during(work.all(pages)).await,
+                // The parts repeat at different times, so each lists for itself.
+                false => work.all(pages).await,
+            }
         }
     }
 }
@@ -56,12 +89,15 @@ struct Work<'w> {
     order: &'w PrefetchOrder,
     /// Whether cached objects that have changed at the origin are downloaded again.
     latest: bool,
+    /// Whether this is the first pass over the names. It has noted the names that no object has.
+    is_first: bool,
     /// The number of objects for which there was no room.
     without_room: AtomicUsize,
 }
 
 impl Work<'_> {
     async fn names(&self, names: impl Iterator<Item = String>) {
+        let names = names.filter(|name| self.is_first || ObjectName::new(name.clone()).is_ok());
         let asked =
             |names: Vec<ObjectName>| names.into_iter().map(|name| Asked { name, listed: None }).collect();
         self.all(self.share.named(names).map(asked)).await;
@@ -90,6 +126,7 @@ impl Work<'_> {
         let missing = "it does not exist at its origin";
         match outcome {
             Some(Outcome::Done(bytes)) => progress.count(bytes),
+            Some(Outcome::Missing) if !self.is_first => {}
             Some(Outcome::Missing) => match self.order.selection {
                 Selection::Names(_) => progress.omit(name.as_str(), missing),
                 _ => progress.pass_over(name.as_str(), missing),

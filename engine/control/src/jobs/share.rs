@@ -74,6 +74,18 @@ impl<'s> Share<'s> {
             && Transform::of(self.core, self.job).is_none_or(|etl| etl.goes_on(&view, self.progress))
     }
 
+    /// A number that grows whenever names get new owners. The cluster then drops their cached copies.
+    pub(super) fn owners_mark(&self) -> Option<u64> {
+        let view = self.core.view().ok()?;
+        let rebalances = view.jobs.iter().filter_map(|job| job.order.rebalances());
+        rebalances.chain(view.moving.iter().map(|moving| moving.version)).max()
+    }
+
+    /// Whether the owners have changed between the job's start and now. `mark` is from the start of the part.
+    pub(super) fn owners_changed(&self, mark: Option<u64>) -> bool {
+        self.owners_mark() > mark || self.core.view().is_ok_and(|view| !self.job.has_owners_of(&view.smap))
+    }
+
     /// Ends the part with an error, because the remaining objects would fail as this one did.
     pub(super) fn give_up(&self, name: &ObjectName, why: &str) {
         self.has_given_up.store(true, Ordering::Relaxed);
