@@ -104,16 +104,11 @@ pub(super) fn begin(
 
 fn start(context: &Context, args: &StartArgs) -> Result<(), ToolError> {
     let begun = begin(context, &args.kind, &args.buckets, args.node.as_deref())?;
-    let waiting = Waiting { no_wait: !args.wait, progress: false, allow_gaps: false };
-    waiting.allowing_gaps(args.allow_gaps).follow(context, begun.as_deref(), "worked on")
+    let waiting = Waiting { no_wait: !args.wait, progress: false, allow_gaps: args.allow_gaps };
+    waiting.follow(context, begun.as_deref(), "worked on")
 }
 
 impl Waiting {
-    /// Also allows gaps if another flag of the command does.
-    pub(super) fn allowing_gaps(self, is_allowed: bool) -> Self {
-        Self { allow_gaps: self.allow_gaps || is_allowed, ..self }
-    }
-
     /// Waits for a job that a command has started, and prints its outcome. With `--no-wait`, it prints only the ID.
     pub(super) fn follow(self, context: &Context, job: Option<&str>, verb: &str) -> Result<(), ToolError> {
         let Some(id) = job else {

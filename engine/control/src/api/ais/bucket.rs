@@ -158,7 +158,7 @@ pub(super) async fn patch(core: &Core, bucket: Bucket, asked: &Asked<'_>) -> Ans
             Command::ResetBucketProps { bucket: bucket.clone() }
         }
     };
-    mirror::follow(core, &bucket, command).await
+    mirror::follow(core, &bucket, command, asked).await
 }
 
 /// DELETE: destroys or evicts a bucket, some of its objects, or its inventory.

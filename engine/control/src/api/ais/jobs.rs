@@ -153,8 +153,8 @@ pub(super) async fn start_kind(core: &Core, mut msg: StartMsg) -> Answer {
             JobOrder::EvictCold { buckets: msg.buckets }
         }
         "cleanup" | "cleanup-store" => JobOrder::CleanUp,
-        "make-n-copies" | "mirror" => return mirror::start(core, &msg.buckets, false).await,
-        "scrub" => return mirror::start(core, &msg.buckets, true).await,
+        "make-n-copies" | "mirror" => mirror::order(core, &msg.buckets, false)?,
+        "scrub" => mirror::order(core, &msg.buckets, true)?,
         "prefetch-listrange" | "prefetch-objects" => return prefetch::start(core, &msg.buckets).await,
         "rebalance" => return start_rebalance(core).await,
         "resilver" => return start_resilvers(core, &msg.node).await,
@@ -163,13 +163,15 @@ pub(super) async fn start_kind(core: &Core, mut msg: StartMsg) -> Answer {
     start(core, order).await
 }
 
-/// Starts a resilver at one target or at all of them, and returns the ID of the first.
+/// Starts a resilver at one target or at all that are in service, and returns the ID of the first.
 async fn start_resilvers(core: &Core, node: &str) -> Answer {
     let view = core.view().map_err(error::of)?;
-    let targets = view.smap.targets.keys().filter(|id| node.is_empty() || node == id.as_str());
     let mut first = None;
-    for target in targets {
-        let id = resilver::start(core, target).await.map_err(error::of)?;
+    for target in view.smap.targets.values() {
+        if !(node == target.id.as_str() || node.is_empty() && target.is_active()) {
+            continue;
+        }
+        let id = resilver::start(core, &target.id).await.map_err(error::of)?;
         first.get_or_insert(id);
     }
     let id = first.ok_or_else(|| AisError::NodeNotFound(node.to_owned()))?;

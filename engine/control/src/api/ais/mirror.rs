@@ -54,7 +54,7 @@ async fn refuse_too_many(core: &Core, copies: usize) -> Result<(), AisError> {
 
 /// Changes a bucket's properties. If the number of copies or of replicas changes, starts the job that adapts the
 /// objects and returns its ID.
-pub(super) async fn follow(core: &Core, bucket: &Bucket, command: Command) -> Answer {
+pub(super) async fn follow(core: &Core, bucket: &Bucket, command: Command, asked: &Asked<'_>) -> Answer {
     let counts = || {
         let view = core.view().map_err(error::of)?;
         Ok::<_, AisError>(
@@ -73,7 +73,7 @@ pub(super) async fn follow(core: &Core, bucket: &Bucket, command: Command) -> An
         // An empty body says that no job was started.
         return Ok(ControlResponse::new(200));
     }
-    start(core, std::slice::from_ref(bucket), false).await
+    jobs::start_for(core, order(core, std::slice::from_ref(bucket), false)?, asked).await
 }
 
 /// Sets the number of copies for each object of a bucket. Starts the job that adapts existing objects, and
@@ -87,7 +87,7 @@ pub(super) async fn make_copies(core: &Core, bucket: Bucket, copies: u8, asked: 
     settable(core, &bucket, &props).await?;
     let command = Command::SetBucketProps { bucket: bucket.clone(), props };
     core.raft.propose(command).await.map_err(error::of)?;
-    start(core, &[bucket], false).await
+    jobs::start_for(core, order(core, &[bucket], false)?, asked).await
 }
 
 /// Sets the properties that `ec-encode` names, if any. Returns the ID of the job that protects the objects.
@@ -136,9 +136,8 @@ async fn try_encode(core: &Core, bucket: &Bucket) -> Answer {
     Ok(ControlResponse::new(200).body("text/plain; charset=utf-8", id))
 }
 
-/// Starts a job that repairs the copies of a bucket's objects, and returns its ID. If `thorough`, the job
-/// also verifies every byte.
-pub(super) async fn start(core: &Core, buckets: &[Bucket], thorough: bool) -> Answer {
+/// A job that repairs the copies of a bucket's objects. If `thorough`, the job also verifies every byte.
+pub(super) fn order(core: &Core, buckets: &[Bucket], thorough: bool) -> Result<JobOrder, AisError> {
     let [bucket] = buckets else {
         return Err(AisError::Bad("expected exactly one bucket to mirror".into()));
     };
@@ -146,5 +145,5 @@ pub(super) async fn start(core: &Core, buckets: &[Bucket], thorough: bool) -> An
         return Err(Unsupported::new("mirror", bucket.to_string()).into());
     }
     let bid = core.view().map_err(error::of)?.bmd.expect(bucket)?.bid;
-    jobs::start(core, JobOrder::MakeCopies { bucket: bucket.clone(), bid, thorough }).await
+    Ok(JobOrder::MakeCopies { bucket: bucket.clone(), bid, thorough })
 }
