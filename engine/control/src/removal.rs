@@ -10,7 +10,7 @@
 //! was requested before the mark was cleared cannot delete data of a new bucket with the same name. While a
 //! target is away, the name does not become free, and no bucket with that name can be created.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -106,6 +106,8 @@ impl Core {
     /// While this process leads: completes all removals, one after the other.
     pub(crate) async fn remove_forever(self: Arc<Self>) {
         let mut marked: BTreeMap<Bucket, Instant> = BTreeMap::new();
+        // The buckets whose data waits only for targets that are away.
+        let mut waiting: BTreeSet<Bucket> = BTreeSet::new();
         let mut not_before = runtime::now();
         loop {
             runtime::sleep(LOOK).await;
@@ -114,13 +116,22 @@ impl Core {
                 continue;
             }
             marked.retain(|bucket, _| view.bmd.removing().contains(bucket));
+            let all_here = view.smap.targets.values().all(Node::is_here);
+            waiting.retain(|bucket| !all_here && view.bmd.removing().contains(bucket));
+            let is_here = |_: &ClusterView, target: &Node| all_here || target.is_here();
             for bucket in view.bmd.removing() {
                 let since = *marked.entry(bucket.clone()).or_insert_with(runtime::now);
                 let is_over = match view.bmd.get(bucket) {
                     Some(_) if view.jobs.renaming(bucket).is_some() => false,
                     Some(_) => runtime::since(since) > MARKED_MAX,
-                    None => match self.at_targets(|_, _| true, bucket, PeerCall::RemoveData).await {
-                        Ok(_) => true,
+                    None if waiting.contains(bucket) => false,
+                    None => match self.at_targets(is_here, bucket, PeerCall::RemoveData).await {
+                        Ok(_) if all_here => true,
+                        Ok(_) => {
+                            tracing::info!("the name of {bucket} is free when every target is back");
+                            waiting.insert(bucket.clone());
+                            false
+                        }
                         Err(error) => {
                             tracing::warn!("cannot delete the data of {bucket} yet: {error}");
                             not_before = runtime::now() + AGAIN;
