@@ -1,4 +1,5 @@
-//! Brings back an object whose file is missing at its owner (docs/decisions/0065-missing-files.md).
+//! Brings back an object whose file is missing at its owner (docs/decisions/0065-missing-files.md). A file with a wrong
+//! size or a damaged record counts as missing.
 //!
 //! The owner removes an object last. So if a witness has an object that the owner lacks, no removal of it was
 //! acknowledged, and the owner takes the object. Other targets prove nothing, because they may have missed a removal.
@@ -9,14 +10,15 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use weir_cluster::NodeId;
-use weir_store::{CommitId, Record, StoreError};
+use weir_store::{CommitId, Durability, Record, StoreError, Terms};
 use weir_types::{Bucket, ObjectName, limits};
 
+use super::Beyond;
 use super::owner::Others;
 use super::port::{Answer, Order};
 use super::sync::{There, as_owner};
 use crate::Rare;
-use crate::committer::CommitError;
+use crate::committer::{CommitError, now_ns};
 use crate::handles::Volumes;
 use crate::locks::NameLocks;
 use crate::mirror::Named;
@@ -52,10 +54,10 @@ pub fn recover<'a>(
             return Ok(false);
         }
         let taken = as_owner(volumes, moves, (bucket, name), async |others, set, copies| {
-            match others.present(set, copies).await? {
+            match others.is_missing(set, copies).await {
+                true => others.bring_in_sync(set, copies).await,
                 // A PUT was in progress, or another reader came first.
-                Some(_) => Ok(()),
-                None => others.bring_in_sync(set, copies).await,
+                false => Ok(()),
             }
         });
         taken.await.map(|()| true)
@@ -83,14 +85,29 @@ impl Others<'_> {
         Ok(true)
     }
 
-    /// Takes the object that is missing here from a witness. `None` if no witness in `there` has it.
-    pub(super) async fn take_missing(
+    /// Whether this target has no file of the object that it can open.
+    pub(super) async fn is_missing(&self, set: &DiskSet, copies: usize) -> bool {
+        lacks_object(&self.present(set, copies).await)
+    }
+
+    /// The record of the object here. If the object is missing, takes it from a witness in `there` first.
+    pub(super) async fn present_or_taken(
         &self,
         set: &DiskSet,
         copies: usize,
         there: &There<'_>,
     ) -> Result<Option<Arc<Record>>, CommitError> {
-        let Some((from, record)) = self.survivor(there)? else { return Ok(None) };
+        let here = self.present(set, copies).await;
+        let survivor = if lacks_object(&here) { self.survivor(there)? } else { None };
+        let Some((from, record)) = survivor else { return here };
+        if here.is_err() {
+            // A committer replaces only an older commit, and cannot read the commit ID of this file.
+            let part = Beyond { targets: Some(self.part()), others: None };
+            let removed = self.named.with(self.volumes, set, copies, part, async |all| {
+                all.delete(Terms::default(), Durability::Durable, now_ns()).await
+            });
+            Box::pin(removed).await?;
+        }
         let taken = Box::pin(self.take(set, copies, from, record)).await?;
         let Named { bucket, name, .. } = self.named;
         tracing::warn!(%bucket, %name, "the object was missing here, and was restored from t[{from}]");
@@ -116,5 +133,12 @@ impl Others<'_> {
         let mut witnesses = self.name()?.witnesses();
         witnesses.retain(|id| self.view.me.target.as_ref() != Some(*id));
         Ok(witnesses)
+    }
+}
+
+fn lacks_object(present: &Result<Option<Arc<Record>>, CommitError>) -> bool {
+    match present {
+        Ok(record) => record.is_none(),
+        Err(error) => matches!(error, CommitError::Store(error) if error.is_damage()),
     }
 }

@@ -120,7 +120,7 @@ impl Others<'_> {
     /// Brings each target in sync. If the object turns out to be damaged here, it is restored first. Returns the bytes
     /// sent, and those of an object that was missing here.
     async fn repair(&self, set: &DiskSet, copies: usize, at: Option<&NodeId>) -> Result<u64, CommitError> {
-        let was_missing = matches!(self.present(set, copies).await, Ok(None));
+        let was_missing = self.is_missing(set, copies).await;
         let mut is_restored = false;
         loop {
             match self.distribute(set, copies, at).await {
@@ -225,10 +225,7 @@ impl Others<'_> {
         asked.retain(|id| self.view.me.target.as_ref() != Some(*id));
         let looks = join_all(asked.into_iter().map(|to| self.look(to))).await;
         let there: There<'_> = looks.into_iter().collect::<Result<_, _>>()?;
-        let mut here = match self.present(set, copies).await? {
-            None => self.take_missing(set, copies, &there).await?,
-            here => here,
-        };
+        let mut here = self.present_or_taken(set, copies, &there).await?;
         let objects = there.iter().filter_map(|(target, record)| Some((*target, record.as_deref()?)));
         if let Some((from, greatest)) = objects.max_by_key(|(_, record)| (record.commit, !record.is_stub()))
             && Some(greatest.commit) > here.as_ref().map(|record| record.commit)

@@ -204,15 +204,16 @@ async fn without_doubt(
     }
     let moves = shard.shared.walker.moves();
     moves.replicas.refuse_after_loss()?;
-    let version = match &opened {
-        Ok((opened, _)) => Some(opened.object.record().commit.map_version),
-        Err(error) if error.is_not_found() => None,
+    let may_differ = match &opened {
+        Ok((opened, _)) => name.may_differ(Some(opened.object.record().commit.map_version)),
+        Err(error) if error.is_not_found() => name.may_differ(None),
+        Err(error) if error.is_damage() => false,
         Err(_) => return opened,
     };
     let object = (&place.bucket, &place.name);
-    if name.may_differ(version) {
+    if may_differ {
         replicas::settle_doubt(&shard.volumes, moves, object).await.map_err(of_replicas)?;
-    } else if version.is_some()
+    } else if opened.is_ok()
         || !replicas::recover(&shard.volumes, moves, object).await.map_err(of_replicas)?
     {
         return opened;

@@ -29,6 +29,9 @@ pub(super) async fn copies(core: &Core, bucket: &Bucket, bid: u64, thorough: boo
     if let Err(error) = expect_mountpaths(core, copies).await {
         progress.fail(error);
     }
+    if thorough {
+        sync_replicas::scrub(core, bucket, progress).await;
+    }
     // Changes that began under the bucket's earlier properties must end first.
     let settled = core.backend.settle(bucket).await;
     let done = match settled {
@@ -38,11 +41,8 @@ pub(super) async fn copies(core: &Core, bucket: &Bucket, bid: u64, thorough: boo
     if let Err(error) = done {
         progress.fail(error.to_string());
     }
-    if thorough {
-        sync_replicas::scrub(core, bucket, progress).await;
-        if let Err(error) = expect_files(core, bucket, progress).await {
-            progress.fail(format!("the listing of {bucket} was not compared with its files: {error}"));
-        }
+    if thorough && let Err(error) = expect_files(core, bucket, progress).await {
+        progress.fail(format!("the listing of {bucket} was not compared with its files: {error}"));
     }
 }
 

@@ -59,6 +59,12 @@ fn requests_and_scrubs_take_a_missing_object_from_its_replica() {
         }
     }
     assert_eq!(ask("GET", 11, &[]).status, 404, "the replica was deleted too");
+    // An emptied file is as good as a missing one.
+    let empty = |object| fs::write(file(&world, targets(&world, object)[0], object), b"").unwrap();
+    [21, 31].into_iter().for_each(empty);
+    assert!(ask("GET", 21, &[]).body == body(21, 1));
+    assert_eq!(scrub(&world), (1, String::new()));
+    assert!(fs::read(file(&world, targets(&world, 31)[0], 31)).unwrap() == body(31, 1));
 
     [1, 2].into_iter().for_each(|node| lose(&world, node, 30));
     let (_, error) = scrub(&world);

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use weir_ais::AisOp;
 use weir_conn::{Conn, ConnError};
+use weir_disks::relocate;
 use weir_http::{BodyLength, Method};
 use weir_store::{Change, CommitId, Record, SlicedRange, StoreError};
 use weir_types::{Access, ByteRange, SlicesId};
@@ -79,8 +80,12 @@ async fn held_object(request: &Request<'_>, conn: &Conn, held: &str) -> Result<D
     match (head.method, CommitId::parse(held.as_bytes())) {
         (Method::Get, None) => give(request, conn, &place, None).await.map(Done::Sent),
         (Method::Head, None) => {
-            let record = get::head(shard, &place).await?;
-            let answer = Answer::new(200).header(RECORD_HEADER, record_text(&record));
+            // Ask the disks, not the cache of open objects: that may still have a file that has lost its name.
+            let moves = shard.shared.walker.moves();
+            let found = relocate::find(&shard.volumes, moves, &bucket, &object, weir_store::Access::Buffered);
+            // Boxed: otherwise each connection would hold the state of this future.
+            let found = Box::pin(found).await?;
+            let answer = Answer::new(200).header(RECORD_HEADER, record_text(found.record()));
             Ok(Done::Sent(request.answer(conn, Op::Control, answer).await?))
         }
         (Method::Delete, Some(commit)) => {
