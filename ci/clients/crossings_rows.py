@@ -281,11 +281,18 @@ def evict_prefix(s):
 # Jobs of remote buckets.
 
 
+def downloaded(s, bucket, names):
+    assert {name for name in NAMES if f"{bucket.name}/{name}" in s.origin.counts()["gets"]} == names
+    # A name loses its cached copy when it gets another owner, and the job may have ended before that.
+    assert s.owners_change_meanwhile or s.cached(bucket) == names
+
+
 @row("prefetch-listrange", kinds=["remote"])
 def prefetch_prefix(s):
     bucket = s.uncached()
     ended = yield lambda: s.act("POST", bucket, "prefetch-listrange", {"template": "in-"})
-    assert ended.error or s.cached(bucket) == set(NAMES), s.cached(bucket)
+    if not ended.error:
+        downloaded(s, bucket, set(NAMES))
 
 
 @row("blob-download", kinds=["remote"])
@@ -293,7 +300,8 @@ def download_blob(s):
     bucket = s.uncached()
     order = {"action": "blob-download", "name": NAMES[0], "value": {}}
     ended = yield lambda: s.call("POST", f"/v1/objects/{bucket.name}?provider=aws", order)
-    assert ended.error or s.cached(bucket) == {NAMES[0]}
+    if not ended.error:
+        downloaded(s, bucket, {NAMES[0]})
 
 
 @row("create-inventory", kinds=["remote"], needs_all=True)
@@ -343,7 +351,7 @@ def rebalance(s):
 @row("resilver", needs_all=True)
 def resilver(s):
     name = s.ids()[s.targets[0].port]
-    yield lambda: s.call("PUT", "/v1/cluster", {"action": "start", "value": {"Kind": "resilver", "DaemonID": name}})
+    yield lambda: s.call("PUT", "/v1/cluster", {"action": "start", "value": {"Kind": "resilver", "node": name}})
 
 
 @row("lru", needs_all=True)

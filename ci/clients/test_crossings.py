@@ -29,6 +29,8 @@ MOVING = "on the move"
 # An error must name a target, an object, or the state of the cluster.
 CAUSE = re.compile(rf"t\[\w+\]|in-\d\d\.tar|all\.tar|{MOVING}|no agreement|(targets|owners|cluster map) [\w ]*changed")
 BROKEN = "the connection broke"
+# After this answer of an overloaded gateway the job may run or not, so the call must not be repeated.
+UNCLEAR = "no majority agreed in time"
 
 
 class Outcome:
@@ -52,7 +54,7 @@ class Outcome:
                 self.error = str(refusal)
             except (ConnectionError, Closed):
                 self.error = BROKEN
-            if not self.error.startswith("503") or time.monotonic() > deadline:
+            if not self.error.startswith("503") or UNCLEAR in self.error or time.monotonic() > deadline:
                 return
             time.sleep(0.5)
 
@@ -65,7 +67,7 @@ class Outcome:
             status = self.stage.status(self.job)
             assert status["kind"] == self.row.job and status["end_time"], status
             self.error = status["err"] or str(status.get("left_out", ""))
-        assert not (self.error and self.must_complete) or MOVING in self.error, f"must be complete: {self.error}"
+        assert not (self.error and self.must_complete) or MOVING in self.error or UNCLEAR in self.error, f"must be complete: {self.error}"
         names = "|".join(self.stage.names)
         assert self.error in ("", BROKEN) or CAUSE.search(self.error) or re.search(names, self.error), f"names no cause: {self.error}"
         with contextlib.suppress(StopIteration):
@@ -83,7 +85,7 @@ def must_complete(stage, row, event, when):
 
 def play(stage, cells, event, when):
     """Runs the cells and the event. Returns the names of the cells that waited for a target which they do not need."""
-    with concurrent.futures.ThreadPoolExecutor(len(cells)) as pool:
+    with concurrent.futures.ThreadPoolExecutor(len(cells) if when == "during" else 4) as pool:
         if when == "before":
             getattr(stage, event)()
             if event == "lost":
@@ -123,6 +125,7 @@ def test_a_cell_is_complete_or_says_what_is_missing(tmp_path, kind, event, when)
         stage.must("PUT", "/v1/etl", {"name": "to-upper", "runtime": shell("tr a-z A-Z")})
         cells = [Outcome(stage, row, must_complete(stage, row, event, when)) for row in ROWS if kind in row.kinds]
         until("the cluster is calm", stage.is_calm)
+        stage.owners_change_meanwhile = when == "during" and event in ("joins", "maintenance", "lost")
         stage.names = list(stage.ids().values())
         faults = [f"{name}: waits for the target that is away" for name in play(stage, cells, event, when)]
         same(stage.objects(stage.source), stage.left_of(stage.source))

@@ -5,6 +5,7 @@ import io
 import json
 import re
 import signal
+import subprocess
 import tarfile
 import urllib.parse
 
@@ -61,6 +62,9 @@ class Stage(Losses):
         scheme, targets = ("2+1", 6) if kind == "slices" else ("2 copies", 4)
         super().__init__(base, scheme, targets, tmpfs_mib=256, shards=1, mountpaths=2 if kind == "mirrored" else 1,
                          origins=[self.origin.url], promote_dirs=[self.files_in], etl={"enable": True, "commands": True, "workers": 1})
+        # Dozens of jobs begin at once. On a busy disk, the gateway would not agree on all of them in time.
+        subprocess.run(["mount", "-t", "tmpfs", "tmpfs", self.gateways[0].state], check=True)
+        self.mounts.append(self.gateways[0].state)
         self.spare, self.victim = self.nodes.pop(), self.targets[1]
         self.targets.pop()
         self.count, self.at_victim, self.is_lost = 0, {}, False
