@@ -13,10 +13,13 @@ enum Environment {
     Older,
     /// PyTorch, TensorFlow, and the readers of datasets.
     Training,
+    /// Microsoft's SDK, for the tests against the emulators of clouds.
+    Emulators,
 }
 
 impl Environment {
-    const ALL: [Self; 3] = [Self::Newer, Self::Older, Self::Training];
+    /// The environments with tests that are not marked `big`.
+    const USUAL: [Self; 3] = [Self::Newer, Self::Older, Self::Training];
 
     /// The environments in which a suite runs.
     fn of(suite: &str) -> &'static [Self] {
@@ -24,6 +27,7 @@ impl Environment {
             "test_aistore.py" | "test_aistore_remote.py" => &[Self::Newer, Self::Older],
             "test_etl.py" | "test_etl_guide.py" | "test_etl_long.py" => &[Self::Older],
             "test_training_guide.py" | "test_range_readers.py" => &[Self::Training],
+            "test_cloud_emulators.py" => &[Self::Emulators],
             _ => &[Self::Newer],
         }
     }
@@ -33,6 +37,7 @@ impl Environment {
         let torch = target().join("torch/bin/python");
         match self {
             Self::Older => python::pytest(steps, "1.26.0", "ci/clients/requirements-1.26.txt"),
+            Self::Emulators => python::pytest(steps, "emulators", "ci/clients/requirements-emulators.txt"),
             Self::Training if torch.exists() => {
                 python::pytest_on(steps, Some(&torch), "training", "ci/clients/requirements-training.txt")
             }
@@ -73,26 +78,26 @@ pub(crate) fn build(steps: &mut Steps) {
 
 /// Creates the environments.
 pub(crate) fn install(steps: &mut Steps) {
-    Environment::ALL.into_iter().for_each(|environment| drop(environment.pytest(steps)));
+    Environment::USUAL.into_iter().for_each(|environment| drop(environment.pytest(steps)));
 }
 
 /// Runs all suites against nodes with `shards` shards.
 pub(crate) fn run(steps: &mut Steps, shards: &str, arguments: &[String]) {
-    for environment in Environment::ALL {
+    for environment in Environment::USUAL {
         environment.run(steps, shards, &environment.suites(), arguments);
     }
 }
 
 /// Runs the tests that take minutes or gigabytes.
 pub(crate) fn big(steps: &mut Steps) {
-    for environment in [Environment::Newer, Environment::Older] {
+    for environment in [Environment::Newer, Environment::Older, Environment::Emulators] {
         environment.run(steps, "1", &environment.suites(), &["-m".into(), "big".into()]);
     }
 }
 
 /// Runs each suite once, as a part of `cargo xtask test`. Nodes with several shards have more ways to fail.
 pub(crate) fn short(steps: &mut Steps) {
-    for environment in Environment::ALL {
+    for environment in Environment::USUAL {
         let shards = if environment == Environment::Older { "1" } else { "4" };
         environment.suites().into_iter().for_each(|suite| environment.run(steps, shards, &[suite], &[]));
     }
