@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::{Stream, StreamExt, stream};
-use weir_cluster::{ClusterView, CopyOrder, Job, JobOrder, NodeId, hrw};
+use weir_cluster::{ClusterView, CopyOrder, Job, JobId, JobOrder, NodeId, hrw};
 use weir_store::{ListQuery, ListedObject};
 use weir_types::{Bucket, ObjectName};
 
@@ -18,7 +18,8 @@ use super::step::{self, Outcome, Retry, Step, What};
 use super::walk::{AGAIN, Patience, is_there, passes};
 use crate::core::Core;
 use crate::etl::Transform;
-use crate::{ControlError, runtime};
+use crate::raft::command::Command;
+use crate::{ControlError, LocalPage, runtime};
 
 /// Number of names to process before the task yields the thread to others.
 const TURN: usize = 256;
@@ -135,13 +136,16 @@ impl<'s> Share<'s> {
             let view = self.core.view().ok()?;
             let is_protected = view.bmd.is_protected(self.bucket);
             let is_at_rest = view.moving.is_none() && self.job.has_owners_of(&view.smap);
-            let is_here = view.me.target.as_ref() == Some(self.of) && (is_protected || is_at_rest);
+            // Without a lease, the view may be older than the last move of objects.
+            let is_current = self.core.raft.lease().holds(runtime::now());
+            let is_here =
+                view.me.target.as_ref() == Some(self.of) && is_current && (is_protected || is_at_rest);
             let page = match is_here {
                 true => self.core.backend.list_page(self.bucket, &query).await.map_err(ControlError::from),
-                false => self.core.list_page(self.bucket, &query).await,
+                false => self.of_cluster(&query).await,
             };
-            // Objects may have left this target while it listed.
-            if is_here && self.core.view().ok()?.smap.version != view.smap.version {
+            // Objects may have moved to a target that the listing did not ask.
+            if self.core.view().ok()?.smap.version != view.smap.version {
                 continue;
             }
             let (mut objects, next) = match page.and_then(|page| Ok(page.read()?)) {
@@ -170,6 +174,14 @@ impl<'s> Share<'s> {
             return Some(objects);
         }
         None
+    }
+
+    /// A page of all targets. Afterwards this process knows every change of the map that came before the page.
+    async fn of_cluster(&self, query: &ListQuery) -> Result<LocalPage, ControlError> {
+        let page = self.core.list_page(self.bucket, query).await?;
+        // This command changes nothing, because no job has the ID. Its answer waits for all earlier entries of the log.
+        self.core.raft.propose(Command::ForgetJob { id: JobId::generate(runtime::random()) }).await?;
+        Ok(page)
     }
 
     /// Has the owner of an object work on it, and retries while that may help. `None` if the part must end.

@@ -129,7 +129,7 @@ pub(crate) async fn here(core: &Core, step: &Step) -> Result<Outcome, Retry> {
 async fn carry_out(core: &Core, Step { job, bucket, name, what }: &Step) -> Result<Outcome, BackendError> {
     let backend = core.backend.as_ref();
     let views = core.raft.views().map_err(|error| BackendError::Busy(error.to_string()))?;
-    if matches!(what, What::LookUp | What::Refresh(_) | What::Remove) {
+    if matches!(what, What::LookUp | What::Refresh(_) | What::Copy(_) | What::Remove) {
         // While objects move between targets, take the object over from its holders first.
         gather::own(backend, views, bucket, name).await?;
     }
