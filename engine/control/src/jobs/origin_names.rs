@@ -90,8 +90,12 @@ impl OriginNames<'_> {
             work.await;
             works.store(false, Ordering::Relaxed);
         };
-        join(work, self.list(&works)).await;
-        listings.close(self.job);
+        let list = async {
+            self.list(&works).await;
+            // After an error no page follows, so no target may go on waiting for one.
+            listings.close(self.job);
+        };
+        join(work, list).await;
     }
 
     fn is_first(&self) -> bool {
