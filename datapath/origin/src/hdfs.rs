@@ -140,9 +140,13 @@ impl Reads for Hdfs {
         token: Option<&str>,
     ) -> Result<ListPage, OriginError> {
         let (about, root) = (About::bucket(&self.site, bucket), query.prefix.trim_end_matches(|c| c != '/'));
-        self.tree
-            .page(about, root, (query, token), |directory, after| self.entries(web, about, directory, after))
-            .await
+        let read = |directory, after| self.entries(web, about, directory, after);
+        let page = self.tree.page(about, root, (query, token), read).await?;
+        // HDFS gives one answer for a missing directory and for a missing bucket.
+        if !page.more && !root.is_empty() && page.entries.is_empty() && page.common_prefixes.is_empty() {
+            self.look(web, bucket).await?;
+        }
+        Ok(page)
     }
 
     async fn head(&self, web: &Web, object: Object<'_>) -> Result<OriginObject, OriginError> {
@@ -189,5 +193,10 @@ fn said(_: &HeaderMap, body: &[u8]) -> Said {
         _ if code == "ParentNotDirectoryException" || message.contains("is not a directory") => Some(404),
         _ => None,
     };
-    Said { status, ..Said::new(code, message.lines().next().unwrap_or_default()) }
+    // A proxy in front of HDFS answers 404 without an exception.
+    Said {
+        status,
+        is_inconclusive: code.is_empty(),
+        ..Said::new(code, message.lines().next().unwrap_or_default())
+    }
 }

@@ -19,6 +19,8 @@ use crate::rest::{self, About, Asked, Entry, Hops, Opened, Reads, Said, Tree, We
 use crate::{ListPage, ListQuery, OriginBucket, OriginConfig, OriginError, OriginObject, RemoteBucket};
 
 const BUCKETS: [&str; 3] = ["datasets", "models", "spaces"];
+/// The hub's code for a path that a revision does not have.
+const ABSENT: &str = "EntryNotFound";
 /// Maximum number of cached signed URLs. Only downloads in progress need them.
 const LINKS_MAX: usize = 1024;
 
@@ -100,7 +102,7 @@ impl Hub {
             path.trim_end_matches('/')
         );
         let build = || rest::for_bytes(self.site.request(Method::GET, &target), None);
-        let answer = web.document(self.asked(about), build).await?;
+        let answer = web.document(Asked { said: said_of_tree, ..self.asked(about) }, build).await?;
         let entry = |row: Row| {
             let slash = if row.r#type == "directory" { "/" } else { "" };
             let etag = Some(row.lfs.map_or(row.oid, |large| large.oid));
@@ -226,12 +228,19 @@ fn said(head: &HeaderMap, _: &[u8]) -> Said {
     let [code, message] =
         ["x-error-code", "x-error-message"].map(|name| rest::text(head, name).unwrap_or_default());
     // The hub gives one answer for absent and for private repositories.
-    match message.starts_with("Invalid username or password") {
+    let said = match code == "RepoNotFound" || message.starts_with("Invalid username or password") {
         true => {
             Said::new("RepoNotFound", "the repository does not exist, or this origin's token may not read it")
         }
         false => Said::new(code, message),
-    }
+    };
+    Said { is_inconclusive: !matches!(said.code.as_str(), "" | ABSENT), ..said }
+}
+
+/// Only the hub's own word makes a directory empty. A mirror that has no listings answers 404 without a code.
+fn said_of_tree(head: &HeaderMap, body: &[u8]) -> Said {
+    let said = said(head, body);
+    Said { is_inconclusive: said.code != ABSENT, ..said }
 }
 
 /// The query string of the link to the next page. The link's host is ignored, because a mirror may return links that

@@ -63,6 +63,10 @@ pub(crate) fn about(failure: Failure, node: &str, bucket: &Bucket, object: &Obje
         Failure::Origin(OriginError::Range { size, .. }) => {
             range(RangeError::Unsatisfiable { size }, bucket, object).into()
         }
+        Failure::Origin(OriginError::Denied { status: 404, got, .. }) => {
+            let node = format!("{node}: the origin answered {got}");
+            AisError::ObjectNotFound { node, object: Cname::new(bucket, object) }.into()
+        }
         Failure::Origin(OriginError::BucketNotFound { .. }) => {
             AisError::Cluster(weir_cluster::ClusterError::BucketNotFound(bucket.clone())).into()
         }

@@ -6,12 +6,16 @@ use http::{HeaderMap, Response, StatusCode};
 use weir_types::{Checksum, ChecksumKind};
 
 use super::names;
-use crate::rest::{Said, content, modified, plain_etag, text, words};
-use crate::{OriginObject, Written};
+use crate::rest::{About, Said, content, modified, plain_etag, size, text, words};
+use crate::{OriginError, OriginObject, Written};
 
-/// The metadata in the head of an answer about an object of `size` bytes.
-pub(super) fn facts<B>(response: &Response<B>, size: u64) -> OriginObject {
+/// The metadata in the head of an answer about a blob. A directory of a Data Lake account counts as absent.
+pub(super) fn facts<B>(about: About<'_>, response: &Response<B>) -> Result<OriginObject, OriginError> {
     let head = response.headers();
+    if text(head, "x-ms-resource-type").is_some_and(|kind| kind == "directory") {
+        return Err(about.absent());
+    }
+    let size = size(response).ok_or_else(|| about.protocol("the size of the object", "none"))?;
     // In an answer with a range, Content-MD5 is that of the range.
     let md5 = match response.status() {
         StatusCode::PARTIAL_CONTENT => text(head, "x-ms-blob-content-md5"),
@@ -22,7 +26,7 @@ pub(super) fn facts<B>(response: &Response<B>, size: u64) -> OriginObject {
         let name = names::decoded(name.as_str().strip_prefix("x-ms-meta-")?);
         Some((name, String::from_utf8_lossy(value.as_bytes()).into_owned()))
     };
-    OriginObject {
+    Ok(OriginObject {
         size,
         etag: text(head, "etag").map(|etag| plain_etag(&etag)),
         version: text(head, "x-ms-version-id"),
@@ -33,7 +37,7 @@ pub(super) fn facts<B>(response: &Response<B>, size: u64) -> OriginObject {
         stated_checksum: None,
         storage_class: text(head, "x-ms-access-tier").and_then(|tier| class(&tier)),
         tags: text(head, "x-ms-tag-count").and_then(|count| count.parse().ok()).unwrap_or(0),
-    }
+    })
 }
 
 /// The storage class for the name of an Azure access tier. `None` for the usual tier, `Hot`.
@@ -56,6 +60,14 @@ pub(super) fn said(head: &HeaderMap, body: &[u8]) -> Said {
     let code = text(head, "x-ms-error-code").or_else(|| words.remove("Code")).unwrap_or_default();
     // Keep only the first line of the message. The second has the ID of the request, and the third the time.
     let message = words.remove("Message").unwrap_or_default().lines().next().unwrap_or_default().to_owned();
+    let message = match code.as_str() {
+        "SnapshotsPresent" => format!("{message} Delete the snapshots with Azure's tools first"),
+        "InvalidBlobOrBlock" | "InvalidBlockList" => format!(
+            "{message} Another writer of this name has dropped the blocks, or has left its own. \
+             Write a small object under the name to remove them, then upload again"
+        ),
+        _ => message,
+    };
     let (code, status) = match code.as_str() {
         "ContainerNotFound" | "ContainerBeingDeleted" | "ContainerDisabled" => ("NoSuchBucket", Some(404)),
         "BlobArchived" | "BlobBeingRehydrated" => ("InvalidObjectState", Some(403)),
@@ -65,7 +77,8 @@ pub(super) fn said(head: &HeaderMap, body: &[u8]) -> Said {
         "PublicAccessNotPermitted" | "AuthorizationPermissionMismatch" | "AuthorizationFailure" => {
             ("AccessDenied", Some(403))
         }
-        "InvalidBlockList" | "InvalidBlockId" => ("InvalidPart", Some(400)),
+        "InvalidBlockList" | "InvalidBlockId" | "InvalidBlobOrBlock" => ("InvalidPart", Some(400)),
+        "Md5Mismatch" => ("BadDigest", None),
         // The status says enough.
         "BlobNotFound"
         | "ResourceNotFound"

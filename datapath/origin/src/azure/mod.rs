@@ -7,7 +7,9 @@
 mod answer;
 mod blocks;
 mod list;
+mod markers;
 mod names;
+mod pages;
 mod read;
 mod sign;
 mod write;
@@ -15,11 +17,12 @@ mod write;
 use std::time::SystemTime;
 
 use http::{Method, Request};
+use parking_lot::Mutex;
 use percent_encoding::utf8_percent_encode;
 
 use crate::backend::Object;
 use crate::endpoint::{PATH, QUERY, Site};
-use crate::rest::{About, Asked, Built, Outgoing};
+use crate::rest::{About, Asked, Built, Outgoing, Web};
 use crate::{Credentials, OriginConfig, OriginError, RemoteBucket};
 
 /// Version of the API.
@@ -29,6 +32,9 @@ const VERSION: &str = "2020-12-06";
 #[derive(Debug)]
 pub(crate) struct Azure {
     site: Site,
+    /// Whether the account has a hierarchical namespace (Data Lake). Any row of a listing shows that.
+    is_lake: Mutex<Option<bool>>,
+    markers: markers::Markers,
 }
 
 impl Azure {
@@ -56,7 +62,7 @@ impl Azure {
             Credentials::Anonymous | Credentials::Azure | Credentials::Sas(_) => {}
             _ => return Err(bad("the credentials of another service; expected Azure's, or anonymous")),
         }
-        Ok(Self { site })
+        Ok(Self { site, is_lake: Mutex::default(), markers: markers::Markers::default() })
     }
 
     /// Builds a request for `path`, which is relative to the endpoint and already percent-encoded. The names in
@@ -103,18 +109,37 @@ impl Azure {
     fn asked<'a>(&'a self, about: About<'a>) -> Asked<'a> {
         Asked { site: &self.site, about, said: answer::said }
     }
+
+    /// The path of an object. Fails for names that Azure would alter, because the request would reach another blob.
+    async fn object_path(&self, web: &Web, (bucket, object): Object<'_>) -> Result<String, OriginError> {
+        let name = object.as_str();
+        let refused = |why| Err(About::object(&self.site, bucket, name).unsupported(why));
+        if name.split('/').any(|part| part.ends_with('.')) {
+            return refused("Azure has no names with a part that ends with a dot");
+        }
+        if name.contains('\\') {
+            return refused("Azure has no names with a backslash: it would take it for a slash");
+        }
+        if name.split('/').any(str::is_empty) && self.has_directories(web, bucket).await? {
+            return refused("Azure Data Lake has no names with an empty part: it would drop a slash");
+        }
+        Ok(format!("/{}/{}", bucket.name, utf8_percent_encode(name, PATH)))
+    }
+
+    /// Whether the account is a Data Lake. An account counts as none while it is empty, or refuses listings.
+    async fn has_directories(&self, web: &Web, bucket: &RemoteBucket) -> Result<bool, OriginError> {
+        if self.is_lake.lock().is_none() {
+            let all = list::Scope { prefix: String::new(), delimiter: None };
+            match list::part(self, web, (bucket, &all), None, 1).await {
+                Ok(_) | Err(OriginError::Denied { .. } | OriginError::BucketNotFound { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(*self.is_lake.lock() == Some(true))
+    }
 }
 
 /// The path of a bucket.
 fn bucket_path(bucket: &RemoteBucket) -> String {
     format!("/{}", bucket.name)
-}
-
-/// The path of an object. Fails if a segment of the name ends with a dot. Azure drops such dots (naming rules of
-/// blobs), so the request would reach another blob.
-fn object_path(about: About<'_>, (bucket, object): Object<'_>) -> Result<String, OriginError> {
-    if object.as_str().split('/').any(|part| part.ends_with('.')) {
-        return Err(about.unsupported("Azure has no names with a part that ends with a dot"));
-    }
-    Ok(format!("/{}/{}", bucket.name, utf8_percent_encode(object.as_str(), PATH)))
 }

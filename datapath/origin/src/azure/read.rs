@@ -3,7 +3,7 @@
 use http::Method;
 use weir_types::RangeSpec;
 
-use super::{Azure, answer, bucket_path, list, object_path};
+use super::{Azure, answer, bucket_path, list, pages};
 use crate::backend::{Accepts, Object};
 use crate::endpoint::Site;
 use crate::rest::{self, About, Opened, Outgoing, Reads, Web, words};
@@ -45,16 +45,15 @@ impl Reads for Azure {
         query: &ListQuery,
         token: Option<&str>,
     ) -> Result<ListPage, OriginError> {
-        list::page(self, web, bucket, query, token).await
+        pages::page(self, web, bucket, query, token).await
     }
 
     async fn head(&self, web: &Web, object: Object<'_>) -> Result<OriginObject, OriginError> {
         let about = About::object(&self.site, object.0, object.1.as_str());
-        let path = object_path(about, object)?;
+        let path = self.object_path(web, object).await?;
         let build = || self.request(Method::HEAD, &path, &[], &[], Outgoing::default());
         let response = web.ask(self.asked(about), build).await?;
-        let size = rest::size(&response).ok_or_else(|| about.protocol("Content-Length", "none"))?;
-        Ok(answer::facts(&response, size))
+        answer::facts(about, &response)
     }
 
     async fn open(
@@ -76,16 +75,15 @@ impl Reads for Azure {
         headers.extend(if_match.map(|etag| ("if-match".to_owned(), format!("\"{etag}\""))));
         let except = accepts.except();
         headers.extend(except.map(|etag| ("if-none-match".to_owned(), format!("\"{etag}\""))));
-        let path = object_path(about, object)?;
+        let path = self.object_path(web, object).await?;
         let build = || self.request(Method::GET, &path, &[], &headers, Outgoing::default());
         let response = web.ask(self.asked(about), build).await?;
-        let size = rest::size(&response).ok_or_else(|| about.protocol("the size of the object", "none"))?;
-        Opened::new(about, range, answer::facts(&response, size), response)
+        Opened::new(about, range, answer::facts(about, &response)?, response)
     }
 
     async fn tags(&self, web: &Web, object: Object<'_>) -> Result<Vec<(String, String)>, OriginError> {
         let about = About::object(&self.site, object.0, object.1.as_str());
-        let path = object_path(about, object)?;
+        let path = self.object_path(web, object).await?;
         let build = || self.request(Method::GET, &path, &[("comp", "tags")], &[], Outgoing::default());
         let answer = web.document(self.asked(about), build).await?;
         let (_, rows) = words(answer.body(), &["Tag"]).map_err(|got| about.protocol("tags", got))?;

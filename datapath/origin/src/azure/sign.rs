@@ -62,7 +62,9 @@ impl Signable<'_> {
         ];
         lines.extend(FIELDS.iter().map(|name| field(name).to_owned()));
         let mut own: Vec<_> = self.headers.iter().filter(|(name, _)| name.starts_with("x-ms-")).collect();
-        own.sort();
+        // Azure sorts as an English dictionary does. For these names, only the underscore has another place than in
+        // byte order: before the digits.
+        own.sort_by_cached_key(|(name, _)| name.replace('_', " "));
         lines.extend(own.iter().map(|(name, value)| format!("{name}:{}", value.trim())));
         lines.push(format!("/{account}{}", self.path));
         let mut query = self.query.to_vec();
@@ -88,5 +90,14 @@ mod tests {
         let expected = "GET\n\n\n\n\n\n\n\n\n\n\n\nx-ms-date:Fri, 26 Jun 2015 23:39:12 GMT\nx-ms-version:2015-02-21\n\
                         /myaccount/mycontainer\ncomp:metadata\nrestype:container\ntimeout:20";
         assert_eq!(signable.text("myaccount"), expected);
+    }
+
+    #[test]
+    fn an_underscore_sorts_before_digits_and_letters() {
+        let sorted = ["_a", "a", "a_", "a__b", "a_1", "a_x002d_1", "a1", "a1_b", "a10", "ab"];
+        let sorted = sorted.map(|name| format!("x-ms-meta-{name}"));
+        let headers: Vec<_> = sorted.iter().rev().map(|name| (name.clone(), String::new())).collect();
+        let text = Signable { method: "PUT", path: "/", query: &[], headers: &headers, length: 0 }.text("a");
+        assert_eq!(text.lines().filter_map(|line| line.strip_suffix(':')).collect::<Vec<_>>(), sorted);
     }
 }

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Method, Response};
 
-use super::{Azure, answer, blocks, names, object_path};
+use super::{Azure, answer, blocks, names};
 use crate::backend::Object;
 use crate::rest::{About, Bodies, Source, Web, Writes, escaped};
 use crate::{ChangeConditions, ObjectHeaders, OriginError, PutCall, Written};
@@ -55,14 +55,14 @@ impl Writes for Azure {
         headers.push(("x-ms-blob-type".into(), "BlockBlob".into()));
         headers.extend(conditions(&call.conditions));
         headers.extend(call.md5.get().map(|md5| ("content-md5".to_owned(), STANDARD.encode(md5))));
-        let path = object_path(about, object)?;
+        let path = self.object_path(web, object).await?;
         let build = |body| self.request(Method::PUT, &path, &[], &headers, body);
         let read = |response: &Response<Vec<u8>>| Ok(answer::written(response.headers()));
         let body = Source::stream(&mut bodies, call.bytes);
         web.change(self.asked(about), body, build, read).await
     }
 
-    /// Deletes a blob with its snapshots.
+    /// Azure refuses to delete a blob that has snapshots. They are their owner's backups, so the node leaves it at that.
     async fn delete(
         &self,
         web: &Web,
@@ -71,20 +71,19 @@ impl Writes for Azure {
     ) -> Result<(), OriginError> {
         let if_match = terms.if_match.as_deref();
         let about = About { if_match, ..About::object(&self.site, object.0, object.1.as_str()) };
-        let mut headers = conditions(terms);
-        headers.push(("x-ms-delete-snapshots".into(), "include".into()));
-        let path = object_path(about, object)?;
+        let headers = conditions(terms);
+        let path = self.object_path(web, object).await?;
         let build = |body| self.request(Method::DELETE, &path, &[], &headers, body);
         web.change(self.asked(about), Source::Memory(Bytes::new()), build, |_| Ok(())).await
     }
 
     async fn begin(
         &self,
-        _: &Web,
-        (bucket, object): Object<'_>,
+        web: &Web,
+        object: Object<'_>,
         headers: &ObjectHeaders,
     ) -> Result<String, OriginError> {
-        blocks::begin(About::object(&self.site, bucket, object.as_str()), headers)
+        blocks::begin(self, web, object, headers).await
     }
 
     async fn put_part(
@@ -132,7 +131,7 @@ impl Writes for Azure {
         tags: &[(String, String)],
     ) -> Result<(), OriginError> {
         let about = About::object(&self.site, object.0, object.1.as_str());
-        let path = object_path(about, object)?;
+        let path = self.object_path(web, object).await?;
         let tag = |(key, value): &(String, String)| {
             format!("<Tag><Key>{}</Key><Value>{}</Value></Tag>", escaped(key), escaped(value))
         };

@@ -1,5 +1,5 @@
-//! Google Cloud Storage. Objects are read and written through the JSON API, in one request each. Large objects are
-//! uploaded in parts, which only the XML API has.
+//! Google Cloud Storage. Objects are read and written through the JSON API. Large objects are uploaded in parts,
+//! which only the XML API has.
 //!
 //! An object's generation is its identity: a number that changes with its bytes. Clients get the generation as the
 //! ETag, so the node can pass their conditions on to Google. Google's own ETags of objects are not used.
@@ -27,6 +27,7 @@ pub(crate) struct Gcs {
     site: Site,
     /// The project whose buckets are listed. Google also charges this project if `requester_pays` is set.
     project: Option<String>,
+    described: read::Described,
 }
 
 impl Gcs {
@@ -43,7 +44,7 @@ impl Gcs {
         if config.requester_pays && project.is_none() {
             return Err(bad("requester_pays without a project; Google must know whom to charge"));
         }
-        Ok(Self { site, project })
+        Ok(Self { site, project, described: read::Described::default() })
     }
 
     /// Builds a request for `path`, which is relative to the endpoint and already percent-encoded.

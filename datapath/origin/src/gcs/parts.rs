@@ -5,14 +5,22 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Method, Response};
 use percent_encoding::utf8_percent_encode;
+use weir_types::Provider;
 
 use super::Gcs;
 use super::answer::{self, said};
-use super::write::condition;
 use crate::backend::Object;
 use crate::endpoint::PATH;
 use crate::rest::{About, Bodies, Refusal, Source, Web, escaped, plain_etag, text, words};
-use crate::{ChangeConditions, ObjectHeaders, OriginError, PutCall, Written};
+use crate::{ChangeConditions, ObjectHeaders, OriginError, PutCall, RemoteBucket, Written};
+
+impl RemoteBucket {
+    /// Whether the origin checks these conditions when it completes an upload in parts. Google ignores or refuses them.
+    /// It checks them in a single request, and that may have any size.
+    pub fn completes_on(&self, conditions: &ChangeConditions) -> bool {
+        self.provider != Provider::Gcp || *conditions == ChangeConditions::default()
+    }
+}
 
 /// The path of an object in the XML API.
 fn path((bucket, object): Object<'_>) -> String {
@@ -78,17 +86,8 @@ pub(super) async fn complete(
     web: &Web,
     object: Object<'_>,
     (upload, parts): (&str, &[(u32, String)]),
-    conditions: &ChangeConditions,
 ) -> Result<Option<String>, OriginError> {
-    let if_match = conditions.if_match.as_deref();
-    let about = About { if_match, ..About::object(&origin.site, object.0, object.1.as_str()) };
-    let headers: Vec<_> = match condition(about, conditions)? {
-        None => Vec::new(),
-        Some(("ifGenerationMatch", generation)) => vec![("x-goog-if-generation-match", generation)],
-        Some(_) => {
-            return Err(about.unsupported("a multipart upload on the condition that the object exists"));
-        }
-    };
+    let about = About::object(&origin.site, object.0, object.1.as_str());
     let part = |(number, etag): &(u32, String)| {
         let etag = escaped(etag);
         format!("<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag></Part>")
@@ -96,7 +95,7 @@ pub(super) async fn complete(
     let parts: String = parts.iter().map(part).collect();
     let body = Bytes::from(format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>"));
     let path = path(object);
-    let build = |body| origin.request(Method::POST, &path, &[("uploadId", upload)], &headers, body);
+    let build = |body| origin.request(Method::POST, &path, &[("uploadId", upload)], &[], body);
     let read = |answer: &Response<Vec<u8>>| {
         let (words, _) = words(answer.body(), &[]).unwrap_or_default();
         if !words.contains_key("CompleteMultipartUploadResult") {

@@ -1,14 +1,27 @@
 //! The metadata and the bytes of objects, and the buckets of a project.
 
-use http::Method;
+use std::collections::HashMap;
+
+use futures_util::future::{OptionFuture, join};
+use http::{Method, Response};
+use hyper::body::Incoming;
+use parking_lot::Mutex;
 use weir_types::RangeSpec;
 
-use super::answer::{self, Resource};
+use super::answer::{self, Generations, Resource};
 use super::{Gcs, bucket_path, list, object_path};
 use crate::backend::{Accepts, Object};
 use crate::endpoint::Site;
 use crate::rest::{self, About, Opened, Outgoing, Reads, Web};
 use crate::{ListPage, ListQuery, OriginBucket, OriginError, OriginObject, RemoteBucket};
+
+/// Tries to get the bytes and the resource of one generation. Google allows one write of a name in a second.
+const OPENS_MAX: usize = 3;
+/// Resources that are kept for further ranges of their objects. Each has at most 8 KiB of metadata.
+const DESCRIBED_MAX: usize = 1024;
+
+/// The resources of recent downloads, by the place of the object and its generations.
+pub(super) type Described = Mutex<HashMap<(String, Generations), Resource>>;
 
 impl Reads for Gcs {
     fn site(&self) -> &Site {
@@ -58,17 +71,53 @@ impl Reads for Gcs {
         self.stat(web, object).await.map(Resource::facts)
     }
 
+    /// A download of the JSON API lacks the object's metadata, so the resource of the same generation is read too.
     async fn open(
         &self,
         web: &Web,
-        (bucket, object): Object<'_>,
+        object: Object<'_>,
         range: Option<RangeSpec>,
         accepts: &Accepts,
     ) -> Result<Opened, OriginError> {
-        let if_match = accepts.only();
-        let about = About { if_match, ..About::object(&self.site, bucket, object.as_str()) };
+        let about =
+            About { if_match: accepts.only(), ..About::object(&self.site, object.0, object.1.as_str()) };
+        for _ in 0..OPENS_MAX {
+            // A read with a condition usually finds the resource in memory, or needs none.
+            let early = OptionFuture::from((*accepts == Accepts::All).then(|| self.stat(web, object)));
+            let (response, early) = join(self.download(web, about, object, range, accepts), early).await;
+            let response = response?;
+            let key = (about.place(), answer::generations(response.headers()));
+            let known = early.or_else(|| self.described.lock().get(&key).cloned().map(Ok));
+            let resource = match known {
+                Some(resource) => resource,
+                None => self.stat(web, object).await,
+            };
+            match resource {
+                Ok(resource) if resource.generation == answer::generation(response.headers()) => {
+                    self.remember((key.0, resource.generations()), resource.clone());
+                    return Opened::new(about, range, resource.facts_of_download(), response);
+                }
+                Ok(_) | Err(OriginError::NotFound { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let got = format!("with another generation in each of {OPENS_MAX} tries: read it when it is at rest");
+        Err(OriginError::Failed { place: about.place(), status: 200, got })
+    }
+}
+
+impl Gcs {
+    /// Requests the bytes of an object.
+    async fn download(
+        &self,
+        web: &Web,
+        about: About<'_>,
+        object: Object<'_>,
+        range: Option<RangeSpec>,
+        accepts: &Accepts,
+    ) -> Result<Response<Incoming>, OriginError> {
         let mut query = vec![("alt", "media")];
-        match if_match {
+        match accepts.only() {
             Some(etag) if is_generation(etag) => query.push(("ifGenerationMatch", etag)),
             // The ETags of this origin are generations, so no object can match any other ETag.
             Some(_) => return Err(about.changed()),
@@ -78,20 +127,24 @@ impl Reads for Gcs {
         let except = accepts.except().filter(|etag| is_generation(etag));
         query.extend(except.map(|etag| ("ifGenerationNotMatch", etag)));
         let headers: Vec<_> = range.map(|range| ("range", rest::range_header(range))).into_iter().collect();
-        let path = object_path((bucket, object));
+        let path = object_path(object);
         let build = || self.request(Method::GET, &path, &query, &headers, Outgoing::default());
-        let response = web.ask(self.asked(about), build).await?;
-        let size = answer::size(&response).ok_or_else(|| about.protocol("the size of the object", "none"))?;
-        Opened::new(about, range, answer::facts(&response, size), response)
+        web.ask(self.asked(about), build).await
     }
-}
 
-impl Gcs {
+    fn remember(&self, key: (String, Generations), resource: Resource) {
+        let mut described = self.described.lock();
+        if described.len() >= DESCRIBED_MAX {
+            described.clear();
+        }
+        described.insert(key, resource);
+    }
+
     /// The resource of an object.
     pub(super) async fn stat(&self, web: &Web, object: Object<'_>) -> Result<Resource, OriginError> {
         let about = About::object(&self.site, object.0, object.1.as_str());
         let path = object_path(object);
-        let build = || self.request(Method::GET, &path, &[], &[], Outgoing::default());
+        let build = || self.request(Method::GET, &path, &[("alt", "json")], &[], Outgoing::default());
         let answer = web.document(self.asked(about), build).await?;
         serde_json::from_slice(answer.body())
             .map_err(|error| about.protocol("an object's resource", error.to_string()))

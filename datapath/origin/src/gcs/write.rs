@@ -33,9 +33,12 @@ impl Writes for Gcs {
         resource.md5_hash = call.md5.get().map(|md5| STANDARD.encode(md5));
         let json = serde_json::to_string(&resource).unwrap_or_default();
         let mark = format!("weir-{:032x}", rand::random::<u128>());
+        // Google refuses the object if the type of its bytes is not that of its resource.
+        let kind = call.headers.content.content_type.as_deref().filter(|kind| !kind.contains(['\r', '\n']));
+        let kind = kind.unwrap_or("application/octet-stream");
         let before = format!(
             "--{mark}\r\nContent-Type: application/json; charset=UTF-8\r\n\r\n{json}\r\n\
-             --{mark}\r\nContent-Type: application/octet-stream\r\n\r\n"
+             --{mark}\r\nContent-Type: {kind}\r\n\r\n"
         );
         let after = format!("\r\n--{mark}--\r\n");
         let mut query = vec![("uploadType", "multipart")];
@@ -44,7 +47,9 @@ impl Writes for Gcs {
         let headers = [("content-type", format!("multipart/related; boundary={mark}"))];
         let body = Source::Caller { bodies: &mut bodies, len: call.bytes, before, after };
         let build = |body| self.request(Method::POST, &path, &query, &headers, body);
-        web.change(self.asked(about), body, build, |answer| written(about, answer)).await
+        web.change(self.asked(about), body, build, |answer| written(about, answer))
+            .await
+            .map_err(|e| unmet(about, e))
     }
 
     async fn delete(
@@ -58,7 +63,9 @@ impl Writes for Gcs {
         let query: Vec<_> = condition.iter().map(|(name, value)| (*name, value.as_str())).collect();
         let path = object_path(object);
         let build = |body| self.request(Method::DELETE, &path, &query, &[], body);
-        web.change(self.asked(about), Source::Memory(Bytes::new()), build, |_| Ok(())).await
+        web.change(self.asked(about), Source::Memory(Bytes::new()), build, |_| Ok(()))
+            .await
+            .map_err(|e| unmet(about, e))
     }
 
     async fn begin(
@@ -90,7 +97,11 @@ impl Writes for Gcs {
         parts: &[(u32, String)],
         conditions: &ChangeConditions,
     ) -> Result<Written, OriginError> {
-        match parts::complete(self, web, object, (upload, parts), conditions).await? {
+        if !object.0.completes_on(conditions) {
+            let about = About::object(&self.site, object.0, object.1.as_str());
+            return Err(about.unsupported("Google checks no conditions of an upload in parts"));
+        }
+        match parts::complete(self, web, object, (upload, parts)).await? {
             Some(generation) => {
                 Ok(Written { etag: Some(generation.clone()), version: Some(generation), modified: None })
             }
@@ -169,7 +180,7 @@ fn no_tags(bucket: &RemoteBucket, tags: &str) -> Result<(), OriginError> {
 
 /// The query parameter for the conditions of a change. An `If-Match` ETag that is not a generation can never match: the
 /// function then fails with an error made from `about`.
-pub(super) fn condition(
+fn condition(
     about: About<'_>,
     conditions: &ChangeConditions,
 ) -> Result<Option<(&'static str, String)>, OriginError> {
@@ -184,6 +195,11 @@ pub(super) fn condition(
         (None, Some(tag)) if !tag.contains(',') => Ok(None),
         _ => Err(about.unsupported("more than one ETag in the conditions of a change")),
     }
+}
+
+/// Google answers 304 if `ifGenerationNotMatch` fails, also to a change.
+fn unmet(about: About<'_>, error: OriginError) -> OriginError {
+    if matches!(error, OriginError::Denied { status: 304, .. }) { about.changed() } else { error }
 }
 
 /// The result of a write.

@@ -101,11 +101,13 @@ pub(crate) struct Said {
     pub(crate) message: String,
     /// The status that S3 uses for this error, if it differs from the origin's status.
     pub(crate) status: Option<u16>,
+    /// Set if a 404 says nothing about the object: a repository is hidden, or the answer is not the origin's own.
+    pub(crate) is_inconclusive: bool,
 }
 
 impl Said {
     pub(crate) fn new(code: impl Into<String>, message: impl Into<String>) -> Self {
-        Self { code: code.into(), message: message.into(), status: None }
+        Self { code: code.into(), message: message.into(), ..Self::default() }
     }
 }
 
@@ -141,6 +143,10 @@ impl Refusal {
         let temporary = Temporary::of(status, &said.code, head, SystemTime::now());
         let error = match temporary {
             Some(_) => OriginError::Failed { place: about.place(), status, got },
+            // Readers get a 404, but nothing may be deleted because of it.
+            None if status == 404 && said.is_inconclusive && !about.object.is_empty() => {
+                OriginError::Denied { place: about.place(), status, code: "NoSuchKey".into(), got }
+            }
             None => meaning(about, status, said.code, got, total(head)),
         };
         Self { error, temporary }

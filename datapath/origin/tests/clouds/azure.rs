@@ -12,11 +12,11 @@ use super::{call, content, list, object, read, run, send, start};
 
 const MIB: usize = 1 << 20;
 
-fn bucket(name: &str) -> RemoteBucket {
+pub(super) fn bucket(name: &str) -> RemoteBucket {
     super::bucket(Provider::Azure, name)
 }
 
-fn anonymous(azure: &Blobs) -> Vec<OriginConfig> {
+pub(super) fn anonymous(azure: &Blobs) -> Vec<OriginConfig> {
     vec![OriginConfig::azure(azure.server.url(), Credentials::Anonymous)]
 }
 
@@ -63,6 +63,7 @@ fn errors_say_what_is_the_matter() {
     check("gone", "o", "bucket az://gone is not at the origin");
     check("private", "o", "401 Unauthorized: NoAuthenticationInformation.");
     check("data", "a./b", "Azure has no names with a part that ends with a dot");
+    check("data", "a\\b", "Azure has no names with a backslash");
     check("data", "a/../b", "Azure has no names with a part that ends with a dot");
     azure.put("data", "busy", b"x");
     azure.server.fail("GET", Fault::Answer(Reply::new(503, "").with("x-ms-error-code", "ServerBusy")));
@@ -122,12 +123,11 @@ fn writes_reach_the_container() {
     assert_eq!(done.etag, azure.blob("data", "once").map(|blob| blob.etag));
 
     let upload = run(handle.begin_upload(&data, &object("parts"), headers)).unwrap();
-    let parts = [content(3, MIB), content(4, 10)];
+    let (parts, mut listed) = ([content(3, MIB), content(4, 10), Vec::new()], Vec::new());
     for (number, part) in (1..).zip(&parts) {
         let call = PutCall { part: Some((upload.clone(), number)), ..call(part) };
-        send(part, handle.put(&data, &object("parts"), call)).unwrap();
+        listed.push((number, send(part, handle.put(&data, &object("parts"), call)).unwrap().etag.unwrap()));
     }
-    let listed = vec![(1, String::new()), (2, String::new())];
     let done = handle.complete_upload(&data, &object("parts"), upload, listed, ChangeConditions::default());
     let done = run(done).unwrap();
     let blob = azure.blob("data", "parts").unwrap();
@@ -136,6 +136,63 @@ fn writes_reach_the_container() {
 
     let gone = run(handle.delete_many(&data, vec![name.clone(), object("never")])).unwrap();
     assert_eq!((gone, azure.blob("data", "dir/new").is_none()), (vec![Ok(()), Ok(())], true));
+}
+
+#[test]
+fn a_name_that_azure_would_alter_changes_no_other_blob() {
+    for (azure, name, is_refused) in [
+        (Blobs::start(), "d\\f", true),
+        (Blobs::start(), "d//f", false),
+        (Blobs::start_lake(), "d//f", true),
+        (Blobs::start_lake(), "d/f/", true),
+    ] {
+        let (_running, handle) = start(anonymous(&azure));
+        let (data, name, etag) = (bucket("data"), object(name), azure.put("data", "d/f", b"old"));
+        for done in [
+            send(b"new", handle.put(&data, &name, call(b"new"))).map(drop),
+            run(handle.begin_upload(&data, &name, ObjectHeaders::default())).map(drop),
+            run(handle.delete(&data, &name, ChangeConditions::default())),
+        ] {
+            assert_eq!(
+                done.err().map(|e| e.to_string().contains("no names with")),
+                is_refused.then_some(true)
+            );
+        }
+        assert_eq!(azure.blob("data", "d/f").unwrap().etag, etag, "{name}");
+    }
+}
+
+#[test]
+fn a_blob_with_snapshots_is_not_deleted() {
+    let azure = Blobs::start();
+    let (_running, handle) = start(anonymous(&azure));
+    azure.put("data", "o", b"x");
+    azure.snapshot("o");
+    let error = run(handle.delete(&bucket("data"), &object("o"), ChangeConditions::default())).unwrap_err();
+    assert!(error.to_string().contains("Delete the snapshots"), "{error}");
+    assert!(azure.blob("data", "o").is_some());
+}
+
+#[test]
+fn blocks_take_the_length_of_those_that_another_program_left() {
+    let azure = Blobs::start();
+    let (_running, handle) = start(anonymous(&azure));
+    let (data, name) = (bucket("data"), object("o"));
+    for (id_bytes, fits) in [(14, true), (36, true), (64, true), (4, false)] {
+        azure.stage("o", &"7".repeat(id_bytes));
+        let upload = run(handle.begin_upload(&data, &name, ObjectHeaders::default())).unwrap();
+        let part = PutCall { part: Some((upload.clone(), 1)), ..call(b"part") };
+        let done = send(b"part", handle.put(&data, &name, part)).and_then(|_| {
+            let parts = vec![(1, String::new())];
+            run(handle.complete_upload(&data, &name, upload, parts, ChangeConditions::default()))
+        });
+        assert_eq!(
+            done.err().map(|error| data.has_lost_parts(&error)),
+            (!fits).then_some(true),
+            "{id_bytes}"
+        );
+    }
+    assert_eq!(azure.blob("data", "o").unwrap().body, b"part");
 }
 
 #[test]

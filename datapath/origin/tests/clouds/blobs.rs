@@ -23,6 +23,7 @@ pub(crate) struct Blob {
     /// Fields that answers repeat, by their names there.
     pub(crate) fields: BTreeMap<String, String>,
     pub(crate) tags: String,
+    pub(crate) has_snapshots: bool,
 }
 
 #[derive(Default)]
@@ -32,6 +33,9 @@ struct State {
     /// Blocks that no list has named yet, by container, name and ID.
     blocks: BTreeMap<(String, String), BTreeMap<String, Vec<u8>>>,
     changes: u64,
+    /// Whether the account has a hierarchical namespace (Data Lake).
+    is_lake: bool,
+    rows_max: Option<usize>,
 }
 
 /// The service, with the containers `data` and `private`.
@@ -46,6 +50,29 @@ impl Blobs {
         let state = Arc::<Mutex<State>>::default();
         let shared = state.clone();
         Self { server: Server::start(move |asked| answer(&mut shared.lock().unwrap(), asked)), state }
+    }
+
+    /// A Data Lake account.
+    pub(crate) fn start_lake() -> Self {
+        let blobs = Self::start();
+        blobs.state.lock().unwrap().is_lake = true;
+        blobs
+    }
+
+    /// Ends every page of a listing after this many rows. Azure may end one anywhere.
+    pub(crate) fn cut_pages_at(&self, rows: usize) {
+        self.state.lock().unwrap().rows_max = Some(rows);
+    }
+
+    /// Takes a snapshot of a blob in `data`.
+    pub(crate) fn snapshot(&self, name: &str) {
+        self.state.lock().unwrap().blobs.get_mut(&("data".into(), name.into())).unwrap().has_snapshots = true;
+    }
+
+    /// Leaves an uncommitted block in `data`, as a program does that is interrupted.
+    pub(crate) fn stage(&self, name: &str, id: &str) {
+        let mut state = self.state.lock().unwrap();
+        state.blocks.entry(("data".into(), name.into())).or_default().insert(STANDARD.encode(id), vec![0]);
     }
 
     /// Writes a blob without a request. Returns its ETag.
@@ -81,7 +108,8 @@ fn answer(state: &mut State, asked: &Asked) -> Reply {
         return token;
     }
     assert!(!asked.header("x-ms-version").is_empty() && !asked.header("x-ms-date").is_empty());
-    let decoded = percent_decode_str(&asked.path[1..]).decode_utf8_lossy().into_owned();
+    let decoded = percent_decode_str(&asked.path[1..]).decode_utf8_lossy().replace('\\', "/");
+    let decoded = if state.is_lake { decoded.replace("//", "/") } else { decoded };
     let (container, name) = decoded.split_once('/').unwrap_or((&decoded, ""));
     if container.is_empty() {
         let containers =
@@ -105,6 +133,18 @@ fn answer(state: &mut State, asked: &Asked) -> Reply {
     match (asked.method.as_str(), asked.param("comp")) {
         ("GET", "list") => list(state, asked, container),
         ("GET", _) if name.is_empty() => Reply::new(200, ""),
+        ("GET", "blocklist") => {
+            let Some(blocks) = state.blocks.get(&place) else { return error(404, "BlobNotFound") };
+            let blocks: Vec<_> =
+                blocks.keys().map(|id| format!("<Block><Name>{id}</Name></Block>")).collect();
+            let blocks = blocks.concat();
+            Reply::new(200, format!("<BlockList><UncommittedBlocks>{blocks}</UncommittedBlocks></BlockList>"))
+        }
+        ("GET" | "HEAD", _)
+            if state.is_lake && state.blobs.keys().any(|(_, n)| n.starts_with(&format!("{name}/"))) =>
+        {
+            Reply::new(200, "").with("ETag", "\"0x1\"").with("x-ms-resource-type", "directory")
+        }
         ("GET" | "HEAD", comp) => {
             let Some(blob) = state.blobs.get(&place) else { return error(404, "BlobNotFound") };
             match comp {
@@ -121,8 +161,13 @@ fn answer(state: &mut State, asked: &Asked) -> Reply {
             blob.tags = asked.text();
             Reply::new(204, "")
         }
+        ("PUT", "block") if asked.body.is_empty() => error(400, "InvalidHeaderValue"),
         ("PUT", "block") => {
             let blocks = state.blocks.entry(place).or_default();
+            let bytes = |id: &str| STANDARD.decode(id).unwrap().len();
+            if blocks.keys().any(|id| bytes(id) != bytes(asked.param("blockid"))) {
+                return error(400, "InvalidBlobOrBlock");
+            }
             blocks.insert(asked.param("blockid").to_owned(), asked.body.clone());
             Reply::new(201, "")
         }
@@ -172,6 +217,9 @@ fn answer(state: &mut State, asked: &Asked) -> Reply {
         ("DELETE", _) => match state.blobs.get(&place) {
             None => error(404, "BlobNotFound"),
             Some(blob) if !is_allowed(asked, Some(blob)) => error(412, "ConditionNotMet"),
+            Some(blob) if blob.has_snapshots && asked.header("x-ms-delete-snapshots").is_empty() => {
+                error(409, "SnapshotsPresent")
+            }
             Some(_) => {
                 state.blobs.remove(&place);
                 Reply::new(202, "")
@@ -201,37 +249,55 @@ fn read(asked: &Asked, blob: &Blob) -> Reply {
     reply.in_range(asked)
 }
 
+/// A marker is the place of the next row in the account's order. A Data Lake sorts the slash first, and lists its
+/// directories. Microsoft documents that order for listings without a delimiter only, but here all have it.
 fn list(state: &State, asked: &Asked, container: &str) -> Reply {
-    let (prefix, delimiter, marker) =
-        (asked.param("prefix"), asked.param("delimiter"), asked.param("marker"));
-    let limit = asked.param("maxresults").parse().unwrap_or(5000);
-    let (mut rows, mut last, mut next) = (Vec::new(), String::new(), "");
+    let (prefix, delimiter) = (asked.param("prefix"), asked.param("delimiter"));
+    let Ok(marker) = STANDARD.decode(asked.param("marker")) else {
+        return error(400, "InvalidQueryParameterValue");
+    };
+    let mut all = BTreeMap::new();
     for ((_, name), blob) in state.blobs.iter().filter(|((c, n), _)| c == container && n.starts_with(prefix))
     {
-        let cut = (!delimiter.is_empty()).then(|| name[prefix.len()..].find(delimiter)).flatten();
-        let shown = cut.map_or(name.as_str(), |at| &name[..prefix.len() + at + delimiter.len()]);
-        if name.as_str() < marker || shown == last {
+        let mut add = |shown, row| {
+            let place = |byte| if state.is_lake && byte == b'/' { 0 } else { byte };
+            all.insert(str::bytes(shown).map(place).collect::<Vec<_>>(), (shown, row));
+        };
+        if let Some(at) = (!delimiter.is_empty()).then(|| name[prefix.len()..].find(delimiter)).flatten() {
+            add(&name[..prefix.len() + at + delimiter.len()], Row::Prefix);
             continue;
         }
-        if rows.len() == limit {
-            next = name;
-            break;
+        for (at, _) in name.match_indices('/').filter(|(at, _)| state.is_lake && *at >= prefix.len()) {
+            add(&name[..at], Row::Directory);
         }
-        last = shown.to_owned();
-        let shown = shown.replace('&', "&amp;").replace('<', "&lt;");
-        rows.push(match cut {
-            Some(_) => format!("<BlobPrefix><Name>{shown}</Name></BlobPrefix>"),
-            None => format!(
-                "<Blob><Name>{shown}</Name><Properties><Last-Modified>Tue, 04 Mar 2025 05:06:07 GMT</Last-Modified>\
-                 <Etag>{}</Etag><Content-Length>{}</Content-Length><AccessTier>Hot</AccessTier></Properties></Blob>",
-                blob.etag,
-                blob.body.len()
-            ),
-        });
+        add(name.as_str(), Row::Blob(blob));
     }
-    let next = next.replace('&', "&amp;").replace('<', "&lt;");
-    let (rows, next) = (rows.concat(), format!("<NextMarker>{next}</NextMarker>"));
+    let xml = |(name, row): &(&str, Row<'_>)| {
+        let name = name.replace('&', "&amp;").replace('<', "&lt;");
+        let (kind, etag, size) = match row {
+            Row::Prefix => return format!("<BlobPrefix><Name>{name}</Name></BlobPrefix>"),
+            Row::Directory => ("directory", "0x1", 0),
+            Row::Blob(blob) => ("file", blob.etag.as_str(), blob.body.len()),
+        };
+        let kind = if state.is_lake { format!("<ResourceType>{kind}</ResourceType>") } else { String::new() };
+        format!(
+            "<Blob><Name>{name}</Name><Properties><Last-Modified>Tue, 04 Mar 2025 05:06:07 GMT</Last-Modified>\
+             <Etag>{etag}</Etag>{kind}<Content-Length>{size}</Content-Length><AccessTier>Hot</AccessTier>\
+             </Properties></Blob>"
+        )
+    };
+    let limit = asked.param("maxresults").parse().unwrap_or(5000).min(state.rows_max.unwrap_or(5000));
+    let mut rest = all.range(marker..);
+    let rows: String = rest.by_ref().take(limit).map(|(_, row)| xml(row)).collect();
+    let next = rest.next().map(|(place, _)| STANDARD.encode(place)).unwrap_or_default();
+    let next = format!("<NextMarker>{next}</NextMarker>");
     Reply::new(200, format!("<EnumerationResults><Blobs>{rows}</Blobs>{next}</EnumerationResults>"))
+}
+
+enum Row<'b> {
+    Prefix,
+    Directory,
+    Blob(&'b Blob),
 }
 
 /// The services that give tokens.

@@ -24,20 +24,26 @@ fn anonymous(google: &Google) -> Vec<OriginConfig> {
     }]
 }
 
+/// The beginning of the request for an object's bytes.
+fn download(name: &str) -> String {
+    format!("GET {PATH}/{name}?alt=media")
+}
+
 #[test]
-fn an_object_is_read_in_one_request() {
+fn an_object_is_read_with_its_resource() {
     let google = Google::start();
     let (_running, handle) = start(anonymous(&google));
     let (data, body) = (bucket("data"), content(1, 3 * MIB + 5));
     let generation = google.put("data", "dir/o", &body);
     assert_eq!(read(&handle, &data, "dir/o", None, None).unwrap(), body);
-    assert_eq!(google.server.asked(), [format!("GET {PATH}/dir%2Fo")]);
+    assert_eq!(google.server.asked(), vec![format!("GET {PATH}/dir%2Fo"); 2]);
     let check = |range, from: usize, to: usize| {
         assert_eq!(read(&handle, &data, "dir/o", Some(range), Some(&generation)).unwrap(), body[from..to]);
     };
     check(RangeSpec::From(5, Some(9)), 5, 10);
     check(RangeSpec::From(MIB as u64, None), MIB, body.len());
     check(RangeSpec::Last(7), body.len() - 7, body.len());
+    assert_eq!(google.server.asked().len(), 3, "further ranges need no resource");
     let facts = run(handle.head(&data, &object("dir/o"))).unwrap();
     assert_eq!(
         (facts.size, facts.etag.as_ref(), facts.version.as_ref()),
@@ -48,10 +54,10 @@ fn an_object_is_read_in_one_request() {
     assert_eq!(read(&handle, &data, "empty", None, None).unwrap(), b"");
 
     // A stream that breaks goes on with the same generation, or fails.
-    google.server.fail("GET", Fault::Cut(MIB));
+    google.server.fail(&download("dir%2Fo"), Fault::Cut(MIB));
     assert_eq!(read(&handle, &data, "dir/o", None, None).unwrap(), body);
-    google.server.fail("GET", Fault::Cut(MIB));
-    google.server.fail("GET", Fault::Cut(MIB));
+    google.server.fail(&download("dir%2Fo"), Fault::Cut(MIB));
+    google.server.fail(&download("dir%2Fo"), Fault::Cut(MIB));
     let changed = run(async {
         let mut stream = handle.get(&data, &object("dir/o"), None, None).await.unwrap();
         stream.chunks.next_chunk().await.unwrap().unwrap();
@@ -68,6 +74,27 @@ fn an_object_is_read_in_one_request() {
     assert!(matches!(other, Err(OriginError::Changed { .. })), "{other:?}");
 }
 
+#[test]
+fn a_download_has_the_metadata_of_its_generation() {
+    let google = Google::start();
+    let (_running, handle) = start(anonymous(&google));
+    let (data, name) = (bucket("data"), object("o"));
+    let user = |range, etag| run(handle.get(&data, &name, range, etag)).unwrap().facts.user;
+    let label = |value: &str| vec![("label".to_owned(), value.to_owned())];
+    google.put("data", "o", b"old");
+    let (old, _) = google.object("data", "o").unwrap();
+    let generation = google.put("data", "o", b"new bytes");
+    let range = || user(Some(RangeSpec::Last(1)), Some(generation.clone()));
+    google.label("o", "Label", "cat");
+    assert_eq!((range(), user(None, None)), (label("cat"), label("cat")));
+    google.label("o", "Label", "dog");
+    assert_eq!(range(), label("dog"));
+    // The object is replaced between the two requests.
+    google.label("o", "Label", "owl");
+    google.server.fail(&format!("GET {PATH}/o?alt=json"), Fault::Answer(Reply::new(200, old.to_string())));
+    assert_eq!(user(None, None), label("owl"));
+}
+
 /// The conditional GET that a read of the latest version sends. `tests/latest.rs` has the other cases.
 #[test]
 fn an_object_is_sent_again_only_if_it_has_changed() {
@@ -81,7 +108,7 @@ fn an_object_is_sent_again_only_if_it_has_changed() {
     google.put("data", "dir/o", b"new");
     let (mut stream, _download) = ask().unwrap().unwrap().take().unwrap();
     assert_eq!(run(stream.chunks.next_chunk()).unwrap().unwrap(), &b"new"[..]);
-    assert_eq!(google.server.asked().len(), 2);
+    assert_eq!(google.server.asked().len(), 3);
     // An ETag that this origin never gives, such as that of a bucket's former endpoint.
     assert!(run(handle.get_unless(&local, &data, &name, "md5-1".into())).unwrap().is_some());
 }
@@ -105,7 +132,7 @@ fn errors_say_what_is_the_matter() {
     assert_eq!(read(&handle, &bucket("data"), "busy", None, None).unwrap(), b"x");
     assert!(matches!(run(handle.head_bucket(&bucket("gone"))), Err(OriginError::BucketNotFound { .. })));
     assert_eq!(run(handle.head_bucket(&bucket("data"))).unwrap().region, "eu");
-    google.server.fail("GET", Fault::Answer(Reply::new(429, "").with("Retry-After", 100)));
+    google.server.fail(&download("none"), Fault::Answer(Reply::new(429, "").with("Retry-After", 100)));
     check("data", "429", true);
 }
 
@@ -145,7 +172,11 @@ fn writes_return_the_generation() {
     let data = bucket("data");
     let put = |name: &str, body: &[u8], call: PutCall| send(body, handle.put(&data, &object(name), call));
     let headers = ObjectHeaders {
-        content: ContentHeaders { content_type: Some("text/plain".into()), ..ContentHeaders::default() },
+        content: ContentHeaders {
+            content_type: Some("text/plain; charset=utf-8".into()),
+            disposition: Some("inline".into()),
+            ..ContentHeaders::default()
+        },
         user: vec![("owner".into(), "mé".into())],
         ..ObjectHeaders::default()
     };
@@ -172,6 +203,9 @@ fn writes_return_the_generation() {
         let refused = put("c", b"new", on(&same(etag)));
         assert!(matches!(refused, Err(OriginError::Changed { .. })), "{refused:?}");
     }
+    let exists = ChangeConditions { if_match: Some("*".into()), if_none_match: None };
+    let refused = put("none", b"new", on(&exists));
+    assert!(matches!(refused, Err(OriginError::Changed { .. })), "{refused:?}");
     // The answer to the first try is lost. The second try finds the object that the first one wrote.
     google.server.fail("POST", Fault::Lose);
     let written = put("lost", b"new", on(&absent)).unwrap();
@@ -204,6 +238,9 @@ fn large_objects_are_uploaded_in_parts() {
         let part = PutCall { part: Some((upload.clone(), number)), ..call(body) };
         etags.push((number, send(body, handle.put(&data, &name, part)).unwrap().etag.unwrap()));
     }
+    let absent = ChangeConditions { if_none_match: Some("*".into()), if_match: None };
+    let refused = run(handle.complete_upload(&data, &name, upload.clone(), etags.clone(), absent));
+    assert_eq!(refused.unwrap_err().refusal(), Some((501, "NotImplemented")));
     let done = handle.complete_upload(&data, &name, upload, etags, ChangeConditions::default());
     let written = run(done).unwrap();
     let (resource, body) = google.object("data", name.as_str()).unwrap();

@@ -46,6 +46,15 @@ impl Google {
         resource["generation"].as_str().unwrap().to_owned()
     }
 
+    /// Sets a value of an object's metadata without a request. Its generation stays.
+    pub(crate) fn label(&self, name: &str, key: &str, value: &str) {
+        let mut state = self.state.lock().unwrap();
+        let (resource, _) = state.objects.get_mut(&("data".into(), name.into())).unwrap();
+        resource["metadata"][key] = value.into();
+        let before: u64 = resource["metageneration"].as_str().unwrap().parse().unwrap();
+        resource["metageneration"] = (before + 1).to_string().into();
+    }
+
     /// The resource and the bytes of an object.
     pub(crate) fn object(&self, bucket: &str, name: &str) -> Option<(Value, Vec<u8>)> {
         self.state.lock().unwrap().objects.get(&(bucket.to_owned(), name.to_owned())).cloned()
@@ -65,6 +74,7 @@ impl State {
         resource["bucket"] = bucket.into();
         resource["size"] = body.len().to_string().into();
         resource["generation"] = (1_700_000_000_000_000 + self.generation).to_string().into();
+        resource["metageneration"] = "1".into();
         resource["crc32c"] = hash(ChecksumKind::Crc32c).into();
         resource["md5Hash"] = hash(ChecksumKind::Md5).into();
         resource["updated"] = "2025-03-04T05:06:07.890Z".into();
@@ -174,6 +184,7 @@ fn answer(state: &mut State, asked: &Asked) -> Reply {
     }
 }
 
+/// A download has neither the user's metadata nor the object's own `Content-Disposition`.
 fn media(resource: &Value, body: Vec<u8>) -> Reply {
     let text = |name: &str| resource[name].as_str().unwrap_or_default().to_owned();
     let mut reply = Reply::new(200, body)
@@ -181,6 +192,7 @@ fn media(resource: &Value, body: Vec<u8>) -> Reply {
         .with("ETag", "CJ+=")
         .with("Last-Modified", "Tue, 04 Mar 2025 05:06:07 GMT")
         .with("x-goog-generation", text("generation"))
+        .with("x-goog-metageneration", text("metageneration"))
         .with("x-goog-hash", format!("crc32c={},md5={}", text("crc32c"), text("md5Hash")))
         .with("x-goog-stored-content-length", text("size"))
         .with("x-goog-storage-class", text("storageClass"));
@@ -192,9 +204,6 @@ fn media(resource: &Value, body: Vec<u8>) -> Reply {
         if resource[field].is_string() {
             reply = reply.with(name, text(field));
         }
-    }
-    for (name, value) in resource["metadata"].as_object().into_iter().flatten() {
-        reply = reply.with(&format!("x-goog-meta-{name}"), value.as_str().unwrap());
     }
     reply
 }
@@ -214,9 +223,16 @@ fn insert(state: &mut State, asked: &Asked, bucket: &str) -> Reply {
     if resource["md5Hash"].as_str().is_some_and(|sent| sent != md5) {
         return error(400, "invalid", "Provided MD5 hash doesn't match.");
     }
+    let head = String::from_utf8_lossy(&asked.body[next..begin]);
+    if resource["contentType"].as_str().is_some_and(|kind| !head.contains(&format!(": {kind}\r\n"))) {
+        return error(400, "invalid", "Content-Type of the upload does not match that of the metadata.");
+    }
     let there = state.objects.get(&(bucket.to_owned(), name.clone()));
     if !holds(asked, there.and_then(|(resource, _)| resource["generation"].as_str())) {
-        return error(412, "conditionNotMet", "precondition");
+        return match asked.param("ifGenerationNotMatch") {
+            "" => error(412, "conditionNotMet", "precondition"),
+            _ => Reply::new(304, ""),
+        };
     }
     Reply::new(200, state.store(bucket, &name, resource, body).to_string())
 }
@@ -249,7 +265,7 @@ fn list(state: &State, asked: &Asked, bucket: &str) -> Reply {
     Reply::new(200, json!({ "items": items, "prefixes": prefixes, "nextPageToken": next }).to_string())
 }
 
-/// Uploads in parts.
+/// Uploads in parts. Google ignores their conditions.
 fn part(state: &mut State, asked: &Asked, bucket: &str, name: &str) -> Reply {
     let id = asked.param("uploadId").to_owned();
     let gone = || Reply::new(404, "<Error><Code>NoSuchUpload</Code></Error>");
@@ -279,10 +295,6 @@ fn part(state: &mut State, asked: &Asked, bucket: &str, name: &str) -> Reply {
             }
         }
         _ => {
-            let there = state.objects.contains_key(&(bucket.to_owned(), name.to_owned()));
-            if asked.header("x-goog-if-generation-match") == "0" && there {
-                return Reply::new(412, "<Error><Code>PreconditionFailed</Code></Error>");
-            }
             let Some((resource, parts)) = state.uploads.remove(&id) else { return gone() };
             let resource = state.store(bucket, name, resource, parts.into_values().flatten().collect());
             Reply::new(

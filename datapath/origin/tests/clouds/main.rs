@@ -2,6 +2,7 @@
 
 #[path = "azure.rs"]
 mod azure;
+mod azure_listings;
 mod blobs;
 #[path = "gcs.rs"]
 mod gcs;

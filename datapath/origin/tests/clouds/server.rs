@@ -91,7 +91,7 @@ pub(crate) enum Fault {
 #[derive(Default)]
 struct Log {
     asked: Vec<String>,
-    /// Faults by the beginning of method and path.
+    /// Faults by the beginning of method, path and query.
     faults: Vec<(String, Fault)>,
 }
 
@@ -122,7 +122,7 @@ impl Server {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// Injects a fault into the next request whose method and path begin with `begins`, such as `GET /b`.
+    /// Injects a fault into the next request whose method, path and query begin with `begins`, such as `GET /b`.
     pub(crate) fn fail(&self, begins: &str, fault: Fault) {
         self.log.lock().unwrap().faults.push((begins.to_owned(), fault));
     }
@@ -171,6 +171,7 @@ fn serve(mut stream: &TcpStream, log: &Mutex<Log>, answer: &dyn Fn(&Asked) -> Re
         let fault = {
             let mut log = log.lock().unwrap();
             log.asked.push(line.clone());
+            let line = format!("{line}?{query}");
             let at = log.faults.iter().position(|(begins, _)| line.starts_with(begins));
             at.map(|at| log.faults.remove(at).1)
         };
