@@ -75,4 +75,18 @@ fn a_directory_is_read_and_imported() {
             .iter()
             .all(|name| world.ask(&format!("GET /s3/own/{name}"), &[], b"").body == content(1, BYTES))
     );
+
+    // Only a directory that HDFS misses in a bucket is an empty listing.
+    assert_eq!(world.names(&["hdfs://set/none/"]), [""; 0]);
+    let (sync, active) = (["cp", "-r", "hdfs://set/a/", "ais://own", "--all", "--sync"], &servers[1]);
+    active.fail("GET /webhdfs/v1/data/set/a/?", Fault::Answer(Reply::new(404, "no route")));
+    assert!(world.refused(&sync).contains("no route"));
+    for path in ["set/a/?", "set/?op=GETFILESTATUS"] {
+        active.fail(
+            &format!("GET /webhdfs/v1/data/{path}"),
+            Fault::Answer(exception(404, "FileNotFoundException")),
+        );
+    }
+    world.refused(&sync);
+    assert_eq!(world.names(&["ais://own"]), names);
 }

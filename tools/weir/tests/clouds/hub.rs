@@ -1,5 +1,7 @@
 //! The Hugging Face hub, played by two servers: the hub itself, and the one with its large files.
 
+use std::sync::{Arc, Mutex};
+
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -73,6 +75,40 @@ fn a_repository_is_listed_and_fetched_and_the_token_stays_at_the_hub() {
     assert_eq!(world.weir(&["get", "hf://models/me/net@refs%2Fpr%2F1/config.json", "-"]), "hi");
     assert_eq!([ask("GET", "me/set/none").status, ask("GET", "me").status], [404, 404]);
     assert!(ask("GET", "me/other/x").text().contains("does not exist, or"));
+}
+
+#[test]
+fn only_a_missing_directory_is_an_empty_listing() {
+    let code = Arc::new(Mutex::new(None::<&str>));
+    let shared = code.clone();
+    let hub = Server::start(move |asked| match *shared.lock().unwrap() {
+        Some(code) => Reply::new(404, "").with("X-Error-Code", code),
+        None if asked.path.starts_with("/api/") => {
+            Reply::new(200, r#"[{"type":"file","path":"a","size":2,"oid":"3"}]"#)
+        }
+        None => Reply::new(200, "hi").with("ETag", "\"3\"").in_range(asked),
+    });
+    let world = World::start(&format!("[[origins]]\nprovider = 'hf'\nendpoint = '{}'", hub.url()));
+    let sync = ["cp", "-r", "hf://datasets/me/set/", "ais://mine", "--all", "--sync"];
+    world.weir(&sync);
+    let imported = world.names(&["ais://mine"]);
+    assert_eq!(imported.len(), 1);
+    for (missing, words) in
+        [("RepoNotFound", "does not exist, or"), ("RevisionNotFound", "RevisionNotFound"), ("", "404")]
+    {
+        *code.lock().unwrap() = Some(missing);
+        for command in [&sync[..], &["ls", "hf://datasets/me/set/"], &["prefetch", "hf://datasets/me/set/"]] {
+            let complaint = world.refused(command);
+            assert!(complaint.contains(words), "{command:?}: {complaint}");
+        }
+        assert_eq!(world.names(&["ais://mine"]), imported);
+        for method in ["GET", "HEAD"] {
+            let read = world.ask(&format!("{method} /v1/objects/datasets/me/set/b?namespace=@hf"), &[], b"");
+            assert_eq!(read.status, 404, "{missing}: {}", read.text());
+        }
+    }
+    *code.lock().unwrap() = Some("EntryNotFound");
+    assert_eq!(world.names(&["hf://datasets/me/set/none/"]), [""; 0]);
 }
 
 #[test]

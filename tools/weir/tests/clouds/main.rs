@@ -13,14 +13,18 @@ mod server;
 mod attached;
 mod hdfs;
 mod hub;
+mod lake;
 mod ranges;
+mod uploads;
 mod web;
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 
 use blobs::Blobs;
 use google::Google;
 use nodes::{Answer, WEIR, ask, content, free_ports, until};
+use server::Server;
+use uploads::Upload;
 
 /// One node with these `[[origins]]`.
 struct World {
@@ -59,6 +63,14 @@ impl World {
         Self { port, dir, child }
     }
 
+    /// A node in front of one cloud, without credentials.
+    fn anonymous(provider: &str, server: &Server) -> Self {
+        let url = server.url();
+        Self::start(&format!(
+            "[[origins]]\nprovider = '{provider}'\nendpoint = '{url}'\ncredentials = 'anonymous'"
+        ))
+    }
+
     fn ask(&self, line: &str, fields: &[&str], body: &[u8]) -> Answer {
         ask(self.port, line, fields, body).unwrap()
     }
@@ -76,11 +88,22 @@ impl World {
 
     /// Runs `weir` with these arguments, and returns its output.
     fn weir(&self, arguments: &[&str]) -> String {
-        let mut command = Command::new(WEIR);
-        command.args(arguments).env("WEIR_ENDPOINT", format!("http://127.0.0.1:{}", self.port));
-        let done = command.current_dir(self.dir.path()).output().unwrap();
+        let done = self.run(arguments);
         assert!(done.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&done.stderr));
         String::from_utf8(done.stdout).unwrap()
+    }
+
+    /// Runs `weir` with arguments that must fail, and returns its complaint.
+    fn refused(&self, arguments: &[&str]) -> String {
+        let done = self.run(arguments);
+        assert!(!done.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&done.stdout));
+        String::from_utf8(done.stderr).unwrap()
+    }
+
+    fn run(&self, arguments: &[&str]) -> Output {
+        let mut command = Command::new(WEIR);
+        command.args(arguments).env("WEIR_ENDPOINT", format!("http://127.0.0.1:{}", self.port));
+        command.current_dir(self.dir.path()).output().unwrap()
     }
 }
 
@@ -110,14 +133,16 @@ fn google_cloud_storage_behind_a_node() {
     google.put("data", "ranged", &ranged);
     node.caches_ranges("/v1/objects/data/ranged?provider=gcp", &ranged);
 
-    // A cold read, then one from the copy.
+    // A cold read of the bytes and the resource, then one from the copy.
+    google.label("dir/large", "label", "cat");
     google.server.asked();
     for _ in 0..2 {
         let read = node.ask("GET /s3/data/dir/large", &[], b"");
         assert!(read.status == 200 && read.body == large, "{}", read.head);
+        assert_eq!(read.field("x-amz-meta-label"), Some("cat"));
     }
     let reads = google.server.asked();
-    assert_eq!(reads.iter().filter(|line| line.contains("dir%2Flarge")).count(), 1, "{reads:?}");
+    assert_eq!(reads.iter().filter(|line| line.contains("dir%2Flarge")).count(), 2, "{reads:?}");
     let range = node.ask("GET /v1/objects/data/dir/small?provider=gcp", &["Range: bytes=1-3"], b"");
     assert_eq!((range.status, range.text().as_str()), (206, "mal"));
     let head = node.ask("HEAD /s3/data/dir/small", &[], b"");
@@ -176,29 +201,12 @@ fn google_cloud_storage_behind_a_node() {
     assert_eq!(node.ask("GET /s3/data/new", &[], b"").status, 404);
 }
 
-/// Uploads an object in parts, and returns the answer to the completion.
-fn upload(node: &World, place: &str, parts: &[Vec<u8>]) -> Answer {
-    let begun = node.ask(&format!("POST {place}?uploads"), &["x-amz-meta-a-b: c"], b"").text();
-    let upload = begun.split_once("<UploadId>").unwrap().1.split_once('<').unwrap().0;
-    let part = |(number, body): (usize, &Vec<u8>)| {
-        let put = node.ask(&format!("PUT {place}?partNumber={number}&uploadId={upload}"), &[], body);
-        assert_eq!(put.status, 200, "{}", put.text());
-        format!("<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag></Part>", put.field("etag").unwrap())
-    };
-    let list: String = (1..).zip(parts).map(part).collect();
-    let complete = format!("<CompleteMultipartUpload>{list}</CompleteMultipartUpload>");
-    node.ask(&format!("POST {place}?uploadId={upload}"), &[], complete.as_bytes())
-}
-
 #[test]
 fn azure_blob_storage_behind_a_node() {
     let azure = Blobs::start();
     let old = content(1, 70_000);
     azure.put("data", "dir/old", &old);
-    let node = World::start(&format!(
-        "[[origins]]\nprovider = \"az\"\nendpoint = \"{}\"\ncredentials = \"anonymous\"\n",
-        azure.server.url()
-    ));
+    let node = World::anonymous("az", &azure.server);
     assert!(node.weir(&["ls", "az://data"]).contains("dir/old"));
     let ranged = content(5, ranges::BYTES);
     azure.put("data", "ranged", &ranged);
@@ -225,7 +233,7 @@ fn azure_blob_storage_behind_a_node() {
         assert!(azure.server.asked().is_empty(), "{name}: it is read from the copy");
     }
     let parts = [content(3, 5 << 20), content(4, 10)];
-    let done = upload(&node, "/s3/data/parts", &parts);
+    let done = Upload::of(&node, "/s3/data/parts", &parts).complete(&[]);
     assert_eq!(done.status, 200, "{}", done.text());
     assert!(azure.blob("data", "parts").unwrap().body == parts.concat());
     assert!(node.ask("GET /s3/data/parts", &[], b"").body == parts.concat());

@@ -102,3 +102,18 @@ fn every_node_is_a_proxy_for_allowed_servers_only() {
         assert_eq!(cluster.of(0, &line.replace("URL", &site.url()), &[field], b"").status, 501, "{line}");
     }
 }
+
+#[test]
+fn a_job_that_needs_a_listing_fails_and_deletes_nothing() {
+    let site = Server::start(|_| Reply::new(200, "file").with("ETag", "\"1\""));
+    let world = World::start(&format!(
+        "[[origins]]\nprovider = 'ht'\nendpoint = '{}/v1'\nbucket = 'web'",
+        site.url()
+    ));
+    world.weir(&["get", "ht://web/a", "-"]);
+    world.weir(&["cp", "ht://web", "ais://own"]);
+    world.weir(&["evict", "-r", "ht://web"]);
+    let complaint = world.refused(&["cp", "ht://web", "ais://own", "--all", "--sync"]);
+    assert!(complaint.contains("web servers have no listings"), "{complaint}");
+    assert_eq!(world.names(&["ais://own"]), ["a"]);
+}

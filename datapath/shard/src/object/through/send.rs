@@ -124,10 +124,13 @@ async fn send(
     let (disk, origins) = (place.volume().disk(), cold::origins(shard, place)?);
     let to = Destination { disk, origins, bucket: cold::remote_bucket(place), name: &place.name };
     match target {
-        Target::Object { size, headers, conditions } if size > limits::ORIGIN_PUT_BYTES_MAX => {
-            to.in_parts(source, size, *headers, conditions).await
-        }
         Target::Object { size, headers, conditions } => {
+            if size > limits::ORIGIN_PUT_BYTES_MAX && to.bucket.completes_on(&conditions) {
+                match to.in_parts(source, size, (*headers).clone(), conditions.clone()).await {
+                    Err(Failure::Origin(error)) if to.bucket.takes_whole_after(&error, size) => {}
+                    done => return done,
+                }
+            }
             let call = PutCall { bytes: size, md5, headers: *headers, conditions, part: None };
             to.put(source, 0, call, true).await
         }

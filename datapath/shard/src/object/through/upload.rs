@@ -4,9 +4,10 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures_util::future::OptionFuture;
 use weir_conn::Conn;
 use weir_disks::{RingDisk, RingFile};
-use weir_origin::{ChangeConditions, ObjectHeaders, OriginError};
+use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, Written};
 use weir_store::{Attrs, Etag, PartChoice, Prepared, Record, StoreError, UploadInfo, Writer};
 use weir_types::{ChecksumKind, reserved};
 
@@ -75,11 +76,15 @@ pub async fn finish_part(
         Some(outgoing) => outgoing.finish().await,
         None => send::prepared(shard, place, prepared, Target::Part { size: prepared.size, of: part }).await,
     };
-    Ok(written.map_err(|failure| of_upload(failure, id))?.etag.map(Etag::Text))
+    match written {
+        // The completion then misses this part at the origin, and sends the object from the parts on this target.
+        Err(Failure::Origin(error)) if cold::remote_bucket(place).has_lost_parts(&error) => Ok(None),
+        written => Ok(written.map_err(|failure| of_upload(failure, id))?.etag.map(Etag::Text)),
+    }
 }
 
-/// Completes an upload at the origin, then assembles the cached copy from the same parts. Returns the object's
-/// metadata.
+/// Completes an upload at the origin, then assembles the cached copy from the same parts. If the origin has lost the
+/// parts, or would not check the conditions, it gets the assembled object instead. Returns the object's metadata.
 pub async fn complete(
     shard: &Rc<Shard>,
     place: &Place,
@@ -91,11 +96,24 @@ pub async fn complete(
     let mut changing = Changing::begin(shard, place)?;
     changing.prepare_to_send().await?;
     let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
-    let done = origins.complete_upload(&remote, &place.name, id.clone(), parts.clone(), conditions).await;
-    let done = done.map_err(|error| of_upload(error.into(), id));
-    let written = changing.answered(done).await?;
-    let choice = parts.into_iter().map(|(number, etag)| PartChoice { number, etag: Some(etag) }).collect();
-    let record = match uploads::assemble(shard, place, &upload.id, choice, Seams::Kept).await {
+    let choice = || {
+        let choose =
+            |(number, etag): &(u32, String)| PartChoice { number: *number, etag: Some(etag.clone()) };
+        parts.iter().map(choose).collect()
+    };
+    let complete =
+        || origins.complete_upload(&remote, &place.name, id.clone(), parts.clone(), conditions.clone());
+    let done = OptionFuture::from(remote.completes_on(&conditions).then(complete)).await;
+    let done = match done.filter(|done| !done.as_ref().is_err_and(|error| remote.has_lost_parts(error))) {
+        Some(done) => done.map(|written| (written, None)).map_err(|error| of_upload(error.into(), id)),
+        None => Box::pin(send_assembled(shard, place, (upload, id), choice(), conditions)).await,
+    };
+    let (written, assembled) = changing.answered(done).await?;
+    let assembled = match assembled {
+        Some(prepared) => Ok(prepared),
+        None => uploads::assemble(shard, place, &upload.id, choice(), Seams::Kept).await,
+    };
+    let record = match assembled {
         Ok(prepared) => changing.keep(prepared, attrs, written, Some(upload.id.clone())).await,
         Err(failure) => {
             tracing::warn!(name = %place.name, "the uploaded object has no copy: {failure}");
@@ -109,6 +127,32 @@ pub async fn complete(
         tracing::debug!(name = %place.name, "the parts of an upload are left here: {failure}");
     }
     Ok(record)
+}
+
+/// Assembles an upload, and writes the result to the origin in place of the upload `id` there.
+async fn send_assembled(
+    shard: &Shard,
+    place: &Place,
+    (upload, id): (&UploadInfo, String),
+    choice: Vec<PartChoice>,
+    conditions: ChangeConditions,
+) -> Result<(Written, Option<Prepared<RingFile>>), Failure> {
+    let prepared = uploads::assemble(shard, place, &upload.id, choice, Seams::Kept).await?;
+    let Record { custom, content, .. } = &upload.record;
+    let value = |key| reserved::value(custom, key).map(str::to_owned);
+    let headers = super::headers(
+        custom,
+        content,
+        value(reserved::TAGS).unwrap_or_default(),
+        value(cold::STORAGE_CLASS),
+    );
+    let target = Target::Object { size: prepared.size, headers: Box::new(headers), conditions };
+    let origins = cold::origins(shard, place)?;
+    let written = send::prepared(shard, place, &prepared, target).await?;
+    if let Err(error) = origins.abort_upload(&cold::remote_bucket(place), &place.name, id).await {
+        tracing::warn!("an upload is left at its origin: {error}");
+    }
+    Ok((written, Some(prepared)))
 }
 
 /// Aborts an upload here and, for a remote bucket, at its origin.
