@@ -10,42 +10,17 @@
 mod gone;
 
 use futures_util::{Stream, StreamExt, stream};
-use weir_cluster::{ClusterView, CopyOrder, Job, Selection};
+use weir_cluster::{CopyOrder, Selection};
 use weir_store::{ListQuery, ListedObject};
 use weir_types::limits::JOB_COPIES_MAX;
 use weir_types::{ObjectName, Template};
 
-use super::Progress;
 use super::origin_names::Stretch;
 use super::share::Share;
 use super::shared_listing::Listed;
 use super::step::{Outcome, What};
 use super::walk::PAGE;
 use crate::etl::Transform;
-
-/// Fails the part if the owners changed while it ran, because an object may have been missed. It may have
-/// moved before its old owner copied it. Its new owner may have passed its name by then, or may have no part.
-pub(super) fn expect_same_owners(view: &ClusterView, job: &Job, progress: &Progress) {
-    let follows_owners = view.bmd.owners_version(&job.order).is_some();
-    if progress.is_over() || follows_owners || (job.has_owners_of(&view.smap) && !moved_since(view, job)) {
-        return;
-    }
-    let joined = view.smap.active_targets().find(|target| !job.parts.contains_key(&target.id));
-    let what = joined.map_or_else(
-        || "owners of objects changed meanwhile".to_owned(),
-        |target| format!("{target} joined meanwhile"),
-    );
-    progress.fail(format!("{what}, so objects may be missing: start the job again"));
-}
-
-/// Whether a rebalance to new owners began after the job did. A repeated rebalance to the same owners does
-/// not count.
-fn moved_since(view: &ClusterView, job: &Job) -> bool {
-    let is_later = |other: &Job| other.started_ns > job.started_ns;
-    let begun = view.jobs.iter().filter(|other| is_later(other)).filter_map(|other| other.order.rebalances());
-    let mut versions = begun.chain(view.moving.iter().map(|moving| moving.version));
-    versions.any(|version| view.jobs.rebalances_to(version).all(|other| is_later(other)))
-}
 
 /// Carries out a part of a job that copies or transforms objects.
 pub(super) async fn objects(share: &Share<'_>, order: &CopyOrder) {
