@@ -40,7 +40,7 @@ fn every_user_of_a_listing_gets_all_files() {
     };
     check();
     node.weir(&["prefetch", "-r", "az://data"]);
-    assert_eq!(node.names(&["az://data", "--cached"]), all);
+    assert_eq!(node.names(&["az://data", "--cached", "--props", "name,size"]), all);
     assert_eq!(node.weir(&["ls", "--diff", "az://data"]), "");
     node.weir(&["cp", "az://data", "ais://copy", "--all", "--sync"]);
     assert_eq!(node.names(&["ais://copy"]), all);
