@@ -79,7 +79,7 @@ def must_complete(stage, row, event, when):
     if event == "away":
         return when == "before" and stage.is_protected and not row.needs_all
     if event == "lost":
-        return when == "before" and (stage.is_protected or stage.kind == "remote") and row.name != "copy_bucket"
+        return when == "before" and (stage.is_protected or stage.kind == "remote")
     return when == "before"
 
 

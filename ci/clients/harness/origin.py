@@ -145,6 +145,8 @@ async def answer(state, writer, method, target, headers, body):
         state.admit(headers)
         bucket, _, key = path[1:].partition("/")
         bucket, key = urllib.parse.unquote(bucket), urllib.parse.unquote(key)
+        if method == "GET" and key and "tagging" in params:
+            raise Reply(200, body="<Tagging><TagSet/></Tagging>")
         if method in ("GET", "HEAD") and key:
             return await serve_object(state, writer, method, bucket, key, headers)
         raise bucket_or_put(state, method, bucket, key, params, headers, body)
