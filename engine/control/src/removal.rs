@@ -8,7 +8,8 @@
 //!
 //! A target carries out one removal at a time, and checks the mark again before it begins. So a removal that
 //! was requested before the mark was cleared cannot delete data of a new bucket with the same name. While a
-//! target is away, the name does not become free, and no bucket with that name can be created.
+//! target is away, the name does not become free, and no bucket with that name can be created. Only a remote bucket
+//! does not wait for a target in maintenance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -63,6 +64,17 @@ impl Removals {
     }
 }
 
+/// Whether a target may have data of a removed bucket. A target in maintenance has given its cached copies up, but it
+/// may still have replicas: the view does not say whether a removed bucket was protected.
+fn may_have_data(view: &ClusterView, bucket: &Bucket, target: &Node) -> bool {
+    !bucket.is_remote() || may_hold(view, bucket, target)
+}
+
+/// Whether the name of a removed bucket cannot become free before a target is back.
+fn waits_for_return(view: &ClusterView, bucket: &Bucket) -> bool {
+    view.smap.targets.values().any(|target| !target.is_here() && may_have_data(view, bucket, target))
+}
+
 impl Core {
     /// Whether no target holds an object of the bucket.
     pub(crate) async fn is_empty(&self, bucket: &Bucket) -> Result<bool, ControlError> {
@@ -95,8 +107,10 @@ impl Core {
         let begin = runtime::now();
         loop {
             let view = self.view()?;
-            let all_here = view.smap.targets.values().all(Node::is_here);
-            if !view.bmd.removing().contains(bucket) || !all_here || runtime::since(begin) > WAIT_MAX {
+            if !view.bmd.removing().contains(bucket)
+                || waits_for_return(&view, bucket)
+                || runtime::since(begin) > WAIT_MAX
+            {
                 return Ok(());
             }
             runtime::sleep(LOOK / 10).await;
@@ -116,17 +130,19 @@ impl Core {
                 continue;
             }
             marked.retain(|bucket, _| view.bmd.removing().contains(bucket));
-            let all_here = view.smap.targets.values().all(Node::is_here);
-            waiting.retain(|bucket| !all_here && view.bmd.removing().contains(bucket));
-            let is_here = |_: &ClusterView, target: &Node| all_here || target.is_here();
+            waiting.retain(|bucket| view.bmd.removing().contains(bucket) && waits_for_return(&view, bucket));
             for bucket in view.bmd.removing() {
+                let waits = waits_for_return(&view, bucket);
+                let is_asked = |now: &ClusterView, target: &Node| {
+                    target.is_here() || (!waits && may_have_data(now, bucket, target))
+                };
                 let since = *marked.entry(bucket.clone()).or_insert_with(runtime::now);
                 let is_over = match view.bmd.get(bucket) {
                     Some(_) if view.jobs.renaming(bucket).is_some() => false,
                     Some(_) => runtime::since(since) > MARKED_MAX,
                     None if waiting.contains(bucket) => false,
-                    None => match self.at_targets(is_here, bucket, PeerCall::RemoveData).await {
-                        Ok(_) if all_here => true,
+                    None => match self.at_targets(is_asked, bucket, PeerCall::RemoveData).await {
+                        Ok(_) if !waits => true,
                         Ok(_) => {
                             tracing::info!("the name of {bucket} is free when every target is back");
                             waiting.insert(bucket.clone());
