@@ -28,8 +28,8 @@ def tar(files):
     return packed.getvalue()
 
 
-# Every object is a shard with one sample, so that any job can take it.
-SHARDS = {f"in-{n:02}.tar": tar({f"sample-{n:02}.txt": f"sample {n}\n".encode() * 100}) for n in range(OBJECTS)}
+# Every object is a shard with one sample, so that any job can take it. The first three are large enough for slices.
+SHARDS = {f"in-{n:02}.tar": tar({f"sample-{n:02}.txt": f"sample {n}\n".encode() * (30_000 if n < 3 else 100)}) for n in range(OBJECTS)}
 
 
 class Bucket(collections.namedtuple("Bucket", "name provider")):
@@ -59,7 +59,7 @@ class Stage(Losses):
     def __init__(self, base, kind):
         self.kind, self.origin, self.files_in = kind, Origin(), base / "files"
         self.files_in.mkdir(parents=True)
-        scheme, targets = ("2+1", 6) if kind == "slices" else ("2 copies", 4)
+        scheme, targets = ("3+2", 7) if kind == "slices" else ("2 copies", 4)
         super().__init__(base, scheme, targets, tmpfs_mib=256, shards=1, mountpaths=2 if kind == "mirrored" else 1,
                          origins=[self.origin.url], promote_dirs=[self.files_in], etl={"enable": True, "commands": True, "workers": 1})
         # Dozens of jobs begin at once. On a busy disk, the gateway would not agree on all of them in time.
