@@ -2,8 +2,8 @@
 
 use regex::bytes::{Regex, RegexBuilder};
 
-use weir_types::folded_classes;
 use weir_types::limits::REQUEST_LINE_BYTES_MAX;
+use weir_types::{folded_classes, large_classes};
 
 use crate::ArchiveError;
 
@@ -12,6 +12,9 @@ const EXPRESSION_BYTES_MAX: usize = 1 << 20;
 
 /// Classes in an expression that ignores case. Each may take 5 ms to compile.
 const FOLDED_CLASSES_MAX: usize = 16;
+
+/// Large Unicode classes in an expression. More would not fit into [`EXPRESSION_BYTES_MAX`].
+const LARGE_CLASSES_MAX: usize = 128;
 
 /// Which members a client wants.
 #[derive(Clone, Debug)]
@@ -70,6 +73,10 @@ fn compile(text: &str) -> Result<Regex, String> {
     if text.len() > REQUEST_LINE_BYTES_MAX {
         return Err(format!("{} bytes: expected at most {REQUEST_LINE_BYTES_MAX}", text.len()));
     }
+    let large = large_classes(text);
+    if large > LARGE_CLASSES_MAX {
+        return Err(format!("{large} classes such as \\w: expected at most {LARGE_CLASSES_MAX}"));
+    }
     let classes = folded_classes(text);
     if classes > FOLDED_CLASSES_MAX {
         return Err(format!("{classes} classes with the flag i: expected at most {FOLDED_CLASSES_MAX}"));
@@ -112,7 +119,7 @@ mod tests {
         check("wdskey", "d.x/a", "d.x/a", true);
         assert!(Pattern::new("regexp", &"[a-z]".repeat(100)).is_ok());
         assert!(Pattern::new("regexp", "(?i)[a-z]+[.]JPG").unwrap().fits(b"A.jpg"));
-        for costly in [format!("(?si){}", r"[\s\S]".repeat(17)), "a".repeat(10_000)] {
+        for costly in [format!("(?si){}", r"[\s\S]".repeat(17)), "a".repeat(10_000), r"\W".repeat(129)] {
             assert!(Pattern::new("regexp", &costly).unwrap_err().to_string().contains("expected at most"));
         }
         assert!(matches!(Pattern::new("glob", "x"), Err(ArchiveError::Mode(_))));

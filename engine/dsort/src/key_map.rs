@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use regex::{RegexSet, RegexSetBuilder};
 use serde::de::IgnoredAny;
-use weir_types::folded_classes;
-use weir_types::limits::REQUEST_LINE_BYTES_MAX;
+use weir_types::{folded_classes, large_classes};
 
 use crate::{OutputNames, SortError};
 
@@ -15,7 +14,7 @@ const EXPRESSIONS_BYTES_MAX: usize = 256 << 20;
 const KEYS_MAX: usize = 1 << 20;
 /// Bytes of all keys. More would not fit into [`EXPRESSIONS_BYTES_MAX`].
 const KEYS_BYTES_MAX: usize = 8 << 20;
-/// Bytes of the keys that are compiled together. Meanwhile the compiler needs a hundred times as much, or more for classes.
+/// Bytes of the keys that are compiled together. Meanwhile the compiler needs a hundred times as much.
 const SET_BYTES: usize = 32 << 10;
 /// Classes in all keys that ignore case. Each may take 5 ms to compile.
 const FOLDED_CLASSES_MAX: usize = 1024;
@@ -125,10 +124,9 @@ impl Building {
     fn add(&mut self, key: String, group: u32) -> Result<(), SortError> {
         self.bytes += weight(&key);
         self.folded_classes += folded_classes(&key);
-        if key.len() > REQUEST_LINE_BYTES_MAX {
+        if weight(&key) > SET_BYTES {
             return Err(bad(format!(
-                "a key of {} bytes: expected at most {REQUEST_LINE_BYTES_MAX}",
-                key.len()
+                "the key {key:.SHOWN$}... is too long: expected at most {SET_BYTES} bytes, and 127 classes such as \\w"
             )));
         }
         if self.keys.len() >= KEYS_MAX || self.bytes > KEYS_BYTES_MAX {
@@ -161,9 +159,9 @@ impl Building {
     }
 }
 
-/// The bytes that a key counts as. An empty key takes memory too.
+/// The bytes that a key counts as. An empty key takes memory too, and a large class as much as 256 letters.
 fn weight(key: &str) -> usize {
-    key.len() + 1
+    key.len() + 1 + 256 * large_classes(key)
 }
 
 fn bad(what: impl ToString) -> SortError {

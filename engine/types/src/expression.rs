@@ -10,3 +10,8 @@ pub fn folded_classes(expression: &str) -> usize {
     }
     ["[", r"\p", r"\P", "&&", "--", "~~"].iter().map(|mark| expression.matches(mark).count()).sum()
 }
+
+/// An upper bound for the large Unicode classes, such as `\w`. The compiler holds up to 25 KiB for each.
+pub fn large_classes(expression: &str) -> usize {
+    [r"\w", r"\W", r"\p", r"\P"].iter().map(|mark| expression.matches(mark).count()).sum()
+}

@@ -29,7 +29,7 @@ pub use cache_counts::{CacheCounts, CacheTally};
 pub use checksum::{Checksum, ChecksumKind};
 pub use combine::combine_crc;
 pub use custom::{CustomMeta, CustomMetaError, RESERVED_META_PREFIX};
-pub use expression::folded_classes;
+pub use expression::{folded_classes, large_classes};
 pub use object::{ObjectName, ObjectNameError};
 pub use origin::{OriginKind, web_bucket, web_server};
 pub use range::{ByteRange, RangeError, RangeSpec};
