@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use weir_store::sim::{Crash, SimDisk, block_on};
+use weir_store::sim::{Crash, SimDisk, block_on, is_block_of_names, is_journal_batch};
 use weir_store::{
     Attach, Attrs, BootId, Change, Committer, Disk as _, DiskPath, Durability, Expected, Identity, ListQuery,
     Mountpath, MountpathOptions, Put, Record, Request, StoreError, Terms, WriteOptions,
@@ -58,6 +58,20 @@ pub(crate) fn disk(damage: &[u8]) -> bool {
         disk.flip_bit(&path, usize::from(u16::from_le_bytes([*low, *high])) % bytes.len());
     }
     block_on(read_all(&disk)).is_ok()
+}
+
+/// A batch of the journal, or a block of the index of names.
+pub(crate) fn block(bytes: &[u8]) -> bool {
+    is_journal_batch(bytes) | is_block_of_names(bytes)
+}
+
+pub(crate) fn blocks() -> Vec<Vec<u8>> {
+    let files = FILLED.with(SimDisk::files);
+    let batch = files.values().flat_map(|file| file.chunks(512)).find(|sector| is_journal_batch(sector));
+    vec![
+        batch.expect("a batch fits into a sector").to_vec(),
+        b"\0\0\x02\0\x01\0ab!\x01\0\x01\0\xff\xffc".to_vec(),
+    ]
 }
 
 /// Each seed damages one byte twice, which leaves the disk intact.
@@ -121,7 +135,10 @@ async fn filled() -> Result<SimDisk, StoreError> {
         if number < WRITTEN_BACK {
             while committer.write_back_some(64).await {}
             committer.do_housekeeping(|| true).await;
-            committer.save_names().await;
+            while committer.is_saving_names() {
+                committer.save_names().await;
+                committer.do_housekeeping(|| true).await;
+            }
         }
     }
     Ok(disk)

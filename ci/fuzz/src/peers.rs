@@ -1,6 +1,6 @@
-//! Messages of other nodes and of transformers: commands of the log, rows of listings, and the heads of frames.
+//! Messages of other nodes and of transformers: calls, snapshots, rows of listings, and the heads of frames.
 
-use weir_control::Command;
+use weir_control::{Command, is_peer_message};
 use weir_etl::Frame;
 use weir_store::{Record, Rows};
 use weir_types::{Bucket, BucketName, Provider};
@@ -8,12 +8,13 @@ use weir_types::{Bucket, BucketName, Provider};
 pub(crate) fn message(bytes: &[u8]) -> bool {
     let rows = Rows::from_bytes(bytes.to_vec())
         .is_some_and(|rows| rows.iter().filter(|row| row.object().is_ok()).count() == rows.len());
-    rows | postcard::from_bytes::<Command>(bytes).is_ok() | Frame::read(bytes).is_some()
+    rows | is_peer_message(bytes) | Frame::read(bytes).is_some()
 }
 
 pub(crate) fn messages() -> Vec<Vec<u8>> {
     let bucket = Bucket::global(Provider::Ais, BucketName::new("b").expect("the name is valid"));
-    let command = postcard::to_stdvec(&Command::DestroyBucket { bucket, bid: Some(7) });
+    // The request that proposes a command has the number 5.
+    let command = postcard::to_stdvec(&(5u8, Command::DestroyBucket { bucket, bid: Some(7) }));
     let mut rows = Rows::default();
     for name in ["a", "d/ü"] {
         rows.push_record(name, 0, &Record { size: 5, ..Record::default() });

@@ -23,6 +23,7 @@ pub(crate) fn costly_maps(size: usize) -> Vec<Vec<u8>> {
             ["[", r#"{"":0},"#, "0]"],
             [long_template.as_str(), r#""a","#, r#""a"]}"#],
             ["", r"\w", ",a-%d"],
+            ["", "\\W\\W\\W\\W\\W\\W\\W\\W,a-%d\n", ""],
             ["(?i)", r"[\s\S]", ",a-%d"],
         ],
     )

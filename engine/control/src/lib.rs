@@ -58,6 +58,7 @@ pub use handle::ControlHandle;
 pub use jobs::{MakeCall, Missing, ReadCall, ReadWhat, Unread};
 pub use log::{LogLine, LogTail};
 pub use metrics_text::metric_label;
+pub use peers::is_peer_message;
 pub use raft::command::{Applied, Command, Refused};
 pub use raft::recovery::{
     AllowedGaps, DiskFacts, FoundBucket, PROCEDURE, RecoveryError, Restored, SAVED_BYTES_MAX, Saved, restore,

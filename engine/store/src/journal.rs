@@ -15,7 +15,7 @@ use crate::{BootId, Buffer, CommitId, Disk, DiskError, DiskErrorKind, DiskPath};
 
 mod backlog;
 mod earlier;
-mod format;
+pub(crate) mod format;
 mod resume;
 mod segment;
 

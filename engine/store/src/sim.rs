@@ -19,6 +19,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
+/// Parses a batch of a journal without its checksum, which a fuzzer could not get past. Returns whether it is valid.
+pub fn is_journal_batch(bytes: &[u8]) -> bool {
+    crate::journal::format::is_batch(bytes)
+}
+
+/// The same for the rows in one block of the index of names.
+pub fn is_block_of_names(rows: &[u8]) -> bool {
+    let mut position = crate::sorted::block::Position::default();
+    loop {
+        match position.advance(rows) {
+            Ok(true) => {}
+            end => return end.is_ok(),
+        }
+    }
+}
+
 /// Polls without a wake-up after which a future counts as hanging.
 const IDLE_POLLS_MAX: u64 = 50_000_000;
 

@@ -23,7 +23,7 @@ use weir_types::{Bucket, ObjectName};
 use crate::Record;
 use crate::list::facts;
 
-mod block;
+pub(crate) mod block;
 mod build;
 mod changes;
 mod filter;

@@ -23,3 +23,10 @@ const PATH: &str = "/weir/peer";
 fn now_ms() -> u64 {
     crate::now_ns() / 1_000_000
 }
+
+/// Whether the bytes are a request or an answer of a node, or a snapshot of the replicated state. For fuzzing.
+pub fn is_peer_message(bytes: &[u8]) -> bool {
+    postcard::from_bytes::<PeerCall>(bytes).is_ok()
+        | postcard::from_bytes::<PeerAnswer>(bytes).is_ok()
+        | crate::raft::state::State::decode(bytes).is_ok()
+}

@@ -187,6 +187,13 @@ pub(super) fn read(bytes: &[u8], place: Place, bytes_max: usize, checks: Checks)
     decode(batch, checks).map_or(Read::End, |found| Read::Batch(found, length.next_multiple_of(BLOCK_BYTES)))
 }
 
+/// Whether the bytes begin with a batch, whatever its checksum and position.
+#[cfg(any(test, feature = "sim"))]
+pub(crate) fn is_batch(bytes: &[u8]) -> bool {
+    let (place, checks) = (Place { segment: 0, number: 0 }, Checks { sum: false, place: false });
+    matches!(read(bytes, place, bytes.len(), checks), Read::Batch(..))
+}
+
 fn stated_length(bytes: &[u8], place: Place, checks: Checks) -> Option<usize> {
     bytes.starts_with(&BATCH_MAGIC).then_some(())?;
     let segment = u64::from_le_bytes(array(bytes, 8)?);
