@@ -176,9 +176,10 @@ pub fn failure(failure: Failure) -> CopyFailure {
         Failure::Peer { .. } | Failure::Transform(EtlError::Busy(_)) => true,
         Failure::Place(PlaceError::Elsewhere(_) | PlaceError::MarkedAway) => true,
         Failure::Place(PlaceError::NoTarget | PlaceError::NoDisk) => true,
-        // The name got another owner between the placement and the commit. `StoreError::Replicas` is final: the
-        // owner has already retried, and a job would retry a replica's lasting refusal without end.
-        Failure::Store(error) => matches!(error, StoreError::NoLease | StoreError::NotOwner),
+        // The name got another owner between the placement and the commit.
+        Failure::Store(StoreError::NoLease | StoreError::NotOwner) => true,
+        // A target of a replica may be about to be replaced. Its refusal may also last, so jobs limit their retries.
+        Failure::Store(StoreError::Replicas(_)) => true,
         _ => false,
     };
     if passes { CopyFailure::Later(text) } else { CopyFailure::Never(text) }
@@ -189,8 +190,6 @@ pub fn failure(failure: Failure) -> CopyFailure {
 pub(crate) fn failure_of_copy(error: Failure) -> CopyFailure {
     match &error {
         Failure::Origin(origin) if origin.is_passing() => CopyFailure::Later(error.to_string()),
-        // A target of a replica may be about to be replaced. Jobs on protected buckets limit their retries.
-        Failure::Store(StoreError::Replicas(_)) => CopyFailure::Later(error.to_string()),
         // The owner of the copy could not write it to its origin.
         Failure::Peer { error: LinkError::Answered(502 | 504), .. } => CopyFailure::Later(error.to_string()),
         _ => failure(error),
@@ -215,9 +214,8 @@ mod tests {
         let answered = |status| Failure::Peer { node: "t1".into(), error: LinkError::Answered(status) };
         check(answered(503), true);
         check(answered(507), false);
-        for of_copy in [answered(502), Failure::Store(StoreError::Replicas("no lease".into()))] {
-            assert!(matches!(failure_of_copy(of_copy), CopyFailure::Later(_)));
-        }
+        check(Failure::Store(StoreError::Replicas("no lease".into())), true);
+        assert!(matches!(failure_of_copy(answered(502)), CopyFailure::Later(_)));
         check(Failure::Store(StoreError::Poisoned("EIO".into())), false);
         check(Failure::Place(PlaceError::Masked), false);
     }
