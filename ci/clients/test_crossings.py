@@ -80,7 +80,8 @@ def must_complete(stage, row, event, when):
         return when == "before" and stage.is_protected and not row.needs_all
     if event == "lost":
         return when == "before" and (stage.is_protected or stage.kind == "remote")
-    return when == "before"
+    # An inventory stays in the state directory of its target, also in maintenance.
+    return when == "before" and (event, row.name) != ("maintenance", "inventory")
 
 
 def play(stage, cells, event, when):
