@@ -1,7 +1,7 @@
 //! Checks that this version opens the data and state of released versions, with every object, listing, property and
 //! setting.
 //!
-//! Each archive here has the directories of four nodes, which were killed while small changes were only in their
+//! Each archive here has the directories of four or seven nodes, which were killed while small changes were only in their
 //! journals. It also has the answers that the older version gave after a restart.
 //! `cargo xtask upgrade --record REVISION` makes such an archive.
 
@@ -11,6 +11,7 @@ mod nodes;
 #[path = "../../../../datapath/origin/tests/support/origin.rs"]
 mod origin;
 mod record;
+mod second;
 #[path = "../signed/mod.rs"]
 mod signed;
 mod world;
@@ -21,7 +22,10 @@ use std::process::Command;
 use answers::Recorded;
 use nodes::WEIR;
 use record::{Begun, text};
-use world::{NODES, World};
+use world::World;
+
+/// The archive of the first release.
+const FIRST: &str = "d10e579.tar.gz";
 
 /// The directory of the archives.
 fn archives() -> PathBuf {
@@ -45,7 +49,7 @@ fn unpack(archive: &Path, dir: &Path) {
 #[test]
 fn data_of_released_versions_opens() {
     // One after the other, because the stored nodes have fixed addresses.
-    ["d10e579.tar.gz", "14351e95.tar.gz"].into_iter().for_each(opens);
+    [FIRST, "14351e95.tar.gz"].into_iter().for_each(opens);
 }
 
 fn opens(archive: &str) {
@@ -67,9 +71,12 @@ fn opens(archive: &str) {
     world.restart();
     compare(&world, "second start");
     begun.iter().for_each(|begun| begun.complete(&world));
-    for node in [0, NODES.len() - 1] {
+    for node in [0, world.nodes.len() - 1] {
         let new = text("new", 100);
         assert_eq!(world.of(node, "PUT /data/new", &[], &new).status, 200);
         assert_eq!(world.of(node, "GET /data/new", &[], b"").body, new);
+    }
+    if archive != FIRST {
+        second::check(&mut world);
     }
 }

@@ -11,6 +11,7 @@ use sha2::{Digest, Sha256};
 
 use crate::answers::Recorded;
 use crate::world::{ALONE, NODES, World, configure};
+use crate::{FIRST, second};
 
 /// Bytes that stand for themselves in the path of a signed request.
 const PATH: AsciiSet = NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -65,7 +66,7 @@ fn buckets() -> [(&'static str, Value, Value); 6] {
 
 /// Whether the archive is that of the first version.
 fn is_first() -> bool {
-    std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| archive.ends_with("d10e579.tar.gz"))
+    std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| archive.ends_with(FIRST))
 }
 
 /// Settings of the cluster. The first version also accepts settings that have no effect.
@@ -144,7 +145,7 @@ fn encoded(name: &str) -> String {
 }
 
 /// Sends a change that must succeed.
-fn change(world: &World, node: usize, line: &str, fields: &[&str], body: &[u8]) {
+pub(crate) fn change(world: &World, node: usize, line: &str, fields: &[&str], body: &[u8]) {
     let answer = world.of(node, line, fields, body);
     assert!([200, 204].contains(&answer.status), "{node}: {line}: {}", answer.text());
 }
@@ -283,9 +284,12 @@ fn record() {
         |name: &str| PathBuf::from(std::env::var_os(name).unwrap_or_else(|| panic!("{name} is not set")));
     let (program, archive) = (given("WEIR_OLD"), given("WEIR_ARCHIVE"));
     let (dir, kept) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    configure(dir.path());
+    configure(dir.path(), if is_first() { &NODES[..4] } else { &NODES });
     let mut world = World::start(dir.path(), &program);
     let begun = [store(&world, ALONE), store(&world, 1)];
+    if !is_first() {
+        second::store(&world, tempfile::tempdir().unwrap().path());
+    }
     hurry(&world);
     world.stop("KILL");
     assert!(pending(dir.path()), "all changes were in their files already: try again");
@@ -295,7 +299,11 @@ fn record() {
     assert!(copy.status().unwrap().success());
 
     world.restart();
-    let answers: Vec<Recorded> = [ALONE, 2].into_iter().flat_map(|node| ask_for_all(&world, node)).collect();
+    let mut answers: Vec<Recorded> =
+        [ALONE, 2].into_iter().flat_map(|node| ask_for_all(&world, node)).collect();
+    if !is_first() {
+        answers.extend(second::ask_for_all(&world));
+    }
     std::fs::write(kept.path().join("answers.json"), serde_json::to_vec_pretty(&answers).unwrap()).unwrap();
     std::fs::write(kept.path().join("begun.json"), serde_json::to_vec(&begun).unwrap()).unwrap();
     let mut tar = Command::new("tar");

@@ -1,5 +1,5 @@
-//! Four nodes on the directories of an archive: one node by itself that asks for credentials, and a cluster of three
-//! processes that does not.
+//! The nodes on the directories of an archive: one node by itself that asks for credentials, and a cluster that does
+//! not.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -15,14 +15,16 @@ const HOST: &str = "127.52.0.1";
 /// The origin of the remote bucket. Only one process can have the port, so tests in other processes wait for their
 /// turn.
 const ORIGIN: u16 = 14_900;
-/// The standalone node, and the three nodes of the cluster.
-pub(crate) const NODES: [&str; 4] = ["alone", "n0", "n1", "n2"];
+/// The standalone node, and the nodes of the cluster. The first release had no slices, so its archive lacks the last three.
+pub(crate) const NODES: [&str; 7] = ["alone", "n0", "n1", "n2", "n3", "n4", "n5"];
 pub(crate) const ALONE: usize = 0;
 /// An access key in the configuration of the standalone node.
 const KEY: (&str, &str) = ("trainer", "a secret of that time");
 
 pub(crate) struct World {
     pub(crate) dir: PathBuf,
+    /// Those of [`NODES`] that the directory has.
+    pub(crate) nodes: Vec<&'static str>,
     program: PathBuf,
     pub(crate) origin: &'static FaultOrigin,
     ports: [u16; NODES.len()],
@@ -30,10 +32,10 @@ pub(crate) struct World {
     bearer: String,
 }
 
-/// Writes the configuration of all nodes, and makes their directories.
-pub(crate) fn configure(dir: &Path) {
+/// Writes the configuration of these nodes, and makes their directories.
+pub(crate) fn configure(dir: &Path, nodes: &[&str]) {
     std::fs::write(dir.join("secret"), "the secret of this cluster\n").unwrap();
-    for (i, name) in NODES.iter().enumerate() {
+    for (i, name) in nodes.iter().enumerate() {
         for part in ["state", "disks/0", "disks/1"] {
             std::fs::create_dir_all(dir.join(name).join(part)).unwrap();
         }
@@ -66,6 +68,7 @@ impl World {
         let first = free_ports(NODES.len() as u16);
         let mut world = Self {
             dir: dir.to_owned(),
+            nodes: NODES.into_iter().filter(|name| dir.join(name).exists()).collect(),
             program: program.to_owned(),
             origin: &SERVER,
             ports: std::array::from_fn(|i| first + i as u16),
@@ -77,7 +80,7 @@ impl World {
     }
 
     fn run(&mut self) {
-        for (name, port) in NODES.iter().zip(self.ports) {
+        for (name, port) in self.nodes.iter().zip(self.ports) {
             let mut command = Command::new(&self.program);
             command.args(["serve", "--config", "weir.toml", "--no-pin", "--shards", "1", "--log", "error"]);
             command.arg(format!("--listen=127.0.0.1:{port}")).current_dir(self.dir.join(name));
@@ -89,7 +92,7 @@ impl World {
         let token = Command::new(&self.program).args(["token", "--key-file"]).arg(key).output().unwrap();
         assert!(token.status.success(), "{token:?}");
         self.bearer = format!("Authorization: Bearer {}", String::from_utf8(token.stdout).unwrap().trim());
-        for node in 0..NODES.len() {
+        for node in 0..self.nodes.len() {
             until("the node is ready", || {
                 let ready = self.ask(node, "GET /v1/health?prr=true", &[], b"")?;
                 (ready.status == 200).then_some(())
@@ -108,6 +111,12 @@ impl World {
         }
     }
 
+    pub(crate) fn kill_last(&mut self) {
+        let mut last = self.running.pop().unwrap();
+        last.kill().unwrap();
+        last.wait().unwrap();
+    }
+
     pub(crate) fn restart(&mut self) {
         self.stop("TERM");
         self.run();
@@ -115,13 +124,22 @@ impl World {
 
     /// Sends a request once, with the credential that the node asks for. Names in `fields` are in lower case.
     pub(crate) fn ask(&self, node: usize, line: &str, fields: &[&str], body: &[u8]) -> Option<Answer> {
+        self.ask_with(&Key { id: KEY.0.into(), secret: KEY.1.into() }, node, line, fields, body)
+    }
+
+    /// The same with another key for S3 requests.
+    pub(crate) fn ask_with(
+        &self,
+        key: &Key,
+        node: usize,
+        line: &str,
+        fields: &[&str],
+        body: &[u8],
+    ) -> Option<Answer> {
         let (method, target) = line.split_once(' ').unwrap();
         let credential = match node {
             ALONE if target.starts_with("/v1/") => vec![self.bearer.clone()],
-            ALONE => {
-                let key = Key { id: KEY.0.into(), secret: KEY.1.into() };
-                return ask(self.ports[node], line, &lines(&key.headers(method, target, fields)), body);
-            }
+            ALONE => return ask(self.ports[node], line, &lines(&key.headers(method, target, fields)), body),
             _ => Vec::new(),
         };
         ask(self.ports[node], line, &[fields, &lines(&credential)].concat(), body)
