@@ -14,11 +14,15 @@ const AT_ONCE: usize = 4;
 const ALONE: [&str; 2] = ["test_slow_disk", "datapath/node: allocations"];
 /// Texts that match the names of the longest tests, longest first. These tests start first, so that the
 /// run does not end with a long test.
-const LONG: [&str; 9] = [
+const LONG: [&str; 13] = [
     "lints",
     "tools/weir: rebalance",
     "weir_control",
     "tools/weir: answers",
+    "test_crossings",
+    "test_recovery",
+    "test_training_guide",
+    "tools/weir: dsort",
     "test_hostile_names",
     "test_cluster",
     "test_awscli",
