@@ -176,7 +176,7 @@ class Stage(Losses):
         self.thaw()
         self.must("PUT", "/v1/cluster", {"action": "start-maintenance", "value": {"sid": name}})
         until("its objects have moved", lambda: self.has_moved(name))
-        self.victim.stop()
+        self.away()
 
     def has_moved(self, name):
         """Whether the cluster says that a target in maintenance may be switched off."""

@@ -42,11 +42,10 @@ pub(super) fn stand_in_for<'j>(
         JobOrder::Rebalance { .. } => {
             view.smap.targets.get(*id).is_some_and(|t| t.flags.any(NodeFlags::MAINTENANCE_REBALANCED))
         }
-        // The cluster or the target begins these by itself, and begins them again.
-        JobOrder::SyncReplicas { .. }
-        | JobOrder::Resilver { .. }
-        | JobOrder::EvenCopies { .. }
-        | JobOrder::MakeRoom { .. } => false,
+        // The cluster stops a sync that waits for a target, and begins another one.
+        JobOrder::SyncReplicas { .. } => job.stopped.is_some(),
+        // The target begins these by itself, and begins them again.
+        JobOrder::Resilver { .. } | JobOrder::EvenCopies { .. } | JobOrder::MakeRoom { .. } => false,
         _ if job.stopped.is_some() => true,
         order if order.target().is_some() => false,
         // Their present parts have waited for the target, and have done its work or named the gap.
