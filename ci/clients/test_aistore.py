@@ -412,17 +412,17 @@ def test_buckets_are_copied_and_renamed_by_jobs(c, bucket):
     bucket.object("left").get_writer().put_content(b"x")
     to, renamed = c.bucket(f"{bucket.name}-copy"), f"{bucket.name}-renamed"
 
-    def wait(job_id):
+    def wait(job_id, error=""):
         job = c.job(job_id)
         job.wait(timeout=60)
-        assert c.job(job_id).status().err == ""
+        assert c.job(job_id).status().err == error
         return sum(snap.stats.objects for snap in job.get_details().list_snapshots())
 
     assert wait(bucket.copy(to, prefix_filter="copied/", prepend="n-", ext={"old": "new"})) == 30
     assert sorted(e.name for e in to.list_all_objects()) == sorted(f"n-copied/{i}.new" for i in range(30))
     assert to.object("n-copied/7.new").get_reader().read_all() == b"7"
     for job_id in bucket.objects(obj_names=["left", "never"]).copy(to):
-        assert wait(job_id) == 1
+        assert wait(job_id, 'left out 1 input: "never": it does not exist') == 1
     assert to.object("left").get_reader().read_all() == b"x"
     job_id = to.rename(renamed)
     assert wait(job_id) == 31

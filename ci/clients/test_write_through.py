@@ -136,7 +136,7 @@ def test_settings_are_the_origins(before, tree):
     direct.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
     rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 7}}
     direct.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
-    direct.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": "team", "Value": "a&b"}]})
+    direct.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": "team", "Value": "a+b c"}]})
     direct.put_object(Bucket=bucket, Key="held", Body=b"x", ObjectLockLegalHoldStatus="ON")
     for change, arguments in [
         (node.put_bucket_versioning, {"VersioningConfiguration": {"Status": "Suspended"}}),
