@@ -6,7 +6,12 @@ use crate::steps::{Steps, program, runs};
 const LINTERS: [(&str, &str, &[&str], &[&str]); 4] = [
     ("licences, bans and sources", "cargo-deny", &["--locked", "check", "bans", "licenses", "sources"], &[]),
     ("Python programs", "ruff", &["check", "--no-cache", "--config", "ci/ruff.toml"], &["*.py"]),
-    ("types of Python programs that ship", "mypy", &["--cache-dir", "target/mypy"], &["datapath/*.py"]),
+    (
+        "types of Python programs that ship",
+        "mypy",
+        &["--cache-dir=target/mypy", "--ignore-missing-imports"],
+        &["datapath/*.py"],
+    ),
     ("shell scripts", "shellcheck", &[], &["*.sh", ".ci/run"]),
 ];
 

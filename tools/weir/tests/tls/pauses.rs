@@ -35,12 +35,12 @@ impl Download {
     }
 
     fn take(&mut self, bytes: u64) {
-        // `is_complete` reports a broken connection.
+        // `reads_to_its_end` reports a broken connection.
         let _ = self.stream.by_ref().take(bytes).read_to_end(&mut self.got);
     }
 
     /// Reads the rest. The answer to a batch has the headers of its archive around the object.
-    fn is_complete(mut self) -> bool {
+    fn reads_to_its_end(mut self) -> bool {
         self.take(u64::MAX);
         let answer = Answer::parse(&self.got).unwrap();
         assert_eq!(answer.status, 200, "{}: {}", self.way, answer.text());
@@ -134,7 +134,7 @@ fn cut_off(
 ) -> Vec<&'static str> {
     let read = |mut download: Download| {
         manner(&mut download);
-        Some(download.way).filter(|_| !download.is_complete())
+        Some(download.way).filter(|_| !download.reads_to_its_end())
     };
     thread::scope(|scope| {
         let readers = Vec::from_iter(downloads.into_iter().map(|download| scope.spawn(|| read(download))));
@@ -185,7 +185,7 @@ fn the_setting_ends_a_long_pause_but_no_slow_download() {
     until("only this request has a connection to the gateway", || {
         (connections(&ask(port, "GET /metrics", &[], b"")?) == 1).then_some(())
     });
-    assert!(!paused.is_complete());
+    assert!(!paused.reads_to_its_end());
 }
 
 #[test]
