@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::try_join;
 use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_store::{
     Attrs, Buffer as _, Change, Durability, Flight, FlightError, FlightHead, Lead, Prepared, Put, StoreError,
@@ -54,9 +55,14 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
             Ok(came) => came?,
             Err(_) => {
                 // No more bytes have arrived: let the readers have these.
-                gathered.flush(&mut writer, volume.disk(), false).await?;
-                lead.advance(writer.written());
-                coming.await?
+                let flushed = async {
+                    gathered.flush(&mut writer, volume.disk(), false).await?;
+                    lead.advance(writer.written());
+                    Ok(())
+                };
+                // `coming` must go on meanwhile. It may read a block from this disk, and hold the share of the disk's
+                // budget for which the write waits.
+                try_join(flushed, coming).await?.1
             }
         };
     }
