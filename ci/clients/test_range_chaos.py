@@ -102,6 +102,8 @@ class World:
                                   {"Range": f"bytes=-{chance.choice([9, MIB])}"}, {}], [12, 4, 1])[0]
         try:
             answer = (self.tiers[0] if must else chance.choice(self.tiers)).s3("GET", f"o{name}", **headers)
+        except TimeoutError:
+            pytest.fail(f"a read of o{name} hangs: {headers}")
         except (OSError, Closed):
             self.seen["cut short or refused"] += 1
             return False
