@@ -308,7 +308,8 @@ def download_blob(s):
 def inventory(s):
     bucket = s.uncached()
     ended = yield lambda: s.act("POST", bucket, "create-inventory", {"name": "all"})
-    assert ended.error or list(s.entries(bucket, flags=str(1 << 15))) == NAMES
+    # One target keeps the inventory, and that may be the one that is switched off.
+    assert ended.error or s.victim.process.poll() is not None or list(s.entries(bucket, flags=str(1 << 15))) == NAMES
 
 
 # Jobs that keep objects where and as they belong. The check of the stage reads its source.
