@@ -12,6 +12,7 @@ use futures_channel::oneshot;
 use weir_cluster::{NodeId, hrw};
 use weir_ring::{Reactor, ReactorConfig, Sender, mailbox};
 use weir_store::{Change, Outcome, Record, StoreError, Volume, Watch};
+use weir_threads::Place;
 use weir_types::{Bucket, ObjectName, limits};
 
 use crate::StartError;
@@ -225,7 +226,7 @@ impl WalkerThread {
             });
         };
         let io = |error| StartError::Io { what: "walker thread".into(), error };
-        let thread = std::thread::Builder::new().name("walker".into()).spawn(body).map_err(io)?;
+        let thread = weir_threads::spawn("walker", Place::Service, body).map_err(io)?;
         match started.recv() {
             Ok(Ok(())) => Ok(Self { port: WalkerPort { jobs: sender, moves }, thread }),
             Ok(Err(error)) => Err(error),

@@ -16,6 +16,7 @@ use weir_store::{
     Attach, Change, CombinedChange, Committer, Mountpath, MountpathOptions, Outcome, RECORD_BYTES_MAX,
     Recovered, Request, StoreError,
 };
+use weir_threads::Place;
 use weir_types::limits;
 
 use crate::StartError;
@@ -94,8 +95,6 @@ pub struct CommitterConfig {
     pub attach: Attach,
     /// The store's options.
     pub options: MountpathOptions,
-    /// CPU to pin to.
-    pub cpu: Option<usize>,
     /// Decides which changes are refused.
     pub closed: Admission,
 }
@@ -105,9 +104,7 @@ impl CommitterThread {
     pub fn start(config: CommitterConfig) -> Result<Self, StartError> {
         let (tell, started) = std::sync::mpsc::sync_channel(1);
         let path = config.path.clone();
-        let thread = std::thread::Builder::new()
-            .name("committer".into())
-            .spawn(move || run(config, &tell))
+        let thread = weir_threads::spawn("committer", Place::of_disk(&path), move || run(config, &tell))
             .map_err(|error| StartError::Io { what: "committer thread".into(), error })?;
         match started.recv() {
             Ok(Ok((disk, recovered))) => Ok(Self { disk, recovered, thread }),
@@ -131,9 +128,8 @@ type Started = std::sync::mpsc::SyncSender<Result<(Disk, Recovered), StartError>
 fn run(config: CommitterConfig, tell: &Started) {
     let reactor = ReactorConfig {
         buffers: BUFFERS,
-        // The committer sleeps between batches instead of spinning, because it shares its CPU with the control core.
+        // The committer sleeps between batches instead of spinning, because it shares its CPUs with other threads.
         spin: Duration::ZERO,
-        cpu: config.cpu,
         ..ReactorConfig::default()
     };
     let reactor = match Reactor::new(&reactor) {

@@ -159,7 +159,7 @@ impl EtlConfig {
 
     /// Objects that one transformer works on at a time, unless its definition says otherwise.
     pub(crate) fn worker_count(&self) -> usize {
-        let cores = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let cores = weir_threads::cores;
         if self.workers > 0 { self.workers } else { cores().min(6) }
     }
 

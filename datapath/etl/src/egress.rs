@@ -21,6 +21,7 @@ use rustix::net::{
     SendFlags, recvmsg, sendmsg,
 };
 use serde::{Deserialize, Serialize};
+use weir_threads::Place;
 
 /// The sandbox's first line to the node if it has listeners.
 pub(crate) const LISTENING: &str = "listening";
@@ -146,7 +147,7 @@ impl Egress {
 }
 
 fn spawn(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    thread::Builder::new().name("etl-egress".into()).spawn(work).map(drop)
+    weir_threads::spawn("etl-egress", Place::Service, work).map(drop)
 }
 
 /// One forwarded connection: the socket to the transformer, and the socket to the real server.

@@ -4,9 +4,9 @@ use std::io::{self, Read};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
+use weir_threads::Place;
 use weir_types::limits::ETL_LINGER_MILLIS;
 
 use crate::runner::Runner;
@@ -71,7 +71,7 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         let Some(open) = self.open.take().filter(|open| open.worker > 0) else { return };
-        let lingering = thread::Builder::new().name("etl-linger".into()).spawn(move || open.linger());
+        let lingering = weir_threads::spawn("etl-linger", Place::Service, move || open.linger());
         if let Err(error) = lingering {
             tracing::debug!("a worker goes on without its client: {error}");
         }

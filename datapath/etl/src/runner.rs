@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use weir_cluster::{EtlCounts, EtlState};
+use weir_threads::Place;
 use weir_types::limits::ETL_ERROR_BYTES_MAX;
 
 use crate::EtlError;
@@ -94,7 +95,7 @@ impl Runner {
         let running = runner.clone();
         // The kernel stops the sandbox when the thread that started it ends. So one thread starts the sandbox and waits
         // for it.
-        let thread = thread::Builder::new().name("etl".into()).spawn(move || running.run());
+        let thread = weir_threads::spawn("etl", Place::Service, move || running.run());
         let thread = thread.map_err(|error| EtlError::system(format!("a thread for etl {name}"), error))?;
         Ok((runner, thread))
     }

@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use weir_shard::http::audit::{AuditQueue, Audited};
+use weir_threads::Place;
 
 use crate::config::{AuditConfig, AuditLog};
 use crate::{NodeConfig, NodeError};
@@ -40,7 +41,7 @@ impl AuditWriter {
         let stop = Arc::<AtomicBool>::default();
         let (lines, stopped) = (queue.clone(), stop.clone());
         let run = move || write(&mut files, &lines, &stopped);
-        let thread = std::thread::Builder::new().name("audit".into()).spawn(run).map_err(failed)?;
+        let thread = weir_threads::spawn("audit", Place::Service, run).map_err(failed)?;
         Ok(Some(Self { queue, stop, thread: Some(thread) }))
     }
 }

@@ -22,6 +22,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{CipherSuite, InconsistentKeys, RootCertStore, ServerConfig};
 use weir_control::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};
 use weir_shard::TlsSettings;
+use weir_threads::Place;
 use weir_types::limits;
 
 use crate::config::{ClientAuth, KernelUse, TlsVersion};
@@ -54,7 +55,7 @@ impl Certificates {
                 checking.check();
             }
         };
-        let spawned = std::thread::Builder::new().name("certificates".into()).spawn(run);
+        let spawned = weir_threads::spawn("certificates", Place::Service, run);
         spawned.map_err(|error| NodeError::Io { what: "certificates".into(), error })?;
         Ok(Self { settings, keeper, _stop: stop })
     }

@@ -56,6 +56,9 @@ pub struct NodeConfig {
     pub promote_dirs: Vec<PathBuf>,
     /// Number of shard threads. 0 means one per core, minus one core for the control core.
     pub shards: usize,
+    /// Physical cores that have no shard, and are kept for committers, walkers, origins, jobs and transformers. With 0
+    /// those threads share the cores of the shards.
+    pub service_cores: usize,
     /// Whether to pin threads to cores.
     pub pin: bool,
     /// How long an idle shard polls for work before it sleeps, in microseconds.
@@ -121,6 +124,7 @@ impl Default for NodeConfig {
             mountpaths: Vec::new(),
             promote_dirs: Vec::new(),
             shards: 0,
+            service_cores: 0,
             pin: true,
             spin_us: 50,
             buffers: weir_types::limits::IO_BUFFERS,
@@ -141,15 +145,6 @@ impl Default for NodeConfig {
 }
 
 impl NodeConfig {
-    /// Number of shards: as configured, or one per core minus one core for the control core.
-    pub fn shard_count(&self) -> usize {
-        if self.shards > 0 {
-            return self.shards;
-        }
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        (cores - 1).max(1)
-    }
-
     /// Whether any credential is configured.
     pub fn has_credentials(&self) -> bool {
         self.auth.is_set()

@@ -24,6 +24,7 @@ use weir_disks::{
     WalkerPort,
 };
 use weir_store::{BootId, Change, CommitClock, Mountpath, MountpathOptions};
+use weir_threads::Place;
 use weir_types::{Bucket, BucketName, Provider, limits};
 
 mod changes;
@@ -60,8 +61,6 @@ pub(crate) struct DiskManagerConfig {
     pub(crate) node: String,
     /// Whether the cluster has several nodes.
     pub(crate) of_several: bool,
-    /// The CPU of the committers.
-    pub(crate) cpu: Option<usize>,
     /// ID of the host's current boot.
     pub(crate) boot: BootId,
     /// Decides which changes the committers refuse.
@@ -183,7 +182,7 @@ impl DiskManager {
         }
         let (sender, asks) = sync_channel(ASKS_MAX);
         let work = move || self.serve(&asks, &walker);
-        let thread = std::thread::Builder::new().name("disks".into()).spawn(work);
+        let thread = weir_threads::spawn("disks", Place::Service, work);
         let thread = thread.map_err(|error| NodeError::Io { what: "thread of the disks".into(), error })?;
         Ok(DiskThread { port: DiskManagerPort(sender), thread })
     }
@@ -422,7 +421,6 @@ impl DiskManager {
             attach: self.registry.expect(path, &self.config.cluster, &self.config.node),
             path: path.to_owned(),
             options,
-            cpu: self.config.cpu,
             closed: self.config.closed.clone(),
         })?;
         let recovered = started.recovered;

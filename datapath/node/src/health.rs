@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use weir_control::BackendError;
 use weir_disks::{Disk, HealthBounds, check_disk};
+use weir_threads::Place;
 use weir_types::limits::HEALTH_SECONDS_MAX;
 
 use crate::disk_thread::DiskManagerPort;
@@ -40,7 +41,7 @@ impl HealthChecks {
             }
             of.0.lock().remove(&path);
         };
-        let begun = std::thread::Builder::new().name("health".into()).spawn(work);
+        let begun = weir_threads::spawn("health", Place::Service, work);
         begun.map(drop).map_err(|error| {
             self.0.lock().remove(&root);
             BackendError::Failed(format!("thread of a health check: {error}"))
@@ -53,7 +54,7 @@ fn look(root: &Path, uuid: String, bounds: HealthBounds) -> Result<(), String> {
     let (tell, told) = sync_channel(1);
     let path = root.to_owned();
     let work = move || drop(tell.send(check_disk(&path, &uuid, bounds)));
-    if let Err(error) = std::thread::Builder::new().name("health-io".into()).spawn(work) {
+    if let Err(error) = weir_threads::spawn("health-io", Place::Service, work) {
         tracing::warn!("the health check of {} did not start: {error}", root.display());
         return Ok(());
     }

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use weir_auth::{Gate, TokenIssuers};
+use weir_threads::Place;
 use weir_types::limits;
 
 use crate::{NodeConfig, NodeError, certificates};
@@ -47,7 +48,7 @@ impl Issuers {
                     fetcher.tick(Instant::now());
                 }
             };
-            let spawned = std::thread::Builder::new().name("issuers".into()).spawn(run);
+            let spawned = weir_threads::spawn("issuers", Place::Service, run);
             spawned.map_err(|error| NodeError::Io { what: "issuers".into(), error })?;
         }
         Ok(Some(Self { keys, _stop: stop }))

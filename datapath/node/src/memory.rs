@@ -2,17 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use weir_types::limits;
-
-/// The cache of small objects may use this fraction of the node's memory: one part in 16.
-const HOT_SHARE: u64 = 16;
-
-/// Size of the cache for small objects. It is smaller on machines with little memory.
-pub(crate) fn hot_bytes() -> usize {
-    let share = bytes_max().map_or(u64::MAX, |bytes| bytes / HOT_SHARE);
-    usize::try_from(share).unwrap_or(usize::MAX).min(limits::HOT_BYTES_MAX)
-}
-
 /// The limit in bytes; `None` if the kernel does not say.
 pub(crate) fn bytes_max() -> Option<u64> {
     let machine = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| total_of(&text));

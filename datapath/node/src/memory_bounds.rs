@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use weir_types::limits;
+use weir_types::limits::{self, Sizes};
 
 /// Stored listings, answers of origins about single names, and the progress of readers in partial objects, in bytes.
 const REMOTE_FACTS_BYTES_MAX: usize = limits::STORED_LISTINGS_BYTES_MAX
@@ -22,6 +22,8 @@ pub(crate) struct MemoryBounds {
     pub(crate) journaled: usize,
     /// Cached small objects that are read often.
     pub(crate) hot: usize,
+    /// Bodies on their way from and to origins.
+    pub(crate) origins: usize,
     /// The tables of reads that the eviction uses, summed over all mountpaths.
     pub(crate) reads: usize,
     /// Maximum number of client connections of all shards.
@@ -31,15 +33,15 @@ pub(crate) struct MemoryBounds {
 }
 
 impl MemoryBounds {
-    /// The limits of a node with this number of shards, buffers per shard, and mountpaths. `hot` is the size
-    /// of its cache for small objects.
-    pub(crate) fn of(shards: usize, buffers: usize, mountpaths: usize, hot: usize) -> Self {
+    /// The limits of a node with this number of shards, buffers per shard, and mountpaths.
+    pub(crate) fn of(shards: usize, buffers: usize, mountpaths: usize, sizes: Sizes) -> Self {
         Self {
             io_buffers: shards * buffers * limits::IO_BUFFER_BYTES,
             indexes: limits::LIST_INDEX_BYTES_MAX,
             to_commit: mountpaths * limits::COMMIT_BODIES_BYTES_MAX,
             journaled: mountpaths * limits::JOURNAL_UNFILED_BYTES_MAX,
-            hot,
+            hot: sizes.hot_bytes,
+            origins: sizes.origin_bytes,
             reads: mountpaths * limits::REMEMBERED_NAMES_MAX * size_of::<u64>(),
             connections: shards * limits::CONNECTIONS_MAX,
             // A request's head, and the part of its body that arrived with it.
@@ -54,6 +56,7 @@ impl MemoryBounds {
             + self.to_commit
             + self.journaled
             + self.hot
+            + self.origins
             + self.reads
             + REMOTE_FACTS_BYTES_MAX
             + limits::MESSAGES_BYTES_MAX
@@ -62,18 +65,20 @@ impl MemoryBounds {
 
 impl fmt::Display for MemoryBounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { io_buffers, indexes, to_commit, journaled, hot, reads, connections, connection } = self;
+        let Self { io_buffers, indexes, to_commit, journaled, hot, origins, reads, connections, connection } =
+            self;
         write!(
             f,
             "{} MiB ({} MiB I/O buffers, {} MiB listing indexes, {} MiB small objects on their way to the disks, {} MiB journaled \
-             objects, {} MiB objects in demand, {} MiB reads of cached copies, {} MiB facts about remote objects, \
-             {} MiB large JSON and XML bodies) and {connections} connections of up to {} KiB",
+             objects, {} MiB objects in demand, {} MiB bodies of origins, {} MiB reads of cached copies, \
+             {} MiB facts about remote objects, {} MiB large JSON and XML bodies) and {connections} connections of up to {} KiB",
             self.sum() >> 20,
             io_buffers >> 20,
             indexes >> 20,
             to_commit >> 20,
             journaled >> 20,
             hot >> 20,
+            origins >> 20,
             reads >> 20,
             REMOTE_FACTS_BYTES_MAX >> 20,
             limits::MESSAGES_BYTES_MAX >> 20,
@@ -88,7 +93,7 @@ mod tests {
 
     #[test]
     fn the_sum_has_every_part() {
-        let text = MemoryBounds::of(2, 8, 3, 64 << 20).to_string();
+        let text = MemoryBounds::of(2, 8, 3, Sizes::default()).to_string();
         let (sum, parts) = text.split_once(" MiB (").unwrap();
         let (parts, _) = parts.split_once(')').unwrap();
         let numbers = parts.split(", ").map(|part| part.split(' ').next().unwrap().parse::<usize>().unwrap());

@@ -13,10 +13,11 @@ use weir_control::{Control, ControlConfig, ControlHandle, PeersConfig};
 use weir_disks::{Admission, WalkerThread};
 use weir_etl::Transformers;
 use weir_origin::{Call, Origins, OriginsConfig};
-use weir_ring::{ReactorConfig, mailbox, sys};
+use weir_ring::{mailbox, sys};
 use weir_shard::peers::replicas::ReplicaPort;
-use weir_shard::{Drain, Identity, Loads, PromoteDirs, Reading, ShardConfig, ShardMetrics, Shared};
+use weir_shard::{Drain, Identity, Loads, PromoteDirs, ShardConfig, ShardMetrics, Shared};
 use weir_store::BootId;
+use weir_threads::Place;
 use weir_types::limits;
 
 use crate::audit::AuditWriter;
@@ -26,17 +27,11 @@ use crate::disk_thread::{DiskManager, DiskManagerConfig, DiskThread};
 use crate::health::HealthChecks;
 use crate::issuers::{self, Issuers};
 use crate::lock::ProcessLocks;
-use crate::memory_bounds::MemoryBounds;
+use crate::plan::HostPlan;
 use crate::port::Port;
 use crate::signals::StopSignals;
 use crate::starting_shard::{StartingShard, shard_error};
-use crate::{NodeConfig, NodeError, OriginConfig, cluster_https, etl, kernel_tls, keys, memory, preflight};
-
-/// Number of files that one shard may keep open besides its connections.
-const FILES_PER_SHARD: u64 = 512;
-
-/// The assumed limit of open files if the real one is unknown.
-const FILES_MIN: u64 = 1024;
+use crate::{NodeConfig, NodeError, OriginConfig, cluster_https, etl, kernel_tls, keys, preflight};
 
 /// The subdirectory of the node's directory that records uploads in progress at origins.
 const UPLOADS: &str = "origin-uploads";
@@ -51,6 +46,7 @@ const RESTART_MAX: Duration = Duration::from_secs(60);
 /// A running node.
 pub struct Node {
     config: NodeConfig,
+    plan: HostPlan,
     shared: Option<Arc<Shared>>,
     shards: Vec<JoinHandle<()>>,
     control: ControlHandle,
@@ -92,16 +88,17 @@ impl Node {
     /// Starts all parts and joins the cluster. The shards listen, but answer nobody yet.
     fn join(config: NodeConfig) -> Result<(Self, Vec<StartingShard>), NodeError> {
         let stop_signals = StopSignals::listen()?;
-        for doubt in preflight::before_start(&config)? {
+        let doubts = preflight::before_start(&config)?;
+        let plan = HostPlan::of(&config)?;
+        for doubt in doubts.into_iter().chain(plan.doubt()) {
             tracing::warn!("{doubt}");
         }
+        weir_threads::adopt(plan.threads.clone());
         let locks = ProcessLocks::take(&config.dir, config.listeners().map(|(_, address)| address))?;
         let certificates = config.tls.as_ref().map(Certificates::start).transpose()?;
         let issuers = Issuers::start(&config)?;
         let audit = AuditWriter::start(&config)?;
-        let cpus = Cpus::of(&config);
-        let open_files = raise_limits(&config);
-        let mut control_config = control_config(&config, &cpus)?;
+        let mut control_config = ControlConfig { sizes: plan.sizes, ..control_config(&config)? };
         control_config.certificate = certificates.as_ref().map(|found| found.keeper.clone() as Arc<_>);
         let (users, peers) = (control_config.users.clone(), control_config.peers.clone());
         let identity = Control::identity(&control_config).map_err(control_error)?;
@@ -112,7 +109,6 @@ impl Node {
             cluster: identity.cluster.to_string(),
             node: identity.target.to_string(),
             of_several: config.intra_control.is_some(),
-            cpu: cpus.control,
             boot: BootId(boot),
             closed: closed.clone(),
         };
@@ -124,14 +120,14 @@ impl Node {
         let (disks, labels) = (disk_manager.disks(), disk_manager.labels());
         let walker = WalkerThread::start(disks.clone()).map_err(shard_error)?;
         let disk_manager = disk_manager.run(walker.port.clone())?;
-        let origins = origins(&config)?;
+        let origins = origins(&config, plan.sizes)?;
         let doubts = config.dir.join(DOUBTS);
         let opened = origins.handle().guard().record_doubts_in(&doubts);
         opened.map_err(|error| NodeError::Io { what: doubts.display().to_string(), error })?;
         let left_uploads = origins.handle().note_uploads_in(config.dir.join(UPLOADS));
         let promote = PromoteDirs::new(&config.promote_dirs);
         let transformers = etl::transformers(&config);
-        let metrics: Vec<_> = (0..config.shard_count()).map(|_| Arc::new(ShardMetrics::default())).collect();
+        let metrics: Vec<_> = (0..plan.threads.shards()).map(|_| Arc::new(ShardMetrics::default())).collect();
         let ready = Arc::new(AtomicBool::new(false));
         let (senders, inbound): (Vec<_>, Vec<_>) =
             metrics.iter().map(|_| mailbox(limits::HANDOVER_QUEUE_MAX)).unzip();
@@ -156,9 +152,9 @@ impl Node {
                 index,
                 listen: config.listen,
                 listen_peers: config.intra_data,
-                reactor: reactor(&config, &cpus, index),
+                reactor: plan.reactor(&config),
                 inbound,
-                reading: reading(&config, open_files),
+                reading: plan.reading(&config),
             })?);
         }
         starting.iter().try_for_each(StartingShard::until_it_listens)?;
@@ -169,6 +165,7 @@ impl Node {
         let views = control.views();
         let mapped_key = move |id: &str| views.load().smap.key_of(id);
         let shared = Arc::new(Shared {
+            sizes: plan.sizes,
             peer_tls: peers.and_then(|peers| peers.tls(&identity.me(config.role), mapped_key)),
             view: control.views(),
             lease: control.lease(),
@@ -210,6 +207,7 @@ impl Node {
             stop_signals,
             _locks: locks,
             config,
+            plan,
         };
         Ok((node, starting))
     }
@@ -277,7 +275,10 @@ impl Node {
     }
 
     fn print_limits(&self) {
-        let shards = self.config.shard_count();
+        for line in self.plan.lines(&self.config) {
+            tracing::info!("{line}");
+        }
+        let shards = self.plan.threads.shards();
         let mountpaths = self.config.mountpaths.len();
         tracing::info!(
             "listening on {}: {shards} shards, {mountpaths} disks; journals: 2 x {} MiB a disk for changes of up to {} KiB, in their \
@@ -288,8 +289,8 @@ impl Node {
             limits::JOURNAL_OBJECT_BYTES_MAX >> 10,
             limits::JOURNAL_IDLE_MILLIS,
             limits::JOURNAL_AGE_MILLIS_MAX,
-            MemoryBounds::of(shards, self.config.buffers, mountpaths, memory::hot_bytes()),
-            limits::OPEN_OBJECTS_MAX,
+            self.plan.memory_bounds(&self.config),
+            self.plan.sizes.open_objects,
             limits::COPIES_AFTER_MAX,
         );
         if self.config.tls.is_some() {
@@ -322,52 +323,7 @@ impl Node {
     }
 }
 
-/// Assigns CPUs to threads.
-pub(crate) struct Cpus {
-    shards: Vec<usize>,
-    control: Option<usize>,
-    /// Shards share cores with each other, the control core or other processes, so no thread may spin.
-    shared: bool,
-}
-
-impl Cpus {
-    pub(crate) fn of(config: &NodeConfig) -> Self {
-        let all = sys::cpus_allowed().unwrap_or_default();
-        let shards = config.shard_count();
-        let shared = !config.pin || shards >= all.len();
-        if !config.pin || all.is_empty() {
-            return Self { shards: Vec::new(), control: None, shared };
-        }
-        let control = all.last().copied();
-        Self { shards: all.into_iter().take(shards).collect(), control, shared }
-    }
-
-    fn shard(&self, index: usize) -> Option<usize> {
-        self.shards.get(index % self.shards.len().max(1)).copied()
-    }
-}
-
-/// Raises the process's limits and returns the resulting limit of open files.
-fn raise_limits(config: &NodeConfig) -> u64 {
-    match sys::raise_limits() {
-        Ok(limits) => {
-            let wanted = config.shard_count() as u64 * FILES_PER_SHARD;
-            if limits.open_files < wanted {
-                tracing::warn!(
-                    "only {} files may be open: connections beyond that are refused (ulimit -n)",
-                    limits.open_files
-                );
-            }
-            limits.open_files
-        }
-        Err(error) => {
-            tracing::warn!("limits of open files and locked memory not raised: {error}");
-            FILES_MIN
-        }
-    }
-}
-
-pub(crate) fn control_config(config: &NodeConfig, cpus: &Cpus) -> Result<ControlConfig, NodeError> {
+pub(crate) fn control_config(config: &NodeConfig) -> Result<ControlConfig, NodeError> {
     let net = |host: &str, listen: SocketAddr| match host {
         "" => NetInfo::new(listen.ip().to_string(), listen.port()),
         host => NetInfo::new(host, listen.port()),
@@ -395,41 +351,21 @@ pub(crate) fn control_config(config: &NodeConfig, cpus: &Cpus) -> Result<Control
         target: id("target_id", &config.target_id)?,
         intra_control: intra(&config.advertise.intra_control, config.intra_control),
         intra_data: intra(&config.advertise.intra_data, config.intra_data),
-        cpu: cpus.control,
         openers: keys::openers(config)?,
         ..ControlConfig::new(config.dir.join("control"), public.clone())
     })
 }
 
-fn origins(config: &NodeConfig) -> Result<Origins, NodeError> {
+fn origins(config: &NodeConfig, sizes: limits::Sizes) -> Result<Origins, NodeError> {
     let all = config.origins.iter().map(OriginConfig::client).collect::<Result<_, _>>()?;
     let started = Origins::start(OriginsConfig {
         origins: all,
+        sizes,
+        threads: sizes.origin_threads,
         bucket_endpoints: config.bucket_endpoints,
         ..OriginsConfig::default()
     });
     started.map_err(|e| NodeError::Origin(e.to_string()))
-}
-
-fn reactor(config: &NodeConfig, cpus: &Cpus, index: usize) -> ReactorConfig {
-    ReactorConfig {
-        spin: Duration::from_micros(if cpus.shared { 0 } else { config.spin_us }),
-        buffers: config.buffers,
-        cpu: cpus.shard(index),
-        ..ReactorConfig::default()
-    }
-}
-
-/// A shard's share of the node's caches for objects.
-fn reading(config: &NodeConfig, open_files: u64) -> Reading {
-    let shards = config.shard_count();
-    let files = usize::try_from(open_files / 4).unwrap_or(usize::MAX);
-    Reading {
-        open_files: files.min(limits::OPEN_OBJECTS_MAX) / shards,
-        hot_bytes: memory::hot_bytes() / shards,
-        zero_copy: config.zero_copy,
-        page_cache_bytes: memory::bytes_max().unwrap_or(u64::MAX) / shards as u64,
-    }
 }
 
 /// Waits on another thread for a part to end. Returns whether it ended in time.
@@ -439,7 +375,7 @@ fn ends_by(what: &'static str, by: Instant, wait: impl FnOnce() + Send + 'static
         wait();
         drop(tell);
     };
-    if let Err(error) = std::thread::Builder::new().name("stop".into()).spawn(work) {
+    if let Err(error) = weir_threads::spawn("stop", Place::Service, work) {
         tracing::warn!("{what}: cannot wait for these threads to end: {error}");
         return false;
     }

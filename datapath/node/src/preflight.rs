@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use weir_ring::{OpenHow, sys};
 
+use crate::plan::HostPlan;
 use crate::registry::Registry;
 use crate::{NodeConfig, NodeError, certificates, cluster_https, issuers, keys, mounts, owner};
 
@@ -26,6 +27,7 @@ const NO_AUDIENCES: &str = "auth.audiences is not set: a token that an issuer ma
 /// for each setting that is allowed but probably a mistake.
 pub fn check(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
     let mut doubts = before_start(config)?;
+    doubts.extend(HostPlan::of(config)?.doubt());
     doubts.extend(cluster_https::doubts(config));
     let there: Vec<&Path> =
         config.mountpaths.iter().map(PathBuf::as_path).filter(|path| path.exists()).collect();

@@ -6,6 +6,7 @@ use std::thread::JoinHandle;
 use weir_disks::StartError;
 use weir_ring::RingError;
 use weir_shard::{ShardConfig, Shared};
+use weir_threads::Place;
 
 use crate::NodeError;
 
@@ -29,15 +30,16 @@ impl StartingShard {
         let (shared, shares) = mpsc::sync_channel(1);
         let (listens, listening) = mpsc::sync_channel(1);
         let name = format!("shard-{}", config.index);
+        let place = Place::Shard(config.index);
         let ready = move |result| drop(tell.send(result));
         let wait = move || {
             let _ = listens.send(());
             shares.recv().ok()
         };
-        let thread = std::thread::Builder::new()
-            .name(name.clone())
-            .spawn(move || weir_shard::run::<weir_handlers::Apis>(config, wait, ready))
-            .map_err(|error| NodeError::Io { what: name, error })?;
+        let thread = weir_threads::spawn(name.clone(), place, move || {
+            weir_shard::run::<weir_handlers::Apis>(config, wait, ready)
+        })
+        .map_err(|error| NodeError::Io { what: name, error })?;
         Ok(Self { thread, listening, shared, started })
     }
 

@@ -26,6 +26,8 @@ pub struct OriginsConfig {
     /// default: otherwise a client that may set the property could make this node connect to any host it can
     /// reach.
     pub bucket_endpoints: bool,
+    /// The limits that follow the hardware.
+    pub sizes: limits::Sizes,
     /// Threads, each with its own connections. One or two are enough for 10 GB/s of plain HTTP.
     pub threads: usize,
     /// Streams that run at a time. Further ones wait.
@@ -49,6 +51,7 @@ impl Default for OriginsConfig {
         Self {
             origins: Vec::new(),
             bucket_endpoints: false,
+            sizes: limits::Sizes::default(),
             threads: 1,
             streams_max: limits::ORIGIN_STREAMS_MAX,
             chunks_max: limits::ORIGIN_CHUNKS_MAX,

@@ -16,6 +16,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
+use weir_threads::Place;
 use weir_types::{Bucket, ChecksumKind, ObjectName, checksum};
 
 pub(crate) type Slot = u16;
@@ -54,7 +55,7 @@ impl DoubtFile {
             has_failed: false,
         };
         let (orders, queue) = mpsc::channel();
-        std::thread::Builder::new().name("origin-doubts".into()).spawn(move || writer.run(&queue))?;
+        weir_threads::spawn("origin-doubts", Place::Service, move || writer.run(&queue))?;
         Ok(Self { orders, inherited, inherited_until })
     }
 

@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 
 use futures_channel::oneshot;
 use futures_util::FutureExt;
+use weir_threads::Place;
 use weir_types::limits::ORIGIN_CALLS_MAX;
 use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec};
 
@@ -45,9 +46,9 @@ impl Origins {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(fail)?;
             workers.push((runtime.handle().clone(), Clients::new(&kinds)?));
             let (stop, stopped) = oneshot::channel();
-            let thread = std::thread::Builder::new().name(format!("origin-{n}"));
             // The thread drops its own runtime, which drops every task on it.
-            let thread = thread.spawn(move || runtime.block_on(stopped).unwrap_or_default()).map_err(fail)?;
+            let work = move || runtime.block_on(stopped).unwrap_or_default();
+            let thread = weir_threads::spawn(format!("origin-{n}"), Place::Origin(n), work).map_err(fail)?;
             threads.push((stop, thread));
         }
         let shared = Shared {

@@ -135,6 +135,8 @@ pub(crate) const STALE_HEADER: &str = "Weir-Stale";
 
 /// The state that all shards of a node share.
 pub struct Shared {
+    /// The limits that follow the hardware.
+    pub sizes: weir_types::limits::Sizes,
     /// The current view of the cluster.
     pub view: Arc<ArcSwap<ClusterView>>,
     /// The node's lease. Without it the node accepts no changes, and its answers to reads may be stale.

@@ -38,6 +38,8 @@ pub struct ControlConfig {
     pub domain: String,
     /// CPU to which the control thread is pinned.
     pub cpu: Option<usize>,
+    /// The limits that follow the hardware.
+    pub sizes: weir_types::limits::Sizes,
     /// Configuration for a new cluster. An existing cluster keeps its own.
     pub cluster: ClusterConfig,
     /// Region and owner that the S3 API reports.
@@ -65,6 +67,7 @@ impl ControlConfig {
             intra_data: net,
             domain: String::new(),
             cpu: None,
+            sizes: Default::default(),
             cluster: ClusterConfig::default(),
             s3: S3Config::default(),
             users: SharedDirectory::default(),

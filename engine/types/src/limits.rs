@@ -11,6 +11,7 @@ mod load;
 mod messages;
 mod names;
 mod origins;
+mod sizes;
 mod tls;
 
 pub use access::*;
@@ -23,6 +24,7 @@ pub use load::*;
 pub use messages::*;
 pub use names::*;
 pub use origins::*;
+pub use sizes::*;
 pub use tls::*;
 
 /// Longest object name in bytes. S3 sets this limit; it holds for both APIs.

@@ -23,7 +23,7 @@ pub(crate) const NOT_TAKEN: u8 = 3;
 pub(crate) struct ServeArgs {
     #[command(flatten)]
     node: ConfigArgs,
-    /// Check the configuration and exit, without creating or starting anything
+    /// Check the configuration, print how the node would use this host, and exit, without creating or starting anything
     #[arg(long)]
     check: bool,
     /// Shut down cleanly when standard input ends, as it does when the parent process exits
@@ -126,9 +126,11 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), ToolError> {
 
 /// `--check`: reports the errors that startup would find, and warns about each setting that is probably a mistake.
 fn check(args: ConfigArgs) -> Result<(), ToolError> {
-    let doubts = weir_node::check(&config(args)?).map_err(|e| ToolError::Node(e.to_string()))?;
+    let (config, failed) = (config(args)?, |e: weir_node::NodeError| ToolError::Node(e.to_string()));
+    let doubts = weir_node::check(&config).map_err(failed)?;
+    let plan = weir_node::describe_plan(&config).map_err(failed)?.join("\n");
     doubts.iter().for_each(|doubt| eprintln!("warning: {doubt}"));
-    writeln!(io::stdout(), "the configuration is valid").map_err(ToolError::Output)
+    writeln!(io::stdout(), "{plan}\nthe configuration is valid").map_err(ToolError::Output)
 }
 
 /// Reads the configuration file, and applies the flags to it.

@@ -5,6 +5,7 @@ use std::io;
 
 use weir_ring::{Fd, sys};
 use weir_store::{DiskError, DiskErrorKind, DiskPath, FileStat};
+use weir_threads::Place;
 
 pub(super) fn file_stat(s: &sys::Stat) -> FileStat {
     let regular = s.kind == sys::FileKind::File;
@@ -52,6 +53,6 @@ pub(super) async fn on_thread(
     call: impl FnOnce() -> io::Result<()> + Send + 'static,
 ) -> io::Result<()> {
     let (tell, done) = futures_channel::oneshot::channel();
-    std::thread::Builder::new().name(name.into()).spawn(move || drop(tell.send(call())))?;
+    weir_threads::spawn(name, Place::Service, move || drop(tell.send(call())))?;
     done.await.unwrap_or_else(|_| Err(io::Error::from_raw_os_error(libc::EIO)))
 }

@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures_channel::oneshot;
 use weir_shard::Failure;
+use weir_threads::Place;
 use weir_types::limits;
 
 static STREAMS: Pool = Pool::new(limits::PACKING_THREADS_MAX);
@@ -72,7 +73,7 @@ impl Slot {
             let _slot = self;
             work();
         };
-        std::thread::Builder::new().name(name.into()).spawn(run).map(drop).map_err(|_| busy())
+        weir_threads::spawn(name, Place::Service, run).map(drop).map_err(|_| busy())
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use weir_store::Identity;
+use weir_threads::Place;
 
 /// Time limit for a count. The disk thread waits for it, and a failed disk may never answer.
 const COUNT_MAX: Duration = Duration::from_secs(5);
@@ -59,7 +60,7 @@ impl Counts {
             let walk = Walk { root: &at, others: &others, counted: &counted };
             drop(tell.send(is_mounted(&at, &uuid).and_then(|()| walk.run())));
         };
-        if let Err(error) = std::thread::Builder::new().name("disk-count".into()).spawn(work) {
+        if let Err(error) = weir_threads::spawn("disk-count", Place::Service, work) {
             return Loss::Unknown(error.to_string());
         }
         match told.recv_timeout(COUNT_MAX) {

@@ -17,7 +17,7 @@ use weir_store::{BootId, Identity};
 
 use crate::disk_thread::{DiskManager, DiskManagerConfig};
 use crate::lock::ProcessLocks;
-use crate::node::{Cpus, control_config};
+use crate::node::control_config;
 use crate::registry::{self, Registry};
 use crate::starting_shard::shard_error;
 use crate::{NodeConfig, NodeError, preflight};
@@ -68,7 +68,7 @@ fn stopped(config: &NodeConfig) -> Result<(ProcessLocks, ControlConfig), NodeErr
         }
         other => other,
     })?;
-    Ok((locks, control_config(config, &Cpus::of(config))?))
+    Ok((locks, control_config(config)?))
 }
 
 fn salvaged(config: &NodeConfig, control: &ControlConfig) -> Result<Saved, NodeError> {
@@ -120,7 +120,6 @@ fn write_back(
         cluster: cluster.to_string(),
         node: target.to_string(),
         of_several: false,
-        cpu: None,
         boot: BootId(boot),
         closed: Admission::until_heeded(),
     };

@@ -1,0 +1,121 @@
+//! Fits a node to its host: where its threads run, and how large its caches and windows are.
+
+use std::time::Duration;
+
+use weir_ring::{ReactorConfig, sys};
+use weir_shard::Reading;
+use weir_threads::{Place, Plan, Topology, Wishes};
+use weir_types::limits::{self, Hardware, Sizes};
+
+use crate::memory_bounds::MemoryBounds;
+use crate::{NodeConfig, NodeError, memory};
+
+/// Number of files that one shard may keep open besides its connections.
+const FILES_PER_SHARD: u64 = 512;
+
+/// How a node uses its host.
+#[derive(Clone, Debug)]
+pub(crate) struct HostPlan {
+    pub(crate) threads: Plan,
+    pub(crate) sizes: Sizes,
+    hardware: Hardware,
+    /// The memory of the node, if the kernel names it.
+    memory: Option<u64>,
+}
+
+impl HostPlan {
+    /// Measures this host. It raises the process's limits first, because the sizes follow them.
+    pub(crate) fn of(config: &NodeConfig) -> Result<Self, NodeError> {
+        let wishes = Wishes { shards: config.shards, service_cores: config.service_cores, pin: config.pin };
+        let threads = Plan::new(Topology::of_process(), wishes).map_err(|few| NodeError::Config {
+            place: "service_cores".into(),
+            got: format!(
+                "{}; expected at most {} on this host, because the control thread and the shards need cores too",
+                config.service_cores, few.most
+            ),
+        })?;
+        let open_files = sys::raise_limits().map_or_else(
+            |error| {
+                tracing::warn!("limits of open files and locked memory not raised: {error}");
+                Hardware::SMALL.open_files
+            },
+            |limits| limits.open_files,
+        );
+        let memory = memory::bytes_max();
+        let hardware =
+            Hardware { cores: threads.cores(), memory: memory.unwrap_or(Hardware::SMALL.memory), open_files };
+        Ok(Self { sizes: Sizes::of(hardware, threads.shards()), threads, hardware, memory })
+    }
+
+    /// A warning if the host's limit of open files is too low for the shards.
+    pub(crate) fn doubt(&self) -> Option<String> {
+        let files = self.hardware.open_files;
+        (files < self.threads.shards() as u64 * FILES_PER_SHARD).then(|| {
+            format!("only {files} files may be open: connections beyond that are refused (ulimit -n)")
+        })
+    }
+
+    pub(crate) fn reactor(&self, config: &NodeConfig) -> ReactorConfig {
+        ReactorConfig {
+            spin: Duration::from_micros(if self.threads.shards_may_spin() { config.spin_us } else { 0 }),
+            buffers: config.buffers,
+            ..ReactorConfig::default()
+        }
+    }
+
+    /// A shard's share of the node's caches for objects.
+    pub(crate) fn reading(&self, config: &NodeConfig) -> Reading {
+        let shards = self.threads.shards();
+        Reading {
+            open_files: self.sizes.open_objects / shards,
+            hot_bytes: self.sizes.hot_bytes / shards,
+            zero_copy: config.zero_copy,
+            page_cache_bytes: self.memory.unwrap_or(u64::MAX) / shards as u64,
+        }
+    }
+
+    pub(crate) fn memory_bounds(&self, config: &NodeConfig) -> MemoryBounds {
+        MemoryBounds::of(self.threads.shards(), config.buffers, config.mountpaths.len(), self.sizes)
+    }
+
+    /// The plan in words, a line for each topic.
+    pub(crate) fn lines(&self, config: &NodeConfig) -> Vec<String> {
+        let (Hardware { cores, memory, open_files }, sizes) = (self.hardware, self.sizes);
+        let mut lines = vec![
+            format!("host: {cores} CPUs, {} MiB of memory, {open_files} open files", memory >> 20),
+            format!("threads: {}", self.threads),
+        ];
+        lines.extend(config.mountpaths.iter().map(|path| {
+            let cpus = self.threads.describe(Place::of_disk(path));
+            format!("disk {}: its committer and walker on {cpus}", path.display())
+        }));
+        lines.extend([
+            format!(
+                "origins: {} threads, up to {} requests and {} MiB in flight",
+                sizes.origin_threads,
+                sizes.origin_requests,
+                sizes.origin_bytes >> 20
+            ),
+            format!(
+                "jobs and listings: {} threads, {} objects a disk and up to {} MiB at a time",
+                sizes.control_workers,
+                limits::JOB_OBJECTS_OF_DISK,
+                sizes.job_bytes >> 20
+            ),
+            format!(
+                "caches: {} MiB of small objects, {} open files",
+                sizes.hot_bytes >> 20,
+                sizes.open_objects
+            ),
+        ]);
+        lines
+    }
+}
+
+/// The plan with which a node would start on this host, in words.
+pub fn describe_plan(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
+    let plan = HostPlan::of(config)?;
+    let mut lines = plan.lines(config);
+    lines.push(format!("memory: {}", plan.memory_bounds(config)));
+    Ok(lines)
+}
