@@ -122,6 +122,12 @@ pub const IO_BUFFERS: usize = 512;
 /// Bytes of large reads and writes that the shards of a node have in progress on one disk. That is enough to
 /// keep the disk busy, and few enough that a small read does not wait long behind them.
 pub const DISK_BULK_BYTES: usize = 1 << 20;
+/// The same for a fast disk, which gets as many bytes as it moves in a millisecond.
+pub const FAST_DISK_BULK_BYTES_MAX: usize = 8 << 20;
+/// Pieces of an object that one answer reads ahead of the piece that it sends.
+pub const PIECES_AHEAD_MAX: usize = 4;
+/// Pieces that a connection has sent without copying, and that the client has not acknowledged yet.
+pub const PIECES_UNACKNOWLEDGED_MAX: usize = 16;
 /// Bytes of large reads and writes that one background thread or committer has in progress on one disk.
 pub const DISK_BACKGROUND_BYTES: usize = 256 << 10;
 /// Calls of one shard that may wait for one disk (opens, syncs, allocations). Each occupies a kernel thread,
@@ -228,8 +234,8 @@ pub const RELAYS_MAX: usize = 1024;
 /// Requests that one shard relays to one node at a time, so that a node that hangs does not block requests to the
 /// others.
 pub const RELAYS_TO_ONE_MAX: usize = 512;
-/// Body buffer of one relayed request, per direction, in bytes.
-pub const RELAY_BUFFER_BYTES: usize = 128 << 10;
+/// Memory for the body of one relayed request, in bytes. One half receives while the other half is sent.
+pub const RELAY_BUFFER_BYTES: usize = 256 << 10;
 /// Idle connections to one peer that a shard keeps.
 pub const PEER_IDLE_MAX: usize = 64;
 /// Seconds that a shard keeps an idle connection to a peer. The peer keeps it longer ([`IDLE_SECONDS_MAX`]).
