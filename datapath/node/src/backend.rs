@@ -320,6 +320,10 @@ impl Backend for NodeBackend {
         self.disks.load().placed(hrw::object_digest(bucket, name)).unwrap_or(0)
     }
 
+    fn load(&self) -> weir_control::NodeLoad {
+        metrics::load(&self.metrics, self.disks.load().disks.len())
+    }
+
     fn drop_idle_appends<'a>(&'a self, bucket: &'a Bucket, since_ns: u64) -> BackendFuture<'a, Vec<u64>> {
         let set = self.disks.now();
         Box::pin(async move { cleanup::drop_idle_appends(&self.walker, &set.disks, bucket, since_ns).await })

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use weir_control::{CacheTraffic, metric_label};
+use weir_control::{CacheTraffic, NodeLoad, metric_label};
 use weir_disks::{Disk, DiskSet};
 use weir_origin::OriginsHandle;
 use weir_shard::{Op, ShardMetrics, render_metrics};
@@ -36,6 +36,18 @@ pub(crate) fn counters(shards: &[Arc<ShardMetrics>]) -> BTreeMap<String, i64> {
     }
     all.insert("cold.get.size".into(), sum(&|m| m.served(Op::ColdGet).sent));
     all
+}
+
+/// The figures that set the pace of jobs on a node with this many disks.
+pub(crate) fn load(shards: &[Arc<ShardMetrics>], disks: usize) -> NodeLoad {
+    let sums = |op: Op| {
+        let all = shards.iter().map(|shard| shard.client_waits(op));
+        all.fold((0u64, 0u64), |sums, (units, nanos)| {
+            (sums.0.wrapping_add(units), sums.1.wrapping_add(nanos))
+        })
+    };
+    let waits = [Op::Get, Op::ColdGet, Op::Head, Op::Put, Op::Delete, Op::Multipart].map(sums).to_vec();
+    NodeLoad { disks, shards: shards.len(), waits }
 }
 
 /// Adds the hits and misses of all shards, and the traffic of the origin threads.

@@ -50,6 +50,12 @@ const BOUNDS_US: [u64; 18] = [
     2_500_000, 5_000_000, 10_000_000, 60_000_000,
 ];
 
+/// A request counts as one unit of work, plus one for each this many bytes of its body. So the latencies of small and
+/// large objects compare.
+const UNIT_BYTES: u64 = 64 << 10;
+/// The longest time that counts for such a unit, in nanoseconds. A client that pauses must not look like a slow node.
+const UNIT_NANOS_MAX: u64 = 1_000_000_000;
+
 /// Counters of one operation. Only the shard's thread writes them.
 #[derive(Debug)]
 struct OpMetrics {
@@ -65,6 +71,10 @@ struct OpMetrics {
     served_nanos: AtomicU64,
     /// Bytes of bodies sent.
     sent: AtomicU64,
+    /// Work that was done for clients, in units of [`UNIT_BYTES`].
+    client_units: AtomicU64,
+    /// Its time, in nanoseconds.
+    client_nanos: AtomicU64,
     /// Requests by latency: one class for each of [`BOUNDS_US`], and one for the slower ones.
     classes: [AtomicU64; BOUNDS_US.len() + 1],
     // The lock is contended only while `/metrics` is rendered.
@@ -139,6 +149,8 @@ impl Default for ShardMetrics {
             nanos: AtomicU64::new(0),
             served_nanos: AtomicU64::new(0),
             sent: AtomicU64::new(0),
+            client_units: AtomicU64::new(0),
+            client_nanos: AtomicU64::new(0),
             classes: std::array::from_fn(|_| AtomicU64::new(0)),
             // From 1 us to 1 h with two significant digits: about 20 KiB each.
             micros: Mutex::new(Histogram::new_with_bounds(1, 3_600_000_000, 2).expect("constant bounds")),
@@ -192,6 +204,20 @@ impl ShardMetrics {
         if let Ok(mut h) = m.micros.lock() {
             h.saturating_record(micros);
         }
+    }
+
+    /// Notes how long a client waited for a request that succeeded. Call this just before [`Self::record`].
+    pub(crate) fn record_client(&self, op: Op, took: Duration, received: u64) {
+        let sent = self.bytes_out.load(Relaxed).wrapping_sub(self.assigned_out.load(Relaxed));
+        let (m, units) = (&self.ops[op as usize], 1 + sent.max(received) / UNIT_BYTES);
+        add(&m.client_units, units);
+        add(&m.client_nanos, (took.as_nanos() as u64).min(units.saturating_mul(UNIT_NANOS_MAX)));
+    }
+
+    /// The units of work that one operation has done for clients so far, and their time in nanoseconds.
+    pub fn client_waits(&self, op: Op) -> (u64, u64) {
+        let m = &self.ops[op as usize];
+        (m.client_units.load(Relaxed), m.client_nanos.load(Relaxed))
     }
 
     /// Counts the bytes of a read of a remote bucket.
@@ -334,6 +360,14 @@ pub fn render(shards: &[std::sync::Arc<ShardMetrics>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn waits_of_clients_count_by_size() {
+        let m = ShardMetrics::default();
+        m.record_client(Op::Put, Duration::from_nanos(700), 128 << 10);
+        m.record_client(Op::Put, Duration::from_secs(900), 1);
+        assert_eq!((m.client_waits(Op::Put), m.client_waits(Op::Get)), ((4, UNIT_NANOS_MAX + 700), (0, 0)));
+    }
 
     #[test]
     fn counts_appear() {

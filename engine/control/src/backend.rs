@@ -15,7 +15,7 @@ use weir_store::{Counted, ListQuery, ListedObject, Page, Record, Row, Rows, Stor
 use weir_types::{Bucket, ObjectName, OriginKind, Provider};
 
 use crate::gather::{CountCall, count_by_pages};
-use crate::jobs::{MakeCall, ReadCall, Unread};
+use crate::jobs::{MakeCall, NodeLoad, ReadCall, Unread};
 use crate::{CacheTraffic, EtlHost};
 
 mod calls;
@@ -196,6 +196,11 @@ pub trait Backend: Send + Sync + 'static {
     /// The number of the disk that a new object would go to. Jobs use it to keep all disks busy.
     fn disk_of(&self, _bucket: &Bucket, _name: &str) -> usize {
         0
+    }
+
+    /// The figures that set the pace of jobs.
+    fn load(&self) -> NodeLoad {
+        NodeLoad::default()
     }
 
     /// Drops appended data that was never flushed, in objects of this bucket that have not been appended to

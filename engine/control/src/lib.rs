@@ -55,7 +55,7 @@ pub use error::ControlError;
 pub use etl::EtlHost;
 pub use gather::{CountCall, Merge, NameFilter, count_by_pages, union};
 pub use handle::ControlHandle;
-pub use jobs::{MakeCall, Missing, ReadCall, ReadWhat, Unread};
+pub use jobs::{MakeCall, Missing, NodeLoad, ReadCall, ReadWhat, Unread};
 pub use log::{LogLine, LogTail};
 pub use metrics_text::metric_label;
 pub use peers::is_peer_message;

@@ -15,6 +15,11 @@ pub trait Watch: Send + Sync {
     /// Reports how many names still need a retry, and the reason for the first one. It replaces the previous
     /// report.
     fn left(&self, names: u64, why: &str);
+    /// How many of `full` objects the job may have in progress at the moment: fewer while clients wait longer than
+    /// usual, but at least 1.
+    fn width(&self, full: usize) -> usize {
+        full
+    }
     /// Whether the job must stop.
     fn is_over(&self) -> bool;
 }

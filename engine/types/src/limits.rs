@@ -256,8 +256,6 @@ pub const CATCH_UP_SECONDS_MAX: u64 = 5;
 /// Earlier sets of owners that the cluster remembers while objects move. Beyond this limit, a search for an object asks
 /// every target.
 pub const OWNER_SETS_MAX: usize = 8;
-/// Objects that one target moves to their owners at a time.
-pub const MOVES_TOGETHER_MAX: usize = 8;
 /// Damaged objects that a target remembers during a rebalance, so that it can skip them. Further ones are read again in
 /// each round.
 pub const DAMAGED_KNOWN_MAX: usize = 10_000;

@@ -320,6 +320,11 @@ async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn, began: Instant
 fn record(request: &Request<'_>, began: Instant, handled: &Result<Handled, ConnError>) -> bool {
     let Ok(handled) = handled else { return false };
     let took = began.elapsed();
+    // Peers relay the S3 requests of clients. Their AIS requests are for jobs and batches.
+    if handled.status < 300 && (request.side == Side::Public || !weir_ais::claims(request.head.path)) {
+        let received = if let weir_http::Framing::Length(bytes) = request.head.framing() { bytes } else { 0 };
+        request.shard.metrics.record_client(handled.op, took, received);
+    }
     request.shard.metrics.record(handled.op, handled.status, took);
     if let Some(audit) = &request.shard.shared.audit {
         audit.note(request, handled, took);

@@ -133,7 +133,8 @@ async fn write(
     let mut writer = volume.writer(&put::options(Some(range.len), durability, kinds)).await?;
     // From the heap, not the pool. Otherwise two nodes could each hold their last pool buffer and wait for
     // each other.
-    let mut buf = volume.disk().clone().heap(limits::IO_BUFFER_BYTES);
+    let bytes = range.len.clamp(1, limits::IO_BUFFER_BYTES as u64) as usize;
+    let mut buf = volume.disk().clone().heap(bytes);
     loop {
         let n;
         let filled;

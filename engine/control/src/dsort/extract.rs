@@ -11,10 +11,11 @@ use weir_cluster::{Gaps, SortAlgorithm, SortGap, hrw};
 use weir_dsort::{
     BlockWriter, Grouped, InputShard, KeyMap, Lookup, Member, Position, Sample, group, key_of, records, sort,
 };
-use weir_types::limits::{SORT_RUN_BYTES, SORT_SHARDS_TOGETHER};
+use weir_types::limits::{SORT_RUN_BYTES, SORT_SHARDS_PER_DISK, SORT_SHARDS_TOGETHER};
 use weir_types::{ByteRange, ObjectName};
 
 use super::{Stop, Work, inputs, key_map, on_worker};
+use crate::jobs::window::Gate;
 use crate::jobs::{ReadWhat, object_name};
 
 /// Number of a shard's members that are listed with one request.
@@ -39,11 +40,18 @@ pub(super) async fn run(work: &Work<'_>) -> Result<(), Stop> {
         key_map::note_malformed(work, map)?;
     }
     let extraction = Extraction { work, map: map.map(Arc::new), large: tokio::sync::Mutex::default() };
+    let pace = &work.core.parts.pace;
+    // Each shard in progress needs a core to scan or unpack it.
+    let most = (SORT_SHARDS_PER_DISK * pace.disks()).min(pace.shards()).max(SORT_SHARDS_TOGETHER);
     let workers = match usize::from(work.order.workers) {
-        0 => SORT_SHARDS_TOGETHER,
-        asked => asked.min(SORT_SHARDS_TOGETHER),
+        0 => most,
+        asked => asked.min(most),
     };
-    let shards = inputs::own(work)?.map(|name| async { extraction.samples(name?).await });
+    let gate = Gate::default();
+    let shards = inputs::own(work)?.map(|name| async {
+        let _pass = gate.enter(1, || pace.width(most)).await;
+        extraction.samples(name?).await
+    });
     let mut shards = std::pin::pin!(shards.buffer_unordered(workers));
     let (mut run, mut memory, mut number) = (Vec::new(), 0, 0);
     while let Some(samples) = shards.next().await {

@@ -9,10 +9,10 @@
 
 mod gone;
 
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt};
 use weir_cluster::{CopyOrder, Selection};
 use weir_store::{ListQuery, ListedObject};
-use weir_types::limits::JOB_COPIES_MAX;
+use weir_types::limits::{JOB_OBJECTS_OF_DISK, JOB_SLOTS_OF_OBJECT_MAX};
 use weir_types::{ObjectName, Template};
 
 use super::origin_names::Stretch;
@@ -20,7 +20,11 @@ use super::share::Share;
 use super::shared_listing::Listed;
 use super::step::{Outcome, What};
 use super::walk::PAGE;
+use super::window;
 use crate::etl::Transform;
+
+/// Fewest objects that a job transforms at a time while no client suffers.
+const TRANSFORMS_MIN: usize = 16;
 
 /// Carries out a part of a job that copies or transforms objects.
 pub(super) async fn objects(share: &Share<'_>, order: &CopyOrder) {
@@ -66,31 +70,26 @@ struct Work<'w> {
 }
 
 impl Work<'_> {
-    async fn names(&self, names: impl Iterator<Item = String>) {
-        let mut batches = std::pin::pin!(self.share.named(names));
-        while let Some(names) = batches.next().await.filter(|_| self.share.goes_on()) {
-            self.all(names.into_iter().map(|name| Asked { name, size: None, listed: None }).collect()).await;
-        }
+    async fn names(&self, names: impl Iterator<Item = String> + Send) {
+        let asked = |name: ObjectName| Asked { name, size: None, listed: None };
+        let page = move |names: Vec<ObjectName>| names.into_iter().map(asked).collect::<Vec<_>>();
+        self.all(self.share.named(names).map(page)).await;
     }
 
     /// Copies all objects below a prefix that the cluster has whole.
     async fn stored(&self, prefix: &str) {
-        let mut at = Some(self.query(prefix));
-        while let Some(mut objects) = self.share.stored(&mut at).await {
-            objects.retain(|(_, object)| object.partial().is_none());
-            let asked = |(name, object): (ObjectName, ListedObject)| Asked {
-                name,
-                size: Some(object.size),
-                listed: None,
-            };
-            self.all(objects.into_iter().map(asked).collect()).await;
-        }
+        let page = |objects: Vec<(ObjectName, ListedObject)>| {
+            let whole = objects.into_iter().filter(|(_, object)| object.partial().is_none());
+            whole
+                .map(|(name, object)| Asked { name, size: Some(object.size), listed: None })
+                .collect::<Vec<_>>()
+        };
+        self.all(self.share.all_stored(self.query(prefix)).map(page)).await;
     }
 
     /// Copies the objects that the origin of a remote bucket lists.
-    async fn listed(&self, prefix: &str, stretches: impl Stream<Item = Stretch>) {
-        let mut stretches = std::pin::pin!(stretches);
-        while let Some(stretch) = stretches.next().await.filter(|_| self.share.goes_on()) {
+    async fn listed(&self, prefix: &str, stretches: impl Stream<Item = Stretch> + Send) {
+        let page = |stretch: Stretch| async move {
             if self.order.is_update() && self.removes() {
                 self.evict_gone(prefix, &stretch).await;
             }
@@ -98,8 +97,9 @@ impl Work<'_> {
                 let (name, size) = (listed.name.clone(), Some(listed.size));
                 Asked { name, size, listed: Some(listed) }
             };
-            self.all(stretch.names.into_iter().map(asked).collect()).await;
-        }
+            stretch.names.into_iter().map(asked).collect::<Vec<_>>()
+        };
+        self.all(stretches.then(page)).await;
     }
 
     /// Whether the job removes objects that the source lacks.
@@ -117,13 +117,25 @@ impl Work<'_> {
         }
     }
 
-    /// Copies these objects, several at a time.
-    async fn all(&self, objects: Vec<Asked>) {
-        let together = match usize::from(self.order.workers) {
-            0 => JOB_COPIES_MAX,
-            asked => asked.min(JOB_COPIES_MAX),
-        };
-        stream::iter(objects).for_each_concurrent(together, |asked| self.copy(asked)).await;
+    /// Copies the objects of these pages, several at a time.
+    async fn all(&self, pages: impl Stream<Item = Vec<Asked>> + Send) {
+        let wanted = pages.take_while(|_| std::future::ready(self.share.goes_on()));
+        let slots = |asked: &Asked| if self.transform.is_some() { 1 } else { window::slots(asked.size) };
+        window::each(|| self.width(), self.order.workers.into(), wanted, slots, |asked| self.copy(asked))
+            .await;
+    }
+
+    /// The slots of the job's window.
+    fn width(&self) -> usize {
+        let pace = &self.share.core.parts.pace;
+        if self.transform.is_some() {
+            // Transformers need cores. More objects would only wait there, ahead of those of clients.
+            let for_disks = pace.disks() * JOB_OBJECTS_OF_DISK / JOB_SLOTS_OF_OBJECT_MAX;
+            return pace.width((2 * pace.shards()).max(for_disks).max(TRANSFORMS_MIN));
+        }
+        // An origin answers more slowly than a disk.
+        let has_origin = self.order.from.is_remote() || self.order.to.is_remote();
+        pace.slots(if has_origin { 2 * JOB_OBJECTS_OF_DISK } else { JOB_OBJECTS_OF_DISK })
     }
 
     /// Copies an object, and counts it or notes its gap.

@@ -12,6 +12,9 @@
 //! | `absent` | decides what becomes of the part of a target that is away |
 //! | `share` | the names that a part works on |
 //! | `step` | the work on one object, at its owner |
+//! | `pace` | how many objects jobs work on at a time |
+//! | `window` | keeps that many in progress |
+//! | `batch` | one request to the owner of many objects |
 //! | `walk` | shared code of the jobs that walk over objects |
 //! | `remove` | removes objects, also at their origins |
 //! | `copy` | copies objects, and renames buckets |
@@ -42,6 +45,7 @@ mod archive_call;
 mod archive_names;
 mod auto_jobs;
 mod away_limit;
+pub(crate) mod batch;
 mod capacity;
 mod cleanup;
 mod copy;
@@ -51,6 +55,7 @@ mod index_shards;
 mod inventory;
 mod mirror;
 mod origin_names;
+mod pace;
 mod parts;
 mod prefetch;
 mod promote;
@@ -64,11 +69,13 @@ mod shared_listing;
 pub(crate) mod step;
 pub(crate) mod sync_replicas;
 mod walk;
+pub(crate) mod window;
 
 pub(crate) use absent::is_excused;
 pub use archive_call::{MakeCall, Missing, ReadCall, ReadWhat, Unread};
 pub(crate) use archive_names::{Names, object_name};
 pub(crate) use download::{PART_QUESTION, Piece, custom};
+pub use pace::NodeLoad;
 pub(crate) use parts::{Parts, Progress};
 pub(crate) use received::Received;
 pub(crate) use shared_listing::is_question;

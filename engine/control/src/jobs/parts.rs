@@ -14,11 +14,13 @@ use weir_cluster::{ClusterView, CopyOrder, Done, Gaps, Job, JobId, JobOrder, Nod
 use super::auto_jobs::AutoJob;
 use super::capacity::Capacity;
 use super::download::Downloads;
+use super::pace::{self, Pace, Pacer};
 use super::protection::Comparison;
 use super::protection::Underprotected;
 use super::share::Share;
 use super::shared_listing::Listings;
 use super::step::Elsewhere;
+use super::window::Gate;
 use super::{
     absent, archive, cleanup, copy, download, evict, index_shards, inventory, mirror, prefetch, promote,
     rebalance, remove, resilver, sync_replicas,
@@ -50,6 +52,10 @@ pub(crate) struct Parts {
     pub(crate) underprotected: Underprotected,
     /// The steps that other targets carry out for these parts.
     pub(super) elsewhere: Elsewhere,
+    /// The widths of all jobs.
+    pub(crate) pace: Arc<Pace>,
+    /// Admits the objects of the batches that targets send here.
+    pub(super) batches: Gate,
     /// Held from the count of a caller's jobs until its next one has begun.
     pub(crate) starting: tokio::sync::Mutex<()>,
 }
@@ -60,6 +66,7 @@ pub(crate) struct Progress {
     objects: AtomicU64,
     bytes: AtomicU64,
     stop: AtomicBool,
+    pace: Arc<Pace>,
     error: Mutex<Option<String>>,
     gaps: Mutex<Gaps>,
     /// Whether the gaps make the part fail.
@@ -123,6 +130,11 @@ impl Progress {
     /// Notes why the part did less than a user may expect. That is no error, and shows after the part's end too.
     pub(crate) fn explain(&self, why: String) {
         *self.why.lock() = Some(why);
+    }
+
+    /// How much of the width `full` the part may use at the moment. At least 1.
+    pub(crate) fn width(&self, full: usize) -> usize {
+        self.pace.width(full)
     }
 
     /// Whether the part must stop.
@@ -205,18 +217,26 @@ impl Core {
 
     async fn part_forever(self: &Arc<Self>, own: &NodeId) {
         let silent_ns = |id: &NodeId| self.raft.published().absences().since_ns(id);
+        let (mut pacer, mut paced) = (Pacer::default(), None);
         loop {
             runtime::sleep(LOOK).await;
+            // Lock first. With a view from before the end of a part, that part would begin again.
+            let mut running = self.parts.running.lock();
             let Ok(view) = self.view() else { continue };
+            if paced.is_none_or(|at| runtime::since(at) >= pace::PERIOD) {
+                let jobs = view.jobs.iter().filter(|job| job.runs()).count();
+                pacer.look(&self.parts.pace, &self.backend.load(), &self.config.sizes, jobs);
+                paced = Some(runtime::now());
+            }
             for job in view.jobs.iter().filter(|job| job.runs()) {
                 let is_due = job.parts.get(own).is_some_and(|part| part.ended_ns.is_none());
                 let due = if is_due { Some(own) } else { absent::stand_in_for(&view, job, own, silent_ns) };
                 if let Some(target) = due {
-                    self.work_at(job, target);
+                    running.entry(job.id.clone()).or_insert_with(|| self.work_at(job, target));
                 }
             }
             // A job may have ended without the part that runs here, because two targets worked on it.
-            for (id, progress) in self.parts.running.lock().iter() {
+            for (id, progress) in running.iter() {
                 let is_wanted =
                     view.jobs.get(id.as_str()).is_some_and(|job| job.runs() && job.stopped.is_none());
                 progress.stop.store(!is_wanted, Ordering::Relaxed);
@@ -267,14 +287,12 @@ impl Core {
         }
     }
 
-    /// Starts the part of a target, unless a part of the job runs here already.
-    fn work_at(self: &Arc<Self>, job: &Arc<Job>, target: &NodeId) {
-        self.parts.running.lock().entry(job.id.clone()).or_insert_with(|| {
-            let progress = Arc::new(Progress::default());
-            let (core, job, target, at_work) = (self.clone(), job.clone(), target.clone(), progress.clone());
-            runtime::spawn(async move { core.work(&job, target, &at_work).await });
-            progress
-        });
+    /// Starts the part of a target.
+    fn work_at(self: &Arc<Self>, job: &Arc<Job>, target: &NodeId) -> Arc<Progress> {
+        let progress = Arc::new(Progress { pace: self.parts.pace.clone(), ..Progress::default() });
+        let (core, job, target, at_work) = (self.clone(), job.clone(), target.clone(), progress.clone());
+        runtime::spawn(async move { core.work(&job, target, &at_work).await });
+        progress
     }
 
     /// Carries out a part, then commits its end to the log.

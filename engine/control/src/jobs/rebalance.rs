@@ -1,7 +1,7 @@
 //! Moves objects to their owners after the set of owners changed.
 //!
-//! Each target walks over its own disks. For each foreign object it asks the owner to take it; the owner
-//! removes it here once it has it. A part ends when no foreign objects are left, or when the owners change
+//! Each target walks over its own disks. It asks the owners of foreign objects to take them, in batches. An owner
+//! removes an object here once it has it. A part ends when no foreign objects are left, or when the owners change
 //! again and another rebalance begins.
 //!
 //! An object that cannot be moved at the moment is retried for as long as necessary. It stays readable,
@@ -13,31 +13,26 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
 use parking_lot::Mutex;
-use weir_cluster::{ClusterView, Job, JobId, JobOrder, Node, hrw};
-use weir_store::ListQuery;
-use weir_types::limits::{DAMAGED_KNOWN_MAX, MOVE_SECONDS_MAX, MOVES_TOGETHER_MAX};
+use weir_cluster::{ClusterView, Job, JobId, JobOrder, hrw};
+use weir_types::limits::{DAMAGED_KNOWN_MAX, JOB_OBJECTS_OF_DISK, MOVE_SECONDS_MAX};
 use weir_types::{Bucket, ObjectName};
 
-use super::Progress;
-use super::walk::bytes_here;
+use super::batch::{self, Due, Errand, Outcome};
+use super::walk::{Walked, bytes_here, pages_here};
+use super::{Progress, window};
 use crate::core::Core;
 use crate::peers::PeerCall;
 use crate::raft::command::Command;
 use crate::runtime::{self, Bug, injected};
-use crate::{ControlError, LocalPage, Refused, Upload};
+use crate::{BackendError, ControlError, Refused, Upload};
 
-/// Number of objects on one page of a listing. The walk pauses between two pages.
-const PAGE: usize = 256;
 /// Backoff before objects that could not be moved are retried, from the first value to the last. It doubles
 /// after each round that moved nothing.
 const AGAIN: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(5)];
 /// Objects that could not be moved cause a warning only once in this many rounds.
 const ROUNDS_TOLD: usize = 20;
-/// The longest pause after a page. A pause takes as long as the page did, so that half of the time is left
-/// for other work.
-const REST_MAX: Duration = Duration::from_millis(500);
 
 /// How long a stopped rebalance may take to end, before another one begins.
 const END_MAX: Duration = Duration::from_secs(10);
@@ -258,75 +253,53 @@ impl Work<'_> {
         if let Err(error) = self.core.backend.settle(bucket).await {
             return self.leave(bucket, &error);
         }
-        let mut query = ListQuery { limit: PAGE, ..ListQuery::default() };
-        while let Some(view) = self.view() {
-            let begun = runtime::now();
-            let page = self.core.backend.list_page(bucket, &query).await.and_then(LocalPage::read);
-            let (objects, next) = match page {
-                Ok(page) => page,
-                Err(error) => return self.leave(bucket, &error),
-            };
-            let moves = objects.into_iter().filter_map(|(name, object)| {
-                let owner = view.smap.owner(hrw::object_digest(bucket, name.as_str()));
-                let is_own = owner.is_some_and(|owner| view.me.is(owner));
-                (!is_own).then(|| self.hand_over(&view, bucket, owner, name, bytes_here(&object)))
-            });
-            let moves: Vec<_> = moves.collect();
-            let any = !moves.is_empty();
-            stream::iter(moves).for_each_concurrent(MOVES_TOGETHER_MAX, |one| one).await;
-            match next {
-                Some(next) => query.start_after = next,
-                None => {
-                    return uploads(self.core, bucket, || self.view(), |what, why| self.leave(what, why))
-                        .await;
-                }
-            }
-            if any {
-                runtime::sleep(runtime::since(begun).min(REST_MAX)).await;
-            }
-        }
-    }
-
-    /// Asks the owner to take an object. The owner removes it here once it has it.
-    async fn hand_over(
-        &self,
-        view: &ClusterView,
-        bucket: &Bucket,
-        owner: Option<&Node>,
-        name: ObjectName,
-        bytes: u64,
-    ) {
-        if self.view().is_none() {
-            return;
-        }
-        if self.is_damaged(bucket, &name) {
-            return self.leave_damaged(bucket, &name, "it cannot be read whole");
-        }
-        let Some(owner) = owner.filter(|owner| owner.is_here()) else {
-            return self.leave(&name, &"its owner is away");
-        };
-        match self.moved(view, bucket, owner, &name, bytes).await {
-            Ok(()) => self.progress.count(bytes),
-            Err(error) => self.leave_object(bucket, &name, &error).await,
-        }
-    }
-
-    async fn moved(
-        &self,
-        view: &ClusterView,
-        bucket: &Bucket,
-        owner: &Node,
-        name: &ObjectName,
-        bytes: u64,
-    ) -> Result<(), crate::ControlError> {
+        let pages = pages_here(self.core, bucket).take_while(|_| std::future::ready(self.view().is_some()));
+        let pages = pages.map(|page| self.foreign(bucket, page));
         if bucket.is_remote() {
-            // A cached remote object is evicted instead of moved, because the new owner can fetch it from its origin.
-            self.core.backend.evict_object(bucket, name).await?;
-            return Ok(());
+            let width = || self.progress.width(JOB_OBJECTS_OF_DISK * self.core.parts.pace.disks());
+            window::each(width, 0, pages, |_| 1, |due| self.evict(bucket, due)).await;
+        } else {
+            let ended = |due: Due, outcome: Outcome| self.ended(bucket, due, outcome);
+            batch::run(self.core, (bucket, &Errand::Own), pages, || self.view().is_some(), ended).await;
         }
-        let within = Duration::from_secs(MOVE_SECONDS_MAX + (bytes >> 20));
-        let call = PeerCall::Own { bucket: bucket.clone(), name: name.clone(), index: view.index };
-        self.core.ask(owner, call, within).await.map(drop)
+        uploads(self.core, bucket, || self.view(), |what, why| self.leave(what, why)).await;
+    }
+
+    /// The objects of a page that can go to another owner. Notes those that cannot.
+    fn foreign(&self, bucket: &Bucket, page: Result<Walked, BackendError>) -> Vec<Due> {
+        let mut foreign = Vec::new();
+        let (Ok(page), Some(view)) = (page.inspect_err(|error| self.leave(bucket, error)), self.view())
+        else {
+            return foreign;
+        };
+        for (name, object) in page.objects {
+            match view.smap.owner(hrw::object_digest(bucket, name.as_str())) {
+                Some(owner) if view.me.is(owner) => {}
+                _ if self.is_damaged(bucket, &name) => {
+                    self.leave_damaged(bucket, &name, "it cannot be read whole")
+                }
+                Some(owner) if owner.is_here() => {
+                    foreign.push(Due { owner: owner.id.clone(), name, bytes: bytes_here(&object) });
+                }
+                _ => self.leave(&name, &"its owner is away"),
+            }
+        }
+        foreign
+    }
+
+    /// Evicts a cached remote object. It need not move, because the new owner can fetch it from its origin.
+    async fn evict(&self, bucket: &Bucket, due: Due) {
+        if self.view().is_some() {
+            let evicted = self.core.backend.evict_object(bucket, &due.name).await;
+            self.ended(bucket, due, evicted.map(|_| 0).map_err(|error| error.to_string())).await;
+        }
+    }
+
+    async fn ended(&self, bucket: &Bucket, due: Due, outcome: Outcome) {
+        match outcome {
+            Ok(_) => self.progress.count(due.bytes),
+            Err(why) => self.leave_object(bucket, &due.name, &why).await,
+        }
     }
 }
 

@@ -4,19 +4,21 @@
 
 mod at_origin;
 
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt};
 use weir_cluster::Selection;
-use weir_store::ListQuery;
+use weir_store::{ListQuery, ListedObject};
+use weir_types::limits::JOB_OBJECTS_OF_DISK;
 use weir_types::{ObjectName, Template};
 
 use super::share::Share;
 use super::step::{Outcome, What};
 use super::walk::{PAGE, bytes_here};
+use super::window;
 
 pub(super) use at_origin::delete;
 
-/// Concurrent removals: enough to fill a committer's batch.
-const TOGETHER_MAX: usize = 64;
+/// Fewest removals at a time while no client suffers: enough to fill a committer's batch.
+const TOGETHER_MIN: usize = 64;
 
 /// Carries out a part.
 pub(super) async fn objects(share: &Share<'_>, selection: &Selection) {
@@ -28,11 +30,11 @@ pub(super) async fn objects(share: &Share<'_>, selection: &Selection) {
             None => share.progress.fail(format!("{text:?}: no template")),
         },
         Selection::Prefix(prefix) => {
-            let mut at = Some(ListQuery { prefix: prefix.clone(), limit: PAGE, ..ListQuery::default() });
-            while let Some(objects) = share.stored(&mut at).await {
-                work.all(objects.into_iter().map(|(name, object)| (name, bytes_here(&object))).collect())
-                    .await;
-            }
+            let query = ListQuery { prefix: prefix.clone(), limit: PAGE, ..ListQuery::default() };
+            let page = |objects: Vec<(ObjectName, ListedObject)>| {
+                objects.into_iter().map(|(name, object)| (name, bytes_here(&object))).collect::<Vec<_>>()
+            };
+            work.all(share.all_stored(query).map(page)).await;
         }
     }
 }
@@ -44,18 +46,17 @@ struct Work<'w> {
 }
 
 impl Work<'_> {
-    async fn names(&self, names: impl Iterator<Item = String>) {
-        let mut batches = std::pin::pin!(self.share.named(names));
-        while let Some(names) = batches.next().await.filter(|_| self.share.goes_on()) {
-            self.all(names.into_iter().map(|name| (name, 0)).collect()).await;
-        }
+    async fn names(&self, names: impl Iterator<Item = String> + Send) {
+        let page = |names: Vec<ObjectName>| names.into_iter().map(|name| (name, 0)).collect::<Vec<_>>();
+        self.all(self.share.named(names).map(page)).await;
     }
 
-    /// Removes these objects, several at a time.
-    async fn all(&self, objects: Vec<(ObjectName, u64)>) {
-        stream::iter(objects)
-            .for_each_concurrent(TOGETHER_MAX, |(name, bytes)| self.remove(name, bytes))
-            .await;
+    /// Removes the objects of these pages, several at a time.
+    async fn all(&self, pages: impl Stream<Item = Vec<(ObjectName, u64)>> + Send) {
+        let pace = &self.share.core.parts.pace;
+        let width = || pace.width((pace.disks() * JOB_OBJECTS_OF_DISK).max(TOGETHER_MIN));
+        let wanted = pages.take_while(|_| std::future::ready(self.share.goes_on()));
+        window::each(width, 0, wanted, |_| 1, |(name, bytes)| self.remove(name, bytes)).await;
     }
 
     async fn remove(&self, name: ObjectName, bytes: u64) {

@@ -25,6 +25,10 @@ impl Watch for Progress {
         self.leave(names, why);
     }
 
+    fn width(&self, full: usize) -> usize {
+        Progress::width(self, full)
+    }
+
     fn is_over(&self) -> bool {
         Progress::is_over(self)
     }

@@ -176,6 +176,14 @@ impl<'s> Share<'s> {
         None
     }
 
+    /// All pages of [`Self::stored`].
+    pub(super) fn all_stored(&self, query: ListQuery) -> impl Stream<Item = Vec<(ObjectName, ListedObject)>> {
+        stream::unfold(Some(query), move |mut at| async move {
+            let objects = self.stored(&mut at).await?;
+            Some((objects, at))
+        })
+    }
+
     /// A page of all targets. Afterwards this process knows every change of the map that came before the page.
     async fn of_cluster(&self, query: &ListQuery) -> Result<LocalPage, ControlError> {
         let page = self.core.list_page(self.bucket, query).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use weir_cluster::JobId;
-use weir_store::{ListQuery, Record, StoreError, Terms};
+use weir_store::{ListQuery, Record, Terms};
 use weir_types::limits::JOB_STEPS_ELSEWHERE_MAX;
 use weir_types::{Bucket, ObjectName};
 
@@ -120,7 +120,6 @@ pub(crate) async fn here(core: &Core, step: &Step) -> Result<Outcome, Retry> {
         }
         Ok(outcome) => Ok(outcome),
         Err(error) if may_recover(&error) => Err(Retry(error.to_string())),
-        Err(BackendError::Store(error @ StoreError::Replicas(_))) => Err(Retry(error.to_string())),
         Err(BackendError::NoRoom(why)) => Ok(Outcome::NoRoom(why)),
         Err(error) => Ok(Outcome::Failed(error.to_string())),
     }

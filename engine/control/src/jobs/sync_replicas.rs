@@ -19,33 +19,30 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
-use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use weir_cluster::{ClusterView, Node, NodeId, hrw};
 use weir_store::{CommitId, ListQuery, ListedObject};
-use weir_types::limits::{MOVE_SECONDS_MAX, MOVES_TOGETHER_MAX, SLICED_BYTES_MIN};
+use weir_types::limits::SLICED_BYTES_MIN;
 use weir_types::{Bucket, ObjectName, SlicesId};
 
+use super::batch::{self, Due, Errand, Outcome};
+use super::walk::{PAGE, Walked, pages_here};
 use super::{Progress, rebalance};
 use crate::core::Core;
 use crate::peers::{PeerAnswer, PeerCall};
 use crate::runtime::{self, Bug, injected};
-use crate::{Backend, BackendError, ControlError, LocalPage};
+use crate::{Backend, BackendError, LocalPage};
 
-/// Number of objects that are compared at once.
-const PAGE: usize = 256;
-/// The longest pause after a page that had work, while this target has clients. A pause takes as long as the page did.
-const REST_MAX: Duration = Duration::from_millis(500);
-/// Number of objects to bring in sync concurrently while this target has no clients. Each of them waits for
-/// an fsync on another target's disk.
-const TOGETHER_IDLE: usize = 64;
 /// Backoff between rounds, from the first value to the last. It doubles after a round without progress.
 const AGAIN: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(5)];
 /// Number of rounds that try to move the open uploads. A damaged upload must not keep the sync from ending.
 const UPLOAD_ROUNDS: usize = 20;
-/// Number of passes after which a scrub reports the objects that it could not compare.
+/// Fewest passes after which a scrub reports the objects that it could not compare.
 const SCRUB_PASSES: usize = 3;
+/// Least time for which a scrub retries them. A target that lost its lease has a new one by then, or is marked away.
+const SCRUB_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Carries out this target's part of a sync. It ends when every object that this target has is in sync, or when
 /// a new replica plan replaces `plan`.
@@ -70,8 +67,8 @@ pub(super) async fn run(core: &Core, plan: u64, progress: &Progress) {
 /// This target's part of a scrub, if the bucket is protected: has the owners open every replica of their objects, and
 /// replace the missing ones. A sync compares only listings, which do not show that a file is missing.
 pub(super) async fn scrub(core: &Core, bucket: &Bucket, progress: &Progress) {
-    let mut left = (0, String::new());
-    for _ in 0..SCRUB_PASSES {
+    let ([mut rest, longest], mut first_failed) = (AGAIN, None);
+    for pass in 1.. {
         let view = core.view().ok().filter(|view| view.bmd.is_protected(bucket) && !progress.is_over());
         let Some(plan) = view.and_then(|view| Some(view.bmd.replicas()?.plan)) else { return };
         let work = Work { core, plan, progress, scrubs: true, left: Mutex::default() };
@@ -79,13 +76,19 @@ pub(super) async fn scrub(core: &Core, bucket: &Bucket, progress: &Progress) {
         if work.view().is_none() {
             work.leave(bucket, &"the targets of its replicas changed meanwhile");
         }
-        left = work.left.into_inner();
-        if left.0 == 0 {
+        let (left, why) = work.left.into_inner();
+        progress.leave(left, &why);
+        if left == 0 {
             return;
         }
-        runtime::sleep(AGAIN[0]).await;
+        if runtime::since(*first_failed.get_or_insert_with(runtime::now)) >= SCRUB_PATIENCE
+            && pass >= SCRUB_PASSES
+        {
+            return progress.fail(format!("{left} not compared with their replicas: {why}; scrub again"));
+        }
+        runtime::sleep(rest).await;
+        rest = (rest * 2).min(longest);
     }
-    progress.fail(format!("{} not compared with their replicas: {}; scrub again", left.0, left.1));
 }
 
 struct Work<'w> {
@@ -196,47 +199,50 @@ impl Work<'_> {
     /// Walks over a bucket. If `witnesses` is given, visits only objects that this target owns and whose
     /// current state exactly that many targets know.
     async fn bucket(&self, bucket: &Bucket, witnesses: Option<usize>) {
-        let mut query = ListQuery { limit: PAGE, ..ListQuery::default() };
-        let (mut requests, mut has_clients) = (self.client_requests(), true);
-        while let Some(view) = self.view() {
-            let begun = runtime::now();
-            let page = self.core.backend.list_page(bucket, &query).await.and_then(LocalPage::read);
-            let (objects, next) = match page {
-                Ok(page) => page,
-                Err(error) => return self.leave(bucket, &error),
-            };
-            let items = objects.into_iter().filter_map(|(name, object)| item(&view, bucket, name, object));
-            let items =
-                items.map(|item| Item { is_due: item.is_due || self.scrubs && item.owner.is_none(), ..item });
-            let items = items.filter(|item| {
-                witnesses.is_none_or(|count| {
-                    let digest = hrw::object_digest(bucket, item.name.as_str());
-                    let name = view.bmd.protected(bucket, digest);
-                    item.owner.is_none() && name.is_some_and(|name| name.witnesses().len() == count)
-                })
-            });
-            let out_of_sync = self.out_of_sync(&view, bucket, &query.start_after, items.collect()).await;
-            let any = !out_of_sync.is_empty();
-            let syncs: Vec<_> = out_of_sync.iter().map(|item| self.sync(&view, bucket, item)).collect();
-            let together = if has_clients { MOVES_TOGETHER_MAX } else { TOGETHER_IDLE };
-            stream::iter(syncs).for_each_concurrent(together, |one| one).await;
-            match next {
-                Some(next) => query.start_after = next,
-                None => return,
+        let Some(me) = self.core.raft.published().me().target.clone() else { return };
+        let pages = pages_here(self.core, bucket).take_while(|_| std::future::ready(self.view().is_some()));
+        let pages = pages.then(|page| self.due(bucket, &me, witnesses, page));
+        let ended = |due: Due, outcome: Outcome| {
+            match outcome {
+                // Only the owner of an object counts it.
+                Ok(_) if due.owner != me || bucket.slices_of().is_some() => {}
+                Ok(sent) => self.progress.add(u64::from(sent > 0 || !self.scrubs), sent),
+                Err(why) => self.leave(&due.name, &why),
             }
-            if any {
-                has_clients = std::mem::replace(&mut requests, self.client_requests()) != requests;
-                if has_clients {
-                    runtime::sleep(runtime::since(begun).min(REST_MAX)).await;
-                }
-            }
-        }
+            std::future::ready(())
+        };
+        batch::run(self.core, (bucket, &Errand::Sync(me.clone())), pages, || self.view().is_some(), ended)
+            .await;
     }
 
-    /// The number of requests for objects that clients have sent to this target so far.
-    fn client_requests(&self) -> i64 {
-        let counters = self.core.backend.counters();
-        ["get.n", "put.n", "head.n", "del.n"].iter().filter_map(|name| counters.get(*name)).sum()
+    /// The objects of a page whose owners must bring them in sync.
+    async fn due(
+        &self,
+        bucket: &Bucket,
+        me: &NodeId,
+        witnesses: Option<usize>,
+        page: Result<Walked, BackendError>,
+    ) -> Vec<Due> {
+        let (Ok(page), Some(view)) = (page.inspect_err(|error| self.leave(bucket, error)), self.view())
+        else {
+            return Vec::new();
+        };
+        let items = page.objects.into_iter().filter_map(|(name, object)| item(&view, bucket, name, object));
+        let items =
+            items.map(|item| Item { is_due: item.is_due || self.scrubs && item.owner.is_none(), ..item });
+        let items = items.filter(|item| {
+            witnesses.is_none_or(|count| {
+                let digest = hrw::object_digest(bucket, item.name.as_str());
+                let name = view.bmd.protected(bucket, digest);
+                item.owner.is_none() && name.is_some_and(|name| name.witnesses().len() == count)
+            })
+        });
+        let out_of_sync = self.out_of_sync(&view, bucket, &page.after, items.collect()).await;
+        let due = |item: Item<'_>| {
+            let owner = item.owner.map_or(me, |owner| &owner.id).clone();
+            Due { owner, name: item.name, bytes: item.object.size }
+        };
+        out_of_sync.into_iter().map(due).collect()
     }
 
     /// Compares the objects with the other targets that must have them, and returns those that differ.
@@ -281,33 +287,6 @@ impl Work<'_> {
         }
         let all = items.into_iter().zip(differs);
         all.filter(|(item, differs)| *differs || item.is_due).map(|(item, _)| item).collect()
-    }
-
-    /// Brings the replicas of one object in sync.
-    async fn sync(&self, view: &ClusterView, bucket: &Bucket, item: &Item<'_>) {
-        if self.view().is_none() {
-            return;
-        }
-        let done = match (item.owner, &view.me.target) {
-            (Some(owner), Some(me)) => {
-                let within = Duration::from_secs(MOVE_SECONDS_MAX + (item.object.size >> 20));
-                let call = PeerCall::SyncReplicas {
-                    bucket: bucket.clone(),
-                    name: item.name.clone(),
-                    at: me.clone(),
-                    index: view.index,
-                };
-                self.core.ask(owner, call, within).await.map(drop)
-            }
-            _ => {
-                let sent = self.core.backend.sync_replicas(bucket, &item.name, None).await;
-                let counted = |bytes| self.progress.add(u64::from(bytes > 0 || !self.scrubs), bytes);
-                sent.map(counted).map_err(ControlError::from)
-            }
-        };
-        if let Err(error) = done {
-            self.leave(&item.name, &error);
-        }
     }
 }
 

@@ -2,14 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::{Stream, stream};
 use weir_cluster::ClusterView;
-use weir_store::{ListedObject, StoreError};
-use weir_types::Bucket;
+use weir_store::{ListQuery, ListedObject, StoreError};
 use weir_types::limits::ORIGIN_PATIENCE_SECONDS_MAX;
+use weir_types::{Bucket, ObjectName};
 
 use super::{Progress, rebalance};
 use crate::core::Core;
-use crate::{BackendError, runtime};
+use crate::{BackendError, LocalPage, runtime};
 
 /// Number of objects on one page of a listing.
 pub(super) const PAGE: usize = 1000;
@@ -25,6 +26,24 @@ const PATIENCE: Duration = Duration::from_secs(ORIGIN_PATIENCE_SECONDS_MAX);
 /// partial object are here.
 pub(super) fn bytes_here(object: &ListedObject) -> u64 {
     if object.partial().is_some() { 0 } else { object.size }
+}
+
+/// The objects on a page of this target's listing.
+pub(super) struct Walked {
+    /// All names of the page come after this one.
+    pub(super) after: String,
+    pub(super) objects: Vec<(ObjectName, ListedObject)>,
+}
+
+/// The pages of this target's objects in a bucket. An error is the last item.
+pub(super) fn pages_here(core: &Core, bucket: &Bucket) -> impl Stream<Item = Result<Walked, BackendError>> {
+    stream::unfold(Some(String::new()), move |after: Option<String>| async move {
+        let query = ListQuery { start_after: after?, limit: PAGE, ..ListQuery::default() };
+        Some(match core.backend.list_page(bucket, &query).await.and_then(LocalPage::read) {
+            Ok((objects, next)) => (Ok(Walked { after: query.start_after, objects }), next),
+            Err(error) => (Err(error), None),
+        })
+    })
 }
 
 /// Whether the bucket exists and is still the one that the job was begun for. If not, the job's part fails.
@@ -72,9 +91,13 @@ pub(crate) async fn at_rest(core: &Core, goes_on: impl Fn() -> bool) -> u64 {
 }
 
 /// Whether a retry may succeed shortly. This is so if the disks are too busy, or if this target has no lease
-/// or does not own the name at the moment.
+/// or does not own the name at the moment, or if the target of a replica refuses for the same reasons.
 pub(crate) fn passes(error: &BackendError) -> bool {
-    matches!(error, BackendError::Busy(_) | BackendError::Store(StoreError::NoLease | StoreError::NotOwner))
+    matches!(
+        error,
+        BackendError::Busy(_)
+            | BackendError::Store(StoreError::NoLease | StoreError::NotOwner | StoreError::Replicas(_))
+    )
 }
 
 /// Whether a retry of a request to an origin may succeed. Either this target is too busy, or the origin is.

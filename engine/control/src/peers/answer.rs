@@ -7,7 +7,7 @@ use weir_types::limits::PEER_CALL_MILLIS_MAX;
 
 use super::{PeerAnswer, PeerCall};
 use crate::core::Core;
-use crate::jobs::{step, sync_replicas};
+use crate::jobs::{batch, step, sync_replicas};
 use crate::raft::node::RaftNode;
 use crate::removal::Removals;
 use crate::{Backend, BackendError, ControlError, gather};
@@ -174,6 +174,14 @@ impl PeerService {
                 (Ok(()), Some(core)) => PeerAnswer::Stepped(step::here(&core, &step).await),
                 _ => PeerAnswer::Failed("it has not caught up with the cluster yet".into()),
             },
+            PeerCall::Batch { bucket, errand, objects, index } => {
+                match (self.applied(index).await, self.core.core()) {
+                    (Ok(()), Some(core)) => {
+                        PeerAnswer::Batch(batch::answer(&core, &bucket, &errand, &objects).await)
+                    }
+                    _ => PeerAnswer::Failed("it has not caught up with the cluster yet".into()),
+                }
+            }
             PeerCall::List { .. }
             | PeerCall::Count { .. }
             | PeerCall::Uploads { .. }

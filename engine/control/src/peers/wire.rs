@@ -13,6 +13,7 @@ use weir_types::{Bucket, ObjectName};
 
 use crate::budgets::{BudgetsReport, BudgetsTotal};
 use crate::gather::{Removed, WireTerms};
+use crate::jobs::batch::{self, Errand};
 use crate::jobs::step::{Outcome, Retry, Step};
 use crate::listings::ListingCall;
 use crate::raft::command::{Applied, Command, Refused};
@@ -166,6 +167,17 @@ pub(crate) enum PeerCall {
         /// Log index of the view that makes the receiver its owner.
         index: u64,
     },
+    /// To the owner of these objects: do the same work on each.
+    Batch {
+        /// Their bucket.
+        bucket: Bucket,
+        /// The work.
+        errand: Errand,
+        /// Their names, and their sizes in bytes.
+        objects: Vec<(ObjectName, u64)>,
+        /// Log index of the view that makes the receiver their owner.
+        index: u64,
+    },
 }
 
 /// The part of a bucket to list, with the fields of [`weir_store::ListQuery`].
@@ -211,6 +223,7 @@ impl PeerCall {
             Self::Budgets(_) => "budgets",
             Self::Listing(_) => "listing",
             Self::Step { .. } => "step",
+            Self::Batch { .. } => "batch",
         }
     }
 }
@@ -316,4 +329,6 @@ pub(crate) enum PeerAnswer {
     Budgets(Box<BudgetsTotal>),
     /// The result of a step of a job.
     Stepped(Result<Outcome, Retry>),
+    /// The result for each object of a batch, in its order.
+    Batch(Vec<batch::Outcome>),
 }

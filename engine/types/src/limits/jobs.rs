@@ -12,8 +12,10 @@ pub const GAP_TEXT_BYTES_MAX: usize = 400;
 pub const JOB_STEPS_ELSEWHERE_MAX: usize = 8;
 /// Ended jobs whose status is kept.
 pub const JOBS_KEPT_MAX: usize = 500;
-/// Objects that a target copies at a time for one job.
-pub const JOB_COPIES_MAX: usize = 16;
+/// Slots of a job's window that a large object takes. A small one takes one.
+pub const JOB_SLOTS_OF_OBJECT_MAX: usize = 4;
+/// Memory for one such slot, in bytes: a buffer to read, and one to write.
+pub const JOB_SLOT_BYTES: usize = 2 * super::IO_BUFFER_BYTES;
 /// Shortest interval between two checks of how full the disks are, in seconds. It overrides a shorter
 /// configured one.
 pub const CAPACITY_LOOK_SECONDS_MIN: u64 = 1;
@@ -32,8 +34,6 @@ pub const LISTING_BYTES_MAX: usize = 4 << 20;
 /// Seconds that a job retries a request while the origin cannot be reached or is overloaded.
 pub const ORIGIN_PATIENCE_SECONDS_MAX: u64 = 120;
 
-/// Files that a target downloads from URLs at a time for one job.
-pub const DOWNLOADS_TOGETHER_MAX: usize = 8;
 /// Bytes of a file that the client for URLs gives a shard at a time. A multiple of [`super::IO_BUFFER_BYTES`],
 /// so that the shard's writes are aligned.
 pub const DOWNLOAD_PIECE_BYTES: usize = 4 * super::IO_BUFFER_BYTES;

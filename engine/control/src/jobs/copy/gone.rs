@@ -7,9 +7,8 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::{StreamExt, stream};
+use futures_util::stream;
 use weir_store::ListQuery;
-use weir_types::limits::JOB_COPIES_MAX;
 use weir_types::{Bucket, ObjectName};
 
 use super::Work;
@@ -17,6 +16,7 @@ use crate::ControlError;
 use crate::jobs::origin_names::Stretch;
 use crate::jobs::step::{Outcome, What};
 use crate::jobs::walk::{Patience, may_recover};
+use crate::jobs::window;
 
 /// A page of names, and the name after which the next one begins.
 type Names = (BTreeSet<ObjectName>, Option<String>);
@@ -61,7 +61,7 @@ impl Work<'_> {
                 self.copy_unlisted(name).await;
             }
         };
-        stream::iter(names).for_each_concurrent(JOB_COPIES_MAX, each).await;
+        window::each(|| self.width(), 0, stream::iter([names]), |_| window::slots(None), each).await;
     }
 
     /// Removes an object of the destination if the source lacks it. Returns whether the source has it after all.

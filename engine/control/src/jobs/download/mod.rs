@@ -34,11 +34,12 @@ use tokio::sync::mpsc;
 use weir_ais::name_of_link;
 use weir_cluster::{DownloadOrder, Job, JobId, Links, NodeId};
 use weir_store::Record;
-use weir_types::limits::DOWNLOADS_TOGETHER_MAX;
+use weir_types::limits::{JOB_OBJECTS_OF_DISK, JOB_SLOTS_OF_OBJECT_MAX};
 use weir_types::{Bucket, ObjectName, Template};
 
 use super::Progress;
 use super::walk::{AGAIN, is_there};
+use super::window;
 use crate::core::Core;
 use crate::{BackendError, now_ns, runtime};
 use client::{Ask, Client, Problem};
@@ -185,13 +186,10 @@ impl Work<'_> {
 
     /// Downloads the files whose objects this target owns, several at a time.
     async fn all(&self) {
-        let together = match self.order.connections as usize {
-            0 => DOWNLOADS_TOGETHER_MAX,
-            asked => asked.min(DOWNLOADS_TOGETHER_MAX),
-        };
+        let width = || self.core.parts.pace.slots(JOB_OBJECTS_OF_DISK);
         let wanted = self.own().take_while(|_| std::future::ready(self.goes_on()));
-        let each = |link| self.file(link);
-        wanted.flat_map(stream::iter).for_each_concurrent(together, each).await;
+        let connections = self.order.connections as usize;
+        window::each(width, connections, wanted, |_| JOB_SLOTS_OF_OBJECT_MAX, |link| self.file(link)).await;
     }
 
     /// The links whose objects this target owns and has not handled, in batches.
