@@ -18,7 +18,7 @@ use weir_store::{Access, DirEntry, Disk, DiskError, DiskErrorKind, DiskPath, Ent
 use weir_types::limits;
 
 use crate::handles::SpareRings;
-use crate::uring::budget::Ration;
+use crate::uring::budget::{Bulk, Ration};
 
 pub mod budget;
 mod calls;
@@ -70,7 +70,7 @@ struct Inner {
     ring: DiskRing,
     root: Fd,
     role: Role,
-    ration: Rc<Ration>,
+    bulk: Rc<Bulk>,
     /// Limits the calls that wait in the kernel's worker threads, which all disks of a shard share.
     calls: Rc<Ration>,
     /// Number of files that the walker has opened since it last yielded to its other tasks.
@@ -113,24 +113,14 @@ impl RingDisk {
         buffered_only: Arc<AtomicBool>,
     ) -> io::Result<Self> {
         let root = sys::open_dir(directory)?;
-        let budget = match role {
-            Role::Shard { of } => (limits::DISK_BULK_BYTES / of.max(1)).max(limits::IO_BUFFER_BYTES),
-            Role::Background | Role::Committer => limits::DISK_BACKGROUND_BYTES,
-        };
-        let (ration, calls) = (Ration::new(budget), Ration::new(limits::DISK_CALLS_MAX as usize));
+        let bulk = Rc::new(match role {
+            Role::Shard { of: 1 } => Bulk::new(limits::DISK_BULK_BYTES, None),
+            Role::Shard { .. } => Bulk::new(limits::DISK_BULK_BYTES, Some(Ration::of_mountpath(&root)?)),
+            Role::Background | Role::Committer => Bulk::new(limits::DISK_BACKGROUND_BYTES, None),
+        });
+        let calls = Rc::new(Ration::new(limits::DISK_CALLS_MAX as usize));
         let (opened, dirs) = Default::default();
-        Ok(Self(Rc::new(Inner {
-            handle,
-            ring,
-            root,
-            role,
-            ration,
-            calls,
-            opened,
-            dirs,
-            buffered_only,
-            spare,
-        })))
+        Ok(Self(Rc::new(Inner { handle, ring, root, role, bulk, calls, opened, dirs, buffered_only, spare })))
     }
 
     /// Starts a call that may have to wait for the disk. A shard first waits until it is below its limit of such calls.
@@ -193,7 +183,7 @@ impl Disk for RingDisk {
             ring: ring.clone(),
             root: root.clone(),
             role: Role::Shard { of: 1 },
-            ration: self.0.ration.clone(),
+            bulk: self.0.bulk.clone(),
             calls: self.0.calls.clone(),
             opened,
             dirs,
@@ -248,7 +238,7 @@ impl Disk for RingDisk {
         buf: RingBuf,
     ) -> (RingBuf, Result<usize, DiskError>) {
         let mut buf = buf.0;
-        self.0.ration.note_read(self.0.handle.now());
+        self.0.bulk.note_read(self.0.handle.now());
         // Aligned even for reads through the page cache: the file may be switched to direct I/O before the
         // kernel starts.
         let ask = if file.0.aligned { len.next_multiple_of(ALIGN).min(buf.capacity()) } else { len };
@@ -282,8 +272,11 @@ impl Disk for RingDisk {
         offset: u64,
         len: usize,
     ) -> Result<(RingBuf, Result<usize, DiskError>), DiskError> {
-        let _pass = self.0.ration.pass(len).await;
-        let buf = self.buffer(len).await?;
+        let _of_thread = self.0.bulk.of_thread(len).await;
+        // A read that holds a buffer may need a page of checksums. Waiting for the pool could then be a deadlock.
+        let is_needy = len <= ALIGN && self.0.handle.buffers().free() == 0;
+        let buf = if is_needy { self.heap(len) } else { self.buffer(len).await? };
+        let _of_node = self.0.bulk.of_node(len, self.0.handle.now()).await;
         Ok(self.read(file, offset, len, buf).await)
     }
 
@@ -296,9 +289,9 @@ impl Disk for RingDisk {
                 write_now(sys::pwrite, file.fd(), &buf, offset).map_err(|e| at("write", file.path(), &e));
             return (buf, done);
         }
-        let _pass = match self.0.role {
-            Role::Shard { .. } => self.0.ration.pass_write(len, self.0.handle.now()).await,
-            Role::Background | Role::Committer => self.0.ration.pass(len).await,
+        let _passes = match self.0.role {
+            Role::Shard { .. } => self.0.bulk.of_write(len, self.0.handle.now()).await,
+            Role::Background | Role::Committer => [self.0.bulk.of_thread(len).await, None],
         };
         let body = if file.0.aligned { len - len % ALIGN } else { len };
         let (mut buf, mut done) = self.write_all(file.fd(), offset, buf.0, 0..body).await;
