@@ -56,7 +56,7 @@ pub use fd::Fd;
 pub use handle::{Handle, Yield};
 pub use mailbox::{Mailbox, Sender, mailbox};
 pub use op::Operation;
-pub use pool::{BufPool, Take};
+pub use pool::{BufPool, Extra, Take};
 pub use reactor::Reactor;
 pub use ring::RingMode;
 pub use socket::ZeroCopy;

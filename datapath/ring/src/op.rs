@@ -1,7 +1,7 @@
 //! Operations in flight: the memory and descriptors that each one holds, and the future that waits for it.
 
 use std::fmt;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::os::fd::{FromRawFd, OwnedFd};
 use std::pin::Pin;
@@ -75,7 +75,7 @@ pub(crate) struct Completion {
 impl Completion {
     /// The result as a count.
     pub(crate) fn count(&self) -> io::Result<usize> {
-        usize::try_from(self.result).map_err(|_| io::Error::from_raw_os_error(-self.result))
+        count_of(self.result)
     }
 
     /// The result of an operation that only succeeds or fails.
@@ -116,7 +116,8 @@ struct Slot {
     ring: usize,
     kind: Kind,
     state: State,
-    result: i32,
+    /// `None` until the first completion.
+    result: Option<i32>,
     notice: i32,
     held: Held,
 }
@@ -164,7 +165,7 @@ impl Operations {
         self.with_workers += usize::from(kind.worker);
         let generation = self.generation;
         let state = State::Waiting(None);
-        let index = self.slots.insert(Slot { generation, ring, kind, state, result: 0, notice: 0, held });
+        let index = self.slots.insert(Slot { generation, ring, kind, state, result: None, notice: 0, held });
         (index, user_data(index, generation))
     }
 
@@ -183,10 +184,14 @@ impl Operations {
         // the buffer.
         match cqueue::notif(event.flags) {
             true => slot.notice = event.result,
-            false => slot.result = event.result,
+            false => slot.result = Some(event.result),
         }
         if cqueue::more(event.flags) {
-            return After::Nothing;
+            // The kernel has finished with the socket. If the peer takes no more bytes, only a close ends the wait for
+            // the buffer, so the operation must not keep the socket open.
+            slot.held.fds = Default::default();
+            let State::Waiting(waker) = &mut slot.state else { return After::Nothing };
+            return waker.take().map_or(After::Nothing, After::Wake);
         }
         let before = std::mem::replace(&mut slot.state, State::Done);
         if slot.kind.worker && !matches!(before, State::Done) {
@@ -210,7 +215,8 @@ impl Operations {
         match &mut slot.state {
             State::Done => {
                 let slot = self.slots.remove(index);
-                Poll::Ready(Completion { result: slot.result, notice: slot.notice, held: slot.held })
+                let result = slot.result.unwrap_or_default();
+                Poll::Ready(Completion { result, notice: slot.notice, held: slot.held })
             }
             State::Waiting(Some(present)) => {
                 present.clone_from(waker);
@@ -221,6 +227,18 @@ impl Operations {
                 Poll::Pending
             }
             State::Parked => unreachable!("a parked operation has no future"),
+        }
+    }
+
+    /// Returns the result of the first completion and keeps the operation, or stores the waker.
+    fn poll_first(&mut self, index: usize, waker: &Waker) -> Poll<i32> {
+        let slot = &mut self.slots[index];
+        match slot.result {
+            Some(result) => Poll::Ready(result),
+            None => {
+                slot.state = State::Waiting(Some(waker.clone()));
+                Poll::Pending
+            }
         }
     }
 
@@ -267,9 +285,14 @@ struct Abandoned {
 
 /// The descriptor that a finished operation created and no caller fetched.
 fn unfetched(slot: &Slot) -> Option<OwnedFd> {
+    let fd = slot.result.filter(|result| slot.kind.fd && *result >= 0)?;
     // SAFETY: the kernel created this descriptor for the operation. The removed slot was the only record of
     // it.
-    (slot.kind.fd && slot.result >= 0).then(|| unsafe { OwnedFd::from_raw_fd(slot.result) })
+    Some(unsafe { OwnedFd::from_raw_fd(fd) })
+}
+
+fn count_of(result: i32) -> io::Result<usize> {
+    usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))
 }
 
 fn user_data(index: usize, generation: u32) -> u64 {
@@ -312,6 +335,19 @@ impl<O> Operation<O> {
             let slot = &ops.slots[*index];
             core.cancel(slot.ring, user_data(*index, slot.generation));
         }
+    }
+}
+
+impl Operation<(io::Result<crate::ZeroCopy>, Buf)> {
+    /// Waits until the socket has taken the bytes of a send without copying, and returns their number. The next send may
+    /// then begin. The operation itself ends later, when the kernel releases the buffer.
+    pub async fn queued(&self) -> io::Result<usize> {
+        let result = poll_fn(|cx| match &self.state {
+            Progress::Started(core, index) => core.ops.borrow_mut().poll_first(*index, cx.waker()),
+            Progress::Refused(completion) => Poll::Ready(completion.result),
+            Progress::Fetched => panic!("an operation polled after its end"),
+        });
+        count_of(result.await)
     }
 }
 

@@ -26,6 +26,8 @@ pub(crate) struct Shared {
     count: usize,
     bytes: usize,
     state: RefCell<State>,
+    /// Number of [`Extra`] permits in use.
+    extras: Cell<usize>,
     registered: Cell<bool>,
     refused: RefCell<Option<String>>,
 }
@@ -55,6 +57,7 @@ impl BufPool {
             count,
             bytes,
             state: RefCell::new(State { free, ..State::default() }),
+            extras: Cell::new(0),
             registered: Cell::new(false),
             refused: RefCell::new(None),
         })))
@@ -71,6 +74,16 @@ impl BufPool {
     pub fn try_take(&self) -> Option<Buf> {
         let index = self.0.state.borrow_mut().free.pop()?;
         Some(Buf::from_pool(self.0.clone(), index))
+    }
+
+    /// Permission to use one more buffer than a task needs to make progress. All permits together cover at most a
+    /// quarter of the pool, and there is none while a task waits for a buffer.
+    pub fn extra(&self) -> Option<Extra> {
+        let extras = self.0.extras.get();
+        (extras < self.0.count / 4 && self.waiting() == 0).then(|| {
+            self.0.extras.set(extras + 1);
+            Extra(self.0.clone())
+        })
     }
 
     /// A buffer from the heap, for sizes that the pool does not have. It is never registered.
@@ -174,6 +187,15 @@ impl fmt::Debug for BufPool {
     }
 }
 
+/// The permit of [`BufPool::extra`]. Dropping it gives it back.
+pub struct Extra(Rc<Shared>);
+
+impl Drop for Extra {
+    fn drop(&mut self) {
+        self.0.extras.set(self.0.extras.get() - 1);
+    }
+}
+
 /// The future of [`BufPool::take`]. Dropping it leaves the queue.
 #[must_use = "futures do nothing unless polled"]
 pub struct Take {
@@ -269,6 +291,17 @@ mod tests {
         drop(ready(&mut third));
         drop(got);
         assert_eq!((pool.free(), pool.waiting()), (2, 0));
+    }
+
+    #[test]
+    fn extra_buffers_are_few_and_give_way_to_waiting_tasks() {
+        let pool = BufPool::new(8, 4096).unwrap();
+        let extras = || std::iter::from_fn(|| pool.extra()).collect::<Vec<_>>().len();
+        assert_eq!((extras(), extras()), (2, 2));
+        let _all: Vec<_> = std::iter::from_fn(|| pool.try_take()).collect();
+        let mut waiting = pool.take();
+        assert!(poll(&mut waiting).is_pending());
+        assert_eq!(extras(), 0);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use nix::sys::socket::{
     getpeername, getsockname, recv, sendmsg, setsockopt, socket, sockopt,
 };
 
-use super::call::retry;
+use super::call::{retry, retry_count};
 use crate::Fd;
 
 /// A listening TCP socket. With SO_REUSEPORT, several sockets share the address and the kernel distributes
@@ -76,6 +76,28 @@ pub fn send_buffer_bytes(socket: &impl AsFd, bytes: usize) -> io::Result<()> {
     Ok(setsockopt(socket, sockopt::SndBuf, &bytes)?)
 }
 
+/// Free space in the kernel's send buffer, in bytes. The kernel's own bookkeeping takes a part of it.
+pub fn send_room(socket: &impl AsFd) -> io::Result<usize> {
+    // The order is that of SK_MEMINFO_* in linux/sock_diag.h.
+    let [_, _, _, size, _, queued] = option_words(socket, libc::SO_MEMINFO)?;
+    Ok(size.saturating_sub(queued) as usize)
+}
+
+/// The CPU on which the kernel handled the connection's last packet (SO_INCOMING_CPU).
+pub fn incoming_cpu(socket: &impl AsFd) -> Option<usize> {
+    let [cpu] = option_words(socket, libc::SO_INCOMING_CPU).ok()?;
+    usize::try_from(cpu.cast_signed()).ok()
+}
+
+/// The first `N` words of a socket option.
+fn option_words<const N: usize>(socket: &impl AsFd, name: libc::c_int) -> io::Result<[u32; N]> {
+    let (socket, mut words) = (socket.as_fd().as_raw_fd(), [0; N]);
+    let (value, mut length) = (words.as_mut_ptr().cast(), size_of::<[u32; N]>() as libc::socklen_t);
+    // SAFETY: the call writes at most `length` bytes to `words`, for which all bit patterns are valid.
+    retry(|| unsafe { libc::getsockopt(socket, libc::SOL_SOCKET, name, value, &raw mut length) })?;
+    Ok(words)
+}
+
 /// Closes a connection whose peer has acknowledged nothing for this long (TCP_USER_TIMEOUT).
 pub fn user_timeout(socket: &impl AsFd, after: Duration) -> io::Result<()> {
     let milliseconds = u32::try_from(after.as_millis()).unwrap_or(u32::MAX);
@@ -132,4 +154,23 @@ pub fn shutdown(socket: &impl AsFd, how: std::net::Shutdown) -> io::Result<()> {
 pub fn pipe() -> io::Result<(Fd, Fd)> {
     let (reader, writer) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
     Ok((reader.into(), writer.into()))
+}
+
+/// Sets the capacity of a pipe. The kernel limits the sum over all pipes of an unprivileged user.
+pub fn set_pipe_bytes(pipe: &impl AsFd, bytes: usize) -> io::Result<()> {
+    let bytes = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
+    Ok(nix::fcntl::fcntl(pipe, nix::fcntl::FcntlArg::F_SETPIPE_SZ(bytes)).map(drop)?)
+}
+
+/// Moves up to `len` bytes between a non-blocking socket and a pipe, without copying them. WouldBlock means that no
+/// byte can move at once. A result of 0 is the end of the stream.
+pub fn splice_now(from: &impl AsFd, to: &impl AsFd, len: usize) -> io::Result<usize> {
+    let (from, to, none) = (from.as_fd().as_raw_fd(), to.as_fd().as_raw_fd(), std::ptr::null_mut());
+    // SAFETY: both offsets are null, so the call touches no memory of this program.
+    retry_count(|| unsafe { libc::splice(from, none, to, none, len, libc::SPLICE_F_NONBLOCK) as i64 })
+}
+
+/// Reads bytes from a pipe. The call blocks if the pipe is empty.
+pub fn read_pipe(pipe: &impl AsFd, into: &mut [u8]) -> io::Result<usize> {
+    Ok(nix::unistd::read(pipe, into)?)
 }
