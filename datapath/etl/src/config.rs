@@ -18,7 +18,8 @@ pub struct EtlConfig {
     pub commands: bool,
     /// The user that transformers run as, if the node runs as root. It must own no files of the node.
     pub user: String,
-    /// Objects that one transformer works on at a time. 0 means one per core, and at most 6.
+    /// Objects that one transformer works on at a time. 0 means one per core, and at most three for each
+    /// GiB of `memory_mib`, or 6 if that is more.
     pub workers: usize,
     /// Memory of one transformer, in MiB. Its largest process is stopped when all together use more.
     pub memory_mib: u64,
@@ -159,8 +160,12 @@ impl EtlConfig {
 
     /// Objects that one transformer works on at a time, unless its definition says otherwise.
     pub(crate) fn worker_count(&self) -> usize {
-        let cores = weir_threads::cores;
-        if self.workers > 0 { self.workers } else { cores().min(6) }
+        if self.workers > 0 {
+            return self.workers;
+        }
+        // A worker of Python with its libraries takes about a third of a GiB.
+        let fitting = usize::try_from(self.memory_mib * 3 / 1024).unwrap_or(usize::MAX);
+        weir_threads::cores().min(fitting.clamp(6, weir_types::limits::ETL_WORKERS_MAX))
     }
 
     /// The newest Python interpreter.

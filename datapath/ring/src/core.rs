@@ -67,6 +67,8 @@ impl Core {
     pub(crate) fn new(config: &ReactorConfig) -> Result<Core, RingError> {
         config.check()?;
         let mut sockets = Ring::new(config.entries)?;
+        // Workers that run elsewhere cost speed only.
+        let _ = sockets.keep_workers_near();
         let pool = BufPool::new(config.buffers, config.buffer_bytes)
             .map_err(|source| RingError::Memory { what: "the buffer pool", source })?;
         if config.buffers > 0 {

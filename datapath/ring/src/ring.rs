@@ -104,6 +104,17 @@ impl Ring {
         Ok(())
     }
 
+    /// Keeps the kernel's worker threads for this thread on this thread's CPUs. Some kernels would let them run on any.
+    pub(crate) fn keep_workers_near(&self) -> io::Result<()> {
+        // SAFETY: a set of CPUs is an array of integers, and zeros are the empty set.
+        let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+        // SAFETY: the kernel writes at most the given size, which is that of `set`.
+        if unsafe { libc::sched_getaffinity(0, size_of_val(&set), &raw mut set) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        self.io.submitter().register_iowq_aff(&set)
+    }
+
     /// Sets how many worker threads the kernel may use for this thread's disk operations.
     pub(crate) fn limit_workers(&self, threads: u32) -> io::Result<()> {
         // The second number is for operations that may wait forever; 0 leaves it unchanged.

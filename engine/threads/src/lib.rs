@@ -4,6 +4,8 @@
 //! one's core, unless it takes its own [`Place`]. [`spawn`] sees to that.
 
 mod plan;
+#[cfg(test)]
+mod tests;
 mod topology;
 
 use std::io;

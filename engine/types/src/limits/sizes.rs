@@ -46,7 +46,8 @@ impl Sizes {
         // Half of the descriptors are left for clients, peers and work files.
         let files = part(open_files, 4);
         Self {
-            hot_bytes: part(memory, 16),
+            // Each shard keeps its own copy of an object. So each gets 64 MiB, if the host can afford that.
+            hot_bytes: part(memory, 16).max((shards * (64 << 20)).min(part(memory, 8))),
             open_objects: (shards * (16 << 10)).min(files),
             origin_threads: cores.div_ceil(4),
             origin_requests: (cores * 256).max(4096).min(files),
@@ -80,6 +81,6 @@ mod tests {
         let small = Sizes::of(Hardware { cores: 1, memory: 512 << 20, open_files: 1024 }, 1);
         assert_eq!((small.origin_threads, small.control_workers), (1, 1));
         assert_eq!(small.open_objects + small.origin_requests, 512);
-        assert_eq!(small.hot_bytes + small.origin_bytes + small.job_bytes, 128 << 20);
+        assert_eq!(small.hot_bytes + small.origin_bytes + small.job_bytes, 160 << 20);
     }
 }
