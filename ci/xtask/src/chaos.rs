@@ -6,7 +6,8 @@ use crate::steps::{Build, Steps, program};
 const DEBUG_ROUNDS_MAX: u64 = 2;
 const DEBUG_OPERATIONS_MAX: u64 = 50_000;
 /// Arguments of the short run: kill each kind of process, and move objects between nodes and disks.
-const SHORT: &[&str] = &["--kinds", "leader,target,all,moves", "--phase", "100", "--clients", "6"];
+const SHORT: &[&str] =
+    &["--kinds", "leader,target,all,moves", "--phase", "100", "--clients", "6", "--shards", "8"];
 /// Bugs that can be injected into the processes of a cluster, and the kinds of rounds that show them.
 const PLANTED: &[(&str, &[&str])] = &[
     ("miss-not-forwarded", &["--kinds", "join"]),

@@ -176,6 +176,7 @@ fn night(steps: &mut Steps) {
     crash::self_test(steps);
     crash::store(steps, 200, 1);
     chaos::short(steps);
+    chaos::run(steps, &["--shards".into(), "8".into()], 1, 0);
     for scheme in ["replicas", "slices"] {
         chaos::run(steps, &["--protection".into(), scheme.into()], 1, 0);
     }

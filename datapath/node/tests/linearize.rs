@@ -1,4 +1,4 @@
-//! Tests whether reads and changes from many connections on four shards are linearizable: whether they could
+//! Tests whether reads and changes from many connections on eight shards are linearizable: whether they could
 //! have happened one after the other.
 //!
 //! The short form runs with the other tests; `cargo xtask linearize --operations N` runs the long one. The
@@ -14,7 +14,7 @@ use history::{Pair, workload};
 use weir_lincheck::{Verdict, check};
 
 /// Shards of the node.
-const SHARDS: usize = 4;
+const SHARDS: usize = 8;
 /// Operations per round, of all clients together. Each round has its own names and is checked separately.
 const ROUND: u64 = 6_000;
 /// Number of operations in the short form.

@@ -65,6 +65,8 @@ pub struct Plan<'a> {
     pub weir: &'a Path,
     /// The directory for all files of the cluster.
     pub dir: &'a Path,
+    /// Shards of each node.
+    pub shards: usize,
     /// A bug to inject into every node.
     pub injected: Option<&'a str>,
     /// Whether each node has a network namespace of its own.
@@ -104,6 +106,7 @@ impl Cluster {
             weir: plan.weir.to_owned(),
             dir: plan.dir.to_owned(),
             seeds: ports.iter().take(GATEWAYS).map(|ports| ports.control).collect(),
+            shards: plan.shards,
             injected: plan.injected.map(str::to_owned),
             token_key: network.as_ref().map(|_| TOKEN_KEY.to_owned()),
         };

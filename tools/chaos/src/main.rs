@@ -54,6 +54,9 @@ struct Args {
     /// Directory for the files of the clusters. Those of failed rounds are kept
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Shards of each node. With several, the nodes pin their threads
+    #[arg(long, value_name = "N", default_value = "1")]
+    shards: std::num::NonZeroUsize,
     /// A bug to inject into all nodes. Needs a build with debug assertions
     #[arg(long, value_name = "BUG")]
     injected: Option<String>,
@@ -189,6 +192,7 @@ impl Run<'_> {
         let plan = Plan {
             weir: &self.weir,
             dir: &dir,
+            shards: self.args.shards.get(),
             injected,
             namespaces: self.namespaces,
             protection: self.args.protection,

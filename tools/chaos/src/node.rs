@@ -34,6 +34,8 @@ pub struct Common {
     pub dir: PathBuf,
     /// Control addresses of the gateways.
     pub seeds: Vec<SocketAddr>,
+    /// Shards of each node.
+    pub shards: usize,
     /// A bug to inject into every node.
     pub injected: Option<String>,
     /// The key for tokens, if clients need them.
@@ -206,7 +208,16 @@ impl Node {
             }
             None => Command::new(&common.weir),
         };
-        command.args(["serve", "--no-pin", "--shards", "1", "--until-stdin-ends", "--log", LOG_LEVEL]);
+        command.args([
+            "serve",
+            "--shards",
+            &common.shards.to_string(),
+            "--until-stdin-ends",
+            "--log",
+            LOG_LEVEL,
+        ]);
+        // The only shard of every node would take the same CPU, and many shards would take much memory.
+        command.args(if common.shards == 1 { &["--no-pin"][..] } else { &["--buffers", "32"] });
         command.arg("--dir").arg(self.dir.join("node"));
         let role = if self.role == Role::Gateway { "gateway" } else { "target" };
         command.args(["--role", role, &format!("--{role}-id"), &self.id()]);

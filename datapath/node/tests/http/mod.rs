@@ -28,7 +28,8 @@ pub(crate) fn start(dir: &Path, mountpaths: usize, shards: usize) -> Running {
             listen: addr,
             mountpaths: (0..mountpaths).map(|m| dir.join(format!("mp{m}"))).collect(),
             shards,
-            pin: false,
+            // A few pinned shards would take the same CPUs in every test.
+            pin: shards >= 8,
             spin_us: 0,
             buffers: 32,
             ..NodeConfig::default()
@@ -171,7 +172,7 @@ pub(crate) fn bytes(seed: u64, size: usize) -> Vec<u8> {
         state ^= state << 17;
         state.to_le_bytes()
     };
-    let mut out: Vec<u8> = (0..size.div_ceil(8)).flat_map(|_| next()).collect();
+    let mut out = (0..size.div_ceil(8)).map(|_| next()).collect::<Vec<_>>().into_flattened();
     out.truncate(size);
     out
 }

@@ -33,8 +33,11 @@ enum Command {
         #[arg(long, default_value_t = 500)]
         ops: u64,
         /// Clients, each with names of its own
-        #[arg(long, default_value_t = 6)]
+        #[arg(long, default_value_t = 8)]
         clients: u64,
+        /// Threads over which the clients are spread
+        #[arg(long, default_value = "8")]
+        shards: std::num::NonZeroUsize,
         #[arg(long, env = "FAULTDISK_SEED", default_value_t = 1)]
         seed: u64,
         /// A step that is left out
@@ -47,7 +50,9 @@ enum Command {
 
 fn main() -> ExitCode {
     let done = match Cli::parse().command {
-        Command::Run { ops, clients, seed, inject } => run::run(&run::Load { ops, clients, seed, inject }),
+        Command::Run { ops, clients, shards, seed, inject } => {
+            run::run(&run::Load { ops, clients, shards: shards.get(), seed, inject })
+        }
         Command::Check => check::check(),
     };
     match done {

@@ -1,5 +1,5 @@
 //! One mountpath with its committer, set up as in a node: the committer on one thread, the clients on
-//! another.
+//! others.
 
 use crate::Failure;
 use crate::skipping::{Skip, Skipping};
@@ -44,7 +44,7 @@ pub(crate) struct Node {
     pub(crate) volume: Rc<Volume<Skipping>>,
     pub(crate) handle: Handle,
     changes: Sender<Request<RingFile>>,
-    now: Rc<AtomicU64>,
+    now: Arc<AtomicU64>,
 }
 
 impl Node {
@@ -59,24 +59,54 @@ impl Node {
     }
 }
 
-/// Attaches and recovers the mountpath, runs `clients`, and stops the committer.
+/// Attaches and recovers the mountpath, runs `clients` on one shard, and stops the committer.
 pub(crate) fn live<F: Future<Output = Result<(), Failure>>>(
     life: &Life,
     clients: impl FnOnce(Node) -> F,
 ) -> Result<(), Failure> {
+    live_with(life, |attached| attached.shard(1, clients))
+}
+
+/// The same for work that starts its own shards.
+pub(crate) fn live_with(
+    life: &Life,
+    work: impl FnOnce(&Attached<'_>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let (tell, started) = sync_channel(1);
     let thread = committer(Life { root: life.root.clone(), ..*life }, tell);
     let (mountpath, changes) = started.recv().map_err(|_| "the committer's thread ended")??;
-    let reactor = Reactor::new(&config())?;
-    let handle = reactor.handle();
-    let disk = disk(&handle, &life.root, Role::Shard { of: 1 }, life.skip)?;
-    let volume = Rc::new(Volume::new(disk, mountpath));
-    let node = Node { volume, handle, changes, now: Rc::default() };
-    let result = reactor.block_on(clients(node));
-    // The last sender was dropped with the clients, so the committer finishes its work and returns.
-    drop(reactor);
+    let result = work(&Attached { life, mountpath, changes, now: Arc::default() });
+    // The last sender is dropped, so the committer finishes its work and returns.
     thread.join().map_err(|_| "the committer panicked")?;
     result
+}
+
+/// A mountpath whose committer runs.
+pub(crate) struct Attached<'a> {
+    life: &'a Life,
+    mountpath: Arc<Mountpath<RingFile>>,
+    changes: Sender<Request<RingFile>>,
+    now: Arc<AtomicU64>,
+}
+
+impl Attached<'_> {
+    /// Makes the calling thread one of `shards` shards, and runs `clients` there.
+    pub(crate) fn shard<F: Future<Output = Result<(), Failure>>>(
+        &self,
+        shards: usize,
+        clients: impl FnOnce(Node) -> F,
+    ) -> Result<(), Failure> {
+        let reactor = Reactor::new(&config())?;
+        let handle = reactor.handle();
+        let disk = disk(&handle, &self.life.root, Role::Shard { of: shards }, self.life.skip)?;
+        let volume = Rc::new(Volume::new(disk, self.mountpath.clone()));
+        reactor.block_on(clients(Node {
+            volume,
+            handle,
+            changes: self.changes.clone(),
+            now: self.now.clone(),
+        }))
+    }
 }
 
 fn config() -> ReactorConfig {

@@ -3,7 +3,7 @@
 //! never be wrong.
 
 use crate::content::{Value, bytes};
-use crate::node::{Life, Node, bucket, live};
+use crate::node::{Life, Node, bucket, live_with};
 use crate::skipping::Skip;
 use crate::{Failure, environment, say};
 use futures_channel::oneshot;
@@ -23,6 +23,7 @@ use weir_types::{ChecksumKind, CustomMeta, ObjectName, limits};
 pub(crate) struct Load {
     pub(crate) ops: u64,
     pub(crate) clients: u64,
+    pub(crate) shards: usize,
     pub(crate) seed: u64,
     pub(crate) inject: Skip,
 }
@@ -39,12 +40,23 @@ const NAMES: u64 = 8;
 pub(crate) fn run(load: &Load) -> Result<(), Failure> {
     let life = Life { root: environment("FAULTDISK_MNT")?, boot: 1, skip: load.inject };
     let seq = environment("FAULTDISK_SEQ")?;
-    live(&life, |node| clients(node, load, seq))
+    live_with(&life, |attached| {
+        let shard = |index| {
+            let done = attached.shard(load.shards, |node| clients(node, index, load, seq.clone()));
+            done.map_err(|e| e.to_string())
+        };
+        std::thread::scope(|scope| {
+            let shards: Vec<_> =
+                (0..load.shards as u64).map(|index| scope.spawn(move || shard(index))).collect();
+            shards.into_iter().try_for_each(|shard| Ok(shard.join().map_err(|_| "a shard panicked")??))
+        })
+    })
 }
 
-async fn clients(node: Node, load: &Load, seq: PathBuf) -> Result<(), Failure> {
+/// Runs the clients of one shard.
+async fn clients(node: Node, shard: u64, load: &Load, seq: PathBuf) -> Result<(), Failure> {
     let mut ends = Vec::new();
-    for number in 0..load.clients {
+    for number in (shard..load.clients).step_by(load.shards) {
         let (tell, end) = oneshot::channel();
         let rng = Rng::new(load.seed.wrapping_mul(1000) + number);
         let client =
