@@ -10,8 +10,9 @@ use crate::steps::{Outcome, Steps, cargo, root, say};
 /// Number of tests that run at a time. With more, the processors would be so busy that timeouts expire.
 const AT_ONCE: usize = 4;
 /// A test runs alone if its name contains one of these texts. The first test empties the page cache, and
-/// the second needs its objects to stay cached.
-const ALONE: [&str; 2] = ["test_slow_disk", "datapath/node: allocations"];
+/// the second needs its objects to stay cached. The third compiles WebAssembly in a sandbox, which gets only the
+/// processor time that other programs leave.
+const ALONE: [&str; 3] = ["test_slow_disk", "datapath/node: allocations", "test_etl_guide"];
 /// Texts that match the names of the longest tests, longest first. These tests start first, so that the
 /// run does not end with a long test.
 const LONG: [&str; 13] = [

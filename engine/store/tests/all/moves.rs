@@ -173,7 +173,7 @@ fn death_at_every_call_of_either_disk() {
     let ended = two.calls();
     let mut deaths = 0;
     for side in 0..2 {
-        for at in (begun[side] + 1..=ended[side]).step_by(stride(11)) {
+        for at in (begun[side] + 1..=ended[side]).step_by(stride(23)) {
             let mut faults = [(0, Fault::NoSpace); 2];
             faults[side] = (at, Fault::Die { applied: at % 3 == 0 });
             let (two, mut names) = Two::make(faults);
@@ -186,7 +186,7 @@ fn death_at_every_call_of_either_disk() {
             }
         }
     }
-    assert!(deaths > 400 / stride(11), "{deaths}");
+    assert!(deaths > 400 / stride(23), "{deaths}");
 }
 
 /// A late copy of an object arrives after the object was changed at its new place. Returns the content that

@@ -72,7 +72,9 @@ pub(crate) const AFTER: (&str, &[u8]) = ("GET /s3/local/after", b"the answer to 
 /// Makes every request in every state. Returns the number of combinations and the differences.
 fn check<W>(world: &mut W, rows: &[Row<W>]) -> (usize, Vec<String>) {
     let (requests, mut count, mut wrong) = (Request::all(), 0, Vec::new());
-    for (name, make) in rows {
+    // A short run makes a third of the requests in each state, and other ones in the next state.
+    let stride = if std::env::var_os("WEIR_NIGHT").is_some() { 1 } else { 3 };
+    for (row, (name, make)) in rows.iter().enumerate() {
         let begun = Instant::now();
         let mut state = make(world);
         let mut connections = HashMap::new();
@@ -83,7 +85,9 @@ fn check<W>(world: &mut W, rows: &[Row<W>]) -> (usize, Vec<String>) {
             connections.clear();
             Some(format!("{name}: {request:?}: {difference}"))
         };
-        wrong.extend(requests.iter().filter_map(differs).take(WRONG_MAX));
+        let mixed = |at: usize| at + at / 3 + at / 9 + row;
+        let chosen = requests.iter().enumerate().filter(|(at, _)| mixed(*at) % stride == 0);
+        wrong.extend(chosen.map(|(_, request)| request).filter_map(differs).take(WRONG_MAX));
         println!("{name}: {:.1?}", begun.elapsed());
     }
     (count, wrong)

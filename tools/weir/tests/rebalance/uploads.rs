@@ -70,7 +70,7 @@ impl Open {
         let line = format!("POST {}?uploadId={}", self.path(), self.id);
         let done = of(world, through, &line, list.as_bytes());
         assert_eq!(done.status, 200, "{}: {done:?}", self.name);
-        let whole: Vec<u8> = self.parts.iter().flat_map(|(_, bytes)| bytes.clone()).collect();
+        let whole = self.parts.iter().map(|(_, bytes)| bytes.as_slice()).collect::<Vec<_>>().concat();
         let got = of(world, (through + 1) % 3, &format!("GET {}", self.path()), b"");
         assert!(got.status == 200 && got.body == whole, "{} is another object", self.name);
     }
