@@ -24,7 +24,7 @@ pub(crate) struct MemoryBounds {
     pub(crate) hot: usize,
     /// Bodies on their way from and to origins.
     pub(crate) origins: usize,
-    /// The tables of reads that the eviction uses, summed over all mountpaths.
+    /// The tables that reads ask or fill, such as the generations and those of the eviction, summed over all mountpaths.
     pub(crate) reads: usize,
     /// Maximum number of client connections of all shards.
     pub(crate) connections: usize,
@@ -42,7 +42,8 @@ impl MemoryBounds {
             journaled: mountpaths * limits::JOURNAL_UNFILED_BYTES_MAX,
             hot: sizes.hot_bytes,
             origins: sizes.origin_bytes,
-            reads: mountpaths * limits::REMEMBERED_NAMES_MAX * size_of::<u64>(),
+            reads: mountpaths
+                * (limits::REMEMBERED_NAMES_MAX * size_of::<u64>() + weir_store::SLOT_TABLES_BYTES),
             connections: shards * limits::CONNECTIONS_MAX,
             // A request's head, and the part of its body that arrived with it.
             connection: limits::HEAD_BYTES_MAX + (64 << 10),
@@ -70,7 +71,7 @@ impl fmt::Display for MemoryBounds {
         write!(
             f,
             "{} MiB ({} MiB I/O buffers, {} MiB listing indexes, {} MiB small objects on their way to the disks, {} MiB journaled \
-             objects, {} MiB objects in demand, {} MiB bodies of origins, {} MiB reads of cached copies, \
+             objects, {} MiB objects in demand, {} MiB bodies of origins, {} MiB tables of reads, \
              {} MiB facts about remote objects, {} MiB large JSON and XML bodies) and {connections} connections of up to {} KiB",
             self.sum() >> 20,
             io_buffers >> 20,

@@ -9,6 +9,7 @@ use parking_lot::RwLock;
 use weir_types::{Bucket, ObjectName};
 
 use crate::Record;
+use crate::generation::{Slot, SlotTable};
 
 /// An acknowledged change that is in the journal, but not yet in its own file.
 #[derive(Clone, Debug)]
@@ -44,18 +45,20 @@ impl PendingWriteBack {
 type Names = BTreeMap<ObjectName, PendingWriteBack>;
 
 /// The acknowledged changes that wait for write-back. Every open and every listing looks here before the
-/// disk. While nothing waits, that costs one atomic load.
+/// disk. An open takes the lock only if a name of its slot waits.
 #[derive(Default)]
 pub struct Acknowledged {
     count: AtomicUsize,
     bytes: AtomicUsize,
+    /// The number of waiting names in each slot.
+    slots: SlotTable,
     buckets: RwLock<BTreeMap<Bucket, Names>>,
 }
 
 impl Acknowledged {
     /// The state of a name, if it waits for write-back.
     pub fn find(&self, bucket: &Bucket, name: &ObjectName) -> Option<PendingWriteBack> {
-        if self.count.load(Ordering::Acquire) == 0 {
+        if self.is_empty() || self.slots.load(Slot::of(bucket, name)) == 0 {
             return None;
         }
         self.buckets.read().get(bucket)?.get(name).cloned()
@@ -116,14 +119,17 @@ impl Acknowledged {
         };
         match old {
             Some(old) => drop(self.bytes.fetch_sub(old.bytes(), Ordering::Relaxed)),
-            None => drop(self.count.fetch_add(1, Ordering::Release)),
+            None => {
+                self.slots.entry(Slot::of(bucket, name)).fetch_add(1, Ordering::Release);
+                self.count.fetch_add(1, Ordering::Release);
+            }
         }
     }
 
     /// Forgets all names of a removed bucket.
     pub(crate) fn remove_bucket(&self, bucket: &Bucket) {
         if let Some(names) = self.buckets.write().remove(bucket) {
-            self.count.fetch_sub(names.len(), Ordering::Release);
+            names.keys().for_each(|name| self.uncount(bucket, name));
             self.bytes.fetch_sub(names.values().map(PendingWriteBack::bytes).sum(), Ordering::Relaxed);
         }
     }
@@ -133,12 +139,17 @@ impl Acknowledged {
         let mut buckets = self.buckets.write();
         let Some(names) = buckets.get_mut(bucket) else { return };
         if let Some(filed) = names.remove(name) {
-            self.count.fetch_sub(1, Ordering::Release);
+            self.uncount(bucket, name);
             self.bytes.fetch_sub(filed.bytes(), Ordering::Relaxed);
         }
         if names.is_empty() {
             buckets.remove(bucket);
         }
+    }
+
+    fn uncount(&self, bucket: &Bucket, name: &ObjectName) {
+        self.slots.entry(Slot::of(bucket, name)).fetch_sub(1, Ordering::Release);
+        self.count.fetch_sub(1, Ordering::Release);
     }
 }
 
@@ -167,6 +178,11 @@ mod tests {
         all.remove(&bucket("b"), &name("x"));
         all.remove(&bucket("b"), &name("x"));
         check(2, 10);
+        assert!(all.find(&bucket("a"), &name("y")).is_some());
+        // The committer's lock does not stop the reader of another name.
+        let changing = all.buckets.write();
+        assert!(all.find(&bucket("b"), &name("x")).is_none());
+        drop(changing);
         all.remove_bucket(&bucket("a"));
         check(0, 0);
     }

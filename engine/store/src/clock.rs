@@ -61,8 +61,8 @@ impl<T> Clock<T> {
         if self.max.iter().zip(costs).any(|(max, cost)| cost > *max) {
             return;
         }
-        while (0..2).any(|i| self.costs[i] + costs[i] > self.max[i]) {
-            self.turn();
+        while let Some(exceeded) = (0..2).find(|i| self.costs[*i] + costs[*i] > self.max[*i]) {
+            self.turn(exceeded);
         }
         (0..2).for_each(|i| self.costs[i] += costs[i]);
         let at = self.free.pop().unwrap_or(self.places.len());
@@ -98,11 +98,12 @@ impl<T> Clock<T> {
     }
 
     /// Moves the hand by one entry. The cache cannot be empty here: the new entry exceeds a limit together with the
-    /// cached ones, but not alone.
-    fn turn(&mut self) {
+    /// cached ones, but not alone. The hand passes over entries that do not count towards the `exceeded` limit.
+    fn turn(&mut self, exceeded: usize) {
         assert!(!self.index.is_empty(), "a bound exceeded by nothing");
         self.hand = if self.hand + 1 < self.places.len() { self.hand + 1 } else { 0 };
         if let Some(Some(kept)) = self.places.get_mut(self.hand)
+            && kept.costs[exceeded] > 0
             && !std::mem::take(&mut kept.used)
         {
             let digest = kept.digest;
@@ -111,20 +112,29 @@ impl<T> Clock<T> {
     }
 }
 
-/// Recently seen digests. The low bits of a digest give its slot.
-pub struct Seen(Box<[u64]>);
+/// Digests that share a set of [`Seen`]. With one, two names that are read in turn could push each other out forever.
+const WAYS: usize = 8;
+
+/// Recently seen digests. The low bits of a digest give its set, which has the newest digest first.
+pub struct Seen(Box<[[u64; WAYS]]>);
 
 impl Seen {
-    /// Remembers at most `count` digests.
+    /// Remembers about `count` digests.
     pub fn new(count: usize) -> Self {
-        Self(vec![0; count].into_boxed_slice())
+        Self(vec![[0; WAYS]; count.div_ceil(WAYS).max(1)].into_boxed_slice())
     }
 
     /// Records a digest. Returns whether it is known to have come before.
     #[inline]
     pub fn again(&mut self, digest: u64) -> bool {
-        let at = digest as usize % self.0.len().max(1);
-        self.0.get_mut(at).is_some_and(|last| std::mem::replace(last, digest) == digest)
+        let at = digest as usize % self.0.len();
+        let set = &mut self.0[at];
+        let is_known = set.contains(&digest);
+        if !is_known {
+            set.copy_within(..WAYS - 1, 1);
+            set[0] = digest;
+        }
+        is_known
     }
 }
 
@@ -211,9 +221,18 @@ mod tests {
 
     #[test]
     fn the_second_time_is_told_from_the_first() {
-        let mut seen = Seen::new(4);
+        let mut seen = Seen::new(WAYS);
         assert!(!seen.again(5) && seen.again(5) && seen.again(5));
-        assert!(!seen.again(9), "in the place of 5");
-        assert!(!seen.again(5));
+        assert!(!seen.again(9) && seen.again(5) && seen.again(9));
+        assert!((10..17).all(|digest| !seen.again(digest)));
+        assert!(seen.again(9) && !seen.again(5), "the oldest goes first");
+    }
+
+    #[test]
+    fn files_do_not_push_out_bytes() {
+        let mut clock = Clock::new([2, 100]);
+        (0..10u64).for_each(|n| clock.keep(n, [0, 10], ()));
+        (10..100u64).for_each(|n| clock.keep(n, [1, 0], ()));
+        assert_eq!(clock.costs(), [2, 100]);
     }
 }

@@ -58,7 +58,7 @@ pub use content::Content;
 pub use disk::{Access, Buffer, DirEntry, Disk, EntryKind, FileStat, Space};
 pub use error::{DiskError, DiskErrorKind, StoreError};
 pub use flight::{Flight, FlightError, FlightHead, Lead, Progress};
-pub use generation::Slot;
+pub use generation::{SLOT_TABLES_BYTES, Slot};
 pub use identity::{Attach, Identity, IdentityError};
 pub use list::{CountQuery, Counted, ListQuery, ListedObject, Page, Row, Rows, Sizes};
 pub use mirror::{Ahead, Copies, CopyHolder, Repaired, Replicate};

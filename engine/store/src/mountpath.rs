@@ -1,6 +1,6 @@
 //! The state of one mountpath that its committer and all readers share.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -8,16 +8,13 @@ use parking_lot::Mutex;
 use weir_types::limits::{JOURNAL_SEGMENT_BYTES, LIST_INDEX_BYTES_MAX};
 use weir_types::{Bucket, ChecksumKind, ObjectName};
 
-use crate::generation::{Generations, Slot};
+use crate::generation::{Generations, Slot, Verified};
 use crate::list::Index;
 use crate::sorted::NameIndex;
 use crate::{
     Acknowledged, Attach, BootId, CommitId, Disk, DiskPath, Identity, Record, Space, StoreError, identity,
 };
 
-/// The most relaxed objects of earlier boots that are remembered as verified. When the set is full, it is
-/// cleared, and they are verified again on use.
-const VERIFIED_MAX: usize = 100_000;
 /// The lower bits of a sequence number, which count within an epoch.
 const SEQUENCE_BITS: u32 = 40;
 
@@ -117,7 +114,7 @@ pub struct Mountpath<F> {
     options: MountpathOptions,
     poison: OnceLock<String>,
     closed: AtomicBool,
-    verified: Mutex<HashSet<CommitId>>,
+    verified: Verified,
     acknowledged: Acknowledged,
     used: AtomicU64,
     free: AtomicU64,
@@ -161,7 +158,7 @@ impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
             options,
             poison: OnceLock::new(),
             closed: AtomicBool::new(false),
-            verified: Mutex::new(HashSet::new()),
+            verified: Verified::new(),
             acknowledged: Acknowledged::default(),
             used: AtomicU64::new(space.used),
             free: AtomicU64::new(space.free),
@@ -351,14 +348,10 @@ impl<F> Mountpath<F> {
     }
 
     pub(crate) fn is_verified(&self, commit: CommitId) -> bool {
-        self.verified.lock().contains(&commit)
+        self.verified.contains(commit)
     }
 
     pub(crate) fn note_verified(&self, commit: CommitId) {
-        let mut verified = self.verified.lock();
-        if verified.len() >= VERIFIED_MAX {
-            verified.clear();
-        }
-        verified.insert(commit);
+        self.verified.insert(commit);
     }
 }

@@ -9,12 +9,13 @@ use weir_types::{ByteRange, ObjectName};
 
 use crate::blocks::{block_count, crc32c};
 use crate::sidecar::Sidecar;
+use crate::volume::OwnMountpath;
 use crate::{Blocks, Buffer, Disk, DiskError, DiskErrorKind, Mountpath, Record, StoreError};
 
 /// An open object: its record and bytes as they were at the open. Later commits do not change them.
 pub struct Object<D: Disk> {
     pub(crate) disk: D,
-    pub(crate) mountpath: Arc<Mountpath<D::File>>,
+    pub(crate) mountpath: OwnMountpath<D::File>,
     pub(crate) name: ObjectName,
     pub(crate) record: Arc<Record>,
     pub(crate) source: Source<D::File>,
@@ -241,7 +242,7 @@ impl<D: Disk> Object<D> {
         let count = block_count(chunk.len as u64, block_bytes);
         let sums = match &self.record.blocks {
             Blocks::Inline { sums, .. } => Cow::Borrowed(sums.get(first as usize..).unwrap_or_default()),
-            Blocks::Beside { .. } => Cow::Owned(self.sums_of(first, count).await?),
+            Blocks::Beside { .. } => Cow::Owned(Box::pin(self.sums_of(first, count)).await?),
         };
         for (i, block) in bytes.chunks(block_bytes as usize).enumerate() {
             let got = crc32c(block);

@@ -1,6 +1,8 @@
 //! One thread's access to a mountpath: opens objects, finds their files, and begins new ones.
 
+use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
 use weir_types::{Bucket, ObjectName};
 
@@ -10,16 +12,41 @@ use crate::record::RECORD_XATTR;
 use crate::sidecar::Sidecar;
 use crate::{
     Access, Blocks, Disk, DiskErrorKind, DiskPath, FileStat, Mountpath, PendingWriteBack, Record,
-    RecordError, StoreError, WriteOptions, Writer,
+    RecordError, Slot, StoreError, WriteOptions, Writer,
 };
 
 /// The most attempts at an open whose object is replaced meanwhile.
 const OPEN_TRIES: u32 = 16;
+/// After a thread has looked for an absent name, it asks the index first until it has found this many objects in a row.
+const FINDS_TO_TRUST: u8 = 8;
 
 /// One thread's access to a mountpath: its own disk, and the state that all threads share.
 pub struct Volume<D: Disk> {
     pub(crate) disk: D,
-    pub(crate) mountpath: Arc<Mountpath<D::File>>,
+    pub(crate) mountpath: OwnMountpath<D::File>,
+}
+
+/// One thread's reference to a mountpath. Cloning it writes no count that other threads write too.
+pub(crate) struct OwnMountpath<F>(Arc<Own<F>>);
+
+struct Own<F> {
+    shared: Arc<Mountpath<F>>,
+    /// The objects that the thread has found in a row, up to [`FINDS_TO_TRUST`].
+    finds: AtomicU8,
+}
+
+impl<F> Clone for OwnMountpath<F> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<F> Deref for OwnMountpath<F> {
+    type Target = Arc<Mountpath<F>>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0.shared
+    }
 }
 
 impl<D: Disk> Clone for Volume<D> {
@@ -56,7 +83,7 @@ pub(crate) enum Look<F> {
 impl<D: Disk> Volume<D> {
     /// Gives a thread access to a mountpath.
     pub fn new(disk: D, mountpath: Arc<Mountpath<D::File>>) -> Self {
-        Self { disk, mountpath }
+        Self { disk, mountpath: OwnMountpath(Arc::new(Own { shared: mountpath, finds: AtomicU8::new(0) })) }
     }
 
     /// The state that all threads share.
@@ -83,6 +110,8 @@ impl<D: Disk> Volume<D> {
         access: Access,
     ) -> Result<Object<D>, StoreError> {
         let absent = || StoreError::NotFound { bucket: bucket.clone(), name: name.clone() };
+        let slot = Slot::of(bucket, name);
+        let generation = self.mountpath.generation(slot);
         match self.mountpath.acknowledged().find(bucket, name) {
             Some(PendingWriteBack::Deleted) => return Err(absent()),
             Some(PendingWriteBack::Put { record, content }) => {
@@ -90,23 +119,40 @@ impl<D: Disk> Volume<D> {
             }
             None => {}
         }
-        // Check the index after the acknowledged changes: write-back sets a name's row before it removes the name from
-        // those changes.
-        if self.mountpath.names.lacks(bucket, name) {
-            return Err(absent());
-        }
+        // The index saves the disk calls for an absent name, but all threads share its lock. So a thread skips it while
+        // its names exist. It comes after the acknowledged changes: write-back sets a name's row before it removes the
+        // name from those changes.
+        let finds = &self.mountpath.0.finds;
+        let asks_first = finds.load(Relaxed) < FINDS_TO_TRUST || generation.is_none();
+        let lacks = || self.mountpath.names.lacks(bucket, name);
+        let found = match asks_first && lacks() {
+            true => Ok(None),
+            false => self.open_file(bucket, name, access).await,
+        };
+        // During a commit, a new file exists before its row. All readers must then go by the row.
+        let is_sure = asks_first || found.is_ok() && self.mountpath.generation(slot) == generation;
+        let found = if is_sure || !lacks() { found? } else { None };
+        finds.store(if found.is_some() { FINDS_TO_TRUST.min(finds.load(Relaxed) + 1) } else { 0 }, Relaxed);
+        found.ok_or_else(absent)
+    }
+
+    /// Opens the file of an object. `None` if there is none.
+    async fn open_file(
+        &self,
+        bucket: &Bucket,
+        name: &ObjectName,
+        access: Access,
+    ) -> Result<Option<Object<D>>, StoreError> {
         let dirs = BucketDirs::of(bucket)?;
         for _ in 0..OPEN_TRIES {
-            let located = self.locate(&dirs, name, access).await?.located.ok_or_else(absent)?;
+            let Some(located) = self.locate(&dirs, name, access).await?.located else { break };
             match self.object_of(&dirs.beside, name, located).await {
                 // The sidecar is gone: the object was replaced or deleted since it was located. Try again.
                 Err(StoreError::Disk(e)) if e.kind == DiskErrorKind::NotFound => {}
-                Ok(None) => return Err(absent()),
-                Ok(Some(object)) => return Ok(object),
-                Err(error) => return Err(error),
+                found => return found,
             }
         }
-        Err(absent())
+        Ok(None)
     }
 
     /// The metadata of an object, after the same checks as [`open`](Self::open).
@@ -116,7 +162,7 @@ impl<D: Disk> Volume<D> {
 
     /// Begins a new object.
     pub async fn writer(&self, options: &WriteOptions<'_>) -> Result<Writer<D>, StoreError> {
-        Writer::begin(self.disk.clone(), self.mountpath.clone(), options).await
+        Writer::begin(self.disk.clone(), self.mountpath().clone(), options).await
     }
 
     /// Finds the file of a name: first under the plain path, then under the escaped one. A plain file without
@@ -196,14 +242,19 @@ impl<D: Disk> Volume<D> {
             return if doubtful { Ok(None) } else { Err(wrong) };
         }
         let commit = record.commit;
-        let beside = match self.open_beside(beside_dir, &record).await {
+        let beside = match record.blocks {
+            Blocks::Inline { .. } => Ok(None),
+            // Boxed, like the check below: each open would hold the state of these futures.
+            Blocks::Beside { .. } => Box::pin(self.open_beside(beside_dir, &record)).await,
+        };
+        let beside = match beside {
             Ok(beside) => beside,
             Err(e) if doubtful && is_damage(&e) => return Ok(None),
             Err(e) => return Err(e),
         };
         let object = self.object(name, Arc::new(record), Source::File(file), beside);
         if doubtful {
-            match object.verify().await {
+            match Box::pin(object.verify()).await {
                 Ok(()) => self.mountpath.note_verified(commit),
                 Err(e) if is_damage(&e) => return Ok(None),
                 Err(e) => return Err(e),
