@@ -9,6 +9,7 @@ use weir_types::Access;
 use weir_types::limits::{ACCESS_KEYS_MAX, TOKEN_BYTES_MAX, TOKEN_KEY_BYTES_MIN};
 
 use crate::body::PayloadMode;
+use crate::callers::{Bearer, Callers};
 use crate::grant::Principal;
 use crate::rights::Rights;
 use crate::sigv4::{self, AccessKeys};
@@ -39,7 +40,7 @@ pub struct Arrival {
 
 /// The only way from a request to a [`Grant`]. A gate with credentials demands one from every request. Only
 /// [`Gate::anonymous_loopback_only`] makes a gate without credentials. A clone shares the credentials but has
-/// its own cache of signing keys. Each shard has a clone, so shards never contend for the cache.
+/// its own caches of signing keys and callers. Each shard has a clone, so shards never contend for them.
 #[derive(Clone)]
 pub struct Gate {
     kind: Kind,
@@ -100,7 +101,8 @@ impl Gate {
     /// Sets the UUID of the gate's cluster. Tokens name the UUID in their bucket and cluster entries.
     #[must_use]
     pub fn for_cluster(mut self, uuid: &str) -> Self {
-        if let Kind::Checked { cluster_uuid, .. } = &mut self.kind {
+        if let Kind::Checked { cluster_uuid, keys, .. } = &mut self.kind {
+            keys.callers = Callers::default();
             *cluster_uuid = Arc::from(uuid);
         }
         self
@@ -118,7 +120,8 @@ impl Gate {
     /// Makes the gate accept tokens of these issuers as well.
     #[must_use]
     pub fn with_issuers(mut self, trusted: TokenIssuers) -> Self {
-        if let Kind::Checked { issuers, .. } = &mut self.kind {
+        if let Kind::Checked { issuers, keys, .. } = &mut self.kind {
+            keys.callers = Callers::default();
             *issuers = Some(trusted);
         }
         self
@@ -142,7 +145,8 @@ impl Gate {
         routes: Vec<OpenRoute>,
         hosts: impl IntoIterator<Item = String>,
     ) -> Self {
-        if let Kind::Checked { exempt, .. } = &mut self.kind {
+        if let Kind::Checked { exempt, keys, .. } = &mut self.kind {
+            keys.callers = Callers::default();
             let hosts = hosts.into_iter().map(|host| host.to_ascii_lowercase()).collect();
             *exempt = Exempt { networks: networks.into(), routes: routes.into(), hosts };
         }
@@ -161,15 +165,22 @@ impl Gate {
             Kind::Checked { keys, tokens, issuers, cluster_uuid, exempt } => {
                 let admitted = match Presented::of(head) {
                     Ok(Presented::Token(token)) => {
-                        let digest = token_digest(token);
-                        let claims = verified(token, tokens.as_deref(), issuers.as_ref())?;
                         let users = keys.users().load();
-                        let (principal, rights) = claims.admit(cluster_uuid, &users, arrival.now)?;
-                        if users.has_withdrawn(&digest) {
-                            return Err(Denied::TokenWithdrawn);
-                        }
+                        let verify = || {
+                            let claims = verified(token, tokens.as_deref(), issuers.as_ref())?;
+                            let caller = claims.admit(cluster_uuid, &users, arrival.now)?;
+                            let digest = token_digest(token);
+                            if users.has_withdrawn(&digest) {
+                                return Err(Denied::TokenWithdrawn);
+                            }
+                            Ok(Bearer { caller, lifetime: claims.lifetime(), digest })
+                        };
+                        let version = issuers.as_ref().map_or(0, TokenIssuers::version);
+                        let bearer = keys.callers.of_token(&users, version, token, verify)?;
+                        bearer.lifetime.check(arrival.now)?;
+                        let (principal, rights) = bearer.caller;
                         let grant = Grant::new(principal, rights, unchained(head)?);
-                        return Ok(grant.with_token(Some(digest)));
+                        return Ok(grant.with_token(Some(bearer.digest)));
                     }
                     Ok(Presented::Header(value)) => sigv4::admit_header(keys, head, value, arrival.now),
                     Ok(Presented::Query) => sigv4::admit_query(keys, head, arrival.now),
@@ -179,7 +190,7 @@ impl Gate {
                     // The network or route may be exempt. An unknown key counts as no credential here, because S3
                     // clients always sign, with an invented key if they have none.
                     Err(denied @ (Denied::Missing | Denied::UnknownKey)) => {
-                        exempt.admit(head, arrival.peer, &keys.users().load(), denied)
+                        exempt.admit(head, arrival.peer, keys, denied)
                     }
                     other => other,
                 }
@@ -206,11 +217,7 @@ impl std::fmt::Debug for Gate {
 
 /// The claims of a token, if its signature is valid. The token's header only selects the kind of key: the node's own or
 /// an issuer's. Each kind accepts only its own algorithms.
-fn verified(
-    token: &str,
-    tokens: Option<&Tokens>,
-    issuers: Option<&TokenIssuers>,
-) -> Result<Arc<Claims>, Denied> {
+fn verified(token: &str, tokens: Option<&Tokens>, issuers: Option<&TokenIssuers>) -> Result<Claims, Denied> {
     if tokens.is_none() && issuers.is_none() {
         return Err(Denied::TokensOff);
     }
@@ -220,7 +227,7 @@ fn verified(
     let token = Signed::parse(token)?;
     match (tokens, issuers) {
         (_, Some(issuers)) if TokenIssuers::is_for(&token) => issuers.verify(&token),
-        (Some(tokens), _) => tokens.verifier.verify(&token).map(Arc::new),
+        (Some(tokens), _) => tokens.verifier.verify(&token),
         _ => Err(Denied::Token),
     }
 }

@@ -3,16 +3,15 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use serde::Deserialize;
-use sha2::{Digest, Sha256};
-use weir_types::limits::{ISSUER_KEYS_MAX, KEY_ID_CHARS_MAX, TOKENS_REMEMBERED_MAX};
+use weir_types::limits::{ISSUER_KEYS_MAX, KEY_ID_CHARS_MAX};
 
 use crate::token::{Claims, Signed};
-use crate::{AuthError, Denied, TokenDigest, signatures};
+use crate::{AuthError, Denied, signatures};
 
 /// Shortest modulus of an RSA key, in bytes (RFC 7518, 3.3).
 const MODULUS_BYTES_MIN: usize = 256;
@@ -30,10 +29,10 @@ const ALGORITHMS: [Algorithm; 8] = [
 ];
 
 /// Issuers that a gate trusts, with their public keys. Clones share the keys, so the node can replace them
-/// while the gates are in use. Each clone remembers the tokens that it has verified.
+/// while the gates are in use.
+#[derive(Clone)]
 pub struct TokenIssuers {
     shared: Arc<Shared>,
-    verified: Mutex<HashMap<TokenDigest, Verified>>,
 }
 
 struct Shared {
@@ -43,16 +42,12 @@ struct Shared {
     audiences: Vec<String>,
     /// The configured public key. It verifies tokens whose issuer is not in `issuers`.
     fixed: Option<DecodingKey>,
-    keys: RwLock<Keys>,
+    /// The keys of each issuer.
+    keys: RwLock<HashMap<String, Vec<PublicKey>>>,
+    /// Grows after keys were replaced. Gates then verify their tokens again, whose key may be gone.
+    version: AtomicU64,
     /// Whether a token has named a key that is not known.
     wants_keys: AtomicBool,
-}
-
-#[derive(Default)]
-struct Keys {
-    /// Changes whenever keys are replaced. This invalidates the cache of verified tokens, whose key may be gone.
-    version: u64,
-    of: HashMap<String, Vec<PublicKey>>,
 }
 
 #[derive(Clone)]
@@ -60,12 +55,6 @@ struct PublicKey {
     id: Option<String>,
     algorithm: Option<Algorithm>,
     key: DecodingKey,
-}
-
-#[derive(Clone)]
-struct Verified {
-    claims: Arc<Claims>,
-    version: u64,
 }
 
 /// A document with public keys (RFC 7517). Keys of other kinds are passed over.
@@ -94,12 +83,6 @@ struct Key {
     y: String,
 }
 
-impl Clone for TokenIssuers {
-    fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), verified: Mutex::default() }
-    }
-}
-
 impl std::fmt::Debug for TokenIssuers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("TokenIssuers").field(&self.shared.issuers).finish()
@@ -119,8 +102,15 @@ impl TokenIssuers {
         let fixed = public_key.map(DecodingKey::from_rsa_pem).transpose();
         let fixed = fixed.map_err(|error| AuthError::PublicKey(error.to_string()))?;
         let wants_keys = AtomicBool::new(!issuers.is_empty());
-        let shared = Shared { issuers, audiences, fixed, keys: RwLock::default(), wants_keys };
-        Ok(Self { shared: Arc::new(shared), verified: Mutex::default() })
+        let shared = Shared {
+            issuers,
+            audiences,
+            fixed,
+            keys: RwLock::default(),
+            version: AtomicU64::new(1),
+            wants_keys,
+        };
+        Ok(Self { shared: Arc::new(shared) })
     }
 
     /// The issuers whose keys must be fetched.
@@ -150,9 +140,13 @@ impl TokenIssuers {
     }
 
     fn change(&self, change: impl FnOnce(&mut HashMap<String, Vec<PublicKey>>)) {
-        let mut keys = self.shared.keys.write();
-        change(&mut keys.of);
-        keys.version += 1;
+        change(&mut self.shared.keys.write());
+        self.shared.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// The version of the keys, from 1. Read it before [`Self::verify`].
+    pub(crate) fn version(&self) -> u64 {
+        self.shared.version.load(Ordering::Acquire)
     }
 
     /// Whether a token has named an unknown key since the last call. The issuer may have a new key.
@@ -166,24 +160,13 @@ impl TokenIssuers {
     }
 
     /// Verifies the signature, the issuer and the audience. The caller checks the times.
-    pub(crate) fn verify(&self, token: &Signed<'_>) -> Result<Arc<Claims>, Denied> {
-        // Look the token up by its digest first: verifying an RSA signature takes a hundred times as long as hashing.
-        let digest: TokenDigest = Sha256::digest(token.text).into();
-        let version = self.shared.keys.read().version;
-        if let Some(known) = self.verified.lock().get(&digest).filter(|known| known.version == version) {
-            return Ok(known.claims.clone());
-        }
-        let claims = Arc::new(token.claims()?);
+    pub(crate) fn verify(&self, token: &Signed<'_>) -> Result<Claims, Denied> {
+        let claims = token.claims()?;
         token.verify(&self.key(token, claims.iss.as_deref().unwrap_or_default())?.key)?;
         let audiences = &self.shared.audiences;
         if !audiences.is_empty() && !claims.is_for_any(audiences) {
             return Err(Denied::Token);
         }
-        let mut verified = self.verified.lock();
-        if verified.len() >= TOKENS_REMEMBERED_MAX {
-            verified.clear();
-        }
-        verified.insert(digest, Verified { claims: claims.clone(), version });
         Ok(claims)
     }
 
@@ -199,7 +182,7 @@ impl TokenIssuers {
             return Err(Denied::Token);
         }
         let keys = self.shared.keys.read();
-        let keys = keys.of.get(issuer).map(Vec::as_slice).unwrap_or_default();
+        let keys = keys.get(issuer).map(Vec::as_slice).unwrap_or_default();
         let is_curve = matches!(header.alg, Algorithm::ES256 | Algorithm::ES384);
         let mut keys = keys.iter().filter(|key| (key.key.family() == AlgorithmFamily::Ec) == is_curve);
         let found = match id {

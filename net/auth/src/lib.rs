@@ -8,6 +8,7 @@
 //! clocks and bodies: callers pass time and peer address as values.
 
 mod body;
+mod callers;
 mod date;
 mod denied;
 mod directory;

@@ -58,6 +58,15 @@ impl Rights {
         }
     }
 
+    /// A copy with a reference count of its own. All shards would write the count of the original.
+    pub(crate) fn unshared(&self) -> Self {
+        match self {
+            Self::Everywhere(access) => Self::Everywhere(*access),
+            Self::Ruled(ruled) => Self::Ruled(Arc::new(Ruled::clone(ruled))),
+            Self::Listed(ruled) => Self::Listed(Arc::new(Ruled::clone(ruled))),
+        }
+    }
+
     /// Whether the caller has this access on the cluster or in some bucket.
     pub(crate) fn has_somewhere(&self, access: Access) -> bool {
         let has = |rules: &[Rule]| rules.iter().any(|rule| rule.allows && rule.access.allows(access));

@@ -165,7 +165,27 @@ impl Verifier {
     }
 }
 
+/// The time in which a token is valid, in seconds since 1970.
+#[derive(Clone, Copy)]
+pub(crate) struct Lifetime {
+    pub(crate) begins: u64,
+    pub(crate) ends: u64,
+}
+
+impl Lifetime {
+    pub(crate) fn check(self, now: u64) -> Result<(), Denied> {
+        if now.saturating_add(CLOCK_SECONDS_MAX) < self.begins {
+            return Err(Denied::Token);
+        }
+        if now >= self.ends { Err(Denied::TokenExpired) } else { Ok(()) }
+    }
+}
+
 impl Claims {
+    pub(crate) fn lifetime(&self) -> Lifetime {
+        Lifetime { begins: self.nbf.map_or(0, |nbf| nbf.0), ends: self.exp.0 }
+    }
+
     /// The subject of a verified token, and its rights in the cluster `cluster_uuid`.
     pub(crate) fn admit(
         &self,
@@ -173,12 +193,10 @@ impl Claims {
         users: &Directory,
         now: u64,
     ) -> Result<(Principal, Rights), Denied> {
-        if self.sub.is_empty() || self.nbf.is_some_and(|nbf| now.saturating_add(CLOCK_SECONDS_MAX) < nbf.0) {
+        if self.sub.is_empty() {
             return Err(Denied::Token);
         }
-        if now >= self.exp.0 {
-            return Err(Denied::TokenExpired);
-        }
+        self.lifetime().check(now)?;
         let names_rights = self.admin || !self.clusters.is_empty() || !self.buckets.is_empty();
         let rights = match users.user(&self.sub) {
             Some(of_user) if !names_rights => of_user.clone(),

@@ -10,7 +10,8 @@ use weir_types::Access;
 use crate::gate::{fits, name_of, unchained};
 use crate::grant::Principal;
 use crate::rights::Rights;
-use crate::{AuthError, Denied, Directory, Grant};
+use crate::sigv4::AccessKeys;
+use crate::{AuthError, Denied, Grant};
 
 /// A network whose requests need no credential. They count as requests of one user.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -83,17 +84,22 @@ impl Exempt {
         &self,
         head: &Head<'_>,
         peer: IpAddr,
-        users: &Directory,
+        keys: &AccessKeys,
         denied: Denied,
     ) -> Result<Grant, Denied> {
         let peer = peer.to_canonical();
-        if let Some(network) = self.networks.iter().find(|network| network.has(peer)) {
+        if let Some((number, network)) =
+            self.networks.iter().enumerate().find(|(_, network)| network.has(peer))
+        {
             self.refuse_pages(head)?;
-            let rights = match network.access {
+            let users = keys.users().load();
+            let rights = || match network.access {
                 Some(access) => Rights::Everywhere(access),
                 None => users.user(&network.user).cloned().unwrap_or(Rights::Everywhere(Access(0))),
             };
-            return Ok(Grant::new(Principal::Subject(network.user.clone()), rights, unchained(head)?));
+            let shared = || (Principal::Subject(network.user.clone()), rights());
+            let (principal, rights) = keys.callers.of_network(&users, number, shared);
+            return Ok(Grant::new(principal, rights, unchained(head)?));
         }
         let route = match head.path {
             "/v1/health" => Some(OpenRoute::Health),

@@ -162,10 +162,10 @@ impl Vouching {
                 if known.key.ends.is_some_and(|end| now_ms / 1000 >= end) {
                     return Err(Denied::KeyEnded);
                 }
-                known.rights.clone()
+                known.rights.unshared()
             }
             Principal::Subject(name) if source.is_user => {
-                users.user(name).cloned().unwrap_or(Rights::Everywhere(Access(0)))
+                users.user(name).map_or(Rights::Everywhere(Access(0)), Rights::unshared)
             }
             _ => return Ok(grant),
         };

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use weir_types::Access;
 use weir_types::limits::SIGNING_KEYS_MAX;
 
+use crate::callers::Callers;
 use crate::directory::KnownKey;
 use crate::grant::Principal;
 use crate::rights::Rights;
@@ -22,6 +23,7 @@ pub(crate) struct AccessKeys {
     users: SharedDirectory,
     region: Option<Arc<str>>,
     cache: Mutex<VecDeque<Arc<SigningKey>>>,
+    pub(crate) callers: Callers,
 }
 
 /// An access key that a request names.
@@ -45,7 +47,7 @@ pub(crate) struct SigningKey {
 impl Clone for AccessKeys {
     fn clone(&self) -> Self {
         let (keys, users, region) = (self.keys.clone(), self.users.clone(), self.region.clone());
-        Self { keys, users, region, cache: Mutex::default() }
+        Self { keys, users, region, cache: Mutex::default(), callers: Callers::default() }
     }
 }
 
@@ -96,7 +98,13 @@ impl Named<'_> {
 impl AccessKeys {
     pub(crate) fn new(keys: HashMap<Arc<str>, Secret>) -> Self {
         let users = SharedDirectory::default();
-        Self { keys: Arc::new(keys), users, region: None, cache: Mutex::default() }
+        Self {
+            keys: Arc::new(keys),
+            users,
+            region: None,
+            cache: Mutex::default(),
+            callers: Callers::default(),
+        }
     }
 
     pub(crate) fn set_region(&mut self, region: &str) {

@@ -147,7 +147,7 @@ fn admit(
         }
         other => other.unchained(),
     };
-    let (principal, rights) = key.holder();
+    let (principal, rights) = keys.callers.of_key(&users, &claim.key_id, || key.holder());
     Ok(Grant::new(principal, rights, body))
 }
 

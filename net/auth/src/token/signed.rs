@@ -12,7 +12,6 @@ use crate::Denied;
 
 /// A token whose signature is not verified yet.
 pub(crate) struct Signed<'t> {
-    pub(crate) text: &'t str,
     pub(crate) header: Header,
     /// The header and the claims, as they were signed.
     message: &'t str,
@@ -35,7 +34,7 @@ impl<'t> Signed<'t> {
         let header: Header = json(header)?;
         match header.crit {
             Some(_) => Err(Denied::Token),
-            None => Ok(Self { text, header, message, claims, signature }),
+            None => Ok(Self { header, message, claims, signature }),
         }
     }
 
