@@ -8,20 +8,29 @@ use weir_types::{Bucket, BucketName, Namespace, ObjectName, Provider};
 use crate::op::{BucketScope, Presence};
 use crate::{AisError, Marker};
 
-/// A query string whose escapes are valid. Each lookup scans the text. It is short, and a lookup allocates
-/// only if a value has escapes.
+/// A query string whose escapes are valid. The lookup of an absent parameter usually takes one comparison. Other lookups
+/// scan the text, and allocate only if it has escapes.
 #[derive(Debug, Clone, Copy)]
 pub struct Query<'q> {
     raw: &'q str,
+    /// The [`bit`] of each name.
+    names: u128,
+}
+
+/// One of 128 bits, chosen by a name's length and first byte.
+#[inline]
+fn bit(name: &str) -> u128 {
+    1 << ((name.len() * 27 + usize::from(name.bytes().next().unwrap_or(0))) % 128)
 }
 
 impl<'q> Query<'q> {
     /// Checks that every pair decodes to UTF-8.
     pub fn parse(raw: &'q str) -> Result<Self, AisError> {
+        let mut names = 0;
         for pair in query_pairs(raw) {
-            pair?;
+            names |= bit(&pair?.0);
         }
-        Ok(Self { raw })
+        Ok(Self { raw, names })
     }
 
     /// All pairs, decoded, in order.
@@ -31,6 +40,9 @@ impl<'q> Query<'q> {
 
     /// The first value of `name`. A parameter without a value gives `Some("")`.
     pub fn get(&self, name: &str) -> Option<Cow<'q, str>> {
+        if self.names & bit(name) == 0 {
+            return None;
+        }
         self.pairs().find(|(n, _)| n == name).map(|(_, value)| value)
     }
 

@@ -95,7 +95,12 @@ impl<'b> Head<'b> {
 
     /// The values of all headers with this name, in the order sent.
     pub fn headers<'n>(&self, name: &'n str) -> impl Iterator<Item = &'b str> + use<'b, 'n> {
-        self.iter().filter(move |(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+        let text = self.text;
+        // Handlers ask for dozens of absent fields. The length rules out most lines.
+        let is_named = move |span: &&Span| {
+            usize::from(span.name.1) == name.len() && slice(text, span.name).eq_ignore_ascii_case(name)
+        };
+        self.spans.iter().filter(is_named).map(move |span| slice(text, span.value))
     }
 
     /// All headers as (name as sent, value), in the order sent.

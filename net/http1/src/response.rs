@@ -13,6 +13,9 @@ pub const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 pub const CHUNK_END: &[u8] = b"\r\n";
 /// The last chunk and an empty trailer section.
 pub const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
+/// Room for the field lines of an object without metadata, in bytes.
+const LINES_BYTES_USUAL: usize = 256;
+const CONTROL_BYTE: HttpError = HttpError::ResponseField("value holds a control byte");
 
 /// Writes the size line of a chunk of `len` bytes. For an empty chunk it writes nothing, because that would
 /// end the body.
@@ -50,9 +53,13 @@ impl<'o> ResponseHead<'o> {
     /// Starts a head; the version is always HTTP/1.1 (RFC 9110, 6.2).
     pub fn new(out: &'o mut Vec<u8>, status: u16) -> Self {
         let start = out.len();
-        // Writing to memory cannot fail. An invalid status becomes 500, so the line always has three digits.
+        // An invalid status becomes 500, so the line always has three digits.
         let status = if (100..1000).contains(&status) { status } else { 500 };
-        let _ = write!(out, "HTTP/1.1 {status} {}\r\n", reason(status));
+        out.extend_from_slice(b"HTTP/1.1 ");
+        decimal(out, status.into());
+        out.push(b' ');
+        out.extend_from_slice(reason(status).as_bytes());
+        out.extend_from_slice(b"\r\n");
         Self { out, start, finished: false }
     }
 
@@ -76,20 +83,27 @@ impl<'o> ResponseHead<'o> {
 
     /// Adds `Date`, with the text from [`crate::DateText`].
     pub fn date(&mut self, text: &str) -> Result<&mut Self, HttpError> {
-        field(self.out, "Date", text)?;
+        if has_control(text) {
+            return Err(CONTROL_BYTE);
+        }
+        self.out.extend_from_slice(b"Date: ");
+        self.out.extend_from_slice(text.as_bytes());
+        self.out.extend_from_slice(b"\r\n");
         Ok(self)
     }
 
     /// Ends the head with the body framing, the connection field and the empty line. `keep_alive` is converted to a
     /// `bool` only here, so the caller can decide at the last moment.
     pub fn finish(mut self, body: BodyLength, keep_alive: impl Into<bool>) {
-        let framed = match body {
-            BodyLength::Absent => Ok(()),
-            BodyLength::Length(n) => write!(self.out, "Content-Length: {n}\r\n"),
-            BodyLength::Chunked => write!(self.out, "Transfer-Encoding: chunked\r\n"),
-        };
-        // Writing to memory cannot fail.
-        let _ = framed;
+        match body {
+            BodyLength::Absent => {}
+            BodyLength::Length(bytes) => {
+                self.out.extend_from_slice(b"Content-Length: ");
+                decimal(self.out, bytes);
+                self.out.extend_from_slice(b"\r\n");
+            }
+            BodyLength::Chunked => self.out.extend_from_slice(b"Transfer-Encoding: chunked\r\n"),
+        }
         // `Connection` is always sent: an HTTP/1.0 client that asked for keep-alive must learn whether it gets it.
         self.out.extend_from_slice(if keep_alive.into() {
             b"Connection: keep-alive\r\n\r\n"
@@ -115,6 +129,9 @@ pub struct FieldLines(Vec<u8>);
 impl FieldLines {
     /// Adds a field, under the same rules as [`ResponseHead::header`].
     pub fn header(&mut self, name: &str, value: impl fmt::Display) -> Result<&mut Self, HttpError> {
+        if self.0.is_empty() {
+            self.0.reserve(LINES_BYTES_USUAL);
+        }
         free_field(&mut self.0, name, value)?;
         Ok(self)
     }
@@ -150,10 +167,28 @@ pub(crate) fn field(out: &mut Vec<u8>, name: &str, value: impl fmt::Display) -> 
     out.extend_from_slice(b": ");
     if write!(Checked(out), "{value}").is_err() {
         out.truncate(line);
-        return Err(HttpError::ResponseField("value holds a control byte"));
+        return Err(CONTROL_BYTE);
     }
     out.extend_from_slice(b"\r\n");
     Ok(())
+}
+
+/// Whether a text has a byte that is not allowed in a field value. Without an early exit, the loop takes many bytes at
+/// a time.
+fn has_control(text: &str) -> bool {
+    text.bytes().fold(false, |found, b| found | ((b < b' ') & (b != b'\t')) | (b == 0x7f))
+}
+
+/// Writes a number. Every answer has two, so they bypass `fmt`.
+fn decimal(out: &mut Vec<u8>, number: u64) {
+    let (start, mut rest) = (out.len(), number);
+    loop {
+        out.push(b'0' + (rest % 10) as u8);
+        rest /= 10;
+        if rest == 0 {
+            return out[start..].reverse();
+        }
+    }
 }
 
 /// A writer that refuses characters that are not allowed in a field value.
@@ -161,7 +196,7 @@ struct Checked<'o>(&'o mut Vec<u8>);
 
 impl fmt::Write for Checked<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        if text.bytes().any(|b| (b < b' ' && b != b'\t') || b == 0x7f) {
+        if has_control(text) {
             return Err(fmt::Error);
         }
         self.0.extend_from_slice(text.as_bytes());
