@@ -14,6 +14,9 @@ const ROUND: u32 = 64;
 const FINDS_MIN: u32 = 4;
 /// While loading does not pay, one object in this many is still loaded, to detect a change in the workload.
 const PROBE: u32 = 64;
+/// After this many small objects in a row were not in the page cache at their first read, the shard asks the kernel
+/// about only one in this many.
+const UNCACHED_STREAK: u32 = 16;
 
 /// One shard's record of how well the page cache works.
 #[derive(Debug)]
@@ -29,6 +32,8 @@ pub struct Promotion {
     /// Number of cache hits since the last evaluation.
     found: Cell<u32>,
     passed: Cell<u32>,
+    /// Number of first reads of small objects since one was found in the page cache.
+    uncached: Cell<u32>,
 }
 
 impl Promotion {
@@ -42,7 +47,17 @@ impl Promotion {
             returned: Cell::new(false),
             found: Cell::new(0),
             passed: Cell::new(0),
+            uncached: Cell::new(0),
         }
+    }
+
+    /// Whether the first read of a small object finds it in the page cache. `ask` is the system call that tells. A pass
+    /// over objects that are all on the disk saves most of these calls.
+    pub fn has_small(&self, ask: impl FnOnce() -> bool) -> bool {
+        let uncached = self.uncached.get();
+        let is_cached = (uncached < UNCACHED_STREAK || uncached.is_multiple_of(UNCACHED_STREAK)) && ask();
+        self.uncached.set(if is_cached { 0 } else { uncached.wrapping_add(1) });
+        is_cached
     }
 
     /// Counts an object that was found in the page cache.
@@ -123,5 +138,18 @@ mod tests {
                 assert!(brought < 0.025, "{names}, {remembers}: {found} {brought}");
             }
         }
+    }
+
+    #[test]
+    fn a_pass_over_uncached_objects_rarely_asks_the_kernel() {
+        let (promotion, asked) = (Promotion::new(0), Cell::new(0));
+        let pass = |is_cached: bool| {
+            let ask = || {
+                asked.set(asked.get() + 1);
+                is_cached
+            };
+            ((0..1601).filter(|_| promotion.has_small(ask)).count(), asked.take())
+        };
+        assert_eq!([pass(false), pass(true), pass(true)], [(0, 116), (1586, 1586), (1601, 1601)]);
     }
 }

@@ -4,7 +4,8 @@
 //! *idle*, and idle copies go first, the oldest first. If none is idle, clients are cycling through more data than
 //! fits. Then the newest copies go, so that the others stay until their next read.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
@@ -12,6 +13,8 @@ use super::history::{Past, READS_MAX, State};
 
 /// Classes of ages: four for each power of two.
 const AGES: usize = 256;
+/// Threads that count reads without sharing a counter.
+const LANES: usize = 128;
 /// The fewest fills of a window. Fewer would say too little about the reads.
 const WINDOW_FILLS_MIN: u64 = 4;
 /// Reads count for the reach if there is one of them for this many fills.
@@ -24,8 +27,9 @@ const SOON_PARTS: u64 = 8;
 /// The recent reads and fills of a disk, or of the names under a budget. "Recent" is measured in bytes filled, so the
 /// policy is the same at any speed.
 pub(super) struct Trend {
-    /// The reads of the current window, by the time since the name's previous read.
-    ages: [AtomicU32; AGES],
+    /// The reads of the current window, by the time since the name's previous read. Each thread counts in a lane
+    /// of its own, which is allocated at its first read.
+    ages: [OnceLock<Box<[AtomicU32; AGES]>>; LANES],
     windows: Mutex<Windows>,
 }
 
@@ -50,7 +54,7 @@ impl Default for Trend {
     fn default() -> Self {
         let (current, previous) = Default::default();
         let windows = Windows { current, previous, previous_ages: [0; AGES], reach_ms: 0 };
-        Self { ages: std::array::from_fn(|_| AtomicU32::new(0)), windows: Mutex::new(windows) }
+        Self { ages: std::array::from_fn(|_| OnceLock::new()), windows: Mutex::new(windows) }
     }
 }
 
@@ -59,7 +63,17 @@ impl Trend {
     pub(super) fn read(&self, age_ms: u64) {
         let age = age_ms.max(4);
         let power = age.ilog2();
-        self.ages[(power * 4) as usize + (age >> (power - 2) & 3) as usize].fetch_add(1, Ordering::Relaxed);
+        let lane = self.ages[lane()].get_or_init(|| Box::new(std::array::from_fn(|_| AtomicU32::new(0))));
+        lane[(power * 4) as usize + (age >> (power - 2) & 3) as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The sum of all lanes for each class of ages. `count` reads one counter.
+    fn ages(&self, count: impl Fn(&AtomicU32) -> u32) -> [u32; AGES] {
+        let mut sums = [0u32; AGES];
+        for lane in self.ages.iter().filter_map(OnceLock::get) {
+            sums.iter_mut().zip(lane.iter()).for_each(|(sum, own)| *sum = sum.saturating_add(count(own)));
+        }
+        sums
     }
 
     /// Notes a new copy. `age_ms` is the time since the last read of a name that had one before.
@@ -68,7 +82,7 @@ impl Trend {
         if windows.current.bytes >= window_bytes && windows.current.fills >= WINDOW_FILLS_MIN {
             windows.reach_ms = self.reach_ms(&windows);
             windows.previous = windows.current;
-            windows.previous_ages = std::array::from_fn(|at| self.ages[at].swap(0, Ordering::Relaxed));
+            windows.previous_ages = self.ages(|count| count.swap(0, Ordering::Relaxed));
             windows.current = Window { began_ms: now_ms, ..Window::default() };
         }
         windows.current.bytes = windows.current.bytes.saturating_add(bytes);
@@ -101,14 +115,22 @@ impl Trend {
 
     fn reach_ms(&self, windows: &Windows) -> u64 {
         let enough = (windows.current.fills + windows.previous.fills).div_ceil(FILLS_FOR_READ_MAX).max(1);
-        let mut reads = 0;
+        let (ages, mut reads) = (self.ages(|count| count.load(Ordering::Relaxed)), 0);
         let class = (8..AGES).rev().find(|at| {
-            reads +=
-                u64::from(self.ages[*at].load(Ordering::Relaxed)) + u64::from(windows.previous_ages[*at]);
+            reads += u64::from(ages[*at]) + u64::from(windows.previous_ages[*at]);
             reads >= enough
         });
         class.map_or(0, |at| (5 + at as u64 % 4).saturating_mul(1 << (at / 4 - 2)))
     }
+}
+
+/// The lane of this thread.
+fn lane() -> usize {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    thread_local! {
+        static LANE: usize = NEXT.fetch_add(1, Ordering::Relaxed) % LANES;
+    }
+    LANE.with(|lane| *lane)
 }
 
 /// The bytes of copies by their number of reads.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use weir_ring::{Buf, Fd, sys};
 use weir_store::{Buffer, DiskError, DiskPath, FileStat};
 
-use super::calls::at;
+use super::calls::{at, file_stat};
 
 /// Page size of the page cache, in bytes.
 const PAGE_BYTES: u64 = 4096;
@@ -29,6 +29,18 @@ pub(super) struct OpenFile {
     /// Set for files opened for reading. They never change, so one `fstat` is enough.
     pub(super) stat: Option<FileStat>,
     pub(super) path: DiskPath,
+}
+
+impl OpenFile {
+    /// Keeps the result of `fstat`, and learns from it whether the attributes are in memory.
+    ///
+    /// XFS and ext4 count a block of attributes among a file's blocks. Without one, the attributes came with the inode,
+    /// and reading them needs no kernel thread. File systems without a device of their own, such as NFS, tell nothing.
+    pub(super) fn note_stat(&mut self, stat: &sys::Stat) {
+        let has_only_data = stat.allocated == stat.size.next_multiple_of(PAGE_BYTES);
+        self.cold &= !(has_only_data && libc::major(stat.device) != 0);
+        self.stat = Some(file_stat(stat));
+    }
 }
 
 /// How much of a range of a file is in the page cache.

@@ -208,7 +208,7 @@ impl Disk for RingDisk {
         if stat.kind == sys::FileKind::Directory {
             return Err(DiskError::at("open", path, DiskErrorKind::IsDirectory));
         }
-        file.stat = Some(file_stat(&stat));
+        file.note_stat(&stat);
         Ok(RingFile(Arc::new(file)))
     }
 

@@ -259,13 +259,12 @@ pub fn fadvise_dont_need(file: &impl AsFd, offset: u64, len: u64) -> io::Result<
     Ok(nix::fcntl::posix_fadvise(file, signed(offset)?, signed(len)?, advice)?)
 }
 
-/// Sets or clears O_DIRECT: whether reads and writes through this descriptor bypass the page cache.
+/// Sets or clears O_DIRECT: whether reads and writes through this descriptor bypass the page cache. It clears the other
+/// status flags, such as O_APPEND: keeping them would take a second call.
 pub fn set_direct_io(file: &impl AsFd, direct: bool) -> io::Result<()> {
     use nix::fcntl::{FcntlArg, OFlag, fcntl};
     note("set_direct_io");
-    let mut flags = OFlag::from_bits_retain(fcntl(file, FcntlArg::F_GETFL)?);
-    flags.set(OFlag::O_DIRECT, direct);
-    fcntl(file, FcntlArg::F_SETFL(flags))?;
+    fcntl(file, FcntlArg::F_SETFL(if direct { OFlag::O_DIRECT } else { OFlag::empty() }))?;
     Ok(())
 }
 
