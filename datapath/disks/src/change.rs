@@ -44,7 +44,11 @@ impl Home {
     /// The home of a name under the current disk set. `None` if no disk is in service or the disk cannot be
     /// opened.
     pub fn now(volumes: &Volumes, digest: u64) -> Option<Self> {
-        let set = volumes.disks().now();
+        Self::under(volumes, volumes.disks().now(), digest)
+    }
+
+    /// Like [`Home::now`], for a caller that has the current set.
+    pub fn under(volumes: &Volumes, set: Arc<DiskSet>, digest: u64) -> Option<Self> {
         let at = set.placed(digest)?;
         let volume = volumes.at(&set, at)?;
         Some(Self { has_moved: set.settled, set, at, volume })

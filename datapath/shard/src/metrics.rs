@@ -119,6 +119,8 @@ pub struct ShardMetrics {
     pub open_objects: AtomicU64,
     /// Bytes of objects kept in memory.
     pub hot_bytes: AtomicU64,
+    /// Reads that found their object open or in memory.
+    object_hits: AtomicU64,
     /// Requests refused because a limit was reached.
     pub overloaded: AtomicU64,
     /// Caught panics. Each one closed the connection of its request.
@@ -166,6 +168,7 @@ impl Default for ShardMetrics {
             bytes_out: AtomicU64::new(0),
             open_objects: AtomicU64::new(0),
             hot_bytes: AtomicU64::new(0),
+            object_hits: AtomicU64::new(0),
             overloaded: AtomicU64::new(0),
             panics: AtomicU64::new(0),
             stalls_slept: AtomicU64::new(0),
@@ -225,6 +228,11 @@ impl ShardMetrics {
         add(&self.hit_bytes, hit_bytes);
         add(&self.missed_bytes, missed_bytes);
         self.cache.add(bucket, CacheCounts { hit_bytes, missed_bytes, ..CacheCounts::default() });
+    }
+
+    /// Counts a read that found its object open or in memory.
+    pub(crate) fn record_hit(&self) {
+        add(&self.object_hits, 1);
     }
 
     /// Requests of one operation that were served so far.
@@ -318,7 +326,7 @@ pub fn render(shards: &[std::sync::Arc<ShardMetrics>]) -> String {
         }
     });
     type Gauge = (&'static str, &'static str, &'static str, fn(&ShardMetrics) -> &AtomicU64);
-    let singles: [Gauge; 14] = [
+    let singles: [Gauge; 15] = [
         ("weir_connections", "gauge", "Connections open.", |m| &m.connections),
         ("weir_connections_accepted_total", "counter", "Connections accepted.", |m| &m.accepted),
         ("weir_tls_connections_total", "counter", "Connections accepted with TLS.", |m| &m.encrypted),
@@ -329,6 +337,9 @@ pub fn render(shards: &[std::sync::Arc<ShardMetrics>]) -> String {
         ("weir_sent_bytes_total", "counter", "Bytes of bodies sent.", |m| &m.bytes_out),
         ("weir_open_objects", "gauge", "Objects whose files are kept open.", |m| &m.open_objects),
         ("weir_hot_bytes", "gauge", "Bytes of objects kept in memory.", |m| &m.hot_bytes),
+        ("weir_object_hits_total", "counter", "Reads that found their object open or in memory.", |m| {
+            &m.object_hits
+        }),
         ("weir_overloaded_total", "counter", "Requests refused at a limit.", |m| &m.overloaded),
         ("weir_panics_total", "counter", "Panics caught.", |m| &m.panics),
         ("weir_stalls_slept_total", "counter", "Steps over 2 ms that waited for a disk.", |m| {

@@ -1,5 +1,7 @@
 //! A shard: its listeners, its share of the node's connections, and the state that its requests use.
 
+mod own;
+
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -11,7 +13,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use weir_ais::AisOp;
-use weir_auth::{Denied, Gate, Grant, Vouching};
+use weir_auth::{Gate, Grant, Vouching};
 use weir_cluster::{ClusterView, Lease, NodeId};
 use weir_conn::{Handshakes, KernelTls, PeerConns, Scarce, TlsSettings};
 use weir_disks::{Disks, Role, StartError, WalkerPort, committer::now_ns, handles::Volumes};
@@ -19,7 +21,7 @@ use weir_etl::Transformers;
 use weir_http::{DateText, OwnedHead, ResponseHead};
 use weir_origin::OriginsHandle;
 use weir_ring::{Fd, Handle, Mailbox, Reactor, ReactorConfig, Sender, StallCause};
-use weir_s3::S3Op;
+use weir_s3::{S3Config, S3Op};
 use weir_types::{Bucket, BucketName, limits};
 
 use crate::accept::{NewConnection, accept, receive};
@@ -209,7 +211,7 @@ pub struct ShardConfig {
 pub struct Reading {
     /// Number of objects whose files it may keep open.
     pub open_files: usize,
-    /// Bytes of small objects that it may keep in memory.
+    /// Memory for small objects, and for the request targets that name cached objects, in bytes.
     pub hot_bytes: usize,
     /// Whether to send large bodies without copying. The shard stops that if the kernel copies anyway.
     pub zero_copy: bool,
@@ -227,6 +229,9 @@ pub struct Shard {
     pub shared: Arc<Shared>,
     /// Its gate.
     pub gate: Gate,
+    /// The settings of the S3 API. Its region is the one that clients use by default.
+    pub s3: S3Config,
+    own: own::Own,
     pub(crate) volumes: Volumes,
     /// Its counters.
     pub metrics: Arc<ShardMetrics>,
@@ -271,16 +276,6 @@ impl Shard {
     /// Like [`Shard::date`], but passes the date to `use_it` instead of copying it.
     pub fn with_date<T>(&self, use_it: impl FnOnce(&str) -> T) -> T {
         use_it(self.date.borrow_mut().at(now_ns() / 1_000_000_000))
-    }
-
-    /// Counts a client's request. Fails if the caller has exceeded its rate limit.
-    pub(crate) fn pace(&self, grant: &Grant, now_ns: u64) -> Result<(), Denied> {
-        let view = self.shared.view.load();
-        let caller = grant.principal().name();
-        match view.budgets.rate(caller) {
-            Some(rate) => view.ledger.admit(caller, rate, now_ns).map_err(Denied::TooFast),
-            None => Ok(()),
-        }
     }
 
     /// How many milliseconds the node has been without a lease. Its reads may be that much out of date.
@@ -363,6 +358,7 @@ fn listeners(config: &ShardConfig, handle: &Handle) -> Result<Vec<(Side, Fd)>, S
 
 fn begin(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>) -> Result<Shard, StartError> {
     let (index, reading) = (config.index, config.reading);
+    let route_bytes = reading.hot_bytes / 8;
     let role = Role::Shard { of: shared.inbound.len() };
     let volumes = Volumes::new(handle.clone(), role, shared.disks.clone());
     for disk in &shared.disks.load().disks {
@@ -379,13 +375,18 @@ fn begin(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>) -> Result<S
         index,
         handle: handle.clone(),
         gate: shared.gate.clone(),
+        s3: S3Config {
+            base_domain: Some(shared.s3_domain.clone()).filter(|domain| !domain.is_empty()),
+            ..S3Config::default()
+        },
+        own: own::Own::default(),
         handshakes: shared.tls.clone().map(|settings| Handshakes::new(settings, shared.kernel_tls)),
         links: Links::new(shared.peer_tls.clone().map(PeerConns::new).unwrap_or_default()),
         shared,
         volumes,
         metrics,
-        opened: RefCell::new(OpenCache::new(reading.open_files, reading.hot_bytes)),
-        routes: RefCell::new(Routes::new()),
+        opened: RefCell::new(OpenCache::new(reading.open_files, reading.hot_bytes - route_bytes)),
+        routes: RefCell::new(Routes::new(route_bytes)),
         zero_copy: Cell::new(reading.zero_copy),
         promotion: crate::object::get::Promotion::new(reading.page_cache_bytes),
         scans: Rc::default(),
@@ -430,6 +431,8 @@ fn follow_disks(shard: &Shard) {
     if let Some(set) = shard.volumes.follow() {
         opened::close_others(shard, &set);
         shard.routes.borrow_mut().clear();
+        // This replaces the shard's copy of the old set, which holds the disks too.
+        shard.disk_set();
     }
 }
 

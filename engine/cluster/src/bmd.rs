@@ -68,7 +68,11 @@ impl Bmd {
     /// because it has no providers. Fails if several providers have one.
     pub fn by_name(&self, name: &BucketName) -> Result<Option<(&Bucket, &BucketInfo)>, ClusterError> {
         use Provider::{Ais, Aws, Azure, Gcp, Oci};
-        let of = |provider| self.buckets.get_key_value(&Bucket::global(provider, name.clone()));
+        let mut key = Bucket::global(Ais, name.clone());
+        let of = |provider| {
+            key.provider = provider;
+            self.buckets.get_key_value(&key)
+        };
         let mut found = [Ais, Aws, Gcp, Azure, Oci].into_iter().filter_map(of);
         match (found.next(), found.next()) {
             (Some((first, _)), Some((second, _))) => Err(ClusterError::AmbiguousBucket {

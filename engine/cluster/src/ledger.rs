@@ -155,24 +155,25 @@ impl Ledger {
         self.processes.load(Ordering::Relaxed).max(1) as f64
     }
 
-    /// Counts a request of a caller with a rate of `rate` requests per second. If it comes too early, returns the
-    /// seconds to wait.
-    pub fn admit(&self, caller: &str, rate: u32, now_ns: u64) -> Result<(), u32> {
+    /// Gives a shard a millisecond's worth of a caller's `rate` (requests per second), and at least one request. If it is
+    /// too early for one, returns the seconds to wait. Also counts the requests that the shard has `refused` by itself.
+    pub(crate) fn draw(&self, caller: &str, rate: u32, now_ns: u64, refused: u32) -> Result<u32, u32> {
         let mut callers = self.callers.lock();
         if !callers.contains_key(caller) {
             let share = 1.0 / self.processes();
             let credit = (f64::from(rate) * share).max(1.0);
             callers.insert(caller.to_owned(), Pace { share, credit, at_ns: now_ns, asked: 0 });
         }
-        let Some(pace) = callers.get_mut(caller) else { return Ok(()) };
-        pace.asked = pace.asked.saturating_add(1);
+        let Some(pace) = callers.get_mut(caller) else { return Ok(1) };
         let allowed = f64::from(rate) * pace.share;
         let passed = now_ns.saturating_sub(pace.at_ns) as f64 / 1e9;
         pace.credit = (pace.credit + passed * allowed).min(allowed.max(1.0));
         pace.at_ns = now_ns;
-        if pace.credit >= 1.0 {
-            pace.credit -= 1.0;
-            return Ok(());
+        let drawn = (allowed / 1000.0).max(1.0).min(pace.credit) as u32;
+        pace.asked = pace.asked.saturating_add(refused).saturating_add(drawn.max(1));
+        if drawn > 0 {
+            pace.credit -= f64::from(drawn);
+            return Ok(drawn);
         }
         Err(((1.0 - pace.credit) / allowed).ceil().clamp(1.0, 60.0) as u32)
     }
@@ -244,7 +245,7 @@ mod tests {
         for second in 0..10 {
             for (process, asked) in processes.iter().zip(asked) {
                 let at = |i: u32| second * SECOND + u64::from(i) * SECOND / u64::from(*asked);
-                let admitted = |i: &u32| process.admit("ann", rate, at(*i)).is_ok();
+                let admitted = |i: &u32| process.draw("ann", rate, at(*i), 0).is_ok();
                 served += (0..*asked).filter(admitted).count() as u32;
             }
             let own: Vec<u32> =
@@ -269,13 +270,13 @@ mod tests {
     #[test]
     fn a_refusal_says_how_long_to_wait() {
         let ledger = Ledger::default();
-        assert_eq!(ledger.admit("ann", 2, SECOND), Ok(()));
-        assert_eq!(ledger.admit("ann", 2, SECOND), Ok(()));
-        assert_eq!(ledger.admit("ann", 2, SECOND), Err(1));
-        assert_eq!(ledger.admit("ann", 2, 0), Err(1), "the clock was set back");
-        assert_eq!(ledger.admit("ann", 2, 2 * SECOND), Ok(()));
+        assert_eq!(ledger.draw("ann", 2, SECOND, 0), Ok(1));
+        assert_eq!(ledger.draw("ann", 2, SECOND, 0), Ok(1));
+        assert_eq!(ledger.draw("ann", 2, SECOND, 0), Err(1));
+        assert_eq!(ledger.draw("ann", 2, 0, 0), Err(1), "the clock was set back");
+        assert_eq!(ledger.draw("ann", 2, 2 * SECOND, 0), Ok(1));
         ledger.set_processes(100);
-        assert_eq!(ledger.admit("bob", 1, SECOND), Ok(()));
-        assert_eq!(ledger.admit("bob", 1, SECOND), Err(60));
+        assert_eq!(ledger.draw("bob", 1, SECOND, 0), Ok(1));
+        assert_eq!(ledger.draw("bob", 1, SECOND, 0), Err(60));
     }
 }

@@ -1,10 +1,11 @@
 //! Headers that the server stores with an object and returns when it is read.
 
 use std::borrow::Cow;
+use std::fmt;
 
 use weir_types::{CustomMeta, CustomMetaError};
 
-use crate::dates::http_date;
+use crate::dates::shown_date;
 use crate::encryption::Encryption;
 use crate::error::{Result, S3Code, S3Error};
 use crate::flexible::StoredChecksum;
@@ -227,7 +228,7 @@ impl Overrides {
     pub(crate) fn parse(query: &Query) -> Result<Self> {
         let mut content = ContentHeaders::default();
         for name in NAMES {
-            let Some(value) = query.filled(&format!("response-{name}")) else { continue };
+            let Some(value) = query.filled_after("response-", name) else { continue };
             if value.chars().any(|c| c.is_control() && c != '\t') {
                 return Err(S3Error::argument("response-*", value, "the value holds a control character"));
             }
@@ -265,38 +266,43 @@ pub struct ObjectView<'a> {
 /// Name and value of a response header.
 pub type Header = (Cow<'static, str>, String);
 
-/// The headers of an answer to GET or HEAD, except the framing (`content-length`, `content-range`), which the
-/// sender of the body adds. `whole` says that the answer is a whole object or a whole part, so its checksums
+/// Calls `add` with each header of an answer to GET or HEAD, except the framing (`content-length`, `content-range`),
+/// which the sender of the body adds. `whole` says that the answer is a whole object or a whole part, so its checksums
 /// apply.
-pub fn object_headers(view: &ObjectView<'_>, get: &GetObject, whole: bool) -> Vec<Header> {
-    let mut out: Vec<Header> = Vec::with_capacity(12);
-    let mut add = |name: &'static str, value: String| out.push((Cow::Borrowed(name), value));
-    add("etag", quoted(view.etag));
-    add("last-modified", http_date(view.mtime_ns));
-    add("accept-ranges", "bytes".into());
+pub fn object_headers(
+    view: &ObjectView<'_>,
+    get: &GetObject,
+    whole: bool,
+    add: &mut dyn FnMut(&str, &dyn fmt::Display),
+) {
+    add("etag", &format_args!("\"{}\"", view.etag));
+    add("last-modified", &shown_date(view.mtime_ns));
+    add("accept-ranges", &"bytes");
     for name in NAMES {
         let value = get.overrides.0.value(name).or(view.content.value(name));
         let fallback = (name == "content-type").then_some(DEFAULT_CONTENT_TYPE);
         if let Some(value) = value.or(fallback) {
             // Like S3, this returns the value as it was sent, even non-ASCII text. RFC 2047 applies only to
             // user metadata.
-            add(name, value.to_owned());
+            add(name, &value);
         }
     }
     if let Some((name, class)) = storage::header(view.storage_class) {
-        add(name, class.to_owned());
+        add(name, &class);
     }
     if view.tags > 0 {
-        add("x-amz-tagging-count", view.tags.to_string());
+        add("x-amz-tagging-count", &view.tags);
     }
     if get.part.is_some() && view.parts > 0 {
-        add("x-amz-mp-parts-count", view.parts.to_string());
+        add("x-amz-mp-parts-count", &view.parts);
     }
     if let Some(version) = view.version {
-        add("x-amz-version-id", version.to_owned());
+        add("x-amz-version-id", &version);
     }
     if get.checksum_mode && whole {
-        out.extend(checksum_headers(view.checksums, view.checksum_type));
+        checksum_headers(view.checksums, view.checksum_type)
+            .iter()
+            .for_each(|(name, value)| add(name, value));
     }
     let is_token =
         |key: &str| key.bytes().all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b));
@@ -307,14 +313,13 @@ pub fn object_headers(view: &ObjectView<'_>, get: &GetObject, whole: bool) -> Ve
             continue;
         }
         let prefix = if key.starts_with(USER_META_PREFIX) { "" } else { USER_META_PREFIX };
-        out.push((Cow::Owned(format!("{prefix}{key}")), header_value(value).into_owned()));
+        add(&[prefix, key].concat(), &header_value(value));
     }
     if missing > 0 {
         // Like S3's HeadObject, report how many keys were left out. They were set through the AIS API and are not valid
         // in a header.
-        out.push((Cow::Borrowed("x-amz-missing-meta"), missing.to_string()));
+        add("x-amz-missing-meta", &missing);
     }
-    out
 }
 
 /// The headers `x-amz-checksum-*` and `x-amz-checksum-type`. The type is `of_whole` if that is given, else the type of

@@ -105,10 +105,15 @@ fn heads() {
         content-type: foo/bar\ncache-control: no-store\nexpires: 123\nx-amz-storage-class: STANDARD_IA\nx-amz-tagging-count: 2\nx-amz-mp-parts-count: 2\n\
         x-amz-checksum-crc32: AAAAAA==-2\nx-amz-checksum-type: COMPOSITE\nx-amz-meta-k: =?UTF-8?Q?gr=C3=B6=C3=9Fe?=\n\
         x-amz-meta-p: v\nx-amz-missing-meta: 1";
-    assert_eq!(text(object_headers(&view, &get, true)), expected);
-    let plain = text(object_headers(&view, &GetObject::default(), true));
+    let of_object = |get: &GetObject, whole| {
+        let mut lines = Vec::new();
+        object_headers(&view, get, whole, &mut |name, value| lines.push(format!("{name}: {value}")));
+        lines.join("\n")
+    };
+    assert_eq!(of_object(&get, true), expected);
+    let plain = of_object(&GetObject::default(), true);
     assert!(plain.contains("content-type: binary/octet-stream\n") && !plain.contains("checksum"), "{plain}");
-    assert!(!text(object_headers(&view, &get, false)).contains("checksum"));
+    assert!(!of_object(&get, false).contains("checksum"));
     let part = checksum_headers(&sums, Some(ChecksumType::FullObject));
     assert_eq!(part[1].1, "FULL_OBJECT");
     assert_eq!(text(put_headers("e", None)), "etag: \"e\"");

@@ -21,7 +21,12 @@ pub fn iso8601(ns: u64) -> String {
 
 /// `Mon, 12 Oct 2009 17:50:30 GMT`, as in headers.
 pub fn http_date(ns: u64) -> String {
-    httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_nanos(ns))
+    shown_date(ns).to_string()
+}
+
+/// Like [`http_date`], without an allocation.
+pub(crate) fn shown_date(ns: u64) -> httpdate::HttpDate {
+    (UNIX_EPOCH + Duration::from_nanos(ns)).into()
 }
 
 /// Reads an HTTP date as whole seconds since 1970. `None` for invalid text, whose condition is ignored.

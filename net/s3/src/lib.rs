@@ -39,6 +39,7 @@ pub use dates::{http_date, iso8601};
 pub use encryption::Encryption;
 pub use error::{Result, S3Code, S3Error};
 pub use names::{RESERVED, check_new_bucket};
+pub use object_route::wants_checksums;
 pub use op::{BucketOp, ObjectOp, S3Op};
 pub use request::{PlainHead, RequestHead};
 pub use route::route;

@@ -87,8 +87,13 @@ fn get_object<H: RequestHead + ?Sized>(head: &H, query: &Query) -> Result<GetObj
         part,
         conditions: ReadConditions::parse(head),
         overrides: Overrides::parse(query)?,
-        checksum_mode: head.header("x-amz-checksum-mode").is_some_and(|v| v.eq_ignore_ascii_case("ENABLED")),
+        checksum_mode: wants_checksums(head),
     })
+}
+
+/// Whether a read asks for the object's stored checksums.
+pub fn wants_checksums<H: RequestHead + ?Sized>(head: &H) -> bool {
+    head.header("x-amz-checksum-mode").is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED"))
 }
 
 fn attributes<H: RequestHead + ?Sized>(head: &H) -> Result<GetAttributes> {

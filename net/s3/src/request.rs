@@ -68,6 +68,12 @@ impl Query {
         self.get(name).filter(|v| !v.is_empty())
     }
 
+    /// Like [`Query::filled`], for the parameter whose name is `prefix` and `name` together.
+    pub(crate) fn filled_after(&self, prefix: &str, name: &str) -> Option<&str> {
+        let (_, value) = self.0.iter().find(|(whole, _)| whole.strip_prefix(prefix) == Some(name))?;
+        Some(value.as_str()).filter(|value| !value.is_empty())
+    }
+
     /// A whole number from 0 to 2^31-1, which is S3's limit for counts.
     pub(crate) fn count(&self, name: &'static str) -> Result<Option<u32>> {
         let Some(text) = self.filled(name) else { return Ok(None) };

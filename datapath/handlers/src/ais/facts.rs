@@ -1,5 +1,6 @@
 //! Converts the store's records into the values of the AIS API.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use weir_ais::headers::HeaderSink;
@@ -10,13 +11,15 @@ use weir_shard::object::place::Place;
 use weir_store::Record;
 use weir_types::{Checksum, CustomMeta, reserved};
 
-/// A record as the AIS API shows it. It owns the data that [`ObjectFacts`] borrows.
+static NO_CHECKSUM: Checksum = Checksum::NONE;
+
+/// A record as the AIS API shows it. It has the data that [`ObjectFacts`] borrows.
 pub(crate) struct Facts<'p> {
     place: &'p Place,
-    node: String,
-    mountpath: String,
+    record: &'p Record,
+    node: &'p str,
+    mountpath: Cow<'p, str>,
     copies: Vec<String>,
-    checksum: Checksum,
     atime_ns: u64,
     version: String,
     custom: CustomMeta,
@@ -28,7 +31,8 @@ pub(crate) struct Facts<'p> {
 }
 
 impl<'p> Facts<'p> {
-    pub(crate) fn of(shard: &Shard, place: &'p Place, record: &Record, present: bool) -> Self {
+    /// The facts for the answer to a GET or a PUT.
+    pub(crate) fn of(shard: &'p Shard, place: &'p Place, record: &'p Record, present: bool) -> Self {
         let largest = record.part_runs.iter().map(|(_, bytes)| *bytes).max();
         let mut custom = reserved::visible(&record.custom);
         if let Some(remote) = &record.remote {
@@ -41,10 +45,10 @@ impl<'p> Facts<'p> {
         }
         Self {
             place,
-            node: shard.shared.identity.target.to_string(),
-            mountpath: place.mountpath().display().to_string(),
-            copies: place.mountpaths_of(usize::from(record.copies)),
-            checksum: record.checksum(),
+            record,
+            node: shard.shared.identity.target.as_str(),
+            mountpath: Cow::default(),
+            copies: Vec::new(),
             // Access times are not stored, so the time of the last change is shown.
             atime_ns: if present { record.modified_ns } else { 0 },
             version: if is_versioned(place) { record.version_text() } else { String::new() },
@@ -58,20 +62,28 @@ impl<'p> Facts<'p> {
             }),
             chunks: largest.map(|max_bytes| ChunkFacts { count: record.part_count(), max_bytes }),
             modified_ns: record.last_modified_ns(),
-            etag: record.etag_text(),
+            etag: String::new(),
         }
+    }
+
+    /// Adds the facts that only the answer to a HEAD shows.
+    pub(crate) fn for_head(self) -> Self {
+        let (place, record) = (self.place, self.record);
+        let (mountpath, copies) =
+            (place.mountpath().to_string_lossy(), place.mountpaths_of(record.copies.into()));
+        Self { mountpath, copies, etag: record.etag_text(), ..self }
     }
 
     pub(crate) fn facts(&self) -> ObjectFacts<'_> {
         ObjectFacts {
             bucket: &self.place.bucket,
             name: self.place.name.as_str(),
-            checksum: &self.checksum,
+            checksum: self.record.checksums.first().unwrap_or(&NO_CHECKSUM),
             atime_ns: self.atime_ns,
             version: &self.version,
             custom: &self.custom,
             present: self.present,
-            location: self.present.then_some(Location { node: &self.node, mountpath: &self.mountpath }),
+            location: self.present.then_some(Location { node: self.node, mountpath: &self.mountpath }),
             copies: &self.copies,
             ec: self.ec,
             chunks: self.chunks,

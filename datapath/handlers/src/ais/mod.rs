@@ -77,7 +77,7 @@ pub(crate) async fn serve(
             ais.object(conn, body, &asked, op).await
         }
         AisOp::Unsupported(what) => Err(AisError::from(what).into()),
-        other => ais.control(conn, body, other).await,
+        other => Box::pin(ais.control(conn, body, other)).await,
     };
     match done {
         Ok(handled) => Ok(handled),
@@ -104,7 +104,7 @@ fn kind(op: &AisOp) -> Op {
 }
 
 async fn refuse(request: &Request<'_>, conn: &Conn, op: Op, refusal: Refusal) -> Result<Handled, ConnError> {
-    refusal.end(request, conn, op, |error| words(request, error)).await
+    Box::pin(refusal.end(request, conn, op, |error| words(request, error))).await
 }
 
 /// Formats an error as an AIS answer.
@@ -147,7 +147,7 @@ impl Ais<'_, '_> {
         self.caught_up(asked).await?;
         let place = match self.locate(asked.bucket, asked.name, access(&op)).await? {
             Located::Here(place) => place,
-            Located::There(there) => return self.of_other(conn, body, asked, op, &there).await,
+            Located::There(there) => return Box::pin(self.of_other(conn, body, asked, op, &there)).await,
         };
         let mut was_here = false;
         if self.request.held().is_none() {
@@ -163,9 +163,9 @@ impl Ais<'_, '_> {
                 // Only a PUT may ignore a damaged object at a holder. A DELETE may not: its body says whether to delete
                 // or to evict, and is not read yet.
                 ObjectOp::Put { .. } => {
-                    moves::own_for(self.request.shard, &place, moves::Fate::Replaced).await?;
+                    Box::pin(moves::own_for(self.request.shard, &place, moves::Fate::Replaced)).await?;
                 }
-                _ => moves::own(self.request.shard, &place).await?,
+                _ => Box::pin(moves::own(self.request.shard, &place)).await?,
             }
         }
         let may_be_elsewhere = || was_here || self.request.may_be_elsewhere(&place);
@@ -223,9 +223,9 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         match op {
             ObjectOp::Get(args) => self.get(conn, place, args).await,
-            ObjectOp::Head(args) => self.head(conn, place, args).await,
-            ObjectOp::Put { .. } => self.put(conn, body, place).await,
-            // Boxed: these requests are rare, and each connection would hold the state of their futures.
+            // Boxed: otherwise each GET would allocate and copy the state of the largest of these futures.
+            ObjectOp::Head(args) => Box::pin(self.head(conn, place, args)).await,
+            ObjectOp::Put { .. } => Box::pin(self.put(conn, body, place)).await,
             ObjectOp::GetMembers(members) => {
                 conn.holds(Scarce::Buffers);
                 conn.holds(Scarce::PackingThreads);
@@ -242,18 +242,20 @@ impl Ais<'_, '_> {
             ObjectOp::PutMember { path, mime } => {
                 Box::pin(self.put_member(conn, body, place, (path, mime))).await
             }
-            ObjectOp::PutPart { upload, part } => self.put_part(conn, body, place, upload, part).await,
+            ObjectOp::PutPart { upload, part } => {
+                Box::pin(self.put_part(conn, body, place, upload, part)).await
+            }
             ObjectOp::Append { handle } => Box::pin(self.append(conn, body, place, handle)).await,
             ObjectOp::Flush { handle } => Box::pin(self.flush(conn, body, place, handle)).await,
             ObjectOp::Copy { to, name, latest } => {
                 if latest {
                     self.refresh(place).await?;
                 }
-                self.copy(conn, body, place, &to, &name).await
+                Box::pin(self.copy(conn, body, place, &to, &name)).await
             }
-            ObjectOp::Delete { upload } => self.delete(conn, body, place, upload).await,
-            ObjectOp::Patch { replace } => self.patch(conn, body, place, replace).await,
-            ObjectOp::Post { upload } => self.post(conn, body, place, upload).await,
+            ObjectOp::Delete { upload } => Box::pin(self.delete(conn, body, place, upload)).await,
+            ObjectOp::Patch { replace } => Box::pin(self.patch(conn, body, place, replace)).await,
+            ObjectOp::Post { upload } => Box::pin(self.post(conn, body, place, upload)).await,
         }
     }
 

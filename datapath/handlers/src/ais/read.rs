@@ -68,8 +68,8 @@ impl Ais<'_, '_> {
         });
         job.iter().for_each(|job| job.0.done.add(selected.len));
         let head = self.get_head(place, &readable, status, selected);
-        if readable.is_local() && status == 200 && !args.latest {
-            hot::note(self.request, Dialect::Ais, place);
+        if status == 200 && !args.latest {
+            hot::note(self.request, Dialect::Ais, place, &readable);
         }
         readable.count(shard, place, selected.len);
         match get::send(shard, conn, place, readable, selected, head).await {
@@ -92,7 +92,7 @@ impl Ais<'_, '_> {
             lines.0
         };
         let mut out = Vec::with_capacity(512);
-        let mut head = start_head(&mut out, status, &shard.date());
+        let mut head = shard.with_date(|date| start_head(&mut out, status, date));
         shard.add_staleness(&mut head);
         match readable.opened() {
             Some(opened) => head.lines(opened.lines(Dialect::Ais, fields)),
@@ -143,7 +143,7 @@ impl Ais<'_, '_> {
         }
         let mut answer = Answer::new(200);
         if !args.presence.status_only() {
-            let facts = Facts::of(shard, place, &record, present);
+            let facts = Facts::of(shard, place, &record, present).for_head();
             let mut fields = Fields::default();
             match &args.props {
                 Some(props) => facts.facts().head_props(props, &mut fields),

@@ -17,7 +17,7 @@ use weir_conn::{Conn, ConnError};
 use weir_s3::body::{BodyPlan, Framing};
 use weir_s3::chunked::{ChunkVerifier, ChunkedBody, Unverified};
 use weir_s3::conditions::WriteConditions;
-use weir_s3::{ObjectOp, S3Code, S3Config, S3Error, S3Op, Setting};
+use weir_s3::{ObjectOp, S3Code, S3Error, S3Op, Setting};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::ids::{HOST_ID, REQUEST_ID, host_id};
@@ -51,8 +51,7 @@ pub(crate) async fn serve(
         Ok(grant) => grant,
         Err(denied) => return refuse(request, conn, Op::Control, errors::denied(&denied).into()).await,
     };
-    let config = config(request);
-    let op = match weir_s3::route(&request.head, &config) {
+    let op = match weir_s3::route(&request.head, &request.shard.s3) {
         Ok(op) => op,
         Err(error) => return refuse(request, conn, Op::Control, error.into()).await,
     };
@@ -64,23 +63,17 @@ pub(crate) async fn serve(
         (Ok(()), S3Op::Object { bucket, key, op }) => match s3.locate(&bucket, &key, op.access()).await {
             Ok(Located::Here(place)) => s3.here(conn, body, &bucket, &place, op, kind).await,
             Ok(Located::There(there)) if reads(&op) && stand_in::is_allowed(&there.view, &there.bucket) => {
-                s3.read_remote(conn, body, (&bucket, &key), op, &there, kind).await
+                Box::pin(s3.read_remote(conn, body, (&bucket, &key), op, &there, kind)).await
             }
-            Ok(Located::There(there)) => s3.pass_on(conn, body, &bucket, &op, &there, kind).await,
+            Ok(Located::There(there)) => Box::pin(s3.pass_on(conn, body, &bucket, &op, &there, kind)).await,
             Err(refusal) => Err(refusal),
         },
-        (Ok(()), other) => s3.control(conn, body, other).await,
+        (Ok(()), other) => Box::pin(s3.control(conn, body, other)).await,
     };
     match done {
         Ok(handled) => Ok(handled),
         Err(refusal) => refuse(request, conn, kind, refusal).await,
     }
-}
-
-/// The settings of the S3 API. Its region is the one that clients use by default.
-pub(crate) fn config(request: &Request<'_>) -> S3Config {
-    let domain = &request.shard.shared.s3_domain;
-    S3Config { base_domain: (!domain.is_empty()).then(|| domain.clone()), ..S3Config::default() }
 }
 
 fn kind(op: &S3Op) -> Op {
@@ -103,7 +96,7 @@ fn kind(op: &S3Op) -> Op {
 }
 
 async fn refuse(request: &Request<'_>, conn: &Conn, op: Op, refusal: Refusal) -> Result<Handled, ConnError> {
-    refusal.end(request, conn, op, |error| words(request, error)).await
+    Box::pin(refusal.end(request, conn, op, |error| words(request, error))).await
 }
 
 /// Formats an error as an S3 answer.
@@ -150,7 +143,7 @@ impl<'h> S3<'_, 'h> {
                 None => {
                     // A caller without the right must not cause requests to origins, nor add their buckets.
                     self.grant.expect_by_name(needed, bucket).map_err(|denied| errors::denied(&denied))?;
-                    cold::find_bucket(shard, bucket, key).await?
+                    Box::pin(cold::find_bucket(shard, bucket, key)).await?
                 }
                 known => known,
             };
@@ -275,7 +268,7 @@ impl<'h> S3<'_, 'h> {
                     Around::Answered(handled) => return Ok(handled),
                     around => was_here = matches!(around, Around::Here),
                 },
-                false => moves::own_for(shard, place, fate(&op)).await?,
+                false => Box::pin(moves::own_for(shard, place, fate(&op))).await?,
             }
         }
         let may_be_elsewhere = || was_here || self.request.may_be_elsewhere(place);
@@ -323,34 +316,36 @@ impl<'h> S3<'_, 'h> {
                 None => self.get(conn, place, &get).await,
                 Some(pipeline) => Box::pin(self.get_transformed(conn, place, &pipeline)).await,
             },
-            ObjectOp::Head(get) => self.head(conn, place, &get).await,
-            // Boxed: otherwise each connection would hold the state of these futures.
+            // Boxed: otherwise each GET would allocate and copy the state of the largest of these futures.
+            ObjectOp::Head(get) => Box::pin(self.head(conn, place, &get)).await,
             ObjectOp::Put(put) if place.bucket.is_remote() => {
                 Box::pin(self.put_through(conn, body, place, put)).await
             }
             ObjectOp::Delete(delete) if place.bucket.is_remote() => {
                 Box::pin(self.delete_through(conn, place, &delete)).await
             }
-            ObjectOp::Put(put) => self.put(conn, body, place, put).await,
-            ObjectOp::Copy(copy) => self.copy(conn, place, copy).await,
-            ObjectOp::Delete(delete) => self.delete(conn, place, &delete).await,
-            ObjectOp::GetAttributes(wanted) => self.attributes(conn, place, &wanted).await,
-            ObjectOp::GetTagging => self.tagging(conn, place).await,
-            ObjectOp::PutTagging(plan) => self.put_tagging(conn, body, place, &plan).await,
-            ObjectOp::DeleteTagging => self.set_tags(conn, place, None, 204).await,
-            ObjectOp::GetAcl => self.acl(conn, place).await,
+            ObjectOp::Put(put) => Box::pin(self.put(conn, body, place, put)).await,
+            ObjectOp::Copy(copy) => Box::pin(self.copy(conn, place, copy)).await,
+            ObjectOp::Delete(delete) => Box::pin(self.delete(conn, place, &delete)).await,
+            ObjectOp::GetAttributes(wanted) => Box::pin(self.attributes(conn, place, &wanted)).await,
+            ObjectOp::GetTagging => Box::pin(self.tagging(conn, place)).await,
+            ObjectOp::PutTagging(plan) => Box::pin(self.put_tagging(conn, body, place, &plan)).await,
+            ObjectOp::DeleteTagging => Box::pin(self.set_tags(conn, place, None, 204)).await,
+            ObjectOp::GetAcl => Box::pin(self.acl(conn, place)).await,
             ObjectOp::PutAcl(..) if place.bucket.is_remote() => Err(Setting::unchangeable("acl").into()),
-            ObjectOp::PutAcl(_, plan) => self.put_acl(conn, body, place, &plan).await,
-            ObjectOp::CreateUpload(create) => self.create_upload(conn, place, create).await,
-            ObjectOp::UploadPart(part) => self.upload_part(conn, body, place, part).await,
-            ObjectOp::UploadPartCopy(part) => self.upload_part_copy(conn, place, part).await,
-            ObjectOp::CompleteUpload(complete) => self.complete_upload(conn, body, place, complete).await,
-            ObjectOp::AbortUpload { upload_id } => self.abort_upload(conn, place, upload_id).await,
-            ObjectOp::ListParts(list) => self.list_parts(conn, place, &list).await,
+            ObjectOp::PutAcl(_, plan) => Box::pin(self.put_acl(conn, body, place, &plan)).await,
+            ObjectOp::CreateUpload(create) => Box::pin(self.create_upload(conn, place, create)).await,
+            ObjectOp::UploadPart(part) => Box::pin(self.upload_part(conn, body, place, part)).await,
+            ObjectOp::UploadPartCopy(part) => Box::pin(self.upload_part_copy(conn, place, part)).await,
+            ObjectOp::CompleteUpload(complete) => {
+                Box::pin(self.complete_upload(conn, body, place, complete)).await
+            }
+            ObjectOp::AbortUpload { upload_id } => Box::pin(self.abort_upload(conn, place, upload_id)).await,
+            ObjectOp::ListParts(list) => Box::pin(self.list_parts(conn, place, &list)).await,
             ObjectOp::Absent(setting, _) if place.bucket.is_remote() => {
                 Box::pin(self.setting_at_origin(conn, place, setting)).await
             }
-            ObjectOp::Absent(_, absent) => self.absent(conn, place, absent).await,
+            ObjectOp::Absent(_, absent) => Box::pin(self.absent(conn, place, absent)).await,
         }
     }
 

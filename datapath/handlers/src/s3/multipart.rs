@@ -239,9 +239,9 @@ impl S3<'_, '_> {
         if asked.is_none() {
             parts.iter_mut().for_each(|part| part.checksum = None);
         }
-        let owner = super::config(self.request).owner;
+        let owner = &self.request.shard.s3.owner;
         let of = UploadView { checksum: asked, storage_class: storage_class(&upload.record) };
-        let body = op.render(place.bucket.name.as_str(), place.name.as_str(), &parts, of, &owner);
+        let body = op.render(place.bucket.name.as_str(), place.name.as_str(), &parts, of, owner);
         self.answer(conn, Op::Multipart, Answer::new(200).body(XML, body)).await
     }
 

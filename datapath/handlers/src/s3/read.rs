@@ -50,14 +50,16 @@ impl S3<'_, '_> {
         let op = if readable.is_warm() { Op::Get } else { Op::ColdGet };
         let mut facts = Facts::of(&readable.record);
         if let Some(opened) = readable.opened().filter(|_| get.part.is_some()) {
-            facts.part_sizes = opened.object.parts().await?;
+            facts.part_sizes = Box::pin(opened.object.parts()).await?;
         }
         get.conditions.check(&facts.etag, facts.mtime_ns)?;
         let selection = select(get, &facts, readable.record.size)?;
-        let head = match readable.opened().filter(|_| *get == GetObject::default()) {
+        let is_plain = *get == GetObject { checksum_mode: get.checksum_mode, ..GetObject::default() };
+        let head = match readable.opened().filter(|_| is_plain) {
             Some(opened) => {
-                hot::note(self.request, Dialect::S3, place);
-                self.plain_head(opened.lines(Dialect::S3, || self.lines(get, &facts, &selection)), &selection)
+                let dialect = Dialect::s3(get.checksum_mode);
+                hot::note(self.request, dialect, place, &readable);
+                self.plain_head(opened.lines(dialect, || self.lines(get, &facts, &selection)), &selection)
             }
             None => self.object_head(get, &facts, &readable.record, &selection),
         };
@@ -97,7 +99,7 @@ impl S3<'_, '_> {
         }
         get.conditions.check(&facts.etag, facts.mtime_ns)?;
         let selection = select(get, &facts, record.size)?;
-        conn.send_bytes(&self.object_head(get, &facts, &record, &selection)).await?;
+        conn.send_two(&self.object_head(get, &facts, &record, &selection), &[]).await?;
         Ok(Handled { op: Op::Head, status: if selection.partial { 206 } else { 200 }, broken: false })
     }
 
@@ -134,9 +136,9 @@ impl S3<'_, '_> {
     fn lines(&self, get: &GetObject, facts: &Facts, selection: &Selection) -> FieldLines {
         let view = get.part.map_or_else(|| facts.view(), |number| facts.view_of_part(number));
         let mut lines = FieldLines::default();
-        for (name, value) in weir_s3::attrs::object_headers(&view, get, selection.whole) {
-            report(&name, lines.header(&name, value).map(drop));
-        }
+        weir_s3::attrs::object_headers(&view, get, selection.whole, &mut |name, value| {
+            report(name, lines.header(name, value).map(drop));
+        });
         report(HOST_ID, lines.header(HOST_ID, host_id(self.request.shard)).map(drop));
         lines
     }
@@ -144,7 +146,7 @@ impl S3<'_, '_> {
     fn plain_head(&self, lines: &FieldLines, selection: &Selection) -> Vec<u8> {
         let mut out = Vec::with_capacity(1024);
         let status = if selection.partial { 206 } else { 200 };
-        let mut head = start_head(&mut out, status, &self.request.shard.date());
+        let mut head = self.request.shard.with_date(|date| start_head(&mut out, status, date));
         head.lines(lines);
         self.request.shard.add_staleness(&mut head);
         add_field(&mut head, REQUEST_ID, self.request.id_display());
@@ -193,8 +195,8 @@ impl S3<'_, '_> {
 
     pub(super) async fn acl(&self, conn: &mut Conn, place: &Place) -> Result<Handled, Refusal> {
         self.record(place).await?;
-        let owner = super::config(self.request).owner;
-        self.answer(conn, Op::Head, Answer::new(200).body(XML, render::private_acl(&owner))).await
+        let owner = &self.request.shard.s3.owner;
+        self.answer(conn, Op::Head, Answer::new(200).body(XML, render::private_acl(owner))).await
     }
 
     /// Answers with the origin's document about the lock of a remote object.

@@ -128,7 +128,7 @@ impl S3<'_, '_> {
         plan: &BodyPlan,
     ) -> Result<Handled, Refusal> {
         let document = self.document(conn, body, plan).await?;
-        weir_s3::documents::parse_acl(&document, &super::config(self.request).owner)?;
+        weir_s3::documents::parse_acl(&document, &self.request.shard.s3.owner)?;
         self.record(place).await?;
         self.answer(conn, Op::Head, Answer::new(200)).await
     }

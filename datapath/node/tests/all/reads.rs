@@ -216,3 +216,47 @@ fn a_slow_client_gets_all_of_what_is_at_hand() {
         assert!(whole.is_empty());
     }
 }
+
+/// Every shard may be asked for every object, so each must have room for all of them. Outside the night's tests, fewer
+/// and larger objects take the same memory.
+#[test]
+fn one_of_32_shards_has_room_for_10_000_small_objects() {
+    let (count, size) =
+        if std::env::var_os("WEIR_NIGHT").is_some() { (10_000, 4096) } else { (780, 64 << 10) };
+    // The caches get an eighth of the memory at most, so a host below 16 GiB has room for fewer.
+    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap();
+    let kib: usize = meminfo.split_whitespace().nth(1).unwrap().parse().unwrap();
+    let count = count * (kib >> 20).min(16) / 16;
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), 1, 32);
+    let mut client = node.client();
+    client.make_bucket("b", "relaxed");
+    let content = bytes(1, size);
+    (0..count).for_each(|n| assert_eq!(client.ask(&format!("PUT /v1/objects/b/o{n}"), "", &content), 200));
+    let hits = [1, 2, 3].map(|_| {
+        (0..count).for_each(|n| assert_eq!(client.ask(&format!("GET /v1/objects/b/o{n}"), "", b""), 200));
+        client.metric("weir_object_hits_total") as usize
+    });
+    assert_eq!(hits, [0, 0, count]);
+    assert_eq!(client.metric("weir_open_objects"), 0.0, "an object in memory needs no descriptor");
+}
+
+#[test]
+fn cached_answers_have_checksums_only_for_clients_that_ask() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), 1, 1);
+    let mut client = node.client();
+    client.make_bucket("b", "relaxed");
+    assert_eq!(client.ask("PUT /b/o", "x-amz-checksum-crc32: NhCmhg==\r\n", b"hello"), 200);
+    for _ in 0..4 {
+        for (fields, expected) in [
+            ("x-amz-checksum-mode: ENABLED\r\n", Some("NhCmhg==")),
+            ("", None),
+            ("x-amz-checksum-mode: other\r\n", None),
+        ] {
+            assert_eq!(client.ask("GET /b/o", fields, b""), 200);
+            assert_eq!((client.field("x-amz-checksum-crc32"), &client.body[..]), (expected, &b"hello"[..]));
+            assert_eq!(client.fields("x-amz-request-id").len(), 1);
+        }
+    }
+}

@@ -6,11 +6,12 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::io::Write as _;
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use weir_auth::{Grant, Principal};
 use weir_disks::committer::now_ns;
 use weir_http::Method;
@@ -22,6 +23,10 @@ use crate::shard::Side;
 /// Query parameters that are logged. The others may be credentials.
 const SHOWN: [&str; 7] =
     ["provider", "namespace", "bck_to", "object_to", "uploadId", "partNumber", "append_type"];
+/// Shards that write lines without sharing a lock.
+const LANES: usize = 128;
+/// A lane takes room from the queue's limit in steps of this size, in bytes.
+const ROOM_STEP: usize = 16 << 10;
 
 /// The requests that are logged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,11 +41,27 @@ pub enum Audited {
 #[derive(Clone, Debug)]
 pub struct AuditQueue {
     audited: Audited,
-    lines: Arc<Mutex<Vec<u8>>>,
-    left_out: Arc<AtomicU64>,
+    lanes: Arc<[Lane]>,
+    /// The room of all lanes together, in bytes.
+    given: Arc<AtomicUsize>,
     /// Limits how many refusals of unknown callers are logged per second. The upper 44 bits hold the second of the
     /// latest refusal, the lower 20 bits the count in that second.
     strangers: Arc<AtomicU64>,
+}
+
+/// The part of the queue that one shard writes. Only the log's writer contends for its lock.
+#[derive(Default, Debug)]
+#[repr(align(128))]
+struct Lane(Mutex<Waiting>);
+
+#[derive(Default, Debug)]
+struct Waiting {
+    lines: Vec<u8>,
+    /// The time of each line in nanoseconds since 1970, and its place in `lines`.
+    times: Vec<(u64, Range<usize>)>,
+    /// The bytes that `lines` may have.
+    room: usize,
+    left_out: u64,
 }
 
 /// A shard's memory for making lines.
@@ -94,26 +115,46 @@ impl Trail {
 impl AuditQueue {
     /// An empty queue.
     pub fn new(audited: Audited) -> Self {
-        Self { audited, lines: Arc::default(), left_out: Arc::default(), strangers: Arc::default() }
+        let lanes = (0..LANES).map(|_| Lane::default()).collect();
+        Self { audited, lanes, given: Arc::default(), strangers: Arc::default() }
     }
 
-    /// Replaces the content of `lines` by the lines that wait. A last line says how many were left out, if any.
+    /// Replaces the content of `lines` by the lines that wait, in the order of their times. A last line says how many
+    /// were left out, if any.
     pub fn take(&self, lines: &mut Vec<u8>) {
+        let taken: Vec<Waiting> = self.lanes.iter().map(|lane| std::mem::take(&mut *lane.0.lock())).collect();
+        self.given.fetch_sub(taken.iter().map(|lane| lane.room).sum(), Ordering::Relaxed);
+        let mut timed = Vec::new();
+        for lane in &taken {
+            timed.extend(lane.times.iter().map(|(ns, place)| (*ns, &lane.lines[place.clone()])));
+        }
+        timed.sort_by_key(|(ns, _)| *ns);
         lines.clear();
-        std::mem::swap(lines, &mut self.lines.lock());
-        let left_out = self.left_out.swap(0, Ordering::Relaxed);
+        timed.iter().for_each(|(_, line)| lines.extend_from_slice(line));
+        let left_out: u64 = taken.iter().map(|lane| lane.left_out).sum();
         if left_out > 0 {
             lines.extend(format!("{{\"left_out\":{left_out}}}\n").bytes());
         }
     }
 
-    fn push(&self, line: &[u8]) {
-        let mut lines = self.lines.lock();
-        if lines.len() + line.len() <= AUDIT_QUEUE_BYTES_MAX {
-            lines.extend_from_slice(line);
-        } else {
-            self.left_out.fetch_add(1, Ordering::Relaxed);
+    fn lane(&self, shard: usize) -> MutexGuard<'_, Waiting> {
+        self.lanes[shard % LANES].0.lock()
+    }
+
+    fn push(&self, shard: usize, now_ns: u64, line: &[u8]) {
+        let mut lane = self.lane(shard);
+        let place = lane.lines.len()..lane.lines.len() + line.len();
+        if place.end > lane.room {
+            let step = line.len().max(ROOM_STEP);
+            let more = |given: usize| Some(given + step).filter(|given| *given <= AUDIT_QUEUE_BYTES_MAX);
+            if self.given.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_err() {
+                lane.left_out += 1;
+                return;
+            }
+            lane.room += step;
         }
+        lane.lines.extend_from_slice(line);
+        lane.times.push((now_ns, place));
     }
 
     /// Logs an answered request, if it is of a kind that is audited.
@@ -124,13 +165,13 @@ impl AuditQueue {
         }
         let now_ns = now_ns();
         if caller.is_none() && !self.has_room_for_stranger(now_ns / 1_000_000_000) {
-            self.left_out.fetch_add(1, Ordering::Relaxed);
+            self.lane(request.shard.index).left_out += 1;
             return;
         }
         DRAFT.with_borrow_mut(|draft| {
             draft.describe(request, caller.as_ref(), handled.status, took);
             draft.end(now_ns);
-            self.push(&draft.line);
+            self.push(request.shard.index, now_ns, &draft.line);
         });
     }
 
@@ -240,11 +281,16 @@ mod tests {
     fn lines_wait_up_to_a_limit_and_the_rest_is_counted() {
         let (queue, mut taken) = (AuditQueue::new(Audited::All), Vec::new());
         let fitting = AUDIT_QUEUE_BYTES_MAX / 256;
-        (0..fitting + 3).for_each(|_| queue.push(&[b'x'; 256]));
+        (0..fitting + 3).for_each(|n| queue.push(n % 2, 0, &[b'x'; 256]));
         queue.take(&mut taken);
         assert_eq!(&taken[AUDIT_QUEUE_BYTES_MAX..], b"{\"left_out\":3}\n");
         queue.take(&mut taken);
         assert!(taken.is_empty());
+        for (shard, now_ns, line) in [(5, 1, "a\n"), (0, 2, "bb\n"), (5, 3, "c\n")] {
+            queue.push(shard, now_ns, line.as_bytes());
+        }
+        queue.take(&mut taken);
+        assert_eq!(taken, b"a\nbb\nc\n", "the room is back, and the lines are in the order of time");
     }
 
     #[test]

@@ -2,7 +2,6 @@
 //! allocate, and waits only for the client's socket. All other requests take the normal path.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use weir_auth::{GRANT_HEADER, Grant, INDEX_HEADER, PEER_HEADER};
@@ -16,11 +15,12 @@ use crate::http::ids::REQUEST_ID;
 use crate::http::routes::{Route, unmarked};
 use crate::http::serve::{Handled, Request};
 use crate::object::opened::{self, Dialect, Opened};
+use crate::object::place::Place;
 use crate::object::{counts, get, latest, room};
 use crate::shard::Side;
 
-/// Request fields that do not affect the answer to an admitted GET.
-const PLAIN_FIELDS: [&str; 16] = [
+/// Request fields that do not affect the answer to an admitted GET, or only choose its [`Dialect`].
+const PLAIN_FIELDS: [&str; 19] = [
     "host",
     "user-agent",
     "accept",
@@ -35,6 +35,9 @@ const PLAIN_FIELDS: [&str; 16] = [
     "x-amz-date",
     "x-amz-content-sha256",
     "x-amz-user-agent",
+    "x-amz-security-token",
+    "x-amz-checksum-mode",
+    "x-amzn-trace-id",
     "amz-sdk-invocation-id",
     "amz-sdk-request",
 ];
@@ -48,11 +51,13 @@ pub(crate) async fn serve(request: &Request<'_>, conn: &Conn) -> Option<Result<H
     Some(send(request, conn, &hit).await)
 }
 
-/// Remembers the object that the request target (path and query) of a plain GET stands for.
-pub fn note(request: &Request<'_>, dialect: Dialect, place: &crate::object::place::Place) {
-    if is_plain(request)
+/// Remembers the object that the request target (path and query) of a plain GET stands for. A first read is not
+/// remembered, because it leaves no cached object either.
+pub fn note(request: &Request<'_>, dialect: Dialect, place: &Place, readable: &get::Readable) {
+    if readable.is_read_again()
+        && is_plain(request)
         && let Some((target, _)) = unmarked(request.head.target)
-        && Arc::ptr_eq(place.set(), &request.shard.shared.disks.load())
+        && place.is_current(request.shard)
         && !latest::may_be_asked(place)
     {
         request.shard.routes.borrow_mut().note(target, dialect, place);
@@ -67,19 +72,20 @@ struct Hit {
 }
 
 fn find(request: &Request<'_>) -> Option<Hit> {
-    if !is_plain(request) {
+    let shard = request.shard;
+    let (target, index) = unmarked(request.head.target).filter(|_| request.head.method == Method::Get)?;
+    let route = shard.routes.borrow_mut().find(target)?;
+    // If the sender has a newer view than this node, take the normal path: it waits until the node has caught up.
+    let is_behind = index.max(peers_index(request)?) > shard.shared.view.load().index;
+    if is_behind || !is_plain(request) || !route.place.is_current(shard) {
         return None;
     }
-    let shard = request.shard;
-    let route = {
-        let view = shard.shared.view.load();
-        let (target, index) = unmarked(request.head.target)?;
-        // If the sender has a newer view than this node, take the normal path: it waits until the node has caught up.
-        let is_behind = index.max(peers_index(request)?) > view.index;
-        (!is_behind).then(|| shard.routes.borrow().find(target, &view, &shard.shared.disks.load()))??
+    let dialect = match route.dialect {
+        Dialect::Ais => Dialect::Ais,
+        Dialect::S3 | Dialect::S3WithChecksums => Dialect::s3(weir_s3::wants_checksums(&request.head)),
     };
     let opened = opened::find(shard, &route.place)?;
-    opened.lines_written(route.dialect)?;
+    opened.lines_written(dialect)?;
     let file = match opened.object.content() {
         Some(_) => None,
         None => Some(get::sendable_file(&opened)?.clone()),
@@ -88,11 +94,12 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     if !is_permitted(&grant, &route) {
         return None;
     }
+    shard.metrics.record_hit();
     room::note_read(shard, &route.place);
     if route.place.bucket.is_remote() {
         counts::read(shard, &route.place, opened.object.size(), 0);
     }
-    Some(Hit { dialect: route.dialect, opened, file })
+    Some(Hit { dialect, opened, file })
 }
 
 fn is_plain(request: &Request<'_>) -> bool {
@@ -155,7 +162,7 @@ fn write_head(out: &mut Vec<u8>, request: &Request<'_>, hit: &Hit) {
     if let Some(lines) = hit.opened.lines_written(hit.dialect) {
         head.lines(lines);
     }
-    if hit.dialect == Dialect::S3 {
+    if hit.dialect != Dialect::Ais {
         let _ = head.header_display(REQUEST_ID, request.id_display());
     }
     head.finish(BodyLength::Length(hit.opened.object.size()), request.keep);

@@ -5,19 +5,16 @@
 //! holds the permit of the first client that used the target. Other clients must not rely on it: each request
 //! asks the gate for its own permit.
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::rc::Rc;
-use std::sync::Arc;
 
-use weir_cluster::ClusterView;
-use weir_disks::DiskSet;
-use weir_types::limits;
+use weir_cluster::hrw;
+use weir_store::clock::Clock;
 
 use crate::object::opened::Dialect;
 use crate::object::place::Place;
 
-/// Number of routes in a set. If the set is full, a new route replaces one of them.
-const WAYS: usize = 4;
+/// Memory of a route besides its texts, in bytes.
+const ROUTE_BYTES: usize = size_of::<Route>() + 128;
 /// Longest target to remember, in bytes.
 const TARGET_BYTES_MAX: usize = 512;
 
@@ -28,35 +25,23 @@ pub(crate) struct Route {
     pub(crate) place: Place,
 }
 
-/// A route with its target's hash. The text is compared only if the hash matches.
-type Way = (u64, Rc<Route>);
-
-/// The routes of a shard, in sets that are chosen by the target's hash.
-pub(crate) struct Routes {
-    sets: Box<[[Option<Way>; WAYS]]>,
-    next: usize,
-}
+/// The routes of a shard, by the digest of the target.
+pub(crate) struct Routes(Clock<Rc<Route>>);
 
 impl Routes {
-    pub(crate) fn new() -> Self {
-        Self { sets: (0..limits::ROUTES_MAX / WAYS).map(|_| Default::default()).collect(), next: 0 }
+    /// Routes that take at most this much memory.
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self(Clock::new([0, bytes_max]))
     }
 
     /// Removes all routes.
     pub(crate) fn clear(&mut self) {
-        self.sets.iter_mut().for_each(|set| *set = Default::default());
+        self.0.sweep(usize::MAX, |_| true);
     }
 
-    /// The route of a target, if it is known and valid under this view and this disk set.
-    pub(crate) fn find(
-        &self,
-        target: &str,
-        view: &Arc<ClusterView>,
-        set: &Arc<DiskSet>,
-    ) -> Option<Rc<Route>> {
-        let hash = hash_of(target);
-        let (_, known) = self.sets.get(self.set_of(hash))?.iter().flatten().find(|(of, _)| *of == hash)?;
-        (*known.target == *target && known.place.is_under(view, set)).then(|| known.clone())
+    /// The route of a target, if it is known. Its place may be outdated.
+    pub(crate) fn find(&mut self, target: &str) -> Option<Rc<Route>> {
+        self.0.find(hrw::digest(target.as_bytes())).filter(|route| *route.target == *target).cloned()
     }
 
     /// Remembers the object that a target stands for.
@@ -65,32 +50,17 @@ impl Routes {
         if target.len() > TARGET_BYTES_MAX || target.contains("X-Amz-") {
             return;
         }
-        let hash = hash_of(target);
-        let at = self.set_of(hash);
-        self.next = (self.next + 1) % WAYS;
-        let next = self.next;
-        let Some(set) = self.sets.get_mut(at) else { return };
-        let same = set.iter().position(|way| way.as_ref().is_some_and(|(of, _)| *of == hash));
-        let slot = same.or_else(|| set.iter().position(Option::is_none)).unwrap_or(next);
         let route = Route { target: target.into(), dialect, place: place.clone() };
-        if let Some(slot) = set.get_mut(slot) {
-            *slot = Some((hash, Rc::new(route)));
-        }
+        // The place has the names a second time.
+        self.0.keep(hrw::digest(target.as_bytes()), [0, ROUTE_BYTES + 2 * target.len()], Rc::new(route));
     }
-
-    fn set_of(&self, hash: u64) -> usize {
-        (hash % self.sets.len().max(1) as u64) as usize
-    }
-}
-
-fn hash_of(target: &str) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::new().hash_one(target)
 }
 
 /// Removes the parameters that a redirecting gateway adds, because they differ in each request. Returns the
 /// rest of the target, and the log index that they carry. `None` if other parameters follow them.
 pub(crate) fn unmarked(target: &str) -> Option<(&str, u64)> {
-    let Some((rest, marks)) = target.split_once("&utm=").filter(|_| target.starts_with("/v1/")) else {
+    let may_be_marked = target.starts_with("/v1/") && target.contains('&');
+    let Some((rest, marks)) = may_be_marked.then(|| target.split_once("&utm=")).flatten() else {
         return Some((target, 0));
     };
     let (at, index) = marks.split_once("&vpams=")?;

@@ -82,8 +82,9 @@ impl Request<'_> {
 
     /// Like [`Request::id_text`], without an allocation.
     pub fn id_display(&self) -> impl fmt::Display + use<> {
-        let id = self.id;
-        fmt::from_fn(move |f| write!(f, "{id:016X}"))
+        let digits: [u8; 16] =
+            std::array::from_fn(|at| b"0123456789ABCDEF"[(self.id >> (60 - 4 * at)) as usize & 15]);
+        fmt::from_fn(move |f| f.write_str(std::str::from_utf8(&digits).unwrap_or_default()))
     }
 
     /// Whether the `Host` field names the bucket.
@@ -92,7 +93,9 @@ impl Request<'_> {
         !domain.is_empty()
             && self.head.host().is_some_and(|host| {
                 let host = host.rsplit_once(':').map_or(host, |(h, _)| h);
-                host.len() > domain.len() && host.to_ascii_lowercase().ends_with(&format!(".{domain}"))
+                let Some(dot) = host.len().checked_sub(domain.len() + 1) else { return false };
+                let tail = host.get(dot..).and_then(|tail| tail.strip_prefix('.'));
+                tail.is_some_and(|tail| tail.eq_ignore_ascii_case(domain))
             })
     }
 
@@ -268,7 +271,7 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
         // A slow client's socket may not have accepted all TLS records yet.
         let more = more && (!conn.is_encrypted() || conn.flush().await.is_ok());
         drop(busy);
-        head.clear();
+        head.clear(&conn);
         trail.clear();
         conn.rest();
         if !more {
@@ -302,7 +305,7 @@ async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn, began: Instant
     }
     let handled = match request.held() {
         Some(HELD_REPLICA) => Box::pin(replicas::serve(request, conn, &mut body)).await,
-        Some(held) if held != HELD_READ => moves::serve(request, conn, held).await,
+        Some(held) if held != HELD_READ => Box::pin(moves::serve(request, conn, held)).await,
         _ => H::answer(request, conn, &mut body).await,
     };
     let whole = record(request, began, &handled);
@@ -365,7 +368,12 @@ impl HeadBuffer {
         self.buf.as_deref().and_then(|b| b.get(..self.filled)).unwrap_or_default()
     }
 
-    fn clear(&mut self) {
+    /// Empties the buffer. If a request has filled it, it grows once: the head and a body of 4 KiB then take one receive.
+    fn clear(&mut self, conn: &Conn) {
+        if self.filled == HEAD_BYTES_REST && self.buf.as_ref().is_some_and(|buf| buf.len() == HEAD_BYTES_REST)
+        {
+            self.buf = Some(full(conn.handle.buffers().heap(2 * HEAD_BYTES_REST)));
+        }
         self.filled = 0;
     }
 

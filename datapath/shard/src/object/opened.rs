@@ -28,8 +28,10 @@ use crate::shard::Shard;
 
 /// Overhead in bytes that each cached entry counts towards the cache's limit, besides the object's content.
 const ENTRY_BYTES: usize = 1024;
-/// Entries that one sweep checks. At this size, all entries are checked within a second.
-const SWEEP_ENTRIES: usize = limits::OPEN_OBJECTS_MAX / 8;
+/// Entries that one sweep checks. More would hold up the shard's requests.
+const SWEEP_ENTRIES: usize = 2048;
+/// A shard remembers one first read for this many bytes of its cache, so that it can fill the cache with small objects.
+const BYTES_OF_SEEN: usize = 2048;
 
 /// The API whose header fields an answer has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,6 +40,15 @@ pub enum Dialect {
     Ais,
     /// The S3 API.
     S3,
+    /// The S3 API, for a client that asks for the object's checksums.
+    S3WithChecksums,
+}
+
+impl Dialect {
+    /// The S3 API, with or without checksums.
+    pub fn s3(checksums: bool) -> Self {
+        if checksums { Self::S3WithChecksums } else { Self::S3 }
+    }
 }
 
 /// Data that a handler has derived from an object's content, such as an archive's members. It is cached with
@@ -68,7 +79,7 @@ pub struct Opened {
     /// Set if the bytes are in blocks and at the origin, with the object's header if it has one. Such a value is never
     /// cached, but the header is.
     through: Option<(Rc<Remote>, Option<Rc<Opened>>)>,
-    lines: [OnceCell<FieldLines>; 2],
+    lines: [OnceCell<FieldLines>; 3],
 }
 
 impl Opened {
@@ -223,6 +234,7 @@ async fn without_doubt(
 
 async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
     if let Some(kept) = find(shard, place) {
+        shard.metrics.record_hit();
         return Ok((kept, true));
     }
     let opened = match open_at(place, place.disk().id, place.volume()).await {
@@ -411,8 +423,8 @@ pub(crate) struct OpenCache {
 impl OpenCache {
     /// Keeps at most `files_max` files open, and `bytes_max` bytes in memory.
     pub(crate) fn new(files_max: usize, bytes_max: usize) -> Self {
-        let (kept, seen) = (Clock::new([files_max, bytes_max]), Seen::new(limits::SEEN_OBJECTS));
-        Self { kept, bytes_max, seen, turns: 0 }
+        let seen = Seen::new((bytes_max / BYTES_OF_SEEN).max(limits::SEEN_OBJECTS));
+        Self { kept: Clock::new([files_max, bytes_max]), bytes_max, seen, turns: 0 }
     }
 
     fn next_turn(&mut self) -> usize {

@@ -102,7 +102,7 @@ impl Place {
         name: ObjectName,
     ) -> Result<Self, PlaceError> {
         let digest = hrw::object_digest(blocks, name.as_str());
-        let home = Home::now(&shard.volumes, digest).ok_or(PlaceError::NoDisk)?;
+        let home = Home::under(&shard.volumes, shard.disk_set(), digest).ok_or(PlaceError::NoDisk)?;
         Ok(Self {
             _permit: self._permit.clone(),
             view: self.view.clone(),
@@ -249,9 +249,9 @@ impl Place {
         shard.shared.view.load().smap.version != self.view.smap.version
     }
 
-    /// Whether the place was made under this view and this disk set.
-    pub(crate) fn is_under(&self, view: &Arc<ClusterView>, set: &Arc<DiskSet>) -> bool {
-        Arc::ptr_eq(&self.view, view) && Arc::ptr_eq(self.set(), set)
+    /// Whether the place was made under the current view and the current disk set.
+    pub(crate) fn is_current(&self, shard: &Shard) -> bool {
+        Arc::ptr_eq(&self.view, &shard.view()) && Arc::ptr_eq(self.set(), &shard.disk_set())
     }
 
     /// How durable an acknowledged change of this bucket must be.
@@ -338,11 +338,6 @@ pub enum Located {
 }
 
 impl Shard {
-    /// The current view of the cluster.
-    pub fn view(&self) -> Arc<ClusterView> {
-        self.shared.view.load_full()
-    }
-
     /// Makes the place of an object. Fails if the bucket's own access mask does not allow the operation. If
     /// the cluster does not know the bucket, its provider's origin is asked, and the bucket is added.
     pub async fn place(
@@ -360,7 +355,7 @@ impl Shard {
         }
         if view.bucket(bucket).is_err() && self.may_adopt(bucket) {
             let mut adopted = self.shared.control.adopt_bucket(bucket.clone()).await;
-            if adopted.is_err() && cold::is_readable(self, bucket, name).await {
+            if adopted.is_err() && Box::pin(cold::is_readable(self, bucket, name)).await {
                 adopted = self.shared.control.adopt_bucket(bucket.clone()).await;
             }
             if adopted? {
@@ -382,7 +377,8 @@ impl Shard {
         name: &ObjectName,
         permit: Permit,
     ) -> Result<Place, PlaceError> {
-        let owner = view.owner(bucket, name.as_str()).ok_or(PlaceError::NoTarget)?;
+        let digest = hrw::object_digest(bucket, name.as_str());
+        let owner = view.owner_of(bucket, digest).ok_or(PlaceError::NoTarget)?;
         if view.me.target.as_ref() != Some(&owner.id) {
             let owner = owner.id.clone();
             return Err(PlaceError::Elsewhere(Box::new(There { view, bucket: bucket.clone(), owner })));
@@ -390,7 +386,7 @@ impl Shard {
         if !owner.is_here() && view.bmd.is_protected(bucket) {
             return Err(PlaceError::MarkedAway);
         }
-        self.place_under(view, bucket, name, permit)
+        self.place_at(view, (bucket, name, digest), permit)
     }
 
     /// Makes the place of an object on this node, even if another target owns it.
@@ -401,10 +397,18 @@ impl Shard {
         name: &ObjectName,
         permit: Permit,
     ) -> Result<Place, PlaceError> {
+        self.place_at(view, (bucket, name, hrw::object_digest(bucket, name.as_str())), permit)
+    }
+
+    fn place_at(
+        &self,
+        view: Arc<ClusterView>,
+        (bucket, name, digest): (&Bucket, &ObjectName, u64),
+        permit: Permit,
+    ) -> Result<Place, PlaceError> {
         let info = view.bucket(bucket)?;
         let (bid, access) = (info.bid, info.props.access);
-        let digest = hrw::object_digest(bucket, name.as_str());
-        let home = Home::now(&self.volumes, digest).ok_or(PlaceError::NoDisk)?;
+        let home = Home::under(&self.volumes, self.disk_set(), digest).ok_or(PlaceError::NoDisk)?;
         let (slot, bucket, name) = (Slot::of(bucket, name), bucket.clone(), name.clone());
         Ok(Place { _permit: permit, view, bucket, name, digest, bid, slot, access, home, role: Role::Holder })
     }

@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use weir_conn::Conn;
 use weir_disks::{RingFile, uring::Residency};
 use weir_store::{Flight, Record, StoreError};
-use weir_types::{ByteRange, RangeSpec};
+use weir_types::{ByteRange, RangeSpec, limits};
 
 use crate::fail::Failure;
 use crate::object::latest::{self, Cached};
@@ -101,6 +101,11 @@ impl Readable {
             Source::Local { opened, .. } => Some(opened),
             _ => None,
         }
+    }
+
+    /// Whether this node has the object, and this shard remembers an earlier read of it.
+    pub(crate) fn is_read_again(&self) -> bool {
+        matches!(self.source, Source::Local { again: true, .. })
     }
 
     /// Whether this node has the object, and needs no origin.
@@ -199,7 +204,7 @@ pub async fn local(
     (opened, again): (Rc<Opened>, bool),
 ) -> Result<Readable, Failure> {
     let opened = match again && memory::is_for_memory(&opened) && opened.object.record().spans.is_empty() {
-        true => match memory::bring(shard, place, opened.clone()).await {
+        true => match Box::pin(memory::bring(shard, place, opened.clone())).await {
             Err(Failure::Store(error)) if place.has_spare(opened.object.record()) => {
                 let other = Box::pin(opened::another(shard, place, &opened)).await;
                 other.ok_or(Failure::Store(error))?
@@ -315,8 +320,9 @@ async fn of_file(
             }
             Strategy::Cached => return reading::cached(out, opened, rest).await,
             Strategy::Direct => return reading::direct(out, opened, rest).await,
-            Strategy::ZeroCopy => return reading::zero_copy(shard, out, opened, rest).await,
-            Strategy::Sendfile => match sendfile::send(out, opened, rest).await? {
+            // Boxed: otherwise each read of a small object would hold the state of these futures.
+            Strategy::ZeroCopy => return Box::pin(reading::zero_copy(shard, out, opened, rest)).await,
+            Strategy::Sendfile => match Box::pin(sendfile::send(out, opened, rest)).await? {
                 Some(left) => rest = left,
                 None => return Ok(()),
             },
@@ -334,6 +340,10 @@ pub fn choose_way_of(shard: &Shard, opened: &Opened, again: bool, range: ByteRan
 fn facts(shard: &Shard, opened: &Opened, again: bool, range: ByteRange) -> Facts {
     let in_memory = opened.object.content().is_some();
     let residency = match opened.object.file() {
+        Some(file) if !again && opened.object.size() <= limits::HOT_OBJECT_BYTES_MAX => {
+            let ask = || file.residency(range.start, range.len) == Residency::Whole;
+            if shard.promotion.has_small(ask) { Residency::Whole } else { Residency::Part }
+        }
         Some(file) => file.residency(range.start, range.len),
         None => Residency::Part,
     };
