@@ -1,7 +1,7 @@
 //! Errors that end a run, and failures of single requests.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Why a run could not start or produced no report. A single failed request is a [`Failure`], and is only counted.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +58,24 @@ pub enum LoadError {
     /// A plot could not be drawn.
     #[error("a plot of the report: {0}")]
     Plot(String),
+    /// Requests of a benchmark failed.
+    #[error("{measurement}: expected all requests to succeed, but {got}")]
+    Bench {
+        /// The name of the measurement.
+        measurement: String,
+        /// The failures.
+        got: String,
+    },
+    /// A signal ended a benchmark.
+    #[error("a signal stopped the benchmark")]
+    Stopped,
+}
+
+impl LoadError {
+    /// Returns a function for `map_err` that adds the path to an error.
+    pub(crate) fn file(path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |error| Self::File { path: path.to_owned(), error }
+    }
 }
 
 /// Why a request did not succeed.

@@ -6,6 +6,7 @@
 //! of a Weir node's internals, and talks to servers only over sockets.
 
 mod answer;
+pub mod bench;
 pub mod cli;
 mod command;
 mod conn;
@@ -29,6 +30,7 @@ mod sign;
 mod size;
 mod slot;
 mod text;
+mod threads;
 mod view;
 mod worker;
 
@@ -44,3 +46,4 @@ pub use report::{BOUND_SHARE, Errors, Latency, Loader, OpenLoop, Part, Report, R
 pub use run::{Progress, run};
 pub use sign::AccessKey;
 pub use size::{Bytes, Sizes};
+pub use threads::{Meter, ThreadTime, Usage};

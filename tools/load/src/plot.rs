@@ -20,6 +20,8 @@ const COLOURS: [RGBColor; 5] = [
 pub(crate) enum Axis {
     /// Linear, starting at 0.
     Even,
+    /// Linear, starting at 0, with labels at whole numbers only.
+    Counts,
     /// Logarithmic, in powers of ten.
     Decades,
 }
@@ -36,14 +38,16 @@ impl Axis {
     /// The position of a value on the axis. A logarithmic axis has none for zero and negative values.
     fn place(self, value: f64) -> Option<f64> {
         match self {
-            Self::Even => Some(value),
+            Self::Even | Self::Counts => Some(value),
             Self::Decades => (value > 0.0).then(|| value.log10()),
         }
     }
 
     fn label(self, place: f64) -> String {
-        let value = if self == Self::Even { place } else { 10_f64.powf(place) };
+        let value = if self == Self::Decades { 10_f64.powf(place) } else { place };
         match value.abs() {
+            v if self == Self::Counts && (v - v.round()).abs() > 1e-6 => String::new(),
+            _ if self == Self::Counts => format!("{value:.0}"),
             v if v >= 1e6 => format!("{:.3}M", value / 1e6),
             v if v >= 1e4 => format!("{:.0}k", value / 1e3),
             v if v >= 100.0 || v.fract() == 0.0 => format!("{value:.0}"),
@@ -57,7 +61,7 @@ impl Axis {
         let min = places.fold(f64::INFINITY, f64::min);
         match self {
             _ if !(min.is_finite() && max.is_finite()) => (0.0, 1.0),
-            Self::Even => (0.0, if max > 0.0 { max * 1.05 } else { 1.0 }),
+            Self::Even | Self::Counts => (0.0, if max > 0.0 { max * 1.05 } else { 1.0 }),
             Self::Decades => (min.floor(), max.ceil().max(min.floor() + 1.0)),
         }
     }

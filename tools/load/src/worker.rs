@@ -242,7 +242,8 @@ impl Clock<'_> {
     /// Ends the measurement. Returns the thread's CPU time, and the elapsed time that it covers.
     fn close(mut self) -> (Duration, Duration) {
         let now = Instant::now();
-        if now < self.books.until.get() {
+        // A run with a number of operations counts each one that began in time, so it lasts until the last answer.
+        if now < self.books.until.get() || self.books.plan.operations.is_some() {
             self.books.until.set(now);
         }
         self.count_arrived(now);

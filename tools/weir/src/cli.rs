@@ -3,9 +3,9 @@
 use clap::{Args, Parser, Subcommand};
 
 use crate::commands::{
-    self, archive, bucket, budgets, cache, cluster, completion, config, cp, create, download, dsort, etl,
-    evict, get, head, job, jobs, key, load, logs, ls, mountpath, prefetch, promote, put, remote, rm, rmb,
-    scrub, show, summary, token, top, user,
+    self, archive, bench, bucket, budgets, cache, cluster, completion, config, cp, create, download, dsort,
+    etl, evict, get, head, job, jobs, key, load, logs, ls, mountpath, prefetch, promote, put, remote, rm,
+    rmb, scrub, show, summary, token, top, user,
 };
 use crate::error::ToolError;
 use crate::{complete, playground, serve, usage};
@@ -113,6 +113,8 @@ pub(crate) enum Command {
     Top(top::TopArgs),
     /// Generate load, and measure a server's throughput and latency
     Load(load::LoadArgs),
+    /// Measure this host's disks without Weir and with it, or a running cluster, and write a page with plots
+    Bench(bench::BenchArgs),
     /// Add, list and remove users of the cluster
     #[command(subcommand)]
     User(user::UserCommand),
@@ -174,6 +176,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
         Command::Logs(args) => logs::run(&context()?, args),
         Command::Top(args) => top::run(&context()?, &args),
         Command::Load(args) => load::run(&cli.common, args),
+        Command::Bench(args) => bench::run(&cli.common, &args),
         Command::User(command) => user::run(&context()?, command),
         Command::Key(command) => key::run(&context()?, command),
         Command::Quota(command) => budgets::quota(&context()?, command),

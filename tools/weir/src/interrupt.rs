@@ -2,13 +2,14 @@
 //!
 //! A download goes to a temporary file beside its destination, which is renamed at the end. [`PartFile`] removes the
 //! file if the download fails. On SIGINT, SIGTERM and SIGHUP, a thread removes all such files and then runs the
-//! signal's default action.
+//! signal's default action. A command that must do more than that uses [`flag`].
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, Once, PoisonError};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -54,10 +55,25 @@ fn files() -> MutexGuard<'static, BTreeSet<PathBuf>> {
     FILES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// A flag that SIGINT, SIGTERM and SIGHUP set. They do not end the process, so the caller can clean up. SIGHUP stays
+/// ignored under `nohup`.
+pub(crate) fn flag() -> io::Result<Arc<AtomicBool>> {
+    let flag = Arc::new(AtomicBool::new(false));
+    for signal in
+        [SIGINT, SIGTERM, SIGHUP].into_iter().filter(|signal| *signal != SIGHUP || !is_ignored(SIGHUP))
+    {
+        signal_hook::flag::register(signal, flag.clone())?;
+    }
+    Ok(flag)
+}
+
+fn is_ignored(signal: i32) -> bool {
+    ignored(&fs::read_to_string("/proc/self/status").unwrap_or_default()) >> (signal - 1) & 1 == 1
+}
+
 /// Waits for signals in a thread. Signals that the parent has set to be ignored, as `nohup` does, stay ignored.
 fn watch() {
-    let ignored = ignored(&fs::read_to_string("/proc/self/status").unwrap_or_default());
-    let signals = [SIGINT, SIGTERM, SIGHUP].into_iter().filter(|signal| ignored >> (signal - 1) & 1 == 0);
+    let signals = [SIGINT, SIGTERM, SIGHUP].into_iter().filter(|signal| !is_ignored(*signal));
     let Ok(mut signals) = Signals::new(signals) else { return };
     std::thread::spawn(move || {
         for signal in &mut signals {

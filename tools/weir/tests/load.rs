@@ -1,5 +1,8 @@
 //! `weir load` with a real node: its counters, its report, and whether `--verify` finds a wrong byte.
 
+#[path = "load/bench.rs"]
+mod bench;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;

@@ -72,6 +72,16 @@ impl Client {
         Ok(Self { agent: agent(ANSWER_MAX, tls), endpoint, token })
     }
 
+    /// The node's URL.
+    pub(crate) fn endpoint(&self) -> &str {
+        &self.endpoint
+    }
+
+    /// The bearer token.
+    pub(crate) fn token(&self) -> Option<&str> {
+        self.token.as_deref()
+    }
+
     /// Sends a request to the node, and follows redirects. Any final status other than success becomes an error.
     pub(crate) fn send(
         &self,

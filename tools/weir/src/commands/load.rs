@@ -26,15 +26,23 @@ pub(crate) fn run(common: &Common, args: LoadArgs) -> Result<(), ToolError> {
         ));
     }
     let cli = LoadCli::parse_from(std::iter::once(OsString::from("weir load")).chain(args.args));
-    match weir_load::execute(cli) {
-        Ok(Verdict::Good) => Ok(()),
-        Ok(Verdict::Nothing) => Err(ToolError::Usage("not one request succeeded".into())),
-        Ok(Verdict::WrongContent) => {
+    match weir_load::execute(cli)? {
+        Verdict::Good => Ok(()),
+        Verdict::Nothing => Err(ToolError::Usage("not one request succeeded".into())),
+        Verdict::WrongContent => {
             Err(ToolError::Usage("some objects differ from the bytes that were written".into()))
         }
-        Err(LoadError::Unreachable { endpoint, error }) => {
-            Err(ToolError::Unreachable { endpoint, got: error.to_string() })
+    }
+}
+
+impl From<LoadError> for ToolError {
+    fn from(error: LoadError) -> Self {
+        match error {
+            LoadError::Unreachable { endpoint, error } => {
+                Self::Unreachable { endpoint, got: error.to_string() }
+            }
+            LoadError::File { path, error } => Self::File { path, error },
+            error => Self::Usage(error.to_string()),
         }
-        Err(error) => Err(ToolError::Usage(error.to_string())),
     }
 }

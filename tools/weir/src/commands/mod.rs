@@ -1,6 +1,7 @@
 //! One file per command.
 
 pub(crate) mod archive;
+pub(crate) mod bench;
 pub(crate) mod bucket;
 pub(crate) mod budgets;
 pub(crate) mod cache;
