@@ -45,6 +45,9 @@ pub(crate) enum PerfError {
         /// The failure.
         got: String,
     },
+    /// A measurement of the load generator's library failed.
+    #[error(transparent)]
+    Load(#[from] weir_load::LoadError),
     /// A plot could not be drawn.
     #[error("plot {0}")]
     Plot(String),

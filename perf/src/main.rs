@@ -16,6 +16,7 @@ mod report;
 mod rig;
 mod runtimes;
 mod scale;
+mod scaling;
 mod slow;
 mod stats;
 mod training;
@@ -57,6 +58,8 @@ enum Command {
     Listing(listing::ListingArgs),
     /// Ten million objects on one node: PUTs, the start after a crash, listings and memory
     Scale(scale::ScaleArgs),
+    /// CPU time by kind of thread for each kind of work, and the predicted ceilings of a large host
+    Scaling(scaling::ScalingArgs),
     /// CPU time to remove a large bucket, and the latency of reads meanwhile
     Removal(removal::RemovalArgs),
     /// Data that moves when a target joins, and the latency of reads meanwhile
@@ -108,6 +111,7 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
             Command::Moves(args) => args.quicken(given),
             Command::Listing(args) => args.quicken(given),
             Command::Scale(args) => args.quicken(given),
+            Command::Scaling(args) => args.quicken(given),
             Command::Removal(args) => args.quicken(given),
             Command::Join(args) => args.quicken(given),
             Command::Slow(args) => args.quicken(given),
@@ -129,6 +133,7 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
         Command::Moves(args) => moves::run(common, args)?,
         Command::Listing(args) => listing::run(common, args)?,
         Command::Scale(args) => scale::run(common, args)?,
+        Command::Scaling(args) => scaling::run(common, args)?,
         Command::Removal(args) => removal::run(common, args)?,
         Command::Join(args) => join::run(common, args)?,
         Command::Slow(args) => slow::run(common, args)?,
@@ -151,6 +156,7 @@ fn all() -> Result<Vec<PathBuf>> {
         "slow",
         "listing",
         "scale",
+        "scaling",
         "removal",
         "join",
         "moves",

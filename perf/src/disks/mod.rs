@@ -1,14 +1,12 @@
-//! Measures whether N disks give N times the throughput of one. The disks are emulated with a fixed
-//! bandwidth, and fio runs on the same disks for comparison.
+//! Measures whether N disks give N times the throughput of one. It runs `weir bench` on emulated disks with a
+//! fixed bandwidth.
 
-mod balance;
 mod bench;
 mod text;
 
 use std::path::PathBuf;
 
-use clap::{Args, ValueEnum};
-use serde::Serialize;
+use clap::Args;
 
 use crate::error::Result;
 use crate::options::{Common, quick};
@@ -30,26 +28,20 @@ pub(crate) struct DisksArgs {
     /// Numbers of nodes side by side, with one disk each. They use the first bandwidth
     #[arg(long, value_delimiter = ',', default_value = "3,6")]
     pub(crate) targets: Vec<usize>,
-    /// Operations to measure
-    #[arg(long, value_delimiter = ',', value_enum, default_values_t = [Mode::Get, Mode::Put])]
-    pub(crate) modes: Vec<Mode>,
     /// Requests in progress for each disk
     #[arg(long, default_value_t = 8)]
     pub(crate) depth: usize,
-    /// Rounds. In each round Weir and fio take turns
+    /// Rounds
     #[arg(long, default_value_t = 5)]
     pub(crate) runs: usize,
-    /// Measured seconds of a run. The kernel limits bandwidth in slices of 100 ms
+    /// Most seconds of a run. The kernel limits bandwidth in slices of 100 ms
     #[arg(long, default_value_t = 4.0)]
     pub(crate) seconds: f64,
-    /// Seconds before the measurement. They use up the credit with which a bandwidth limit starts
-    #[arg(long, default_value_t = 1.5)]
-    pub(crate) warmup: f64,
     /// Size of an object
     #[arg(long, default_value = "1M", value_parser = parse_size)]
     pub(crate) size: u64,
-    /// MiB of objects on each disk
-    #[arg(long, default_value_t = 320)]
+    /// Most MiB of objects on each disk
+    #[arg(long, default_value_t = 512)]
     pub(crate) mib: u64,
 }
 
@@ -61,37 +53,14 @@ impl DisksArgs {
         quick(&given, "targets", &mut self.targets, vec![3]);
         quick(&given, "runs", &mut self.runs, 1);
         quick(&given, "seconds", &mut self.seconds, 3.0);
-        quick(&given, "mib", &mut self.mib, 160);
-    }
-}
-
-/// The operation to measure.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Mode {
-    Get,
-    Put,
-}
-
-impl Mode {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Get => "get",
-            Self::Put => "put",
-        }
-    }
-}
-
-impl std::fmt::Display for Mode {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.name())
+        quick(&given, "mib", &mut self.mib, 320);
     }
 }
 
 /// Measures and writes the report.
 pub(crate) fn run(common: &Common, args: &DisksArgs) -> Result<PathBuf> {
     let mut report = Report::new("disks", "N disks, N times one disk", common);
-    let points = bench::measure(common, args)?;
-    text::fill(&mut report, &points, args)?;
+    let runs = bench::measure(common, args)?;
+    text::fill(&mut report, &runs, args)?;
     report.write()
 }

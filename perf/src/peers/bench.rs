@@ -66,6 +66,8 @@ pub(crate) fn measure(common: &Common, args: &PeersArgs) -> Result<Vec<Row>> {
         Place::open(&common.base, &["nginx", "fio", "mkfs.xfs", "losetup", "taskset", "fallocate", "dd"])?;
     let _workers = Workers::keep_to(place.base(), common.load_cpu)?;
     let bytes = DISK_BYTES + PEER_BYTES * args.peers.len() as u64;
+    // Without the cold sets half of the space is enough.
+    let bytes = if args.cases.iter().any(|case| case.is_cold()) { bytes } else { bytes / 2 };
     let backing = Backing::make(&place, args.medium, bytes)?;
     let disk = Disk::make(&place, &backing, "d0", bytes)?;
     let held = Held::take(&place, (args.leave_gib * f64::from(1 << 30)) as u64)?;
@@ -98,7 +100,9 @@ impl Bench<'_> {
             self.fill_sets(&sets)?;
         }
         let fio_file = self.setting.disk.mount().join("fio");
-        fio::lay_out(&fio_file, FIO_BYTES)?;
+        if args.cases.iter().any(|case| case.contenders(0).contains(&Contender::Fio)) {
+            fio::lay_out(&fio_file, FIO_BYTES)?;
+        }
         let (cold, warm): (Vec<Case>, Vec<Case>) = args.cases.iter().partition(|case| case.is_cold());
         for (cases, is_cold) in [(warm, false), (cold, true)] {
             if cases.is_empty() {
@@ -183,8 +187,10 @@ impl Bench<'_> {
             let timing = Timing { connections, seconds, warmup: args.warmup, prefill: false };
             for _ in 0..args.runs {
                 for row in &mut own {
-                    if case == Case::GetColdInodes {
-                        drop_caches(Caches::Inodes)?;
+                    match case {
+                        Case::GetColdInodes => drop_caches(Caches::Inodes)?,
+                        Case::GetOnce => drop_caches(Caches::Pages)?,
+                        _ => {}
                     }
                     // Write back the dirty pages of the previous run, so that they do not compete with this run for the
                     // disk.
@@ -225,6 +231,7 @@ impl Bench<'_> {
             endpoint: &target.endpoint,
             api: &target.api,
             direct: target.direct.as_deref(),
+            key: target.key.as_ref(),
             bucket: case.bucket(),
             size: self.sets.size,
             names: self.sets.names(case),
@@ -235,6 +242,7 @@ impl Bench<'_> {
             pace: Pace::default(),
             seconds: timing.seconds,
             warmup: timing.warmup,
+            once: case == Case::GetOnce,
             prefill: timing.prefill,
             cpus: &common.load_cpu.to_string(),
             servers: &target.pids,
@@ -280,7 +288,6 @@ impl Bench<'_> {
             warmup: timing.warmup,
             seconds: timing.seconds,
             cpus: &cpus,
-            cgroup: None,
         };
         let rates = fio.run()?;
         let [p50, p99, p999] = rates.latency_us;

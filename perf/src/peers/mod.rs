@@ -45,7 +45,7 @@ pub(crate) struct PeersArgs {
     /// API for requests to Weir: ais or s3
     #[arg(long, default_value = "ais", value_parser = ["ais", "s3"])]
     pub(crate) api: String,
-    /// Another endpoint: NAME=URL[,api=ais|s3][,admin=URL][,direct=ID][,start=PROGRAM][,pid=N][,limit=MIB].
+    /// Another endpoint: NAME=URL[,api=ais|s3][,admin=URL][,direct=ID][,key=ID:SECRET][,start=PROGRAM][,pid=N][,limit=MIB].
     /// May be repeated
     #[arg(long = "peer", value_name = "SPEC")]
     pub(crate) peers: Vec<PeerSpec>,

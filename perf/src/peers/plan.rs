@@ -27,6 +27,8 @@ pub(crate) enum Case {
     GetCold,
     /// The same after inodes and dentries were dropped
     GetColdInodes,
+    /// GET of each object of that set once, as in an epoch, after the page cache was dropped
+    GetOnce,
     /// PUT that survives power loss
     PutDurable,
     /// PUT that survives only the death of the process
@@ -45,14 +47,15 @@ pub(crate) enum Contender {
 }
 
 impl Case {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::GetHot, Self::GetCold, Self::GetColdInodes, Self::PutDurable, Self::PutRelaxed];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::GetHot, Self::GetCold, Self::GetColdInodes, Self::GetOnce, Self::PutDurable, Self::PutRelaxed];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::GetHot => "get-hot",
             Self::GetCold => "get-cold",
             Self::GetColdInodes => "get-cold-inodes",
+            Self::GetOnce => "get-once",
             Self::PutDurable => "put-durable",
             Self::PutRelaxed => "put-relaxed",
         }
@@ -63,6 +66,7 @@ impl Case {
             Self::GetHot => "GET, hot",
             Self::GetCold => "GET, cold",
             Self::GetColdInodes => "GET, cold, inodes and dentries dropped before each run",
+            Self::GetOnce => "GET, each object once",
             Self::PutDurable => "PUT, durable",
             Self::PutRelaxed => "PUT, relaxed",
         }
@@ -70,7 +74,7 @@ impl Case {
 
     /// Whether the server's memory is limited in this case.
     pub(crate) fn is_cold(self) -> bool {
-        matches!(self, Self::GetCold | Self::GetColdInodes)
+        matches!(self, Self::GetCold | Self::GetColdInodes | Self::GetOnce)
     }
 
     pub(crate) fn is_put(self) -> bool {
@@ -81,7 +85,7 @@ impl Case {
     pub(crate) fn bucket(self) -> &'static str {
         match self {
             Self::GetHot => HOT,
-            Self::GetCold | Self::GetColdInodes => COLD,
+            Self::GetCold | Self::GetColdInodes | Self::GetOnce => COLD,
             Self::PutDurable => DURABLE,
             Self::PutRelaxed => RELAXED,
         }
@@ -93,7 +97,7 @@ impl Case {
         match self {
             Self::GetHot => all.push(Contender::NginxSendfile),
             Self::GetCold => all.extend([Contender::NginxDirectio, Contender::NginxSendfile, Contender::Fio]),
-            Self::GetColdInodes => all.push(Contender::NginxDirectio),
+            Self::GetColdInodes | Self::GetOnce => all.push(Contender::NginxDirectio),
             Self::PutDurable => all.push(Contender::Fio),
             Self::PutRelaxed => {}
         }
@@ -136,7 +140,7 @@ impl Sets {
     pub(crate) fn names(&self, case: Case) -> u64 {
         match case {
             Case::GetHot => self.hot,
-            Case::GetCold | Case::GetColdInodes => self.cold,
+            Case::GetCold | Case::GetColdInodes | Case::GetOnce => self.cold,
             Case::PutDurable | Case::PutRelaxed => self.put,
         }
     }

@@ -111,6 +111,7 @@ pub(crate) struct Target {
     pub(crate) endpoint: String,
     pub(crate) api: String,
     pub(crate) direct: Option<String>,
+    pub(crate) key: Option<(String, String)>,
     pub(crate) pids: Vec<u32>,
 }
 
@@ -120,13 +121,14 @@ impl Servers {
         let nginx = |url: fn(&Nginx) -> &str| {
             let nginx = self.nginx.as_ref()?;
             let endpoint = format!("{}/{}", url(nginx), case.bucket());
-            Some(Target { endpoint, api: "http".into(), direct: None, pids: nginx.server.pids() })
+            Some(Target { endpoint, api: "http".into(), direct: None, key: None, pids: nginx.server.pids() })
         };
         match contender {
             Contender::Weir => Some(Target {
                 endpoint: self.weir.url.clone(),
                 api: args.api.clone(),
                 direct: None,
+                key: None,
                 pids: self.weir.server.pids(),
             }),
             Contender::NginxSendfile => nginx(|n| &n.sendfile),
@@ -135,7 +137,7 @@ impl Servers {
             Contender::Peer(index) => {
                 let (peer, spec) = (self.peers.get(index)?, args.peers.get(index)?);
                 let (endpoint, api, direct) = (spec.url.clone(), spec.api.clone(), spec.direct.clone());
-                Some(Target { endpoint, api, direct, pids: peer.pids() })
+                Some(Target { endpoint, api, direct, key: spec.key.clone(), pids: peer.pids() })
             }
         }
     }

@@ -5,7 +5,6 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::cgroup::Cgroup;
 use super::command;
 use crate::error::{PerfError, Result};
 
@@ -16,8 +15,6 @@ pub(crate) enum Work {
     Read,
     /// Direct writes at random positions, each followed by fsync, in `depth` parallel streams.
     WriteAndSync,
-    /// Direct writes at random positions, with `depth` writes in progress for each file.
-    Write,
 }
 
 /// The settings of one run of fio.
@@ -33,7 +30,6 @@ pub(crate) struct Fio<'a> {
     pub(crate) seconds: f64,
     /// CPUs in the form of taskset. Empty means any.
     pub(crate) cpus: &'a str,
-    pub(crate) cgroup: Option<&'a Cgroup>,
 }
 
 /// The result of a run, summed over all files.
@@ -66,7 +62,6 @@ impl Fio<'_> {
     fn command(&self) -> Command {
         let (rw, engine) = match self.work {
             Work::Read => ("randread", format!("--ioengine=io_uring --iodepth={}", self.depth)),
-            Work::Write => ("randwrite", format!("--ioengine=io_uring --iodepth={}", self.depth)),
             Work::WriteAndSync => {
                 ("randwrite", format!("--ioengine=psync --fsync=1 --numjobs={}", self.depth))
             }
@@ -85,14 +80,7 @@ impl Fio<'_> {
         for (index, file) in self.files.iter().enumerate() {
             text += &format!(" --name=disk{index} --filename={}", file.display());
         }
-        match self.cgroup {
-            None => command::words(&text),
-            Some(group) => {
-                let mut shell = Command::new("sh");
-                shell.args(["-c", &format!("echo $$ > {}; exec {text}", group.procs().display())]);
-                shell
-            }
-        }
+        command::words(&text)
     }
 }
 
@@ -159,7 +147,6 @@ mod tests {
             warmup: 1.5,
             seconds: 4.0,
             cpus: "0",
-            cgroup: None,
         };
         let line = command::line(&fio.command());
         assert!(

@@ -15,13 +15,15 @@ use crate::error::{PerfError, Result};
 pub(crate) struct Load<'a> {
     /// The `weir` binary.
     pub(crate) weir: &'a Path,
-    /// `get` or `put`.
+    /// `get`, `put` or `list`.
     pub(crate) mode: &'a str,
     pub(crate) endpoint: &'a str,
     /// `ais`, `s3` or `http`.
     pub(crate) api: &'a str,
     /// ID of the gateway from which requests to an AIS target appear to be redirected.
     pub(crate) direct: Option<&'a str>,
+    /// ID and secret of the access key that signs S3 requests.
+    pub(crate) key: Option<&'a (String, String)>,
     pub(crate) bucket: &'a str,
     pub(crate) size: u64,
     pub(crate) names: u64,
@@ -35,6 +37,8 @@ pub(crate) struct Load<'a> {
     pub(crate) pace: Pace,
     pub(crate) seconds: f64,
     pub(crate) warmup: f64,
+    /// Whether to request each name once, in order. Then `seconds` and `warmup` have no effect.
+    pub(crate) once: bool,
     /// Whether to write every object once before the run.
     pub(crate) prefill: bool,
     /// CPUs of the load generator in the form of taskset.
@@ -133,6 +137,7 @@ impl<'a> Load<'a> {
             endpoint,
             api: "ais",
             direct: None,
+            key: None,
             bucket,
             size: 0,
             names: 1,
@@ -143,6 +148,7 @@ impl<'a> Load<'a> {
             pace: Pace::default(),
             seconds: 1.0,
             warmup: 0.0,
+            once: false,
             prefill: false,
             cpus: "",
             servers: &[],
@@ -156,7 +162,7 @@ impl Load<'_> {
         let mut samples = vec![Sample::now(watch)];
         let said = command::run_watched(&mut self.command(), || samples.push(Sample::now(watch)))?;
         samples.push(Sample::now(watch));
-        Ok(measured(parse(&said)?, self.warmup, &samples))
+        Ok(measured(parse(&said)?, if self.once { 0.0 } else { self.warmup }, &samples))
     }
 
     /// The command line of `weir load`.
@@ -166,14 +172,13 @@ impl Load<'_> {
         if self.api != "http" {
             command.args(["--bucket", self.bucket]);
         }
-        let numbers = format!(
-            "--size {} --connections {} --threads 1 --duration {}ms --warmup {}ms --order uniform --seed {}",
-            self.size,
-            self.connections,
-            (self.seconds * 1000.0) as u64,
-            (self.warmup * 1000.0) as u64,
-            self.seed,
-        );
+        let (duration, warmup) = ((self.seconds * 1000.0) as u64, (self.warmup * 1000.0) as u64);
+        let length = match self.once {
+            true => format!("--operations {} --order sequential", self.names),
+            false => format!("--duration {duration}ms --warmup {warmup}ms --order uniform"),
+        };
+        let Self { size, connections, seed, .. } = self;
+        let numbers = format!("--size {size} --connections {connections} --threads 1 {length} --seed {seed}");
         command.args(numbers.split(' '));
         match self.names_from {
             Some(file) => command.arg("--names-from").arg(file),
@@ -187,6 +192,9 @@ impl Load<'_> {
         }
         if let Some(gateway) = self.direct {
             command.args(["--direct", gateway]);
+        }
+        if let Some((id, secret)) = self.key {
+            command.args(["--access-key", id, "--secret-key", secret]);
         }
         if let Some(prefix) = self.prefix {
             command.args(["--name-prefix", prefix]);
@@ -376,6 +384,7 @@ mod tests {
             endpoint: "http://127.0.0.1:1",
             api: "http",
             direct: None,
+            key: None,
             bucket: "b",
             size: 4096,
             names: 10,
@@ -386,6 +395,7 @@ mod tests {
             pace: Pace { requests: Some(2000.0), stream: Some(5) },
             seconds: 1.5,
             warmup: 0.5,
+            once: false,
             prefill: false,
             cpus: "1",
             servers: &[5, 6],

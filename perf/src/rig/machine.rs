@@ -64,6 +64,8 @@ pub(crate) fn read(path: &str) -> Result<String> {
 /// Kernel caches, by their number in /proc/sys/vm/drop_caches.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Caches {
+    /// The page cache.
+    Pages = 1,
     /// Inodes and dentries.
     Inodes = 2,
     /// Inodes, dentries and the page cache.

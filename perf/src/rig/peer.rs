@@ -1,5 +1,5 @@
 //! Servers that the command line adds:
-//! `NAME=URL[,api=ais|s3][,admin=URL][,direct=ID][,start=PROGRAM][,pid=N][,limit=MIB]`.
+//! `NAME=URL[,api=ais|s3][,admin=URL][,direct=ID][,key=ID:SECRET][,start=PROGRAM][,pid=N][,limit=MIB]`.
 
 use std::path::Path;
 use std::process::Command;
@@ -24,8 +24,10 @@ pub(crate) struct PeerSpec {
     pub(crate) admin: String,
     /// If `url` is an AIS target: ID of the gateway from which the requests appear to be redirected.
     pub(crate) direct: Option<String>,
+    /// ID and secret of the access key that signs S3 requests.
+    pub(crate) key: Option<(String, String)>,
     /// A program that runs the server in the foreground on the server's core. Its environment has RIG_DISK,
-    /// the directory of an empty file system, and RIG_RUN, a directory for its own files.
+    /// the directory of an empty file system, and RIG_RUN, a directory for its own files. RIG_KEY is the key.
     pub(crate) start: Option<String>,
     /// Process ID of a server that already runs. The CPU time of it and its descendants is measured. Its
     /// owner must put it on the right core.
@@ -53,6 +55,7 @@ impl FromStr for PeerSpec {
             api: "ais".into(),
             admin: url.trim_end_matches('/').into(),
             direct: None,
+            key: None,
             start: None,
             pid: None,
             limit_mib: None,
@@ -64,6 +67,10 @@ impl FromStr for PeerSpec {
                     peer.admin = url.trim_end_matches('/').into()
                 }
                 Some(("direct", id)) => peer.direct = Some(id.into()),
+                Some(("key", key)) => {
+                    let (id, secret) = key.split_once(':').ok_or_else(|| wrong("no ID:SECRET"))?;
+                    peer.key = Some((id.into(), secret.into()));
+                }
                 Some(("start", program)) => peer.start = Some(program.into()),
                 Some(("pid", pid)) => peer.pid = Some(pid.parse().map_err(|_| wrong("no pid"))?),
                 Some(("limit", mib)) => peer.limit_mib = Some(mib.parse().map_err(|_| wrong("no limit"))?),
@@ -85,10 +92,10 @@ impl PeerSpec {
     /// Starts the peer if it has a `start` program, and waits until it is ready.
     pub(crate) fn start(&self, run: &Path, disk: &Path, cpus: &str, cgroup: Option<&Cgroup>) -> Result<Peer> {
         // An AIS gateway answers long before its nodes know each other, so its readiness is checked. Other
-        // servers are ready when they answer.
+        // servers are ready when they answer with anything but a server error.
         let answers = || match self.api.as_str() {
             "ais" => http::get_status(&format!("{}/v1/health?prr=true", self.admin)) == Some(200),
-            _ => http::get_status(&self.url).is_some(),
+            _ => http::get_status(&self.url).is_some_and(|status| status < 500),
         };
         let Some(program) = &self.start else {
             if let (Some(pid), Some(group)) = (self.pid, cgroup) {
@@ -104,6 +111,7 @@ impl PeerSpec {
         };
         let mut command = Command::new(program);
         command.env("RIG_DISK", disk).env("RIG_RUN", run);
+        command.envs(self.key.as_ref().map(|(id, secret)| ("RIG_KEY", format!("{id}:{secret}"))));
         let mut server = Start { name: &self.name, cpus, cgroup, dir: run }.run(&command)?;
         server.wait_ready(START_LIMIT, answers)?;
         Ok(Peer { server: Some(server), pid: None })
@@ -140,8 +148,9 @@ mod tests {
             ("ais", "http://127.0.0.1:51081", "ais")
         );
         assert_eq!((peer.start.as_deref(), peer.pid, peer.limit_mib), (Some("/x/start.sh"), None, Some(700)));
-        let peer: PeerSpec = "m=http://h:1,api=s3,pid=12".parse().unwrap();
+        let peer: PeerSpec = "m=http://h:1,api=s3,pid=12,key=a:b:c".parse().unwrap();
         assert_eq!((peer.api.as_str(), peer.pid), ("s3", Some(12)));
+        assert_eq!(peer.key, Some(("a".into(), "b:c".into())));
         for wrong in
             ["", "ais", "ais=ftp://x", "=http://x", "a=http://x,api=smb", "a=http://x,pid=z", "a=http://x,y"]
         {

@@ -56,7 +56,7 @@ impl Start<'_> {
 
     /// Wraps the program: `sh` enters the cgroup, `taskset` sets the CPUs, and each replaces itself with the
     /// next program.
-    fn wrap(&self, program: &Command) -> Command {
+    pub(crate) fn wrap(&self, program: &Command) -> Command {
         let mut wrapped = Command::new("sh");
         let enter = self.cgroup.map_or(String::new(), |c| format!("echo $$ > '{}'; ", c.procs().display()));
         let pin = if self.cpus.is_empty() { String::new() } else { format!("taskset -c {} ", self.cpus) };

@@ -1,0 +1,137 @@
+//! The prediction. Each kind of thread has a number of cores on the large host. Those cores, divided by the kind's CPU
+//! time for a unit of work, give a rate. The lowest rate is the ceiling.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use weir_load::Usage;
+use weir_types::limits::{Hardware, Sizes};
+
+/// The large host.
+pub(super) const HOST: Hardware = Hardware { cores: 64, memory: 512 << 30, open_files: 1 << 22 };
+pub(super) const DISKS: usize = 12;
+/// Bytes per second of two links of 200 Gbit/s.
+const NETWORK_BYTES: f64 = 50e9;
+/// Bytes per second that one NVMe disk reads, and that it writes.
+const DISK_BYTES: (f64, f64) = (7e9, 4e9);
+/// The name for threads that lived too briefly to be seen. Each has one task, so their number follows the load.
+const BRIEF: &str = "brief threads";
+
+/// A kind of work, and the bytes that one unit of it moves.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub(super) struct Kind {
+    pub(super) name: &'static str,
+    pub(super) unit: &'static str,
+    pub(super) network: u64,
+    pub(super) read: u64,
+    pub(super) written: u64,
+}
+
+/// The measured cost of a kind of work.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Cost {
+    pub(super) kind: Kind,
+    pub(super) units: u64,
+    pub(super) seconds: f64,
+    /// CPU microseconds for a unit, by kind of thread.
+    pub(super) cpu_us: BTreeMap<String, f64>,
+}
+
+/// The number of threads of a kind on the large host. `None` if it grows with neither the cores nor the disks.
+pub(super) fn growing(thread: &str) -> Option<usize> {
+    let shards = HOST.cores - 1;
+    let sizes = Sizes::of(HOST, shards);
+    match thread {
+        "shard" | BRIEF => Some(shards),
+        "committer" | "walker" => Some(DISKS),
+        "origin" => Some(sizes.origin_threads),
+        "control-worker" => Some(sizes.control_workers),
+        _ => None,
+    }
+}
+
+impl Cost {
+    pub(super) fn of(kind: Kind, units: u64, usage: &Usage) -> Self {
+        let mut cpu_us = BTreeMap::new();
+        let threads = usage.threads.iter().map(|thread| (thread.kind(), thread.seconds()));
+        for (thread, seconds) in threads.chain([(BRIEF, usage.ended_seconds)]).filter(|(_, s)| *s > 0.0) {
+            *cpu_us.entry(thread.to_owned()).or_default() += seconds * 1e6 / units as f64;
+        }
+        Self { kind, units, seconds: usage.seconds, cpu_us }
+    }
+
+    pub(super) fn total_us(&self) -> f64 {
+        self.cpu_us.values().sum()
+    }
+
+    /// The share of the CPU time that threads of a fixed number have.
+    pub(super) fn fixed_share(&self) -> f64 {
+        let fixed = self.cpu_us.iter().filter(|(thread, _)| growing(thread).is_none());
+        fixed.map(|(_, us)| us).sum::<f64>() / self.total_us()
+    }
+
+    /// Units per second that the threads of the large host allow, and the kind of thread that sets this limit.
+    pub(super) fn cpu_ceiling(&self) -> (f64, &str) {
+        let rate = |cores: usize, us: f64| cores as f64 * 1e6 / us;
+        let kinds =
+            self.cpu_us.iter().map(|(thread, us)| (rate(growing(thread).unwrap_or(1), *us), &**thread));
+        kinds.fold((rate(HOST.cores, self.total_us()), "all cores"), lower)
+    }
+
+    /// The same, within the bandwidth of the host's network and disks.
+    pub(super) fn ceiling(&self) -> (f64, &str) {
+        let Kind { network, read, written, .. } = self.kind;
+        let disk_seconds = read as f64 / DISK_BYTES.0 + written as f64 / DISK_BYTES.1;
+        let devices = [(NETWORK_BYTES / network as f64, "network"), (DISKS as f64 / disk_seconds, "disks")];
+        devices.into_iter().fold(self.cpu_ceiling(), lower)
+    }
+}
+
+fn lower<'n>(one: (f64, &'n str), other: (f64, &'n str)) -> (f64, &'n str) {
+    if other.0 < one.0 { other } else { one }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_load::ThreadTime;
+
+    use super::*;
+
+    /// The cost of a million units, so that a thread's seconds are its microseconds for a unit.
+    fn cost(kind: Kind, threads: &[(&str, f64, f64)]) -> Cost {
+        let thread = |&(name, own_seconds, worker_seconds): &(&str, f64, f64)| ThreadTime {
+            name: name.into(),
+            own_seconds,
+            worker_seconds,
+        };
+        Cost::of(
+            kind,
+            1_000_000,
+            &Usage { threads: threads.iter().map(thread).collect(), ..Usage::default() },
+        )
+    }
+
+    #[test]
+    fn the_scarcest_resource_is_the_ceiling() {
+        let check = |kind, threads: &[(&str, f64, f64)], expected| {
+            assert_eq!(cost(kind, threads).ceiling(), expected)
+        };
+        let plain = Kind::default();
+        check(plain, &[("shard-0", 5.0, 0.0), ("shard-1", 5.0, 0.0)], (6.3e6, "shard"));
+        check(plain, &[("shard-0", 40.0, 0.0), ("committer", 40.0, 20.0)], (200e3, "committer"));
+        check(plain, &[("shard-0", 40.0, 0.0), ("unheard-of", 2.0, 0.0)], (500e3, "unheard-of"));
+        check(plain, &[("shard-0", 56.0, 0.0), ("walker-3", 8.0, 0.0)], (1e6, "all cores"));
+        check(Kind { network: 1_000_000, ..plain }, &[("shard-0", 100.0, 0.0)], (50e3, "network"));
+    }
+
+    #[test]
+    fn only_threads_of_a_fixed_number_count_as_fixed() {
+        let threads = [
+            ("control", 1.0, 0.0),
+            ("control-worker", 2.0, 0.0),
+            ("origin-0", 4.0, 0.0),
+            ("origin-doubts", 1.0, 0.0),
+        ];
+        assert_eq!(cost(Kind::default(), &threads).fixed_share(), 0.25);
+    }
+}
