@@ -97,6 +97,19 @@ fn softirq_ticks(stat: &str) -> Option<u64> {
     stat.lines().find_map(|line| line.strip_prefix("cpu "))?.split_ascii_whitespace().nth(6)?.parse().ok()
 }
 
+/// Ticks of all CPUs of the host since boot: those that were not idle, and all.
+pub(crate) fn host_ticks() -> Option<(u64, u64)> {
+    busy_ticks(&std::fs::read_to_string("/proc/stat").ok()?)
+}
+
+/// The fourth and fifth number of the line `cpu` are idle time. The numbers after the eighth repeat earlier ones.
+fn busy_ticks(stat: &str) -> Option<(u64, u64)> {
+    let fields = stat.lines().find_map(|line| line.strip_prefix("cpu "))?.split_ascii_whitespace();
+    let ticks: Vec<u64> = fields.take(8).map_while(|field| field.parse().ok()).collect();
+    let all: u64 = ticks.iter().sum();
+    Some((all - ticks.get(3..5)?.iter().sum::<u64>(), all))
+}
+
 /// The memory available to a process, in bytes: its cgroup's limit, or the machine's memory if that is less.
 pub fn memory_of(pid: i32) -> Result<u64, LoadError> {
     let (_, text) = process_file(pid, "cgroup")?;
@@ -130,6 +143,7 @@ mod tests {
         assert_eq!(process_ticks(stat), Some(200));
         assert_eq!(process_ticks("42 (a"), None);
         assert_eq!(softirq_ticks("cpu  1 2 3 4 5 6 77 8 9 10\ncpu0 1 2 3\n"), Some(77));
+        assert_eq!(busy_ticks("cpu  1 2 3 40 50 6 7 8 9 10\n"), Some((27, 117)));
         assert_eq!(memory_total("MemTotal:       100 kB\nMemFree: 1 kB\n"), Some(102_400));
     }
 

@@ -243,7 +243,11 @@ impl Slot {
         }
         let key = self.key();
         conn.send_object(&[], &shared.content, key, size, &mut self.chunk).await?;
-        let answer = conn.answer().await?;
+        let mut answer = conn.answer().await?;
+        // A busy server sends its permission after the wait has ended.
+        if answer.status == 100 {
+            answer = conn.answer().await?;
+        }
         Ok((conn, answer))
     }
 

@@ -254,6 +254,23 @@ fn redirect_all(mut stream: TcpStream, target: &str, seen: &std::sync::mpsc::Sen
 }
 
 #[test]
+fn a_late_permission_to_send_is_not_the_answer() {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let server = std::thread::spawn(move || {
+        // The first connection only checks that a server listens.
+        let mut stream = BufReader::new(listener.incoming().nth(1).unwrap().unwrap());
+        assert!((&mut stream).lines().any(|line| line.unwrap().is_empty()));
+        stream.read_exact(&mut [0; 10]).unwrap();
+        let answers = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+        stream.get_mut().write_all(answers).unwrap();
+    });
+    let (status, report) = load(&url, "put --bucket b --size 10 --operations 1 --connections 1");
+    assert_eq!((status, &report["requests"]), (0, &1.into()), "{report}");
+    server.join().unwrap();
+}
+
+#[test]
 fn ctrl_c_ends_with_the_report_of_what_ran() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());

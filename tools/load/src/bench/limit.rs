@@ -7,6 +7,7 @@ use std::path::Path;
 
 use serde::Serialize;
 
+use crate::cpu::host_ticks;
 use crate::report::BOUND_SHARE;
 
 /// Disks, links and cores are the limit from this share of their capacity on.
@@ -23,7 +24,7 @@ pub(super) struct Shares {
     pub(super) thread: Option<(String, f64)>,
     /// The busiest thread of the load generator.
     pub(super) loader: f64,
-    /// Of all cores of this host, by the node and the load generator together.
+    /// Of all cores of this host, by all programs. In a container it is at least the benchmark's share of its cores.
     pub(super) cores: f64,
 }
 
@@ -68,13 +69,13 @@ impl Limit {
             }
             Self::Thread(_) => "This thread of the node was over 90 % busy.",
             Self::Cores => {
-                "The node and the load generator used all cores. Clients on other hosts would leave more to Weir."
+                "The node, the load generator and other programs used all cores. Clients on other hosts would leave more to Weir."
             }
             Self::Cluster => {
                 "The measuring host had room. If more connections gave no more, `weir top` shows the busy node or disk."
             }
             Self::Latency => {
-                "Nothing was full: requests waited for syncs, for the file system or for other programs. Try a greater --depth."
+                "Nothing was full: requests waited for syncs or for the file system. Try a greater --depth."
             }
         }
     }
@@ -100,13 +101,32 @@ impl Serialize for Limit {
     }
 }
 
+/// The counters of this host at one moment.
+pub(super) struct Host {
+    pub(super) links: Links,
+    /// Ticks of all CPUs: the busy ones, and all.
+    ticks: (u64, u64),
+}
+
+impl Host {
+    pub(super) fn read() -> Self {
+        Self { links: Links::read(Path::new("/sys/class/net")), ticks: host_ticks().unwrap_or_default() }
+    }
+
+    /// The share of the time since `earlier` in which the CPUs were busy.
+    pub(super) fn busy_since(&self, earlier: &Self) -> f64 {
+        let all = self.ticks.1.saturating_sub(earlier.ticks.1).max(1);
+        self.ticks.0.saturating_sub(earlier.ticks.0) as f64 / all as f64
+    }
+}
+
 /// The network links whose speed is known. For each one it has the time in seconds that the received bytes, and the
 /// sent bytes, would have taken at full speed.
 pub(super) struct Links(BTreeMap<String, [f64; 2]>);
 
 impl Links {
     /// Reads the counters below `root`, which is `/sys/class/net` on a host.
-    pub(super) fn read(root: &Path) -> Self {
+    fn read(root: &Path) -> Self {
         let one = |link: fs::DirEntry| {
             let number =
                 |name: &str| fs::read_to_string(link.path().join(name)).ok()?.trim().parse::<f64>().ok();

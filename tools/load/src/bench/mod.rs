@@ -11,7 +11,6 @@ mod page;
 
 use std::fmt;
 use std::io::{IsTerminal, Write};
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -33,7 +32,7 @@ use crate::size::{Bytes, Sizes};
 use crate::threads::{Meter, Usage};
 use crate::view::View;
 use disk::Probe;
-use limit::{Links, Shares};
+use limit::{Host, Shares};
 use page::{Alone, Point};
 
 /// Sizes of objects are multiples of this many bytes, as direct I/O requires. A file takes about one more for its inode.
@@ -49,8 +48,6 @@ const FLIGHT_BYTES: u64 = 32 << 20;
 const DEPTHS: (u64, u64) = (4, 128);
 /// Time limit for a request.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The directory of this host's network links.
-const LINKS: &str = "/sys/class/net";
 
 /// The settings of a benchmark.
 #[derive(Debug, Clone)]
@@ -218,7 +215,7 @@ impl Bench {
             None => format!("{} connections, {work}", plan.connections),
         };
         self.announce(&label)?;
-        let (links, read) = (Links::read(Path::new(LINKS)), target.pid.and_then(bytes_read));
+        let (before, read) = (Host::read(), target.pid.and_then(bytes_read));
         let mut meter = Meter::start(target.pid.as_slice())?;
         let report = run(&plan, &self.stop, &mut |progress| {
             meter.sample();
@@ -228,8 +225,7 @@ impl Bench {
         complete(&report).map_err(|got| LoadError::Bench { measurement: label.clone(), got })?;
         let usage = meter.stop()?;
         let read = target.pid.and_then(bytes_read).zip(read).map(|(now, before)| now.saturating_sub(before));
-        let network = Links::read(Path::new(LINKS)).busiest(&links, report.seconds);
-        let mut point = self.point(target, work, &report, &usage, network.filter(|_| target.pid.is_none()));
+        let mut point = self.point(target, work, &report, &usage, &before);
         point.from_disks =
             read.filter(|_| work.kind == Kind::Get).map(|read| read as f64 / report.bytes as f64);
         let line = format!("{label}: {}; limit: {}", page::rate(point.per_second, work.size), point.limit);
@@ -272,24 +268,19 @@ impl Bench {
         .checked()
     }
 
-    fn point(
-        &self,
-        target: &Target,
-        work: Work,
-        report: &Report,
-        usage: &Usage,
-        network: Option<(String, f64)>,
-    ) -> Point {
+    fn point(&self, target: &Target, work: Work, report: &Report, usage: &Usage, before: &Host) -> Point {
         let (per_second, seconds) = (report.requests_per_second, report.seconds);
         let alone = self.report.alone.iter().filter(|alone| alone.work == work && alone.disk < target.disks);
         let alone = alone.map(|alone| alone.per_second);
         let busiest = usage.threads.iter().max_by(|a, b| a.own_seconds.total_cmp(&b.own_seconds));
+        let now = Host::read();
+        let own_cores = (usage.cpu_seconds() + report.loader.cpu_seconds) / seconds / cores() as f64;
         let shares = Shares {
             disks: alone.clone().reduce(f64::min).map(|slowest| per_second / slowest / target.disks as f64),
-            network,
+            network: now.links.busiest(&before.links, seconds).filter(|_| target.pid.is_none()),
             thread: busiest.map(|thread| (thread.name.clone(), thread.own_seconds / seconds)),
             loader: report.loader.busiest_thread,
-            cores: (usage.cpu_seconds() + report.loader.cpu_seconds) / seconds / cores() as f64,
+            cores: now.busy_since(before).max(own_cores),
         };
         Point {
             work,

@@ -174,13 +174,16 @@ impl BenchReport {
     /// The notes, and a remark for each figure that could mislead.
     fn remarks(&self) -> Vec<String> {
         let mut remarks = self.notes.clone();
-        for alone in &self.alone {
+        let share = |alone: &Alone| {
             let others = self.alone.iter().filter(|other| other.work == alone.work);
-            let share = alone.per_second / others.map(|other| other.per_second).fold(0.0, f64::max);
-            if share < SLOW_SHARE {
-                let (dir, work, share) = (&alone.dir, alone.work, percent(share));
+            alone.per_second / others.map(|other| other.per_second).fold(0.0, f64::max)
+        };
+        for disk in self.alone.chunk_by(|a, b| a.disk == b.disk) {
+            let worst = disk.iter().min_by(|a, b| share(a).total_cmp(&share(b)));
+            if let Some(alone) = worst.filter(|alone| share(alone) < SLOW_SHARE) {
+                let (dir, work, share) = (&alone.dir, alone.work, percent(share(alone)));
                 remarks
-                    .push(format!("{work}: {dir} reaches {share} of the fastest disk, and slows the others"));
+                    .push(format!("{dir} slows the other disks: it has {share} of the best rate for {work}"));
             }
         }
         for (work, points) in self.series() {
@@ -209,7 +212,7 @@ impl Point {
             ("requests/s", Some(format!("{:.0}", self.per_second))),
             ("MB/s", Some(megabytes(self.per_second, self.work.size))),
             ("of N x disk", self.alone_per_second.map(|alone| percent(self.per_second / alone))),
-            ("p99", Some(text::time(self.latency_us.p99))),
+            ("p99", Some(text::time(self.latency_us.p99).replace(' ', "\u{a0}"))),
             ("busiest thread", self.disks.map(|_| named(&self.shares.thread))),
             ("busiest link", self.disks.is_none().then(|| named(&self.shares.network))),
             ("load generator", Some(percent(self.shares.loader))),
