@@ -140,11 +140,25 @@ impl DiskRing {
         range: Range<usize>,
         offset: u64,
     ) -> Operation<(io::Result<usize>, Buf)> {
+        self.write_with(file, buf, range, offset, 0)
+    }
+
+    /// Like [`DiskRing::write`], with the RWF_* `flags` of pwritev2(2).
+    pub fn write_with(
+        &self,
+        file: &Fd,
+        buf: Buf,
+        range: Range<usize>,
+        offset: u64,
+        flags: i32,
+    ) -> Operation<(io::Result<usize>, Buf)> {
         let (pointer, len) = buf.source(&range);
         let fd = types::Fd(file.as_raw_fd());
         let entry = match self.registered(&buf) {
-            Some(index) => opcode::WriteFixed::new(fd, pointer, len, index).offset(offset).build(),
-            None => opcode::Write::new(fd, pointer, len).offset(offset).build(),
+            Some(index) => {
+                opcode::WriteFixed::new(fd, pointer, len, index).offset(offset).rw_flags(flags).build()
+            }
+            None => opcode::Write::new(fd, pointer, len).offset(offset).rw_flags(flags).build(),
         };
         let held = Held { fds: [Some(file.clone()), None], buf: Some(buf), ..Held::default() };
         self.core.start(self.ring, FINITE, held, |_| entry, count_and_buf)

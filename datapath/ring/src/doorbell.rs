@@ -1,6 +1,7 @@
 //! The parts of a reactor that other threads use: its queue of woken tasks, its sleeping flag and its *bell*. The bell
 //! is the eventfd that wakes a sleeping reactor.
 
+use std::cell::RefCell;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
@@ -12,6 +13,29 @@ use weir_types::limits::TURN_POLLS_MAX;
 
 use crate::sleeping::Sleeping;
 use crate::task::TaskRef;
+
+thread_local! {
+    /// The bells that this thread rings when its [`HeldBells`] ends. `None` while it has none.
+    static HELD: RefCell<Option<Vec<Arc<Doorbell>>>> = const { RefCell::new(None) };
+}
+
+/// While this value lives, the thread queues the tasks that it wakes, but leaves their reactors asleep.
+pub(crate) struct HeldBells(());
+
+impl HeldBells {
+    pub(crate) fn new() -> Self {
+        HELD.with_borrow_mut(|held| {
+            held.get_or_insert_default();
+        });
+        Self(())
+    }
+}
+
+impl Drop for HeldBells {
+    fn drop(&mut self) {
+        HELD.take().into_iter().flatten().for_each(|bell| bell.ring_if_asleep());
+    }
+}
 
 /// The part of a reactor that is shared between threads.
 #[derive(Debug)]
@@ -44,13 +68,15 @@ impl Doorbell {
     }
 
     /// Queues a task from a thread other than its reactor's, and wakes the reactor if it sleeps.
-    pub(crate) fn send(&self, task: Arc<TaskRef>) {
+    pub(crate) fn send(self: &Arc<Self>, task: Arc<TaskRef>) {
         let mut task = task;
         while !self.closed.load(Ordering::Acquire) {
             match self.woken.push(task) {
                 Ok(()) => {
-                    if self.sleeping.must_ring() {
-                        self.ring();
+                    let held =
+                        HELD.try_with(|held| held.borrow_mut().as_mut().map(|held| held.push(self.clone())));
+                    if held != Ok(Some(())) {
+                        self.ring_if_asleep();
                     }
                     return;
                 }
@@ -89,9 +115,37 @@ impl Doorbell {
         self.rings.load(Ordering::Relaxed)
     }
 
+    fn ring_if_asleep(&self) {
+        if self.sleeping.must_ring() {
+            self.ring();
+        }
+    }
+
     fn ring(&self) {
         self.rings.fetch_add(1, Ordering::Relaxed);
         // The write fails only if the counter would overflow. In that case the bell is already ringing.
         let _ = nix::unistd::write(&self.bell, &1u64.to_ne_bytes());
+    }
+}
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_held_bell_rings_once_after_all_tasks_are_queued() {
+        let bell = Arc::new(Doorbell::new(8).unwrap());
+        let wake = |slot| {
+            bell.sleeping().prepare();
+            bell.send(TaskRef::new(bell.clone(), slot));
+        };
+        let held = HeldBells::new();
+        (0..3).for_each(wake);
+        assert_eq!((bell.rings(), bell.woken.len()), (0, 3));
+        drop(held);
+        assert_eq!(bell.rings(), 1);
+        wake(3);
+        assert_eq!(bell.rings(), 2);
+        bell.close();
     }
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use crate::bulk::BulkTurn;
 use crate::core::Core;
 use crate::disk::DiskRing;
+use crate::doorbell::HeldBells;
 use crate::pool::BufPool;
 use crate::time::Sleep;
 use crate::{Elapsed, ReactorStats, RingError, Stall, TasksFull, current};
@@ -92,6 +93,13 @@ impl Handle {
     /// Gives all other ready tasks, and the rings, a turn.
     pub fn yield_now(&self) -> Yield {
         Yield(false)
+    }
+
+    /// Until the result is dropped, other reactors stay asleep when this thread wakes their tasks. Each is then woken
+    /// once, and finds all its tasks ready. Do not wait or block meanwhile.
+    #[must_use]
+    pub fn hold_wakes(&self) -> impl Sized + use<> {
+        HeldBells::new()
     }
 
     /// Waits for permission to move one large piece of data. Each turn of the reactor permits one piece, in

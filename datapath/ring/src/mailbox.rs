@@ -1,6 +1,7 @@
 //! A bounded queue from any thread into one task. It is lock-free, and makes a system call only if the
 //! receiver's reactor sleeps.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::sync::Arc;
@@ -10,14 +11,26 @@ use std::task::{Context, Poll};
 use crossbeam::queue::ArrayQueue;
 use futures_util::task::AtomicWaker;
 
-use crate::SendError;
+use crate::{SendError, current};
+
+thread_local! {
+    /// The receivers that this thread's reactor wakes at the end of its turn.
+    static DUE: RefCell<Vec<Arc<AtomicWaker>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Wakes the receivers of the messages from [`Sender::send_with_turn`].
+pub(crate) fn end_turn() {
+    while let Some(receiver) = DUE.with_borrow_mut(Vec::pop) {
+        receiver.wake();
+    }
+}
 
 /// Creates a mailbox for at most `capacity` messages (at least one).
 pub fn mailbox<T: Send>(capacity: usize) -> (Sender<T>, Mailbox<T>) {
     assert!(capacity > 0, "a mailbox without room");
     let shared = Arc::new(Shared {
         queue: ArrayQueue::new(capacity),
-        receiver: AtomicWaker::new(),
+        receiver: Arc::default(),
         senders: AtomicUsize::new(1),
         closed: AtomicBool::new(false),
     });
@@ -26,7 +39,7 @@ pub fn mailbox<T: Send>(capacity: usize) -> (Sender<T>, Mailbox<T>) {
 
 struct Shared<T> {
     queue: ArrayQueue<T>,
-    receiver: AtomicWaker,
+    receiver: Arc<AtomicWaker>,
     senders: AtomicUsize,
     closed: AtomicBool,
 }
@@ -40,12 +53,31 @@ pub struct Mailbox<T>(Arc<Shared<T>>);
 impl<T> Sender<T> {
     /// Adds a message and wakes the receiver. It never waits: a full mailbox returns the message.
     pub fn send(&self, message: T) -> Result<(), SendError<T>> {
+        self.push(message)?;
+        self.0.receiver.wake();
+        Ok(())
+    }
+
+    /// Like [`Sender::send`], but a reactor wakes the receiver only at the end of its turn. The receiver then finds the
+    /// messages of all tasks of that turn, at the cost of one wake.
+    pub fn send_with_turn(&self, message: T) -> Result<(), SendError<T>> {
+        if !current::with(|core| core.is_some_and(|core| core.running.get())) {
+            return self.send(message);
+        }
+        self.push(message)?;
+        DUE.with_borrow_mut(|due| {
+            if !due.iter().any(|receiver| Arc::ptr_eq(receiver, &self.0.receiver)) {
+                due.push(self.0.receiver.clone());
+            }
+        });
+        Ok(())
+    }
+
+    fn push(&self, message: T) -> Result<(), SendError<T>> {
         if self.0.closed.load(Ordering::Acquire) {
             return Err(SendError::Closed(message));
         }
-        self.0.queue.push(message).map_err(SendError::Full)?;
-        self.0.receiver.wake();
-        Ok(())
+        self.0.queue.push(message).map_err(SendError::Full)
     }
 
     /// Number of waiting messages.

@@ -11,7 +11,7 @@ use weir_types::limits::TEARDOWN_SECONDS_MAX;
 
 use crate::core::Core;
 use crate::handle::Handle;
-use crate::{ReactorConfig, RingError, current, sys};
+use crate::{ReactorConfig, RingError, current, mailbox, sys};
 
 /// How long a reactor that shuts down waits for a busy ring before it checks all rings again.
 const TEARDOWN_STEP: Duration = Duration::from_millis(2);
@@ -60,6 +60,7 @@ impl Reactor {
                 return output;
             }
             core.run_ready();
+            mailbox::end_turn();
             core.exchange();
             if core.is_idle() {
                 core.wait();
@@ -81,6 +82,7 @@ impl<'c> Running<'c> {
 impl Drop for Running<'_> {
     fn drop(&mut self) {
         self.0.running.set(false);
+        mailbox::end_turn();
     }
 }
 

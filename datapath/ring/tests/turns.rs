@@ -157,3 +157,28 @@ fn an_idle_reactor_sleeps_however_it_was_woken() {
     });
     assert!(most_turns < 10, "{most_turns} turns without work");
 }
+
+#[test]
+fn the_messages_of_one_turn_wake_their_receiver_once() {
+    use std::sync::{Arc, Mutex};
+    use std::task::{Context, Wake, Waker};
+
+    /// Notes the number of waiting messages at each wake.
+    struct Receiver(weir_ring::Sender<u32>, Mutex<Vec<usize>>);
+    impl Wake for Receiver {
+        fn wake(self: Arc<Self>) {
+            self.1.lock().unwrap().push(self.0.len());
+        }
+    }
+    everywhere(async |handle| {
+        let (sender, mut messages) = mailbox(8);
+        let receiver = Arc::new(Receiver(sender.clone(), Mutex::default()));
+        assert!(messages.poll_recv(&mut Context::from_waker(&Waker::from(receiver.clone()))).is_pending());
+        for message in 0..8 {
+            let sender = sender.clone();
+            handle.spawn(async move { sender.send_with_turn(message).unwrap() }).unwrap();
+        }
+        until(&handle, || !receiver.1.lock().unwrap().is_empty()).await;
+        assert_eq!(*receiver.1.lock().unwrap(), [8]);
+    });
+}
