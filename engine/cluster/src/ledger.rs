@@ -16,6 +16,8 @@ use weir_types::{Bucket, CacheCounts, CacheTally, WriteLog};
 
 use crate::{Budgets, Quota};
 
+mod tally;
+
 /// A number of objects and their size. The values of a change may be negative.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Usage {
@@ -39,7 +41,7 @@ impl std::ops::Add for Usage {
 #[derive(Default, Debug)]
 pub struct Ledger {
     /// By bucket ID, so that a new bucket does not inherit the usage of an earlier one with its name.
-    buckets: Mutex<HashMap<u64, Tally>>,
+    buckets: tally::Tallies,
     callers: Mutex<HashMap<String, Pace>>,
     /// Number of processes that share the rates. 0 stands for one.
     processes: AtomicUsize,
@@ -60,18 +62,6 @@ impl PartialEq for Ledger {
 
 impl Eq for Ledger {}
 
-#[derive(Clone, Copy, Default, Debug)]
-struct Tally {
-    /// The result of the last count of this process's objects. `None` before the first.
-    counted: Option<Usage>,
-    /// All changes since then.
-    changed: Usage,
-    /// Additions since the present count began. The count may miss them.
-    added: Usage,
-    /// Usage at other processes.
-    elsewhere: Usage,
-}
-
 #[derive(Debug)]
 struct Pace {
     /// The part of the caller's rate that this process may serve.
@@ -87,10 +77,7 @@ struct Pace {
 impl Ledger {
     /// Notes a change of a bucket's objects on this process's disks.
     pub fn note(&self, bid: u64, change: Usage) {
-        let mut buckets = self.buckets.lock();
-        let tally = buckets.entry(bid).or_default();
-        tally.changed = tally.changed + change;
-        tally.added = tally.added + Usage { objects: change.objects.max(0), bytes: change.bytes.max(0) };
+        self.buckets.change(bid, |tally| tally.note(change));
     }
 
     /// Notes that cached objects or blocks of a remote bucket were evicted to make room.
@@ -100,34 +87,28 @@ impl Ledger {
 
     /// Notes that a count of this process's objects begins.
     pub fn begin_count(&self, bid: u64) {
-        self.buckets.lock().entry(bid).or_default().added = Usage::default();
+        self.buckets.change(bid, tally::Tally::begin_count);
     }
 
     /// Notes the result of a count of this process's objects. Objects that were added during the count may be
     /// included twice, until the next count.
     pub fn end_count(&self, bid: u64, counted: Usage) {
-        let mut buckets = self.buckets.lock();
-        let tally = buckets.entry(bid).or_default();
-        tally.counted = Some(counted + tally.added);
-        tally.changed = Usage::default();
+        self.buckets.change(bid, |tally| tally.end_count(counted));
     }
 
     /// Usage of a bucket at this process. `None` before the first count.
     pub fn own(&self, bid: u64) -> Option<Usage> {
-        let buckets = self.buckets.lock();
-        let tally = buckets.get(&bid)?;
-        Some(tally.counted? + tally.changed)
+        self.buckets.read(bid, tally::Tally::own)?
     }
 
     /// Notes the usage of a bucket at all other processes.
     pub fn set_elsewhere(&self, bid: u64, usage: Usage) {
-        self.buckets.lock().entry(bid).or_default().elsewhere = usage;
+        self.buckets.change(bid, |tally| tally.set_elsewhere(usage));
     }
 
     /// Usage of a bucket in the cluster, as far as this process knows.
     pub fn used(&self, bid: u64) -> Usage {
-        let tally = self.buckets.lock().get(&bid).copied().unwrap_or_default();
-        tally.counted.unwrap_or_default() + tally.changed + tally.elsewhere
+        self.buckets.read(bid, tally::Tally::used).unwrap_or_default()
     }
 
     /// Why a quota does not allow a further object of this size. `None` if it does.
@@ -196,7 +177,7 @@ impl Ledger {
 
     /// Forgets buckets and callers without a budget. `is_limited` says whether the bucket with an ID has a quota.
     pub fn follow(&self, budgets: &Budgets, is_limited: impl Fn(u64) -> bool) {
-        self.buckets.lock().retain(|bid, _| is_limited(*bid));
+        self.buckets.retain(is_limited);
         self.callers.lock().retain(|caller, _| budgets.rate(caller).is_some());
     }
 }
