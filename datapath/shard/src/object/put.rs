@@ -168,7 +168,7 @@ pub async fn copy_in(
     let disk = volume.disk().clone();
     // The pieces of a range may be unaligned, but writes must be aligned. So they are collected in full
     // buffers.
-    let mut full = Some(disk.heap(limits::IO_BUFFER_BYTES));
+    let mut full = Some(disk.heap(range.len.min(limits::IO_BUFFER_BYTES as u64) as usize));
     source
         .read(range, async |piece, bytes| {
             let mut bytes = piece.get(bytes).unwrap_or_default();
