@@ -56,7 +56,7 @@ impl CommitPort {
     ) -> Result<Outcome<RingFile>, CommitError> {
         let (tell, outcome) = oneshot::channel();
         let reply = Box::new(move |result| drop(tell.send(result)));
-        self.0.send(Request { change, combined, now_ns, reply }).map_err(|e| match e {
+        self.0.send_with_turn(Request { change, combined, now_ns, reply }).map_err(|e| match e {
             SendError::Full(_) => CommitError::Overloaded,
             SendError::Closed(_) => CommitError::Stopped,
         })?;
@@ -229,8 +229,18 @@ pub async fn serve_changes<D: weir_store::Disk>(
             continue;
         }
         let mountpath = committer.mountpath().clone();
-        let admitted = closed.admit(std::mem::take(&mut batch), |version| mountpath.set_map_version(version));
-        committer.execute(admitted).await;
+        let admit = |batch| closed.admit(batch, |version| mountpath.set_map_version(version));
+        let until = Instant::now() + CHORES_STARVE_MAX;
+        let more = || match !mailbox.is_empty() && Instant::now() < until {
+            true => admit(std::iter::from_fn(|| mailbox.try_recv()).take(limits::COMMIT_BATCH_MAX).collect()),
+            false => Vec::new(),
+        };
+        committer.execute_with(admit(std::mem::take(&mut batch)), more).await;
+        if !mailbox.is_empty() {
+            // A batch may need no ring operation. Without a turn, the reactor's clock and the background writes of the
+            // index would stand still for as long as changes arrive.
+            handle.yield_now().await;
+        }
         clock.start(&handle);
         if clock.is_due(&handle) {
             clock.tick(&handle, &mut committer).await;

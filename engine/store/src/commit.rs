@@ -29,16 +29,20 @@ use crate::{
 };
 
 mod adopt;
+mod batch;
 mod dirs;
 mod full;
 mod housekeeping;
 mod injected;
 #[cfg(any(test, feature = "sim"))]
 mod injected_round;
+mod journal_plan;
 mod journaled;
+mod lookup;
 mod names;
 mod open_names;
 mod open_uploads;
+mod pipeline;
 mod plan;
 mod removal;
 mod replay;
@@ -57,6 +61,8 @@ use step::{Action, Step};
 /// The committer of one mountpath. It lives on one thread, and nothing else changes names on that mountpath.
 pub struct Committer<D: Disk> {
     volume: Volume<D>,
+    /// The same mountpath, for opens and writes that must not block the thread.
+    parallel: Volume<D>,
     /// Directories that survive a power loss, because this process synced their parents.
     known_dirs: HashSet<DiskPath>,
     /// Weak, because a flight keeps its work file open. One that ends without a commit must give that space back.
@@ -70,6 +76,8 @@ pub struct Committer<D: Disk> {
     /// The journal, which takes small changes first. `None` before [`recover`](Self::recover), and on a
     /// mountpath without a journal.
     journal: Option<Journal<D>>,
+    /// Whether changes have waited for an empty segment of the journal since the last batch arrived.
+    has_waited: bool,
     /// Work on the index of names.
     upkeep: names::Upkeep<D>,
     #[cfg(any(test, feature = "sim"))]
@@ -80,6 +88,7 @@ impl<D: Disk> Committer<D> {
     /// Creates the committer of a mountpath. A mountpath must have only one.
     pub fn new(disk: D, mountpath: Arc<Mountpath<D::File>>) -> Self {
         Self {
+            parallel: Volume::new(disk.in_parallel(), mountpath.clone()),
             volume: Volume::new(disk, mountpath),
             known_dirs: HashSet::new(),
             flights: HashMap::new(),
@@ -88,6 +97,7 @@ impl<D: Disk> Committer<D> {
             sweep: housekeeping::Sweep::default(),
             uploads: open_uploads::OpenUploads::default(),
             journal: None,
+            has_waited: false,
             upkeep: names::Upkeep::default(),
             #[cfg(any(test, feature = "sim"))]
             injected: None,
@@ -106,46 +116,6 @@ impl<D: Disk> Committer<D> {
         let bugs = self.journal_bugs();
         if let Some(journal) = &mut self.journal {
             journal.inject(bugs);
-        }
-    }
-
-    /// Carries out a batch of changes, ideally at most [`weir_types::limits::COMMIT_BATCH_MAX`]. Each request
-    /// is answered once, when its change is as durable as requested. Changes of one name keep the batch's
-    /// order; syncs run in parallel.
-    pub async fn execute(&mut self, batch: Vec<Request<D::File>>) {
-        self.mountpath().batches.fetch_add(1, Ordering::Relaxed);
-        let changes = batch.len();
-        batch.iter().for_each(|request| self.tell_of_removal(request));
-        let journaled = batch.iter().filter(|r| self.is_journaled(&r.change)).count();
-        if journaled == batch.len() {
-            self.execute_journaled(batch).await;
-        } else if journaled == 0 {
-            self.execute_in_rounds(batch).await;
-        } else {
-            for (journaled, run) in round::runs(batch, |change| self.is_journaled(change)) {
-                if journaled {
-                    self.execute_journaled(run).await;
-                } else {
-                    self.execute_in_rounds(run).await;
-                }
-            }
-        }
-        if journaled > 0 {
-            self.file_after_batch(changes).await;
-        } else if self.mountpath().poisoned().is_none() {
-            self.poll_flush().await;
-        }
-        self.refresh_work_files().await;
-    }
-
-    /// Invalidates cached open objects when a combined change removes a name, even if this disk has no file
-    /// left to remove. A reader may still have a copy open that this mountpath has lost.
-    fn tell_of_removal(&self, Request { change, combined, .. }: &Request<D::File>) {
-        let removes = matches!(change, Change::Delete { .. } | Change::Release { .. });
-        if let (true, true, (bucket, Some(name))) = (removes, combined.is_some(), change.key()) {
-            let (generations, slot) = (&self.mountpath().generations, Slot::of(bucket, name));
-            generations.begin(slot);
-            generations.end(slot);
         }
     }
 
@@ -340,7 +310,9 @@ impl<D: Disk> Committer<D> {
             self.update_index(step);
         }
         changing.end(&self.mountpath().generations);
-        let mut leftovers = Vec::new();
+        let mut leftovers = Vec::with_capacity(steps.len());
+        let disk = self.volume.disk.clone();
+        let wakes = disk.hold_wakes();
         for mut step in steps {
             leftovers.push((
                 step.visible,
@@ -350,6 +322,7 @@ impl<D: Disk> Committer<D> {
             ));
             self.answer(step);
         }
+        drop(wakes);
         for (visible, stale, placed, empty) in leftovers {
             let useless = if visible { stale } else { placed };
             if let Some(path) = useless {

@@ -101,11 +101,15 @@ pub trait Disk: Clone + 'static {
     /// An open directory and the position in it.
     type Dir;
 
-    /// A handle to the same disk that can run many opens in parallel. The committer's own handle runs its opens one
-    /// after the other.
+    /// A handle to the same disk whose opens and writes leave the thread free, so that many can run in parallel. The
+    /// committer's own handle blocks in each of them.
     fn in_parallel(&self) -> Self {
         self.clone()
     }
+
+    /// Until the result is dropped, other threads stay asleep when this thread answers their requests. Each is then
+    /// woken once for all its answers. Do not wait meanwhile.
+    fn hold_wakes(&self) -> impl Sized {}
 
     /// An empty buffer (`len` 0) of at least `bytes`. May wait until another operation returns one.
     async fn buffer(&self, bytes: usize) -> Result<Self::Buf, DiskError>;
@@ -152,6 +156,15 @@ pub trait Disk: Clone + 'static {
         offset: u64,
         buf: Self::Buf,
     ) -> (Self::Buf, Result<(), DiskError>);
+    /// A [`write`](Self::write) that needs no buffer and no wait. `None` if this handle cannot write the file that way.
+    fn write_at_once(
+        &self,
+        _file: &Self::File,
+        _offset: u64,
+        _bytes: &[u8],
+    ) -> Option<Result<(), DiskError>> {
+        None
+    }
     /// A [`write`](Self::write) within the file's size and a [`sync_data`](Self::sync_data) of these bytes,
     /// in one call. It makes only these bytes durable: earlier writes may still be lost.
     async fn write_through(

@@ -69,6 +69,16 @@ enum Other {
     Emptying(LocalBoxFuture<'static, Result<(), DiskError>>),
 }
 
+/// The write of one batch. It returns its buffer.
+pub(crate) type Appending<B> = LocalBoxFuture<'static, (B, Result<(), AppendError>)>;
+
+/// The batch that is being written.
+#[derive(Clone, Copy)]
+struct Writing {
+    bytes: u64,
+    is_synced: bool,
+}
+
 /// The journal of one mountpath. Only the mountpath's committer uses it.
 pub(crate) struct Journal<D: Disk> {
     disk: D,
@@ -83,6 +93,7 @@ pub(crate) struct Journal<D: Disk> {
     /// The number that a segment gets when it is next reused.
     uses: u64,
     buf: Option<D::Buf>,
+    writing: Option<Writing>,
     /// Names that wait for write-back.
     pub(crate) backlog: Backlog,
     /// Names before this position in the backlog are due for write-back. At the next tick, `next_due` replaces it.
@@ -153,6 +164,7 @@ impl<D: Disk> Journal<D> {
             other: Other::Free,
             uses,
             buf: None,
+            writing: None,
             backlog: Backlog::default(),
             due: 0,
             next_due: 0,
@@ -186,17 +198,32 @@ impl<D: Disk> Journal<D> {
         JOURNAL_BATCH_BYTES_MAX.min(most).saturating_sub(BLOCK_BYTES)
     }
 
-    /// Whether a batch with `entries` bytes of entries fits into the segment in use.
+    /// Whether a batch with `entries` bytes of entries fits into the segment in use, after the batch that is being
+    /// written.
     pub(crate) fn has_room(&mut self, entries: usize) -> bool {
-        let at = self.at;
+        let at = self.at + self.writing.map_or(0, |writing| writing.bytes);
+        let names = COMMIT_BATCH_MAX * (1 + usize::from(self.writing.is_some()));
         let segment = self.segment();
         at + format::batch_bytes(entries) as u64 <= segment.bytes
-            && segment.names.len() + segment.mentions + COMMIT_BATCH_MAX <= JOURNAL_SEGMENT_NAMES_MAX
+            && segment.names.len() + segment.mentions + names <= JOURNAL_SEGMENT_NAMES_MAX
     }
 
     /// Appends entries as one batch, which must fit into the segment. With `sync`, the batch is durable when
     /// this returns.
     pub(crate) async fn append(&mut self, entries: &[Entry<'_>], sync: bool) -> Result<(), AppendError> {
+        let written = self.begin_append(self.disk.clone(), entries, sync).await?.await;
+        self.end_append(written)
+    }
+
+    /// The first half of [`append`](Self::append): returns the write, which goes through the handle `disk`. Pass its
+    /// result to [`end_append`](Self::end_append) before the next append or switch.
+    pub(crate) async fn begin_append(
+        &mut self,
+        disk: D,
+        entries: &[Entry<'_>],
+        sync: bool,
+    ) -> Result<Appending<D::Buf>, AppendError> {
+        assert!(self.writing.is_none(), "two batches are written at once");
         let length = format::batch_bytes(entries.iter().map(Entry::bytes).sum());
         assert!(length as u64 + self.at <= self.segment().bytes, "a batch past its segment's end");
         assert!(
@@ -216,19 +243,32 @@ impl<D: Disk> Journal<D> {
         format::encode(place, entries, &mut buf);
         let file = self.segment().file.clone();
         let sync = sync && !self.bugs.not_synced;
-        let (buf, written) = if sync && !self.unsynced {
-            self.disk.write_through(&file, self.at, buf).await
-        } else {
-            self.disk.write(&file, self.at, buf).await
-        };
+        let (at, unsynced) = (self.at, self.unsynced);
+        self.writing = Some(Writing { bytes: length as u64, is_synced: sync });
+        Ok(Box::pin(async move {
+            let (buf, written) = match sync && !unsynced {
+                true => disk.write_through(&file, at, buf).await,
+                false => disk.write(&file, at, buf).await,
+            };
+            let done = match written {
+                // Sync the earlier batches too: recovery stops at the first missing batch.
+                Ok(()) if sync && unsynced => disk.sync_data(&file).await.map_err(AppendError::Sync),
+                written => written.map_err(AppendError::Write),
+            };
+            (buf, done)
+        }))
+    }
+
+    /// Notes the result of a batch's write.
+    pub(crate) fn end_append(
+        &mut self,
+        (buf, done): (D::Buf, Result<(), AppendError>),
+    ) -> Result<(), AppendError> {
+        let writing = self.writing.take().expect("an append ends after it began");
         self.buf = Some(buf);
-        written.map_err(AppendError::Write)?;
-        if sync && self.unsynced {
-            // Sync the earlier batches too: recovery stops at the first missing batch.
-            self.disk.sync_data(&file).await.map_err(AppendError::Sync)?;
-        }
-        self.unsynced = !sync;
-        self.at += length as u64;
+        done?;
+        self.unsynced = !writing.is_synced;
+        self.at += writing.bytes;
         self.batch += 1;
         self.appended = true;
         Ok(())
@@ -286,6 +326,7 @@ impl<D: Disk> Journal<D> {
         if !matches!(self.other, Other::Free) {
             return false;
         }
+        assert!(self.writing.is_none(), "the segment changes while a batch is written");
         let (number, next) = (self.segment().number, self.idle_segment().number);
         // Recovery reads the segments in the order of their numbers.
         assert!(number < next, "use {next} of a segment after use {number}");

@@ -1,9 +1,11 @@
 //! The directories and files of a mountpath. Pure functions: they turn a bucket and a name into paths.
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use sha2::{Digest as _, Sha256};
 use weir_types::{Bucket, ObjectName, Provider};
 
-use crate::path::is_component;
 use crate::{DiskPath, PathError};
 
 /// Work files, and directories that are being removed, of all buckets. It is on the same file system as the
@@ -22,6 +24,14 @@ pub(crate) const UPLOAD_DIR: &str = "%mu";
 /// The file in an upload's directory whose record describes the future object.
 pub(crate) const UPLOAD_FILE: &str = "upload";
 
+/// Buckets whose directories a thread remembers. A search through so few costs less than building the paths.
+const RECENT_MAX: usize = 8;
+
+thread_local! {
+    /// The latest results of [`BucketDirs::of`], the newest first.
+    static RECENT: RefCell<Vec<(Bucket, Rc<BucketDirs>)>> = const { RefCell::new(Vec::new()) };
+}
+
 /// The directories of one bucket.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct BucketDirs {
@@ -33,7 +43,20 @@ pub(crate) struct BucketDirs {
 }
 
 impl BucketDirs {
-    pub(crate) fn of(bucket: &Bucket) -> Result<Self, PathError> {
+    /// The directories of a bucket. Every open and every change needs them, so the thread remembers the latest ones.
+    pub(crate) fn of(bucket: &Bucket) -> Result<Rc<Self>, PathError> {
+        RECENT.with_borrow_mut(|recent| {
+            if let Some((_, dirs)) = recent.iter().find(|(known, _)| known == bucket) {
+                return Ok(dirs.clone());
+            }
+            let dirs = Rc::new(Self::new(bucket)?);
+            recent.truncate(RECENT_MAX - 1);
+            recent.insert(0, (bucket.clone(), dirs.clone()));
+            Ok(dirs)
+        })
+    }
+
+    fn new(bucket: &Bucket) -> Result<Self, PathError> {
         let mut dir = DiskPath::root().join(format!("@{}", bucket.provider.as_str()))?;
         if !bucket.namespace.uuid.is_empty() {
             dir = dir.join(format!("@{}", bucket.namespace.uuid))?;
@@ -53,8 +76,7 @@ impl BucketDirs {
 
     /// The plain path of an object. `None` if no file system can store that name.
     pub(crate) fn plain(&self, name: &ObjectName) -> Option<DiskPath> {
-        let holds = name.as_str().split('/').all(|c| is_component(c.as_bytes()));
-        if holds { self.objects.join_all(name.as_str()).ok() } else { None }
+        self.objects.join_all(name.as_str()).ok()
     }
 
     /// The escaped path of an object: the hash of its name.
@@ -83,7 +105,7 @@ mod tests {
 
     const HASH: &str = "5ec1f7e700f37c3d0b2981d04855fc34b94aaa15457b05ca571817442d228f81";
 
-    fn dirs(ns: &str) -> BucketDirs {
+    fn dirs(ns: &str) -> Rc<BucketDirs> {
         let namespace = Namespace::parse(ns).unwrap();
         BucketDirs::of(&Bucket { provider: Provider::Aws, namespace, name: BucketName::new("b").unwrap() })
             .unwrap()

@@ -36,8 +36,8 @@ impl<D: Disk> Volume<D> {
         let pending_write_back = pending_write_back.into_iter().map(|(name, _)| name).collect();
         let mut names = Names { volume: self.clone(), pending_write_back, open: Vec::new() };
         let dirs = BucketDirs::of(bucket)?;
-        names.enter(dirs.named, None).await?;
-        names.enter(dirs.objects, Some(Vec::new())).await?;
+        names.enter(dirs.named.clone(), None).await?;
+        names.enter(dirs.objects.clone(), Some(Vec::new())).await?;
         Ok(names)
     }
 }

@@ -50,12 +50,17 @@ impl DiskPath {
         if !is_component(component) {
             return Err(PathError::Component { bytes: component.len() });
         }
-        let mut path = Vec::with_capacity(self.0.len() + 1 + component.len());
+        self.join_checked(component)
+    }
+
+    /// Appends components that are known to be valid.
+    fn join_checked(&self, components: &[u8]) -> Result<Self, PathError> {
+        let mut path = Vec::with_capacity(self.0.len() + 1 + components.len());
         path.extend_from_slice(&self.0);
         if !path.is_empty() {
             path.push(b'/');
         }
-        path.extend_from_slice(component);
+        path.extend_from_slice(components);
         if path.len() > PATH_BYTES_MAX {
             return Err(PathError::TooLong { bytes: path.len() });
         }
@@ -64,7 +69,11 @@ impl DiskPath {
 
     /// Appends every component of `below`, which is split at `/`.
     pub fn join_all(&self, below: impl AsRef<[u8]>) -> Result<Self, PathError> {
-        below.as_ref().split(|b| *b == b'/').try_fold(self.clone(), |path, component| path.join(component))
+        let below = below.as_ref();
+        match below.split(|b| *b == b'/').find(|component| !is_component(component)) {
+            Some(wrong) => Err(PathError::Component { bytes: wrong.len() }),
+            None => self.join_checked(below),
+        }
     }
 
     /// The bytes, components joined by `/`; empty for the root.

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use weir_ring::{Buf, DiskRing, Fd, Handle, sys};
+use weir_ring::{DiskRing, Fd, Handle, sys};
 use weir_store::{Access, DirEntry, Disk, DiskError, DiskErrorKind, DiskPath, EntryKind, FileStat, Space};
 use weir_types::limits;
 
@@ -24,6 +24,7 @@ pub mod budget;
 mod calls;
 mod file;
 mod open;
+mod write;
 
 use calls::{at, c_name, file_stat, on_thread, write_now};
 pub use file::RingFile;
@@ -38,8 +39,8 @@ const ATTRIBUTE_BYTES: usize = 1024;
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 /// Directory entries to read before the thread's other tasks get a turn.
 const LIST_STEP: usize = 1024;
-/// Largest durable write that the committer makes with a blocking system call instead of the ring, in bytes. The
-/// committer has nothing else to do while it waits.
+/// Largest durable write that the committer makes with a blocking system call instead of the ring, in bytes. A
+/// committer that has other work meanwhile writes through [`Disk::in_parallel`].
 const WAITED_FOR_BYTES_MAX: usize = 1 << 20;
 /// Directory into which removed directories are renamed.
 const WORK_DIR: &[u8] = b"%wk";
@@ -139,28 +140,6 @@ impl RingDisk {
         buf.set_len(0);
         RingBuf(buf)
     }
-
-    /// Writes `buf[range]`; `offset` is where `buf[0]` would go.
-    async fn write_all(
-        &self,
-        fd: &Fd,
-        offset: u64,
-        mut buf: Buf,
-        range: std::ops::Range<usize>,
-    ) -> (Buf, io::Result<()>) {
-        let mut at = range.start;
-        while at < range.end {
-            let (done, back) = self.0.ring.write(fd, buf, at..range.end, offset + at as u64).await;
-            buf = back;
-            match done {
-                Ok(0) => return (buf, Err(io::ErrorKind::WriteZero.into())),
-                Ok(n) => at += n,
-                Err(e) if e.raw_os_error() == Some(libc::EINTR) => {}
-                Err(e) => return (buf, Err(e)),
-            }
-        }
-        (buf, Ok(()))
-    }
 }
 
 /// A directory that is being listed.
@@ -183,13 +162,18 @@ impl Disk for RingDisk {
             ring: ring.clone(),
             root: root.clone(),
             role: Role::Shard { of: 1 },
-            bulk: self.0.bulk.clone(),
+            // A budget of its own: the committer may wait for its budget while it does not poll a write of this handle.
+            bulk: Rc::new(Bulk::new(limits::DISK_BACKGROUND_BYTES, None)),
             calls: self.0.calls.clone(),
             opened,
             dirs,
             buffered_only: buffered_only.clone(),
             spare: None,
         }))
+    }
+
+    fn hold_wakes(&self) -> impl Sized {
+        self.0.handle.hold_wakes()
     }
 
     async fn buffer(&self, bytes: usize) -> Result<RingBuf, DiskError> {
@@ -280,13 +264,16 @@ impl Disk for RingDisk {
         Ok(self.read(file, offset, len, buf).await)
     }
 
+    fn write_at_once(&self, file: &RingFile, offset: u64, bytes: &[u8]) -> Option<Result<(), DiskError>> {
+        // A write to the page cache does not wait for the disk. Going through the ring would cost more than the copy.
+        (self.0.role == Role::Committer && !file.0.aligned).then(|| {
+            write_now(sys::pwrite, file.fd(), bytes, offset).map_err(|e| at("write", file.path(), &e))
+        })
+    }
+
     async fn write(&self, file: &RingFile, offset: u64, buf: RingBuf) -> (RingBuf, Result<(), DiskError>) {
         let len = buf.len();
-        if self.0.role == Role::Committer && !file.0.aligned {
-            // This write goes to the page cache, so it does not wait for the disk. Going through the ring
-            // would cost more than the copy.
-            let done =
-                write_now(sys::pwrite, file.fd(), &buf, offset).map_err(|e| at("write", file.path(), &e));
+        if let Some(done) = self.write_at_once(file, offset, &buf) {
             return (buf, done);
         }
         let _passes = match self.0.role {
@@ -294,14 +281,14 @@ impl Disk for RingDisk {
             Role::Background | Role::Committer => [self.0.bulk.of_thread(len).await, None],
         };
         let body = if file.0.aligned { len - len % ALIGN } else { len };
-        let (mut buf, mut done) = self.write_all(file.fd(), offset, buf.0, 0..body).await;
+        let (mut buf, mut done) = self.write_all(file.fd(), offset, buf.0, 0..body, 0).await;
         if done.is_ok() && body < len {
             // The unaligned tail is written through the page cache, on a descriptor of its own. A sync covers
             // both parts.
             done = match self.open_fd(file.path(), libc::O_WRONLY).await {
                 Err(e) => Err(e),
                 Ok((tail, _)) => {
-                    let (back, wrote) = self.write_all(&tail, offset, buf, body..len).await;
+                    let (back, wrote) = self.write_all(&tail, offset, buf, body..len, 0).await;
                     buf = back;
                     wrote
                 }
@@ -319,6 +306,11 @@ impl Disk for RingDisk {
         if self.0.role == Role::Committer && buf.len() <= WAITED_FOR_BYTES_MAX {
             let done = write_now(sys::pwrite_durable, file.fd(), &buf, offset);
             return (buf, done.map_err(|e| at("write_through", file.path(), &e)));
+        }
+        let len = buf.len();
+        if len.is_multiple_of(ALIGN) {
+            let (buf, done) = self.write_all(file.fd(), offset, buf.0, 0..len, libc::RWF_DSYNC).await;
+            return (RingBuf(buf), done.map_err(|e| at("write_through", file.path(), &e)));
         }
         let (buf, written) = self.write(file, offset, buf).await;
         match written {

@@ -41,7 +41,7 @@ impl<D: Disk> Committer<D> {
     }
 
     /// Whether names wait that did not fit on the disk at their last try.
-    fn was_stuck(&self) -> bool {
+    pub(super) fn was_stuck(&self) -> bool {
         self.journal.as_ref().is_some_and(|journal| journal.backlog.was_stuck())
     }
 

@@ -2,6 +2,7 @@
 //! to spare.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 use weir_types::Bucket;
 
@@ -16,7 +17,7 @@ pub(super) struct Sweep<D: Disk> {
     /// Buckets that still need a search.
     buckets: VecDeque<Bucket>,
     /// The directory that is being searched.
-    reading: Option<(BucketDirs, D::Dir)>,
+    reading: Option<(Rc<BucketDirs>, D::Dir)>,
 }
 
 impl<D: Disk> Default for Sweep<D> {

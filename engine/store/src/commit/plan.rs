@@ -71,7 +71,7 @@ impl<D: Disk> Committer<D> {
                 self.plan_copies(bucket, name, commit, copies).await
             }
             Change::DestroyBucket { bucket } => {
-                let path = BucketDirs::of(&bucket)?.bucket;
+                let path = BucketDirs::of(&bucket)?.bucket.clone();
                 let mut step = Step::new(bucket, None, Action::Tree { path });
                 step.listed = Listed::Gone;
                 step.durable = true;
@@ -151,7 +151,7 @@ impl<D: Disk> Committer<D> {
             None => None,
         };
         let done_upload = upload.as_ref().map(|id| dirs.uploads.join(id)).transpose()?;
-        let Found { located, blocked } = self.volume.locate(&dirs, name, Access::Buffered).await?;
+        let Found { located, blocked } = self.find_place(&dirs, bucket, name).await?;
         let sure = !terms.is_empty() || attrs.moved.is_some();
         let present = self.present(&dirs, name, located.as_ref(), sure).await?;
         if combined.is_none() && present.as_ref().is_some_and(|p| p.copies > 1) {
@@ -294,6 +294,9 @@ impl<D: Disk> Committer<D> {
         if content.is_empty() {
             return Ok(());
         }
+        if let Some(done) = self.volume.disk.write_at_once(file, 0, content) {
+            return done;
+        }
         let mut buf = self.volume.disk.buffer(content.len()).await?;
         buf.set_len(content.len());
         buf.copy_from_slice(content);
@@ -306,26 +309,6 @@ impl<D: Disk> Committer<D> {
             DiskErrorKind::TooLong => StoreError::RecordTooLarge { got: bytes.len(), max },
             _ => e.into(),
         })
-    }
-
-    /// The record of the present object. Set `sure` when a decision depends on the record. A relaxed object from an
-    /// earlier boot is then verified completely, and an unreadable record is an error.
-    pub(super) async fn present(
-        &self,
-        dirs: &BucketDirs,
-        name: &ObjectName,
-        located: Option<&Located<D::File>>,
-        sure: bool,
-    ) -> Result<Option<Record>, StoreError> {
-        let Some(located) = located else { return Ok(None) };
-        if !sure {
-            return Ok(located.record.clone().and_then(Result::ok));
-        }
-        match self.volume.object_of(&dirs.beside, name, located.clone()).await {
-            // The sidecar is lost, so readers find no object either.
-            Err(StoreError::Disk(e)) if e.kind == DiskErrorKind::NotFound => Ok(None),
-            object => Ok(object?.map(|object| Record::clone(object.record()))),
-        }
     }
 
     async fn plan_delete(
@@ -341,7 +324,7 @@ impl<D: Disk> Committer<D> {
             return Err(absent());
         }
         let dirs = BucketDirs::of(&bucket)?;
-        let located = self.volume.locate(&dirs, &name, Access::Buffered).await?.located;
+        let located = self.parallel.locate(&dirs, &name, Access::Buffered).await?.located;
         if located.is_none() {
             self.mountpath().note_absent(&bucket, &name);
         }
@@ -415,21 +398,8 @@ impl<D: Disk> Committer<D> {
         Ok(new_record_of((bucket, name), file, record, bytes, true))
     }
 
-    /// The file and the record of an object, or `NotFound`. A relaxed object from an earlier boot is verified first.
-    async fn present_file(
-        &self,
-        bucket: &Bucket,
-        name: &ObjectName,
-    ) -> Result<(D::File, Record), StoreError> {
-        let absent = || StoreError::NotFound { bucket: bucket.clone(), name: name.clone() };
-        let dirs = BucketDirs::of(bucket)?;
-        let located = self.volume.locate(&dirs, name, Access::Buffered).await?.located.ok_or_else(absent)?;
-        let record = self.present(&dirs, name, Some(&located), true).await?.ok_or_else(absent)?;
-        Ok((located.file, record))
-    }
-
     async fn plan_cold(&self, bucket: Bucket, name: ObjectName) -> Planned<D::File> {
-        let present = match self.volume.open(&bucket, &name).await {
+        let present = match self.parallel.open(&bucket, &name).await {
             Ok(object) => Some(object.record().clone()).filter(|record| record.partial().is_none()),
             Err(error) if error.is_not_found() => None,
             Err(error) => return Err(error),

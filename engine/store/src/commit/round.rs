@@ -8,10 +8,10 @@ use crate::{Change, Request};
 
 /// The names of one bucket that earlier requests of the batch touch.
 #[derive(Default)]
-struct Touched {
-    names: HashMap<String, Touch>,
+struct Touched<'a> {
+    names: HashMap<&'a str, Touch>,
     /// Every proper ancestor (as a path) of a touched name.
-    above: HashSet<String>,
+    above: HashSet<&'a str>,
     all: bool,
 }
 
@@ -25,11 +25,15 @@ enum Touch {
 /// requests never share a round, and never overtake each other. Different parts of one upload can share a
 /// round.
 pub(super) fn split<F>(waiting: Vec<Request<F>>) -> (Vec<Request<F>>, Vec<Request<F>>) {
-    let mut touched: HashMap<Bucket, Touched> = HashMap::new();
-    waiting.into_iter().partition(|request| {
-        let bucket = request.change.key().0.clone();
-        touched.entry(bucket).or_default().admit(&request.change)
-    })
+    if waiting.len() < 2 {
+        return (waiting, Vec::new());
+    }
+    let mut touched: HashMap<&Bucket, Touched<'_>> = HashMap::new();
+    let changes = waiting.iter().map(|request| &request.change);
+    let is_free: Vec<bool> =
+        changes.map(|change| touched.entry(change.key().0).or_default().admit(change)).collect();
+    let mut is_free = is_free.into_iter();
+    waiting.into_iter().partition(|_| is_free.next() == Some(true))
 }
 
 /// Splits a batch into requests that go through the journal (`true`) and requests that do not. If no name or bucket is
@@ -58,9 +62,9 @@ pub(super) fn runs<F>(
     runs
 }
 
-impl Touched {
+impl<'a> Touched<'a> {
     /// Records the change. Returns whether it conflicts with none of the earlier ones.
-    fn admit<F>(&mut self, change: &Change<F>) -> bool {
+    fn admit<F>(&mut self, change: &'a Change<F>) -> bool {
         let Some(name) = change.key().1 else {
             let free = self.names.is_empty() && !self.all;
             self.all = true;
@@ -83,8 +87,8 @@ impl Touched {
             (Some(number), None) => Touch::Parts(HashSet::from([number])),
             _ => Touch::Whole,
         };
-        self.names.insert(name.to_owned(), touch);
-        self.above.extend(ancestors.into_iter().map(str::to_owned));
+        self.names.insert(name, touch);
+        self.above.extend(ancestors);
         !(self.all || related || same)
     }
 }

@@ -53,8 +53,9 @@ impl<D: Disk> Committer<D> {
         self.journal.as_ref().is_some_and(|j| j.backlog.waiting() > 0)
     }
 
-    /// Writes back names after a batch: those that are due, and enough to bound the memory of waiting names.
-    pub(super) async fn file_after_batch(&mut self, batch: usize) {
+    /// Writes back names after a batch: those that are due, and enough to bound the memory of waiting names. `filed`
+    /// names were written back during the batch.
+    pub(super) async fn file_after_batch(&mut self, batch: usize, filed: usize) {
         let Some(journal) = &self.journal else { return };
         let names = match (journal.is_pressed(), journal.is_late()) {
             // Write back faster than changes arrive, so that the segment is empty when it is needed.
@@ -62,7 +63,7 @@ impl<D: Disk> Committer<D> {
             (false, true) => batch,
             (false, false) => 0,
         };
-        self.write_back_some(names).await;
+        self.write_back_some(names.saturating_sub(filed)).await;
     }
 
     /// Writes back up to `max` names if some are due. Returns whether more are due.
@@ -341,8 +342,8 @@ impl<D: Disk> Committer<D> {
         if let Some(beside) = beside {
             self.discard(&beside).await;
         }
-        let until = if escaped { dirs.named } else { dirs.objects };
-        self.remove_empty(dir, &until).await;
+        let until = if escaped { &dirs.named } else { &dirs.objects };
+        self.remove_empty(dir, until).await;
         Ok(())
     }
 

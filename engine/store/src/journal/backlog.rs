@@ -24,7 +24,8 @@ pub(crate) enum OnDisk {
         /// The file's sidecar in `%ck`, which is removed with it.
         beside: Option<DiskPath>,
     },
-    /// The change comes from the previous process's journal, and the disk has not been checked for the name yet.
+    /// The disk has not been checked for the name yet. The change comes from the previous process's journal, or the
+    /// name was written back while the change was on its way.
     Unknown {
         /// The commit ID of the waiting change. Write-back keeps a file with a greater ID. `None`: any file is older.
         commit: Option<CommitId>,
@@ -89,6 +90,11 @@ impl Backlog {
             self.bytes_at_start = 0;
         }
         self.bytes > JOURNAL_UNFILED_BYTES_MAX.max(self.bytes_at_start)
+    }
+
+    /// Whether the waiting names take more than half of their memory.
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.bytes > JOURNAL_UNFILED_BYTES_MAX / 2
     }
 
     /// Raises the memory limit to the present use. See `bytes_at_start`.

@@ -1,6 +1,7 @@
 //! Reads rows from the disk: all of them for an index, or a few at a time, in order and in bounded memory.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use futures_util::future::join_all;
 use weir_types::Bucket;
@@ -132,7 +133,7 @@ enum Place {
 /// If it finds more, it drops those that sort last, and later reads the directories again from that point.
 pub(super) struct Rows<'a, D: Disk> {
     volume: &'a Volume<D>,
-    dirs: BucketDirs,
+    dirs: Rc<BucketDirs>,
     prefix: &'a str,
     places: BTreeMap<Vec<u8>, Place>,
     /// Places from this key on were dropped.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{SimDir, SimDisk};
+use super::{SimDir, SimDisk, Yield};
 use crate::{Access, DirEntry, Disk, DiskError, DiskErrorKind, DiskPath, FileStat, Space};
 
 type Done<T> = Result<T, DiskError>;
@@ -42,6 +42,8 @@ struct Plan {
     fault: Fault,
     dead: bool,
     fired: Option<&'static str>,
+    opens: usize,
+    opens_most: usize,
 }
 
 enum Verdict {
@@ -53,7 +55,7 @@ enum Verdict {
 impl Faulty {
     /// Fails at call `at`, where the first call is 1. With 0, it never fails.
     pub fn new(inner: SimDisk, at: u64, fault: Fault) -> Self {
-        let plan = Plan { calls: 0, at, fault, dead: false, fired: None };
+        let plan = Plan { calls: 0, at, fault, dead: false, fired: None, opens: 0, opens_most: 0 };
         Self { inner, plan: Arc::new(Mutex::new(plan)) }
     }
 
@@ -70,6 +72,11 @@ impl Faulty {
     /// The operation that failed, if the fault has happened.
     pub fn fired(&self) -> Option<&'static str> {
         self.plan.lock().fired
+    }
+
+    /// The most opens that were in progress at once since the last call of this function.
+    pub fn take_opens_most(&self) -> usize {
+        std::mem::take(&mut self.plan.lock().opens_most)
     }
 
     /// Whether the process has died.
@@ -134,7 +141,14 @@ impl Disk for Faulty {
         self.inner.buffer(bytes).await
     }
     async fn open(&self, path: &DiskPath, access: Access) -> Done<u64> {
-        self.run("open", self.inner.open(path, access)).await
+        {
+            let mut plan = self.plan.lock();
+            plan.opens += 1;
+            plan.opens_most = plan.opens_most.max(plan.opens);
+        }
+        let opened = self.run("open", self.inner.open(path, access)).await;
+        self.plan.lock().opens -= 1;
+        opened
     }
     async fn create(&self, path: &DiskPath, direct: bool) -> Done<u64> {
         self.run("create", self.inner.create(path, direct)).await
@@ -164,6 +178,10 @@ impl Disk for Faulty {
         (buf, half.map_or(Ok(()), |kind| Err(DiskError::of_file("write", kind))))
     }
     async fn write_through(&self, file: &u64, offset: u64, buf: Vec<u8>) -> (Vec<u8>, Done<()>) {
+        // This write takes long, so that the committer does other work meanwhile.
+        for _ in 0..4 {
+            Yield::default().await;
+        }
         let half = match self.verdict("write_through") {
             Verdict::Go => return self.inner.write_through(file, offset, buf).await,
             Verdict::Short => DiskErrorKind::NoSpace,

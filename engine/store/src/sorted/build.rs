@@ -56,8 +56,8 @@ impl<D: Disk> Build<D> {
         let (volume, named, open) = (volume.clone(), dirs.named.clone(), Vec::new());
         let mut build = Self { volume, bucket, id, named, open, rows: Vec::new(), bytes: 0, writing: None };
         // The paths of escaped files do not show their names, so the walk reads those names from the records.
-        build.enter(dirs.named, Vec::new()).await?;
-        build.enter(dirs.objects, Vec::new()).await?;
+        build.enter(dirs.named.clone(), Vec::new()).await?;
+        build.enter(dirs.objects.clone(), Vec::new()).await?;
         Ok(Some(build))
     }
 

@@ -15,5 +15,6 @@ mod multipart;
 mod names;
 mod names_crash;
 mod objects;
+mod pipeline;
 mod removal;
 mod write_through;

@@ -223,7 +223,7 @@ fn another() -> Node {
     let mountpath = block_on(weir_store::Mountpath::attach(&disk, &who, options(1))).unwrap();
     let mut committer = weir_store::Committer::new(disk.clone(), mountpath.clone());
     block_on(committer.recover()).unwrap();
-    Node { disk, mountpath, committer, now_ns: 1_000, refiled: 0 }
+    Node { disk, mountpath, committer, now_ns: 1_000, refiled: 0, trickles: false }
 }
 
 #[test]

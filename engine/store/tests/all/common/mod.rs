@@ -25,6 +25,8 @@ pub struct Node {
     pub now_ns: u64,
     /// The number of names that recovery found in the journal.
     pub refiled: usize,
+    /// Whether the changes of one call reach the committer in pairs, while it works on the earlier ones.
+    pub trickles: bool,
 }
 
 /// The distance between the disk calls at which a test lets the process die. `cargo xtask night` tries every
@@ -92,7 +94,7 @@ impl Node {
                 committer.inject(bug);
             }
             let refiled = committer.recover().await?.refiled;
-            Ok(Self { disk, mountpath, committer, now_ns: 1_000, refiled })
+            Ok(Self { disk, mountpath, committer, now_ns: 1_000, refiled, trickles: false })
         })
     }
 
@@ -126,7 +128,7 @@ impl Node {
     ) -> Vec<Got<Outcome<F>>> {
         self.now_ns += 1;
         let results: Arc<Mutex<Vec<_>>> = Arc::new(Mutex::new((0..changes.len()).map(|_| None).collect()));
-        let batch = changes.into_iter().enumerate().map(|(i, change)| {
+        let mut batch = changes.into_iter().enumerate().map(|(i, change)| {
             let results = results.clone();
             let reply = Box::new(move |result| {
                 let old = results.lock().unwrap()[i].replace(result);
@@ -134,6 +136,13 @@ impl Node {
             });
             Request { change, combined, now_ns: self.now_ns, reply }
         });
+        while self.trickles && batch.len() > 0 {
+            let first = batch.by_ref().take(2).collect();
+            // The committer asks until it gets nothing. So every second answer is empty.
+            let mut sizes = [0, 2].into_iter().cycle();
+            let more = || batch.by_ref().take(sizes.next().unwrap()).collect();
+            block_on(self.committer.execute_with(first, more));
+        }
         block_on(self.committer.execute(batch.collect()));
         let mut results = results.lock().unwrap();
         results.drain(..).map(|r| r.expect("answered")).collect()

@@ -50,6 +50,9 @@ impl Disk for Skipping {
         if self.leaves_out(Skip::DirSync) { Ok(()) } else { self.disk.sync_dir(path).await }
     }
 
+    fn in_parallel(&self) -> Self {
+        Self { disk: self.disk.in_parallel(), ..self.clone() }
+    }
     async fn buffer(&self, bytes: usize) -> Result<Self::Buf, DiskError> {
         self.disk.buffer(bytes).await
     }
