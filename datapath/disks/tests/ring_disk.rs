@@ -90,6 +90,25 @@ fn every_size_comes_back_whole_and_in_ranges() {
     });
 }
 
+/// Earlier names are due at each write of the journal, so the write goes through the ring.
+#[test]
+fn objects_are_written_back_beside_the_writes_of_the_journal() {
+    everywhere(|dir, role| {
+        let mut n = Node::start(dir, role, 1);
+        for i in 0..40 {
+            n.put(&format!("o{}", i % 30), &bytes(i, 60_000)).unwrap();
+            for _ in 0..2 {
+                n.bench.reactor.block_on(n.committer.tick());
+            }
+        }
+        drop(n);
+        let n = Node::start(dir, role, 2);
+        for i in 10..40 {
+            assert!(n.get(&format!("o{}", i % 30)).unwrap() == bytes(i, 60_000), "{i}");
+        }
+    });
+}
+
 #[test]
 fn hostile_names_stay_beneath_the_mountpath() {
     let long = "x".repeat(300);
