@@ -72,22 +72,34 @@ impl Core {
         self.united(bucket, query, unreached).await
     }
 
-    /// One page of a listing while objects may move between targets. Asks every target twice; the module
-    /// `union` explains why.
+    /// One page of a listing while objects may move between targets. The page consists of spans of names. For each
+    /// span, every target is asked twice for its share; the module `union` explains why.
     async fn united(
         &self,
         bucket: &Bucket,
         query: &ListQuery,
         unreached: Option<&Unreached>,
     ) -> Result<LocalPage, ControlError> {
-        let mut pages = Vec::new();
-        for _ in 0..2 {
-            let view = self.view()?;
-            let asked = owners(&view, bucket)
-                .map(|target| self.page_of(&view, target, bucket, query.clone(), unreached));
-            pages.extend(try_join_all(asked).await?);
+        // All targets together are the one holder of this merge, which joins the spans.
+        let (mut spans, mut asked_before) = (Merge::new(query.clone(), 1), 0);
+        while let Some((holder, rest)) = spans.questions().pop() {
+            let mut pages = Vec::new();
+            for _ in 0..2 {
+                let view = self.view()?;
+                let targets: Vec<&Node> = owners(&view, bucket).collect();
+                let share = ListQuery {
+                    limit: merge::share(rest.limit, targets.len(), asked_before),
+                    ..rest.clone()
+                };
+                let asked = targets
+                    .into_iter()
+                    .map(|target| self.page_of(&view, target, bucket, share.clone(), unreached));
+                pages.extend(try_join_all(asked).await?);
+            }
+            spans.answer(holder, union(&pages, rest.limit).map_err(BackendError::from)?);
+            asked_before += 1;
         }
-        Ok(union(&pages, query.limit).map_err(BackendError::from)?)
+        Ok(spans.finish())
     }
 
     /// The page while no objects move.
@@ -160,8 +172,7 @@ impl Core {
         let PeerAnswer::Page(bytes) = self.at_target(target, call).await? else {
             return Err(unexpected(target));
         };
-        let id: Arc<str> = Arc::from(target.id.as_str());
-        let page = on_worker(move || wire::decode(&bytes, &id)).await?;
+        let page = wire::decode(&bytes, &Arc::from(target.id.as_str()));
         page.map_err(|e| ControlError::Elsewhere(format!("a page of {target}: {e}")))
     }
 
@@ -280,8 +291,7 @@ pub(crate) async fn page(
     part: Part,
 ) -> Result<Vec<u8>, ControlError> {
     let page = backend.list_page(bucket, &part.into()).await?;
-    let encoded = on_worker(move || wire::encode(page)).await?;
-    encoded.map_err(|e| ControlError::Elsewhere(format!("a page: {e}")))
+    wire::encode(page).map_err(|e| ControlError::Elsewhere(format!("a page: {e}")))
 }
 
 /// This target's uploads that follow `after`, and whether more follow the returned ones.

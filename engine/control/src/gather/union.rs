@@ -5,7 +5,7 @@
 //! that moves is not missed. Either its old holder reports it in the first round, or it had left before that
 //! request. In the latter case its new holder reports it in the second round.
 //!
-//! Each answer covers the whole page, so an entry is used only if all holders have reported that far.
+//! An entry is used only if all answers of both rounds reach that far.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
