@@ -36,8 +36,6 @@ pub struct ControlConfig {
     pub intra_data: NetInfo,
     /// The failure domain of this target; empty for none.
     pub domain: String,
-    /// CPU to which the control thread is pinned.
-    pub cpu: Option<usize>,
     /// The limits that follow the hardware.
     pub sizes: weir_types::limits::Sizes,
     /// Configuration for a new cluster. An existing cluster keeps its own.
@@ -66,7 +64,6 @@ impl ControlConfig {
             intra_control: net.clone(),
             intra_data: net,
             domain: String::new(),
-            cpu: None,
             sizes: Default::default(),
             cluster: ClusterConfig::default(),
             s3: S3Config::default(),

@@ -1,8 +1,9 @@
 //! The handle by which other threads use the control core.
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use futures_channel::oneshot;
@@ -11,13 +12,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, mpsc};
 use weir_cluster::{BucketInfo, BucketPropsPatch, ClusterView, ConfigPatch, Lease, Node, NodeId};
 use weir_types::{Bucket, BucketName};
 
+use crate::core::Core;
 use crate::raft::command::{Applied, Command};
-use crate::{ControlError, ControlRequest, Identity, Overloaded};
+use crate::{ControlError, ControlRequest, ControlResponse, Identity, Overloaded, api};
 
 /// Places of the queue that lookups of buckets at origins leave free. Any reader can cause lookups, and they may be slow.
 const KEPT_FROM_LOOKUPS: usize = weir_types::limits::CONTROL_QUEUE_MAX / 8;
 
-/// A message to the control thread. The permit is held until the answer is sent, which limits the number of
+/// A message to the workers. The permit is held until the answer is sent, which limits the number of
 /// requests in progress.
 pub(crate) enum Message {
     Request(ControlRequest, OwnedSemaphorePermit),
@@ -45,13 +47,21 @@ pub(crate) struct Shared {
     pub(crate) views: Arc<ArcSwap<ClusterView>>,
     pub(crate) lease: Lease,
     pub(crate) identity: Identity,
+    /// A strong reference would keep the state's file open after the core has stopped.
+    pub(crate) core: Weak<Core>,
     pub(crate) thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl ControlHandle {
     /// Submits a request; its answer arrives on its own channel. Returns the request if
-    /// [`weir_types::limits::CONTROL_QUEUE_MAX`] are in progress or the core has stopped.
+    /// [`weir_types::limits::CONTROL_QUEUE_MAX`] are in progress or the core has stopped. The calling thread
+    /// itself answers the HEAD of a known bucket.
     pub fn try_submit(&self, request: ControlRequest) -> Result<(), Overloaded> {
+        if let Some(response) = self.answer_from_view(&request) {
+            // The send fails if the client has disconnected.
+            let _ = request.reply.send(response);
+            return Ok(());
+        }
         let Ok(permit) = self.shared.under_way.clone().try_acquire_owned() else {
             return Err(Overloaded(Box::new(request)));
         };
@@ -59,6 +69,14 @@ impl ControlHandle {
             Message::Request(request, _) => Overloaded(Box::new(request)),
             _ => unreachable!("the message that was not sent is the one given"),
         })
+    }
+
+    fn answer_from_view(&self, request: &ControlRequest) -> Option<ControlResponse> {
+        let begun = Instant::now();
+        let core = self.shared.core.upgrade().filter(|_| !self.shared.under_way.is_closed())?;
+        let response = api::from_view(&core, request)?;
+        core.figures.answered(request.op.dialect(), response.status, begun.elapsed());
+        Some(response)
     }
 
     /// The current view.
@@ -164,7 +182,7 @@ impl ControlHandle {
         let _ = self.shared.messages.send(Message::Stop);
     }
 
-    /// Stops the core and waits for its thread. Do not call this on the control thread.
+    /// Stops the core and waits for its threads. Do not call this on one of them.
     pub fn join(&self) {
         self.stop();
         let thread = self.shared.thread.lock().take();
@@ -175,7 +193,7 @@ impl ControlHandle {
         }
     }
 
-    /// Sends a call to the control thread and waits for the answer.
+    /// Sends a call to the workers and waits for the answer.
     fn call<T: Send + 'static>(
         &self,
         call: Call,

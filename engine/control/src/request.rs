@@ -18,6 +18,16 @@ pub enum ControlOp {
     S3(Box<S3Op>),
 }
 
+impl ControlOp {
+    /// The API's name in metrics.
+    pub(crate) fn dialect(&self) -> &'static str {
+        match self {
+            Self::Ais(_) => "ais",
+            Self::S3(_) => "s3",
+        }
+    }
+}
+
 /// A complete and authorized request that is not an object transfer.
 #[derive(Debug)]
 pub struct ControlRequest {

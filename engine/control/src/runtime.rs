@@ -3,10 +3,15 @@
 //! choices.
 
 use std::future::Future;
+use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 
+use crate::ControlError;
 #[cfg(test)]
 use crate::sim::World;
 
@@ -62,7 +67,7 @@ pub(crate) async fn timeout<F: Future>(time: Duration, future: F) -> Result<F::O
     tokio::time::timeout(time, future).await.map_err(|_| Late)
 }
 
-/// Starts a background task. It ends with the process.
+/// Starts a background task on the caller's runtime. It ends with the process.
 pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     #[cfg(test)]
     if let Some(world) = World::here() {
@@ -72,7 +77,44 @@ pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     drop(tokio::spawn(task.boxed()));
 }
 
-/// Runs long work away from the caller's thread. An error means that the worker panicked.
+/// The thread that runs Raft and the keepalives. In the simulation it is the only thread.
+#[derive(Clone)]
+pub(crate) struct ControlThread {
+    id: ThreadId,
+    /// `None` in the simulation.
+    runtime: Option<Handle>,
+}
+
+impl ControlThread {
+    /// The calling thread.
+    pub(crate) fn this() -> Self {
+        Self { id: thread::current().id(), runtime: Handle::try_current().ok() }
+    }
+
+    /// Whether the caller runs on this thread.
+    pub(crate) fn is_current(&self) -> bool {
+        self.id == thread::current().id()
+    }
+
+    /// Runs `work` on this thread. The work ends if its caller stops waiting, and its panic becomes the caller's.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: BoxFuture<'static, T>,
+    ) -> Result<T, ControlError> {
+        let Some(runtime) = self.runtime.as_ref().filter(|_| !self.is_current()) else {
+            return Ok(work.await);
+        };
+        let mut task = JoinSet::new();
+        task.spawn_on(work, runtime);
+        match task.join_next().await {
+            Some(Ok(result)) => Ok(result),
+            Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            _ => Err(ControlError::Stopped),
+        }
+    }
+}
+
+/// Runs long or blocking work on a thread that runs no tasks. An error means that the work panicked.
 pub(crate) async fn on_worker<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, String> {

@@ -1,17 +1,24 @@
-//! The control thread: starts Raft, answers the requests that shards submit, and shuts down cleanly.
+//! The threads of the control core: starts Raft, answers the requests that shards submit, and shuts down cleanly.
+//!
+//! | threads | run |
+//! |---|---|
+//! | `control` | Raft, keepalives and leases, with their connections |
+//! | `control-state` | Raft's blocking work: redb, and applying the log |
+//! | `control-worker` | everything that grows with the users' work: requests, listings, jobs |
+//!
+//! [Decision 73](../../../docs/decisions/0073-control-workers.md) has the reasons.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
-use nix::unistd::Pid;
 use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use weir_auth::{IntraTls, PeerVerifier};
+use weir_threads::Place;
 use weir_types::limits::CONTROL_QUEUE_MAX;
 
 use crate::core::Core;
@@ -20,16 +27,16 @@ use crate::raft::db::Db;
 use crate::raft::history::begin_term;
 use crate::raft::node::{RaftNode, identity};
 use crate::removal::Removals;
-use crate::{
-    Backend, ControlConfig, ControlError, ControlHandle, ControlOp, ControlRequest, Identity, api, peers,
-};
+use crate::{Backend, ControlConfig, ControlError, ControlHandle, ControlRequest, Identity, api, peers};
 
-/// Size of the thread's stack. Without optimisation, each arm of a router reserves its own stack space for
+/// Size of a worker's stack. Without optimisation, each arm of a router reserves its own stack space for
 /// its future, and the total exceeds the default of 2 MiB. Pages that are never touched cost nothing.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Maximum number of worker threads of the control core, for redb, merges of listings, and encodings.
-const WORKERS_MAX: usize = 8;
+/// Threads for Raft's blocking work. The workers have at least as many for theirs.
+const BLOCKING_MAX: usize = 8;
+/// Threads for long or blocking work, for each worker. With one worker for four cores, they can use all cores.
+const BLOCKING_OF_WORKER: usize = 4;
 /// How long a shutdown waits for requests in progress, in seconds.
 const STOP_SECONDS_MAX: u64 = 10;
 
@@ -42,7 +49,7 @@ impl Control {
     /// the same directory.
     pub fn identity(config: &ControlConfig) -> Result<Identity, ControlError> {
         let db = Db::open(&config.state_dir)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = Builder::new_current_thread().enable_all().build();
         runtime.map_err(|e| ControlError::Thread(e.to_string()))?.block_on(identity(&db, config))
     }
 
@@ -52,66 +59,64 @@ impl Control {
         let (ready, started) = std::sync::mpsc::sync_channel(1);
         let (messages, incoming) = mpsc::unbounded_channel();
         let under_way = Arc::new(Semaphore::new(CONTROL_QUEUE_MAX));
-        let everywhere = sched_getaffinity(Pid::from_raw(0)).ok();
         let permits = under_way.clone();
         let program = move || {
-            let result = pin(config.cpu).and_then(|()| runtime(everywhere)).and_then(|runtime| {
-                let core = runtime.block_on(prepare(config, backend))?;
-                Ok((runtime, core))
+            let result = runtimes(config.sizes.control_workers).and_then(|(control, workers)| {
+                let core = control.block_on(prepare(config, backend, workers.handle()))?;
+                Ok((control, workers, core))
             });
             match result {
-                Ok((runtime, core)) => {
+                Ok((control, workers, core)) => {
                     let first = (core.raft.published().views().cloned(), core.raft.lease().clone());
                     // `start` waits for this message. If the receiver is gone, the sender of `incoming` is
                     // gone too, and `serve` ends at once.
-                    let _ = ready.send(Ok((core.identity().clone(), first)));
-                    runtime.block_on(serve(core, incoming, permits));
-                    runtime.shutdown_timeout(Duration::from_secs(STOP_SECONDS_MAX));
+                    let _ = ready.send(Ok((core.identity().clone(), first, Arc::downgrade(&core))));
+                    if let Err(error) = control.block_on(workers.spawn(serve(core, incoming, permits))) {
+                        tracing::error!("the control core has stopped, restart this node: {error}");
+                    }
+                    // The workers go first, because their tasks wait for those of the control thread.
+                    workers.shutdown_timeout(Duration::from_secs(STOP_SECONDS_MAX));
+                    control.shutdown_timeout(Duration::from_secs(STOP_SECONDS_MAX));
                 }
                 Err(e) => {
                     let _ = ready.send(Err(e));
                 }
             }
         };
-        let thread = thread::Builder::new()
-            .name("control".into())
-            .stack_size(STACK_BYTES)
-            .spawn(program)
+        let thread = weir_threads::spawn("control", Place::Control, program)
             .map_err(|e| ControlError::Thread(e.to_string()))?;
         let died = |_| ControlError::Thread("it ended while starting".into());
-        let (identity, (views, lease)) = started.recv().map_err(died)??;
+        let (identity, (views, lease), core) = started.recv().map_err(died)??;
         let views = views.ok_or_else(|| ControlError::NoAgreement("no view after start".into()))?;
         let thread = Mutex::new(Some(thread));
-        Ok(ControlHandle { shared: Arc::new(Shared { messages, under_way, views, lease, identity, thread }) })
+        let shared = Shared { messages, under_way, views, lease, identity, core, thread };
+        Ok(ControlHandle { shared: Arc::new(shared) })
     }
 }
 
-fn pin(cpu: Option<usize>) -> Result<(), ControlError> {
-    let Some(cpu) = cpu else { return Ok(()) };
-    let failed = |e: nix::Error| ControlError::Thread(format!("pinning to CPU {cpu}: {e}"));
-    let mut set = CpuSet::new();
-    set.set(cpu).map_err(failed)?;
-    sched_setaffinity(Pid::from_raw(0), &set).map_err(failed)
+/// Creates the runtime of the control thread, and that of the workers.
+fn runtimes(workers: usize) -> Result<(Runtime, Runtime), ControlError> {
+    let build = |builder: &mut Builder| {
+        let built = builder.enable_all().on_thread_start(|| Place::Service.enter()).build();
+        built.map_err(|e| ControlError::Thread(e.to_string()))
+    };
+    let control =
+        build(Builder::new_current_thread().thread_name("control-state").max_blocking_threads(BLOCKING_MAX))?;
+    let workers = build(
+        Builder::new_multi_thread()
+            .thread_name("control-worker")
+            .thread_stack_size(STACK_BYTES)
+            .worker_threads(workers.max(1))
+            .max_blocking_threads(BLOCKING_MAX.max(workers * BLOCKING_OF_WORKER)),
+    )?;
+    Ok((control, workers))
 }
 
-/// Creates the runtime. Its workers would inherit this thread's single CPU, so they are allowed on all CPUs
-/// of the process (`everywhere`).
-fn runtime(everywhere: Option<CpuSet>) -> Result<tokio::runtime::Runtime, ControlError> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .max_blocking_threads(WORKERS_MAX)
-        .thread_name("control-worker")
-        .on_thread_start(move || {
-            if let Some(set) = &everywhere {
-                // If this fails, the worker stays on one CPU: slower, but correct.
-                let _ = sched_setaffinity(Pid::from_raw(0), set);
-            }
-        })
-        .build()
-        .map_err(|e| ControlError::Thread(e.to_string()))
-}
-
-async fn prepare(config: ControlConfig, backend: Arc<dyn Backend>) -> Result<Arc<Core>, ControlError> {
+async fn prepare(
+    config: ControlConfig,
+    backend: Arc<dyn Backend>,
+    workers: &Handle,
+) -> Result<Arc<Core>, ControlError> {
     let db = Db::open(&config.state_dir)?;
     let identity = identity(&db, &config).await?;
     begin_term(&db, &identity, &config).await?;
@@ -124,7 +129,7 @@ async fn prepare(config: ControlConfig, backend: Arc<dyn Backend>) -> Result<Arc
         removals: removals.clone(),
         core: link.clone(),
     };
-    let settled = match begin_company(&raft, &config, hub).await {
+    let settled = match begin_company(&raft, &config, hub, workers).await {
         Ok(()) => raft.settle(&config, crate::now_ns()).await,
         failed => failed,
     };
@@ -132,7 +137,11 @@ async fn prepare(config: ControlConfig, backend: Arc<dyn Backend>) -> Result<Arc
         raft.shutdown().await;
         return Err(error);
     }
-    let core = Core::begin(raft, backend, removals, link, config);
+    let core = {
+        // The core starts its background work on the current runtime.
+        let _workers = workers.enter();
+        Core::begin(raft, backend, removals, link, config)
+    };
     if core.raft.peers_state().is_none() {
         core.end_removals().await?;
     }
@@ -145,6 +154,7 @@ async fn begin_company(
     raft: &RaftNode,
     config: &ControlConfig,
     hub: peers::PeerService,
+    workers: &Handle,
 ) -> Result<(), ControlError> {
     let Some(peers_config) = &config.peers else { return Ok(()) };
     let identity = raft.identity();
@@ -154,7 +164,8 @@ async fn begin_company(
     tokio::spawn(raft.clone().stop_if_outdated(hub.backend.clone()));
     tokio::spawn(raft.clone().await_restored_leader());
     tokio::spawn(raft.clone().sync_commits_forever());
-    tokio::spawn(peers::serve(listener, verifier, raft.published().peer_tls(peers_config), hub));
+    let tls = raft.published().peer_tls(peers_config);
+    tokio::spawn(peers::serve(listener, verifier, tls, hub, workers.clone()));
     // A cluster that never encrypts writes no keys to its log, so versions without support for keys can read the log.
     let own = peers_config.tls.as_ref().filter(|(_, mode)| *mode != IntraTls::Off);
     tokio::spawn(raft.clone().publish_key_forever(own.map(|(key, _)| key.public())));
@@ -207,10 +218,7 @@ async fn answer(
 ) {
     let begun = Instant::now();
     let ControlRequest { op, head, body, grant, peer, request_id, reply } = request;
-    let dialect = match &op {
-        ControlOp::Ais(_) => "ais",
-        ControlOp::S3(_) => "s3",
-    };
+    let dialect = op.dialect();
     let under_way = CONTROL_QUEUE_MAX - permits.available_permits().min(CONTROL_QUEUE_MAX);
     let asked = api::Asked { head: head.head(), body, grant, peer, request_id: &request_id, under_way };
     let answered = AssertUnwindSafe(api::answer(&core, op, asked)).catch_unwind().await;

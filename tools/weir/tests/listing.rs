@@ -4,6 +4,7 @@ mod nodes;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use nodes::{Answer, Cluster, until};
 use serde_json::Value;
@@ -224,4 +225,57 @@ fn acknowledged_names_are_listed_after_a_restart() {
             }
         }
     });
+}
+
+/// Runs `work`. Returns the CPU time of all control threads, that of all threads, and the time that has passed.
+fn measured(cluster: &Cluster, work: impl FnOnce()) -> [f64; 3] {
+    let of =
+        |counts: fn(&str) -> bool| cluster.nodes.iter().map(|node| node.cpu_ns(counts)).sum::<u64>() as f64;
+    let read = || (of(|name| name == "control"), of(|_| true));
+    let (before, begun) = (read(), Instant::now());
+    work();
+    let after = read();
+    [after.0 - before.0, after.1 - before.1, begun.elapsed().as_secs_f64()]
+}
+
+#[test]
+fn a_flood_of_puts_and_listings_costs_no_lease_and_leaves_the_control_threads_alone() {
+    const CLIENTS: usize = 48;
+    // Longer than a lease. A node without one refuses PUTs, and marks its other answers as stale.
+    let flood_time = Duration::from_secs(if std::env::var_os("WEIR_NIGHT").is_some() { 60 } else { 5 });
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::prepare(dir.path(), 1, 2, false, &["mp2"]);
+    for node in &mut cluster.nodes {
+        node.shards = 8;
+        node.start();
+    }
+    cluster.agreed(None);
+    cluster.create(0, "bkt");
+    let served = |node: usize, line: &str, body: &[u8]| {
+        let answer = cluster.of(node % 3, line, &[], body);
+        assert_eq!((answer.status, answer.field("weir-stale")), (200, None), "{line}: {}", answer.text());
+        answer
+    };
+    let all = names();
+    for (i, name) in all.iter().enumerate() {
+        served(i, &format!("PUT /s3/bkt/{name}"), b"x");
+    }
+    // Heartbeats cost the same with and without clients, and a loaded host serves fewer clients between them.
+    let [idle, _, idle_seconds] = measured(&cluster, || std::thread::sleep(Duration::from_secs(1)));
+    let [control, total, seconds] = measured(&cluster, || {
+        let begun = Instant::now();
+        let client = |client: usize| {
+            for round in (0..).take_while(|_| begun.elapsed() < flood_time) {
+                served(client + round, &format!("PUT /s3/bkt/z/{client}/{round}"), b"x");
+                let page = served(client + round, &format!("GET /s3/bkt?list-type=2&max-keys={NAMES}"), b"");
+                assert_eq!(all_of(&page, "Key"), of(&all));
+            }
+        };
+        std::thread::scope(|scope| (0..CLIENTS).for_each(|i| drop(scope.spawn(move || client(i)))));
+    });
+    let heartbeats = idle / idle_seconds * seconds;
+    let figures =
+        format!("control threads {control} ns, heartbeats alone {heartbeats:.0} ns, all threads {total} ns");
+    eprintln!("{figures}");
+    assert!(control > 0.0 && control <= 2.0 * heartbeats + 0.02 * total, "{figures}");
 }

@@ -16,11 +16,11 @@ pub(crate) use ais::{told, told_change};
 use bytes::Bytes;
 use weir_auth::{Grant, Principal};
 use weir_cluster::BucketProps;
-use weir_http::Head;
+use weir_http::{Head, Method};
 use weir_types::Access;
 
 use crate::core::Core;
-use crate::{ControlOp, ControlResponse, page};
+use crate::{ControlOp, ControlRequest, ControlResponse, page};
 
 /// The parts of a request besides its operation.
 pub(crate) struct Asked<'r> {
@@ -41,6 +41,19 @@ pub(crate) async fn answer(core: &std::sync::Arc<Core>, op: ControlOp, asked: As
     match op {
         ControlOp::Ais(op) => ais::answer(core, *op, &asked).await,
         ControlOp::S3(op) => s3::answer(core, *op, &asked).await,
+    }
+}
+
+/// Answers the permitted HEAD of a known bucket, without waiting and without a runtime. Many clients send one before
+/// each transfer. `None` for every other request: [`answer`] takes it, and makes the errors.
+pub(crate) fn from_view(core: &Core, request: &ControlRequest) -> Option<ControlResponse> {
+    let ControlRequest { op, head, body, grant, .. } = request;
+    if head.head().method != Method::Head || !body.is_empty() {
+        return None;
+    }
+    match op {
+        ControlOp::Ais(op) => ais::from_view(core, op, grant),
+        ControlOp::S3(op) => s3::from_view(core, op, grant),
     }
 }
 

@@ -28,8 +28,13 @@ const AGREE_MAX: Duration = Duration::from_secs(4);
 
 impl RaftNode {
     /// Commits the command through the leader, wherever it is. When this resolves, every live node has
-    /// applied the command, this node included.
+    /// applied the command, this node included. Any thread may call this.
     pub(crate) async fn propose(&self, command: Command) -> Result<Applied, ControlError> {
+        let node = self.clone();
+        self.thread().run(Box::pin(async move { node.propose_here(command).await })).await?
+    }
+
+    async fn propose_here(&self, command: Command) -> Result<Applied, ControlError> {
         let Some(peers_state) = self.peers_state() else { return self.write(command).await };
         let begin = runtime::now();
         loop {

@@ -32,10 +32,10 @@ impl RaftNode {
     /// Whether this process leads, as far as it knows. Also creates its table of the other processes when a
     /// term begins, and drops the table when the leadership ends.
     pub(crate) fn leads(&self) -> bool {
-        let term = self.term_led();
-        let Some(peers_state) = self.peers_state() else { return term.is_some() };
+        let Some(peers_state) = self.peers_state() else { return self.term_led().is_some() };
+        // Workers ask too. A term that was read before the lock could drop the table of a later term.
         let mut leading = peers_state.leading.lock();
-        match term {
+        match self.term_led() {
             None => *leading = None,
             Some(term) if leading.as_ref().is_none_or(|l| l.term != term) => {
                 *leading = Some(LeaderState::new(term, self.progress().last_log, runtime::now()));

@@ -27,6 +27,11 @@ const STAND_LOOK: Duration = Duration::from_millis(20);
 impl RaftNode {
     /// Makes `gateway` the leader. Works on every node: a follower forwards the request to the leader.
     pub(crate) async fn set_primary(&self, gateway: &NodeId) -> Result<(), ControlError> {
+        let (node, gateway) = (self.clone(), gateway.clone());
+        self.thread().run(Box::pin(async move { node.set_primary_here(&gateway).await })).await?
+    }
+
+    async fn set_primary_here(&self, gateway: &NodeId) -> Result<(), ControlError> {
         if self.view()?.smap.targets.contains_key(gateway) {
             let what = format!("{gateway} is a target: only a gateway can lead");
             return Err(crate::Refused::Invalid(what).into());

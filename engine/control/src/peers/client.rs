@@ -14,14 +14,18 @@ use super::connector::Connector;
 use super::{PATH, PeerAnswer, PeerCall, now_ms};
 use crate::runtime;
 
-/// Number of idle connections kept to each node.
+/// Number of idle connections kept to each node for Raft and leases.
 const IDLE_MAX: usize = 8;
+/// Number of idle connections kept to each node for work. Each new one costs that node's control thread a handshake.
+const WORK_IDLE_MAX: usize = 32;
 /// How long an idle connection is kept, in seconds.
 const IDLE_SECONDS_MAX: u64 = 30;
 
 /// The client for requests to other nodes. It stores no addresses: each call has its own.
 pub(crate) struct Peers {
-    client: Client<Connector, Full<Bytes>>,
+    /// A connection runs on the runtime that opened it. So two pools keep the keepalives away from the workers.
+    agreement: Client<Connector, Full<Bytes>>,
+    work: Client<Connector, Full<Bytes>>,
     key: PeerKey,
     cluster: String,
     from: String,
@@ -30,12 +34,16 @@ pub(crate) struct Peers {
 impl Peers {
     /// A client for the node `from` of `cluster`.
     pub(crate) fn new(key: PeerKey, tls: Option<PeerTls>, cluster: &str, from: &str) -> Self {
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(Duration::from_secs(IDLE_SECONDS_MAX))
-            .pool_max_idle_per_host(IDLE_MAX)
-            .build(Connector::new(tls));
-        Self { client, key, cluster: cluster.into(), from: from.into() }
+        let connector = Connector::new(tls);
+        let pool = |idle_max| {
+            Client::builder(TokioExecutor::new())
+                .pool_timer(TokioTimer::new())
+                .pool_idle_timeout(Duration::from_secs(IDLE_SECONDS_MAX))
+                .pool_max_idle_per_host(idle_max)
+                .build(connector.clone())
+        };
+        let (agreement, work) = (pool(IDLE_MAX), pool(WORK_IDLE_MAX));
+        Self { agreement, work, key, cluster: cluster.into(), from: from.into() }
     }
 
     /// A client for a node that has not joined a cluster yet. It can only ask other nodes for their cluster's UUID.
@@ -81,7 +89,8 @@ impl Peers {
             .header(PEER_HEADER, &proof)
             .body(Full::new(Bytes::from(body)))
             .map_err(|e| PeerError::Unreachable(at(&e)))?;
-        let response = self.client.request(request).await.map_err(|e| match reason(&e) {
+        let pool = if call.is_agreement() { &self.agreement } else { &self.work };
+        let response = pool.request(request).await.map_err(|e| match reason(&e) {
             why if why.is::<PeerDenied>() => PeerError::Refused(at(&why)),
             why if e.is_connect() => PeerError::Unreachable(at(&why)),
             why => PeerError::Failed(at(&why)),

@@ -9,6 +9,7 @@ mod client;
 mod connector;
 mod refusals;
 mod server;
+mod socket;
 mod wire;
 
 pub(crate) use answer::{CoreLink, PeerService};
@@ -18,6 +19,25 @@ pub(crate) use wire::{Keepalive, KeepaliveAnswer, Part, PeerAnswer, PeerCall, Pr
 
 /// The URL path of all requests between nodes.
 const PATH: &str = "/weir/peer";
+
+impl PeerCall {
+    /// Whether the request belongs to Raft or to the leases. The control threads send and answer these requests. All
+    /// others are *work*: the workers send and answer them, on connections of their own.
+    fn is_agreement(&self) -> bool {
+        matches!(
+            self,
+            Self::Who
+                | Self::Append(_)
+                | Self::Vote(_)
+                | Self::Snapshot(_)
+                | Self::Keepalive(_)
+                | Self::Propose(_)
+                | Self::Applied { .. }
+                | Self::Elect
+                | Self::Lead { .. }
+        )
+    }
+}
 
 /// Milliseconds since 1970, for the proofs.
 fn now_ms() -> u64 {

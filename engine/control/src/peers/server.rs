@@ -1,22 +1,29 @@
 //! The listener for requests of other nodes.
+//!
+//! The control thread accepts every connection. A connection moves to the workers at its first request for work, and
+//! then counts against another limit. So no amount of work keeps a keepalive waiting.
 
 use std::convert::Infallible;
 use std::error::Error;
+use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use weir_auth::{NodeCertificate, PEER_HEADER, PeerDenied, PeerTls, PeerVerifier};
@@ -25,6 +32,7 @@ use weir_types::limits::{
 };
 
 use super::refusals::Refusals;
+use super::socket::Socket;
 use super::{PATH, PeerAnswer, PeerCall, PeerService, now_ms};
 use crate::ControlError;
 use crate::raft::command::Command;
@@ -32,6 +40,8 @@ use crate::raft::command::Command;
 /// How long an open connection may take to send a request's head, in seconds. It is long because peers keep
 /// idle connections.
 const HEAD_SECONDS_MAX: u64 = 60;
+/// Connections that the workers serve, beyond those of the control thread.
+const PEER_WORK_CONNECTIONS_MAX: usize = 4096;
 
 /// Opens the listener at startup, so that an address in use is reported as a startup error.
 pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, ControlError> {
@@ -52,7 +62,13 @@ struct Server {
     tls: Option<PeerTls>,
     hub: PeerService,
     refusals: Refusals,
+    workers: Handle,
+    /// One permit for each connection that the workers may serve.
+    work_room: Arc<Semaphore>,
 }
+
+/// A connection's permit to be served by the workers. It is empty until the first request for work.
+type WorkPermit = OnceLock<OwnedSemaphorePermit>;
 
 /// Serves peers until the future is dropped.
 pub(crate) async fn serve(
@@ -60,8 +76,10 @@ pub(crate) async fn serve(
     verifier: PeerVerifier,
     tls: Option<PeerTls>,
     hub: PeerService,
+    workers: Handle,
 ) {
-    let server = Arc::new(Server { verifier, tls, hub, refusals: Refusals::default() });
+    let work_room = Arc::new(Semaphore::new(PEER_WORK_CONNECTIONS_MAX));
+    let server = Arc::new(Server { verifier, tls, hub, refusals: Refusals::default(), workers, work_room });
     let room = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
     // The semaphore is never closed.
     while let Ok(permit) = room.clone().acquire_owned().await {
@@ -76,9 +94,7 @@ pub(crate) async fn serve(
         };
         let server = server.clone();
         tokio::spawn(async move {
-            if let Err(error) = server.connection(socket).await {
-                tracing::debug!("a peer's connection ended: {error}");
-            }
+            server.until_work(socket).await;
             drop(permit);
         });
     }
@@ -91,11 +107,66 @@ fn forbidden(why: impl ToString) -> Refusal {
 }
 
 impl Server {
-    async fn connection(&self, socket: TcpStream) -> Result<(), Box<dyn Error + Send + Sync>> {
+    /// Serves a connection until it ends, or until it asks for work. The workers serve the rest.
+    async fn until_work(self: Arc<Self>, socket: TcpStream) {
+        let work = Arc::new(WorkPermit::new());
+        let (server, permit) = (self.clone(), work.clone());
+        let mut connection = async move {
+            if let Err(error) = server.connection(socket, &permit).await {
+                tracing::debug!("a peer's connection ended: {error}");
+            }
+        }
+        .boxed();
+        let moves = poll_fn(|cx| match connection.poll_unpin(cx) {
+            Poll::Ready(()) => Poll::Ready(false),
+            Poll::Pending if work.get().is_some() => Poll::Ready(true),
+            Poll::Pending => Poll::Pending,
+        });
+        if moves.await {
+            self.workers.spawn(connection);
+        }
+    }
+
+    /// Resolves once the connection has moved to the workers.
+    async fn move_to_workers(&self, work: &WorkPermit) -> Result<(), Refusal> {
+        if work.get().is_none() {
+            let permit = self.work_room.clone().try_acquire_owned().map_err(|_| {
+                let why =
+                    format!("it serves {PEER_WORK_CONNECTIONS_MAX} connections of nodes already: try again");
+                (StatusCode::SERVICE_UNAVAILABLE, why)
+            })?;
+            work.get_or_init(|| permit);
+        }
+        while self.hub.raft.thread().is_current() {
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Answers a request of Raft or about leases on the control thread. A node of an earlier version may send it on a
+    /// connection that has moved.
+    async fn agree(&self, call: PeerCall) -> Result<PeerAnswer, Refusal> {
+        let hub = self.hub.clone();
+        let answer = async move {
+            match hub.raft.other_history(&call) {
+                Some(why) => PeerAnswer::Failed(why),
+                None => hub.answer(call).await,
+            }
+        };
+        let answer = self.hub.raft.thread().run(answer.boxed()).await;
+        answer.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+    }
+
+    async fn connection(
+        &self,
+        socket: TcpStream,
+        work: &WorkPermit,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
         // If this fails, the connection is slower, but correct.
         let _ = socket.set_nodelay(true);
         let (within, mut first) = (Duration::from_secs(HEAD_SECONDS_MAX), [0]);
         timeout(within, socket.peek(&mut first)).await??;
+        let socket = Socket::new(socket, self.hub.raft.thread().clone());
         let (stream, other) = match self.tls.as_ref().filter(|_| first == [TLS_HANDSHAKE]) {
             None => (Box::new(socket) as Box<dyn Stream>, None),
             Some(tls) => {
@@ -106,7 +177,8 @@ impl Server {
                 (Box::new(stream) as _, Some(other))
             }
         };
-        let service = service_fn(|request| self.answer(other.as_ref(), request).map(Ok::<_, Infallible>));
+        let service =
+            service_fn(|request| self.answer(other.as_ref(), work, request).map(Ok::<_, Infallible>));
         let served = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(within)
@@ -126,20 +198,26 @@ impl Server {
     async fn answer(
         &self,
         other: Option<&NodeCertificate>,
+        work: &WorkPermit,
         request: Request<Incoming>,
     ) -> Response<Full<Bytes>> {
         let proof = request.headers().get(PEER_HEADER).and_then(|v| v.to_str().ok()).unwrap_or("").to_owned();
-        let (status, body) = self.served(other, &proof, request).await.unwrap_or_else(|(status, why)| {
-            if status == StatusCode::FORBIDDEN {
-                self.note_refusal(&why);
-            }
-            (status, why.into_bytes())
-        });
+        let (status, body) =
+            self.served(other, work, &proof, request).await.unwrap_or_else(|(status, why)| {
+                if status == StatusCode::FORBIDDEN {
+                    self.note_refusal(&why);
+                }
+                (status, why.into_bytes())
+            });
         let signed = self.verifier.key().sign_answer(&proof, status.as_u16(), &body);
         let mut response = Response::new(Full::new(Bytes::from(body)));
         *response.status_mut() = status;
         if let Ok(value) = signed.parse() {
             response.headers_mut().insert(PEER_HEADER, value);
+        }
+        if status == StatusCode::SERVICE_UNAVAILABLE {
+            // An idle connection would keep its room on the control thread.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
     }
@@ -147,6 +225,7 @@ impl Server {
     async fn served(
         &self,
         other: Option<&NodeCertificate>,
+        work: &WorkPermit,
         proof: &str,
         request: Request<Incoming>,
     ) -> Result<(StatusCode, Vec<u8>), Refusal> {
@@ -170,9 +249,11 @@ impl Server {
         } else if !matches!(call, PeerCall::Who) {
             return Err(forbidden(format!("{}: expected a member of the cluster", call.name())));
         }
-        let answer = match self.hub.raft.other_history(&call) {
-            Some(why) => PeerAnswer::Failed(why),
-            None => self.hub.answer(call).await,
+        let answer = if call.is_agreement() {
+            self.agree(call).await?
+        } else {
+            self.move_to_workers(work).await?;
+            self.hub.answer(call).await
         };
         let body = postcard::to_stdvec(&answer).map_err(|e| bad(format!("answer to a node: {e}")))?;
         Ok((StatusCode::OK, body))

@@ -80,12 +80,15 @@ impl Published {
             #[cfg(debug_assertions)]
             Some(views) if self.lateness().is_some() => {
                 let (views, late) = (views.clone(), self.lateness().unwrap_or_default());
-                std::thread::spawn(move || {
+                let started = weir_threads::spawn("late-view", weir_threads::Place::Service, move || {
                     std::thread::sleep(late);
                     if views.load().index < view.index {
                         views.store(view);
                     }
                 });
+                if let Err(error) = started {
+                    tracing::error!("a late view is not published: {error}");
+                }
             }
             Some(views) => views.store(view),
             None => {

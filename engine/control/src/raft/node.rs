@@ -20,6 +20,7 @@ use super::recovery::PROCEDURE;
 use super::types::{Peer, Raft, RaftId};
 use crate::members::{self, PeersState};
 use crate::peers::Peers;
+use crate::runtime::ControlThread;
 use crate::users::Follower;
 use crate::{ControlConfig, ControlError, Identity, runtime};
 
@@ -45,6 +46,7 @@ pub(crate) struct RaftNode {
     pub(super) is_salvaged: bool,
     /// The other processes; `None` if the cluster is this process alone and always will be.
     peers_state: Option<Arc<PeersState>>,
+    thread: ControlThread,
 }
 
 /// Loads the stored identity, or creates it at the first start. IDs in the configuration must match the
@@ -95,8 +97,8 @@ pub(super) fn state_error(config: &ControlConfig, error: &DbError) -> ControlErr
 }
 
 impl RaftNode {
-    /// Starts Raft over `db`. In a cluster of several processes, this member takes part as soon as the
-    /// listener passes it the messages of the other members.
+    /// Starts Raft over `db`, on the calling thread. In a cluster of several processes, this member takes part
+    /// as soon as the listener passes it the messages of the other members.
     pub(crate) async fn begin(
         db: Db,
         identity: Identity,
@@ -132,7 +134,18 @@ impl RaftNode {
         let raft = raft.await.map_err(agreement)?;
         let begin = runtime::now();
         let lease = if peers_state.is_none() { Lease::forever(begin) } else { Lease::none(begin) };
-        Ok(Self { raft, published, lease, identity, id: id.digest(), joins, is_salvaged, peers_state })
+        let thread = ControlThread::this();
+        Ok(Self {
+            raft,
+            published,
+            lease,
+            identity,
+            id: id.digest(),
+            joins,
+            is_salvaged,
+            peers_state,
+            thread,
+        })
     }
 
     /// Starts this process's background work: keepalives, and the leader's periodic work while it leads.
@@ -259,6 +272,11 @@ impl RaftNode {
     /// The other processes; `None` if the cluster is this process alone.
     pub(crate) fn peers_state(&self) -> Option<&Arc<PeersState>> {
         self.peers_state.as_ref()
+    }
+
+    /// The thread that runs this member.
+    pub(crate) fn thread(&self) -> &ControlThread {
+        &self.thread
     }
 
     /// This process's number in Raft.

@@ -104,6 +104,8 @@ pub(crate) struct Node {
     arguments: Vec<String>,
     /// The program that runs as this node, from the next start on.
     pub(crate) program: PathBuf,
+    /// The number of its shards, from the next start on.
+    pub(crate) shards: usize,
     pub(crate) port: u16,
     pub(crate) child: Option<Child>,
 }
@@ -136,7 +138,7 @@ impl Node {
         if settings.exists() {
             arguments.extend(["--config".into(), settings.display().to_string()]);
         }
-        Self { dir, arguments, program: WEIR.into(), port: ports[0], child: None }
+        Self { dir, arguments, program: WEIR.into(), shards: 1, port: ports[0], child: None }
     }
 
     /// Makes the node demand a token, and write an audit log. All nodes have the same token key.
@@ -156,7 +158,8 @@ impl Node {
 
     fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
-        command.args(["serve", "--no-pin", "--buffers", "128", "--shards", "1", "--log", "error", "--dir"]);
+        command.args(["serve", "--no-pin", "--buffers", "128", "--shards", &self.shards.to_string()]);
+        command.args(["--log", "error", "--dir"]);
         command.arg(self.dir.join("node")).args(&self.arguments).stdin(Stdio::null());
         command
     }
@@ -200,6 +203,17 @@ impl Node {
             // One thread receives the signal and stops the others, so they keep running until that thread is scheduled.
             until("it stands still", || threads_states(&id).iter().all(|s| *s == 'T').then_some(()));
         }
+    }
+
+    /// The CPU time in nanoseconds of the running threads whose names `counts` accepts.
+    pub(crate) fn cpu_ns(&self, counts: impl Fn(&str) -> bool) -> u64 {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.child.as_ref().unwrap().id())).unwrap();
+        let times = threads.flatten().filter_map(|thread| {
+            let read = |file: &str| fs::read_to_string(thread.path().join(file)).ok();
+            read("comm").filter(|name| counts(name.trim_end()))?;
+            read("schedstat")?.split(' ').next()?.parse::<u64>().ok()
+        });
+        times.sum()
     }
 
     /// The lines of the audit log.

@@ -35,6 +35,7 @@ use weir_ais::{
     AisError, AisOp, BucketGet, BucketPost, BucketPut, BucketQuery, CONTENT_JSON, ObjectsPost, UsersOrder,
     Where,
 };
+use weir_auth::Grant;
 use weir_cluster::BucketInfo;
 use weir_http::{Method, percent_decode};
 use weir_types::{Access, Bucket};
@@ -58,6 +59,16 @@ type Answer = Result<ControlResponse, AisError>;
 /// Answers one request.
 pub(crate) async fn answer(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> ControlResponse {
     served(core, op, asked).await.unwrap_or_else(|e| error_response(core, &e, asked))
+}
+
+/// Answers the permitted HEAD of a known bucket.
+pub(crate) fn from_view(core: &Core, op: &AisOp, grant: &Grant) -> Option<ControlResponse> {
+    let AisOp::BucketHead { bucket, summary: None, .. } = op else { return None };
+    let (view, mut bucket) = (core.view().ok()?, bucket.clone());
+    view.use_alias(&mut bucket.namespace);
+    let _permit = grant.require(Access::HEAD_BUCKET, &bucket).ok()?;
+    let info = view.bmd.get(&bucket).filter(|info| mask_allows(&info.props, Access::HEAD_BUCKET, grant))?;
+    Some(bucket::with_props(ControlResponse::new(200), &bucket, info))
 }
 
 async fn served(core: &Arc<Core>, op: AisOp, asked: &Asked<'_>) -> Answer {

@@ -7,7 +7,7 @@ mod list;
 
 use std::sync::Arc;
 
-use weir_auth::{Denied, Permit};
+use weir_auth::{Denied, Grant, Permit};
 use weir_cluster::BucketInfo;
 use weir_s3::render::CONTENT_TYPE;
 use weir_s3::{BucketOp, S3Code, S3Error, S3Op, documents, render};
@@ -32,6 +32,20 @@ pub(crate) async fn answer(core: &Arc<Core>, op: S3Op, asked: &Asked<'_>) -> Con
     answered.unwrap_or_else(|e| error_response(core, &e, asked))
 }
 
+/// Answers the permitted HeadBucket of a known bucket.
+pub(crate) fn from_view(core: &Core, op: &S3Op, grant: &Grant) -> Option<ControlResponse> {
+    let S3Op::Bucket { bucket: name, op: op @ BucketOp::Head } = op else { return None };
+    let view = core.view().ok()?;
+    let (named, _) = view.bmd.by_name(name).ok()??;
+    let bucket = view.behind(named);
+    permitted(&bucket, view.bmd.get(&bucket)?, op, grant).ok()?;
+    Some(head(core))
+}
+
+fn head(core: &Core) -> ControlResponse {
+    ControlResponse::new(200).with("x-amz-bucket-region", core.config.s3.region.as_str())
+}
+
 /// The response to a refused request. The shard adds the headers that identify it (`x-amz-request-id`,
 /// `x-amz-id-2`).
 fn error_response(core: &Core, error: &S3Error, asked: &Asked<'_>) -> ControlResponse {
@@ -54,7 +68,7 @@ fn document(xml: Vec<u8>) -> ControlResponse {
     ControlResponse::new(200).body(CONTENT_TYPE, xml)
 }
 
-/// Renders an XML document on a worker thread, because rendering may take too long for the control thread.
+/// Renders an XML document on a thread that runs no tasks, because rendering may take long.
 async fn rendered(render: impl FnOnce() -> Vec<u8> + Send + 'static) -> Answer {
     let xml = crate::runtime::on_worker(render).await;
     xml.map(document).map_err(|e| error::of(ControlError::Thread(format!("listing worker: {e}"))))
@@ -73,9 +87,7 @@ async fn on_bucket(core: &Arc<Core>, name: BucketName, op: BucketOp, asked: &Ask
     match op {
         BucketOp::Create(_) => Err(S3Code::InternalError.into()),
         BucketOp::Delete => bucket::delete(core, bucket, &info).await,
-        BucketOp::Head => {
-            Ok(ControlResponse::new(200).with("x-amz-bucket-region", core.config.s3.region.as_str()))
-        }
+        BucketOp::Head => Ok(head(core)),
         BucketOp::GetLocation => Ok(document(render::location(&core.config.s3.region))),
         BucketOp::GetVersioning => Ok(document(render::versioning(None))),
         BucketOp::PutVersioning(_) => bucket::put_versioning(&asked.body),
@@ -108,7 +120,7 @@ async fn find(
     if !known {
         // A caller without this right must not trigger a request to an origin, nor learn its answer.
         let here = Bucket::global(weir_types::Provider::Ais, name.clone());
-        let _permit = permit(op, &here, asked).map_err(error::denied)?;
+        let _permit = permit(op, &here, &asked.grant).map_err(error::denied)?;
     }
     let (mut bucket, mut info) = core.bucket_by_name(name).await.map_err(error::of)?.ok_or_else(missing)?;
     let behind =
@@ -118,13 +130,13 @@ async fn find(
         info = core.bucket(&behind, false).await.map_err(error::of)?;
         bucket = behind;
     }
-    permitted(&bucket, &info, op, asked)?;
+    permitted(&bucket, &info, op, &asked.grant)?;
     Ok((bucket, info))
 }
 
 /// Permits an operation if the caller has its right for all names that it touches.
-fn permit(op: &BucketOp, bucket: &Bucket, asked: &Asked<'_>) -> Result<Permit, Denied> {
-    let (access, grant) = (op.access(), &asked.grant);
+fn permit(op: &BucketOp, bucket: &Bucket, grant: &Grant) -> Result<Permit, Denied> {
+    let access = op.access();
     match op {
         // This right applies to the whole cluster, not to one bucket.
         BucketOp::Delete => grant.require_cluster(access),
@@ -137,9 +149,9 @@ fn permit(op: &BucketOp, bucket: &Bucket, asked: &Asked<'_>) -> Result<Permit, D
     }
 }
 
-fn permitted(bucket: &Bucket, info: &BucketInfo, op: &BucketOp, asked: &Asked<'_>) -> Result<(), S3Error> {
-    let _permit = permit(op, bucket, asked).map_err(error::denied)?;
-    if mask_allows(&info.props, op.access(), &asked.grant) {
+fn permitted(bucket: &Bucket, info: &BucketInfo, op: &BucketOp, grant: &Grant) -> Result<(), S3Error> {
+    let _permit = permit(op, bucket, grant).map_err(error::denied)?;
+    if mask_allows(&info.props, op.access(), grant) {
         return Ok(());
     }
     let text = format!("the access mask of bucket {bucket} does not allow this");

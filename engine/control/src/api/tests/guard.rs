@@ -224,6 +224,28 @@ fn a_buckets_mask_holds_for_everyone_but_can_be_lifted() {
 }
 
 #[test]
+fn the_head_of_a_known_bucket_waits_for_no_other_thread() {
+    let node = guarded();
+    node.ok(&with(&node, Access::ALL, "POST /v1/buckets/b1?provider=ais"), &action("create-bck", "null"));
+    let heads =
+        [("HEAD /b1", "x-amz-bucket-region"), ("HEAD /v1/buckets/b1?provider=ais", "Ais-Bucket-Props")];
+    // With no place left in the queue, a request that needs a worker is not accepted.
+    let places = u32::try_from(weir_types::limits::CONTROL_QUEUE_MAX).unwrap();
+    let all = block_on(node.handle.shared.under_way.acquire_many(places)).unwrap();
+    for (request, field) in heads {
+        let answer = node.submit(&with(&node, Access::HEAD_BUCKET, request), "").try_recv().unwrap().unwrap();
+        assert_eq!((answer.status, answer.header(field).is_some()), (200, true), "{answer:?}");
+    }
+    drop(all);
+    let others = Access(Access::ALL.0 & !Access::ADMIN.0 & !Access::HEAD_BUCKET.0);
+    let statuses = |access| heads.map(|(request, _)| node.get(&with(&node, access, request), "").0);
+    assert_eq!(statuses(others), [403, 403]);
+    let only_reads = action("set-bprops", r#"{"access":"1"}"#);
+    node.ok(&with(&node, Access::ALL, "PATCH /v1/buckets/b1?provider=ais"), &only_reads);
+    assert_eq!(statuses(Access::HEAD_BUCKET), [403, 403]);
+}
+
+#[test]
 fn typed_calls_run_on_any_executor() {
     let node = Node::start();
     node.memory.at_origin(&aws("far"), &[]);

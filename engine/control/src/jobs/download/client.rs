@@ -1,6 +1,7 @@
 //! Reads files from URLs. Every connection goes to an address that was checked, also after a redirect.
 //!
-//! The client has a thread of its own, because TLS and the copying of bytes would delay the control core.
+//! The client has threads of its own, because TLS, the copying of bytes and slow name servers would delay control
+//! requests.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -16,14 +17,14 @@ use hyper_rustls::ConfigBuilderExt as _;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
-use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 use weir_ais::shown_link;
 use weir_cluster::Reach;
+use weir_threads::Place;
 
 use super::url::{host_and_port, joined};
 
@@ -70,32 +71,42 @@ impl Ask {
 pub(super) struct Client {
     runtime: Handle,
     tls: Result<TlsConnector, String>,
-    /// The thread ends when this is dropped.
-    _stop: oneshot::Sender<()>,
+    /// `None` only while the client is dropped.
+    threads: Option<Runtime>,
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        // A task may drop the client, and a task must not wait for threads.
+        if let Some(threads) = self.threads.take() {
+            threads.shutdown_background();
+        }
+    }
 }
 
 impl Client {
-    /// Starts the thread.
+    /// Starts as many threads as the caller's runtime has workers.
     pub(super) fn start() -> Result<Self, String> {
-        let fail = |error: std::io::Error| format!("the thread for downloads: {error}");
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(fail)?;
-        let handle = runtime.handle().clone();
-        let (stop, stopped) = oneshot::channel::<()>();
-        let thread = std::thread::Builder::new().name("downloads".into());
-        thread.spawn(move || drop(runtime.block_on(stopped))).map_err(fail)?;
+        let threads = Builder::new_multi_thread()
+            .enable_all()
+            .worker_threads(Handle::current().metrics().num_workers())
+            .thread_name("downloads")
+            .on_thread_start(|| Place::Service.enter())
+            .build()
+            .map_err(|error| format!("the threads for downloads: {error}"))?;
         // Without the system's certificates, only `https` URLs fail.
         let tls = ClientConfig::builder().with_native_roots();
         let tls = tls.map(|tls| TlsConnector::from(Arc::new(tls.with_no_client_auth())));
         let tls = tls.map_err(|error| format!("the certificates of this host: {error}"));
-        Ok(Self { runtime: handle, tls, _stop: stop })
+        Ok(Self { runtime: threads.handle().clone(), tls, threads: Some(threads) })
     }
 
-    /// The runtime of the client's thread. Tasks that send requests or read their answers must run on it.
+    /// The runtime of the client's threads. Tasks that send requests or read their answers must run on it.
     pub(super) fn runtime(&self) -> &Handle {
         &self.runtime
     }
 
-    /// Sends a request and follows redirects. Must run on the client's thread.
+    /// Sends a request and follows redirects. Must run on the client's runtime.
     pub(super) async fn open(&self, ask: &Ask) -> Result<Response<Incoming>, Problem> {
         let first = uri(&ask.link)?;
         let mut at = first.clone();
