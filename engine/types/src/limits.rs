@@ -236,8 +236,8 @@ pub const RELAYS_MAX: usize = 1024;
 pub const RELAYS_TO_ONE_MAX: usize = 512;
 /// Memory for the body of one relayed request, in bytes. One half receives while the other half is sent.
 pub const RELAY_BUFFER_BYTES: usize = 256 << 10;
-/// Idle connections to one peer that a shard keeps.
-pub const PEER_IDLE_MAX: usize = 64;
+/// Idle connections to one peer that a shard keeps. A job may use this many at a time.
+pub const PEER_IDLE_MAX: usize = 256;
 /// Seconds that a shard keeps an idle connection to a peer. The peer keeps it longer ([`IDLE_SECONDS_MAX`]).
 pub const PEER_IDLE_SECONDS_MAX: u64 = 30;
 /// Seconds to connect to a peer.
