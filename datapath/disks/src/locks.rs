@@ -23,7 +23,7 @@ use crate::uring::RingFile;
 /// Per-name locks for all moves and combined changes in this process. Clones share them.
 #[derive(Clone)]
 pub struct NameLocks {
-    names: Arc<Mutex<HashMap<u64, Vec<oneshot::Sender<()>>>>>,
+    names: Arc<[Stripe; STRIPES]>,
     pub(crate) views: Arc<OnceLock<Arc<ArcSwap<ClusterView>>>>,
     /// Repairs of copies in progress.
     pub repairs: Repairs,
@@ -35,6 +35,11 @@ pub struct NameLocks {
     /// The queue of the walker's work on the blocks of partial objects.
     pub blocks: BlockOrders,
 }
+
+/// The locked names of one stripe by their digests, each with the tasks that wait for it.
+type Stripe = Mutex<HashMap<u64, Vec<oneshot::Sender<()>>>>;
+/// Names are spread over this many mutexes, so that threads which change different names rarely meet.
+const STRIPES: usize = 32;
 
 /// The lock on a name, or a place in the queue for it.
 pub struct NameGuard<'m> {
@@ -111,7 +116,7 @@ impl NameLocks {
 
     /// Waits for the lock on the name.
     pub async fn turn(&self, name: u64) -> NameGuard<'_> {
-        let called = match self.names.lock().entry(name) {
+        let called = match self.stripe(name).lock().entry(name) {
             Entry::Vacant(free) => {
                 free.insert(Vec::new());
                 None
@@ -130,6 +135,10 @@ impl NameLocks {
         turn.called = None;
         turn
     }
+
+    fn stripe(&self, name: u64) -> &Stripe {
+        &self.names[(name % STRIPES as u64) as usize]
+    }
 }
 
 impl Drop for NameGuard<'_> {
@@ -144,7 +153,7 @@ impl Drop for NameGuard<'_> {
         if !holds {
             return;
         }
-        let mut names = self.moves.names.lock();
+        let mut names = self.moves.stripe(self.name).lock();
         let Some(waiting) = names.get_mut(&self.name) else { return };
         while !waiting.is_empty() {
             if waiting.remove(0).send(()).is_ok() {
