@@ -1,8 +1,9 @@
-//! Reading whole cached objects must not allocate memory.
+//! Reading whole cached objects must not allocate memory, and a first read little.
 
 mod http;
 
 use std::alloc::System;
+use std::sync::Mutex;
 
 use http::{bytes, start};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -17,9 +18,17 @@ const OTHERS_MAX: usize = READS / 10;
 /// Number of attempts. Other threads allocate in bursts, such as after startup, and may spoil one attempt. An
 /// allocation caused by the reads would show in every attempt.
 const ATTEMPTS_MAX: usize = 5;
+/// The fields that boto3 adds to a GET. This node has no credentials, so it ignores the signature.
+const BOTO3: &str = "Accept-Encoding: identity\r\nx-amz-checksum-mode: ENABLED\r\nUser-Agent: Boto3/1.40.0\r\n\
+    X-Amz-Date: 20260101T000000Z\r\nX-Amz-Security-Token: t\r\nX-Amz-Content-SHA256: UNSIGNED-PAYLOAD\r\n\
+    Authorization: AWS4-HMAC-SHA256 Credential=k\r\namz-sdk-invocation-id: 1\r\namz-sdk-request: attempt=1\r\n";
+
+/// The allocator counts for the whole process, so one test runs at a time.
+static ALONE: Mutex<()> = Mutex::new(());
 
 #[test]
 fn reads_of_what_is_at_hand_allocate_nothing() {
+    let _alone = ALONE.lock();
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), 1, 1);
     let mut client = node.client();
@@ -27,15 +36,16 @@ fn reads_of_what_is_at_hand_allocate_nothing() {
     for size in [0usize, 4096, 64 << 10, 200_000, 1 << 20] {
         let content = bytes(size as u64, size);
         assert_eq!(client.ask(&format!("PUT /v1/objects/b/o{size}?provider=ais"), "", &content), 200);
-        for line in [format!("GET /v1/objects/b/o{size}?provider=ais"), format!("GET /b/o{size}")] {
+        let (ais, s3) = (format!("GET /v1/objects/b/o{size}?provider=ais"), format!("GET /b/o{size}"));
+        for (line, fields) in [(&ais, ""), (&s3, if size == 4096 { BOTO3 } else { "" })] {
             for _ in 0..20 {
-                assert_eq!(client.ask(&line, "", b""), 200);
+                assert_eq!(client.ask(line, fields, b""), 200);
             }
             let mut counts = Vec::with_capacity(ATTEMPTS_MAX);
             let is_quiet = (0..ATTEMPTS_MAX).any(|_| {
                 let counted = Region::new(COUNTED);
                 for _ in 0..READS {
-                    assert_eq!(client.ask(&line, "", b""), 200);
+                    assert_eq!(client.ask(line, fields, b""), 200);
                 }
                 let made = counted.change();
                 assert!(client.body == content);
@@ -45,5 +55,34 @@ fn reads_of_what_is_at_hand_allocate_nothing() {
             });
             assert!(is_quiet, "{line}: {counts:?} allocations in {READS} reads");
         }
+    }
+}
+
+#[test]
+fn a_first_read_allocates_little() {
+    const OBJECTS: usize = 100;
+    let _alone = ALONE.lock();
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), 1, 1);
+    let (mut client, content) = (node.client(), bytes(1, 4096));
+    client.make_bucket("b", "relaxed");
+    for n in 0..ATTEMPTS_MAX * OBJECTS {
+        assert_eq!(client.ask(&format!("PUT /v1/objects/b/o{n}"), "", &content), 200);
+    }
+    drop((client, node));
+    for (path, query, fields) in [("/v1/objects/b/o", "?provider=ais", ""), ("/b/o", "", BOTO3)] {
+        // After a start, every object is in its file, and no shard has read it.
+        let node = start(dir.path(), 1, 1);
+        let mut client = node.client();
+        let costs = (0..ATTEMPTS_MAX).map(|attempt| {
+            let names = attempt * OBJECTS..(attempt + 1) * OBJECTS;
+            let lines = Vec::from_iter(names.map(|n| format!("GET {path}{n}{query}")));
+            let counted = Region::new(COUNTED);
+            lines.iter().for_each(|line| assert_eq!(client.ask(line, fields, b""), 200));
+            let made = counted.change();
+            ((made.allocations + made.reallocations) / OBJECTS, made.bytes_allocated / OBJECTS)
+        });
+        let (allocations, bytes) = costs.min().unwrap();
+        assert!(allocations <= 36 && bytes <= 24 << 10, "{path}: {allocations} allocations of {bytes} bytes");
     }
 }
