@@ -137,7 +137,7 @@ impl Ledger {
     }
 
     /// Gives a shard a millisecond's worth of a caller's `rate` (requests per second), and at least one request. If it is
-    /// too early for one, returns the seconds to wait. Also counts the requests that the shard has `refused` by itself.
+    /// too early for them, returns the seconds to wait. Also counts the requests that the shard has `refused` by itself.
     pub(crate) fn draw(&self, caller: &str, rate: u32, now_ns: u64, refused: u32) -> Result<u32, u32> {
         let mut callers = self.callers.lock();
         if !callers.contains_key(caller) {
@@ -150,13 +150,15 @@ impl Ledger {
         let passed = now_ns.saturating_sub(pace.at_ns) as f64 / 1e9;
         pace.credit = (pace.credit + passed * allowed).min(allowed.max(1.0));
         pace.at_ns = now_ns;
-        let drawn = (allowed / 1000.0).max(1.0).min(pace.credit) as u32;
+        // All or nothing: above the rate, shards would otherwise come back for each single request.
+        let batch = (allowed / 1000.0).floor().max(1.0);
+        let drawn = if pace.credit >= batch { batch as u32 } else { 0 };
         pace.asked = pace.asked.saturating_add(refused).saturating_add(drawn.max(1));
         if drawn > 0 {
             pace.credit -= f64::from(drawn);
             return Ok(drawn);
         }
-        Err(((1.0 - pace.credit) / allowed).ceil().clamp(1.0, 60.0) as u32)
+        Err(((batch - pace.credit) / allowed).ceil().clamp(1.0, 60.0) as u32)
     }
 
     /// The number of requests of each caller since the last call of this function.
