@@ -3,6 +3,7 @@
 
 mod copies;
 mod count;
+mod fetch;
 mod pages;
 mod pieces;
 mod remote;
@@ -17,8 +18,8 @@ use futures_channel::oneshot;
 use weir_cluster::{FileState, NodeId, Promotable, hrw};
 use weir_control::{
     Backend, BackendError, BackendFuture, CacheTraffic, ColdObject, CopyCall, CountCall, DiskCounters,
-    EtlHost, LocalPage, MakeCall, MountpathChange, MountpathFacts, PromoteCall, ReadCall, RemoteOrigin,
-    RemotePage, RemoteQuery, TransformCall, Unread, Upload, union,
+    EtlHost, FetchReport, LocalPage, MakeCall, MountpathChange, MountpathFacts, PromoteCall, ReadCall,
+    RemoteOrigin, RemotePage, RemoteQuery, TransformCall, Unread, Upload, union,
 };
 use weir_disks::{CommitError, Disks, HealthBounds, Pass, RingFile, WalkerPort};
 use weir_origin::OriginsHandle;
@@ -216,11 +217,15 @@ impl Backend for NodeBackend {
         bucket: &'a Bucket,
         name: &'a ObjectName,
     ) -> BackendFuture<'a, Option<u64>> {
-        Box::pin(async move {
-            let (done, fetched) = oneshot::channel();
-            self.give(Inbound::Fetch(FetchTask { bucket: bucket.clone(), name: name.clone(), done }))?;
-            outcome(fetched.await)
-        })
+        Box::pin(fetch::one(self, bucket, name))
+    }
+
+    fn fetch_objects<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        names: Vec<ObjectName>,
+    ) -> BackendFuture<'a, FetchReport> {
+        Box::pin(fetch::many(self, bucket, names))
     }
 
     fn promotable<'a>(&'a self, path: &'a str) -> BackendFuture<'a, Promotable> {

@@ -16,11 +16,16 @@ pub(crate) fn no_room() -> BackendError {
 pub(crate) fn outcome(
     told: Result<Result<Option<u64>, CopyFailure>, oneshot::Canceled>,
 ) -> Result<Option<u64>, BackendError> {
-    told.map_err(|_| no_room())?.map_err(|failure| match failure {
+    told.map_err(|_| no_room())?.map_err(of_shard)
+}
+
+/// Converts the failure of a shard's work for a job.
+pub(crate) fn of_shard(failure: CopyFailure) -> BackendError {
+    match failure {
         CopyFailure::Later(why) => BackendError::Busy(why),
         CopyFailure::Never(why) => BackendError::Failed(why),
         CopyFailure::NoRoom(why) => BackendError::NoRoom(why),
-    })
+    }
 }
 
 /// Converts an error of a committer.

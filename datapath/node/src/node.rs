@@ -361,7 +361,6 @@ fn origins(config: &NodeConfig, sizes: limits::Sizes) -> Result<Origins, NodeErr
     let started = Origins::start(OriginsConfig {
         origins: all,
         sizes,
-        threads: sizes.origin_threads,
         bucket_endpoints: config.bucket_endpoints,
         ..OriginsConfig::default()
     });

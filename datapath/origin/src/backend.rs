@@ -12,6 +12,7 @@ use crate::hdfs::Hdfs;
 use crate::hub::Hub;
 use crate::rest::{self, About, Answer, Bodies, Routes, Shared, Web, Writes};
 use crate::s3::{Client, Core};
+use crate::threads::Threads;
 use crate::web::WebServer;
 use crate::{
     ChangeConditions, ListPage, ListQuery, ObjectHeaders, OriginBucket, OriginConfig, OriginError,
@@ -124,7 +125,6 @@ pub(crate) trait Backend: Send + Sync {
 
 /// The state of one kind of origin, shared by all origin threads.
 trait Kind: Send + Sync {
-    /// The client of one thread.
     fn client(&self, web: Arc<Web>) -> Arc<dyn Backend>;
 }
 
@@ -153,12 +153,12 @@ fn service(kind: OriginKind, origins: &[OriginConfig]) -> Result<Option<Box<dyn 
 /// The state of all kinds of origins, shared by all origin threads.
 pub(crate) struct Kinds {
     s3: Arc<Core>,
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     others: BTreeMap<OriginKind, Box<dyn Kind>>,
 }
 
 impl Kinds {
-    pub(crate) fn new(config: OriginsConfig) -> Result<Self, OriginError> {
+    pub(crate) fn new(config: OriginsConfig, threads: Threads) -> Result<Self, OriginError> {
         let mut by_kind = BTreeMap::from([(OriginKind::Cluster, Vec::new())]);
         for origin in &config.origins {
             by_kind.entry(origin.kind).or_default().push(origin.clone());
@@ -170,7 +170,7 @@ impl Kinds {
                 None => s3.extend(origins),
             }
         }
-        let shared = Arc::new(Shared::new(config));
+        let shared = Arc::new(Shared::new(config, threads));
         Ok(Self { s3: Arc::new(Core::new(shared.clone(), &s3)?), shared, others })
     }
 
@@ -206,7 +206,7 @@ impl std::fmt::Debug for Kinds {
     }
 }
 
-/// The clients of one thread.
+/// The client for each kind of origin.
 pub(crate) struct Clients {
     s3: Arc<Client>,
     pub(crate) web: Arc<Web>,

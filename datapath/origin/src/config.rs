@@ -28,11 +28,7 @@ pub struct OriginsConfig {
     pub bucket_endpoints: bool,
     /// The limits that follow the hardware.
     pub sizes: limits::Sizes,
-    /// Threads, each with its own connections. One or two are enough for 10 GB/s of plain HTTP.
-    pub threads: usize,
-    /// Streams that run at a time. Further ones wait.
-    pub streams_max: usize,
-    /// Chunks buffered per stream.
+    /// Chunks buffered per stream, while memory is plentiful.
     pub chunks_max: usize,
     /// The variables that name proxies and certificate authorities.
     pub environment: Environment,
@@ -52,8 +48,6 @@ impl Default for OriginsConfig {
             origins: Vec::new(),
             bucket_endpoints: false,
             sizes: limits::Sizes::default(),
-            threads: 1,
-            streams_max: limits::ORIGIN_STREAMS_MAX,
             chunks_max: limits::ORIGIN_CHUNKS_MAX,
             environment: Environment::of_process(),
             connect_max: Duration::from_secs(limits::ORIGIN_CONNECT_SECONDS_MAX),

@@ -5,7 +5,7 @@
 //! doubt. Names that share a slot share the doubt, which only costs reads at the origin.
 //!
 //! The file is never flushed, because that would slow down every write. So it survives the process, but not a power
-//! loss. A thread of its own writes it, because shards and origin threads must not wait for a disk.
+//! loss. Threads of its own write it, because shards and origin threads must not wait for a disk. They divide the slots.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::fs::File;
@@ -24,8 +24,8 @@ pub(crate) type Slot = u16;
 /// The file, and the doubts that it had when it was opened.
 #[derive(Debug)]
 pub(crate) struct DoubtFile {
-    /// Each write in progress has at most two orders in this queue.
-    orders: Sender<Order>,
+    /// Each write in progress has at most two orders in the queue of its slot's thread. Never empty.
+    orders: Vec<Sender<Order>>,
     inherited: HashSet<Slot>,
     inherited_until: Instant,
 }
@@ -39,7 +39,7 @@ enum Order {
 
 impl DoubtFile {
     /// Opens or creates the file. `doubt` is the time for which a write without an answer may still take effect.
-    pub(crate) fn open(path: &Path, doubt: Duration) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, doubt: Duration, threads: usize) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         let mut bytes = Vec::new();
         (&file).take(1 << Slot::BITS).read_to_end(&mut bytes)?;
@@ -47,15 +47,20 @@ impl DoubtFile {
             (0..=Slot::MAX).zip(bytes).filter(|(_, byte)| *byte != 0).map(|(slot, _)| slot).collect();
         // The time counts from now, because the time of the crash is unknown.
         let inherited_until = Instant::now() + doubt;
-        let writer = Writer {
-            file,
-            doubt,
-            marks: inherited.iter().map(|slot| (*slot, 1)).collect(),
-            expiring: inherited.iter().map(|slot| (inherited_until, *slot)).collect(),
-            has_failed: false,
-        };
-        let (orders, queue) = mpsc::channel();
-        weir_threads::spawn("origin-doubts", Place::Service, move || writer.run(&queue))?;
+        let (threads, mut orders) = (threads.max(1), Vec::new());
+        for thread in 0..threads {
+            let own = || inherited.iter().filter(|slot| usize::from(**slot) % threads == thread);
+            let writer = Writer {
+                file: file.try_clone()?,
+                doubt,
+                marks: own().map(|slot| (*slot, 1)).collect(),
+                expiring: own().map(|slot| (inherited_until, *slot)).collect(),
+                has_failed: false,
+            };
+            let (sender, queue) = mpsc::channel();
+            weir_threads::spawn("origin-doubts", Place::Service, move || writer.run(&queue))?;
+            orders.push(sender);
+        }
         Ok(Self { orders, inherited, inherited_until })
     }
 
@@ -84,8 +89,9 @@ impl DoubtFile {
     }
 
     fn order(&self, order: Order) {
+        let (Order::Mark(slot, _) | Order::Clear(slot) | Order::ClearLater(slot)) = order;
         // The thread runs as long as a sender exists, so sending cannot fail.
-        let _ = self.orders.send(order);
+        let _ = self.orders[usize::from(slot) % self.orders.len()].send(order);
     }
 }
 
@@ -95,7 +101,7 @@ pub(crate) fn slot(bucket: &Bucket, name: &ObjectName) -> Slot {
     Slot::from_be_bytes([hash[0], hash[1]])
 }
 
-/// The state of the thread that writes the file.
+/// The state of a thread that writes the file.
 struct Writer {
     file: File,
     doubt: Duration,
@@ -174,14 +180,14 @@ mod tests {
     /// Whether a process that starts now doubts the name after this time.
     fn next_start_doubts(path: &Path, name: &str, after: Duration) -> bool {
         let (bucket, name) = key(name);
-        DoubtFile::open(path, LONG).unwrap().doubts(&bucket, &name, Instant::now() + after)
+        DoubtFile::open(path, LONG, 1).unwrap().doubts(&bucket, &name, Instant::now() + after)
     }
 
     #[test]
     fn the_next_start_doubts_the_writes_without_an_answer() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("doubts");
-        let file = DoubtFile::open(&path, LONG).unwrap();
+        let file = DoubtFile::open(&path, LONG, 1).unwrap();
         file.clear(marked(&file, "answered"));
         file.clear_later(marked(&file, "given up"));
         marked(&file, "twice");
@@ -194,11 +200,20 @@ mod tests {
     }
 
     #[test]
+    fn several_threads_write_one_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("doubts");
+        let file = DoubtFile::open(&path, LONG, 3).unwrap();
+        let slots: HashSet<Slot> = (0..20).map(|name| marked(&file, &name.to_string())).collect();
+        assert_eq!(DoubtFile::open(&path, LONG, 2).unwrap().inherited, slots);
+    }
+
+    #[test]
     fn marks_leave_the_file_after_the_time_of_doubt() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("doubts");
-        marked(&DoubtFile::open(&path, LONG).unwrap(), "inherited");
-        let file = DoubtFile::open(&path, Duration::ZERO).unwrap();
+        marked(&DoubtFile::open(&path, LONG, 1).unwrap(), "inherited");
+        let file = DoubtFile::open(&path, Duration::ZERO, 1).unwrap();
         file.clear_later(marked(&file, "given up"));
         marked(&file, "open");
         let doubted =

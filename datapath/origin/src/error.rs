@@ -121,7 +121,7 @@ pub enum OriginError {
     /// lost or was no clear refusal. The inner error is that of the last try.
     #[error("{0}; the origin may have carried out the change")]
     Unsure(Box<OriginError>),
-    /// Too many calls are waiting or running: [`weir_types::limits::ORIGIN_CALLS_MAX`].
+    /// Too many calls are waiting or running: see [`weir_types::limits::ORIGIN_CALLS_WAITING_MAX`].
     #[error("{waiting} calls to origins are already waiting: try again later")]
     Busy {
         /// Calls that wait or run.

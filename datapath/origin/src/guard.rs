@@ -35,6 +35,8 @@ struct Shared {
     names: Mutex<Names>,
     /// Carries doubts from one process of the node to the next.
     file: OnceLock<DoubtFile>,
+    /// The number of threads that write the file.
+    writers: usize,
     writes: WriteCounts,
 }
 
@@ -127,10 +129,14 @@ impl Names {
 }
 
 impl CacheGuard {
+    pub(crate) fn with_writers(writers: usize) -> Self {
+        Self(Arc::new(Shared { writers, ..Shared::default() }))
+    }
+
     /// Records writes without an answer in this file, and doubts those that an earlier process left in it. Call this
     /// once, before the first write or download.
     pub fn record_doubts_in(&self, path: &Path) -> io::Result<()> {
-        let file = DoubtFile::open(path, DOUBT)?;
+        let file = DoubtFile::open(path, DOUBT, self.0.writers)?;
         assert!(self.0.file.set(file).is_ok(), "a guard has only one file");
         Ok(())
     }

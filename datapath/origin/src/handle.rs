@@ -11,16 +11,18 @@ use std::thread::JoinHandle;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use weir_threads::Place;
-use weir_types::limits::ORIGIN_CALLS_MAX;
+use weir_types::limits::{ORIGIN_CALLS_WAITING_MAX, ORIGIN_RANGE_BYTES};
 use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec};
 
 use crate::backend::{Accepts, Backend, Clients, Kinds};
+use crate::flow::Gates;
 use crate::latest::Questions;
 use crate::left::Notes;
 use crate::rest::ignored_variables;
+use crate::threads::{Threads, bind_thread};
 use crate::{
-    CacheGuard, ListPage, ListQuery, OriginBucket, OriginError, OriginObject, OriginStats, OriginStream,
-    OriginsConfig, RemoteBucket,
+    CacheGuard, Gate, ListPage, ListQuery, OriginBucket, OriginError, OriginObject, OriginStats,
+    OriginStream, OriginsConfig, RemoteBucket, Traffic,
 };
 
 /// The running origin threads. Dropping this value stops them and ends every stream.
@@ -34,29 +36,33 @@ impl Origins {
     /// Starts the threads. Fails if an endpoint is invalid or a thread cannot start. It does not contact the
     /// endpoints.
     pub fn start(config: OriginsConfig) -> Result<Self, OriginError> {
-        let threads_max = config.threads.max(1);
         if !config.origins.is_empty() {
             ignored_variables(&config.environment).iter().for_each(|sentence| tracing::warn!("{sentence}"));
         }
-        let kinds = Kinds::new(config)?;
-        let (mut workers, mut threads) = (Vec::new(), Vec::new());
-        for n in 0..threads_max {
+        let (mut runtimes, mut threads) = (Vec::new(), Vec::new());
+        for n in 0..config.sizes.origin_threads.max(1) {
             let fail =
                 |e: std::io::Error| OriginError::Config { place: "threads".into(), got: e.to_string() };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(fail)?;
-            workers.push((runtime.handle().clone(), Clients::new(&kinds)?));
+            runtimes.push(runtime.handle().clone());
             let (stop, stopped) = oneshot::channel();
             // The thread drops its own runtime, which drops every task on it.
-            let work = move || runtime.block_on(stopped).unwrap_or_default();
+            let work = move || {
+                bind_thread(n);
+                runtime.block_on(stopped).unwrap_or_default()
+            };
             let thread = weir_threads::spawn(format!("origin-{n}"), Place::Origin(n), work).map_err(fail)?;
             threads.push((stop, thread));
         }
+        let calls_max = config.sizes.origin_requests + ORIGIN_CALLS_WAITING_MAX;
+        let kinds = Kinds::new(config, Threads::new(runtimes))?;
         let shared = Shared {
+            clients: Clients::new(&kinds)?,
             kinds,
-            workers,
-            next: AtomicUsize::new(0),
             calls: Arc::new(AtomicUsize::new(0)),
-            guard: CacheGuard::default(),
+            calls_max,
+            gates: Gates::default(),
+            guard: CacheGuard::with_writers(threads.len()),
             notes: Notes::default(),
             questions: Questions::default(),
         };
@@ -90,10 +96,10 @@ pub struct OriginsHandle {
 #[derive(Debug)]
 struct Shared {
     kinds: Kinds,
-    /// A runtime, and clients with their own connections, for each thread. Never empty.
-    workers: Vec<(tokio::runtime::Handle, Clients)>,
-    next: AtomicUsize,
+    clients: Clients,
     calls: Arc<AtomicUsize>,
+    calls_max: usize,
+    gates: Gates,
     guard: CacheGuard,
     notes: Notes,
     questions: Questions,
@@ -215,10 +221,22 @@ impl OriginsHandle {
     ) -> Call<OriginStream> {
         let (bucket, object) = (bucket.clone(), object.clone());
         let accepts = if_match.map_or(Accepts::All, Accepts::Only);
-        self.at(
-            bucket.kind(),
-            move |origin| async move { origin.get((&bucket, &object), range, accepts).await },
-        )
+        let is_long = |first: u64, last: u64| last.saturating_sub(first) >= ORIGIN_RANGE_BYTES;
+        let spreads = matches!(range, Some(RangeSpec::From(first, Some(last))) if is_long(first, last));
+        self.start_on(spreads, |clients| {
+            let origin = clients.of(bucket.kind());
+            async move { origin.get((&bucket, &object), range, accepts).await }
+        })
+    }
+
+    /// The gate for this traffic with a bucket, under its name in the cluster. Hold it while the work lasts.
+    pub fn gate(&self, bucket: &Bucket, traffic: Traffic) -> Gate {
+        self.shared.gates.of(bucket, traffic, &self.shared.kinds.shared.budget)
+    }
+
+    /// Whether reads wait because all requests or all memory for origins are in use.
+    pub fn is_used_up(&self) -> bool {
+        self.shared.kinds.shared.budget.is_used_up()
     }
 
     /// Decides which copies of remote objects the node may keep.
@@ -260,16 +278,25 @@ impl OriginsHandle {
         T: Send + 'static,
         F: Future<Output = Result<T, OriginError>> + Send + 'static,
     {
+        self.start_on(false, work)
+    }
+
+    /// Starts a call. If it `spreads`, it goes to the next thread, and not to the one that the caller is bound to.
+    pub(crate) fn start_on<T, F>(&self, spreads: bool, work: impl FnOnce(&Clients) -> F) -> Call<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, OriginError>> + Send + 'static,
+    {
         let shared = &*self.shared;
         let waiting = shared.calls.fetch_add(1, Ordering::Relaxed);
         let slot = CallSlot(shared.calls.clone());
-        if waiting >= ORIGIN_CALLS_MAX {
+        if waiting >= shared.calls_max {
             return Call(Err(Some(OriginError::Busy { waiting })));
         }
-        let turn = shared.next.fetch_add(1, Ordering::Relaxed) % shared.workers.len();
         let (mut sender, receiver) = oneshot::channel();
-        let (runtime, clients) = &shared.workers[turn];
-        let work = work(clients);
+        let threads = &shared.kinds.shared.threads;
+        let runtime = if spreads { threads.next() } else { threads.near() };
+        let work = work(&shared.clients);
         let task = async move {
             let _slot = slot;
             let answer = futures_util::select_biased! {
@@ -285,7 +312,7 @@ impl OriginsHandle {
     }
 }
 
-/// One of the [`ORIGIN_CALLS_MAX`] calls. Dropping it makes room for another one.
+/// One of the limited number of calls. Dropping it makes room for another one.
 struct CallSlot(Arc<AtomicUsize>);
 
 impl Drop for CallSlot {

@@ -17,6 +17,7 @@ mod doubt_file;
 mod download;
 mod endpoint;
 mod error;
+mod flow;
 mod gcs;
 mod guard;
 mod handle;
@@ -28,12 +29,14 @@ mod model;
 mod rest;
 mod s3;
 mod stream;
+mod threads;
 mod web;
 mod write;
 mod write_calls;
 
 pub use config::{Credentials, OriginConfig, OriginsConfig};
 pub use error::OriginError;
+pub use flow::{Gate, Traffic, Turn};
 pub use guard::{CacheGuard, GuardedDownload, GuardedWrite, KeepPermit};
 pub use handle::{Call, Origins, OriginsHandle};
 pub use latest::NewVersion;
@@ -42,4 +45,5 @@ pub use model::{
     RemoteBucketName,
 };
 pub use stream::{Chunks, OriginStream};
+pub use threads::bind_thread;
 pub use write::{BodyDigest, BodySink, BodyTries, ChangeConditions, ObjectHeaders, PutCall, Written};

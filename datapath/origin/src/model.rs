@@ -198,8 +198,10 @@ pub struct OriginStats {
     pub retries: u64,
     /// Streams that were resumed after they broke.
     pub resumes: u64,
+    /// Reads that were sent a second time because they were late.
+    pub repeats: u64,
     /// Bytes of object bodies delivered.
     pub bytes: u64,
-    /// Open streams.
+    /// Open streams, ranges that are read ahead, and parts of large writes.
     pub streams: u64,
 }

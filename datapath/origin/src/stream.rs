@@ -1,6 +1,8 @@
 //! The reader's end of an object's body.
 
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -32,13 +34,26 @@ pub struct OriginStream {
 pub struct Chunks {
     pub(crate) receiver: mpsc::Receiver<Result<Bytes, OriginError>>,
     pub(crate) left: u64,
+    pub(crate) demand: Arc<Demand>,
     /// Dropping it tells the origin's thread at once that the reader has gone, even while that thread waits
-    /// for bytes.
-    #[expect(dead_code, reason = "held for its drop")]
-    pub(crate) alive: oneshot::Sender<()>,
+    /// for bytes. That frees the stream's memory, so it is also dropped after the last byte.
+    pub(crate) alive: Option<oneshot::Sender<()>>,
+}
+
+/// The facts about a stream's reader that decide whether to read ahead.
+#[derive(Debug, Default)]
+pub(crate) struct Demand {
+    /// Bytes that it has taken.
+    pub(crate) taken: AtomicU64,
+    pub(crate) is_job: AtomicBool,
 }
 
 impl Chunks {
+    /// Notes that a job reads the stream. It then leaves more memory to the streams of clients.
+    pub fn yield_to_clients(&self) {
+        self.demand.is_job.store(true, Ordering::Relaxed);
+    }
+
     /// The next chunk, or `Ok(None)` after the last one.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, OriginError> {
         self.next().await.transpose()
@@ -61,6 +76,10 @@ impl Stream for Chunks {
         match item {
             Some(Ok(chunk)) => {
                 self.left -= chunk.len() as u64;
+                self.demand.taken.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+                if self.left == 0 {
+                    self.alive = None;
+                }
                 Poll::Ready(Some(Ok(chunk)))
             }
             Some(Err(error)) => {

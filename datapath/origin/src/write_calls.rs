@@ -1,7 +1,9 @@
 //! The calls that change something at an origin.
 
+use bytes::Bytes;
 use futures_channel::mpsc;
 use weir_types::ObjectName;
+use weir_types::checksum::Hasher;
 
 use crate::handle::{Call, OriginsHandle};
 use crate::{BodyTries, ChangeConditions, ObjectHeaders, OriginError, PutCall, RemoteBucket, Written};
@@ -20,10 +22,19 @@ impl OriginsHandle {
     ) -> (BodyTries, Call<Written>) {
         let (bucket, object) = (bucket.clone(), object.clone());
         let (bodies, tries) = mpsc::channel(0);
-        let call = self.at(bucket.kind(), move |origin| async move {
-            origin.put((&bucket, &object), &call, bodies).await
+        let call = self.start_on(call.part.is_some(), |clients| {
+            let origin = clients.of(bucket.kind());
+            async move { origin.put((&bucket, &object), &call, bodies).await }
         });
         (BodyTries(tries), call)
+    }
+
+    /// Adds bytes to a checksum on the next origin thread. So the parts of one object are hashed on several cores.
+    pub fn hash(&self, mut hasher: Hasher, bytes: Bytes) -> Call<Hasher> {
+        self.start_on(true, |_| async move {
+            hasher.update(&bytes);
+            Ok(hasher)
+        })
     }
 
     /// Deletes an object. It is no error if there is none.

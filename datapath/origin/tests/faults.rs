@@ -157,7 +157,7 @@ fn a_slow_reader_holds_the_origin_back() {
 #[test]
 fn streams_are_bounded_and_connections_reused() {
     let (_server, proxy, _) = setup(&[Fault::None]);
-    let (_running, handle) = origins_with(&[&proxy.url()], |c| c.streams_max = 2);
+    let (_running, handle) = origins_with(&[&proxy.url()], |c| c.sizes.origin_requests = 2);
     let held: Vec<_> = (0..2).map(|_| get(&handle).unwrap()).collect();
     let mut third = Box::pin(handle.get(&bucket("bkt"), &object("o"), None, None));
     assert_eq!(handle.stats().streams, 2);
@@ -170,6 +170,50 @@ fn streams_are_bounded_and_connections_reused() {
         run(read(&mut get(&handle).unwrap().chunks)).1.unwrap();
     }
     assert!(proxy.seen.connections.load(SeqCst) <= before + 1);
+}
+
+/// A client that never gives a read up by itself.
+fn patient(url: &str) -> (weir_origin::Origins, OriginsHandle) {
+    origins_with(&[url], |c| (c.head_max, c.stall_max) = (Duration::from_secs(600), Duration::from_secs(600)))
+}
+
+#[test]
+fn a_late_read_is_sent_a_second_time() {
+    // The first connection falls silent: before the head of its answer, or within the body.
+    for sent in [0, MIB / 2] {
+        let origin = support::origin::FaultOrigin::start();
+        let bytes = pattern(4, 1 << 20);
+        origin.put_as("o", &bytes, "one");
+        let proxy =
+            Proxy::start(([127, 0, 0, 1], origin.port).into(), &[Fault::StallAfter(sent), Fault::None]);
+        let (_running, handle) = patient(&proxy.url());
+        let whole = |call: weir_origin::Call<OriginStream>| {
+            run(async { read(&mut call.await.unwrap().chunks).await })
+        };
+        let late = handle.get(&bucket("bkt"), &object("o"), None, None);
+        until(|| proxy.seen.requests.load(SeqCst) == 1 && (sent == 0 || handle.stats().bytes > 0));
+        for _ in 0..20 {
+            whole(handle.get(&bucket("bkt"), &object("o"), None, None)).1.unwrap();
+        }
+        assert!(whole(late) == (bytes, Ok(())), "{sent}");
+        let stats = handle.stats();
+        assert_eq!((stats.requests, stats.repeats, stats.resumes, stats.retries), (22, 1, 0, 0), "{sent}");
+    }
+}
+
+#[test]
+fn large_bodies_wait_for_memory_and_small_ones_pass_them() {
+    let (server, proxy, _) = setup(&[Fault::None]);
+    server.put("bkt", "small", b"small");
+    let (_running, handle) = origins_with(&[&proxy.url()], |c| c.sizes.origin_bytes = 2 << 20);
+    let first = get(&handle).unwrap();
+    let mut second = handle.get(&bucket("bkt"), &object("o"), None, None);
+    until(|| handle.is_used_up());
+    let mut small = run(handle.get(&bucket("bkt"), &object("small"), None, None)).unwrap();
+    assert_eq!(run(read(&mut small.chunks)).0, b"small");
+    assert!(run(async { futures_util::poll!(&mut second) }).is_pending());
+    drop(first);
+    run(read(&mut run(second).unwrap().chunks)).1.unwrap();
 }
 
 #[test]

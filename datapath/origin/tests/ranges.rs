@@ -2,13 +2,15 @@
 
 mod support;
 
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
 use support::origin::{Fault, FaultOrigin};
 use support::proxy::{self, Proxy};
-use support::{bucket, object, origins, pattern, read, run};
+use support::{bucket, object, origins, origins_with, pattern, read, run, until};
 use weir_origin::{OriginError, OriginsHandle};
-use weir_types::limits::ORIGIN_RANGES_MAX;
 
-/// Size of the object in bytes. It has more ranges than the node can request at a time.
+/// Size of the object in bytes. It has more ranges than are requested at first.
 const SIZE: usize = 72 << 20;
 /// Bandwidth of each connection in bytes per second. Even a busy machine reads much faster, so the client opens further
 /// connections.
@@ -35,7 +37,7 @@ fn get(handle: &OriginsHandle) -> (Vec<u8>, Result<(), OriginError>) {
 #[test]
 fn ranges_of_one_version_arrive_in_order() {
     let (origin, proxy, bytes) = slow();
-    let (_running, handle) = origins(&[&proxy.url()]);
+    let (_running, handle) = origins_with(&[&proxy.url()], |c| c.sizes.origin_threads = 3);
     let (got, end) = get(&handle);
     assert_eq!(end, Ok(()));
     assert!(got == bytes);
@@ -49,14 +51,35 @@ fn ranges_of_one_version_arrive_in_order() {
 #[test]
 fn several_objects_share_the_memory() {
     let (origin, proxy, bytes) = slow();
-    let (_running, handle) = origins(&[&proxy.url()]);
+    let (_running, handle) = origins_with(&[&proxy.url()], |c| c.sizes.origin_bytes = 64 << 20);
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| assert!(get(&handle).0 == bytes));
         }
     });
-    // Each object has a request of its own, besides those that read ahead.
-    assert!(origin.most_at_a_time() <= ORIGIN_RANGES_MAX + 4, "{}", origin.most_at_a_time());
+    // Each object has a request of its own, besides those that read ahead into three quarters of the memory.
+    assert!(origin.most_at_a_time() <= 12 + 4, "{}", origin.most_at_a_time());
+}
+
+#[test]
+fn the_ranges_in_flight_grow_while_the_reader_waits_for_them() {
+    let origin = FaultOrigin::start();
+    origin.put_as("o", &vec![0; 128 << 20], "large");
+    origin.fail("RANGE", &[Fault::HoldBefore; 8]);
+    let proxy = Proxy::start(([127, 0, 0, 1], origin.port).into(), &[SLOW]);
+    let (running, handle) = origins_with(&[&proxy.url()], |c| {
+        (c.head_max, c.stall_max) = (Duration::from_secs(600), Duration::from_secs(600));
+    });
+    let seen = &proxy.seen;
+    std::thread::scope(|scope| {
+        scope.spawn(|| get(&handle));
+        // The first request brings one more range, and then the reader must wait.
+        until(|| origin.count("RANGE") >= 8 && handle.stats().bytes >= 4 << 20);
+        until(|| seen.connections.load(SeqCst) > seen.open.load(SeqCst));
+        (0..8).for_each(|_| origin.release());
+        until(|| seen.open.load(SeqCst) >= 18);
+        drop(running);
+    });
 }
 
 #[test]

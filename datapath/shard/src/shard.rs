@@ -371,6 +371,7 @@ fn begin(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>) -> Result<S
         tracing::error!(shard = index, "a request panicked: {text}");
     });
     watch_stalls(handle, index, metrics.clone());
+    weir_origin::bind_thread(index);
     let shard = Shard {
         index,
         handle: handle.clone(),
@@ -451,7 +452,7 @@ async fn until_drained(shard: &Shard) {
         let now = shard.handle.now();
         if now - swept >= LINKS_SWEEP {
             shard.links.sweep(now);
-            if shard.shared.origins.stats().streams >= limits::ORIGIN_STREAMS_MAX as u64 {
+            if shard.shared.origins.is_used_up() {
                 Scarce::OriginStreams.note_shortage();
             }
             swept = now;

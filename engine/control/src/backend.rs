@@ -25,7 +25,7 @@ mod remote;
 pub use calls::{CopyCall, TransformCall};
 pub(crate) use mountpaths::percent;
 pub use mountpaths::{BY_COMMAND, MountpathAction, MountpathChange, MountpathFacts};
-pub use remote::{RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
+pub use remote::{FetchReport, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
 
 /// The return type of [`Backend`]'s methods.
 pub type BackendFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, BackendError>> + Send + 'a>>;
@@ -92,6 +92,11 @@ pub trait Backend: Send + Sync + 'static {
     /// The transformers of this node. `None` if its configuration allows none.
     fn etls(&self) -> Option<&dyn EtlHost> {
         None
+    }
+
+    /// Like [`Self::fetch_object`] for several objects, with one message to a shard.
+    fn fetch_objects<'a>(&'a self, _: &'a Bucket, _: Vec<ObjectName>) -> BackendFuture<'a, FetchReport> {
+        Box::pin(async { Err(BackendError::Unsupported("prefetch".into())) })
     }
 
     /// Downloads a remote object that this node owns, unless it is here. Returns its size if it was downloaded.

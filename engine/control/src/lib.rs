@@ -44,9 +44,9 @@ mod thread;
 mod users;
 
 pub use backend::{
-    BY_COMMAND, Backend, BackendError, BackendFuture, ColdObject, CopyCall, DiskCounters, LocalPage,
-    MountpathAction, MountpathChange, MountpathFacts, Place, PromoteCall, RemoteEntry, RemoteOrigin,
-    RemotePage, RemoteQuery, TransformCall, Upload,
+    BY_COMMAND, Backend, BackendError, BackendFuture, ColdObject, CopyCall, DiskCounters, FetchReport,
+    LocalPage, MountpathAction, MountpathChange, MountpathFacts, Place, PromoteCall, RemoteEntry,
+    RemoteOrigin, RemotePage, RemoteQuery, TransformCall, Upload,
 };
 pub use cache::CacheTraffic;
 pub use certificate::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};

@@ -31,7 +31,7 @@ pub use combine::combine_crc;
 pub use custom::{CustomMeta, CustomMetaError, RESERVED_META_PREFIX};
 pub use expression::{folded_classes, large_classes};
 pub use object::{ObjectName, ObjectNameError};
-pub use origin::{OriginKind, web_bucket, web_server};
+pub use origin::{Fetched, OriginKind, web_bucket, web_server};
 pub use range::{ByteRange, RangeError, RangeSpec};
 pub use reach::Reach;
 pub use rule::{Rule, Scope};

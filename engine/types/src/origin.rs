@@ -115,6 +115,17 @@ pub fn web_server(name: &BucketName) -> Option<String> {
     (web_bucket(scheme, &authority)?.name == *name).then(|| format!("{scheme}://{authority}"))
 }
 
+/// The result of a job's wish that a target has a remote object.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fetched {
+    /// The target has downloaded this many bytes.
+    Downloaded(u64),
+    /// The target had the object.
+    Cached,
+    /// The origin has no such object.
+    Missing,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,51 +3,36 @@
 //!
 //! Every object begins with one request, so its first bytes arrive as early as those of a small one. Further requests
 //! follow if the object is large and the origin, not the reader, limits the speed. Many origins limit each connection.
-//! The ranges that have arrived wait in memory for their turn. Their number is limited for the whole node.
+//! The ranges that have arrived wait in memory for their turn. A [`Window`] decides their number, within the object's
+//! share of the node's memory. The origin threads take turns to read them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_channel::mpsc;
 use futures_util::StreamExt;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
-use weir_types::limits::{ORIGIN_RANGE_BYTES, ORIGIN_RANGES_FROM_BYTES, ORIGIN_RANGES_MAX};
+use weir_types::limits::{ORIGIN_RANGE_BYTES, ORIGIN_RANGES_FROM_BYTES};
 
 use super::Piece;
 use super::version::{Reader, Version};
 use crate::OriginError;
+use crate::flow::{Rank, Round, Sharer, Window};
 use crate::rest::Body;
 
 /// If one connection delivers a range in less than this time, more connections gain nothing. At 256 MiB/s, the network
 /// or the disks are the limit.
 const FAST: Duration = Duration::from_millis(16);
-/// Lower limit of an object's share of read-ahead ranges. An object still gets fewer if the node has no free ones.
+/// Lower limit of an object's share of read-ahead ranges. An object still gets fewer if the node has no spare memory.
 const SHARE_MIN: usize = 2;
-
-/// The memory for ranges that arrive before their turn, for all objects of the node.
-#[derive(Debug)]
-pub(crate) struct Room {
-    free: Arc<Semaphore>,
-    /// Objects that are read with several requests.
-    objects: AtomicUsize,
-}
-
-impl Default for Room {
-    fn default() -> Self {
-        Self { free: Arc::new(Semaphore::new(ORIGIN_RANGES_MAX)), objects: AtomicUsize::new(0) }
-    }
-}
-
-impl Room {
-    /// The number of ranges that one object may have at a time.
-    fn share(&self) -> usize {
-        (ORIGIN_RANGES_MAX / self.objects.load(Ordering::Relaxed).max(1)).max(SHARE_MIN)
-    }
-}
+/// Ranges that are read ahead at first.
+const RANGES_FIRST: usize = 8;
+/// Bytes that a reader must have taken before any range is read ahead. Some readers only look at the first bytes.
+const TAKEN_BYTES_MIN: u64 = 512 << 10;
 
 /// The bytes of an object, in order.
 pub(super) struct Source {
@@ -63,7 +48,9 @@ pub(super) struct Source {
     speed: Speed,
     /// Whether a range has failed. Then one request reads the rest.
     alone: bool,
-    counted: bool,
+    window: Window,
+    /// Set from the first read-ahead range on.
+    sharer: Option<Sharer>,
 }
 
 enum Now {
@@ -71,7 +58,7 @@ enum Now {
     Part(Part),
 }
 
-/// Timing of the most recent [`ORIGIN_RANGE_BYTES`] bytes.
+/// Timing of the most recent bytes, at most [`ORIGIN_RANGE_BYTES`] of them.
 #[derive(Default)]
 struct Speed {
     bytes: u64,
@@ -79,30 +66,33 @@ struct Speed {
     origin: Duration,
     /// Time spent waiting for the caller.
     caller: Duration,
-    /// Whether these bytes came from the sequential request, and not from a read-ahead range.
-    by_one: bool,
-    /// The time that a single connection takes for one range.
-    one: Duration,
 }
 
 /// A range that a task of its own reads into memory.
 struct Part {
     at: u64,
     end: u64,
-    /// Holds at most the bytes of the range.
-    pieces: mpsc::UnboundedReceiver<Piece>,
+    /// Holds at most the bytes of the range. Each piece comes with the time of its arrival.
+    pieces: mpsc::UnboundedReceiver<(Piece, Instant)>,
     task: JoinHandle<()>,
+    round: Round,
+    begun: Instant,
     #[expect(dead_code, reason = "held for its drop")]
-    room: OwnedSemaphorePermit,
+    memory: OwnedSemaphorePermit,
 }
 
 impl Part {
-    fn read(version: Arc<Version>, at: u64, end: u64, room: OwnedSemaphorePermit) -> Self {
-        let (sender, pieces) = mpsc::unbounded();
+    /// Begins to read a range, if the node can spare a request and the memory.
+    fn read(version: &Arc<Version>, at: u64, end: u64, rank: Rank, round: Round) -> Option<Self> {
+        let shared = &version.shared;
+        let memory = shared.budget.spare_memory((end - at) as usize, rank)?;
+        let request = shared.budget.spare_request()?;
+        let ((sender, pieces), version) = (mpsc::unbounded(), version.clone());
         let read = async move {
+            let _request = request;
             let wait_max = version.shared.config.throttled_max;
             if let Err(error) = version.origin.site().ready(Some(&version.bucket.name), wait_max).await {
-                drop(sender.unbounded_send(Err(error)));
+                drop(sender.unbounded_send((Err(error), Instant::now())));
                 return;
             }
             let mut reader = Reader::new(version, None, at, end);
@@ -111,17 +101,27 @@ impl Part {
                 let piece = reader.next().await;
                 let is_over = piece.is_err();
                 // The receiver is gone if nobody reads the object any more.
-                if sender.unbounded_send(piece).is_err() || is_over {
+                if sender.unbounded_send((piece, Instant::now())).is_err() || is_over {
                     return;
                 }
             }
         };
-        Self { at, end, pieces, task: tokio::spawn(read), room }
+        let begun = Instant::now();
+        Some(Self { at, end, pieces, task: shared.threads.next().spawn(read), round, begun, memory })
     }
 
-    async fn next(&mut self) -> Result<Bytes, OriginError> {
-        let bytes = self.pieces.next().await.unwrap_or(Err(OriginError::Stopped))?;
+    /// The next bytes. Tells the window whether the reader had to wait for them, and how long the whole range took.
+    async fn next(&mut self, window: &mut Window, width_max: usize) -> Result<Bytes, OriginError> {
+        let asked = Instant::now();
+        let (piece, arrived) = self.pieces.next().await.ok_or(OriginError::Stopped)?;
+        let bytes = piece?;
         self.at += bytes.len() as u64;
+        if arrived > asked {
+            window.note_need();
+        }
+        if self.at == self.end {
+            window.note(self.round, ORIGIN_RANGE_BYTES, arrived - self.begun, width_max);
+        }
         Ok(bytes)
     }
 }
@@ -144,7 +144,8 @@ impl Source {
             end,
             speed: Speed::default(),
             alone: false,
-            counted: false,
+            window: Window::new(RANGES_FIRST),
+            sharer: None,
         }
     }
 
@@ -152,13 +153,13 @@ impl Source {
     pub(super) async fn next(&mut self) -> Result<Bytes, OriginError> {
         let begun = Instant::now();
         let bytes = loop {
-            self.speed.by_one = matches!(self.now, Now::One(_));
+            let (by_one, share) = (matches!(self.now, Now::One(_)), self.share());
             let (came, at, end) = match &mut self.now {
                 Now::One(one) => (one.next().await, one.at, one.end),
-                Now::Part(part) => (part.next().await, part.at, part.end),
+                Now::Part(part) => (part.next(&mut self.window, share).await, part.at, part.end),
             };
             match came {
-                Err(error) if !self.speed.by_one && !is_final(&error) => {
+                Err(error) if !by_one && !is_final(&error) => {
                     tracing::debug!(object = %self.version.object, at, %error, "one request reads the rest");
                     self.alone = true;
                     self.turn(at);
@@ -177,17 +178,17 @@ impl Source {
         Ok(bytes)
     }
 
-    /// Records how long the caller took to accept the latest bytes. After each range, decides whether parallel requests
-    /// would help.
+    /// Records how long the caller took to accept the latest bytes, and decides whether parallel requests would help.
     pub(super) fn taken_after(&mut self, time: Duration) {
         self.speed.caller += time;
-        if self.speed.bytes < ORIGIN_RANGE_BYTES {
-            return;
-        }
-        let Speed { origin, caller, by_one, one, .. } = std::mem::take(&mut self.speed);
-        self.speed.one = if by_one { origin } else { one };
-        if self.speed.one > FAST && caller < self.speed.one {
+        let Speed { bytes, origin, caller } = self.speed;
+        let is_read = self.version.demand.taken.load(Ordering::Relaxed) >= TAKEN_BYTES_MIN;
+        let is_slow = is_read && origin > FAST && caller < origin;
+        if is_slow {
             self.ask_ahead();
+        }
+        if is_slow || bytes >= ORIGIN_RANGE_BYTES {
+            self.speed = Speed::default();
         }
     }
 
@@ -196,46 +197,40 @@ impl Source {
         if self.alone {
             self.ahead.clear();
         }
+        self.ask_ahead();
         self.now = match self.ahead.pop_front() {
             Some(part) => Now::Part(part),
             None => Now::One(Reader::new(self.version.clone(), None, at, self.end)),
         };
     }
 
+    /// The number of ranges that the object's share of the memory has room for.
+    fn share(&self) -> usize {
+        (self.sharer.as_ref().map_or(0, Sharer::bytes) / ORIGIN_RANGE_BYTES as usize).max(SHARE_MIN)
+    }
+
     /// Requests further ranges, as far as there is room for them.
     fn ask_ahead(&mut self) {
-        if self.alone
-            || self.version.range.len < ORIGIN_RANGES_FROM_BYTES
-            || self.version.identity().is_none()
-        {
+        let version = &self.version;
+        if self.alone || version.range.len < ORIGIN_RANGES_FROM_BYTES || version.identity().is_none() {
             return;
         }
-        let shared = self.version.shared.clone();
-        if !std::mem::replace(&mut self.counted, true) {
-            shared.room.objects.fetch_add(1, Ordering::Relaxed);
-        }
+        let rank = if version.demand.is_job.load(Ordering::Relaxed) { Rank::Job } else { Rank::Client };
+        self.sharer.get_or_insert_with(|| version.shared.budget.share(rank));
         if let Now::One(one) = &self.now
             && self.ahead.is_empty()
         {
             // The current request reads one more range while the new requests start.
             self.next = one.at + ORIGIN_RANGE_BYTES;
         }
-        while self.next < self.end && self.ahead.len() < shared.room.share() {
-            let Ok(room) = shared.room.free.clone().try_acquire_owned() else { break };
+        while self.next < self.end && self.ahead.len() < self.window.width().min(self.share()) {
             let (at, end) = (self.next, (self.next + ORIGIN_RANGE_BYTES).min(self.end));
-            self.ahead.push_back(Part::read(self.version.clone(), at, end, room));
+            let Some(part) = Part::read(version, at, end, rank, self.window.round()) else { break };
+            self.ahead.push_back(part);
             self.next = end;
         }
         if let (Now::One(one), Some(first)) = (&mut self.now, self.ahead.front()) {
             one.stop_at(first.at);
-        }
-    }
-}
-
-impl Drop for Source {
-    fn drop(&mut self) {
-        if self.counted {
-            self.version.shared.room.objects.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }

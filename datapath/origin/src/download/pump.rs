@@ -27,8 +27,8 @@ pub(super) struct Pump {
     /// Set if the origin gave a checksum and the whole object is read.
     pub(super) hasher: Option<Hasher>,
     pub(super) sender: mpsc::Sender<Piece>,
-    /// Counts this download against the limit of concurrent streams.
-    pub(super) permit: OwnedSemaphorePermit,
+    /// The stream's request and memory.
+    pub(super) permits: [OwnedSemaphorePermit; 2],
 }
 
 /// The reason why a stream ends before its last byte.
@@ -41,10 +41,10 @@ enum End {
 
 impl Pump {
     /// Runs until the last byte is sent, an error occurs, or the reader goes away.
-    pub(super) async fn run(mut self, body: Body, gone: oneshot::Receiver<()>) {
+    pub(super) async fn run(mut self, body: Body, mut gone: oneshot::Receiver<()>) {
         let end = tokio::select! {
             end = self.deliver(body) => end,
-            _ = gone => Err(End::Unread),
+            _ = &mut gone => return,
         };
         if let Err(End::Error(error)) = end {
             self.version.shared.counters.failures.fetch_add(1, Ordering::Relaxed);
@@ -52,7 +52,12 @@ impl Pump {
             // If the reader has gone, nobody needs the error.
             drop(self.sender.send(Err(error)).await);
         }
-        drop(self.permit);
+        let Self { sender, permits: [request, memory], .. } = self;
+        drop((sender, request));
+        if memory.num_permits() > 0 {
+            // The last chunks stay in the channel until the reader takes them.
+            let _ = gone.await;
+        }
     }
 
     async fn deliver(&mut self, mut body: Body) -> Result<(), End> {

@@ -1,17 +1,19 @@
 //! Reads bytes of one version of an object in order. If the connection breaks, another request continues at the byte
-//! where it broke.
+//! where it broke. The same happens once if the connection is much slower than the others.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use weir_types::limits::ORIGIN_RESUMES_MAX;
 use weir_types::{Bucket, ByteRange, ObjectName, RangeSpec};
 
-use super::Opens;
+use super::{Opens, late};
 use crate::backend::Accepts;
+use crate::flow::LATE_MIN;
 use crate::rest::{About, Body, Shared};
+use crate::stream::Demand;
 use crate::{OriginError, OriginObject, RemoteBucket};
 
 /// One version of an object, from which several requests may read.
@@ -23,6 +25,7 @@ pub(super) struct Version {
     pub(super) facts: OriginObject,
     /// The bytes that the caller wants. Errors state positions relative to them.
     pub(super) range: ByteRange,
+    pub(super) demand: Arc<Demand>,
 }
 
 impl Version {
@@ -45,7 +48,7 @@ impl Version {
         let changed = || OriginError::Changed { place: self.place(), expected: etag.to_owned() };
         let range = Some(RangeSpec::From(first, Some(end - 1)));
         let same = Accepts::Only(etag.to_owned());
-        match self.origin.open((&self.bucket, &self.object), range, &same).await {
+        match late::open(&self.shared, &*self.origin, (&self.bucket, &self.object), range, &same).await {
             Ok(now) if now.facts.size == self.facts.size && now.wanted.range.start == first => {
                 Ok(Body::new(now.body, now.wanted))
             }
@@ -72,12 +75,28 @@ pub(super) struct Reader {
     /// Whether it is an error if the server ignores the range and sends the whole object. Each parallel reader would
     /// otherwise download again all bytes before its own position.
     pub(super) only_range: bool,
+    timing: Timing,
+}
+
+/// The speed of a reader.
+struct Timing {
+    begun: Instant,
+    /// Position of the first byte in the object.
+    start: u64,
+    /// The origin's count of bodies at the beginning.
+    mark: u64,
+    /// Time spent waiting for bytes of the body.
+    waited: Duration,
+    /// The value of `waited` at which the reader compares itself with others.
+    due: Duration,
 }
 
 impl Reader {
     pub(super) fn new(version: Arc<Version>, body: Option<Body>, at: u64, end: u64) -> Self {
         let (bucket, returned) = (version.bucket.local(), Instant::now());
-        Self { bucket, version, body, at, end, resumes: 0, returned, only_range: false }
+        let mark = version.origin.site().usual.bodies();
+        let timing = Timing { begun: returned, start: at, mark, waited: Duration::ZERO, due: LATE_MIN };
+        Self { bucket, version, body, at, end, resumes: 0, returned, only_range: false, timing }
     }
 
     /// Reads only to `end`. The rest of the body is left on its connection, which is then closed.
@@ -94,15 +113,22 @@ impl Reader {
             self.resumes = 0;
         }
         loop {
+            self.replace_late_body().await;
             let why = match &mut self.body {
                 None => String::new(),
                 Some(body) => {
+                    let begun = Instant::now();
                     let came = body.next(self.end - self.at, stall_max).await;
+                    self.timing.waited += begun.elapsed();
                     self.version.shared.counters.arrived(&self.bucket, body.take_arrived());
                     match came {
                         Ok(bytes) => {
                             self.at += bytes.len() as u64;
                             self.returned = Instant::now();
+                            if self.at == self.end {
+                                let Timing { begun, start, .. } = self.timing;
+                                self.version.origin.site().usual.note_body(self.at - start, begun.elapsed());
+                            }
                             return Ok(bytes);
                         }
                         Err(why) => why,
@@ -110,6 +136,34 @@ impl Reader {
                 }
             };
             self.body = Some(self.open(why).await?);
+        }
+    }
+
+    /// Waits for the next bytes. If the body is late, a second request for the rest takes its place. If that request
+    /// fails, the body stays.
+    async fn replace_late_body(&mut self) {
+        let Self { version, body: Some(body), timing, at, end, .. } = self else { return };
+        let (shared, usual) = (&version.shared, &version.origin.site().usual);
+        loop {
+            let begun = Instant::now();
+            let has_come =
+                body.arrives_within(timing.due.saturating_sub(timing.waited), shared.config.stall_max).await;
+            timing.waited += begun.elapsed();
+            if has_come {
+                return;
+            }
+            let limit = usual.late_after(*at - timing.start);
+            timing.due = if timing.waited < limit { limit } else { timing.waited + LATE_MIN };
+            if timing.waited >= limit
+                && usual.is_overtaken(timing.mark)
+                && let Some(etag) = version.identity()
+                && late::may_repeat(shared, &*version.origin, &version.bucket).await
+            {
+                timing.due = Duration::MAX;
+                if let Some(other) = version.open(*at, *end, etag).await.ok().filter(Body::is_range) {
+                    *body = other;
+                }
+            }
         }
     }
 

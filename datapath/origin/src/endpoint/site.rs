@@ -8,6 +8,7 @@ use weir_types::{BucketName, Provider, Reach};
 
 use super::pace;
 use crate::config::{Keys, Renewal};
+use crate::flow::Usual;
 use crate::{OriginConfig, OriginError};
 
 /// Codes of answers that ask for fewer requests: those of S3, then Google's and Azure's.
@@ -52,6 +53,7 @@ pub(crate) struct Site {
     paces: pace::Paces,
     /// Changes also keep this pace, which refused changes lower. Origins take far fewer changes than reads.
     change_paces: pace::Paces,
+    pub(crate) usual: Usual,
     /// Whether the last request got no answer.
     silent: AtomicBool,
     /// Whether a request was refused for its credentials.
@@ -88,6 +90,7 @@ impl Site {
             renewal: Arc::new(renewal),
             paces: pace::Paces::default(),
             change_paces: pace::Paces::default(),
+            usual: Usual::default(),
             silent: AtomicBool::new(false),
             refused: AtomicBool::new(false),
         })

@@ -18,11 +18,16 @@ pub(crate) struct Body {
     more_follows: bool,
     /// Bytes that have arrived since [`Self::take_arrived`].
     arrived: u64,
+    /// The result of [`Self::arrives_within`], which the next read gets.
+    early: Option<Result<Option<Bytes>, String>>,
+    /// Time for which that call has waited in vain.
+    silent: Duration,
 }
 
 impl Body {
     pub(crate) fn new(incoming: Incoming, wanted: Wanted) -> Self {
-        Self { incoming, skip: wanted.skip, more_follows: wanted.more_follows, arrived: 0 }
+        let Wanted { skip, more_follows, .. } = wanted;
+        Self { incoming, skip, more_follows, arrived: 0, early: None, silent: Duration::ZERO }
     }
 
     /// Whether it begins with the requested bytes.
@@ -73,13 +78,30 @@ impl Body {
         Ok(())
     }
 
+    /// Waits for the next bytes. Returns false if none came within `wait`, and the body has not stalled yet.
+    pub(crate) async fn arrives_within(&mut self, wait: Duration, stall_max: Duration) -> bool {
+        if self.early.is_none() && self.silent.saturating_add(wait) < stall_max {
+            self.early = self.frame_within(wait).await;
+            self.silent += if self.early.is_none() { wait } else { Duration::ZERO };
+            return self.early.is_some();
+        }
+        true
+    }
+
     /// The next bytes, or `None` at the end. Trailers count as an empty piece.
     async fn frame(&mut self, stall_max: Duration) -> Result<Option<Bytes>, String> {
-        let frame = tokio::time::timeout(stall_max, self.incoming.frame());
-        match frame.await.map_err(|_| format!("no byte within {stall_max:?}"))? {
+        let wait = stall_max.saturating_sub(std::mem::take(&mut self.silent));
+        match self.early.take() {
+            Some(frame) => frame,
+            None => self.frame_within(wait).await.ok_or_else(|| format!("no byte within {stall_max:?}"))?,
+        }
+    }
+
+    async fn frame_within(&mut self, wait: Duration) -> Option<Result<Option<Bytes>, String>> {
+        Some(match tokio::time::timeout(wait, self.incoming.frame()).await.ok()? {
             None => Ok(None),
             Some(Err(error)) => Err(chain(&error)),
             Some(Ok(frame)) => Ok(Some(frame.into_data().unwrap_or_default())),
-        }
+        })
     }
 }

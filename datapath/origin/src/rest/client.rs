@@ -39,7 +39,7 @@ pub(crate) struct Asked<'a> {
     pub(crate) said: fn(&HeaderMap, &[u8]) -> Said,
 }
 
-/// The client of one thread: shared state, and its own connections.
+/// The client for all origins but S3: shared state, and its connections.
 #[derive(Debug)]
 pub(crate) struct Web {
     pub(super) shared: Arc<Shared>,

@@ -22,8 +22,8 @@ use weir_types::Reach;
 use weir_types::limits::IO_BUFFER_BYTES;
 
 use super::{Outgoing, chain};
-use crate::OriginsConfig;
 use crate::config::Environment;
+use crate::{OriginsConfig, threads};
 use connector::Connector;
 use proxies::{Proxies, Way};
 
@@ -33,10 +33,11 @@ const ANSWER_HEADERS_MAX: usize = 1200;
 /// Time after which an idle connection is closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The connections of one thread, for one reach.
+/// The connections for one reach.
 #[derive(Debug)]
 pub(crate) struct Pool {
-    client: Client<Connector, Outgoing>,
+    /// One for each origin thread, so that a request and its connection run on the same thread. Never empty.
+    clients: Vec<Client<Connector, Outgoing>>,
     proxies: Arc<Proxies>,
     reach: Option<Reach>,
 }
@@ -47,14 +48,17 @@ impl Pool {
     pub(crate) fn new(config: &OriginsConfig, reach: Option<Reach>, tls: bool) -> io::Result<Self> {
         let roots = if tls { authorities(&config.environment)? } else { RootCertStore::empty() };
         let proxies = Arc::new(Proxies::of(&config.environment));
-        let client = Client::builder(TokioExecutor::new())
+        let (connector, threads) =
+            (Connector::new(config, reach, proxies.clone(), roots), config.sizes.origin_threads.max(1));
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder
             .pool_idle_timeout(IDLE_MAX)
             .pool_timer(TokioTimer::new())
-            .pool_max_idle_per_host(config.streams_max)
+            .pool_max_idle_per_host(config.sizes.origin_requests.div_ceil(threads))
             .http1_max_buf_size(IO_BUFFER_BYTES)
-            .http1_max_headers(ANSWER_HEADERS_MAX)
-            .build(Connector::new(config, reach, proxies.clone(), roots));
-        Ok(Self { client, proxies, reach })
+            .http1_max_headers(ANSWER_HEADERS_MAX);
+        let clients = (0..threads).map(|_| builder.build(connector.clone())).collect();
+        Ok(Self { clients, proxies, reach })
     }
 
     /// Sends a request, and returns the head of its answer.
@@ -74,7 +78,8 @@ impl Pool {
             request.headers_mut().insert(header::PROXY_AUTHORIZATION, login.clone());
         }
         let whole = request.body().whole();
-        self.client.request(request).await.map_err(|error| {
+        let client = threads::own(&self.clients).unwrap_or(&self.clients[0]);
+        client.request(request).await.map_err(|error| {
             if !error.is_connect() {
                 return Unanswered::Failed(chain(&error));
             }

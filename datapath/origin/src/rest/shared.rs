@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tokio::sync::Semaphore;
 use weir_types::{Bucket, CacheCounts, CacheTally};
 
-use crate::download::Room;
+use crate::flow::Budget;
+use crate::threads::Threads;
 use crate::{OriginStats, OriginsConfig, RemoteBucket};
 
 /// State that all origin threads share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: OriginsConfig,
-    pub(crate) streams: Arc<Semaphore>,
-    pub(crate) room: Room,
+    pub(crate) threads: Threads,
+    pub(crate) budget: Arc<Budget>,
     pub(crate) counters: Counters,
 }
 
@@ -25,6 +25,7 @@ pub(crate) struct Counters {
     pub(crate) failures: AtomicU64,
     pub(crate) retries: AtomicU64,
     pub(crate) resumes: AtomicU64,
+    pub(crate) repeats: AtomicU64,
     pub(crate) bytes: AtomicU64,
     /// The requests, and the bytes that arrived, by bucket.
     pub(crate) buckets: CacheTally,
@@ -46,9 +47,9 @@ impl Counters {
 }
 
 impl Shared {
-    pub(crate) fn new(config: OriginsConfig) -> Self {
-        let streams = Arc::new(Semaphore::new(config.streams_max.max(1)));
-        Self { config, streams, room: Room::default(), counters: Counters::default() }
+    pub(crate) fn new(config: OriginsConfig, threads: Threads) -> Self {
+        let budget = Arc::new(Budget::new(config.sizes));
+        Self { config, threads, budget, counters: Counters::default() }
     }
 
     pub(crate) fn stats(&self) -> OriginStats {
@@ -59,8 +60,9 @@ impl Shared {
             failures: of(&c.failures),
             retries: of(&c.retries),
             resumes: of(&c.resumes),
+            repeats: of(&c.repeats),
             bytes: of(&c.bytes),
-            streams: (self.config.streams_max.max(1) - self.streams.available_permits()) as u64,
+            streams: self.budget.requests_in_use() as u64,
         }
     }
 }

@@ -43,7 +43,7 @@ impl Core {
     }
 }
 
-/// The client of one thread: shared state, and its own connections.
+/// The client: the endpoints, and the connections to them.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(super) core: Arc<Core>,

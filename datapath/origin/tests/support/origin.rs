@@ -342,7 +342,7 @@ fn carry_out(state: &mut State, asked: &Asked) -> Reply {
     if asked.headers.get("content-md5").is_some_and(|stated| *stated != md5()) {
         return error(400, "BadDigest");
     }
-    let present = state.objects.get(&asked.key).cloned();
+    let present = state.objects.get(&asked.key);
     if matches!(asked.kind, "PUT" | "COMPLETE" | "DELETE" | "GET" | "RANGE" | "HEAD") {
         let fits =
             |tags: &String| present.as_ref().is_some_and(|o| tags == "*" || tags.trim_matches('"') == o.etag);
@@ -472,7 +472,7 @@ fn carry_out(state: &mut State, asked: &Asked) -> Reply {
                 lines.push(format!("Content-Range: bytes {first}-{last}/{size}"));
                 return (206, lines, object.body[first..=last].to_vec());
             }
-            (200, lines, object.body)
+            (200, lines, object.body.clone())
         }
     }
 }

@@ -6,38 +6,45 @@ mod download;
 use std::rc::Rc;
 
 use futures_channel::oneshot;
+use futures_util::future::join_all;
 use weir_auth::Grant;
+use weir_origin::{Gate, Traffic};
 use weir_store::{FlightError, StoreError};
-use weir_types::{Access, Bucket, ObjectName};
+use weir_types::{Access, Bucket, Fetched, ObjectName};
 
 use crate::fail::Failure;
 use crate::object::copies::{self, CopyFailure};
+use crate::object::fill::Reason;
 use crate::object::place::PlaceError;
 use crate::object::{fill, get, room};
 use crate::peers::moves;
 use crate::shard::Shard;
 
-/// An object that this target owns and that a job wants on its disks.
+/// The result for each name, and the number of objects that the node downloads from their bucket at a time.
+type FetchReport = (Vec<Result<Fetched, CopyFailure>>, usize);
+
+/// Objects that this target owns and that a job wants on its disks.
 pub struct FetchTask {
-    /// Its bucket.
+    /// Their bucket.
     pub bucket: Bucket,
-    /// Its name.
-    pub name: ObjectName,
-    /// Receives the size of the object in bytes, or `None` if nothing was downloaded. Then the object was
-    /// already here, or its origin does not have it.
-    pub done: oneshot::Sender<Result<Option<u64>, CopyFailure>>,
+    /// Their names.
+    pub names: Vec<ObjectName>,
+    /// Receives the results in the order of the names, and the width of the bucket's [`Gate`].
+    pub done: oneshot::Sender<FetchReport>,
 }
 
-/// Starts a download. If there is no room for it, `done` is dropped, which its receiver notices.
+/// Starts the downloads. If there is no room for them, `done` is dropped, which its receiver notices.
 pub(crate) fn start(shard: &Rc<Shard>, task: FetchTask) {
     let owner = shard.clone();
     let fetching = async move {
-        let fetched = match fetch(&owner, &task).await {
-            Err(failure) if failure.is_not_found() => Ok(None),
+        let gate = owner.shared.origins.gate(&task.bucket, Traffic::Prefetch);
+        let one = async |name| match fetch(&owner, &task, name, &gate).await {
+            Err(failure) if failure.is_not_found() => Ok(Fetched::Missing),
             fetched => fetched.map_err(failure),
         };
+        let results = join_all(task.names.iter().map(|name| one(name))).await;
         // The receiver is gone if the job was aborted.
-        let _ = task.done.send(fetched);
+        let _ = task.done.send((results, gate.width()));
     };
     if shard.handle.spawn(fetching).is_err() {
         tracing::debug!("no room for another download");
@@ -58,10 +65,12 @@ fn failure(failure: Failure) -> CopyFailure {
 
 async fn fetch(
     shard: &Rc<Shard>,
-    FetchTask { bucket, name, .. }: &FetchTask,
-) -> Result<Option<u64>, Failure> {
+    FetchTask { bucket, done, .. }: &FetchTask,
+    name: &ObjectName,
+    gate: &Gate,
+) -> Result<Fetched, Failure> {
     if !bucket.is_remote() {
-        return download::store(shard, bucket, name).await.map(Some);
+        return Box::pin(download::store(shard, bucket, name)).await.map(Fetched::Downloaded);
     }
     let grant = Grant::of_job("prefetch", [(bucket.clone(), Access::GET)]);
     let allowed = grant.require(Access::GET, bucket).map_err(|_| Failure::Place(PlaceError::Masked))?;
@@ -69,12 +78,18 @@ async fn fetch(
     moves::own(shard, &place).await?;
     room::note_prefetch(&place);
     match get::head(shard, &place).await {
-        Ok(record) if record.partial().is_none() => return Ok(None),
+        Ok(record) if record.partial().is_none() => return Ok(Fetched::Cached),
         Err(error) if !error.is_not_found() => return Err(error.into()),
         _ => {}
     }
     if !place.keeps_copies() {
         return Err(Failure::Unsupported("a cache rule says not to cache this object: see weir cache"));
     }
-    fill::bring(shard, &place).await
+    // The turn comes before the flight. So a client that wants the object meanwhile does not wait in the job's queue.
+    let turn = gate.turn().await?;
+    if done.is_canceled() {
+        return Err(Failure::Overloaded("the job has ended"));
+    }
+    let brought = fill::bring(shard, &place, Reason::Job).await?;
+    Ok(brought.inspect(|bytes| turn.succeeded(*bytes)).map_or(Fetched::Cached, Fetched::Downloaded))
 }

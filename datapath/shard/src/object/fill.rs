@@ -24,6 +24,19 @@ use crate::shard::Shard;
 /// object, or the cluster map changed meanwhile.
 const FLIGHTS_MAX: usize = 3;
 
+/// A job writes objects from this size on past the page cache, in bytes. The kernel's flushers are slower than many
+/// disks together, and the pages would displace those that clients read.
+const DIRECT_BYTES_MIN: u64 = 8 << 20;
+
+/// Why an object is brought.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// A client reads it, or has just read it.
+    Client,
+    /// A job wants it on the disk.
+    Job,
+}
+
 /// The committer's answer to a request for an absent object or block.
 pub(crate) enum Joined {
     /// It has arrived meanwhile.
@@ -57,9 +70,19 @@ pub(crate) struct Started {
 /// Starts the task that downloads and commits the object. It goes on if the first client disconnects. If there is no
 /// room for the task, the lead is dropped, and all followers read from the origin.
 pub(crate) fn start(shard: &Rc<Shard>, place: &Place, lead: Lead<RingFile>, begun: Option<Begun>) -> Started {
+    start_for(shard, place, lead, begun, Reason::Client)
+}
+
+fn start_for(
+    shard: &Rc<Shard>,
+    place: &Place,
+    lead: Lead<RingFile>,
+    begun: Option<Begun>,
+    reason: Reason,
+) -> Started {
     let (flight, (give, unkept)) = (lead.flight().clone(), oneshot::channel());
     let (owner, place) = (shard.clone(), place.clone());
-    if shard.handle.spawn(async move { fill(&owner, &place, lead, begun, give).await }).is_err() {
+    if shard.handle.spawn(async move { fill(&owner, &place, lead, begun, give, reason).await }).is_err() {
         tracing::warn!("no room for another task: a cold read is not kept");
     }
     Started { flight, unkept }
@@ -67,14 +90,14 @@ pub(crate) fn start(shard: &Rc<Shard>, place: &Place, lead: Lead<RingFile>, begu
 
 /// Has the whole object brought, and waits for that. Returns its size in bytes, or `None` if the node had it already.
 /// The node may still lack it afterwards, if the origin or an overlapping write forbids the copy.
-pub(crate) async fn bring(shard: &Rc<Shard>, place: &Place) -> Result<Option<u64>, Failure> {
+pub(crate) async fn bring(shard: &Rc<Shard>, place: &Place, reason: Reason) -> Result<Option<u64>, Failure> {
     cold::origins(shard, place)?;
     for _ in 0..FLIGHTS_MAX {
         let map_version = shard.view().smap.version;
         let flight = match join(shard, place).await? {
             Joined::Present => return Ok(None),
             Joined::Follows(flight) => flight,
-            Joined::Leads(lead) => start(shard, place, lead, None).flight,
+            Joined::Leads(lead) => start_for(shard, place, lead, None, reason).flight,
         };
         match async { flight.finished().await.and(flight.head().await) }.await {
             Ok(head) if map_version == shard.view().smap.version => return Ok(head.size),
@@ -134,15 +157,22 @@ impl Source {
         to: (&Place, &Lead<RingFile>),
         head: FlightHead,
         kinds: &[ChecksumKind],
+        reason: Reason,
     ) -> Result<Writer<RingDisk>, Failure> {
+        let is_direct = reason == Reason::Job && self.facts().size >= DIRECT_BYTES_MIN;
         match self {
             Self::Origin(mut stream) => {
-                flight_file::write(shard, to, head, kinds, async || Ok(stream.chunks.next_chunk().await?))
-                    .await
+                if reason == Reason::Job {
+                    stream.chunks.yield_to_clients();
+                }
+                flight_file::write(shard, to, head, kinds, is_direct, async || {
+                    Ok(stream.chunks.next_chunk().await?)
+                })
+                .await
             }
             Self::Blocks(facts, remote) => {
                 let mut pieces = remote.pieces_for_copy(ByteRange { start: 0, len: facts.size });
-                flight_file::write(shard, to, head, kinds, async || Ok(pieces.next().await?)).await
+                flight_file::write(shard, to, head, kinds, is_direct, async || Ok(pieces.next().await?)).await
             }
         }
     }
@@ -154,6 +184,7 @@ async fn fill(
     lead: Lead<RingFile>,
     begun: Option<Begun>,
     unkept: oneshot::Sender<OriginStream>,
+    reason: Reason,
 ) {
     let guard = shard.shared.origins.guard();
     let download = guard.download(&place.bucket, &place.name, lead.flight().outdated().clone());
@@ -194,7 +225,7 @@ async fn fill(
     drop(unkept);
     let (checksums, blocks) = (source.checksums(place), blocks_of(&source));
     let kinds = put::kinds(place, checksums.iter().map(|sum| sum.kind));
-    let written = source.write(shard, (place, &lead), head.clone(), &kinds).await;
+    let written = source.write(shard, (place, &lead), head.clone(), &kinds, reason).await;
     let expected = Expected { size: Some(size), checksums };
     let prepared = match async { Ok::<_, Failure>(written?.finish(&expected).await?) }.await {
         Ok(prepared) => prepared,

@@ -22,26 +22,29 @@ const ALIGN: usize = 4096;
 const GATHER_MAX: Duration = Duration::from_millis(4);
 
 /// Writes the bytes that `next` returns to a work file, and reports the progress to the followers. Computes one checksum
-/// of each kind.
+/// of each kind. If `is_direct`, the bytes bypass the page cache.
 pub(crate) async fn write<B: AsRef<[u8]>>(
     shard: &Shard,
     (place, lead): (&Place, &Lead<RingFile>),
     head: FlightHead,
     kinds: &[ChecksumKind],
+    is_direct: bool,
     mut next: impl AsyncFnMut() -> Result<Option<B>, Failure>,
 ) -> Result<Writer<RingDisk>, Failure> {
-    let (volume, size_hint, durability) = (place.volume(), head.size, Durability::Relaxed);
-    let options = WriteOptions { size_hint, durability, cached: true, small_in_memory: false, kinds };
+    let (volume, size_hint) = (place.volume(), head.size);
+    // The store writes only durable objects directly. Their syncs cost little, because the disk has the bytes already.
+    let durability = if is_direct { Durability::Durable } else { Durability::Relaxed };
+    let options = WriteOptions { size_hint, durability, cached: !is_direct, small_in_memory: false, kinds };
     let mut writer = volume.writer(&options).await?;
     lead.begin(head, &writer);
-    let mut gathered = Gathered::new(volume.disk());
+    let mut gathered = Gathered::new(volume.disk(), size_hint);
     let mut came = next().await?;
     while let Some(chunk) = came {
         let mut bytes = chunk.as_ref();
         while !bytes.is_empty() {
             bytes = &bytes[gathered.take(bytes)..];
             if gathered.is_full() {
-                gathered.flush(&mut writer, volume.disk(), false).await?;
+                gathered.flush(&mut writer, false).await?;
                 lead.advance(writer.written());
             }
         }
@@ -56,7 +59,7 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
             Err(_) => {
                 // No more bytes have arrived: let the readers have these.
                 let flushed = async {
-                    gathered.flush(&mut writer, volume.disk(), false).await?;
+                    gathered.flush(&mut writer, false).await?;
                     lead.advance(writer.written());
                     Ok(())
                 };
@@ -66,7 +69,7 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
             }
         };
     }
-    gathered.flush(&mut writer, volume.disk(), true).await?;
+    gathered.flush(&mut writer, true).await?;
     lead.advance(writer.written());
     Ok(writer)
 }
@@ -81,7 +84,10 @@ pub(crate) async fn read(
     wanted: ByteRange,
 ) -> Result<RingBuf, Failure> {
     let progress = flight.wait(wanted.start).await?;
-    let len = progress.written.saturating_sub(wanted.start).min(wanted.len);
+    // A file that bypasses the page cache can be read only from aligned positions.
+    let before = wanted.start as usize % ALIGN;
+    let most = wanted.len.min((limits::IO_BUFFER_BYTES - before) as u64);
+    let len = progress.written.saturating_sub(wanted.start).min(most);
     if wanted.start + len == size && !progress.finished {
         flight.finished().await?;
     }
@@ -89,7 +95,13 @@ pub(crate) async fn read(
         let short = format!("the object ended at {} bytes: expected {size}", progress.written);
         return Err(FlightError::Origin(short).into());
     }
-    Ok(flight.read(disk, wanted.start, len as usize).await?)
+    let mut buf = flight.read(disk, wanted.start - before as u64, before + len as usize).await?;
+    if before > 0 {
+        let before = before.min(buf.len());
+        buf.copy_within(before.., 0);
+        buf.set_len(buf.len() - before);
+    }
+    Ok(buf)
 }
 
 /// Commits the work file, which ends the flight. Returns whether the file has its name now.
@@ -111,15 +123,19 @@ pub(crate) async fn commit(
 
 /// Collects the origin's chunks into aligned writes.
 struct Gathered {
+    /// `None` while it is being written.
     buf: Option<RingBuf>,
-    /// The buffer that was written last. The two buffers take turns.
-    spare: Option<RingBuf>,
     len: usize,
 }
 
 impl Gathered {
-    fn new(disk: &RingDisk) -> Self {
-        Self { buf: Some(whole(disk.heap(limits::IO_BUFFER_BYTES))), spare: None, len: 0 }
+    /// A small object gets a small buffer, because a new buffer is filled with zeroes.
+    fn new(disk: &RingDisk, size: Option<u64>) -> Self {
+        let most = limits::IO_BUFFER_BYTES as u64;
+        let bytes = (size.unwrap_or(most).clamp(1, most) as usize).next_multiple_of(ALIGN);
+        let mut buf = disk.heap(bytes);
+        buf.set_len(bytes);
+        Self { buf: Some(buf), len: 0 }
     }
 
     fn take(&mut self, bytes: &[u8]) -> usize {
@@ -135,32 +151,17 @@ impl Gathered {
     }
 
     /// Writes the aligned part, or everything if `all`.
-    async fn flush(
-        &mut self,
-        writer: &mut Writer<RingDisk>,
-        disk: &RingDisk,
-        all: bool,
-    ) -> Result<(), Failure> {
+    async fn flush(&mut self, writer: &mut Writer<RingDisk>, all: bool) -> Result<(), Failure> {
         let write = if all { self.len } else { self.len - self.len % ALIGN };
-        if write == 0 {
-            return Ok(());
-        }
-        let Some(mut full) = self.buf.take() else { return Ok(()) };
-        let mut next = self.spare.take().unwrap_or_else(|| whole(disk.heap(limits::IO_BUFFER_BYTES)));
-        let rest = self.len - write;
-        next[..rest].copy_from_slice(&full[write..self.len]);
-        full.set_len(write);
-        let (back, written) = writer.write(full).await;
-        (self.buf, self.spare) = (Some(next), Some(whole(back)));
-        self.len = rest;
+        let Some(mut buf) = self.buf.take_if(|_| write > 0) else { return Ok(()) };
+        let whole = buf.len();
+        buf.set_len(write);
+        let (mut buf, written) = writer.write(buf).await;
+        buf.set_len(whole);
+        buf.copy_within(write..self.len, 0);
+        (self.buf, self.len) = (Some(buf), self.len - write);
         Ok(written?)
     }
-}
-
-/// Makes the whole buffer accessible, so that it can be filled.
-fn whole(mut buf: RingBuf) -> RingBuf {
-    buf.set_len(limits::IO_BUFFER_BYTES);
-    buf
 }
 
 /// The error that the followers of a flight get.

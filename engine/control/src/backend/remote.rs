@@ -2,7 +2,18 @@
 
 use weir_cluster::{BucketProps, ClusterView};
 use weir_store::ListQuery;
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, Fetched, ObjectName};
+
+use super::BackendError;
+
+/// The result of [`super::Backend::fetch_objects`].
+#[derive(Debug)]
+pub struct FetchReport {
+    /// One for each name, in their order.
+    pub results: Vec<Result<Fetched, BackendError>>,
+    /// The number of objects that the node downloads from the bucket at a time. It follows the origin's speed.
+    pub width: usize,
+}
 
 /// Address of a remote bucket's origin. Values that the bucket's properties leave open come from the node's
 /// settings.

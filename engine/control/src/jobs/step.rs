@@ -112,10 +112,15 @@ pub(crate) async fn here(core: &Core, step: &Step) -> Result<Outcome, Retry> {
         true => carry_out(core, step).await,
         false => return Err(Retry("the name has another owner".into())),
     };
+    judged(outcome, version() != before)
+}
+
+/// Decides whether the result of work on this target counts, or the work must be tried again.
+pub(super) fn judged(outcome: Result<Outcome, BackendError>, map_changed: bool) -> Result<Outcome, Retry> {
     match outcome {
         Ok(done @ Outcome::Done(_)) => Ok(done),
         // A change of the owners breaks work in many ways, and takes objects away from here.
-        Err(_) | Ok(Outcome::Missing | Outcome::Needless) if version() != before => {
+        Err(_) | Ok(Outcome::Missing | Outcome::Needless) if map_changed => {
             Err(Retry("the cluster map changed".into()))
         }
         Ok(outcome) => Ok(outcome),

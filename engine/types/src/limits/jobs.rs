@@ -26,9 +26,6 @@ pub const PROMOTE_DIRS_MAX: usize = 64;
 /// Names that one template of a job may expand to.
 pub const TEMPLATE_NAMES_MAX: u64 = 10_000_000;
 
-/// Objects that a target downloads at a time for one prefetch. More downloads would use up the origin connections that
-/// clients need ([`super::ORIGIN_STREAMS_MAX`]).
-pub const PREFETCH_TOGETHER_MAX: usize = 32;
 /// Bytes of names that a job's shared listing buffers for the slowest target. At this limit the listing pauses.
 pub const LISTING_BYTES_MAX: usize = 4 << 20;
 /// Seconds that a job retries a request while the origin cannot be reached or is overloaded.

@@ -2,22 +2,24 @@
 
 use super::{BUCKETS_MAX, IO_BUFFER_BYTES};
 
-/// Streams from origins that one node runs at a time.
-pub const ORIGIN_STREAMS_MAX: usize = 256;
+/// Objects of a prefetch, or parts of large writes, that are in flight at first. Then the origin's speed decides.
+pub const ORIGIN_WINDOW_FIRST: usize = 32;
+/// Largest body of an origin that never waits for [`super::Sizes::origin_bytes`], in bytes.
+pub const ORIGIN_SMALL_BODY_BYTES: u64 = 64 << 10;
+/// Memory of one request beside [`super::Sizes::origin_bytes`], in bytes: its connection's buffer, TLS, a small body.
+pub const ORIGIN_REQUEST_BYTES: usize = IO_BUFFER_BYTES + 2 * ORIGIN_SMALL_BODY_BYTES as usize;
 /// Chunks buffered between an origin thread and a shard, per stream.
 pub const ORIGIN_CHUNKS_MAX: usize = 16;
 /// Largest chunk of an origin's body that a shard gets, in bytes. It fits one I/O buffer.
 pub const ORIGIN_CHUNK_BYTES_MAX: usize = IO_BUFFER_BYTES;
-/// Calls on origins that wait or run, streams included. Further calls fail as busy at once.
-pub const ORIGIN_CALLS_MAX: usize = 4096;
+/// Calls on origins beyond [`super::Sizes::origin_requests`]. Further calls fail as busy at once.
+pub const ORIGIN_CALLS_WAITING_MAX: usize = 4096;
 /// Smallest object that is read with several requests at a time, in bytes. Below it, further connections cost more
 /// time than they save.
 pub const ORIGIN_RANGES_FROM_BYTES: u64 = 64 << 20;
 /// Bytes that each of these parallel range requests asks for. A range waits in memory until the bytes before it have
 /// arrived.
 pub const ORIGIN_RANGE_BYTES: u64 = 4 << 20;
-/// Parallel range requests of one node, for all objects together: at most 48 MiB wait in memory.
-pub const ORIGIN_RANGES_MAX: usize = 12;
 /// Times that a broken stream from an origin is resumed where it broke.
 pub const ORIGIN_RESUMES_MAX: u32 = 3;
 /// Times that a call on an origin is retried after a temporary failure (connection refused, 500, 503).
@@ -41,9 +43,7 @@ pub const ORIGIN_DOUBTS_MAX: usize = 16 << 10;
 pub const ORIGIN_PUT_BYTES_MAX: u64 = 64 << 20;
 /// Part size of a multipart upload to an origin, in bytes, unless the object needs larger parts. Parts are small, so
 /// that the node has little left to send after the client's last byte.
-pub const ORIGIN_PART_BYTES: u64 = 16 << 20;
-/// Parts of one object that are sent at a time.
-pub const ORIGIN_PARTS_TOGETHER_MAX: usize = 4;
+pub const ORIGIN_PART_BYTES: u64 = 8 << 20;
 /// Objects in one request that deletes many (S3, DeleteObjects).
 pub const ORIGIN_DELETES_MAX: usize = 1000;
 /// Rules of one bucket. Each read searches them, and one entry of the log may carry all their prefixes.

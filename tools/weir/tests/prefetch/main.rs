@@ -81,6 +81,54 @@ fn the_bucket_is_listed_once_for_all_targets() {
 }
 
 #[test]
+fn a_prefetch_sends_more_requests_once_the_first_are_answered_and_clients_pass_its_queue() {
+    let dir = tempfile::tempdir().unwrap();
+    let origin = origin(1000);
+    let cluster = Cluster::start(dir.path(), 1, origin.port);
+    cluster.ok("HEAD /v1/buckets/b?provider=aws", &Value::Null);
+    let arrive = |gets: usize| until("the requests arrive", || (origin.counts().gets >= gets).then_some(()));
+    origin.serve_only(Some(0));
+    let id = cluster.begin(BUCKET, PREFETCH, &json!({}));
+    arrive(32);
+    origin.serve_only(Some(32));
+    arrive(32 + 128);
+    let port = cluster.nodes[0].port;
+    std::thread::scope(|scope| {
+        // These names are the next ones of the job.
+        for i in [340, 342, 344] {
+            let read = move || nodes::ask(port, &format!("GET /s3/b/{}", name(i)), &[], b"").unwrap();
+            scope.spawn(move || assert!(read().body == body(i)));
+        }
+        arrive(32 + 128 + 3);
+        origin.serve_only(None);
+    });
+    assert_eq!(cluster.ended(&id), "");
+    assert!(cluster.progress(&id).0 >= 997);
+}
+
+/// The job writes such an object past the page cache, where reads must be aligned.
+#[test]
+fn a_client_shares_the_prefetch_of_a_large_object() {
+    let dir = tempfile::tempdir().unwrap();
+    let (origin, bytes) = (Origin::start(), content(3, (8 << 20) + 123));
+    origin.put("large", bytes.clone(), "e");
+    let cluster = Cluster::start(dir.path(), 1, origin.port);
+    cluster.ok("HEAD /v1/buckets/b?provider=aws", &Value::Null);
+    origin.serve_only(Some(0));
+    let id = cluster.begin(BUCKET, PREFETCH, &json!({}));
+    until("the download has begun", || (origin.counts().gets == 1).then_some(()));
+    let port = cluster.nodes[1].port;
+    let rest = || nodes::ask(port, "GET /s3/b/large", &["Range: bytes=12345-"], b"").unwrap().body;
+    std::thread::scope(|scope| {
+        let client = scope.spawn(rest);
+        origin.serve_only(None);
+        assert!(client.join().unwrap() == bytes[12_345..]);
+    });
+    assert_eq!((cluster.ended(&id), origin.counts().gets), (String::new(), 1));
+    assert!(rest() == bytes[12_345..]);
+}
+
+#[test]
 fn a_target_that_is_killed_goes_on_after_its_return() {
     let dir = tempfile::tempdir().unwrap();
     let origin = origin(2500);

@@ -17,7 +17,7 @@ use std::net::Shutdown;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use nodes::{Answer, ask, connect, content, head};
+use nodes::{Answer, ask, connect, content, head, until};
 use origin::Fault::{self, *};
 use weir_types::{ChecksumKind, checksum};
 use world::{Copy, World};
@@ -370,7 +370,14 @@ fn a_large_object_is_sent_in_parts() {
     assert!(world.origin.object("o").unwrap().body == body);
     assert_eq!((world.origin.count("PUT"), world.copy("o")), (0, Copy::Current));
     world.origin.fail("COMPLETE", &[Refuse(403, "AccessDenied")]);
-    assert_eq!(ask(world.port, "PUT /s3/remote/o", &[], &body).unwrap().status, 403);
+    // All nine parts are in flight before the first one has an answer.
+    world.origin.fail("PART", &[Hold; 9]);
+    let (origin, port, before) = (&world.origin, world.port, world.origin.count("PART"));
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_eq!(ask(port, "PUT /s3/remote/o", &[], &body).unwrap().status, 403));
+        until("all parts are sent", || (origin.count("PART") >= before + 9).then_some(()));
+        (0..9).for_each(|_| origin.release());
+    });
     assert_eq!(world.origin.uploads(), 0);
 }
 

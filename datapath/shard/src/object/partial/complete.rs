@@ -33,7 +33,7 @@ pub(super) async fn if_all_there(remote: &Remote) {
         return partials.set_stored_before(id, missing);
     }
     if remote.current().await.is_some()
-        && let Err(failure) = fill::bring(shard, place).await
+        && let Err(failure) = fill::bring(shard, place, fill::Reason::Client).await
     {
         tracing::debug!(bucket = %place.bucket, name = %place.name, "the object stays in blocks: {failure}");
     }

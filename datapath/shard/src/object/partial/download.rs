@@ -132,7 +132,7 @@ async fn store(remote: &Remote, block: Claimed, feed: &mut Feed) -> Result<(), F
     let written = async {
         let head = FlightHead { size: Some(bytes.len), attrs: Attrs::default() };
         let next = async || Ok(feed.next(bytes.start, bytes.start + bytes.len).await?);
-        let writer = flight_file::write(&remote.shard, (&place, &lead), head, &[], next).await?;
+        let writer = flight_file::write(&remote.shard, (&place, &lead), head, &[], false, next).await?;
         Ok::<_, Failure>(writer.finish(&Expected { size: Some(bytes.len), checksums: Vec::new() }).await?)
     };
     match written.await {

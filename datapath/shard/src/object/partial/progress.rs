@@ -2,9 +2,10 @@
 //!
 //! Only two events count: a reader misses a block, or is the first to read a block that was downloaded ahead. So reading
 //! cached bytes again never causes a download. A reader that goes forward over several requests gets as many blocks
-//! ahead as it has read. So at most half of the downloaded blocks go unread.
+//! ahead as it has read. So at most half of the downloaded blocks go unread. The distance has a limit, which grows
+//! while the reader catches up with the downloads.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -12,15 +13,16 @@ use parking_lot::Mutex;
 use weir_store::clock::Clock;
 use weir_types::BlocksId;
 use weir_types::limits::{
-    BLOCKS_AHEAD_MAX, BLOCKS_OF_REQUEST_MAX, PARTIAL_COMPLETIONS_MAX, PARTIAL_OBJECTS_FOLLOWED_MAX,
+    BLOCKS_AHEAD_FIRST, BLOCKS_AHEAD_MAX, BLOCKS_OF_REQUEST_MAX, PARTIAL_COMPLETIONS_MAX,
+    PARTIAL_OBJECTS_FOLLOWED_MAX,
 };
 
 /// Parts of the table, each with its own lock, so that shards rarely wait for each other.
 const STRIPES: usize = 64;
 /// Forward readers that are followed in one object. Parallel downloads use 10 to 30 requests at a time.
 const RUNS_MAX: usize = 32;
-/// Blocks of one object that are known to be downloaded ahead and unread.
-const MARKS_MAX: usize = 256;
+/// Groups of 64 blocks of one object in which unread blocks are known.
+const MARK_WORDS_MAX: usize = 64;
 
 /// The progress of the partial objects that were read last, for all shards of a node.
 pub struct Partials {
@@ -32,8 +34,8 @@ pub struct Partials {
 struct Progress {
     /// The run that advanced last is at the end.
     runs: Vec<Run>,
-    /// Blocks that were downloaded ahead, and that nobody has read.
-    marked: BTreeSet<u64>,
+    /// Blocks that were downloaded ahead, and that nobody has read: a bit for each, by the block's number over 64.
+    marked: BTreeMap<u64, u64>,
     /// All blocks before this one were found on the disks.
     stored_before: u64,
     is_completing: bool,
@@ -44,6 +46,8 @@ struct Run {
     read: Range<u64>,
     /// The blocks before this one are requested.
     requested_before: u64,
+    /// The most blocks to have ahead.
+    ahead_max: u64,
 }
 
 /// A read of one block.
@@ -60,17 +64,22 @@ impl Progress {
     /// Returns the blocks to download ahead. `None` if the read is a plain hit.
     fn read(&mut self, read: &BlockRead) -> Option<Range<u64>> {
         let after = read.number + 1;
-        if !(self.marked.remove(&read.number) || read.is_missing) {
+        let was_marked = self.unmark(read.number);
+        if !(was_marked || read.is_missing) {
             return None;
         }
         let known = self.runs.iter().rposition(|run| run.read.end == read.number || run.read.end == after);
         let mut run = match known {
             Some(at) => self.runs.remove(at),
-            None => Run { read: read.number..after, requested_before: after },
+            None => Run { read: read.number..after, requested_before: after, ahead_max: BLOCKS_AHEAD_FIRST },
         };
         run.read.end = after;
+        // The block is on its way, but too late.
+        if was_marked && read.is_missing {
+            run.ahead_max = (run.ahead_max + BLOCKS_OF_REQUEST_MAX).min(BLOCKS_AHEAD_MAX);
+        }
         // A client that asks for much and leaves early, as a video player does, must not cost the full window.
-        let window = (BLOCKS_OF_REQUEST_MAX + 2 * (read.number - run.read.start)).min(BLOCKS_AHEAD_MAX);
+        let window = (BLOCKS_OF_REQUEST_MAX + 2 * (read.number - run.read.start)).min(run.ahead_max);
         let by_earlier_requests = read.request.start.saturating_sub(run.read.start);
         let until = (read.request.end + by_earlier_requests).min(read.number + window).min(read.count);
         let from = run.requested_before.max(after);
@@ -88,11 +97,20 @@ impl Progress {
 
     fn mark(&mut self, numbers: impl Iterator<Item = u64>) {
         for number in numbers {
-            self.marked.insert(number);
-            if self.marked.len() > MARKS_MAX {
+            *self.marked.entry(number / 64).or_default() |= 1 << (number % 64);
+            if self.marked.len() > MARK_WORDS_MAX {
                 self.marked.pop_first();
             }
         }
+    }
+
+    /// Returns whether the block was marked.
+    fn unmark(&mut self, number: u64) -> bool {
+        let (word, bit) = (self.marked.remove(&(number / 64)).unwrap_or(0), 1 << (number % 64));
+        if word & !bit != 0 {
+            self.marked.insert(number / 64, word & !bit);
+        }
+        word & bit != 0
     }
 }
 
@@ -157,6 +175,8 @@ impl Drop for Completing<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     /// An object's blocks at a node whose downloads take no time.
@@ -197,14 +217,26 @@ mod tests {
         for number in 0..1000 {
             cache.read(number..number + 1);
             let ahead = cache.stored.len() as u64 - (number + 1);
-            assert!(ahead <= number.min(BLOCKS_AHEAD_MAX), "{ahead} ahead of {number}");
+            assert!(ahead <= number.min(BLOCKS_AHEAD_FIRST), "{ahead} ahead of {number}");
             assert!(
-                number < 100 || ahead >= BLOCKS_AHEAD_MAX - 2 * BLOCKS_OF_REQUEST_MAX,
+                number < 100 || ahead >= BLOCKS_AHEAD_FIRST - 2 * BLOCKS_OF_REQUEST_MAX,
                 "{ahead} at {number}"
             );
         }
         assert_eq!(cache.misses, 2);
         assert!(cache.requests < 150, "{}", cache.requests);
+    }
+
+    #[test]
+    fn a_reader_that_waits_for_its_blocks_gets_further_ahead() {
+        let (mut progress, mut requested) = (Progress::default(), 0);
+        for number in 0..2000 {
+            let read = BlockRead { number, is_missing: true, request: 0..10_000, count: 10_000 };
+            let ahead = progress.read(&read).unwrap();
+            requested = ahead.end;
+            progress.mark(ahead);
+        }
+        assert!((BLOCKS_AHEAD_MAX - BLOCKS_OF_REQUEST_MAX..=BLOCKS_AHEAD_MAX).contains(&(requested - 1999)));
     }
 
     #[test]

@@ -14,11 +14,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use weir_disks::{RingDisk, RingFile};
 use weir_origin::{
     BodyDigest, BodySink, ChangeConditions, ObjectHeaders, OriginError, OriginsHandle, PutCall, RemoteBucket,
-    Written,
+    Traffic, Turn, Written,
 };
 use weir_store::{Flight, FlightError, FlightHead, Lead, Prepared, Writer};
 use weir_types::checksum::Hasher;
-use weir_types::{ByteRange, ChecksumKind, ObjectName, limits};
+use weir_types::{Bucket, ByteRange, ChecksumKind, ObjectName, limits};
 
 use crate::fail::Failure;
 use crate::object::cold;
@@ -122,7 +122,13 @@ async fn send(
 ) -> Result<Written, Failure> {
     let md5 = BodyDigest::new(md5.map(Into::into).unwrap_or_default());
     let (disk, origins) = (place.volume().disk(), cold::origins(shard, place)?);
-    let to = Destination { disk, origins, bucket: cold::remote_bucket(place), name: &place.name };
+    let to = Destination {
+        disk,
+        origins,
+        local: &place.bucket,
+        bucket: cold::remote_bucket(place),
+        name: &place.name,
+    };
     match target {
         Target::Object { size, headers, conditions } => {
             if size > limits::ORIGIN_PUT_BYTES_MAX && to.bucket.completes_on(&conditions) {
@@ -144,6 +150,8 @@ async fn send(
 struct Destination<'s> {
     disk: &'s RingDisk,
     origins: &'s OriginsHandle,
+    /// The bucket under its name in the cluster.
+    local: &'s Bucket,
     bucket: RemoteBucket,
     name: &'s ObjectName,
 }
@@ -154,7 +162,7 @@ impl Destination<'_> {
     async fn put(&self, source: &Source, start: u64, call: PutCall, held: bool) -> Result<Written, Failure> {
         let range = ByteRange { start, len: call.bytes };
         if call.md5.get().is_none() {
-            let md5 = source.md5(self.disk, range).await?;
+            let md5 = source.md5(self.disk, self.origins, range).await?;
             call.md5.get_or_init(|| md5);
         }
         // Start the request only once the first bytes are ready, because origins close idle connections.
@@ -182,20 +190,27 @@ impl Destination<'_> {
         conditions: ChangeConditions,
     ) -> Result<Written, Failure> {
         let upload = self.origins.begin_own_upload(&self.bucket, self.name, headers).await?;
-        let bytes = part_bytes(size);
-        let part = |number: u32| {
-            let (upload, start) = (upload.clone(), u64::from(number - 1) * bytes);
-            let part = Some((upload, number));
-            let call = PutCall { bytes: bytes.min(size - start), part, ..PutCall::default() };
-            async move {
-                let etag = self.put(source, start, call, false).await?.etag;
-                Ok::<_, Failure>((number, etag.unwrap_or_default()))
-            }
+        let (bytes, gate) = (part_bytes(size), self.origins.gate(self.local, Traffic::Parts));
+        // A part takes its turn when it has arrived, so a slow client holds no turn. Only one part of each object waits
+        // for a turn, so a large object does not hold up the others.
+        let admit = async |number: u32| {
+            let start = u64::from(number - 1) * bytes;
+            let range = ByteRange { start, len: bytes.min(size - start) };
+            source.wait_for(ByteRange { start: start + range.len - 1, len: 1 }, false).await?;
+            Ok::<_, Failure>((number, range, gate.turn().await?))
+        };
+        let part = async |(number, range, turn): (u32, ByteRange, Turn)| {
+            let call =
+                PutCall { bytes: range.len, part: Some((upload.clone(), number)), ..PutCall::default() };
+            let etag = self.put(source, range.start, call, false).await?.etag;
+            turn.succeeded(range.len);
+            Ok::<_, Failure>((number, etag.unwrap_or_default()))
         };
         let done = async {
-            let count = size.div_ceil(bytes) as u32;
-            let parts = stream::iter((1..=count).map(part)).buffered(limits::ORIGIN_PARTS_TOGETHER_MAX);
-            let parts: Vec<_> = parts.try_collect().await?;
+            let admitted = stream::iter(1..=size.div_ceil(bytes) as u32).then(&admit);
+            let parts = admitted.map_ok(&part).try_buffer_unordered(limits::PARTS_MAX as usize);
+            let mut parts: Vec<_> = parts.try_collect().await?;
+            parts.sort_unstable();
             source.wait_for(ByteRange { start: size, len: 0 }, true).await?;
             let upload = upload.clone();
             let done = self.origins.complete_upload(&self.bucket, self.name, upload, parts, conditions);
@@ -254,13 +269,18 @@ impl Source {
     }
 
     /// The MD5 of a range, once all of it has arrived.
-    async fn md5(&self, disk: &RingDisk, range: ByteRange) -> Result<[u8; 16], Failure> {
+    async fn md5(
+        &self,
+        disk: &RingDisk,
+        origins: &OriginsHandle,
+        range: ByteRange,
+    ) -> Result<[u8; 16], Failure> {
         let end = range.start + range.len;
         let (mut at, mut hasher) = (range.start, Hasher::new(ChecksumKind::Md5));
         while at < end {
             let bytes = self.piece(disk, at, end).await?;
             at += bytes.len() as u64;
-            hasher.update(&bytes);
+            hasher = origins.hash(hasher, bytes).await?;
         }
         Ok(super::md5_of(&[hasher.finish()]).unwrap_or_default())
     }
@@ -295,9 +315,9 @@ mod tests {
             assert_eq!(bytes, expected, "{size}");
             assert!(size.div_ceil(bytes) <= u64::from(limits::PARTS_MAX), "{size}");
         };
-        check(64 << 20, 16 << 20);
-        check(160_000 << 20, 16 << 20);
-        check((160_000 << 20) + 1, 17 << 20);
+        check(64 << 20, 8 << 20);
+        check(80_000 << 20, 8 << 20);
+        check((80_000 << 20) + 1, 9 << 20);
         check(limits::OBJECT_BYTES_MAX, 525 << 20);
     }
 }
