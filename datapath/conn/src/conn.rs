@@ -1,20 +1,24 @@
 //! One connection: receives and sends bytes, encrypted or not, with time limits for both.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::pin::pin;
 use std::time::Duration;
 
-use weir_ring::{Buf, Fd, Handle, Operation, Watch, sys};
+use weir_ring::{Buf, Fd, Handle, Watch, sys};
 
+use crate::is_on_this_host;
 use crate::pause::{LOOK, Patience, Pauses, Scarce};
 use crate::tls::{Offloaded, Tls};
+use crate::zero_copy::Unacknowledged;
 
 /// A send of more bytes than this waits for its turn in the reactor. So a small answer waits for at most one
 /// large send.
 pub const BULK_BYTES_MIN: usize = 64 << 10;
 
-/// Size of the socket's send buffer when files are sent by sendfile, in bytes. More bytes in the queue would
-/// not stay in the processor's caches.
+/// Size of the socket's send buffer when sendfile sends to a client on this host, in bytes. More bytes in the queue would
+/// not stay in the processor's caches. Across a network the kernel sizes the buffer, because it must cover a round trip.
 const SENDFILE_BUFFER_BYTES: usize = 256 << 10;
 
 /// Linux's error number for an operation that was interrupted on request.
@@ -55,8 +59,10 @@ pub struct Conn {
     /// The TLS state that stays in this process if the kernel encrypts the connection. The bytes then take the code
     /// path of a plain connection.
     offloaded: Option<Box<Offloaded>>,
-    /// Whether the socket's send buffer was limited for sendfile.
-    bounded: Cell<bool>,
+    /// Whether the socket's send buffer is prepared for sendfile.
+    prepared: Cell<bool>,
+    /// Sends without copying whose buffers the kernel still has, oldest first.
+    pub(crate) lent: RefCell<VecDeque<Unacknowledged>>,
     /// `None` until something is received.
     inbox: Option<Buf>,
     start: usize,
@@ -74,7 +80,8 @@ impl Conn {
             unconfirmed: Cell::new(0),
             tls: None,
             offloaded: None,
-            bounded: Cell::new(false),
+            prepared: Cell::new(false),
+            lent: RefCell::default(),
             inbox: None,
             start: 0,
             end: 0,
@@ -354,7 +361,7 @@ impl Conn {
     }
 
     /// Whether `len` bytes may be sent now. If not, the caller must first wait for room in the socket.
-    fn may_send(&self, len: usize) -> Result<bool, ConnError> {
+    pub(crate) fn may_send(&self, len: usize) -> Result<bool, ConnError> {
         self.offloaded.as_ref().map_or(Ok(true), |offloaded| offloaded.may_send(&self.sock, len))
     }
 
@@ -392,31 +399,6 @@ impl Conn {
         buf
     }
 
-    /// Sends all of `buf[range]` without copying. Returns whether the kernel copied anyway.
-    pub async fn send_zero_copy(
-        &self,
-        mut buf: Buf,
-        mut range: std::ops::Range<usize>,
-    ) -> Result<bool, ConnError> {
-        if self.is_encrypted() {
-            // Encryption copies the bytes anyway, so a send without copying would save nothing.
-            return self.send(buf, range).await.map(|_| false);
-        }
-        self.holds(Scarce::Buffers);
-        let mut copied = false;
-        while !range.is_empty() {
-            let done;
-            (done, buf) = self.patiently(self.handle.send_zc(&self.sock, buf, range.clone())).await?;
-            let done = done?;
-            if done.sent == 0 {
-                return Err(ConnError::Closed);
-            }
-            range.start += self.counted(done.sent);
-            copied |= done.copied;
-        }
-        Ok(copied)
-    }
-
     /// Sends bytes of a file to the socket inside the kernel, as many as the socket takes at once. `None` if
     /// it takes none. The call would block if it had to wait for the disk, so the bytes must be in the page
     /// cache.
@@ -424,7 +406,7 @@ impl Conn {
         if let Some(tls) = &self.tls {
             return tls.send_file(self, file, offset, len);
         }
-        if !self.bounded.replace(true) {
+        if !self.prepared.replace(true) && is_on_this_host(&self.sock) {
             // If the system refuses this, sending is only slower.
             let _ = sys::send_buffer_bytes(&self.sock, SENDFILE_BUFFER_BYTES);
         }
@@ -455,7 +437,8 @@ impl Conn {
     }
 
     /// Waits for an operation that depends on the reader, for as long as the reader may pause.
-    async fn patiently<O>(&self, mut op: Operation<O>) -> Result<O, ConnError> {
+    pub(crate) async fn patiently<O>(&self, op: impl Future<Output = O>) -> Result<O, ConnError> {
+        let mut op = pin!(op);
         loop {
             match self.watch.run(LOOK, &mut op).await {
                 Ok(done) => return Ok(done),

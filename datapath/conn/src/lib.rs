@@ -5,11 +5,16 @@
 
 mod closing;
 mod conn;
+mod host;
 mod pace;
 mod pause;
+mod splice;
 mod tls;
+mod zero_copy;
 
 pub use conn::{BULK_BYTES_MIN, Conn, ConnError, full};
+pub use host::is_on_this_host;
 pub use pace::Pace;
 pub use pause::{Pauses, Scarce};
+pub use splice::{Pipe, Spliced};
 pub use tls::{Handshakes, KernelTls, PeerConns, Spoken, TlsSettings};

@@ -4,6 +4,7 @@
 //! that have it.
 
 mod ends;
+mod plain;
 #[path = "../../../../ci/skip.rs"]
 mod skip;
 
