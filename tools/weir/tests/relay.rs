@@ -97,6 +97,34 @@ fn ranges_conditions_and_removal_pass_through() {
     assert_eq!(status(&cluster, GATEWAY, "GET /s3/absent/o"), 404);
 }
 
+#[test]
+fn large_bodies_pass_through_one_pipe() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("weir.toml"), "zero_copy = true").unwrap();
+    let cluster = Cluster::start(dir.path(), 1, 1, false);
+    cluster.create(0, "b");
+    let pipes = || {
+        let open =
+            std::fs::read_dir(format!("/proc/{}/fd", cluster.nodes[GATEWAY].child.as_ref().unwrap().id()));
+        let files = open.unwrap().filter_map(|fd| std::fs::read_link(fd.ok()?.path()).ok());
+        files.filter(|file| file.to_string_lossy().starts_with("pipe:")).count()
+    };
+    let before = pipes();
+    let put_and_get = |seed: u64| {
+        let body = content(seed, 5 << 20);
+        let put = head(&format!("PUT /s3/b/{seed}"), &[&format!("Content-Length: {}", body.len())]);
+        let (put, get) = (put.replace("close", "keep-alive"), head(&format!("GET /s3/b/{seed}"), &[]));
+        // The next request follows the body at once, and must not reach the owner as a part of it.
+        let (mut stream, mut came) = (connect(cluster.nodes[GATEWAY].port).unwrap(), Vec::new());
+        stream.write_all(&[put.as_bytes(), &body, get.as_bytes()].concat()).unwrap();
+        stream.read_to_end(&mut came).unwrap();
+        let put = Answer::parse(&came).unwrap();
+        assert!(put.status == 200 && Answer::parse(&put.body).unwrap().body == body, "{}", put.head);
+    };
+    thread::scope(|scope| (0..6).for_each(|seed| drop(scope.spawn(move || put_and_get(seed)))));
+    assert_eq!(pipes(), before + 2, "its two ends");
+}
+
 /// Checks that nothing remains of an upload that failed.
 fn nothing_is_kept(cluster: &Cluster, owner: usize, name: &str) {
     let another = (0..).map(|i| format!("x{i}")).find(|x| cluster.owner("b", x) == owner).unwrap();

@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use weir_conn::{Conn, ConnError, Pace, full};
+use weir_conn::{Conn, ConnError, Pace, Pipe, Spliced, full};
 use weir_http::{ChunkDecoder, Framing, HttpError};
 use weir_ring::Buf;
 use weir_s3::S3Error;
@@ -15,6 +15,8 @@ use weir_s3::chunked::{ChunkVerifier, ChunkedBody, Trailers};
 
 /// Bytes to receive at a time for a body that must be decoded.
 const INBOX_BYTES: usize = 64 << 10;
+/// The usual size of the chunk heads and trailers around a small payload, in bytes.
+const FRAMING_BYTES: u64 = 2048;
 /// Bytes of an unwanted body that are read so that the connection can be kept. If there are more, the
 /// connection is closed.
 const DISCARD_BYTES_MAX: u64 = 1 << 20;
@@ -153,7 +155,7 @@ impl Body {
         mut at: usize,
     ) -> Result<(Buf, usize), BodyError> {
         if std::mem::take(&mut self.unasked) && !self.at_end() && conn.pending().is_empty() {
-            conn.send_bytes(weir_http::CONTINUE).await?;
+            conn.send_two(weir_http::CONTINUE, &[]).await?;
         }
         self.note_next();
         while at < buf.len() && !self.payload_ended() {
@@ -172,7 +174,8 @@ impl Body {
                     match self.decode(conn, out)? {
                         Decoded::Bytes(n) => at += n,
                         Decoded::NeedsMore => {
-                            let n = conn.more(self.pace.within(), INBOX_BYTES).await?;
+                            let framed = self.announced.map_or(u64::MAX, |n| n.saturating_add(FRAMING_BYTES));
+                            let n = conn.more(self.pace.within(), room(framed, INBOX_BYTES)).await?;
                             self.pace.received(n, conn.handle.now() - asked);
                         }
                     }
@@ -182,6 +185,26 @@ impl Body {
             self.note_next();
         }
         Ok((buf, at))
+    }
+
+    /// Moves the next bytes to another connection inside the kernel. `None` if only [`Body::fill`] can go on.
+    pub(crate) async fn splice(
+        &mut self,
+        conn: &Conn,
+        to: &Conn,
+        pipe: &Pipe,
+    ) -> Result<Option<Spliced>, BodyError> {
+        let (Transport::Counted { left }, None, false) = (&mut self.transport, &self.aws, self.unasked)
+        else {
+            return Ok(None);
+        };
+        let asked = conn.handle.now();
+        let Some(spliced) = conn.splice(to, pipe, *left, self.pace.within()).await? else { return Ok(None) };
+        self.pace.received(spliced.bytes, conn.handle.now() - asked);
+        *left -= spliced.bytes as u64;
+        self.got += spliced.bytes as u64;
+        self.note_next();
+        Ok(Some(spliced))
     }
 
     fn payload_ended(&self) -> bool {

@@ -2,11 +2,12 @@
 
 use std::fmt::Write as _;
 
-use weir_conn::{Conn, full};
-use weir_types::limits;
+use futures_util::future::join;
+use weir_conn::{Conn, Pipe, full};
+use weir_ring::Buf;
 
 use super::head::Carried;
-use super::link::Link;
+use super::{AT_ONCE_BYTES_MAX, PIECE_BYTES};
 use crate::fail::Failure;
 use crate::http::body::{Body, BodyError};
 
@@ -18,42 +19,78 @@ pub(super) enum Outcome {
     Refused,
 }
 
-/// Sends the body, one buffer at a time. If the client's body ends early or fails its checks, the body to the
-/// peer is not completed. So the peer stores nothing of it.
+/// Sends the body to `peer`. If the client's body ends early or fails its checks, the body to the peer is not
+/// completed. So the peer stores nothing of it.
 pub(super) async fn send(
     conn: &mut Conn,
     body: &mut Body,
-    link: &mut Link,
+    peer: &Conn,
+    pipe: &Pipe,
     carried: Carried,
 ) -> Result<Outcome, Failure> {
-    if carried == Carried::Nothing {
-        return Ok(Outcome::Sent);
-    }
-    let most =
-        body.announced().map_or(limits::RELAY_BUFFER_BYTES, |n| usize::try_from(n).unwrap_or(usize::MAX));
-    let mut buf = full(conn.handle.buffers().heap(most.clamp(1, limits::RELAY_BUFFER_BYTES)));
-    // The framing between two pieces: the end of one chunk and the beginning of the next.
-    let mut between = String::new();
-    loop {
-        let n;
-        (buf, n) = body.fill(conn, buf, 0).await?;
-        if n == 0 {
-            break;
+    match carried {
+        Carried::Nothing => Ok(Outcome::Sent),
+        Carried::Bytes(n) if n > AT_ONCE_BYTES_MAX && conn.can_splice_to(peer) => {
+            splice(conn, body, peer, pipe, carried).await
         }
-        open_chunk(&mut between, carried, n);
-        if !between.is_empty() && link.conn.send_head(between.as_bytes()).await.is_err() {
+        _ => copy(conn, body, peer, carried).await,
+    }
+}
+
+/// Sends a body that needs no decoding inside the kernel.
+async fn splice(
+    conn: &mut Conn,
+    body: &mut Body,
+    peer: &Conn,
+    pipe: &Pipe,
+    carried: Carried,
+) -> Result<Outcome, Failure> {
+    // The first piece has the bytes that came with the head. Reading it also tells a waiting client to go on.
+    let first = full(Buf::heap(conn.pending().len()));
+    let (first, n) = body.fill(conn, first, 0).await?;
+    if peer.send(first, 0..n).await.is_err() {
+        return Ok(Outcome::Refused);
+    }
+    while let Some(spliced) = body.splice(conn, peer, pipe).await? {
+        if peer.send_spliced(spliced).await.is_err() {
             return Ok(Outcome::Refused);
         }
+    }
+    if body.at_end() { Ok(Outcome::Sent) } else { copy(conn, body, peer, carried).await }
+}
+
+/// Receives each piece while the one before is sent.
+async fn copy(conn: &mut Conn, body: &mut Body, peer: &Conn, carried: Carried) -> Result<Outcome, Failure> {
+    let most = body.announced().map_or(PIECE_BYTES, |n| usize::try_from(n).unwrap_or(usize::MAX));
+    let buffer = || full(Buf::heap(most.min(PIECE_BYTES)));
+    let (mut next, mut other) = (Some(body.fill(conn, buffer(), 0).await?), None);
+    // The framing between two pieces: the end of one chunk and the beginning of the next.
+    let mut between = String::new();
+    while let Some((buf, n)) = next.filter(|(_, n)| *n > 0) {
+        open_chunk(&mut between, carried, n);
+        let send = async {
+            if !between.is_empty() {
+                peer.send_head(between.as_bytes()).await?;
+            }
+            peer.send(buf, 0..n).await
+        };
+        let receive = async {
+            match body.at_end() {
+                true => Ok(None),
+                false => body.fill(conn, other.unwrap_or_else(buffer), 0).await.map(Some),
+            }
+        };
+        // Both run to their end: a receive that is given up would lose bytes of the client's connection.
+        let (sent, received) = join(send, receive).await;
+        next = received?;
+        let Ok(sent) = sent else { return Ok(Outcome::Refused) };
+        other = Some(sent);
         between.clear();
-        match link.conn.send(buf, 0..n).await {
-            Ok(back) => buf = back,
-            Err(_) => return Ok(Outcome::Refused),
-        }
         close_chunk(&mut between, carried);
     }
     let trailers = body.aws_trailers().map_err(BodyError::S3)?;
     end(&mut between, carried, trailers.iter());
-    match link.conn.send_bytes(between.as_bytes()).await {
+    match peer.send_bytes(between.as_bytes()).await {
         Ok(()) => Ok(Outcome::Sent),
         Err(_) => Ok(Outcome::Refused),
     }

@@ -6,7 +6,7 @@ use weir_conn::Conn;
 use weir_http::{BodyLength, ChunkDecoder};
 use weir_types::limits;
 
-use super::{Link, failed};
+use super::{Link, PIECE_BYTES, failed};
 use crate::fail::Failure;
 use crate::http::streamed::Streamed;
 use crate::object::place::There;
@@ -33,7 +33,7 @@ pub(super) async fn pass(
             return Ok(passed);
         }
         if taken == 0 {
-            let more = link.conn.more(within, limits::RELAY_BUFFER_BYTES).await;
+            let more = link.conn.more(within, PIECE_BYTES).await;
             more.map_err(|error| failed(there, error.into()))?;
         }
     }

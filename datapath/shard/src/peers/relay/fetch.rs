@@ -207,16 +207,22 @@ pub async fn have_copied(
     let fields: Vec<_> = need.map(|need| (NEED_HEADER, need)).into_iter().collect();
     let (path, body_bytes) = (path_of(bucket, name), 0);
     let asked = Asked { method: Method::Put, path, query, fields: &fields, body_bytes };
-    let (mut link, reply) = ask(shard, grant, there, &asked).await?;
+    have_made(shard, grant, there, &asked, (bucket, name)).await
+}
+
+/// Sends a request that makes another object out of the object `name`.
+async fn have_made(
+    shard: &Shard,
+    grant: &Grant,
+    there: &There,
+    asked: &Asked<'_>,
+    (bucket, name): (&Bucket, &ObjectName),
+) -> Result<(), Failure> {
+    let (mut link, reply) = ask(shard, grant, there, asked).await?;
     if !matches!(reply.status, 200 | 404) {
         return Err(refusal(there, &mut link, &reply).await);
     }
-    let whole = reply.bytes()
-        + reply.length.map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX)).min(1 << 20);
-    if reply.keep_alive && link.conn.pending().len() == whole {
-        link.conn.consume(whole);
-        shard.links.keep(link, shard.handle.now());
-    }
+    shard.links.keep_after(link, &reply, reply.length);
     match reply.status {
         200 => Ok(()),
         _ => Err(StoreError::NotFound { bucket: bucket.clone(), name: name.clone() }.into()),
@@ -245,12 +251,7 @@ pub(crate) async fn have_transformed(
     );
     let (path, body_bytes) = (path_of(bucket, name), 0);
     let asked = Asked { method: Method::Put, path, query, fields: &[], body_bytes };
-    let (mut link, reply) = ask(shard, grant, there, &asked).await?;
-    match reply.status {
-        200 => Ok(()),
-        404 => Err(StoreError::NotFound { bucket: bucket.clone(), name: name.clone() }.into()),
-        _ => Err(refusal(there, &mut link, &reply).await),
-    }
+    have_made(shard, grant, there, &asked, (bucket, name)).await
 }
 
 /// The failure for an answer that refuses a copy. A lasting refusal keeps its status and its reason, so that no client

@@ -52,7 +52,7 @@ impl<'t> Taking<'t> {
             ),
             other => return Err(failed(self.there, LinkError::Answered(other))),
         };
-        self.keep(link, &reply, 0);
+        self.shard.links.keep_after(link, &reply, Some(0));
         Ok(record)
     }
 
@@ -65,7 +65,7 @@ impl<'t> Taking<'t> {
             410 => true,
             other => return Err(failed(self.there, LinkError::Answered(other))),
         };
-        self.keep(link, &reply, 0);
+        self.shard.links.keep_after(link, &reply, Some(0));
         Ok(damaged)
     }
 
@@ -104,7 +104,7 @@ impl<'t> Taking<'t> {
         let (link, reply) = self.ask(Method::Get, HELD_TAKE.into(), more).await?;
         match reply.status {
             404 => {
-                self.keep(link, &reply, reply.length.unwrap_or(0));
+                self.shard.links.keep_after(link, &reply, reply.length);
                 return Ok(None);
             }
             200 => {}
@@ -137,7 +137,7 @@ impl<'t> Taking<'t> {
     async fn remove(&self, held: String, more: Vec<(&'static str, String)>) -> Result<(), Failure> {
         let _turn = self.shard.links.turn(&self.there.owner)?;
         let (link, reply) = self.ask(Method::Delete, held, more).await?;
-        self.keep(link, &reply, reply.length.unwrap_or(0));
+        self.shard.links.keep_after(link, &reply, reply.length);
         match reply.status {
             200 | 404 => Ok(()),
             other => Err(failed(self.there, LinkError::Answered(other))),
@@ -156,15 +156,6 @@ impl<'t> Taking<'t> {
         let (path, query, body_bytes) = (path_of(bucket, self.name), query_of(bucket), 0);
         let asked = Asked { method, path, query, fields: &fields, body_bytes };
         ask(self.shard, self.grant, self.there, &asked).await
-    }
-
-    /// Keeps the connection for reuse if the whole answer has arrived with its head, as short ones do.
-    fn keep(&self, mut link: Link, reply: &Reply, body: u64) {
-        let whole = usize::try_from(body).ok().and_then(|body| reply.bytes().checked_add(body));
-        if reply.keep_alive && whole == Some(link.conn.pending().len()) {
-            link.conn.consume(link.conn.pending().len());
-            self.shard.links.keep(link, self.shard.handle.now());
-        }
     }
 
     fn no_record(&self) -> Failure {

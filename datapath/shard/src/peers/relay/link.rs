@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use weir_auth::{Grant, Share, Shares};
 use weir_cluster::NodeId;
-use weir_conn::{Conn, ConnError, PeerConns, Scarce};
+use weir_conn::{Conn, ConnError, PeerConns, Pipe, Scarce};
 use weir_http::{HeaderSlots, HttpError, Reply, parse_reply};
 use weir_ring::{Handle, sys};
 use weir_types::limits;
@@ -16,8 +16,8 @@ use weir_types::limits;
 use crate::fail::Failure;
 
 /// Bytes to receive at a time while waiting for the head of an answer. The body of a small answer comes
-/// along.
-const REPLY_BYTES: usize = 64 << 10;
+/// along. Each request clears this much memory, and copies this much of a large body.
+const REPLY_BYTES: usize = 20 << 10;
 /// How long the result of a probe holds. A dead peer then costs each shard one connection attempt in this time.
 const PROBE_HOLDS: Duration = Duration::from_secs(1);
 
@@ -47,6 +47,8 @@ pub(super) type Address<'a> = (SocketAddr, &'a str);
 /// A shard's connections to its peers.
 pub(crate) struct Links {
     pub(crate) conns: PeerConns,
+    /// Carries the bodies of relayed requests from socket to socket.
+    pub(super) pipe: Pipe,
     idle: RefCell<HashMap<SocketAddr, Vec<(Instant, Conn)>>>,
     under_way: RefCell<HashMap<NodeId, usize>>,
     last_turns: Shares,
@@ -72,8 +74,8 @@ impl Drop for Turn<'_> {
 
 impl Links {
     pub(crate) fn new(conns: PeerConns) -> Self {
-        let (idle, under_way, probed) = Default::default();
-        Self { conns, idle, under_way, last_turns: Shares::new(LAST_TURNS), probed }
+        let (pipe, idle, under_way, probed) = Default::default();
+        Self { conns, pipe, idle, under_way, last_turns: Shares::new(LAST_TURNS), probed }
     }
 
     /// Number of further requests that may go to a peer.
@@ -153,6 +155,14 @@ impl Links {
         Ok(Link::new(to, conn.map_err(|why| LinkError::Away(format!("{to}: {why}")))?))
     }
 
+    /// An idle connection, or else a new one.
+    pub(super) async fn any(&self, handle: &Handle, to: Address<'_>) -> Result<Link, LinkError> {
+        match self.used(to, handle.now()) {
+            Some(link) => Ok(link),
+            None => self.fresh(handle, to).await,
+        }
+    }
+
     /// Sends a head, on an idle connection if there is one. If `first` is set, waits that long for an answer.
     ///
     /// With `again`, the request is sent a second time if the peer closed the idle connection at that moment.
@@ -167,7 +177,7 @@ impl Links {
         again: bool,
     ) -> Result<(Link, Option<Reply>), LinkError> {
         let ask = async |mut link: Link| {
-            link.conn.send_bytes(head).await?;
+            link.conn.send_two(head, &[]).await?;
             let reply = match first {
                 Some(within) => Some(link.reply(within).await?),
                 None => None,
@@ -181,6 +191,17 @@ impl Links {
             }
         }
         ask(self.fresh(handle, to).await?).await
+    }
+
+    /// Keeps a connection for reuse if the whole answer has arrived with its head, as short ones do. `body` is the length
+    /// of its body.
+    pub(super) fn keep_after(&self, mut link: Link, reply: &Reply, body: Option<u64>) {
+        let whole = body.and_then(|body| reply.bytes().checked_add(usize::try_from(body).ok()?));
+        if reply.keep_alive && whole == Some(link.conn.pending().len()) {
+            link.conn.consume(link.conn.pending().len());
+            let now = link.conn.handle.now();
+            self.keep(link, now);
+        }
     }
 
     /// Keeps a connection for reuse. All its requests must be answered.
@@ -209,19 +230,21 @@ fn no_turn() -> Failure {
 }
 
 /// One connection to a peer.
-pub(super) struct Link {
-    to: SocketAddr,
-    pub(super) conn: Conn,
-    slots: Box<HeaderSlots>,
+pub struct Link {
+    /// The peer's address.
+    pub to: SocketAddr,
+    /// The connection.
+    pub conn: Conn,
+    slots: HeaderSlots,
 }
 
 impl Link {
     fn new(to: SocketAddr, conn: Conn) -> Self {
-        Self { to, conn, slots: Box::default() }
+        Self { to, conn, slots: HeaderSlots::default() }
     }
 
     /// Waits for the head of the next answer. The caller must consume its bytes.
-    pub(super) async fn reply(&mut self, within: Duration) -> Result<Reply, LinkError> {
+    pub async fn reply(&mut self, within: Duration) -> Result<Reply, LinkError> {
         let end = self.conn.handle.now() + within;
         loop {
             if let Some(reply) = parse_reply(self.conn.pending(), &mut self.slots)? {

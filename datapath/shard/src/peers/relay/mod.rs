@@ -7,12 +7,14 @@
 //! client <- here: head and body as they come  <- [answer]                            <- owner
 //! ```
 //!
-//! Each direction has one buffer, so a slow receiver slows the sender. If the owner does not answer, the
+//! Bodies stay inside the kernel unless this process must decode, decrypt or encrypt them. A relay holds a bounded
+//! number of bytes, so a slow receiver slows the sender. If the owner does not answer, the
 //! client gets 503. If an answer breaks off, this node closes the client's connection. So the client never
 //! gets wrong bytes, and never 404 for a node that is away.
 
 mod body;
 mod chunks;
+mod counted;
 mod fetch;
 mod head;
 mod held;
@@ -26,7 +28,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use weir_auth::{Grant, RelayedRequest};
-use weir_conn::{Conn, Scarce, full};
+use weir_conn::{Conn, Scarce};
 use weir_disks::committer::now_ns;
 use weir_http::{BodyLength, HttpError, Method, Reply};
 use weir_types::limits;
@@ -43,18 +45,20 @@ use crate::peers::moves;
 use crate::shard::Shard;
 use body::Outcome;
 use head::{Carried, To};
-use link::{Address, Link};
+use link::Address;
 
 pub use fetch::{Fetched, Wanted, have_copied, record_text};
 pub(crate) use fetch::{have_transformed, record_of};
 pub(crate) use held::{Taking, UploadPiece};
-pub use link::LinkError;
 pub(crate) use link::Links;
+pub use link::{Link, LinkError};
 pub(crate) use replica::{Replica, Sending, Sent};
 
 /// Bodies up to this size, in bytes, are sent right after their head. A longer one waits until the owner asks
 /// for it.
 const AT_ONCE_BYTES_MAX: u64 = 64 << 10;
+/// Size of each of the two buffers through which a body is copied, in bytes.
+const PIECE_BYTES: usize = limits::RELAY_BUFFER_BYTES / 2;
 /// Interval between checks of whether a peer that has not answered yet is marked away.
 const LOOK: Duration = Duration::from_millis(250);
 /// How long to wait for an answer that a peer may have sent before it closed the connection.
@@ -104,8 +108,10 @@ impl Held<'_, '_> {
     /// Asks the targets that may hold the object to answer the request. Fails if none of them does and one
     /// could not be asked.
     pub async fn read(&self, conn: &mut Conn, body: &mut Body, place: &Place) -> Result<Around, Failure> {
-        // Boxed, so that connections do not hold the state of this future. This costs one allocation for each
-        // GET and HEAD that `hot.rs` does not answer.
+        if place.holders().is_empty() {
+            return Ok(Around::Nowhere);
+        }
+        // Boxed, so that connections do not hold the state of this future.
         Box::pin(self.ask_around(conn, body, place)).await
     }
 
@@ -183,7 +189,9 @@ impl Relay<'_, '_> {
             Some(reply) if reply.status != 100 => (reply, carried == Carried::Nothing),
             asked => {
                 asked.iter().for_each(|interim| link.conn.consume(interim.bytes()));
-                let (reply, sent) = match body::send(conn, body, &mut link, carried).await? {
+                // Boxed: each request would hold the state of this future.
+                let sending = Box::pin(body::send(conn, body, &link.conn, &shard.links.pipe, carried));
+                let (reply, sent) = match sending.await? {
                     Outcome::Sent => {
                         let within = answer_within(self.request.head.query);
                         (while_here(shard, self.there, link.reply(within)).await, true)
@@ -257,7 +265,11 @@ impl Relay<'_, '_> {
         let at_hand = link.conn.pending().len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
         conn.send_two(&head, link.conn.pending().get(..at_hand).unwrap_or_default()).await?;
         link.conn.consume(at_hand);
-        if let Err(failure) = pass(conn, &mut link, self.there, bytes - at_hand as u64).await {
+        let left = bytes - at_hand as u64;
+        if left > 0
+            && let Err(failure) =
+                Box::pin(counted::pass(conn, &link.conn, &shard.links.pipe, self.there, left)).await
+        {
             failure.log_cut(&self.request.id_text());
             return Ok(handled(true));
         }
@@ -312,7 +324,7 @@ impl Relay<'_, '_> {
 
 /// Waits for a peer's answer until the peer is marked away. `answer` must not receive from the client: if it
 /// is cancelled, bytes that it has received are lost.
-async fn while_here<T>(
+pub async fn while_here<T>(
     shard: &Shard,
     there: &There,
     answer: impl Future<Output = Result<T, LinkError>>,
@@ -322,6 +334,8 @@ async fn while_here<T>(
             let view = shard.shared.view.load();
             view.smap.targets.get(&there.owner).is_some_and(|node| node.is_here())
         };
+        // Most answers come before the first look.
+        shard.handle.sleep(LOOK).await;
         while is_here() {
             shard.handle.sleep(LOOK).await;
         }
@@ -351,32 +365,18 @@ pub async fn is_reachable(shard: &Shard, there: &There) -> bool {
     }
 }
 
-/// Opens a connection to a target for one long request.
-pub async fn connect(shard: &Shard, there: &There) -> Result<(Conn, SocketAddr), LinkError> {
-    let (to, id) = address(there)?;
-    Ok((shard.links.conns.open(&shard.handle, to, id).await?, to))
+/// A connection to a target for one long request, which does not count as a relay. It is an idle one if there is any.
+pub async fn connect(shard: &Shard, there: &There) -> Result<Link, LinkError> {
+    shard.links.any(&shard.handle, address(there)?).await
+}
+
+/// Keeps a connection of [`connect`] for later requests. Its answer must be read to the end.
+pub fn keep(shard: &Shard, link: Link) {
+    shard.links.keep(link, shard.handle.now());
 }
 
 fn failed(there: &There, error: LinkError) -> Failure {
     Failure::Peer { node: format!("t[{}]", there.owner), error }
-}
-
-/// Passes on `left` bytes as they arrive.
-async fn pass(conn: &Conn, link: &mut Link, there: &There, mut left: u64) -> Result<(), Failure> {
-    if left == 0 {
-        return Ok(());
-    }
-    let within = Duration::from_secs(limits::STALL_SECONDS_MAX);
-    let bytes = limits::RELAY_BUFFER_BYTES.min(usize::try_from(left).unwrap_or(usize::MAX));
-    let mut buf = full(conn.handle.buffers().heap(bytes));
-    while left > 0 {
-        let want = buf.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-        let n;
-        (n, buf) = link.conn.recv(buf, 0, want, within).await.map_err(|error| failed(there, error.into()))?;
-        buf = conn.send(buf, 0..n).await?;
-        left -= n as u64;
-    }
-    Ok(())
 }
 
 fn carried(body: &Body, payload: Payload) -> Carried {

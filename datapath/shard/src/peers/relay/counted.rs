@@ -1,0 +1,50 @@
+//! Passes on the body of an answer whose length is known.
+
+use std::time::Duration;
+
+use futures_util::future::try_join;
+use weir_conn::{Conn, Pipe, full};
+use weir_ring::Buf;
+use weir_types::limits;
+
+use super::{PIECE_BYTES, failed};
+use crate::fail::Failure;
+use crate::object::place::There;
+
+const WITHIN: Duration = Duration::from_secs(limits::STALL_SECONDS_MAX);
+
+/// Passes on `left` bytes from `peer` as they arrive, inside the kernel if both connections allow that.
+pub(super) async fn pass(
+    client: &Conn,
+    peer: &Conn,
+    pipe: &Pipe,
+    there: &There,
+    mut left: u64,
+) -> Result<(), Failure> {
+    while let Some(spliced) =
+        peer.splice(client, pipe, left, WITHIN).await.map_err(|e| failed(there, e.into()))?
+    {
+        left -= spliced.bytes as u64;
+        client.send_spliced(spliced).await?;
+    }
+    if left == 0 { Ok(()) } else { copy(client, peer, there, left).await }
+}
+
+/// Receives each piece while the one before is sent.
+async fn copy(client: &Conn, peer: &Conn, there: &There, mut left: u64) -> Result<(), Failure> {
+    let receive = async |buf: Option<Buf>, left: u64| {
+        let want = PIECE_BYTES.min(usize::try_from(left).unwrap_or(usize::MAX));
+        let buf = buf.unwrap_or_else(|| full(Buf::heap(want)));
+        peer.recv(buf, 0, want, WITHIN).await.map_err(|error| failed(there, error.into()))
+    };
+    let send = async |(n, buf): (usize, Buf)| client.send(buf, 0..n).await.map_err(Failure::from);
+    let (mut piece, mut other) = (receive(None, left).await?, None);
+    loop {
+        left -= piece.0 as u64;
+        if left == 0 {
+            return send(piece).await.map(drop);
+        }
+        let (sent, next) = try_join(send(piece), receive(other, left)).await?;
+        (piece, other) = (next, Some(sent));
+    }
+}
