@@ -1,9 +1,18 @@
-//! Sends bytes by reading them into buffers and verifying them, with or without the page cache. The next piece is read
+//! Sends bytes by reading them into buffers and verifying them, with or without the page cache. The next pieces are read
 //! while the previous one is sent.
 
-use futures_util::future::join;
-use weir_disks::uring::Residency;
-use weir_types::ByteRange;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::iter::Peekable;
+use std::pin::pin;
+use std::task::{Context, Poll};
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesOrdered;
+use weir_disks::uring::{Residency, RingBuf};
+use weir_ring::{BufPool, Extra};
+use weir_store::Piece;
+use weir_types::{ByteRange, limits};
 
 use super::out::Outgoing;
 use crate::fail::Failure;
@@ -14,7 +23,8 @@ use crate::shard::Shard;
 /// in the page cache has been verified.
 pub(super) async fn cached(out: &mut Outgoing<'_>, opened: &Opened, range: ByteRange) -> Result<(), Failure> {
     through_cache(opened, true)?;
-    pieces(out, opened, range).await?;
+    // The kernel reads ahead by itself.
+    copied(out, opened, range, 1).await?;
     if range == opened.object.all() {
         opened.checked.set(true);
     }
@@ -24,22 +34,18 @@ pub(super) async fn cached(out: &mut Outgoing<'_>, opened: &Opened, range: ByteR
 /// Sends a range of an object past the page cache.
 pub(super) async fn direct(out: &mut Outgoing<'_>, opened: &Opened, range: ByteRange) -> Result<(), Failure> {
     through_cache(opened, false)?;
-    pieces(out, opened, range).await
+    copied(out, opened, range, limits::PIECES_AHEAD_MAX).await
 }
 
-async fn pieces(out: &mut Outgoing<'_>, opened: &Opened, range: ByteRange) -> Result<(), Failure> {
-    let object = &opened.object;
-    let mut chunks = object.chunks(range);
-    let Some(first) = chunks.next() else { return Ok(()) };
-    let mut piece = object.read(first).await?;
-    for chunk in chunks {
-        let bytes = piece.from..piece.to;
-        let (sent, next) = join(out.send(piece.buf, bytes), object.read(chunk)).await;
-        sent?;
-        piece = next?;
-    }
-    let bytes = piece.from..piece.to;
-    out.send(piece.buf, bytes).await
+async fn copied(
+    out: &mut Outgoing<'_>,
+    opened: &Opened,
+    range: ByteRange,
+    ahead: usize,
+) -> Result<(), Failure> {
+    let conn = out.conn;
+    let send = async |piece: Piece<RingBuf>| out.send(piece.buf, piece.from..piece.to).await;
+    pieces(conn.handle.buffers(), opened, range, ahead, send).await
 }
 
 /// Sends a range past the page cache, without copying. If the kernel copies anyway, the shard stops trying.
@@ -50,28 +56,104 @@ pub(super) async fn zero_copy(
     range: ByteRange,
 ) -> Result<(), Failure> {
     through_cache(opened, false)?;
-    let object = &opened.object;
-    let mut next = object.chunks(range);
-    let Some(first) = next.next() else { return Ok(()) };
-    let mut piece = Some(object.read(first).await?);
-    while let Some(now) = piece.take() {
-        let bytes = now.from..now.to;
-        let reading = async {
-            match next.next() {
-                Some(chunk) => object.read(chunk).await.map(Some),
-                None => Ok(None),
-            }
-        };
-        let (copied, read) = join(out.send_zero_copy(now.buf, bytes), reading).await;
-        if copied? && shard.zero_copy.replace(false) {
-            tracing::info!(
-                shard = shard.index,
-                "the kernel copies the data of zero-copy sends: using plain sends from here on"
-            );
-        }
-        piece = read?;
+    let mut is_copied = false;
+    let send = async |piece: Piece<RingBuf>| {
+        is_copied |= out.send_zero_copy(piece.buf, piece.from..piece.to).await?;
+        Ok(())
+    };
+    let sent = pieces(shard.handle.buffers(), opened, range, limits::PIECES_AHEAD_MAX, send).await;
+    if (out.conn.end_zero_copy().await? || is_copied) && shard.zero_copy.replace(false) {
+        tracing::info!(
+            shard = shard.index,
+            "the kernel copies the data of zero-copy sends: using plain sends from here on"
+        );
     }
-    Ok(())
+    sent
+}
+
+/// Reads a range and passes its pieces to `send`, with up to `ahead` reads in progress. The first piece is read alone,
+/// so that a file that cannot be read counts as one error of its disk.
+async fn pieces(
+    pool: &BufPool,
+    opened: &Opened,
+    range: ByteRange,
+    ahead: usize,
+    mut send: impl AsyncFnMut(Piece<RingBuf>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let object = &opened.object;
+    let mut chunks = object.chunks(range);
+    let Some(first) = chunks.next() else { return Ok(()) };
+    let first = object.read(first).await?;
+    if chunks.clone().next().is_none() {
+        return send(first).await;
+    }
+    // Boxed: each GET of a small object would hold the state of this future.
+    Box::pin(async move {
+        let mut reads = Ahead::new(pool, ahead, chunks.map(|chunk| object.read(chunk)));
+        reads.during(send(first)).await?;
+        while let Some(piece) = reads.next().await {
+            reads.during(send(piece?)).await?;
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Reads that run before their results are needed. One always may. Each further one needs a permit of the pool, so that
+/// slow clients leave most buffers to others.
+struct Ahead<'p, R: Future, I: Iterator<Item = R>> {
+    pool: &'p BufPool,
+    most: usize,
+    later: Peekable<I>,
+    running: FuturesOrdered<R>,
+    done: VecDeque<R::Output>,
+    extras: Vec<Extra>,
+}
+
+impl<'p, R: Future, I: Iterator<Item = R>> Ahead<'p, R, I> {
+    fn new(pool: &'p BufPool, most: usize, reads: I) -> Self {
+        let (running, done, extras) = Default::default();
+        Self { pool, most, later: reads.peekable(), running, done, extras }
+    }
+
+    /// The result of the next read, or `None` after the last one.
+    async fn next(&mut self) -> Option<R::Output> {
+        poll_fn(|context| {
+            self.advance(context);
+            match self.done.pop_front() {
+                None if !self.running.is_empty() => Poll::Pending,
+                next => Poll::Ready(next),
+            }
+        })
+        .await
+    }
+
+    /// Waits for `work`, and keeps the reads going. A suspended read would hold budget of its disk.
+    async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|context| {
+            let done = work.as_mut().poll(context);
+            self.advance(context);
+            done
+        })
+        .await
+    }
+
+    /// Begins as many reads as are allowed, and collects the results.
+    fn advance(&mut self, context: &mut Context<'_>) {
+        let begun = self.running.len() + self.done.len();
+        self.extras.truncate(begun.saturating_sub(1));
+        for before in begun..self.most {
+            if before > 0 {
+                let Some(extra) = self.later.peek().and_then(|_| self.pool.extra()) else { break };
+                self.extras.push(extra);
+            }
+            self.running.extend(self.later.next());
+        }
+        while let Poll::Ready(Some(result)) = self.running.poll_next_unpin(context) {
+            self.done.push_back(result);
+        }
+    }
 }
 
 /// Chooses how to read a range that is not sent to a client directly. Reads use the page cache only if the whole range
@@ -88,4 +170,55 @@ pub(super) fn through_cache(opened: &Opened, cached: bool) -> Result<(), Failure
         file.set_direct(!cached).map_err(weir_store::StoreError::from)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::pending;
+
+    use futures_util::FutureExt as _;
+    use weir_ring::{Reactor, ReactorConfig};
+
+    use super::*;
+
+    fn reactor(buffers: usize) -> Reactor {
+        Reactor::new(&ReactorConfig { buffers, ..ReactorConfig::default() }).unwrap()
+    }
+
+    #[test]
+    fn four_reads_are_in_flight_and_their_results_keep_the_order() {
+        let reactor = reactor(16);
+        let (handle, in_flight, most) = (reactor.handle(), Cell::new(0), Cell::new(0));
+        let read = async |number: usize| {
+            in_flight.set(in_flight.get() + 1);
+            most.set(most.get().max(in_flight.get()));
+            for _ in 0..7 - number % 4 {
+                handle.yield_now().await;
+            }
+            in_flight.set(in_flight.get() - 1);
+            number
+        };
+        let mut reads = Ahead::new(handle.buffers(), limits::PIECES_AHEAD_MAX, (0..20).map(|n| read(n)));
+        for expected in (0..20).map(Some).chain([None]) {
+            assert_eq!(reactor.block_on(reads.next()), expected);
+        }
+        assert_eq!(most.get(), 4);
+    }
+
+    #[test]
+    fn paused_clients_take_a_quarter_of_the_pool_for_more_than_one_read() {
+        let reactor = reactor(32);
+        let handle = reactor.handle();
+        let pool = handle.buffers();
+        let paused = |_| {
+            let mut reads = Ahead::new(pool, limits::PIECES_AHEAD_MAX, (0..20).map(|_| pool.take()));
+            assert!(reads.during(pending::<()>()).now_or_never().is_none());
+            reads
+        };
+        let streams: Vec<_> = (0..5).map(paused).collect();
+        assert!(streams.iter().map(|reads| reads.done.len()).eq([4, 4, 3, 1, 1]));
+        drop(streams);
+        assert_eq!((pool.free(), paused(0).done.len()), (32, 4));
+    }
 }
