@@ -1,11 +1,12 @@
-//! Accepts connections, gives each to the shard with the fewest, and serves those that this shard gets.
+//! Accepts connections, gives each to a shard, and serves those that this shard gets.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use weir_conn::Scarce;
+use weir_conn::{Scarce, is_on_this_host};
 use weir_ring::{Fd, Mailbox, sys};
 use weir_types::limits;
 
@@ -23,11 +24,13 @@ const CONNECTIONS_SHORT: u64 = limits::CONNECTIONS_MAX as u64 / 10 * 9;
 /// A new connection on its way to the shard that will serve it.
 pub struct NewConnection(Fd, SocketAddr, Side);
 
-/// Accepts connections and gives each to the shard with the fewest. Connections that already wait when the
+/// Accepts connections and gives each to a shard. Connections that already wait when the
 /// node begins to drain are still accepted: their clients may have sent their requests.
 pub(crate) async fn accept<H: Handlers>(shard: Rc<Shard>, side: Side, listener: Fd) {
     let _busy = shard.busy();
     let mut close_at = None;
+    // The shard on each CPU that has received packets.
+    let mut shards_on = HashMap::new();
     loop {
         let now = shard.handle.now();
         if shard.is_draining() && now >= *close_at.get_or_insert(now + ACCEPT_TICK) {
@@ -55,7 +58,10 @@ pub(crate) async fn accept<H: Handlers>(shard: Rc<Shard>, side: Side, listener: 
             Side::Public => limits::CONNECTIONS_MAX,
             Side::Peers => limits::CONNECTIONS_MAX + limits::RELAYED_CONNECTIONS_MAX,
         };
-        match shard.shared.loads.assign(most) {
+        // The packets of a client on this host arrive on the client's CPU, which is the worst one for its shard.
+        let cpu = (!is_on_this_host(&sock)).then(|| sys::incoming_cpu(&sock)).flatten();
+        let near = cpu.and_then(|cpu| *shards_on.entry(cpu).or_insert_with(|| weir_threads::shard_on(cpu)));
+        match shard.shared.loads.assign(most, near) {
             Some(to) if to == shard.index => start::<H>(&shard, NewConnection(sock, peer, side)),
             Some(to) => {
                 let connection = Inbound::Connection(NewConnection(sock, peer, side));

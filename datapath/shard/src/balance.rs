@@ -1,4 +1,5 @@
-//! Chooses the shard for a new connection: the one with the fewest connections.
+//! Chooses the shard for a new connection: the one on whose core its packets arrive, or else the one with the fewest
+//! connections.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -12,17 +13,17 @@ impl Loads {
         Self((0..shards).map(|_| AtomicUsize::new(0)).collect())
     }
 
-    /// Counts a connection for the shard that has the fewest, and returns its index. `None` if every shard
-    /// has `max` connections. If two threads choose the same shard at once, one of them tries again. So if
-    /// connections only arrive, the counts differ by at most one.
-    pub fn assign(&self, max: usize) -> Option<usize> {
+    /// Counts a connection for a shard, and returns its index. `None` if every shard has `max` connections.
+    ///
+    /// The `preferred` shard gets the connection unless it has over a quarter more than the shard with the fewest, which
+    /// gets it otherwise. So a few connections, which may each fill a core, never share one. If two threads choose the
+    /// same shard at once, one of them tries again.
+    pub fn assign(&self, max: usize, preferred: Option<usize>) -> Option<usize> {
+        let load_of = |shard: usize| Some((shard, self.0.get(shard)?.load(Ordering::Relaxed)));
         loop {
-            let (shard, load) = self
-                .0
-                .iter()
-                .enumerate()
-                .map(|(i, n)| (i, n.load(Ordering::Relaxed)))
-                .min_by_key(|&(_, n)| n)?;
+            let least = (0..self.0.len()).filter_map(load_of).min_by_key(|&(_, n)| n)?;
+            let has_room = |&(_, n): &(usize, usize)| n < max && n <= least.1 + least.1 / 4;
+            let (shard, load) = preferred.and_then(load_of).filter(has_room).unwrap_or(least);
             if load >= max {
                 return None;
             }
@@ -56,7 +57,7 @@ mod tests {
         let loads = Loads::new(4);
         std::thread::scope(|s| {
             for _ in 0..4 {
-                s.spawn(|| (0..1001).for_each(|_| assert!(loads.assign(10_000).is_some())));
+                s.spawn(|| (0..1001).for_each(|_| assert!(loads.assign(10_000, None).is_some())));
             }
         });
         let counts = loads.counts();
@@ -65,10 +66,34 @@ mod tests {
     }
 
     #[test]
+    fn connections_stay_on_the_core_of_their_packets() {
+        let loads = Loads::new(63);
+        let mut random = 1_u64;
+        let stays = |_: &usize| {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let own = Some((random >> 33) as usize % 63);
+            loads.assign(10_000, own) == own
+        };
+        let stayed = (0..6300).filter(stays).count();
+        assert!(stayed > 6300 * 3 / 4, "{stayed}");
+    }
+
+    #[test]
+    fn one_queue_of_the_network_card_does_not_overload_its_shard() {
+        let loads = Loads::new(4);
+        let after = |more: usize| {
+            (0..more).for_each(|_| assert!(loads.assign(10_000, Some(2)).is_some()));
+            loads.counts()
+        };
+        assert_eq!(after(4), [1, 1, 1, 1]);
+        assert_eq!(after(422), [100, 100, 126, 100]);
+    }
+
+    #[test]
     fn full_shards_refuse() {
         let loads = Loads::new(2);
-        assert_eq!((loads.assign(1), loads.assign(1), loads.assign(1)), (Some(0), Some(1), None));
+        assert_eq!([None, Some(0), Some(1)].map(|own| loads.assign(1, own)), [Some(0), Some(1), None]);
         loads.release(1);
-        assert_eq!(loads.assign(1), Some(1));
+        assert_eq!(loads.assign(1, None), Some(1));
     }
 }
