@@ -69,6 +69,30 @@ fn items_come_in_the_order_of_the_request() {
     }
 }
 
+#[test]
+fn batches_reuse_their_connections_to_the_owners() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = started(dir.path(), false);
+    let accepted = |node: usize| -> u64 {
+        let metrics = cluster.of(node, "GET /metrics", &[], b"").text();
+        let count = metrics.lines().find_map(|line| line.strip_prefix("weir_connections_accepted_total{"));
+        count.unwrap().rsplit(' ').next().unwrap().parse().unwrap()
+    };
+    // A strict batch asks each owner twice: for the sizes, and for the bytes.
+    let request = json!({"in": items(0..OBJECTS), "strm": true}).to_string();
+    let batch = || whole(&cluster.of(1, "GET /v1/ml/moss/b", &[], request.as_bytes())).unwrap();
+    // The first read takes items of medium size from the disk, and later ones take them from the page cache.
+    let mut archives = vec![batch()];
+    let before = [2, 3].map(accepted);
+    archives.extend((0..5).map(|_| batch()));
+    assert_eq!([2, 3].map(accepted), before.map(|count| count + 1), "only the request for the metrics");
+    assert!(members_of_each(archives, ".tar", dir.path()).iter().all(|got| *got == expected(0..OBJECTS)));
+    // Other requests take the same connections.
+    let name = cluster.name_of("b", 2);
+    assert_eq!(cluster.of(1, &format!("GET /s3/b/{name}"), &[], b"").status, 200);
+    assert_eq!(accepted(2), before[0] + 2);
+}
+
 /// The description and the archive of a buffered answer.
 fn parts(answer: &Answer, body: &[u8]) -> (Value, Vec<u8>) {
     let kind = answer.field("content-type").unwrap();

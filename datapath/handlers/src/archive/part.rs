@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use weir_archive::{ArchiveError, Codec, zip};
 use weir_conn::Conn;
-use weir_disks::uring::RingBuf;
+use weir_disks::uring::{Residency, RingBuf};
 use weir_shard::object::get::{self, Outgoing, Readable, SendFailure};
 use weir_shard::object::opened::{self, Opened};
 use weir_shard::object::partial::Pieces;
@@ -60,6 +60,12 @@ impl Part {
         super::version_of(self.opened.object.record())
     }
 
+    /// Whether the bytes are in a file of this node as they are, and not in the page cache. The part must not be empty.
+    pub(crate) fn needs_disk(&self) -> bool {
+        let file = self.opened.object.file().zip(self.plain());
+        file.is_some_and(|(file, range)| file.residency(range.start, range.len) != Residency::Whole)
+    }
+
     /// Reads all bytes into memory. Call it for small parts only.
     pub(crate) async fn load(&self, shard: &Rc<Shard>, place: &Place) -> Result<Vec<u8>, MemberError> {
         if let Some((buf, bytes)) = self.alone(shard, place).await {
@@ -67,7 +73,11 @@ impl Part {
         }
         if let Content::Range(start) = self.content {
             let range = ByteRange { start, len: self.size };
-            get::choose_way(&self.opened, range)?;
+            match self.size > limits::BATCH_SMALL_BYTES_MAX {
+                // Like a GET, this may bring an object that is read again into the page cache.
+                true => get::choose_way_of(shard, &self.opened, self.again, range)?,
+                false => get::choose_way(&self.opened, range)?,
+            }
             let bytes = match bytes_of(&self.opened, range).await {
                 Err(error) => match Box::pin(opened::another(shard, place, &self.opened)).await {
                     Some(copy) => bytes_of(&copy, range).await?,

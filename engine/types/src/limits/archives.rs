@@ -28,10 +28,17 @@ pub const SHORT_THREADS_MAX: usize = 32;
 /// Largest item of a batch that is read into memory before it is sent, in bytes. If the item's node dies during the
 /// read, another node can still supply the item.
 pub const BATCH_SMALL_BYTES_MAX: u64 = 128 << 10;
-/// Items of one batch that a node reads at a time. Small items then take at most 4 MiB of memory.
-pub const BATCH_AHEAD_MAX: usize = 32;
-/// Items that a node reads ahead for all batches together. At this limit, each further batch reads one item at a time.
-pub const BATCHES_AHEAD_MAX: usize = 1024;
+/// Largest item of a batch that is read ahead if it comes from a disk, in bytes. A larger one is read while it is sent.
+pub const BATCH_MEDIUM_BYTES_MAX: u64 = 1 << 20;
+/// Items of one batch that a node reads at a time.
+pub const fn batch_items_ahead(disks: usize) -> usize {
+    if disks > 4 { 8 * disks } else { 32 }
+}
+/// Memory for the items that a node reads ahead for all batches together, in bytes. At this limit, each further batch
+/// reads one item at a time.
+pub const fn batches_ahead_bytes(shards: usize) -> usize {
+    if shards > 4 { shards * (32 << 20) } else { 128 << 20 }
+}
 /// Total bytes of the members that a job reads into memory with one request. The requests that jobs make stay below
 /// this limit.
 pub const JOB_READ_BYTES_MAX: u64 = 256 << 20;

@@ -1,15 +1,11 @@
 //! Reads items of a batch before they are needed, so that all disks work at the same time.
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::task::Poll;
+use std::sync::atomic::AtomicUsize;
+use std::task::{Poll, ready};
 
 use futures_channel::mpsc;
-use futures_util::StreamExt as _;
-use futures_util::future::{Either, select};
-use futures_util::stream::FuturesOrdered;
 use weir_ais::{BatchItem, BatchRequest};
 use weir_auth::Grant;
 use weir_shard::object::place::{Place, PlaceError};
@@ -18,6 +14,7 @@ use weir_shard::{Failure, Shard};
 use weir_types::{Access, limits};
 
 use super::item::{self, Found, Mode, Unread};
+use super::window::Window;
 use crate::archive::MemberError;
 
 /// An item with its number in the request.
@@ -32,26 +29,8 @@ pub(super) enum Role {
     StandIn,
 }
 
-/// Number of items that all batches of this process have reserved for reading ahead, beyond one for each batch.
-static AHEAD: AtomicUsize = AtomicUsize::new(0);
-
-/// One batch's reservation in [`AHEAD`]. If the limit of the process is reached, the batch reads one item at a time.
-struct Share(usize);
-
-impl Share {
-    fn take() -> Self {
-        let free = limits::BATCHES_AHEAD_MAX.saturating_sub(AHEAD.load(Relaxed));
-        let share = free.min(limits::BATCH_AHEAD_MAX - 1);
-        AHEAD.fetch_add(share, Relaxed);
-        Self(share)
-    }
-}
-
-impl Drop for Share {
-    fn drop(&mut self) {
-        AHEAD.fetch_sub(self.0, Relaxed);
-    }
-}
+/// The slots that all batches of this process have reserved for reading ahead.
+static TAKEN: AtomicUsize = AtomicUsize::new(0);
 
 /// Reads these items in order. The task ends when the receiver is dropped.
 pub(super) fn ahead(
@@ -65,48 +44,50 @@ pub(super) fn ahead(
     let (mut give, taken) = mpsc::channel(0);
     let (owner, grant) = (shard.clone(), grant.clone());
     let reading = async move {
-        let share = Share::take();
-        let read = |number: usize| {
-            let (shard, grant, request) = (&owner, &grant, &request);
-            async move {
-                let item = request.items.get(number)?;
-                Some((number, one(shard, grant, item, (mode, role), request.latest).await))
-            }
-        };
-        let (mut numbers, mut ready) = (numbers.into_iter(), VecDeque::new());
-        let mut reads = FuturesOrdered::new();
-        loop {
-            while reads.len() + ready.len() <= share.0
-                && let Some(number) = numbers.next()
-            {
-                reads.push_back(read(number));
-            }
-            if reads.is_empty() && ready.is_empty() {
-                return;
-            }
-            // Keep polling the reads while the receiver waits for another node. A suspended read may hold a
-            // resource that the other node's items need, which would be a deadlock.
-            let room = poll_fn(|context| match ready.is_empty() {
-                true => Poll::Pending,
-                false => give.poll_ready(context),
-            });
-            let read = poll_fn(|context| match reads.is_empty() {
-                true => Poll::Pending,
-                false => reads.poll_next_unpin(context),
-            });
-            match select(room, read).await {
-                Either::Left((Ok(()), _)) => {
-                    if ready.pop_front().is_none_or(|next| give.start_send(next).is_err()) {
-                        return;
-                    }
+        let (shard, grant, request) = (&owner, &grant, &request);
+        let mut later = numbers.into_iter().map(|number| async move {
+            let item = request.items.get(number)?;
+            Some((number, one(shard, grant, item, (mode, role), request.latest).await))
+        });
+        let width = limits::batch_items_ahead(shard.shared.disks.load().disks.len());
+        let mut window = Window::new(width, &TAKEN, limits::batches_ahead_bytes(shard.shared.inbound.len()));
+        poll_fn(|context| {
+            loop {
+                // Keep polling the reads while the receiver waits for another node. A suspended read may hold a
+                // resource that the other node's items need, which would be a deadlock.
+                window.advance(context, &mut later, bytes_to_load, |next, has| load(shard, next, has));
+                if !window.has_next() {
+                    return if window.len() == 0 { Poll::Ready(()) } else { Poll::Pending };
                 }
-                Either::Right((Some(Some(next)), _)) => ready.push_back(next),
-                Either::Left((Err(_), _)) | Either::Right(_) => return,
+                let has_room = ready!(give.poll_ready(context)).is_ok();
+                if !has_room || window.pop().flatten().is_none_or(|next| give.start_send(next).is_err()) {
+                    return Poll::Ready(());
+                }
             }
-        }
+        })
+        .await;
     };
     shard.handle.spawn(reading).map_err(|_| Failure::Overloaded("no room for another task"))?;
     Ok(taken)
+}
+
+/// The size of an item that is worth reading before it is sent, or else 0.
+fn bytes_to_load(next: &Option<Next>) -> usize {
+    let Some((_, Ok(Found::Part(part)))) = next else { return 0 };
+    let size = part.0.size();
+    if size <= limits::BATCH_MEDIUM_BYTES_MAX && part.0.needs_disk() { size as usize } else { 0 }
+}
+
+/// Reads an open item into memory, if the window has the memory.
+async fn load(shard: &Rc<Shard>, next: Option<Next>, has_memory: bool) -> Option<Next> {
+    match next? {
+        (number, Ok(Found::Part(part))) if has_memory => {
+            // Boxed: each small item would hold the state of this future.
+            let loaded = Box::pin(part.0.load(shard, &part.1)).await;
+            Some((number, loaded.map(Found::Bytes).map_err(Unread::from)))
+        }
+        next => Some(next),
+    }
 }
 
 /// Reads one item. `latest` is [`BatchRequest::latest`].

@@ -10,11 +10,12 @@ use weir_http::BodyLength;
 use weir_shard::http::answer::start_head;
 use weir_shard::http::serve::Handled;
 use weir_shard::{Failure, Op, Shard};
+use weir_store::StoreError;
 
 use super::ahead::{Next, Role, ahead};
 use super::frames::{Frame, REASON_BYTES_MAX};
-use super::item::{Found, Mode, Why};
-use super::sources::FORBIDDEN;
+use super::item::{Found, Mode, Unread, Why};
+use super::sources::{FORBIDDEN, KEEP};
 use crate::ais::Ais;
 use crate::ais::errors::Refusal;
 
@@ -24,7 +25,7 @@ const GATHER_BYTES: usize = 64 << 10;
 const WAIT_TICK: Duration = Duration::from_secs(5);
 
 impl Ais<'_, '_> {
-    /// Sends the items in order, then closes the connection: the answer has no length.
+    /// Sends the items in order. The answer has no length, and ends with its last item.
     pub(super) async fn give(
         &self,
         conn: &Conn,
@@ -32,13 +33,16 @@ impl Ais<'_, '_> {
         mode: Mode,
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
-        let knows_forbidden = Query::parse(self.request.head.query)?.get(FORBIDDEN).is_some();
-        let numbers = (0..request.items.len()).collect();
+        let query = Query::parse(self.request.head.query)?;
+        let knows_forbidden = query.get(FORBIDDEN).is_some();
+        let keep = query.get(KEEP).is_some() && bool::from(self.request.keep);
+        let mut left = request.items.len();
+        let numbers = (0..left).collect();
         let mut items = ahead(shard, &self.grant, request, numbers, mode, Role::Owner)?;
         let mut out = Vec::with_capacity(GATHER_BYTES);
-        start_head(&mut out, 200, &shard.date()).finish(BodyLength::Absent, false);
+        start_head(&mut out, 200, &shard.date()).finish(BodyLength::Absent, keep);
         let sent = async {
-            loop {
+            while left > 0 {
                 let next = match items.next().now_or_never() {
                     Some(next) => next,
                     None => {
@@ -52,21 +56,20 @@ impl Ais<'_, '_> {
                         }
                     }
                 };
-                match next {
-                    Some((number, Err(mut unread))) if unread.why == Why::Forbidden && !knows_forbidden => {
-                        unread.why = Why::Failed;
-                        send(shard, conn, &mut out, (number, Err(unread))).await?;
-                    }
-                    Some(next) => send(shard, conn, &mut out, next).await?,
-                    None => return flush(conn, &mut out).await,
+                let mut next = next.ok_or(StoreError::GivenUp("the reads of a batch ended early"))?;
+                if let (_, Err(unread @ Unread { why: Why::Forbidden, .. })) = &mut next
+                    && !knows_forbidden
+                {
+                    unread.why = Why::Failed;
                 }
+                send(shard, conn, &mut out, next).await?;
+                left -= 1;
             }
+            flush(conn, &mut out).await
         };
-        if let Err(failure) = sent.await {
-            // Only log the failure: the assembling target notices that the stream ended early.
-            failure.log_cut(&self.request.id_text());
-        }
-        Ok(Handled { op: Op::Get, status: 200, broken: true })
+        // Only log a failure: the assembling target notices that the stream ended early.
+        let sent = sent.await.inspect_err(|failure| failure.log_cut(&self.request.id_text()));
+        Ok(Handled { op: Op::Get, status: 200, broken: !keep || sent.is_err() })
     }
 }
 
@@ -75,7 +78,12 @@ async fn send(shard: &Rc<Shard>, conn: &Conn, out: &mut Vec<u8>, next: Next) -> 
     match found {
         Ok(Found::Bytes(bytes)) => {
             out.extend_from_slice(&Frame::Content(bytes.len() as u64).head(number));
-            out.extend_from_slice(&bytes);
+            if bytes.len() < GATHER_BYTES {
+                out.extend_from_slice(&bytes);
+            } else {
+                conn.send_two(out, &bytes).await?;
+                out.clear();
+            }
         }
         Ok(Found::Size(size) | Found::Arriving(size)) => {
             out.extend_from_slice(&Frame::Size(size).head(number));

@@ -51,7 +51,7 @@ impl Mode {
 
 /// An item that can be sent.
 pub(crate) enum Found {
-    /// The bytes of a small item, or a list of members, in memory.
+    /// The bytes of an item that was read ahead, or a list of members, in memory.
     Bytes(Vec<u8>),
     /// A large item, which is read while it is sent.
     Part(Box<(Part, Place)>),

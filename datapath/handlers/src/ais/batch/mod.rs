@@ -16,6 +16,8 @@ mod frames;
 mod give;
 mod item;
 mod sources;
+mod stream;
+mod window;
 
 use std::collections::HashMap;
 use std::rc::Rc;

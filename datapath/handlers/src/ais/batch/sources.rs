@@ -6,29 +6,26 @@
 //! This target stands in for such a node's remote items, and reads them from their origins.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_channel::mpsc;
 use futures_util::StreamExt as _;
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::join_all;
 use weir_ais::{BatchItem, BatchRequest};
-use weir_auth::{Grant, RelayedRequest};
+use weir_auth::Grant;
 use weir_cluster::{ClusterView, NodeId};
-use weir_conn::{Conn, ConnError, full};
-use weir_disks::committer::now_ns;
-use weir_http::{Framing, HeaderSlots, HttpError, Method, RequestHead, parse_reply};
+use weir_conn::ConnError;
 use weir_shard::object::place::There;
-use weir_shard::peers::relay::{self, LinkError};
+use weir_shard::peers::relay::{self, while_here};
 use weir_shard::peers::stand_in;
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
 use weir_types::limits;
 
 use super::ahead::{Next, Role, ahead};
-use super::frames::{Frame, HEAD_BYTES};
 use super::item::{Found, Mode, Unread, Why};
+use super::stream::Stream;
 use crate::archive;
 
 /// Query parameter of a request between nodes, with the name of its [`Mode`].
@@ -37,14 +34,11 @@ pub(super) const MODE: &str = "mode";
 pub(super) const LATEST: &str = "latest";
 /// Query parameter by which a node says that it knows [`Why::Forbidden`]. Nodes of earlier releases do not.
 pub(super) const FORBIDDEN: &str = "forbidden";
+/// Query parameter by which a node says that it reuses the connection. Nodes of earlier releases do not.
+pub(super) const KEEP: &str = "keep";
 
-const PATH: &str = "/v1/ml/moss";
 /// Pause before items are planned again.
 const AGAIN: Duration = Duration::from_millis(100);
-/// How often the cluster map is checked while a node is silent.
-const LOOK_TICK: Duration = Duration::from_millis(250);
-/// Bytes to receive at a time.
-const INBOX_BYTES: usize = 64 << 10;
 
 /// All streams of one batch.
 pub(crate) struct Sources<'s> {
@@ -165,8 +159,8 @@ impl<'s> Sources<'s> {
         let wanted = items.iter().filter_map(|number| self.request.items.get(*number));
         let body = BatchRequest::body_of(wanted);
         let latest = if self.request.latest { format!("&{LATEST}=true") } else { String::new() };
-        let query = format!("{MODE}={}{latest}&{FORBIDDEN}=true", self.mode.as_str());
-        let stream = Stream::open(self.shard, self.grant, &there, &body, &query).await;
+        let query = format!("{MODE}={}{latest}&{FORBIDDEN}=true&{KEEP}=true", self.mode.as_str());
+        let stream = Stream::open(self.shard, self.grant, &there, (items.len(), &body), &query).await;
         Feed::There(there, stream.map(Box::new).map_err(|error| error.to_string()))
     }
 
@@ -257,18 +251,19 @@ impl<'s> Sources<'s> {
         mut to: impl AsyncFnMut(&[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         match found {
-            Found::Bytes(bytes) => to(&bytes).await?,
+            Found::Bytes(bytes) => {
+                for piece in bytes.chunks(limits::IO_BUFFER_BYTES) {
+                    to(piece).await?;
+                }
+            }
             Found::Part(part) => {
                 let mut reader = part.0.reader(self.shard)?;
                 while let Some(bytes) = reader.next().await.map_err(archive::failure)? {
                     to(&bytes).await?;
                 }
             }
-            Found::Arriving(size) => {
-                let mut left = size;
-                while left > 0 {
-                    let bytes = self.arriving(number, left).await?;
-                    left -= bytes.len() as u64;
+            Found::Arriving(_) => {
+                while let Some(bytes) = self.arriving(number).await? {
                     to(&bytes).await?;
                 }
             }
@@ -277,158 +272,26 @@ impl<'s> Sources<'s> {
         Ok(())
     }
 
-    /// The next bytes of an arriving item, of which `left` bytes are left.
-    async fn arriving(&mut self, number: usize, left: u64) -> Result<Vec<u8>, Failure> {
+    /// The next bytes of an arriving item, or `None` at its end.
+    async fn arriving(&mut self, number: usize) -> Result<Option<Vec<u8>>, Failure> {
         let source = self.of.get(number).and_then(|at| self.sources.get_mut(*at));
         match source.map(|source| &mut source.feed) {
-            Some(Feed::There(_, Ok(stream))) => Ok(stream.content(left).await?),
+            Some(Feed::There(_, Ok(stream))) => Ok(stream.content().await?),
             _ => Err(ConnError::Closed.into()),
+        }
+    }
+}
+
+impl Drop for Sources<'_> {
+    fn drop(&mut self) {
+        for source in self.sources.drain(..) {
+            if let Feed::There(_, Ok(stream)) = source.feed {
+                stream.close(self.shard);
+            }
         }
     }
 }
 
 fn failed(text: String) -> Unread {
     Unread { why: Why::Failed, text }
-}
-
-/// Why a stream broke.
-#[derive(Debug, thiserror::Error)]
-enum StreamError {
-    #[error("{0}")]
-    Failure(#[from] Failure),
-    #[error("{0}")]
-    Conn(#[from] ConnError),
-    #[error("{0}")]
-    Http(#[from] HttpError),
-    #[error("{0}")]
-    Link(#[from] LinkError),
-    #[error("it answered {0}")]
-    Answered(u16),
-    #[error("{0}")]
-    Other(&'static str),
-}
-
-/// Waits until `arrived` is ready or the node is marked away.
-async fn while_here<T>(
-    shard: &Shard,
-    there: &There,
-    arrived: impl Future<Output = Result<T, StreamError>>,
-) -> Result<T, StreamError> {
-    let gone = async {
-        let is_here = || {
-            let view = shard.view();
-            view.smap.targets.get(&there.owner).is_some_and(|node| node.is_here())
-        };
-        while is_here() {
-            shard.handle.sleep(LOOK_TICK).await;
-        }
-    };
-    match select(pin!(arrived), pin!(gone)).await {
-        Either::Left((arrived, _)) => arrived,
-        Either::Right(_) => Err(StreamError::Other("it is away")),
-    }
-}
-
-/// A connection on which another node sends items.
-struct Stream {
-    conn: Conn,
-    /// Whether the head of the answer was read.
-    begun: bool,
-}
-
-impl Stream {
-    async fn open(
-        shard: &Shard,
-        grant: &Grant,
-        there: &There,
-        body: &[u8],
-        query: &str,
-    ) -> Result<Self, StreamError> {
-        let (conn, to) = relay::connect(shard, there).await?;
-        let target = format!("{PATH}?{query}");
-        let passed = RelayedRequest {
-            to: there.owner.as_str(),
-            method: Method::Get.as_str(),
-            target: &target,
-            index: there.view.index,
-            at_ms: now_ns() / 1_000_000,
-        };
-        let vouched = shard.shared.vouching.as_ref().map(|vouching| vouching.fields(grant, &passed));
-        let vouched = vouched.ok_or(StreamError::Other("this node has no join secret"))?;
-        let mut head = Vec::with_capacity(1024);
-        let mut fields = RequestHead::new(&mut head, Method::Get, PATH, query, &to.to_string())?;
-        for (name, value) in &vouched {
-            fields.header(name, value)?;
-        }
-        fields.finish(Framing::Length(body.len() as u64), false);
-        conn.send_two(&head, body).await?;
-        Ok(Self { conn, begun: false })
-    }
-
-    /// Receives until `bytes` are pending.
-    async fn fill(&mut self, bytes: usize) -> Result<(), ConnError> {
-        while self.conn.pending().len() < bytes {
-            self.conn.more(Duration::from_secs(limits::STALL_SECONDS_MAX), bytes.max(INBOX_BYTES)).await?;
-        }
-        Ok(())
-    }
-
-    async fn begin(&mut self) -> Result<(), StreamError> {
-        let mut slots = HeaderSlots::default();
-        loop {
-            if let Some(reply) = parse_reply(self.conn.pending(), &mut slots)? {
-                if reply.status != 200 {
-                    return Err(StreamError::Answered(reply.status));
-                }
-                self.conn.consume(reply.bytes());
-                self.begun = true;
-                return Ok(());
-            }
-            self.fill(self.conn.pending().len() + 1).await?;
-        }
-    }
-
-    /// The next item. A small one is received completely, so that it can still come from another node if this
-    /// stream breaks.
-    async fn next(&mut self) -> Result<Result<Found, Unread>, StreamError> {
-        if !self.begun {
-            self.begin().await?;
-        }
-        loop {
-            self.fill(HEAD_BYTES).await?;
-            let head = self.conn.pending().first_chunk().and_then(Frame::read);
-            let (_, frame) = head.ok_or(StreamError::Other("expected the head of an item"))?;
-            self.conn.consume(HEAD_BYTES);
-            return Ok(match frame {
-                Frame::Wait => continue,
-                Frame::Size(size) => Ok(Found::Size(size)),
-                Frame::Content(size) if size > limits::BATCH_SMALL_BYTES_MAX => Ok(Found::Arriving(size)),
-                Frame::Content(size) => Ok(Found::Bytes(self.take(size as usize).await?)),
-                Frame::Unread(why, len) => {
-                    let text = String::from_utf8_lossy(&self.take(len).await?).into_owned();
-                    Err(Unread { why, text })
-                }
-            });
-        }
-    }
-
-    async fn take(&mut self, len: usize) -> Result<Vec<u8>, ConnError> {
-        self.fill(len).await?;
-        let taken = self.conn.pending().get(..len).unwrap_or_default().to_vec();
-        self.conn.consume(len);
-        Ok(taken)
-    }
-
-    /// Some of the next bytes, at most `left`.
-    async fn content(&mut self, left: u64) -> Result<Vec<u8>, ConnError> {
-        let most = usize::try_from(left).unwrap_or(usize::MAX).min(limits::IO_BUFFER_BYTES);
-        if !self.conn.pending().is_empty() {
-            let len = self.conn.pending().len().min(most);
-            return self.take(len).await;
-        }
-        let buf = full(self.conn.handle.buffers().heap(most));
-        let within = Duration::from_secs(limits::STALL_SECONDS_MAX);
-        let (len, buf) = self.conn.recv(buf, 0, most, within).await?;
-        Ok(buf.get(..len).unwrap_or_default().to_vec())
-    }
 }

@@ -1,0 +1,140 @@
+//! The connection on which another owner sends its items of a batch.
+//!
+//! The answer has no length: it ends with its last item. The connection then serves other requests, unless the owner is
+//! of an earlier release and closes it.
+
+use std::time::Duration;
+
+use weir_auth::{Grant, RelayedRequest};
+use weir_conn::{ConnError, full};
+use weir_disks::committer::now_ns;
+use weir_http::{Framing, HttpError, Method, RequestHead};
+use weir_shard::Shard;
+use weir_shard::object::place::There;
+use weir_shard::peers::relay::{self, Link, LinkError};
+use weir_types::limits;
+
+use super::frames::{Frame, HEAD_BYTES};
+use super::item::{Found, Unread};
+
+const PATH: &str = "/v1/ml/moss";
+/// Bytes to receive at a time.
+const INBOX_BYTES: usize = 64 << 10;
+const WITHIN: Duration = Duration::from_secs(limits::STALL_SECONDS_MAX);
+
+/// One request for items, and its answer.
+pub(super) struct Stream {
+    link: Link,
+    /// Whether the owner keeps the connection open. `None` until the head of the answer is read.
+    keeps: Option<bool>,
+    /// Number of items that were asked for.
+    items: usize,
+    /// Number of items that [`Stream::next`] has returned.
+    arrived: usize,
+    /// Bytes of the present item that are not read yet.
+    left: u64,
+}
+
+impl Stream {
+    /// Asks for the `items` that `body` lists.
+    pub(super) async fn open(
+        shard: &Shard,
+        grant: &Grant,
+        there: &There,
+        (items, body): (usize, &[u8]),
+        query: &str,
+    ) -> Result<Self, LinkError> {
+        let link = relay::connect(shard, there).await?;
+        let target = format!("{PATH}?{query}");
+        let passed = RelayedRequest {
+            to: there.owner.as_str(),
+            method: Method::Get.as_str(),
+            target: &target,
+            index: there.view.index,
+            at_ms: now_ns() / 1_000_000,
+        };
+        let vouched = shard.shared.vouching.as_ref().map(|vouching| vouching.fields(grant, &passed));
+        let vouched = vouched.ok_or(HttpError::Reply("this node has no join secret"))?;
+        let mut head = Vec::with_capacity(1024);
+        let mut fields = RequestHead::new(&mut head, Method::Get, PATH, query, &link.to.to_string())?;
+        for (name, value) in &vouched {
+            fields.header(name, value)?;
+        }
+        fields.finish(Framing::Length(body.len() as u64), false);
+        link.conn.send_two(&head, body).await?;
+        Ok(Self { link, keeps: None, items, arrived: 0, left: 0 })
+    }
+
+    /// Keeps the connection for other requests if the whole answer is read.
+    pub(super) fn close(self, shard: &Shard) {
+        if self.keeps == Some(true) && self.arrived == self.items && self.left == 0 {
+            relay::keep(shard, self.link);
+        }
+    }
+
+    /// The next item. A small one is received completely, so that it can still come from another node if this
+    /// stream breaks.
+    pub(super) async fn next(&mut self) -> Result<Result<Found, Unread>, LinkError> {
+        if self.keeps.is_none() {
+            let reply = self.link.reply(WITHIN).await?;
+            if reply.status != 200 {
+                return Err(LinkError::Answered(reply.status));
+            }
+            self.link.conn.consume(reply.bytes());
+            self.keeps = Some(reply.keep_alive);
+        }
+        let found = loop {
+            self.fill(HEAD_BYTES).await?;
+            let head = self.link.conn.pending().first_chunk().and_then(Frame::read);
+            let head = head.filter(|(number, frame)| *number == self.arrived || *frame == Frame::Wait);
+            let (_, frame) = head.ok_or(HttpError::Reply("expected the head of the next item"))?;
+            self.link.conn.consume(HEAD_BYTES);
+            break match frame {
+                Frame::Wait => continue,
+                Frame::Size(size) => Ok(Found::Size(size)),
+                Frame::Content(size) if size > limits::BATCH_SMALL_BYTES_MAX => {
+                    self.left = size;
+                    Ok(Found::Arriving(size))
+                }
+                Frame::Content(size) => Ok(Found::Bytes(self.take(size as usize).await?)),
+                Frame::Unread(why, len) => {
+                    let text = String::from_utf8_lossy(&self.take(len).await?).into_owned();
+                    Err(Unread { why, text })
+                }
+            };
+        };
+        self.arrived += 1;
+        Ok(found)
+    }
+
+    /// Some of the next bytes of a [`Found::Arriving`]. `None` after its last byte.
+    pub(super) async fn content(&mut self) -> Result<Option<Vec<u8>>, ConnError> {
+        let most = usize::try_from(self.left).unwrap_or(usize::MAX).min(limits::IO_BUFFER_BYTES);
+        let conn = &self.link.conn;
+        let bytes = match conn.pending().len() {
+            _ if most == 0 => return Ok(None),
+            0 => {
+                let (len, buf) = conn.recv(full(conn.handle.buffers().heap(most)), 0, most, WITHIN).await?;
+                buf.get(..len).unwrap_or_default().to_vec()
+            }
+            pending => self.take(pending.min(most)).await?,
+        };
+        self.left -= bytes.len() as u64;
+        Ok(Some(bytes))
+    }
+
+    /// Receives until `bytes` are pending.
+    async fn fill(&mut self, bytes: usize) -> Result<(), ConnError> {
+        while self.link.conn.pending().len() < bytes {
+            self.link.conn.more(WITHIN, bytes.max(INBOX_BYTES)).await?;
+        }
+        Ok(())
+    }
+
+    async fn take(&mut self, len: usize) -> Result<Vec<u8>, ConnError> {
+        self.fill(len).await?;
+        let taken = self.link.conn.pending().get(..len).unwrap_or_default().to_vec();
+        self.link.conn.consume(len);
+        Ok(taken)
+    }
+}
