@@ -1,47 +1,48 @@
-//! The walker: one thread that reads whole directories and copies files. Shards leave this work to it,
-//! because a shard must never wait for a disk.
+//! The walkers: one thread for each disk, which reads whole directories and copies files. Shards leave this work to
+//! them, because a shard must never wait for a disk. Decision 71 has the reasons.
+//!
+//! A walker may block on its own disk. It reaches other disks without blocking, so a slow disk stalls only its own walker.
 
-use std::future::Future;
-use std::pin::Pin;
+mod crew;
+mod walk;
+mod walker;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
 
-use futures_channel::oneshot;
+use parking_lot::Mutex;
 use weir_cluster::{NodeId, hrw};
-use weir_ring::{Reactor, ReactorConfig, Sender, mailbox};
-use weir_store::{Change, Outcome, Record, StoreError, Volume, Watch};
-use weir_threads::Place;
-use weir_types::{Bucket, ObjectName, limits};
+use weir_store::{Access, Change, Outcome, Record, StoreError, Volume, Watch};
+use weir_types::{Bucket, ObjectName};
+
+pub(crate) use crew::{Crew, To};
+pub(crate) use walk::{Part, Walk};
+pub use walker::WALKER_BUFFERS;
+pub(crate) use walker::Walker;
 
 use crate::StartError;
 use crate::change::change_by_name;
 use crate::committer::CommitError;
-use crate::handles::Volumes;
 use crate::locks::NameLocks;
-use crate::mirror;
-use crate::mirror::delayed;
-use crate::mirror::repair;
+use crate::mirror::{self, repair};
 use crate::resilver::{self, Pass};
+use crate::room::evictor::Budgets;
 use crate::set::{Disk, Disks};
-use crate::uring::{RingDisk, RingFile, Role};
-use crate::{blocks, relocate, replicas, room};
+use crate::uring::{RingDisk, RingFile};
+use crate::{relocate, replicas, room};
 
-/// Buffers of the walker's reactor. Each file copy in progress uses two.
-const BUFFERS: usize = 64;
-
-type Work = Box<dyn FnOnce(Rc<Volumes>) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
-
-/// Sends work to the walker. Any thread may use it.
+/// Sends work to the walkers. Work on a name goes to the walker of the name's disk. Any thread may use the port.
 #[derive(Clone)]
 pub struct WalkerPort {
-    jobs: Sender<Work>,
     moves: NameLocks,
+    budgets: Budgets,
+    /// The threads by their numbers. A new walker takes the first number whose thread has ended.
+    threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
 }
 
 impl WalkerPort {
-    /// Runs `work` on the walker with a volume of the disk, and returns its result. Fails with `Stopped` if
+    /// Runs `work` on the walker of a disk with a volume of that disk, and returns its result. Fails with `Stopped` if
     /// the disk has left the node or cannot be opened.
     pub async fn call<T, F>(
         &self,
@@ -52,69 +53,76 @@ impl WalkerPort {
         T: Send + 'static,
         F: Future<Output = T> + 'static,
     {
-        let disk = disk.clone();
-        let run = move |volumes: Rc<Volumes>| async move {
-            if !volumes.disks().load().has(disk.id) {
-                return None;
-            }
-            let opened = volumes.of(&disk).inspect_err(|error| tracing::error!("{error}"));
-            drop(disk);
-            Some(work(opened.ok()?).await)
+        let run = move |walker: Rc<Walker>| async move { Ok(work(walker.own()?).await) };
+        self.moves.crew.ask(To::Disk(disk.id), run).await?
+    }
+
+    /// Like [`WalkerPort::call`], for work that needs two buffers at a time. It waits until the walker can spare them.
+    pub async fn assemble<T, F>(
+        &self,
+        disk: &Disk,
+        work: impl FnOnce(Volume<RingDisk>) -> F + Send + 'static,
+    ) -> Result<T, CommitError>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+    {
+        let run = move |walker: Rc<Walker>| async move {
+            let _place = walker.assemblies.take(1).await;
+            Ok(work(walker.own()?).await)
         };
-        self.run(run).await?.ok_or(CommitError::Stopped)
+        self.moves.crew.ask(To::Disk(disk.id), run).await?
     }
 
     /// Reads the metadata of an object, on whichever of the node's disks it is.
     pub async fn head(&self, bucket: &Bucket, name: &ObjectName) -> Result<Arc<Record>, CommitError> {
-        let (bucket, name, moves) = (bucket.clone(), name.clone(), self.moves.clone());
-        let find = move |volumes: Rc<Volumes>| async move {
-            let found = relocate::find(&volumes, &moves, &bucket, &name, weir_store::Access::Buffered).await;
+        let (to, bucket, name) = (home(bucket, name), bucket.clone(), name.clone());
+        let find = move |walker: Rc<Walker>| async move {
+            let found =
+                relocate::find(&walker.volumes, &walker.moves, &bucket, &name, Access::Buffered).await;
             found.map(|object| object.record().clone())
         };
-        Ok(self.run(find).await??)
+        Ok(self.moves.crew.ask(to, find).await??)
     }
 
     /// Carries out a change of a name, as a shard would. The change must not bring a work file.
     pub async fn change(&self, change: Change<RingFile>) -> Result<Outcome<RingFile>, CommitError> {
-        let moves = self.moves.clone();
-        let work = move |volumes: Rc<Volumes>| async move {
+        let (bucket, name) = change.key();
+        let to = home(bucket, name.ok_or(StoreError::Bug("a change names no object"))?);
+        let work = move |walker: Rc<Walker>| async move {
+            let Walker { volumes, moves, .. } = &*walker;
             match change {
-                Change::Evict { bucket, name } => room::partial::evict(&volumes, &moves, bucket, name).await,
-                change => change_by_name(&volumes, &moves, change).await,
+                Change::Evict { bucket, name } => room::partial::evict(volumes, moves, bucket, name).await,
+                change => change_by_name(volumes, moves, change).await,
             }
         };
-        self.run(work).await?
+        self.moves.crew.ask(to, work).await?
     }
 
     /// Queues a repair of a name's copies, if there is room for it.
     pub fn mend(&self, bucket: &Bucket, name: &ObjectName) {
         let digest = hrw::object_digest(bucket, name.as_str());
         if let Some(mended) = self.moves.repairs.begin(digest, self.moves.out_of_sync()) {
-            let (moves, bucket, name) = (self.moves.clone(), bucket.clone(), name.clone());
-            // If the job is dropped before it runs, it releases its reservation in `repairs`.
-            let job: Work = Box::new(move |volumes| Box::pin(mended.run(volumes, moves, bucket, name)));
-            if self.jobs.send(job).is_err() {
-                tracing::debug!("the walker's queue is full: an object is not repaired");
+            let (bucket, name) = (bucket.clone(), name.clone());
+            // If the work is dropped before it runs, it releases its reservation in `repairs`.
+            let work = move |walker: Rc<Walker>| async move {
+                mended.run(&walker.volumes, &walker.moves, bucket, name).await;
+            };
+            if let Err(error) = self.moves.crew.send(To::Name(digest), work) {
+                tracing::debug!("an object is not repaired: {error}");
             }
         }
     }
 
     /// Runs one pass of the resilver: it moves every name to the disk that it belongs to.
-    pub async fn resilver(&self, watch: Arc<dyn Watch>) -> Result<Pass, CommitError> {
-        let moves = self.moves.clone();
-        self.run(move |volumes| resilver::pass(volumes, moves, watch)).await
+    pub async fn resilver(&self, watch: Arc<dyn Watch>) -> Pass {
+        resilver::pass(&self.moves.crew, watch).await
     }
 
     /// Brings the copies of a bucket's objects in sync. If `thorough`, reads and checks every byte. Returns
     /// whether all are in sync, except for objects that are damaged on every disk.
-    pub async fn repair_copies(
-        &self,
-        bucket: &Bucket,
-        thorough: bool,
-        watch: Arc<dyn Watch>,
-    ) -> Result<bool, CommitError> {
-        let (bucket, moves) = (bucket.clone(), self.moves.clone());
-        self.run(move |volumes| repair::pass(volumes, moves, bucket, thorough, watch)).await
+    pub async fn repair_copies(&self, bucket: &Bucket, thorough: bool, watch: Arc<dyn Watch>) -> bool {
+        repair::pass(&self.moves.crew, bucket, thorough, watch).await
     }
 
     /// Brings the replicas of an object in sync with the object on this target, which must own the name. `at`
@@ -125,11 +133,11 @@ impl WalkerPort {
         name: &ObjectName,
         at: Option<&NodeId>,
     ) -> Result<u64, CommitError> {
-        let (bucket, name, at, moves) = (bucket.clone(), name.clone(), at.cloned(), self.moves.clone());
-        let work = move |volumes: Rc<Volumes>| async move {
-            replicas::sync(&volumes, &moves, (&bucket, &name), at.as_ref()).await
+        let (to, bucket, name, at) = (home(bucket, name), bucket.clone(), name.clone(), at.cloned());
+        let work = move |walker: Rc<Walker>| async move {
+            replicas::sync(&walker.volumes, &walker.moves, (&bucket, &name), at.as_ref()).await
         };
-        self.run(work).await?
+        self.moves.crew.ask(to, work).await?
     }
 
     /// Returns the damage of an object that cannot be read whole from any of its copies. Damaged copies are
@@ -139,120 +147,90 @@ impl WalkerPort {
         bucket: &Bucket,
         name: &ObjectName,
     ) -> Result<Option<StoreError>, CommitError> {
-        let (bucket, name, moves) = (bucket.clone(), name.clone(), self.moves.clone());
-        let look = move |volumes: Rc<Volumes>| async move {
+        let (to, bucket, name) = (home(bucket, name), bucket.clone(), name.clone());
+        let look = move |walker: Rc<Walker>| async move {
+            let Walker { volumes, moves, .. } = &*walker;
             if moves.copies(&bucket) > 1 {
-                return mirror::mend(&volumes, &moves, (&bucket, &name), true).await.map(drop);
+                return mirror::mend(volumes, moves, (&bucket, &name), true).await.map(drop);
             }
-            let found = relocate::find(&volumes, &moves, &bucket, &name, weir_store::Access::Direct).await;
+            let found = relocate::find(volumes, moves, &bucket, &name, Access::Direct).await;
             found?.verify().await.map_err(CommitError::Store)
         };
-        match self.run(look).await? {
+        match self.moves.crew.ask(to, look).await? {
             Err(CommitError::Store(error)) if error.is_damage() || error.is_io() => Ok(Some(error)),
             Err(CommitError::Store(error)) if error.is_not_found() => Ok(None),
             looked => looked.map(|()| None),
         }
     }
 
-    /// Closes the walker's volumes of disks that have left the disk set.
-    pub async fn follow(&self) -> Result<(), CommitError> {
-        self.run(|volumes| async move { drop(volumes.follow()) }).await
+    /// Starts the walker of a disk. Call this before the disk enters the disk set.
+    pub fn start(&self, disk: &Disk) -> Result<(), StartError> {
+        let mut threads = self.threads.lock();
+        let number = threads.iter().position(JoinHandle::is_finished).unwrap_or(threads.len());
+        let thread = walker::start(number, disk, self.moves.clone(), self.budgets.clone())?;
+        match threads.get_mut(number) {
+            Some(ended) => *ended = thread,
+            None => threads.push(thread),
+        }
+        Ok(())
     }
 
-    /// The locks on names, which the walker shares with the shards.
+    /// Retires the walkers of disks that are not in the disk set, and has the others close those disks.
+    pub fn follow(&self) {
+        let (crew, set) = (&self.moves.crew, self.moves.crew.disks().now());
+        crew.close(|disk| set.has(disk));
+        // A walker follows the set before each piece of work. So one with a full queue needs no call.
+        set.disks.iter().for_each(|disk| drop(crew.send(To::Disk(disk.id), |_| async {})));
+    }
+
+    /// The locks on names, which the walkers share with the shards.
     pub fn moves(&self) -> &NameLocks {
         &self.moves
     }
-
-    async fn run<T, F>(&self, work: impl FnOnce(Rc<Volumes>) -> F + Send + 'static) -> Result<T, CommitError>
-    where
-        T: Send + 'static,
-        F: Future<Output = T> + 'static,
-    {
-        let (tell, result) = oneshot::channel();
-        let job: Work =
-            Box::new(move |volumes| Box::pin(async move { drop(tell.send(work(volumes).await)) }));
-        self.jobs.send(job).map_err(|e| match e {
-            weir_ring::SendError::Full(_) => CommitError::Overloaded,
-            weir_ring::SendError::Closed(_) => CommitError::Stopped,
-        })?;
-        result.await.map_err(|_| CommitError::Stopped)
-    }
 }
 
-/// The running walker.
-pub struct WalkerThread {
-    /// Sends work to the thread.
+fn home(bucket: &Bucket, name: &ObjectName) -> To {
+    To::Name(hrw::object_digest(bucket, name.as_str()))
+}
+
+/// The running walkers. Dropping this value retires them.
+pub struct Walkers {
+    /// Sends work to the threads.
     pub port: WalkerPort,
-    thread: JoinHandle<()>,
 }
 
-impl WalkerThread {
-    /// Starts the thread over a node's disks.
+impl Walkers {
+    /// Starts a walker for each disk in the set.
     pub fn start(disks: Disks) -> Result<Self, StartError> {
-        let (sender, mut inbound) = mailbox::<Work>(limits::WALKER_QUEUE_MAX);
-        let (tell, started) = std::sync::mpsc::sync_channel(1);
-        let (moves, waiting) = NameLocks::new();
-        let own = moves.clone();
-        let body = move || {
-            let config = ReactorConfig { buffers: BUFFERS, spin: Duration::ZERO, ..ReactorConfig::default() };
-            let reactor = match Reactor::new(&config) {
-                Ok(reactor) => reactor,
-                Err(error) => return drop(tell.send(Err(error.into()))),
-            };
-            let handle = reactor.handle();
-            handle.on_task_panic(|text| tracing::error!("the walker panicked: {text}"));
-            reactor.block_on(async move {
-                let volumes = Rc::new(Volumes::new(handle.clone(), Role::Background, disks));
-                let blocks = blocks::run(volumes.clone(), own.clone());
-                let evictor = room::evictor::run(volumes.clone(), own.clone());
-                let copies = delayed::run(waiting, volumes.clone(), own);
-                let begun =
-                    handle.spawn(copies).and(handle.spawn(blocks)).and(handle.spawn(evictor)).map_err(|_| {
-                        StartError::Io {
-                            what: "walker".into(),
-                            error: std::io::Error::other("no room for a task"),
-                        }
-                    });
-                if tell.send(begun).is_err() {
-                    return;
-                }
-                while let Some(job) = inbound.recv().await {
-                    if handle.spawn(job(volumes.clone())).is_err() {
-                        // The refused job drops the sender of its answer, so its caller gets an error.
-                        tracing::warn!("the walker's queue is full");
-                    }
-                }
-            });
-        };
-        let io = |error| StartError::Io { what: "walker thread".into(), error };
-        let thread = weir_threads::spawn("walker", Place::Service, body).map_err(io)?;
-        match started.recv() {
-            Ok(Ok(())) => Ok(Self { port: WalkerPort { jobs: sender, moves }, thread }),
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(io(std::io::Error::other("ended before it was ready"))),
-        }
+        let (set, (budgets, threads)) = (disks.now(), Default::default());
+        let walkers = Self { port: WalkerPort { moves: NameLocks::new(disks), budgets, threads } };
+        set.disks.iter().try_for_each(|disk| walkers.port.start(disk))?;
+        Ok(walkers)
     }
 
-    /// Waits until every port is dropped and their work is done.
+    /// Retires all walkers, and waits until they have ended.
     pub fn join(self) -> std::thread::Result<()> {
-        drop(self.port);
-        self.thread.join()
+        let threads = std::mem::take(&mut *self.port.threads.lock());
+        drop(self);
+        threads.into_iter().try_for_each(JoinHandle::join)
+    }
+}
+
+impl Drop for Walkers {
+    fn drop(&mut self) {
+        self.port.moves.crew.close(|_| false);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use weir_types::{BucketName, Provider};
+    use weir_types::{BucketName, Provider, limits};
 
     use super::*;
 
     #[test]
     fn a_mending_that_is_refused_keeps_no_place() {
-        let (jobs, inbound) = mailbox::<Work>(1);
-        drop(inbound);
-        let (moves, _waiting) = NameLocks::new();
-        let port = WalkerPort { jobs, moves };
+        let port = &Walkers::start(Disks::default()).unwrap().port;
         let bucket = Bucket::global(Provider::Ais, BucketName::new("b").unwrap());
         for n in 0..=limits::MENDED_AT_ONCE_MAX {
             port.mend(&bucket, &ObjectName::new(format!("o{n}")).unwrap());

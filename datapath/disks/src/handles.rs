@@ -33,6 +33,8 @@ impl SpareRings {
 pub struct Volumes {
     handle: Handle,
     role: Role,
+    /// The disk on which a walker may block.
+    own: Option<DiskId>,
     disks: Disks,
     open: RefCell<Vec<(DiskId, Volume<RingDisk>)>>,
     /// Version of the disk set that `open` was last compared with.
@@ -44,7 +46,12 @@ impl Volumes {
     /// Opens no disk yet: each one is opened when the thread first needs it.
     pub fn new(handle: Handle, role: Role, disks: Disks) -> Self {
         let (open, seen, spare) = Default::default();
-        Self { handle, role, disks, open, seen, spare }
+        Self { handle, role, own: None, disks, open, seen, spare }
+    }
+
+    /// The disks of a walker. It blocks only on its own.
+    pub(crate) fn of_walker(handle: Handle, own: DiskId, disks: Disks) -> Self {
+        Self { own: Some(own), ..Self::new(handle, Role::Background, disks) }
     }
 
     /// The reactor of this thread.
@@ -71,7 +78,11 @@ impl Volumes {
             self.role,
             disk.buffered_only.clone(),
         );
-        let volume = Volume::new(own.map_err(io)?, disk.mountpath.clone());
+        let mut own = own.map_err(io)?;
+        if self.own.is_some_and(|own| own != disk.id) {
+            own.never_block();
+        }
+        let volume = Volume::new(own, disk.mountpath.clone());
         // Do not cache the volume of a disk that has left the set: only this caller uses it.
         if self.disks.load().has(disk.id) {
             self.open.borrow_mut().push((disk.id, volume.clone()));

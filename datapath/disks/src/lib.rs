@@ -1,7 +1,7 @@
 //! Makes one store of all disks of a node: finds the disk of an object name, and carries out changes of the name.
 //!
-//! Every such change goes through [`change::change`]. A committer owns the names of each disk, and the walker moves
-//! objects between disks and repairs copies. This crate knows no HTTP, no credentials and no origin.
+//! Every such change goes through [`change::change`]. A committer owns the names of each disk, and the walkers move
+//! objects between disks and repair copies. This crate knows no HTTP, no credentials and no origin.
 
 pub mod admission;
 pub mod background;
@@ -9,6 +9,7 @@ pub mod backoff;
 mod blocks;
 pub mod change;
 pub mod committer;
+mod count;
 pub mod handles;
 pub mod health;
 #[cfg(debug_assertions)]
@@ -26,8 +27,9 @@ pub mod uring;
 mod usage;
 
 pub use admission::Admission;
-pub use background::{WalkerPort, WalkerThread};
+pub use background::{WalkerPort, Walkers};
 pub use committer::{CommitError, CommitPort, CommitterConfig, CommitterThread, serve_changes};
+pub use count::count_all;
 pub use health::{HealthBounds, check_disk};
 pub use locks::NameLocks;
 pub use mirror::dirty::OutOfSync;

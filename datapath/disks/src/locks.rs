@@ -9,15 +9,16 @@ use arc_swap::ArcSwap;
 use futures_channel::oneshot;
 use parking_lot::Mutex;
 use weir_cluster::{ClusterView, Lease, hrw};
-use weir_ring::Mailbox;
 use weir_store::Put;
 use weir_types::Bucket;
 
+use crate::background::Crew;
 use crate::blocks::BlockOrders;
 use crate::mirror::Repairs;
-use crate::mirror::delayed::{DelayedCopies, QueueSlot, Waiting};
+use crate::mirror::delayed::{DelayedCopies, QueueSlot};
 use crate::mirror::dirty::OutOfSync;
 use crate::replicas::ReplicaState;
+use crate::set::Disks;
 use crate::uring::RingFile;
 
 /// Per-name locks for all moves and combined changes in this process. Clones share them.
@@ -32,8 +33,9 @@ pub struct NameLocks {
     pub later: DelayedCopies,
     /// The state for replicating changes between targets.
     pub replicas: ReplicaState,
-    /// The queue of the walker's work on the blocks of partial objects.
+    /// The walkers' work on the blocks of partial objects.
     pub blocks: BlockOrders,
+    pub(crate) crew: Crew,
 }
 
 /// The locked names of one stripe by their digests, each with the tasks that wait for it.
@@ -50,11 +52,12 @@ pub struct NameGuard<'m> {
 }
 
 impl NameLocks {
-    /// Creates the locks, and the queue of objects that wait for delayed copies. The walker reads that queue.
-    pub fn new() -> (Self, Mailbox<Waiting>) {
-        let (names, views, repairs, out_of_sync, replicas, blocks) = Default::default();
-        let (later, waiting) = DelayedCopies::new();
-        (Self { names, views, repairs, out_of_sync, later, replicas, blocks }, waiting)
+    /// Creates the locks for a node's disks.
+    pub(crate) fn new(disks: Disks) -> Self {
+        let (names, views, repairs, out_of_sync, replicas) = Default::default();
+        let crew = Crew::new(disks);
+        let (later, blocks) = (DelayedCopies::new(crew.clone()), BlockOrders::new(crew.clone()));
+        Self { names, views, repairs, out_of_sync, later, replicas, blocks, crew }
     }
 
     /// Waits for the lock on an upload, for moves between targets.

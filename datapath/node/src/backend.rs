@@ -1,4 +1,4 @@
-//! The node's disks and origins as the control core uses them. Disks are reached through the walker and the
+//! The node's disks and origins as the control core uses them. Disks are reached through the walkers and the
 //! committers.
 
 mod copies;
@@ -25,7 +25,7 @@ use weir_disks::{CommitError, Disks, HealthBounds, Pass, RingFile, WalkerPort};
 use weir_origin::OriginsHandle;
 use weir_ring::Sender;
 use weir_shard::{ClaimTask, FetchTask, Inbound, PromoteDirs, PromoteError, PromoteTask, ShardMetrics};
-use weir_store::{Change, Counted, Durability, ListQuery, Record, Terms, Watch};
+use weir_store::{Change, Counted, Durability, ListQuery, Record, Terms, UploadInfo, Watch};
 use weir_types::{Bucket, ObjectName, OriginKind, Provider};
 
 use remote::remote_bucket;
@@ -358,17 +358,17 @@ impl Backend for NodeBackend {
 
     fn uploads<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, Vec<Upload>> {
         Box::pin(async move {
-            let mut all = Vec::new();
-            for disk in &self.disks.now().disks {
+            let (set, mut asked) = (self.disks.now(), Vec::new());
+            for disk in &set.disks {
                 let bucket = bucket.clone();
-                let found =
-                    self.walker.call(disk, move |volume| async move { volume.uploads(&bucket).await });
-                let found = found.await.map_err(commit_error)??;
-                all.extend(found.into_iter().map(|u| Upload {
-                    key: u.name,
-                    id: u.id,
-                    initiated_ns: u.record.created_ns,
-                }));
+                asked
+                    .push(self.walker.call(disk, move |volume| async move { volume.uploads(&bucket).await }));
+            }
+            let mut all = Vec::new();
+            for found in futures_util::future::try_join_all(asked).await.map_err(commit_error)? {
+                let listed =
+                    |u: UploadInfo| Upload { key: u.name, id: u.id, initiated_ns: u.record.created_ns };
+                all.extend(found?.into_iter().map(listed));
             }
             all.sort_by(|a, b| (&a.key, a.initiated_ns, &a.id).cmp(&(&b.key, b.initiated_ns, &b.id)));
             // An upload that is moving between disks may be on both.
@@ -402,7 +402,7 @@ impl Backend for NodeBackend {
     fn resilver(&self, watch: Arc<dyn Watch>) -> BackendFuture<'_, ()> {
         Box::pin(async move {
             loop {
-                match self.walker.resilver(watch.clone()).await.map_err(commit_error)? {
+                match self.walker.resilver(watch.clone()).await {
                     Pass::Settled(version) if self.disk_manager.settled(version).await? => {}
                     Pass::Changed => {}
                     Pass::Settled(_) | Pass::Ended => return Ok(()),
@@ -417,9 +417,7 @@ impl Backend for NodeBackend {
         thorough: bool,
         watch: Arc<dyn Watch>,
     ) -> BackendFuture<'a, bool> {
-        Box::pin(
-            async move { self.walker.repair_copies(bucket, thorough, watch).await.map_err(commit_error) },
-        )
+        Box::pin(async move { Ok(self.walker.repair_copies(bucket, thorough, watch).await) })
     }
 
     fn out_of_sync(&self) -> Option<u64> {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use weir_cluster::{ClusterView, hrw};
 use weir_control::{BackendError, ColdObject};
 use weir_disks::room::Room;
@@ -45,7 +46,7 @@ pub(crate) async fn coldest(
     Ok(kept.into_sorted_vec())
 }
 
-/// Like [`coldest`], for the files that `stored` has of a bucket. The whole scan runs on the walker, which does other
+/// Like [`coldest`], for the files that `stored` has of a bucket. The whole scan runs on the disk's walker, which does other
 /// work in between.
 ///
 /// The time of an object's last read is in its file, unless `room` remembers a later one. That time is never before the
@@ -115,10 +116,11 @@ pub(crate) async fn drop_idle_appends(
     bucket: &Bucket,
     since_ns: u64,
 ) -> Result<Vec<u64>, BackendError> {
-    let mut dropped = Vec::new();
-    for disk in disks.iter().filter(|disk| disk.mountpath.poisoned().is_none()) {
+    let on_disk = |disk: Disk| async move {
+        let mut dropped = Vec::new();
         let of = bucket.clone();
-        let idle = walker.call(disk, move |volume| async move { idle_appends(&volume, &of, since_ns).await });
+        let idle =
+            walker.call(&disk, move |volume| async move { idle_appends(&volume, &of, since_ns).await });
         for append in idle.await.map_err(commit_error)?? {
             tracing::info!(%bucket, name = %append.name, upload = append.upload, "an abandoned append or upload is dropped");
             let change = Change::DropUpload {
@@ -133,8 +135,14 @@ pub(crate) async fn drop_idle_appends(
                 Err(error) => return Err(commit_error(error)),
             }
         }
-    }
-    Ok(dropped)
+        Ok(dropped)
+    };
+    Ok(try_join_all(usable(disks).into_iter().map(on_disk)).await?.concat())
+}
+
+/// The disks that accept changes.
+fn usable(disks: &[Disk]) -> Vec<Disk> {
+    disks.iter().filter(|disk| disk.mountpath.poisoned().is_none()).cloned().collect()
 }
 
 /// Makes every committer start its housekeeping. A committer does housekeeping after any change, so this function sends
@@ -142,10 +150,9 @@ pub(crate) async fn drop_idle_appends(
 pub(crate) async fn keep_house(disks: &[Disk]) -> Result<(), BackendError> {
     let nobodys = BucketName::new("housekeeping").map_err(|e| BackendError::Failed(e.to_string()))?;
     let bucket = Bucket::global(Provider::Ais, nobodys);
-    for disk in disks.iter().filter(|disk| disk.mountpath.poisoned().is_none()) {
-        disk.commits.change(Change::Barrier { bucket: bucket.clone() }).await.map_err(commit_error)?;
-    }
-    Ok(())
+    let disks = usable(disks);
+    let barriers = disks.iter().map(|disk| disk.commits.change(Change::Barrier { bucket: bucket.clone() }));
+    try_join_all(barriers).await.map(drop).map_err(commit_error)
 }
 
 /// Work files of all disks that are older than `older`, with their size in bytes.
@@ -154,13 +161,12 @@ pub(crate) async fn work_files(
     disks: &[Disk],
     older: Duration,
 ) -> Result<BTreeMap<String, u64>, BackendError> {
-    let mut all = BTreeMap::new();
+    let mut asked = Vec::new();
     for disk in disks {
         let dir = disk.path.join(WORK_DIR);
-        let files = walker.call(disk, move |_| async move { old_files(&dir, older) });
-        all.extend(files.await.map_err(commit_error)?);
+        asked.push(walker.call(disk, move |_| async move { old_files(&dir, older) }));
     }
-    Ok(all)
+    Ok(try_join_all(asked).await.map_err(commit_error)?.into_iter().flatten().collect())
 }
 
 /// Files in a directory that are older than `older`, with their size in bytes. Files that disappear during

@@ -244,8 +244,8 @@ impl DiskManager {
             walker.moves().replicas.loss.mark();
         }
         let done = match change.action {
-            MountpathAction::Attach => self.attach(path, &change.label),
-            MountpathAction::Enable => self.enable(path),
+            MountpathAction::Attach => self.attach(path, &change.label, walker),
+            MountpathAction::Enable => self.enable(path, walker),
             MountpathAction::Disable => self.take_out(path, change.resilver, Standing::Disabled, walker),
             MountpathAction::Detach => self.take_out(path, change.resilver, Standing::Detached, walker),
             MountpathAction::Rescan | MountpathAction::Check => Ok(()),
@@ -287,7 +287,7 @@ impl DiskManager {
         // Drop the disks before waiting for them. Otherwise this function itself would keep them open.
         let ids: Vec<DiskId> = gone.iter().map(|disk| disk.id).collect();
         drop(gone);
-        drop(wait(walker.follow(), SETTLE_MAX));
+        walker.follow();
         ids.into_iter().for_each(|id| self.let_go(id));
         paths.iter().for_each(|path| tracing::info!("{} is closed", path.display()));
         Ok(())

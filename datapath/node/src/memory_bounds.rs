@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use weir_disks::background::WALKER_BUFFERS;
 use weir_types::limits::{self, Sizes};
 
 /// Stored listings, answers of origins about single names, and the progress of readers in partial objects, in bytes.
@@ -12,7 +13,7 @@ const REMOTE_FACTS_BYTES_MAX: usize = limits::STORED_LISTINGS_BYTES_MAX
 /// The most memory that each part of a node can use, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct MemoryBounds {
-    /// I/O buffers of all shards.
+    /// I/O buffers of all shards and walkers.
     pub(crate) io_buffers: usize,
     /// Indexes for listings.
     pub(crate) indexes: usize,
@@ -36,7 +37,7 @@ impl MemoryBounds {
     /// The limits of a node with this number of shards, buffers per shard, and mountpaths.
     pub(crate) fn of(shards: usize, buffers: usize, mountpaths: usize, sizes: Sizes) -> Self {
         Self {
-            io_buffers: shards * buffers * limits::IO_BUFFER_BYTES,
+            io_buffers: (shards * buffers + mountpaths * WALKER_BUFFERS) * limits::IO_BUFFER_BYTES,
             indexes: limits::LIST_INDEX_BYTES_MAX,
             to_commit: mountpaths * limits::COMMIT_BODIES_BYTES_MAX,
             journaled: mountpaths * limits::JOURNAL_UNFILED_BYTES_MAX,

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use weir_cluster::{NetInfo, NodeId};
 use weir_control::{Control, ControlConfig, ControlHandle, PeersConfig};
-use weir_disks::{Admission, WalkerThread};
+use weir_disks::{Admission, Walkers};
 use weir_etl::Transformers;
 use weir_origin::{Call, Origins, OriginsConfig};
 use weir_ring::{mailbox, sys};
@@ -51,7 +51,7 @@ pub struct Node {
     shards: Vec<JoinHandle<()>>,
     control: ControlHandle,
     disk_manager: Option<DiskThread>,
-    walker: Option<WalkerThread>,
+    walker: Option<Walkers>,
     transformers: Transformers,
     origins: Origins,
     /// Aborts the uploads that an earlier run of the node has left at its origins.
@@ -118,7 +118,7 @@ impl Node {
             tracing::warn!("{doubt}");
         }
         let (disks, labels) = (disk_manager.disks(), disk_manager.labels());
-        let walker = WalkerThread::start(disks.clone()).map_err(shard_error)?;
+        let walker = Walkers::start(disks.clone()).map_err(shard_error)?;
         let disk_manager = disk_manager.run(walker.port.clone())?;
         let origins = origins(&config, plan.sizes)?;
         let doubts = config.dir.join(DOUBTS);

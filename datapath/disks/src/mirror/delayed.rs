@@ -1,7 +1,7 @@
 //! Delayed copies: copies and replicas that are made after the PUT was answered.
 //!
-//! An object whose first copy is durable waits in a bounded queue until the walker copies it. A PUT reserves
-//! its place in the queue before it is committed. If the queue is full, the PUT makes all copies before it is
+//! An object whose first copy is durable waits in a bounded queue until its disk's walker copies it. A PUT
+//! reserves its place in the queue before it is committed. If the queue is full, the PUT makes all copies before it is
 //! answered. If the node stops or a disk fails first, a pass over all copies makes the missing ones
 //! ([`crate::mirror::dirty`]).
 
@@ -9,14 +9,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use futures_util::{StreamExt, stream};
-use weir_ring::{Mailbox, Sender, mailbox};
+use weir_cluster::hrw;
 use weir_store::StoreError;
 use weir_types::{Bucket, ObjectName, limits};
 
+use crate::background::{Crew, To, Walker};
 use crate::committer::CommitError;
-use crate::handles::Volumes;
-use crate::locks::NameLocks;
 use crate::mirror::dirty::Changing;
 use crate::resilver::{AGAIN, TRIES};
 use crate::{mirror, replicas};
@@ -24,7 +22,7 @@ use crate::{mirror, replicas};
 /// The sending end of the queue. Clones share it.
 #[derive(Clone)]
 pub struct DelayedCopies {
-    queue: Sender<Waiting>,
+    crew: Crew,
     /// Number of reserved places: objects that wait, objects that are being copied, and PUTs that may need a
     /// place.
     taken: Arc<AtomicUsize>,
@@ -40,7 +38,7 @@ impl Drop for QueueSlot {
 }
 
 /// An object whose first copy is durable.
-pub struct Waiting {
+struct Waiting {
     bucket: Bucket,
     name: ObjectName,
     changing: Changing,
@@ -48,10 +46,8 @@ pub struct Waiting {
 }
 
 impl DelayedCopies {
-    /// Creates a queue. The walker gets the receiving end.
-    pub fn new() -> (Self, Mailbox<Waiting>) {
-        let (queue, waiting) = mailbox(limits::COPIES_AFTER_MAX);
-        (Self { queue, taken: Arc::default() }, waiting)
+    pub(crate) fn new(crew: Crew) -> Self {
+        Self { crew, taken: Arc::default() }
     }
 
     /// Reserves a place if fewer than `most` are taken.
@@ -67,25 +63,20 @@ impl DelayedCopies {
         self.taken.load(Ordering::Acquire) == 0
     }
 
-    /// Queues an object: the walker makes its other copies.
+    /// Queues an object: its disk's walker makes its other copies.
     pub fn follow(&self, (bucket, name): (Bucket, ObjectName), room: QueueSlot, changing: Changing) {
+        let to = To::Name(hrw::object_digest(&bucket, name.as_str()));
         let waiting = Waiting { bucket, name, changing, _room: room };
-        if self.queue.send(waiting).is_err() {
-            tracing::debug!("the node is stopping: its next start makes the missing copies");
+        if let Err(error) = self.crew.send(to, move |walker| copy(waiting, walker)) {
+            tracing::debug!("a pass over all copies makes the missing ones: {error}");
         }
     }
 }
 
-/// Copies the queued objects, several at a time, until the queue is closed.
-pub async fn run(waiting: Mailbox<Waiting>, volumes: Rc<Volumes>, moves: NameLocks) {
-    let objects =
-        stream::unfold(waiting, |mut waiting| async move { Some((waiting.recv().await?, waiting)) });
-    let copy = |object| copy(object, &volumes, &moves);
-    objects.for_each_concurrent(limits::COPIES_AFTER_TOGETHER_MAX, copy).await;
-}
-
-async fn copy(object: Waiting, volumes: &Volumes, moves: &NameLocks) {
+async fn copy(object: Waiting, walker: Rc<Walker>) {
     let Waiting { bucket, name, changing, _room } = object;
+    let Walker { volumes, moves, delayed, .. } = &*walker;
+    let _place = delayed.take(1).await;
     let mut tries = 0;
     loop {
         let copied = async {
@@ -113,7 +104,7 @@ mod tests {
 
     #[test]
     fn places_are_bounded_and_given_back() {
-        let (later, _queue) = DelayedCopies::new();
+        let later = DelayedCopies::new(Crew::default());
         let first = later.room(2).unwrap();
         let second = later.room(2).unwrap();
         assert!(later.room(2).is_none() && later.room(0).is_none() && !later.is_empty());

@@ -6,7 +6,6 @@ pub mod dirty;
 pub mod repair;
 
 use std::collections::HashSet;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -307,9 +306,9 @@ pub struct Mended {
 
 impl Mended {
     /// Repairs the copies.
-    pub async fn run(self, volumes: Rc<Volumes>, moves: NameLocks, bucket: Bucket, name: ObjectName) {
+    pub async fn run(self, volumes: &Volumes, moves: &NameLocks, bucket: Bucket, name: ObjectName) {
         let Self { place, changing } = self;
-        let done = mend(&volumes, &moves, (&bucket, &name), true).await;
+        let done = mend(volumes, moves, (&bucket, &name), true).await;
         // Do not record damage as out of sync: if every copy is damaged, a full pass cannot repair them either.
         let is_damage = |error: &CommitError| matches!(error, CommitError::Store(error) if error.is_damage());
         if done.as_ref().err().is_none_or(is_damage) {

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use weir_cluster::ClusterView;
@@ -28,6 +28,8 @@ pub(super) struct Budget {
     pub(super) queue: Queue,
     pub(super) stretches: Mutex<HashMap<DiskId, Stretches>>,
     pub(super) counted: Mutex<Option<Counted>>,
+    /// Whether a walker leads a round for the budget.
+    pub(super) has_round: Arc<AtomicBool>,
 }
 
 /// The last count of a budget's bytes.
@@ -59,8 +61,8 @@ impl Budget {
     }
 
     fn new(parts: [Part; 2], share: u64) -> Self {
-        let (used, trend, queue, stretches, counted) = Default::default();
-        Self { parts, share, used, trend, queue, stretches, counted }
+        let (used, trend, queue, stretches, counted, has_round) = Default::default();
+        Self { parts, share, used, trend, queue, stretches, counted, has_round }
     }
 
     /// Whether the copy or block of this name counts towards the budget.

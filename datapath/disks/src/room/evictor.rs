@@ -1,15 +1,14 @@
 //! Decides when to evict, and how much. Each file system and each budget has at most one round at a time, and all of
-//! them run at once.
+//! them run at once. Each walker runs an evictor, and the first that sees a need leads the round.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
+use parking_lot::Mutex;
 use weir_cluster::{ClusterView, Fill};
 use weir_store::StoreError;
 
@@ -18,115 +17,112 @@ use super::queue::{Ask, Need, Queue, Refusal};
 use super::round::{Freed, Goal, Round};
 use super::survey::{Opened, Part};
 use super::{PARTS, Room, marks, space_now};
-use crate::handles::Volumes;
+use crate::background::Walker;
 use crate::locks::NameLocks;
-use crate::set::{Disk, DiskId};
+use crate::set::Disk;
 
 /// Pause between two looks at the disks, unless a fill or a write wakes the evictor.
 const LOOK: Duration = Duration::from_millis(250);
 /// Shortest pause after a round that could not free enough, and between two counts of a budget.
 const REST_MIN: Duration = Duration::from_secs(1);
-/// These pauses are also this many times as long as the work, which bounds its share of the walker's time.
+/// These pauses are also this many times as long as the work, which bounds its share of the walkers' time.
 const REST_FACTOR: u32 = 20;
 /// An evicted file keeps its space until every shard has closed it, which takes up to a second.
 const FREED_MAX: Duration = Duration::from_millis(1500);
 /// Pause between two looks for that space.
 const FREED_LOOK: Duration = Duration::from_millis(4);
 
-/// The subject of a round.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Subject {
-    /// A file system, by the first of its disks.
-    Space(DiskId),
-    Budget(weir_types::Bucket, String),
-}
+type All = Arc<Vec<Arc<Budget>>>;
 
-struct Evictor {
-    volumes: Rc<Volumes>,
-    moves: NameLocks,
-    running: RefCell<BTreeSet<Subject>>,
-}
+/// The budgets of a target, with the log index of their view. All evictors share them.
+#[derive(Clone, Default)]
+pub(crate) struct Budgets(Arc<Mutex<(u64, All)>>);
 
-/// Runs on the walker as long as the node does.
-pub(crate) async fn run(volumes: Rc<Volumes>, moves: NameLocks) {
-    let evictor = Rc::new(Evictor { volumes, moves, running: RefCell::default() });
-    let (mut budgets, mut index) = (Arc::<Vec<Arc<Budget>>>::default(), 0);
-    while evictor.volumes.disks().closes_by().is_none() {
-        let rooms = Vec::from_iter(evictor.volumes.disks().load().disks.iter().map(|disk| disk.room.clone()));
-        if let Some(view) = evictor.moves.view() {
-            if std::mem::replace(&mut index, view.index) != view.index {
-                budgets = Arc::new(Budget::all(&view, &budgets));
-            }
-            let outdated = rooms.iter().filter(|room| !Arc::ptr_eq(&room.budgets.load(), &budgets));
-            outdated.for_each(|room| room.budgets.store(budgets.clone()));
-            evictor.begin_rounds(&view, &budgets);
+impl Budgets {
+    /// Returns the current view and its budgets, and gives those to all disks.
+    fn follow(&self, moves: &NameLocks, disks: &[Disk]) -> Option<(Arc<ClusterView>, All)> {
+        // The view is read under the lock, so that an older one never replaces a newer one.
+        let (index, budgets) = &mut *self.0.lock();
+        let view = moves.view()?;
+        if std::mem::replace(index, view.index) != view.index {
+            *budgets = Arc::new(Budget::all(&view, budgets));
         }
-        // After the timeout the evictor looks too.
-        let _ = evictor.volumes.handle().timeout(LOOK, woken(&rooms)).await;
+        let outdated = disks.iter().filter(|disk| !Arc::ptr_eq(&disk.room.budgets.load(), budgets));
+        outdated.for_each(|disk| disk.room.budgets.store(budgets.clone()));
+        Some((view, budgets.clone()))
     }
 }
 
-async fn woken(rooms: &[Arc<Room>]) {
+#[derive(Clone)]
+struct Evictor(Rc<Walker>);
+
+/// Runs as long as its walker does.
+pub(crate) async fn run(walker: Rc<Walker>, budgets: Budgets) {
+    let (evictor, Walker { volumes, is_retired, .. }) = (Evictor(walker.clone()), &*walker);
+    while volumes.disks().closes_by().is_none() && !is_retired.get() {
+        match evictor.begin_rounds(&budgets) {
+            // After the timeout the evictor looks too.
+            Some(room) => volumes.handle().timeout(LOOK, woken(&room)).await.unwrap_or(()),
+            None => volumes.handle().sleep(LOOK).await,
+        }
+    }
+}
+
+async fn woken(room: &Room) {
     std::future::poll_fn(|context| {
-        rooms.iter().for_each(|room| room.evictor.register(context.waker()));
-        let due = rooms.iter().filter(|room| room.is_due.swap(false, Ordering::AcqRel)).count();
-        if due > 0 { Poll::Ready(()) } else { Poll::Pending }
+        room.evictor.register(context.waker());
+        if room.is_due.swap(false, Ordering::AcqRel) { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
 }
 
 impl Evictor {
-    fn begin_rounds(self: &Rc<Self>, view: &Arc<ClusterView>, budgets: &[Arc<Budget>]) {
-        let set = self.volumes.disks().now();
-        let mut by_device: BTreeMap<_, Vec<Disk>> = BTreeMap::new();
-        for disk in &set.disks {
-            by_device.entry(disk.room.device.ok_or(disk.id)).or_default().push(disk.clone());
+    /// Begins the rounds that are due. Returns the state of the walker's disk, if that is in the set.
+    fn begin_rounds(&self, budgets: &Budgets) -> Option<Arc<Room>> {
+        let set = self.0.volumes.disks().now();
+        let own = set.disks.iter().find(|disk| disk.id == self.0.disk)?;
+        if let Some((view, budgets)) = budgets.follow(&self.0.moves, &set.disks) {
+            let device = |disk: &Disk| disk.room.device.ok_or(disk.id);
+            let sharing = set.disks.iter().filter(|disk| device(disk) == device(own));
+            let first = sharing.clone().next().unwrap_or(own);
+            self.begin(&first.room.has_round, &view, sharing, None);
+            let commits = commits(&set.disks);
+            for budget in budgets.iter().filter(|budget| is_due(budget, &view, commits)) {
+                self.begin(&budget.has_round, &view, set.disks.iter(), Some(budget.clone()));
+            }
         }
-        for disks in by_device.into_values() {
-            self.begin(Subject::Space(disks[0].id), view, disks, None);
-        }
-        let commits = commits(&set.disks);
-        for budget in budgets.iter().filter(|budget| is_due(budget, view, commits)) {
-            let [part, _] = &budget.parts;
-            let subject = Subject::Budget(part.remote.clone(), part.prefix.clone());
-            self.begin(subject, view, set.disks.clone(), Some(budget.clone()));
-        }
+        Some(own.room.clone())
     }
 
-    fn begin(
-        self: &Rc<Self>,
-        subject: Subject,
+    fn begin<'d>(
+        &self,
+        has_round: &Arc<AtomicBool>,
         view: &Arc<ClusterView>,
-        disks: Vec<Disk>,
+        disks: impl Iterator<Item = &'d Disk>,
         budget: Option<Arc<Budget>>,
     ) {
-        if !self.running.borrow_mut().insert(subject.clone()) {
+        if has_round.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (running, view) = (Running(self.clone(), subject), view.clone());
-        let round = async move {
-            let evictor = &running.0;
-            let opened = Opened::all(&evictor.volumes, &disks);
+        let (running, evictor, view) = (Running(has_round.clone()), self.clone(), view.clone());
+        let disks = Vec::from_iter(disks.filter(|disk| disk.mountpath.poisoned().is_none()).cloned());
+        self.0.spawn(async move {
             let has_freed = match budget {
-                Some(budget) => evictor.for_budget(&view, &opened, &budget).await,
-                None => evictor.for_space(&view, &opened).await,
+                Some(budget) => evictor.for_budget(&view, &disks, &budget).await,
+                None => evictor.for_space(&view, &disks).await,
             };
-            drop(opened);
             drop(running);
             // Fills may have passed the mark again meanwhile.
             disks.iter().filter(|_| has_freed).for_each(|disk| disk.room.wake());
-        };
-        if self.volumes.handle().spawn(round).is_err() {
-            tracing::debug!("the walker has no room for an eviction: it begins at the next look");
-        }
+        });
     }
 
     /// Frees space on one file system, if it needs any. Returns whether it freed some.
-    async fn for_space(&self, view: &ClusterView, disks: &[Opened<'_>]) -> bool {
-        let Some(first) = disks.first() else { return false };
-        let queues = Vec::from_iter(disks.iter().map(|disk| &disk.disk.room.queue));
+    async fn for_space(&self, view: &Arc<ClusterView>, disks: &[Disk]) -> bool {
+        let Ok(volume) = self.0.own() else { return false };
+        let queues = Vec::from_iter(disks.iter().map(|disk| &disk.room.queue));
         let admitted = || queues.iter().fold(0u64, |all, queue| all.wrapping_add(queue.admitted()));
-        let (space, admitted_before) = (space_now(&first.volume).await, admitted());
+        let (space, admitted_before) = (space_now(&volume).await, admitted());
         let (used, total) = (space.used, space.total());
         let (marks, [low, ..]) = (marks(&view.config.space, total), view.config.space.marks(total));
         let asks = queues.iter().flat_map(|queue| queue.open(view.index)).collect();
@@ -142,37 +138,42 @@ impl Evictor {
         let parts =
             chosen.flat_map(|(bucket, info)| Part::both(bucket, "", !info.props.lru.enabled)).collect();
         let mut stretches =
-            Vec::from_iter(disks.iter().map(|disk| std::mem::take(&mut *disk.disk.room.stretches.lock())));
-        let round = self.round(view, disks, parts, None, goal);
+            Vec::from_iter(disks.iter().map(|disk| std::mem::take(&mut *disk.room.stretches.lock())));
+        let round = round(view, disks, parts, None, goal);
         let attempt = Attempt::begin(&queues);
-        let freed = round.run(&mut stretches).await;
-        disks
-            .iter()
-            .zip(stretches)
-            .for_each(|(disk, stretches)| *disk.disk.room.stretches.lock() = stretches);
+        let freed = round.run(&self.0.moves.crew, &mut stretches).await;
+        disks.iter().zip(stretches).for_each(|(disk, stretches)| *disk.room.stretches.lock() = stretches);
         let (took, bytes) = (attempt.began.elapsed(), freed.as_ref().map_or(0, |freed| freed.bytes));
         // The next round must see the space of this one. Otherwise it would free the same excess again.
         let until = Instant::now() + FREED_MAX;
-        while bytes > 0 && Instant::now() < until && first.expect_in_service().is_ok() {
+        let published = self.0.volumes.disks();
+        let is_in_service =
+            || published.closes_by().is_none() && disks.iter().all(|disk| published.load().has(disk.id));
+        while bytes > 0 && Instant::now() < until && is_in_service() {
             let expected =
                 used.saturating_add(admitted().wrapping_sub(admitted_before)).saturating_sub(bytes);
-            if space_now(&first.volume).await.used <= expected.saturating_add(bytes / 4) {
+            if space_now(&volume).await.used <= expected.saturating_add(bytes / 4) {
                 break;
             }
-            self.volumes.handle().sleep(FREED_LOOK).await;
+            self.0.volumes.handle().sleep(FREED_LOOK).await;
         }
         attempt.end(&round, &freed, took);
         bytes > 0
     }
 
     /// Counts the bytes of a budget if that is due, and evicts its excess. Returns whether it freed some.
-    async fn for_budget(&self, view: &ClusterView, disks: &[Opened<'_>], budget: &Budget) -> bool {
+    async fn for_budget(&self, view: &Arc<ClusterView>, disks: &[Disk], budget: &Arc<Budget>) -> bool {
         let queues = [&budget.queue];
         let attempt = Attempt::begin(&queues);
         let last = *budget.counted.lock();
         if last.is_none_or(|last| last.ended.elapsed() >= last.took * REST_FACTOR) {
-            let (before, commits) = (budget.used(), commits(&self.volumes.disks().load().disks));
-            match try_join_all(disks.iter().map(|disk| disk.count(&budget.parts))).await {
+            let (before, commits) = (budget.used(), commits(&self.0.volumes.disks().load().disks));
+            let count = |disk: &Disk| {
+                let budget = budget.clone();
+                let count = move |disk: Opened| async move { disk.count(&budget.parts).await };
+                Opened::on_walker(&self.0.moves.crew, disk.clone(), count)
+            };
+            match try_join_all(disks.iter().map(count)).await {
                 Ok(counts) => budget.correct(before, counts.into_iter().sum()),
                 Err(error) => tracing::debug!("the bytes under a budget are not counted: {error}"),
             }
@@ -182,26 +183,25 @@ impl Evictor {
         let Some(goal) = goal_of(budget, view) else { return false };
         let mut known = std::mem::take(&mut *budget.stretches.lock());
         let mut stretches =
-            Vec::from_iter(disks.iter().map(|disk| known.remove(&disk.disk.id).unwrap_or_default()));
-        let round = self.round(view, disks, budget.parts.to_vec(), Some(budget), goal);
-        let freed = round.run(&mut stretches).await;
-        *budget.stretches.lock() = disks.iter().map(|disk| disk.disk.id).zip(stretches).collect();
+            Vec::from_iter(disks.iter().map(|disk| known.remove(&disk.id).unwrap_or_default()));
+        let round = round(view, disks, budget.parts.to_vec(), Some(budget.clone()), goal);
+        let freed = round.run(&self.0.moves.crew, &mut stretches).await;
+        *budget.stretches.lock() = disks.iter().map(|disk| disk.id).zip(stretches).collect();
         let took = attempt.began.elapsed();
         attempt.end(&round, &freed, took);
         freed.is_ok_and(|freed| freed.bytes > 0)
     }
+}
 
-    fn round<'r>(
-        &'r self,
-        view: &'r ClusterView,
-        disks: &'r [Opened<'r>],
-        mut parts: Vec<Part>,
-        budget: Option<&'r Budget>,
-        goal: Goal,
-    ) -> Round<'r> {
-        parts.sort_by(|one, other| one.stored.cmp(&other.stored));
-        Round { volumes: &self.volumes, moves: &self.moves, view, disks, parts, budget, goal }
-    }
+fn round(
+    view: &Arc<ClusterView>,
+    disks: &[Disk],
+    mut parts: Vec<Part>,
+    budget: Option<Arc<Budget>>,
+    goal: Goal,
+) -> Arc<Round> {
+    parts.sort_by(|one, other| one.stored.cmp(&other.stored));
+    Arc::new(Round { view: view.clone(), disks: disks.to_vec(), parts, budget, goal })
 }
 
 /// The goal of a round for a budget, if it needs one.
@@ -226,12 +226,12 @@ fn rest(took: Duration) -> Duration {
     (took * REST_FACTOR).max(REST_MIN)
 }
 
-/// Marks a subject as running until it is dropped.
-struct Running(Rc<Evictor>, Subject);
+/// Marks a file system or a budget as having a round, until it is dropped.
+struct Running(Arc<AtomicBool>);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.0.running.borrow_mut().remove(&self.1);
+        self.0.store(false, Ordering::Release);
     }
 }
 
@@ -247,7 +247,7 @@ impl<'q> Attempt<'q> {
     }
 
     /// Tells the queues which requests the round could not meet.
-    fn end(self, round: &Round<'_>, freed: &Result<Freed, StoreError>, took: Duration) {
+    fn end(self, round: &Round, freed: &Result<Freed, StoreError>, took: Duration) {
         let refused = freed.as_ref().map_or(Some(0), |freed| freed.refused_bytes);
         match freed {
             Ok(_) | Err(StoreError::Unavailable(_)) => {}

@@ -1,6 +1,6 @@
 //! Keeps room on the disks by evicting cached copies of remote objects. Decision 58 has the reasons.
 //!
-//! Shards tell each disk's [`Room`] of reads, fills and writes. The evictor runs on the walker. It frees space before
+//! Shards tell each disk's [`Room`] of reads, fills and writes. The evictor runs on the walkers. It frees space before
 //! a disk reaches `space.highwm`, and keeps the names under a budget within their share. It never removes an object
 //! that no origin has.
 //!
@@ -67,6 +67,8 @@ pub struct Room {
     latest_fill: Mutex<Option<Position>>,
     stretches: Mutex<Stretches>,
     is_due: AtomicBool,
+    /// Whether a walker leads a round for the file system. Only its first disk has this set.
+    has_round: Arc<AtomicBool>,
     evictor: AtomicWaker,
 }
 
@@ -84,6 +86,7 @@ impl Room {
             latest_fill: Mutex::default(),
             stretches: Mutex::default(),
             is_due: AtomicBool::new(false),
+            has_round: Arc::default(),
             evictor: AtomicWaker::new(),
         }
     }
@@ -130,7 +133,7 @@ impl Room {
                 return false;
             }
         }
-        let space = self.wait(volume, view, ask).await;
+        let space = self.wait(|| space_now(volume), (&view.config.space, view.index), ask).await;
         let fits = view.config.space.fill(space.used, space.total()) < Fill::Out && bytes <= space.free;
         if fits {
             self.note_fill(named, bytes, space.total());
@@ -162,29 +165,38 @@ impl Room {
             return seen;
         }
         // Boxed, so that connections do not hold the state of the wait.
-        Box::pin(self.wait(volume, view, Ask { need: Need::Write, bytes })).await
+        let ask = Ask { need: Need::Write, bytes };
+        Box::pin(self.wait(|| space_now(volume), (&view.config.space, view.index), ask)).await
     }
 
     /// Waits until the bytes fit below the mark for their need, or until waiting is of no use. Returns the space.
-    async fn wait(&self, volume: &Volume<RingDisk>, view: &ClusterView, ask: Ask) -> Space {
-        let mut space = space_now(volume).await;
-        let marks = marks(&view.config.space, space.total());
-        let limit = if ask.need == Need::Write { marks.writes } else { marks.fills };
-        let may_fit = ask.bytes <= if ask.need == Need::Write { space.total() } else { limit };
+    /// `look` reads the disk's space, and `index` is the log index of the view that has the watermarks.
+    async fn wait<F: Future<Output = Space>>(
+        &self,
+        look: impl Fn() -> F,
+        (watermarks, index): (&weir_cluster::Space, u64),
+        ask: Ask,
+    ) -> Space {
         let mut waiter = None;
-        while !self.queue.take(ask, limit.checked_sub(space.used)) {
+        loop {
+            // Each look has its own marks: the total grows while the blocks that ext4 reserves for root are in use.
+            let space = look().await;
+            let marks = marks(watermarks, space.total());
+            let limit = if ask.need == Need::Write { marks.writes } else { marks.fills };
+            if self.queue.take(ask, limit.checked_sub(space.used)) {
+                if space.used.saturating_add(ask.bytes) > marks.begin {
+                    self.wake();
+                }
+                return space;
+            }
+            let may_fit = ask.bytes <= if ask.need == Need::Write { space.total() } else { limit };
             let waiter = waiter.get_or_insert_with(|| self.queue.join(ask));
-            if !may_fit || !waiter.pause(view.index, || self.wake()).await {
+            if !may_fit || !waiter.pause(index, || self.wake()).await {
                 self.queue.take(ask, Some(u64::MAX));
                 // The evictor may have freed space just before it gave up.
-                return space_now(volume).await;
+                return look().await;
             }
-            space = space_now(volume).await;
         }
-        if space.used.saturating_add(ask.bytes) > marks.begin {
-            self.wake();
-        }
-        space
     }
 
     fn note_fill(&self, named: Named<'_>, bytes: u64, total: u64) {
@@ -239,4 +251,26 @@ async fn space_now(volume: &Volume<RingDisk>) -> Space {
 
 fn now_ms() -> u64 {
     now_ns() / 1_000_000
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use weir_ring::{Reactor, ReactorConfig};
+
+    use super::*;
+
+    /// The file system has 1000 bytes for users, and 60 of its reserve are in use at first.
+    #[test]
+    fn a_write_waits_for_the_mark_of_the_disk_without_its_reserve() {
+        let looks = RefCell::new([(1060, 0), (970, 30), (900, 100)].into_iter());
+        let look = || {
+            std::future::ready(looks.borrow_mut().next().map(|(used, free)| Space { used, free }).unwrap())
+        };
+        let (room, watermarks) = (Room::new(Path::new("/"), 1000), weir_cluster::Space::default());
+        let reactor = Reactor::new(&ReactorConfig { buffers: 0, ..ReactorConfig::default() }).unwrap();
+        let space = reactor.block_on(room.wait(look, (&watermarks, 1), Ask { need: Need::Write, bytes: 5 }));
+        assert_eq!(watermarks.fill(space.used, space.total()), Fill::Room);
+    }
 }

@@ -10,6 +10,7 @@ use super::history::{Past, State};
 use super::policy::Rank;
 use super::round::Round;
 use super::survey::{Candidate, Opened, Partial};
+use crate::background::Walker;
 use crate::change::change_by_name;
 use crate::committer::CommitError;
 use crate::handles::Volumes;
@@ -17,24 +18,25 @@ use crate::locks::NameLocks;
 use crate::relocate;
 use crate::uring::RingFile;
 
-impl Round<'_> {
+impl Round {
     /// Checks the partial objects that a survey of one disk has chosen. Adds blocks without a header to the candidates,
     /// and removes headers without blocks.
     pub(super) async fn check(
         &self,
-        (at, disk): (usize, &Opened<'_>),
+        (at, disk): (usize, &Opened),
         partials: impl Iterator<Item = Partial>,
         candidates: &mut Vec<Candidate>,
     ) -> Result<(), StoreError> {
+        let Walker { volumes, moves, .. } = &*disk.walker;
         let most = candidates.len() + limits::EVICTIONS_MAX;
         for partial in partials {
             let part = &self.parts[partial.part];
             if !part.has_blocks() {
-                drop_if_empty(self.volumes, self.moves, &part.remote, &partial.object, partial.id).await;
+                drop_if_empty(volumes, moves, &part.remote, &partial.object, partial.id).await;
                 continue;
             }
             let Some(name) = whole_name(&partial) else { continue };
-            let found = header(self.volumes, self.moves, &part.remote, &name, partial.id).await;
+            let found = header(volumes, moves, &part.remote, &name, partial.id).await;
             if candidates.len() >= most || !matches!(found, Ok(None)) {
                 continue;
             }
@@ -87,8 +89,9 @@ pub(super) async fn drop_if_empty(
     }
     let (blocks, query) =
         (bucket.blocks(), ListQuery { prefix: id.prefix(&name), limit: 1, ..ListQuery::default() });
-    for disk in Opened::all(volumes, &set.disks) {
-        if !disk.volume.list(&blocks, &query).await.is_ok_and(|page| page.rows.is_empty()) {
+    let usable = set.disks.iter().filter(|disk| disk.mountpath.poisoned().is_none());
+    for volume in usable.filter_map(|disk| volumes.of(disk).ok()) {
+        if !volume.list(&blocks, &query).await.is_ok_and(|page| page.rows.is_empty()) {
             return;
         }
     }

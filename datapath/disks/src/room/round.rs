@@ -1,8 +1,11 @@
-//! One round of eviction: frees a number of bytes on some disks, which share a file system or a budget.
+//! One round of eviction: frees a number of bytes on some disks, which share a file system or a budget. Each
+//! disk's walker surveys and evicts its own copies.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
 use weir_cluster::{ClusterView, hrw};
 use weir_store::{Change, StoreError};
 use weir_types::{BlocksId, ObjectName, limits};
@@ -14,20 +17,18 @@ use super::queue::{Ask, Need};
 use super::stretches::Stretches;
 use super::survey::{Candidate, Opened, Part, Partial, Survey, on_disk};
 use super::{fetching_since_ms, now_ms};
+use crate::background::{Crew, Walker};
 use crate::change::change_by_name;
-use crate::handles::Volumes;
-use crate::locks::NameLocks;
+use crate::set::Disk;
 
 /// The disks and names of a round.
-pub(super) struct Round<'r> {
-    pub(super) volumes: &'r Volumes,
-    pub(super) moves: &'r NameLocks,
-    pub(super) view: &'r ClusterView,
-    pub(super) disks: &'r [Opened<'r>],
+pub(super) struct Round {
+    pub(super) view: Arc<ClusterView>,
+    pub(super) disks: Vec<Disk>,
     /// Sorted by their stored buckets.
     pub(super) parts: Vec<Part>,
     /// The budget that the round is for; `None` if it is for a file system.
-    pub(super) budget: Option<&'r Budget>,
+    pub(super) budget: Option<Arc<Budget>>,
     pub(super) goal: Goal,
 }
 
@@ -67,9 +68,13 @@ pub(super) struct Freed {
     pub(super) refused_bytes: Option<u64>,
 }
 
-impl Round<'_> {
+impl Round {
     /// Runs the round. `stretches` has an entry for each disk.
-    pub(super) async fn run(&self, stretches: &mut [Stretches]) -> Result<Freed, StoreError> {
+    pub(super) async fn run(
+        self: &Arc<Self>,
+        crew: &Crew,
+        stretches: &mut [Stretches],
+    ) -> Result<Freed, StoreError> {
         let goal = &self.goal;
         stretches.iter_mut().for_each(Stretches::begin_round);
         let (mut freed, mut bytes_max) = (Freed::default(), u64::MAX);
@@ -78,18 +83,7 @@ impl Round<'_> {
         let stale_ms = u64::try_from(self.view.config.lru.dont_evict_time.as_millis()).unwrap_or(u64::MAX);
         let stale_ms = now_ms().saturating_sub(stale_ms);
         while freed.bytes < needed(bytes_max) {
-            let survey = Survey {
-                view: self.view,
-                parts: &self.parts,
-                held_since_ms: fetching_since_ms(self.view)
-                    .filter(|_| goal.need() < Need::Write)
-                    .unwrap_or(u64::MAX),
-                bytes: most - freed.bytes,
-            };
-            let surveys = self.disks.iter().enumerate().zip(stretches.iter_mut());
-            let found =
-                try_join_all(surveys.map(|(disk, stretches)| self.survey(&survey, disk, stretches))).await?;
-            let mut candidates = Vec::from_iter(found.into_iter().flatten());
+            let mut candidates = self.survey_all(crew, most - freed.bytes, stretches).await?;
             candidates.sort_unstable();
             let mut left: u64 = stretches.iter().map(|stretches| stretches.popularity().bytes()).sum();
             if stretches.iter().all(Stretches::is_one) {
@@ -109,8 +103,7 @@ impl Round<'_> {
                 goes
             };
             candidates.retain(goes);
-            let by_disk = (0..self.disks.len()).map(|at| self.evict(&survey, at, &candidates));
-            let bytes: u64 = try_join_all(by_disk).await?.into_iter().sum();
+            let bytes = self.evict_all(crew, candidates).await?;
             freed.bytes += bytes;
             if bytes == 0 && freed.bytes < needed(bytes_max) {
                 return Ok(Freed { refused_bytes: Some(0), ..freed });
@@ -118,6 +111,46 @@ impl Round<'_> {
         }
         let is_refused = goal.asks.iter().any(|(ask, _)| ask.bytes > bytes_max);
         Ok(Freed { refused_bytes: is_refused.then(|| bytes_max + 1), ..freed })
+    }
+
+    /// The first candidates of each disk, which have `bytes` together.
+    async fn survey_all(
+        self: &Arc<Self>,
+        crew: &Crew,
+        bytes: u64,
+        stretches: &mut [Stretches],
+    ) -> Result<Vec<Candidate>, StoreError> {
+        let surveys =
+            self.disks.iter().zip(stretches).enumerate().map(|(at, (disk, stretches))| async move {
+                let (round, mut own) = (self.clone(), std::mem::take(stretches));
+                let surveyed = Opened::on_walker(crew, disk.clone(), move |disk| async move {
+                    let found = round.survey(&round.question(bytes), (at, &disk), &mut own).await;
+                    Ok((found, own))
+                });
+                let (found, own) = surveyed.await?;
+                *stretches = own;
+                found
+            });
+        let found: Result<Vec<_>, _> = join_all(surveys).await.into_iter().collect();
+        Ok(found?.into_iter().flatten().collect())
+    }
+
+    /// Evicts the candidates of all disks at once. Returns the bytes freed.
+    async fn evict_all(self: &Arc<Self>, crew: &Crew, all: Vec<Candidate>) -> Result<u64, StoreError> {
+        let mut by_disk: BTreeMap<usize, Vec<Candidate>> = BTreeMap::new();
+        all.into_iter().for_each(|candidate| by_disk.entry(candidate.disk).or_default().push(candidate));
+        let evictions = by_disk.into_iter().map(|(at, own)| {
+            let round = self.clone();
+            Opened::on_walker(crew, self.disks[at].clone(), move |disk| async move {
+                round.evict(&disk, &own).await
+            })
+        });
+        join_all(evictions).await.into_iter().sum()
+    }
+
+    fn question(&self, bytes: u64) -> Survey<'_> {
+        let fetching_ms = fetching_since_ms(&self.view).filter(|_| self.goal.need() < Need::Write);
+        Survey { view: &self.view, parts: &self.parts, held_since_ms: fetching_ms.unwrap_or(u64::MAX), bytes }
     }
 
     /// The bytes that an eviction frees: a budget counts sizes, and a file system counts its blocks.
@@ -129,11 +162,11 @@ impl Round<'_> {
     async fn survey(
         &self,
         survey: &Survey<'_>,
-        disk: (usize, &Opened<'_>),
+        disk: (usize, &Opened),
         stretches: &mut Stretches,
     ) -> Result<Vec<Candidate>, StoreError> {
         let room = &disk.1.disk.room;
-        let mut order = self.budget.map_or(&room.trend, |budget| &budget.trend).order(now_ms());
+        let mut order = self.budget.as_ref().map_or(&room.trend, |budget| &budget.trend).order(now_ms());
         let latest_fill = room.latest_fill.lock().clone();
         let mut candidates = Vec::new();
         while candidates.is_empty()
@@ -154,12 +187,12 @@ impl Round<'_> {
     }
 
     /// Evicts the candidates of one disk, in batches. Returns the bytes freed.
-    async fn evict(&self, survey: &Survey<'_>, at: usize, all: &[Candidate]) -> Result<u64, StoreError> {
-        let own = Vec::from_iter(all.iter().filter(|candidate| candidate.disk == at));
+    async fn evict(&self, disk: &Opened, own: &[Candidate]) -> Result<u64, StoreError> {
+        let survey = self.question(0);
         let (mut freed, mut partials) = (0, BTreeSet::new());
         for batch in own.chunks(limits::EVICTIONS_TOGETHER_MAX) {
-            self.disks[at].expect_in_service()?;
-            let done = join_all(batch.iter().map(|candidate| self.evict_one(survey, candidate))).await;
+            disk.expect_in_service()?;
+            let done = join_all(batch.iter().map(|candidate| self.evict_one(disk, &survey, candidate))).await;
             let mut counts: BTreeMap<usize, (u64, u64)> = BTreeMap::new();
             for (candidate, _) in batch.iter().zip(done).filter(|(_, is_evicted)| *is_evicted) {
                 let is_block = self.parts[candidate.part].has_blocks();
@@ -174,24 +207,20 @@ impl Round<'_> {
                 self.view.ledger.evicted(&self.parts[part].remote, objects, bytes);
             }
         }
-        for partial in &partials {
-            self.disks[at].expect_in_service()?;
-            drop_if_empty(
-                self.volumes,
-                self.moves,
-                &self.parts[partial.part].remote,
-                &partial.object,
-                partial.id,
-            )
-            .await;
-        }
+        let Walker { volumes, moves, .. } = &*disk.walker;
+        let partials = partials.iter().take_while(|_| disk.expect_in_service().is_ok());
+        let headers = stream::iter(partials).for_each_concurrent(limits::JOB_OBJECTS_OF_DISK, |partial| {
+            drop_if_empty(volumes, moves, &self.parts[partial.part].remote, &partial.object, partial.id)
+        });
+        headers.await;
         Ok(freed)
     }
 
     /// Evicts a candidate, unless it was pinned or has gained in value since the survey. Returns whether it did.
-    async fn evict_one(&self, survey: &Survey<'_>, candidate: &Candidate) -> bool {
-        let (part, room) = (&self.parts[candidate.part], &self.disks[candidate.disk].disk.room);
-        let (Ok(name), Some(view)) = (ObjectName::new(&candidate.name), self.moves.view()) else {
+    async fn evict_one(&self, disk: &Opened, survey: &Survey<'_>, candidate: &Candidate) -> bool {
+        let Walker { volumes, moves, .. } = &*disk.walker;
+        let (part, room) = (&self.parts[candidate.part], &disk.disk.room);
+        let (Ok(name), Some(view)) = (ObjectName::new(&candidate.name), moves.view()) else {
             return false;
         };
         let digest = hrw::object_digest(&part.stored, &candidate.name);
@@ -205,7 +234,7 @@ impl Round<'_> {
             return false;
         }
         let change = Change::Evict { bucket: part.stored.clone(), name };
-        if let Err(error) = change_by_name(self.volumes, self.moves, change).await {
+        if let Err(error) = change_by_name(volumes, moves, change).await {
             tracing::debug!(bucket = %part.remote, name = candidate.name, "not evicted: {error}");
             return false;
         }

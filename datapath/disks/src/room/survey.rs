@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::ops::ControlFlow;
+use std::rc::Rc;
 
 use weir_cluster::{ClusterView, hrw};
 use weir_store::{ListQuery, ListedObject, StoreError, Volume};
@@ -13,7 +14,7 @@ use super::history::{Past, State};
 use super::now_ms;
 use super::policy::{Order, Rank};
 use super::stretches::{Found, Position};
-use crate::handles::Volumes;
+use crate::background::{Crew, To, Walker};
 use crate::set::Disk;
 use crate::uring::RingDisk;
 
@@ -22,6 +23,7 @@ const PAGE_NAMES: usize = 2000;
 /// A block may be committed before its header, and a header before its first block. After this many milliseconds
 /// both are there.
 const PAIRED_MILLIS: u64 = 10_000;
+const CLOSED: StoreError = StoreError::Unavailable("the disk is being closed");
 
 /// The copies or the blocks of a remote bucket's objects with one prefix.
 #[derive(Clone)]
@@ -86,25 +88,32 @@ pub(super) struct Partial {
     pub(super) id: BlocksId,
 }
 
-/// One disk, as the evictor reads it.
-pub(super) struct Opened<'v> {
-    volumes: &'v Volumes,
-    pub(super) disk: &'v Disk,
-    pub(super) volume: Volume<RingDisk>,
+/// One disk, as its walker reads it for the evictor.
+pub(super) struct Opened {
+    pub(super) walker: Rc<Walker>,
+    pub(super) disk: Disk,
+    volume: Volume<RingDisk>,
 }
 
-impl<'v> Opened<'v> {
-    /// The disks that can be opened and accept changes.
-    pub(super) fn all(volumes: &'v Volumes, disks: &'v [Disk]) -> Vec<Self> {
-        let usable = disks.iter().filter(|disk| disk.mountpath.poisoned().is_none());
-        usable.filter_map(|disk| Some(Self { volumes, disk, volume: volumes.of(disk).ok()? })).collect()
+impl Opened {
+    /// Runs `work` on the walker of a disk.
+    pub(super) async fn on_walker<T: Send + 'static, F: Future<Output = Result<T, StoreError>> + 'static>(
+        crew: &Crew,
+        disk: Disk,
+        work: impl FnOnce(Self) -> F + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let done = crew.run(To::Disk(disk.id), move |walker| async move {
+            let volume = walker.own().map_err(|_| CLOSED)?;
+            work(Self { walker, disk, volume }).await
+        });
+        done.await.unwrap_or(Err(CLOSED))
     }
 
     /// Fails if the disk is about to be closed. Its committer ends only after the evictor has let go of it.
     pub(super) fn expect_in_service(&self) -> Result<(), StoreError> {
-        let disks = self.volumes.disks();
+        let disks = self.walker.volumes.disks();
         let is_in_service = disks.closes_by().is_none() && disks.load().has(self.disk.id);
-        is_in_service.then_some(()).ok_or(StoreError::Unavailable("the disk is being closed"))
+        is_in_service.then_some(()).ok_or(CLOSED)
     }
 
     /// Calls `visit` for the names with a prefix, in order, until it breaks. Returns the name at which it did.
@@ -126,7 +135,7 @@ impl<'v> Opened<'v> {
             }
             let Some(next) = page.next else { return Ok(None) };
             query.start_after = next;
-            self.volumes.handle().yield_now().await;
+            self.walker.volumes.handle().yield_now().await;
         }
     }
 
@@ -174,7 +183,7 @@ impl Survey<'_> {
     /// Reads a bounded number of names after a position. `at` is the disk's number for the candidates.
     pub(super) async fn run(
         &self,
-        (at, disk): (usize, &Opened<'_>),
+        (at, disk): (usize, &Opened),
         order: &Order,
         after: Option<&Position>,
     ) -> Result<Surveyed, StoreError> {
@@ -193,7 +202,7 @@ impl Survey<'_> {
                 if listed.modified_ns / 1_000_000 < paired_ms {
                     all.sample(number, part, name, listed, now_ms);
                 }
-                if let Some((rank, past)) = self.rank(disk.disk, order, part, name, listed) {
+                if let Some((rank, past)) = self.rank(&disk.disk, order, part, name, listed) {
                     let candidate = Candidate {
                         rank,
                         disk: at,

@@ -2,6 +2,7 @@
 
 use std::ffi::CString;
 use std::io;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use weir_ring::{Fd, OpenHow, sys};
@@ -16,6 +17,12 @@ use super::{FILE_MODE, RingDisk, Role};
 const OPENS_PER_TURN: u32 = 32;
 
 impl RingDisk {
+    /// Has a disk that was just opened make its calls as a shard does. It keeps its own budget: a walker may block on
+    /// another disk at any time, so it must hold none of the budget that the shards share.
+    pub(crate) fn never_block(&mut self) {
+        Rc::get_mut(&mut self.0).expect("a new disk has no clones").role = Role::Shard { of: 1 };
+    }
+
     /// Opens a file. Also returns whether the kernel may have had to read the disk for it.
     pub(super) async fn open_fd(&self, path: &DiskPath, flags: i32) -> io::Result<(Fd, bool)> {
         let how = OpenHow {

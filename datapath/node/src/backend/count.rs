@@ -1,8 +1,8 @@
 //! Counts the objects on the node's disks.
 
-use futures_util::future::try_join_all;
 use weir_cluster::hrw;
 use weir_control::{BackendError, CountCall, count_by_pages};
+use weir_disks::count_all;
 use weir_store::{CountQuery, Counted};
 
 use super::NodeBackend;
@@ -32,15 +32,9 @@ pub(super) async fn count(node: &NodeBackend, call: CountCall) -> Result<Counted
                 Ok::<_, BackendError>(counted.await.map_err(commit_error)??)
             }
         };
-        // Disk 0 determines the last name that this call counts. Names are spread evenly, so each other disk has about
-        // as many names up to that name.
-        let (mut sizes, next) = at_disk(0, call.query.clone()).await?;
-        let last = next.clone().or_else(|| call.query.last.clone());
-        let rest = CountQuery { last, names_max: u64::MAX, ..call.query.clone() };
-        let others = try_join_all((1..set.disks.len()).map(|at| at_disk(at, rest.clone()))).await?;
-        others.iter().for_each(|(other, _)| sizes.add(other));
+        let counted = count_all(set.disks.len(), &call.query, at_disk).await?;
         if node.disks.load().version == set.version {
-            return Ok((sizes, next));
+            return Ok(counted);
         }
     }
 }

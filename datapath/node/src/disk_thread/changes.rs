@@ -12,7 +12,12 @@ use crate::mounts;
 use crate::registry::{Standing, holds_objects};
 
 impl DiskManager {
-    pub(super) fn attach(&mut self, path: &Path, label: &str) -> Result<(), BackendError> {
+    pub(super) fn attach(
+        &mut self,
+        path: &Path,
+        label: &str,
+        walker: &WalkerPort,
+    ) -> Result<(), BackendError> {
         check_label(path, label)?;
         match self.registry.standing(path) {
             Some(Standing::Attached | Standing::Returning) => {
@@ -28,17 +33,17 @@ impl DiskManager {
             Some(Standing::Detached) | None => {}
         }
         self.check_new(path)?;
-        self.take_in(path, Standing::Attached, Some(label))
+        self.take_in(path, Standing::Attached, Some(label), walker)
     }
 
-    pub(super) fn enable(&mut self, path: &Path) -> Result<(), BackendError> {
+    pub(super) fn enable(&mut self, path: &Path, walker: &WalkerPort) -> Result<(), BackendError> {
         match self.registry.standing(path) {
             Some(Standing::Attached | Standing::Returning) => {
                 tracing::info!("{} is in service already", path.display());
                 Ok(())
             }
             Some(Standing::Detaching | Standing::Disabling | Standing::Removed) => self.stay(path),
-            Some(Standing::Disabled) => self.take_in(path, Standing::Returning, None),
+            Some(Standing::Disabled) => self.take_in(path, Standing::Returning, None, walker),
             Some(Standing::Detached) | None => {
                 Err(refused(path, "is not a mountpath of this node: attach it"))
             }
@@ -76,22 +81,34 @@ impl DiskManager {
     }
 
     /// Opens a disk and adds it to the set, with a label if there is one.
-    fn take_in(&mut self, path: &Path, standing: Standing, label: Option<&str>) -> Result<(), BackendError> {
+    fn take_in(
+        &mut self,
+        path: &Path,
+        standing: Standing,
+        label: Option<&str>,
+        walker: &WalkerPort,
+    ) -> Result<(), BackendError> {
         let epoch = self.registry.next_epoch();
         self.write().map_err(failed)?;
         let disk = self
             .start(path, epoch)
             .map_err(|error| refused(path, &refusal::why(path, &error, &self.registry)))?;
+        let id = disk.id;
+        if let Err(error) = walker.start(&disk) {
+            drop(disk);
+            self.let_go(id);
+            return Err(refused(path, &format!("cannot be opened: {error}")));
+        }
         self.registry.note(path, disk.mountpath.identity(), standing, false);
         if let Some(label) = label {
             self.registry.label(path, label);
         }
         let now = self.disks.now();
         self.registry.settled = now.disks.is_empty() && now.away.is_empty();
-        let id = disk.id;
         let mut disks = now.disks.clone();
         disks.push(Disk { duty: duty(standing), ..disk });
         if let Err(error) = self.publish(disks) {
+            walker.follow();
             self.let_go(id);
             return Err(error);
         }

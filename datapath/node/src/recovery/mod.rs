@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use weir_cluster::{ClusterUuid, NodeId};
 use weir_control::{AllowedGaps, ControlConfig, DiskFacts, RecoveryError, Restored, SAVED_BYTES_MAX, Saved};
-use weir_disks::{Admission, WalkerThread};
+use weir_disks::{Admission, Walkers};
 use weir_ring::sys;
 use weir_store::{BootId, Identity};
 
@@ -125,7 +125,7 @@ fn write_back(
     };
     let manager = DiskManager::open(manager, &config.mountpaths)?;
     let paths = manager.disks().now().disks.iter().map(|disk| PathBuf::clone(&disk.path)).collect();
-    let walker = WalkerThread::start(manager.disks()).map_err(shard_error)?;
+    let walker = Walkers::start(manager.disks()).map_err(shard_error)?;
     let ended = manager.run(walker.port.clone())?.join().and(walker.join());
     ended.map(|()| paths).map_err(|_| NodeError::Recovery("a thread of the disks has panicked".into()))
 }

@@ -119,7 +119,7 @@ async fn join(
             Seams::Forgotten => volume.assemble_seamless(&bucket, &name, &id, &choice, &options).await,
         }
     };
-    Ok(shard.shared.walker.call(place.disk(), work).await??)
+    Ok(shard.shared.walker.assemble(place.disk(), work).await??)
 }
 
 /// The completed object's metadata: the attributes from the creation of the upload, and the object's

@@ -25,13 +25,13 @@ pub(super) async fn copies(core: &Core, buckets: &[Bucket], progress: &Progress)
     let Ok(view) = core.view() else { return };
     let remote = view.bmd.iter().map(|(bucket, _)| bucket).filter(|bucket| bucket.is_remote());
     let chosen = remote.filter(|bucket| buckets.is_empty() || buckets.contains(bucket));
-    evict(core, &view, chosen.cloned().collect(), progress).await;
+    evict(core, &view, chosen.cloned().collect(), true, progress).await;
 }
 
 /// Evicts objects of all buckets that allow automatic eviction, from each mountpath above the high watermark.
 pub(super) async fn make_room(core: &Core, progress: &Progress) {
     let Ok(view) = core.view() else { return };
-    evict(core, &view, switched_on(&view), progress).await;
+    evict(core, &view, switched_on(&view), false, progress).await;
 }
 
 /// The buckets that allow automatic eviction.
@@ -46,7 +46,8 @@ pub(super) fn switched_on(view: &ClusterView) -> Vec<Bucket> {
 }
 
 /// Evicts objects of these buckets from all file systems at once. Says why, if a disk stays too full or none is.
-async fn evict(core: &Core, view: &ClusterView, buckets: Vec<Bucket>, progress: &Progress) {
+/// The eviction `yields` to clients, unless their writes need the room.
+async fn evict(core: &Core, view: &ClusterView, buckets: Vec<Bucket>, yields: bool, progress: &Progress) {
     // One eviction at a time: two would each free the whole excess.
     let _turn = loop {
         match core.evicting.try_lock() {
@@ -77,6 +78,7 @@ async fn evict(core: &Core, view: &ClusterView, buckets: Vec<Bucket>, progress: 
         blocks: remote.map(|bucket| (bucket.blocks(), bucket.clone())).collect(),
         buckets: &buckets,
         unread_since_ns: now_ns().saturating_sub(nanos(view.config.lru.dont_evict_time)),
+        yields,
         progress,
     };
     join_all(full.values().map(|sharing| eviction.free_all(sharing, excess(sharing[0])))).await;
@@ -89,6 +91,7 @@ struct Eviction<'e> {
     /// The remote buckets, by the buckets of their blocks.
     blocks: BTreeMap<Bucket, Bucket>,
     unread_since_ns: u64,
+    yields: bool,
     progress: &'e Progress,
 }
 
@@ -122,8 +125,13 @@ impl Eviction<'_> {
             let (before, mut cold) = (freed, cold.iter());
             while freed < goal && !self.progress.is_over() && cold.len() > 0 {
                 let (mut planned, mut batch) = (freed, Vec::new());
+                let width = if self.yields {
+                    self.progress.width(EVICTIONS_TOGETHER_MAX)
+                } else {
+                    EVICTIONS_TOGETHER_MAX
+                };
                 while planned < goal
-                    && batch.len() < EVICTIONS_TOGETHER_MAX
+                    && batch.len() < width
                     && let Some(object) = cold.next()
                 {
                     planned += object.bytes;

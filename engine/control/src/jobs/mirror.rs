@@ -8,7 +8,9 @@
 
 use std::sync::Arc;
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use weir_store::ListQuery;
+use weir_types::limits::JOB_OBJECTS_OF_DISK;
 use weir_types::{Bucket, ObjectName};
 
 use super::walk::{PAGE, is_there};
@@ -50,14 +52,19 @@ pub(super) async fn copies(core: &Core, bucket: &Bucket, bid: u64, thorough: boo
 async fn expect_files(core: &Core, bucket: &Bucket, progress: &Progress) -> Result<(), BackendError> {
     let mut query = ListQuery { limit: PAGE, ..ListQuery::default() };
     let (mut lost, mut first) = (0, None);
+    let full = JOB_OBJECTS_OF_DISK * core.backend.mountpaths().await?.len().max(1);
     while let Some(view) = core.view().ok().filter(|_| !progress.is_over()) {
         let (objects, next) = core.backend.list_page(bucket, &query).await.and_then(LocalPage::read)?;
+        let mut checks = Vec::new();
         for (name, _) in objects {
-            let is_own = !view.bmd.is_protected(bucket) || view.is_own(bucket, name.as_str());
-            if is_own && is_lost(core, bucket, &name).await? {
-                lost += 1;
-                first.get_or_insert(name);
+            if !view.bmd.is_protected(bucket) || view.is_own(bucket, name.as_str()) {
+                checks.push(async move { is_lost(core, bucket, &name).await.map(|is| is.then_some(name)) });
             }
+        }
+        let checked: Vec<_> = stream::iter(checks).buffered(progress.width(full)).try_collect().await?;
+        for name in checked.into_iter().flatten() {
+            lost += 1;
+            first.get_or_insert(name);
         }
         let Some(next) = next else { break };
         query.start_after = next;

@@ -11,6 +11,7 @@ mod rig;
 mod room;
 #[path = "../../../../ci/skip.rs"]
 mod skip;
+mod walkers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

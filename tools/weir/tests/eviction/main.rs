@@ -116,6 +116,7 @@ fn a_prefetch_makes_room_and_fails_if_it_cannot_fit() {
 fn a_prefix_stays_within_its_budget_on_all_targets() {
     const BUDGET: usize = 24 * MIB;
     let tier = Tier::large(2);
+    tier.attach("mp2");
     let (free, bound) = (tier.dataset("free", 2 * MIB), tier.dataset("bound", 2 * BUDGET));
     let is_within = |budget: usize| {
         let used = || tier.bytes("/bound/");

@@ -130,7 +130,15 @@ impl Tier {
     pub(crate) fn add_disk(&mut self) {
         let home = self.dir.path().join("n1");
         self.mounts.push(LoopMount::make(&home, "mp2", 64).unwrap());
-        self.weir(&["mountpath", "attach", home.join("mp2").to_str().unwrap()]);
+        self.attach("mp2");
+    }
+
+    /// Gives the first target another mountpath.
+    pub(crate) fn attach(&self, name: &str) {
+        let path = self.dir.path().join("n1").join(name);
+        std::fs::create_dir_all(&path).unwrap();
+        let attach = json!({"action": "attach-mp", "value": path}).to_string();
+        assert_eq!(self.of("PUT /v1/daemon/mountpaths", &[], attach.as_bytes()).status, 200);
     }
 
     /// Kills the first target, removes these files, and starts it again.
