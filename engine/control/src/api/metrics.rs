@@ -3,6 +3,7 @@
 mod ais;
 mod cache;
 mod devices;
+mod jobs;
 mod replicas;
 
 use super::space;
@@ -22,6 +23,7 @@ pub(super) async fn answer(core: &Core, under_way: usize) -> ControlResponse {
     }
     let devices = core.backend.disk_counters();
     text.push_str(&devices::figures(&devices));
+    text.push_str(&jobs::figures(&core.parts));
     text.extend(core.config.certificate.iter().map(|certificate| certificate.facts().figures()));
     if let Ok(view) = core.view() {
         text.push_str(&replicas::figures(&view, core.parts.underprotected.objects()));

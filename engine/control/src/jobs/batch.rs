@@ -6,6 +6,7 @@
 //! An owner of an earlier version refuses a batch. It then gets one request for each name.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -15,7 +16,7 @@ use weir_cluster::{Node, NodeId};
 use weir_types::limits::{JOB_OBJECTS_OF_DISK, JOB_STEPS_ELSEWHERE_MAX, MOVE_SECONDS_MAX};
 use weir_types::{Bucket, ObjectName};
 
-use super::window;
+use super::window::{self, Gate};
 use crate::core::Core;
 use crate::peers::{PeerAnswer, PeerCall};
 use crate::{BackendError, ControlError};
@@ -31,6 +32,16 @@ pub(crate) enum Errand {
 
 /// The result for one object: the bytes that its owner reports, or why it must be tried again.
 pub(crate) type Outcome = Result<u64, String>;
+
+/// The batches that this target receives.
+#[derive(Default)]
+pub(crate) struct Batches {
+    gate: Gate,
+    /// Their number so far.
+    pub(crate) count: AtomicU64,
+    /// The number of their objects.
+    pub(crate) objects: AtomicU64,
+}
 
 /// An object for its owner to work on.
 pub(super) struct Due {
@@ -152,6 +163,8 @@ pub(crate) async fn answer(
     errand: &Errand,
     objects: &[(ObjectName, u64)],
 ) -> Vec<Outcome> {
+    core.parts.batches.count.fetch_add(1, Ordering::Relaxed);
+    core.parts.batches.objects.fetch_add(objects.len() as u64, Ordering::Relaxed);
     let all: Vec<_> =
         objects.iter().map(|(name, bytes)| carry_out(core, bucket, errand, name, *bytes)).collect();
     join_all(all).await
@@ -159,7 +172,7 @@ pub(crate) async fn answer(
 
 async fn carry_out(core: &Core, bucket: &Bucket, errand: &Errand, name: &ObjectName, bytes: u64) -> Outcome {
     let width = || core.parts.pace.slots(JOB_OBJECTS_OF_DISK);
-    let _pass = core.parts.batches.enter(window::slots(Some(bytes)), width).await;
+    let _pass = core.parts.batches.gate.enter(window::slots(Some(bytes)), width).await;
     let done: Result<u64, BackendError> = match errand {
         Errand::Own => {
             let taken = core.backend.own_object(bucket, name).await;

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use weir_cluster::{ClusterView, CopyOrder, Done, Gaps, Job, JobId, JobOrder, NodeId};
 
 use super::auto_jobs::AutoJob;
+use super::batch::Batches;
 use super::capacity::Capacity;
 use super::download::Downloads;
 use super::pace::{self, Pace, Pacer};
@@ -20,7 +21,6 @@ use super::protection::Underprotected;
 use super::share::Share;
 use super::shared_listing::Listings;
 use super::step::Elsewhere;
-use super::window::Gate;
 use super::{
     absent, archive, cleanup, copy, download, evict, index_shards, inventory, mirror, prefetch, promote,
     rebalance, remove, resilver, sync_replicas,
@@ -54,8 +54,8 @@ pub(crate) struct Parts {
     pub(super) elsewhere: Elsewhere,
     /// The widths of all jobs.
     pub(crate) pace: Arc<Pace>,
-    /// Admits the objects of the batches that targets send here.
-    pub(super) batches: Gate,
+    /// The batches that targets send here.
+    pub(crate) batches: Batches,
     /// Held from the count of a caller's jobs until its next one has begun.
     pub(crate) starting: tokio::sync::Mutex<()>,
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout, reason = "figures of a run")]
 
 mod appends;
+mod batches;
 mod copies;
 mod damaged;
 mod lost;

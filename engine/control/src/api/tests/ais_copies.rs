@@ -1,6 +1,7 @@
 //! Tests of copying and renaming buckets through the AIS API.
 
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use weir_types::{Access, Bucket};
@@ -59,6 +60,27 @@ fn a_bucket_is_copied() {
     ] {
         let (got, text) = post(&node, from, to, "copy-bck", value);
         assert_eq!(got, status, "{from} {to} {value}: {text}");
+    }
+}
+
+#[test]
+fn a_copy_has_objects_in_progress_for_each_disk() {
+    for (disks, size, width) in [(1, 10, 32), (3, 10, 96), (3, 1 << 30, 24)] {
+        let node = Node::start();
+        node.memory.disks.store(disks, Ordering::Relaxed);
+        create(&node, "a");
+        (0..1100).for_each(|n| node.memory.put(&ais("a"), &format!("o{n}"), size));
+        let hold = node.memory.hold.blocking_write();
+        let (_, id) = post(&node, "a?provider=ais", "b", "copy-bck", "null");
+        let (begun, copies) = (Instant::now(), || node.memory.copies.load(Ordering::Relaxed));
+        // The job lists the second page while it waits for the objects of the first.
+        while copies() < width || node.memory.list_calls.load(Ordering::Relaxed) < 2 {
+            assert!(begun.elapsed() < Duration::from_secs(30), "{} of {width} copies have begun", copies());
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        assert_eq!(copies(), width);
+        drop(hold);
+        assert_eq!((&wait(&node, &id)["err"], copies()), (&json!(""), 1100));
     }
 }
 

@@ -1,7 +1,7 @@
 //! A backend for tests: a store and an origin in memory.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,7 +11,7 @@ use weir_types::{Bucket, BucketName, Checksum, ChecksumKind, ObjectName, Provide
 
 use crate::{
     Backend, BackendError, BackendFuture, ColdObject, CopyCall, DiskCounters, LocalPage, MountpathFacts,
-    Place, PromoteCall, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, Upload,
+    NodeLoad, Place, PromoteCall, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, Upload,
 };
 
 type Objects<T> = Mutex<BTreeMap<Bucket, BTreeMap<String, T>>>;
@@ -42,6 +42,12 @@ pub(crate) struct Memory {
     pub(crate) stuck: AtomicBool,
     /// Additional used space in bytes. Each mountpath has 1000 bytes, of which 250 are always used.
     pub(crate) used: AtomicU64,
+    /// The disks that set the width of jobs.
+    pub(crate) disks: AtomicUsize,
+    /// Copies that have begun.
+    pub(crate) copies: AtomicUsize,
+    /// No copy ends while a test holds this lock.
+    pub(crate) hold: tokio::sync::RwLock<()>,
 }
 
 pub(crate) fn ais(name: &str) -> Bucket {
@@ -218,7 +224,15 @@ impl Backend for Memory {
             true => drop(to.or_insert(record)),
             false => drop(to.insert_entry(record)),
         }
-        ready(Ok(Some(size)))
+        self.copies.fetch_add(1, Ordering::Relaxed);
+        Box::pin(async move {
+            drop(self.hold.read().await);
+            Ok(Some(size))
+        })
+    }
+
+    fn load(&self) -> NodeLoad {
+        NodeLoad { disks: self.disks.load(Ordering::Relaxed), ..NodeLoad::default() }
     }
 
     fn fetch_object<'a>(
