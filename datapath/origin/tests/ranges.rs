@@ -52,13 +52,18 @@ fn ranges_of_one_version_arrive_in_order() {
 fn several_objects_share_the_memory() {
     let (origin, proxy, bytes) = slow();
     let (_running, handle) = origins_with(&[&proxy.url()], |c| c.sizes.origin_bytes = 64 << 20);
+    // The origin cannot count this: it learns only later that a request has ended.
+    let mut most = 0;
     std::thread::scope(|scope| {
-        for _ in 0..4 {
-            scope.spawn(|| assert!(get(&handle).0 == bytes));
+        let readers = [(); 4].map(|()| scope.spawn(|| assert!(get(&handle).0 == bytes)));
+        while !readers.iter().all(|reader| reader.is_finished()) {
+            most = most.max(handle.stats().streams);
+            std::thread::sleep(Duration::from_millis(1));
         }
     });
     // Each object has a request of its own, besides those that read ahead into three quarters of the memory.
-    assert!(origin.most_at_a_time() <= 12 + 4, "{}", origin.most_at_a_time());
+    assert!(most <= 12 + 4 + handle.stats().repeats, "{most}");
+    assert!(origin.count("RANGE") > 12, "the memory of a range is used again");
 }
 
 #[test]

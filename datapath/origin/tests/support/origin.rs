@@ -64,8 +64,6 @@ struct State {
     counts: BTreeMap<&'static str, usize>,
     releases: usize,
     held: usize,
-    /// Number of requests in progress: the current number, and the highest so far.
-    busy: (usize, usize),
 }
 
 /// The server. It runs until the process ends.
@@ -166,11 +164,6 @@ impl FaultOrigin {
         self.state().changes
     }
 
-    /// The largest number of requests that were answered at a time.
-    pub(crate) fn most_at_a_time(&self) -> usize {
-        self.state().busy.1
-    }
-
     /// The number of requests of a kind so far.
     pub(crate) fn count(&self, kind: &str) -> usize {
         self.state().counts.get(kind).copied().unwrap_or(0)
@@ -195,11 +188,9 @@ fn serve(stream: &TcpStream, shared: &(Mutex<State>, Condvar)) -> io::Result<()>
         let fault = {
             let mut state = shared.0.lock().unwrap();
             *state.counts.entry(asked.kind).or_default() += 1;
-            state.busy = (state.busy.0 + 1, state.busy.1.max(state.busy.0 + 1));
             shared.1.notify_all();
             state.faults.get_mut(asked.kind).and_then(VecDeque::pop_front)
         };
-        let _busy = Busy(shared);
         if let Some(Fault::RefuseEarly(status, code) | Fault::RefuseAndReset(status, code)) = fault {
             send(stream, &method, error(status, code))?;
             if let Some(Fault::RefuseEarly(..)) = fault {
@@ -246,15 +237,6 @@ fn serve(stream: &TcpStream, shared: &(Mutex<State>, Condvar)) -> io::Result<()>
             Some(Fault::RefuseEarly(..) | Fault::RefuseAndReset(..)) => unreachable!("answered above"),
         };
         send(stream, &method, reply)?;
-    }
-}
-
-/// Counts a request until its answer is sent.
-struct Busy<'s>(&'s (Mutex<State>, Condvar));
-
-impl Drop for Busy<'_> {
-    fn drop(&mut self) {
-        self.0.0.lock().unwrap().busy.0 -= 1;
     }
 }
 
