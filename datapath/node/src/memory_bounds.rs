@@ -23,8 +23,10 @@ pub(crate) struct MemoryBounds {
     pub(crate) journaled: usize,
     /// Cached small objects that are read often.
     pub(crate) hot: usize,
-    /// Bodies on their way from and to origins.
+    /// Requests to origins, and the bodies on their way from and to them.
     pub(crate) origins: usize,
+    /// Objects that jobs have in progress.
+    pub(crate) jobs: usize,
     /// The tables that reads ask or fill, such as the generations and those of the eviction, summed over all mountpaths.
     pub(crate) reads: usize,
     /// Maximum number of client connections of all shards.
@@ -42,7 +44,8 @@ impl MemoryBounds {
             to_commit: mountpaths * limits::COMMIT_BODIES_BYTES_MAX,
             journaled: mountpaths * limits::JOURNAL_UNFILED_BYTES_MAX,
             hot: sizes.hot_bytes,
-            origins: sizes.origin_bytes,
+            origins: sizes.origin_bytes + sizes.origin_requests * limits::ORIGIN_REQUEST_BYTES,
+            jobs: sizes.job_bytes,
             reads: mountpaths
                 * (limits::REMEMBERED_NAMES_MAX * size_of::<u64>() + weir_store::SLOT_TABLES_BYTES),
             connections: shards * limits::CONNECTIONS_MAX,
@@ -59,6 +62,7 @@ impl MemoryBounds {
             + self.journaled
             + self.hot
             + self.origins
+            + self.jobs
             + self.reads
             + REMOTE_FACTS_BYTES_MAX
             + limits::MESSAGES_BYTES_MAX
@@ -67,12 +71,22 @@ impl MemoryBounds {
 
 impl fmt::Display for MemoryBounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { io_buffers, indexes, to_commit, journaled, hot, origins, reads, connections, connection } =
-            self;
+        let Self {
+            io_buffers,
+            indexes,
+            to_commit,
+            journaled,
+            hot,
+            origins,
+            jobs,
+            reads,
+            connections,
+            connection,
+        } = self;
         write!(
             f,
             "{} MiB ({} MiB I/O buffers, {} MiB listing indexes, {} MiB small objects on their way to the disks, {} MiB journaled \
-             objects, {} MiB objects in demand, {} MiB bodies of origins, {} MiB tables of reads, \
+             objects, {} MiB objects in demand, {} MiB requests to origins, {} MiB objects of jobs, {} MiB tables of reads, \
              {} MiB facts about remote objects, {} MiB large JSON and XML bodies) and {connections} connections of up to {} KiB",
             self.sum() >> 20,
             io_buffers >> 20,
@@ -81,6 +95,7 @@ impl fmt::Display for MemoryBounds {
             journaled >> 20,
             hot >> 20,
             origins >> 20,
+            jobs >> 20,
             reads >> 20,
             REMOTE_FACTS_BYTES_MAX >> 20,
             limits::MESSAGES_BYTES_MAX >> 20,

@@ -138,17 +138,10 @@ pub const CHECKSUM_BLOCK_BYTES_MAX: u32 = 256 << 10;
 /// Block checksums stored inside the metadata record. An object with more of them has a sidecar file.
 pub const CHECKSUM_BLOCKS_INLINE_MAX: usize = 32;
 
-/// Objects that a node keeps open, all shards together. The node also uses at most a quarter of its open-file limit for
-/// them.
-pub const OPEN_OBJECTS_MAX: usize = 16 << 10;
 /// Largest object that is kept in memory once it is read again, in bytes.
 pub const HOT_OBJECT_BYTES_MAX: u64 = 64 << 10;
-/// Memory for objects that are kept in memory, all shards of a node together, in bytes.
-pub const HOT_BYTES_MAX: usize = 256 << 20;
-/// Objects that one shard remembers as read once, to recognise a second read. Each takes 8 bytes.
+/// The fewest objects that one shard remembers as read once, to recognise a second read. Each takes 8 bytes.
 pub const SEEN_OBJECTS: usize = 64 << 10;
-/// Request targets whose parsed route one shard keeps.
-pub const ROUTES_MAX: usize = 32 << 10;
 
 /// Submission entries of a shard's ring for sockets. Its completion queue is four times as long.
 pub const RING_ENTRIES: u32 = 1024;
@@ -158,8 +151,6 @@ pub const DISK_RING_ENTRIES: u32 = 256;
 pub const DISK_RINGS_MAX: usize = 128;
 /// Mountpaths of a node, including those out of service.
 pub const MOUNTPATHS_MAX: usize = 64;
-/// Objects that a resilver moves at a time.
-pub const RESILVER_OBJECTS_MAX: usize = 16;
 /// Seconds that a change of an object waits for a change of the disk set to end, before it is refused.
 pub const DISK_CHANGE_SECONDS_MAX: u64 = 10;
 /// Failed reads after which a disk is taken out of service. One failed write is enough.

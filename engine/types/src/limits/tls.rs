@@ -24,7 +24,7 @@ pub const ISSUER_KEYS_MAX: usize = 32;
 pub const ISSUERS_MAX: usize = 8;
 /// Longest key ID (`kid`) in a token, in characters. The client chooses this text, so it needs a limit.
 pub const KEY_ID_CHARS_MAX: usize = 256;
-/// Tokens of other issuers that one shard remembers as verified. Each takes about 500 bytes.
+/// Tokens that one shard remembers as verified, and holders of access keys that it keeps a copy of.
 pub const TOKENS_REMEMBERED_MAX: usize = 4096;
 /// Seconds between two regular fetches of an issuer's keys.
 pub const ISSUER_FETCH_SECONDS: u64 = 15 * 60;
