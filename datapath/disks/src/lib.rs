@@ -3,6 +3,8 @@
 //! Every such change goes through [`change::change`]. A committer owns the names of each disk, and the walkers move
 //! objects between disks and repair copies. This crate knows no HTTP, no credentials and no origin.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 pub mod admission;
 pub mod background;
 pub mod backoff;

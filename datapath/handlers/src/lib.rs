@@ -12,6 +12,8 @@
 //!
 //! Requests that are not about single objects go to the control core.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod ais;
 mod archive;
 mod custom;

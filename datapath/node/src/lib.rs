@@ -3,6 +3,8 @@
 //! [`Node::start`] starts the parts in the order of their dependencies: identity, disks, origins, control
 //! core, shards. [`Node::stop`] stops them in reverse order. Each part has its own crate.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod audit;
 mod backend;
 mod certificates;

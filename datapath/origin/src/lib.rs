@@ -9,6 +9,8 @@
 //! names are being written or read ([`CacheGuard`]), for callers that keep copies. It connects only to
 //! endpoints that its configuration allows, and to attached clusters.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod azure;
 mod backend;
 mod cluster;

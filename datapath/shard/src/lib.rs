@@ -7,6 +7,8 @@
 //! are counters, and the knowledge about origins that cold reads use. The bytes of objects pass through the shards, and the committers change names. All other
 //! requests go to the control core.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod accept;
 mod balance;
 mod drain;

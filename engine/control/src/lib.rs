@@ -12,6 +12,8 @@
 //!
 //! [`ClusterView`]: weir_cluster::ClusterView
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod api;
 mod backend;
 mod budgets;

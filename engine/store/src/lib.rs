@@ -5,6 +5,8 @@
 //! [`Committer`] changes names. Both use the disk only through the [`Disk`] trait. This crate knows no
 //! sockets, threads, clocks, clusters or HTTP; the current time comes with each request. `docs/FORMAT.md`
 //! defines the data on disk.
+
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![allow(async_fn_in_trait, reason = "a disk belongs to one thread: its futures need not be Send")]
 
 mod acknowledged;

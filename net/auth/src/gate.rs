@@ -47,6 +47,7 @@ pub struct Gate {
 }
 
 #[derive(Clone)]
+#[expect(clippy::large_enum_variant, reason = "each shard has one gate")]
 enum Kind {
     /// Admits requests without a credential. The list has the host names that it serves besides those of
     /// loopback.

@@ -53,6 +53,7 @@ pub(super) struct Source {
     sharer: Option<Sharer>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "each download has one, and most have only a reader")]
 enum Now {
     One(Reader),
     Part(Part),

@@ -42,7 +42,7 @@ pub(crate) fn start(shard: &Rc<Shard>, task: FetchTask) {
             Err(failure) if failure.is_not_found() => Ok(Fetched::Missing),
             fetched => fetched.map_err(failure),
         };
-        let results = join_all(task.names.iter().map(|name| one(name))).await;
+        let results = join_all(task.names.iter().map(one)).await;
         // The receiver is gone if the job was aborted.
         let _ = task.done.send((results, gate.width()));
     };

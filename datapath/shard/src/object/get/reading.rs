@@ -199,7 +199,7 @@ mod tests {
             in_flight.set(in_flight.get() - 1);
             number
         };
-        let mut reads = Ahead::new(handle.buffers(), limits::PIECES_AHEAD_MAX, (0..20).map(|n| read(n)));
+        let mut reads = Ahead::new(handle.buffers(), limits::PIECES_AHEAD_MAX, (0..20).map(read));
         for expected in (0..20).map(Some).chain([None]) {
             assert_eq!(reactor.block_on(reads.next()), expected);
         }
