@@ -20,6 +20,7 @@ mod steps;
 mod tidy;
 mod together;
 mod upgrade;
+mod watch;
 
 use std::process::ExitCode;
 use steps::{Steps, cargo};

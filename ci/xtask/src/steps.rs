@@ -1,7 +1,6 @@
 //! Runs steps, prints their output, and counts the things that they tested.
 
 use std::collections::VecDeque;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
@@ -144,7 +143,7 @@ impl Steps {
     /// Runs a command until it ends. Returns whether it succeeded.
     pub(crate) fn command(&mut self, what: &str, command: Command) -> bool {
         say(&format!("== {what}"));
-        let outcome = Outcome::of(command, &mut say);
+        let outcome = Outcome::of(command, None, &mut say);
         self.end(what, outcome)
     }
 
@@ -224,15 +223,15 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    /// Runs a command until it ends. `show` gets each line of its output.
-    pub(crate) fn of(mut command: Command, show: &mut dyn FnMut(&str)) -> Self {
+    /// Runs a command until it ends, or for `limit` at most. `show` gets each line of its output.
+    pub(crate) fn of(mut command: Command, limit: Option<Duration>, show: &mut dyn FnMut(&str)) -> Self {
         let begin = Instant::now();
         let (mut why, mut skips) = (Reasons::default(), Skips::default());
         let mut read = |line: &str| {
             skips.read(line);
             show(line);
         };
-        let (mut count, good) = run_and_count(&mut command, &mut why, &mut read).unwrap_or_else(|e| {
+        let (mut count, good) = run_and_count(&mut command, limit, &mut why, &mut read).unwrap_or_else(|e| {
             why.add_line(&format!("cannot run {:?}: {e}", command.get_program()));
             (Count::default(), false)
         });
@@ -265,7 +264,9 @@ impl Reasons {
             _ if line.starts_with("test result: ") => self.within = false,
             _ => {}
         }
-        let named = self.within || ["FAILED ", "ERROR ", "E  "].iter().any(|mark| line.starts_with(mark));
+        let named = self.within
+            || ["FAILED ", "ERROR ", "E  "].iter().any(|mark| line.starts_with(mark))
+            || line.ends_with("has been running for over 60 seconds");
         if named && !is_backtrace(line) && !line.trim().is_empty() && self.named.len() < Self::NAMED_MAX {
             self.named.push(line.to_owned());
         }
@@ -291,6 +292,7 @@ fn is_backtrace(line: &str) -> bool {
 /// Runs `command`, shows its output, and sums the totals that test runners print in it.
 fn run_and_count(
     command: &mut Command,
+    limit: Option<Duration>,
     why: &mut Reasons,
     show: &mut dyn FnMut(&str),
 ) -> std::io::Result<(Count, bool)> {
@@ -298,18 +300,14 @@ fn run_and_count(
     const NOTHING_RAN: i32 = 5;
     // Without bytecode, each start of Python compiles its libraries again, which takes seconds.
     command.env_remove("PYTHONDONTWRITEBYTECODE");
-    let mut child = command.stdout(Stdio::piped()).stdin(Stdio::null()).spawn()?;
+    let child = command.stdout(Stdio::piped()).stdin(Stdio::null()).spawn()?;
     let (mut count, mut deselected) = (Count::default(), false);
-    if let Some(out) = child.stdout.take() {
-        for line in BufReader::new(out).split(b'\n') {
-            let line = String::from_utf8_lossy(&line?).into_owned();
-            show(&line);
-            why.add_line(&line);
-            deselected |= line.contains(" deselected in ");
-            count.add(closing_line(&line).unwrap_or_default());
-        }
-    }
-    let status = child.wait()?;
+    let status = crate::watch::lines(child, limit, &mut |line| {
+        show(line);
+        why.add_line(line);
+        deselected |= line.contains(" deselected in ");
+        count.add(closing_line(line).unwrap_or_default());
+    })?;
     let skipped_all = status.code() == Some(NOTHING_RAN) && (count.skipped > 0 || deselected);
     Ok((count, status.success() || skipped_all))
 }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread;
+use std::time::Duration;
 
 use crate::steps::{Outcome, Steps, cargo, root, say};
 
@@ -30,6 +31,8 @@ const LONG: [&str; 13] = [
     "test_protection",
     "test_etl.py",
 ];
+/// A test that runs for longer hangs. It is killed, so that the run ends and names it.
+const TEST_TIME_MAX: Option<Duration> = Some(Duration::from_secs(20 * 60));
 /// The number of tests whose times are printed at the end.
 const TIMES_SHOWN: usize = 15;
 
@@ -55,7 +58,8 @@ impl Steps {
                     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
                     while let Some((what, command)) = next() {
                         let mut lines = Vec::new();
-                        let outcome = Outcome::of(command, &mut |line| lines.push(line.to_owned()));
+                        let outcome =
+                            Outcome::of(command, TEST_TIME_MAX, &mut |line| lines.push(line.to_owned()));
                         if ended.send((what, lines, outcome)).is_err() {
                             return;
                         }
@@ -71,7 +75,8 @@ impl Steps {
             }
         });
         for (what, command) in alone {
-            self.command(&what, command);
+            say(&format!("== {what}"));
+            self.end(&what, Outcome::of(command, TEST_TIME_MAX, &mut say));
         }
         times.sort_unstable_by(|a, b| b.cmp(a));
         say("the longest tests:");
@@ -90,7 +95,7 @@ impl Steps {
         build.args(["--message-format", "json-render-diagnostics"]);
         say("== build of all tests");
         let mut programs = Vec::new();
-        let outcome = Outcome::of(build, &mut |message| programs.extend(program_with_tests(message)));
+        let outcome = Outcome::of(build, None, &mut |message| programs.extend(program_with_tests(message)));
         if !self.end("build of all tests", outcome) {
             return Vec::new();
         }
