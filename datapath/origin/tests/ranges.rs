@@ -71,7 +71,8 @@ fn the_ranges_in_flight_grow_while_the_reader_waits_for_them() {
     let origin = FaultOrigin::start();
     origin.put_as("o", &vec![0; 128 << 20], "large");
     origin.fail("RANGE", &[Fault::HoldBefore; 8]);
-    let proxy = Proxy::start(([127, 0, 0, 1], origin.port).into(), &[SLOW]);
+    // Each range takes a second, so that even a busy host sees them in flight together.
+    let proxy = Proxy::start(([127, 0, 0, 1], origin.port).into(), &[proxy::Fault::Bandwidth(4 << 20)]);
     let (running, handle) = origins_with(&[&proxy.url()], |c| {
         (c.head_max, c.stall_max) = (Duration::from_secs(600), Duration::from_secs(600));
     });
@@ -82,7 +83,7 @@ fn the_ranges_in_flight_grow_while_the_reader_waits_for_them() {
         until(|| origin.count("RANGE") >= 8 && handle.stats().bytes >= 4 << 20);
         until(|| seen.connections.load(SeqCst) > seen.open.load(SeqCst));
         (0..8).for_each(|_| origin.release());
-        until(|| seen.open.load(SeqCst) >= 18);
+        until(|| handle.stats().streams >= 16);
         drop(running);
     });
 }

@@ -84,8 +84,11 @@ pub(crate) async fn read(chunks: &mut Chunks) -> (Vec<u8>, Result<(), OriginErro
 
 /// Waits until `holds` returns true. It has no limit of its own: the test runner's limit ends a test that
 /// waits in vain.
+#[track_caller]
 pub(crate) fn until(mut holds: impl FnMut() -> bool) {
+    let begin = std::time::Instant::now();
     while !holds() {
-        std::thread::yield_now();
+        assert!(begin.elapsed().as_secs() < 120, "the awaited state never came");
+        std::thread::sleep(std::time::Duration::from_millis(1));
     }
 }
