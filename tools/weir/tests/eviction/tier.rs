@@ -111,10 +111,11 @@ impl Tier {
         self.cluster.ok("PUT /v1/cluster", &json!({"action": "set-config", "value": config}));
     }
 
-    /// Prefetches a prefix, and returns the job's error.
+    /// Prefetches a prefix, and returns the job's error. Without a limit, the job would ask for a whole dataset at once.
     pub(crate) fn prefetch(&self, prefix: &str) -> String {
         let line = "POST /v1/buckets/b?provider=aws";
-        self.cluster.ended(&self.cluster.begin(line, "prefetch-listrange", &json!({ "template": prefix })))
+        let order = json!({ "template": prefix, "num-workers": 32 });
+        self.cluster.ended(&self.cluster.begin(line, "prefetch-listrange", &order))
     }
 
     /// Runs the `weir` command, and returns its output.
