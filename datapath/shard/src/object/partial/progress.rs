@@ -82,7 +82,8 @@ impl Progress {
         let window = (BLOCKS_OF_REQUEST_MAX + 2 * (read.number - run.read.start)).min(run.ahead_max);
         let by_earlier_requests = read.request.start.saturating_sub(run.read.start);
         let until = (read.request.end + by_earlier_requests).min(read.number + window).min(read.count);
-        let from = run.requested_before.max(after);
+        // Any reader of a run's first block may be the one that claims it. Each must claim its neighbours too.
+        let from = if run.read.start == read.number { after } else { run.requested_before.max(after) };
         // Wait until the blocks fill a request, unless the reader is about to run out of them.
         let is_due =
             until.saturating_sub(from) >= BLOCKS_OF_REQUEST_MAX.min(from - after) || until == read.count;
@@ -237,6 +238,13 @@ mod tests {
             progress.mark(ahead);
         }
         assert!((BLOCKS_AHEAD_MAX - BLOCKS_OF_REQUEST_MAX..=BLOCKS_AHEAD_MAX).contains(&(requested - 1999)));
+    }
+
+    #[test]
+    fn each_reader_of_a_first_block_asks_for_the_rest_of_its_request() {
+        let mut progress = Progress::default();
+        let read = BlockRead { number: 49, is_missing: true, request: 49..52, count: 1000 };
+        assert_eq!([progress.read(&read), progress.read(&read)], [Some(50..52), Some(50..52)]);
     }
 
     #[test]
