@@ -14,6 +14,9 @@ use crate::core::Core;
 use crate::peers::{PeerAnswer, PeerCall};
 use crate::{Backend, BackendError, ControlError};
 
+/// A protected bucket is counted again if its owners have changed meanwhile: so often at most.
+const COUNTS_MAX: usize = 4;
+
 /// Decides by its name whether an object counts.
 pub type NameFilter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
@@ -36,10 +39,23 @@ impl Core {
             all.add(&count_of(&self.view()?, self.backend.as_ref(), bucket, prefix).await?);
             return Ok(all);
         }
-        let view = self.view()?;
-        let counts = owners(&view, bucket).map(|target| self.count_at(target, bucket, prefix));
-        try_join_all(counts).await?.iter().for_each(|one| all.add(one));
-        Ok(all)
+        for _ in 0..COUNTS_MAX {
+            let view = self.view()?;
+            let is_protected = is_protected(&view, bucket);
+            let counts = owners(&view, bucket).map(async |target| {
+                if is_protected {
+                    // A target with an older view would leave out the names that it has taken over.
+                    self.at_target(target, PeerCall::Applied { index: view.index }).await?;
+                }
+                self.count_at(target, bucket, prefix).await
+            });
+            let counts = try_join_all(counts).await?;
+            if !is_protected || self.view()?.bmd.replicas() == view.bmd.replicas() {
+                counts.iter().for_each(|one| all.add(one));
+                return Ok(all);
+            }
+        }
+        Err(ControlError::NoAgreement(format!("the owners in {bucket} changed during each count")))
     }
 
     /// Counts this target's own objects in a bucket.
