@@ -86,13 +86,14 @@ impl Ais<'_, '_> {
         let is_passed = through::is_passed(place, size).await?;
         let headers = through::headers(&custom, &ContentHeaders::default(), String::new(), None);
         let mut write = Through::begin(self.request.shard, place, headers, ChangeConditions::default())?;
-        let kinds = through::kinds(place, stated.iter().map(|sum| sum.kind));
+        let asked = stated.iter().map(|sum| sum.kind);
         let attrs = Attrs { custom, ..Attrs::default() };
         if is_passed {
-            let passing = write.pass(conn, body, &kinds).await?;
+            let passing = write.pass(conn, body, &through::kinds(place, asked)).await?;
             passing.check(stated)?;
             return passing.finish(attrs).await;
         }
+        let kinds = through::kinds_to_receive(place, body, asked);
         let writer = write.receive(conn, body, &kinds).await?;
         let prepared = writer.finish(&Expected { size, checksums: stated.to_vec() }).await?;
         write.finish(prepared, attrs).await

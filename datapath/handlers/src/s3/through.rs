@@ -33,12 +33,12 @@ impl S3<'_, '_> {
         let (attrs, write) = self.begin_through(place, &op.attrs, &op.conditions)?;
         let mut write = write.with_md5(op.body.md5);
         let encryption = op.attrs.encryption;
-        let kinds = through::kinds(place, op.body.kinds());
         let (checksum, record) = if is_passed {
-            let passing = write.pass(conn, body, &kinds).await?;
+            let passing = write.pass(conn, body, &through::kinds(place, op.body.kinds())).await?;
             let checksum = op.body.verify(passing.size, &passing.checksums, &body.aws_trailers()?)?;
             (checksum, passing.finish(attrs).await?)
         } else {
+            let kinds = through::kinds_to_receive(place, body, op.body.kinds());
             let writer = write.receive(conn, body, &kinds).await?;
             let trailers = body.aws_trailers()?;
             let prepared = writer.finish(&Expected { size: op.body.length, checksums: Vec::new() }).await?;

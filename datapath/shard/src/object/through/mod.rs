@@ -347,6 +347,19 @@ pub fn kinds(place: &Place, more: impl IntoIterator<Item = ChecksumKind>) -> Vec
     put::kinds(place, more.into_iter().chain([ChecksumKind::Md5]))
 }
 
+/// The same for [`Through::receive`]. A body that goes in parts needs no MD5 of the whole: each part has its own, and
+/// all origin threads compute those. One shard would limit the whole write to the speed of one MD5.
+pub fn kinds_to_receive(
+    place: &Place,
+    body: &Body,
+    more: impl IntoIterator<Item = ChecksumKind>,
+) -> Vec<ChecksumKind> {
+    match body.announced() > Some(limits::ORIGIN_PUT_BYTES_MAX) {
+        true => put::kinds(place, more),
+        false => kinds(place, more),
+    }
+}
+
 /// The metadata of an object in the form that its origin gets.
 pub fn headers(
     custom: &CustomMeta,
