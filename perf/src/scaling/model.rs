@@ -44,7 +44,7 @@ pub(super) fn growing(thread: &str) -> Option<usize> {
     match thread {
         "shard" | BRIEF => Some(shards),
         "committer" | "walker" => Some(DISKS),
-        "origin" => Some(sizes.origin_threads),
+        "origin" | "origin-doubts" => Some(sizes.origin_threads),
         "control-worker" => Some(sizes.control_workers),
         _ => None,
     }
@@ -130,7 +130,7 @@ mod tests {
             ("control", 1.0, 0.0),
             ("control-worker", 2.0, 0.0),
             ("origin-0", 4.0, 0.0),
-            ("origin-doubts", 1.0, 0.0),
+            ("control-state", 1.0, 0.0),
         ];
         assert_eq!(cost(Kind::default(), &threads).fixed_share(), 0.25);
     }
