@@ -51,12 +51,14 @@ impl Steps {
         let mut times = Vec::new();
         thread::scope(|scope| {
             let (ended, outcomes) = mpsc::channel();
-            for _ in 0..AT_ONCE {
+            for lane in 0..AT_ONCE {
                 let (ended, queue) = (ended.clone(), &queue);
                 scope.spawn(move || {
                     // The lock is given back before the test runs.
                     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
-                    while let Some((what, command)) = next() {
+                    while let Some((what, mut command)) = next() {
+                        // pytest keeps its directories under this name. Two runs that clean up one place fail at times.
+                        command.env("LOGNAME", format!("run{lane}"));
                         let mut lines = Vec::new();
                         let outcome =
                             Outcome::of(command, TEST_TIME_MAX, &mut |line| lines.push(line.to_owned()));
