@@ -20,8 +20,16 @@ use crate::flags::value;
 use crate::steps::{Steps, cargo, host, root, say, target};
 
 /// Documents for people who run nodes.
-const DOCS: [&str; 6] =
-    ["OPERATIONS.md", "USERS.md", "ACCOUNTS.md", "SETTINGS.md", "GUARANTEES.md", "SECURITY.md"];
+const DOCS: [&str; 8] = [
+    "OPERATIONS.md",
+    "USERS.md",
+    "ACCOUNTS.md",
+    "SETTINGS.md",
+    "CONFIGURATION.md",
+    "GUARANTEES.md",
+    "SECURITY.md",
+    "CHANGELOG.md",
+];
 /// Files beside them.
 const DEPLOY: [&str; 2] = ["grafana.json", "alerts.yml"];
 
