@@ -82,8 +82,7 @@ pub(crate) async fn read(chunks: &mut Chunks) -> (Vec<u8>, Result<(), OriginErro
     }
 }
 
-/// Waits until `holds` returns true. It has no limit of its own: the test runner's limit ends a test that
-/// waits in vain.
+/// Waits until `holds` returns true. Fails the test after two minutes.
 #[track_caller]
 pub(crate) fn until(mut holds: impl FnMut() -> bool) {
     let begin = std::time::Instant::now();
