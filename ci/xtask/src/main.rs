@@ -15,6 +15,7 @@ mod linters;
 mod machine;
 mod package;
 mod python;
+mod room;
 mod skips;
 mod steps;
 mod tidy;

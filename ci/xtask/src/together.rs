@@ -6,9 +6,10 @@ use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use crate::room::Room;
 use crate::steps::{Outcome, Steps, cargo, root, say};
 
-/// Number of tests that run at a time. With more, the processors would be so busy that timeouts expire.
+/// Most tests that run at a time. [`Room`] starts fewer while the processors are busy.
 const AT_ONCE: usize = 4;
 /// A test runs alone if its name contains one of these texts. The first test empties the page cache, and
 /// the second needs its objects to stay cached. The third compiles WebAssembly in a sandbox, which gets only the
@@ -47,25 +48,24 @@ impl Steps {
         tests.sort_by_key(|(what, _)| LONG.iter().position(|part| what.contains(part)).unwrap_or(LONG.len()));
         let is_alone = |(what, _): &(String, Command)| ALONE.iter().any(|part| what.contains(part));
         let (alone, tests): (Vec<_>, Vec<_>) = tests.into_iter().partition(is_alone);
-        let queue = Mutex::new(VecDeque::from(tests));
+        let (queue, room) = (Mutex::new(VecDeque::from(tests)), Room::default());
         let mut times = Vec::new();
         thread::scope(|scope| {
             let (ended, outcomes) = mpsc::channel();
             for lane in 0..AT_ONCE {
-                let (ended, queue) = (ended.clone(), &queue);
+                let (ended, queue, room) = (ended.clone(), &queue, &room);
                 scope.spawn(move || {
                     // The lock is given back before the test runs.
                     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
-                    while let Some((what, mut command)) = next() {
+                    let run = |(what, mut command): (String, Command)| {
                         // pytest keeps its directories under this name. Two runs that clean up one place fail at times.
                         command.env("LOGNAME", format!("run{lane}"));
                         let mut lines = Vec::new();
                         let outcome =
                             Outcome::of(command, TEST_TIME_MAX, &mut |line| lines.push(line.to_owned()));
-                        if ended.send((what, lines, outcome)).is_err() {
-                            return;
-                        }
-                    }
+                        (what, lines, outcome)
+                    };
+                    while room.run(next, run).is_some_and(|result| ended.send(result).is_ok()) {}
                 });
             }
             drop(ended);
