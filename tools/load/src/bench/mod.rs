@@ -48,6 +48,8 @@ const FLIGHT_BYTES: u64 = 32 << 20;
 const DEPTHS: (u64, u64) = (4, 128);
 /// Time limit for a request.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// A measurement in which no request was sent is repeated with twice the time, until the time reaches this.
+const TIME_WITHOUT_REQUEST_MAX: Duration = Duration::from_secs(10);
 
 /// The settings of a benchmark.
 #[derive(Debug, Clone)]
@@ -209,19 +211,27 @@ impl Bench {
 
     /// Requests the first `names` objects in order, until the time is over. Returns the number of requests.
     fn drive(&mut self, target: &Target, work: Work, names: u64) -> Result<u64, LoadError> {
-        let plan = self.plan(target, work, names)?;
+        let mut plan = self.plan(target, work, names)?;
         let label = match target.pid {
             Some(_) => format!("Weir on {}, {work}", page::disks(target.disks)),
             None => format!("{} connections, {work}", plan.connections),
         };
         self.announce(&label)?;
-        let (before, read) = (Host::read(), target.pid.and_then(bytes_read));
-        let mut meter = Meter::start(target.pid.as_slice())?;
-        let report = run(&plan, &self.stop, &mut |progress| {
-            meter.sample();
-            self.view.show(progress);
-        })?;
-        self.check()?;
+        let (before, read, meter, report) = loop {
+            let (before, read) = (Host::read(), target.pid.and_then(bytes_read));
+            let mut meter = Meter::start(target.pid.as_slice())?;
+            let report = run(&plan, &self.stop, &mut |progress| {
+                meter.sample();
+                self.view.show(progress);
+            })?;
+            self.check()?;
+            // On a busy host, a short time can be over before the first request is sent.
+            if report.requests > 0 || plan.duration >= TIME_WITHOUT_REQUEST_MAX || failure(&report).is_some()
+            {
+                break (before, read, meter, report);
+            }
+            plan.duration *= 2;
+        };
         complete(&report).map_err(|got| LoadError::Bench { measurement: label.clone(), got })?;
         let usage = meter.stop()?;
         let read = target.pid.and_then(bytes_read).zip(read).map(|(now, before)| now.saturating_sub(before));
@@ -347,13 +357,17 @@ impl Settings {
 
 /// Refuses a run in which a request failed: its rate would mislead, and the GETs would miss objects.
 fn complete(report: &Report) -> Result<(), String> {
+    let none = || (report.requests == 0).then(|| "none was sent in time; try a longer --duration".into());
+    failure(report).or_else(none).map_or(Ok(()), Err)
+}
+
+fn failure(report: &Report) -> Option<String> {
     match report.errors_by_kind.iter().chain(&report.errors_outside).next() {
-        Some(errors) => Err(format!("{} failed, the first with: {}", errors.count, errors.first)),
+        Some(errors) => Some(format!("{} failed, the first with: {}", errors.count, errors.first)),
         None if report.unfinished > 0 => {
-            Err(format!("{} had no answer; try a lower --depth", report.unfinished))
+            Some(format!("{} had no answer; try a lower --depth", report.unfinished))
         }
-        None if report.requests == 0 => Err("none was sent in time; try a longer --duration".into()),
-        None => Ok(()),
+        None => None,
     }
 }
 
