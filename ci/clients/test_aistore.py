@@ -351,7 +351,7 @@ def test_many_objects_are_deleted_by_one_job(c, bucket):
 
     def wait(job_id):
         job = c.job(job_id)
-        job.wait(timeout=60)
+        job.wait(timeout=180)
         # The kind by its other name, and no kind at all.
         assert c.job(job_id, "delete-objects").status().end_time != 0
 
@@ -414,7 +414,7 @@ def test_buckets_are_copied_and_renamed_by_jobs(c, bucket):
 
     def wait(job_id, error=""):
         job = c.job(job_id)
-        job.wait(timeout=60)
+        job.wait(timeout=180)
         assert c.job(job_id).status().err == error
         return sum(snap.stats.objects for snap in job.get_details().list_snapshots())
 

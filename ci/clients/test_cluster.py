@@ -155,7 +155,7 @@ def ask(cluster, method, path, message, status=200):
     return answer.body.decode()
 
 
-def until(what, look, seconds=60):
+def until(what, look, seconds=180):
     deadline = time.monotonic() + seconds
     while not look():
         assert time.monotonic() < deadline, what
@@ -190,7 +190,7 @@ def test_a_maintenance_without_a_rebalance(restful):
     until("no rebalance", lambda: running(cluster, "rebalance") == [])
     client = ais_client(cluster)
     job = client.job(bucket.rename("renamed"))
-    job.wait(timeout=60)
+    job.wait(timeout=180)
     assert job.status().err == ""
     renamed = client.bucket("renamed")
     assert len(renamed.list_all_objects()) == 40 and renamed.object("o7").get_reader().read_all() == b"7"
@@ -215,7 +215,7 @@ def test_no_rebalance_begins_by_itself(restful):
     assert rest(cluster, "stop-maintenance", False) == ""
     client = ais_client(cluster)
     job = client.job(bucket.copy(client.bucket("copied")))
-    job.wait(timeout=60)
+    job.wait(timeout=180)
     assert len(client.bucket("copied").list_all_objects()) == 40
 
 

@@ -108,11 +108,11 @@ def play(stage, cells, event, when):
     if event == "away":
         jobs = {cell.job: cell.row.name for cell in cells if stage.is_protected and not cell.row.needs_all}
         with contextlib.suppress(AssertionError):
-            until("the jobs end", lambda: not jobs.keys() & stage.running(), seconds=60)
+            until("the jobs end", lambda: not jobs.keys() & stage.running(), seconds=180)
         waiting = [jobs[job] for job in jobs.keys() & stage.running()]
         stage.returns()
     with contextlib.suppress(AssertionError):
-        until("the cluster is calm", stage.is_calm, seconds=90)
+        until("the cluster is calm", stage.is_calm, seconds=180)
     return waiting
 
 

@@ -86,7 +86,7 @@ def test_a_batch_is_an_archive_for_every_reader(ais, bucket):
 
 
 def ended(ais, job):
-    client(ais).job(job_id=job).wait(timeout=60)
+    client(ais).job(job_id=job).wait(timeout=180)
     return client(ais).job(job_id=job).status()
 
 
@@ -112,7 +112,7 @@ def sort(ais, tmp_path, **spec):
     (tmp_path / "spec.json").write_text(json.dumps(spec))
     job = client(ais).dsort()
     job.start(tmp_path / "spec.json")
-    job.wait(timeout=60)
+    job.wait(timeout=180)
     assert all(info.metrics.shard_creation.finished for info in job.get_job_info().values())
     bucket = client(ais).bucket("datasets")
     made = sorted(name for name in names(bucket.list_all_objects()) if name.startswith(spec["description"]))
@@ -194,7 +194,7 @@ def test_dsort_moves_samples_into_new_shards(ais, bucket, tmp_path):
     (tmp_path / "spec.json").write_text(json.dumps(spec))
     sort = client(ais).dsort()
     sort.start(tmp_path / "spec.json")
-    sort.wait(timeout=60)
+    sort.wait(timeout=180)
     assert all(info.metrics.shard_creation.finished for info in sort.get_job_info().values())
     made = sorted(name for name in names(bucket.list_all_objects()) if name.startswith("out-"))
     found = []

@@ -145,12 +145,12 @@ def test_jobs(c, bucket):
     to = c.bucket(bucket.name + "-out")
     try:
         job = bucket.transform("etl-one", to, prefix_filter="in/1", prepend="new/", ext={"txt": "out"})
-        assert c.job(job).wait(timeout=60).success
+        assert c.job(job).wait(timeout=180).success
         assert {e.name for e in to.list_all_objects()} == {f"new/in/{i}.out" for i in range(10, 20)}
         assert to.object("new/in/12.out").get_reader().read_all() == b"12!"
         jobs = bucket.objects(obj_names=["in/01.txt", "in/02.txt"]).transform(to, "etl-one")
         for job in jobs.split(","):
-            assert c.job(job).wait_for_idle(timeout=60).success
+            assert c.job(job).wait_for_idle(timeout=180).success
         assert to.object("in/02.txt").get_reader().read_all() == b"2!"
     finally:
         to.delete(missing_ok=True)

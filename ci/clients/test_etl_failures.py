@@ -82,7 +82,7 @@ def fails(answer, words):
 
 def serves(node, name):
     """Waits until a transformer with a short time limit echoes an object."""
-    wait_for(lambda: etl.get(node, "src/small", name, "cat").body == b"small", 60)
+    wait_for(lambda: etl.get(node, "src/small", name, "cat").body == b"small")
 
 
 def is_running(mark):

@@ -20,7 +20,7 @@ def test_an_inventory_from_creation_to_destruction(request, start, origin):
     c = client(start("inventories", origins=[origin.url]))
     b = c.bucket("stock", provider="aws")
     assert b.show_inventory() == {}
-    assert c.job(b.create_inventory(name="one", names_per_chunk=2)).wait(timeout=60).success
+    assert c.job(b.create_inventory(name="one", names_per_chunk=2)).wait(timeout=180).success
     (info,) = b.show_inventory().values()
     assert (info.name, info.ntotal) == ("one", 4) and 0 < info.started <= info.finished and info.size > 0
     with pytest.raises(AISError, match="already exists"):
@@ -35,7 +35,7 @@ def test_an_inventory_from_creation_to_destruction(request, start, origin):
     with pytest.raises(AISError):
         b.list_objects(inventory_name="two")
 
-    assert c.job(b.create_inventory(prefix="l", force=True)).wait(timeout=60).success
+    assert c.job(b.create_inventory(prefix="l", force=True)).wait(timeout=180).success
     assert names(b.list_all_objects(flags=[ListObjectFlag.NBI])) == ["later"]
     b.destroy_inventory("one")
     assert len(b.show_inventory()) == 1

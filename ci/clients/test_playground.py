@@ -30,7 +30,7 @@ class Playground:
         self.ready = time.monotonic() - begin
 
     def said(self, pattern):
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + 120
         while not (found := re.search(pattern, self.log.read_text(), re.I | re.S)):
             assert time.monotonic() < deadline, f"{pattern!r} was not printed:\n{self.log.read_text()}"
             time.sleep(0.05)

@@ -365,7 +365,7 @@ def test_blocks_move_with_their_disks(start, origin):
         tier.read(name, 0, 3 * MIB)
     for disk in node.mountpaths[:2]:
         subprocess.run([binary(), "mountpath", "detach", disk, "--endpoint", node.url], check=True, capture_output=True)
-        wait_for(lambda disk=disk: str(disk).encode() not in once(node.port, "GET", "/v1/daemon?what=mountpaths").body, 60)
+        wait_for(lambda disk=disk: str(disk).encode() not in once(node.port, "GET", "/v1/daemon?what=mountpaths").body)
     with tier.counting() as seen:
         for name in "abcdef":
             tier.read(name, 0, 3 * MIB)

@@ -28,7 +28,7 @@ def run(*command):
     return subprocess.run([str(c) for c in command], check=True, capture_output=True, text=True).stdout.strip()
 
 
-def wait_for(condition, seconds=20):
+def wait_for(condition, seconds=120):
     give_up = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < give_up

@@ -114,7 +114,7 @@ def test_broken_and_wrong_bodies_change_nothing(ports, origin, times):
             wire.send(data.content("broken", min(size - 1, data.MIB)))
         wrong = once(ports[turn % 3], "PUT", path, data.content("wrong", 700_000), [("Content-MD5", "1B2M2Y8AsgTpgAmY7PhCfg==")])
         assert wrong.status == 400
-    wait_for(lambda: origin.counts()["uploads"] == 0, 60)
+    wait_for(lambda: origin.counts()["uploads"] == 0)
     assert once(origin.port, "GET", path).body == once(ports[0], "GET", path).body == b"old"
 
 

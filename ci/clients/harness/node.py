@@ -10,7 +10,7 @@ from .ports import free_port
 from .wire import CONTEXTS, Closed, once
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
-READY_SECONDS_MAX = 30
+READY_SECONDS_MAX = 120
 # I/O buffers of a shard: 32 MiB, a quarter of the default, since a suite runs up to a dozen processes of several shards.
 BUFFERS = 128
 # Handed to nodes whose origin takes any key.

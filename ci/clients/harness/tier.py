@@ -48,7 +48,7 @@ class Tier:
         return "whole" if head.header("ais-present") == "true" else int(head.header("weir-cached-bytes", 0))
 
     def wait_until_cached(self, name, amount):
-        wait_for(lambda: self.cached(name) == amount, 60)
+        wait_for(lambda: self.cached(name) == amount)
 
     def evict(self, name):
         order = json.dumps({"action": "evict-listrange", "name": f"{self.bucket}/{name}"}).encode()

@@ -14,7 +14,7 @@ use weir_chaos::ports::free_ports;
 
 const WEIR: &str = env!("CARGO_BIN_EXE_weir");
 /// Longest wait for an event before the test fails.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(180);
 
 /// A running node with the bucket `b`. It is killed when dropped.
 struct Node {

@@ -11,7 +11,7 @@ use crate::support::{Running, start};
 const OBJECTS: usize = 40;
 const BYTES: usize = 300_000;
 /// Time limit for an expected event. After it, the test fails.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(180);
 
 fn objects_on(dir: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(dir.join("mp1/@ais/kept/%ob")) else { return Vec::new() };

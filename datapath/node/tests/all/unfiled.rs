@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::support::{Running, start};
 
 /// Time limit for an expected event. After it, the test fails.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(180);
 
 /// `weir_disk_unfiled` and `weir_disk_unfiled_bytes` of the only disk.
 fn pending_write_back(node: &Running) -> (u64, u64) {

@@ -20,6 +20,7 @@ pub(crate) const TOKEN: &str = "blob-token";
 pub(crate) struct Blob {
     pub(crate) body: Vec<u8>,
     pub(crate) etag: String,
+    pub(crate) md5: String,
     /// Fields that answers repeat, by their names there.
     pub(crate) fields: BTreeMap<String, String>,
     pub(crate) tags: String,
@@ -91,7 +92,8 @@ impl State {
         self.changes += 1;
         let etag = format!("0x8DC{:012X}", self.changes);
         self.blocks.remove(&place);
-        self.blobs.insert(place, Blob { etag: etag.clone(), ..blob });
+        let md5 = STANDARD.encode(checksum::of(ChecksumKind::Md5, &blob.body).value);
+        self.blobs.insert(place, Blob { etag: etag.clone(), md5, ..blob });
         etag
     }
 }
@@ -181,13 +183,13 @@ fn answer(state: &mut State, asked: &Asked) -> Reply {
             }
             let body = match comp {
                 "blocklist" => {
-                    let (blocks, text) =
-                        (state.blocks.get(&place).cloned().unwrap_or_default(), asked.text());
+                    let (blocks, text) = (state.blocks.get(&place), asked.text());
                     let ids = text.split("<Latest>").skip(1).map(|rest| rest.split('<').next().unwrap());
-                    let Some(found) = ids.map(|id| blocks.get(id)).collect::<Option<Vec<_>>>() else {
+                    let block = |id| blocks?.get(id).map(Vec::as_slice);
+                    let Some(found) = ids.map(block).collect::<Option<Vec<_>>>() else {
                         return error(400, "InvalidBlockList");
                     };
-                    found.into_iter().flatten().copied().collect()
+                    found.concat()
                 }
                 _ => {
                     assert_eq!(asked.header("x-ms-blob-type"), "BlockBlob");
@@ -235,14 +237,13 @@ fn is_allowed(asked: &Asked, blob: Option<&Blob>) -> bool {
 }
 
 fn read(asked: &Asked, blob: &Blob) -> Reply {
-    let md5 = STANDARD.encode(checksum::of(ChecksumKind::Md5, &blob.body).value);
     let is_range = !asked.header("range").is_empty();
     // Azure has no ranges from the end.
     assert!(!asked.header("range").starts_with("bytes=-"));
     let mut reply = Reply::new(200, blob.body.clone())
         .with("ETag", format!("\"{}\"", blob.etag))
         .with("Last-Modified", "Tue, 04 Mar 2025 05:06:07 GMT")
-        .with(if is_range { "x-ms-blob-content-md5" } else { "Content-MD5" }, md5);
+        .with(if is_range { "x-ms-blob-content-md5" } else { "Content-MD5" }, &blob.md5);
     for (name, value) in &blob.fields {
         reply = reply.with(name, value);
     }

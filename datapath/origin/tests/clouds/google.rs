@@ -296,7 +296,7 @@ fn part(state: &mut State, asked: &Asked, bucket: &str, name: &str) -> Reply {
         }
         _ => {
             let Some((resource, parts)) = state.uploads.remove(&id) else { return gone() };
-            let resource = state.store(bucket, name, resource, parts.into_values().flatten().collect());
+            let resource = state.store(bucket, name, resource, Vec::from_iter(parts.into_values()).concat());
             Reply::new(
                 200,
                 "<CompleteMultipartUploadResult><ETag>\"x-1\"</ETag></CompleteMultipartUploadResult>",

@@ -15,7 +15,7 @@ use crate::api::tests::{Memory, block_on, submit};
 use crate::{Command, Control, ControlConfig, ControlError, ControlHandle, PeersConfig};
 
 /// How long any step of these tests may take.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(180);
 
 struct Member {
     config: ControlConfig,

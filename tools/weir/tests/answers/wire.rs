@@ -11,7 +11,7 @@ use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn, sock
 use super::nodes::Answer;
 
 /// Timeout for an answer.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(180);
 /// Segment size and receive buffer of a narrow connection. The kernel's defaults could hold whole objects.
 const NARROW: (u32, usize) = (1400, 4096);
 

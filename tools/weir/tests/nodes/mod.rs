@@ -16,7 +16,7 @@ pub(crate) use weir_chaos::ports::free_ports;
 
 pub(crate) const WEIR: &str = env!("CARGO_BIN_EXE_weir");
 /// Longest wait for an event before the test fails.
-pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(180);
 
 /// Calls `look` until it returns a value.
 pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {

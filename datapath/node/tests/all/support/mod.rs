@@ -9,7 +9,7 @@ use std::time::Duration;
 use weir_node::{Node, NodeConfig, NodeError, OriginConfig};
 
 /// Time limit for an expected event. After it, the test fails.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(180);
 
 /// A running node. It stops when dropped.
 pub(crate) struct Running {

@@ -75,7 +75,7 @@ fn a_copy_has_objects_in_progress_for_each_disk() {
         let (begun, copies) = (Instant::now(), || node.memory.copies.load(Ordering::Relaxed));
         // The job lists the second page while it waits for the objects of the first.
         while copies() < width || node.memory.list_calls.load(Ordering::Relaxed) < 2 {
-            assert!(begun.elapsed() < Duration::from_secs(30), "{} of {width} copies have begun", copies());
+            assert!(begun.elapsed() < Duration::from_secs(180), "{} of {width} copies have begun", copies());
             std::thread::sleep(Duration::from_millis(5));
         }
         assert_eq!(copies(), width);

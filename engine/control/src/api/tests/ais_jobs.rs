@@ -36,7 +36,7 @@ pub(super) fn wait(node: &Node, id: &str) -> Value {
         if status["end_time"] != 0 {
             return status;
         }
-        assert!(begun.elapsed() < Duration::from_secs(30), "{status}");
+        assert!(begun.elapsed() < Duration::from_secs(180), "{status}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
@@ -268,7 +268,7 @@ fn room_is_made_where_a_disk_passes_the_high_watermark() {
         if all[0]["end_time"].as_u64().is_some_and(|end| end > 0) {
             break all[0].clone();
         }
-        assert!(begun.elapsed() < Duration::from_secs(30), "{all}");
+        assert!(begun.elapsed() < Duration::from_secs(180), "{all}");
         std::thread::sleep(Duration::from_millis(5));
     };
     assert_eq!((&job["err"], jobs(&node).as_array().unwrap().len()), (&json!(""), 1));

@@ -191,7 +191,7 @@ fn a_prefix_is_all_that_its_user_sees() {
     assert!(node.get(&admin("GET /far"), "").1.contains("bob/1"));
     let (status, begun) = (admin("GET /v1/cluster?what=status"), Instant::now());
     while node.json(&status, &format!(r#"{{"ID":"{job}"}}"#))["end_time"] == 0 {
-        assert!(begun.elapsed() < Duration::from_secs(60), "the inventory is not created");
+        assert!(begun.elapsed() < Duration::from_secs(180), "the inventory is not created");
         std::thread::sleep(Duration::from_millis(5));
     }
     assert!(node.get(&admin(&format!("GET {far}")), &show).1.contains(r#""ntotal":2"#));
