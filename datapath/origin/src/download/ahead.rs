@@ -29,8 +29,10 @@ use crate::rest::Body;
 const FAST: Duration = Duration::from_millis(16);
 /// Lower limit of an object's share of read-ahead ranges. An object still gets fewer if the node has no spare memory.
 const SHARE_MIN: usize = 2;
-/// Ranges that are read ahead at first.
-const RANGES_FIRST: usize = 8;
+/// Fewest and most ranges that are read ahead at first.
+const RANGES_FIRST: (u64, u64) = (8, 32);
+/// Between these limits, the first ranges cover one of this many parts of the object.
+const FIRST_PART_OF: u64 = 8;
 /// Bytes that a reader must have taken before any range is read ahead. Some readers only look at the first bytes.
 const TAKEN_BYTES_MIN: u64 = 512 << 10;
 
@@ -137,6 +139,8 @@ impl Source {
     /// Reads from the body of the first answer, which begins with the first byte that the caller wants.
     pub(super) fn new(version: Arc<Version>, body: Body) -> Self {
         let (start, end) = (version.range.start, version.range.start + version.range.len);
+        let first =
+            ((end - start) / FIRST_PART_OF / ORIGIN_RANGE_BYTES).clamp(RANGES_FIRST.0, RANGES_FIRST.1);
         Self {
             now: Now::One(Reader::new(version.clone(), Some(body), start, end)),
             version,
@@ -145,7 +149,7 @@ impl Source {
             end,
             speed: Speed::default(),
             alone: false,
-            window: Window::new(RANGES_FIRST),
+            window: Window::new(first as usize),
             sharer: None,
         }
     }
