@@ -23,6 +23,7 @@ mod flow;
 mod gcs;
 mod guard;
 mod handle;
+mod hashing;
 mod hdfs;
 mod hub;
 mod latest;

@@ -1,9 +1,7 @@
 //! The calls that change something at an origin.
 
-use bytes::Bytes;
 use futures_channel::mpsc;
 use weir_types::ObjectName;
-use weir_types::checksum::Hasher;
 
 use crate::handle::{Call, OriginsHandle};
 use crate::{BodyTries, ChangeConditions, ObjectHeaders, OriginError, PutCall, RemoteBucket, Written};
@@ -27,14 +25,6 @@ impl OriginsHandle {
             async move { origin.put((&bucket, &object), &call, bodies).await }
         });
         (BodyTries(tries), call)
-    }
-
-    /// Adds bytes to a checksum on the next origin thread. So the parts of one object are hashed on several cores.
-    pub fn hash(&self, mut hasher: Hasher, bytes: Bytes) -> Call<Hasher> {
-        self.start_on(true, |_| async move {
-            hasher.update(&bytes);
-            Ok(hasher)
-        })
     }
 
     /// Deletes an object. It is no error if there is none.

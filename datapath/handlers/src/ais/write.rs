@@ -93,8 +93,7 @@ impl Ais<'_, '_> {
             passing.check(stated)?;
             return passing.finish(attrs).await;
         }
-        let kinds = through::kinds_to_receive(place, body, asked);
-        let writer = write.receive(conn, body, &kinds).await?;
+        let writer = write.receive(conn, body, asked).await?;
         let prepared = writer.finish(&Expected { size, checksums: stated.to_vec() }).await?;
         write.finish(prepared, attrs).await
     }

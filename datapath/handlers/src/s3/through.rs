@@ -38,8 +38,7 @@ impl S3<'_, '_> {
             let checksum = op.body.verify(passing.size, &passing.checksums, &body.aws_trailers()?)?;
             (checksum, passing.finish(attrs).await?)
         } else {
-            let kinds = through::kinds_to_receive(place, body, op.body.kinds());
-            let writer = write.receive(conn, body, &kinds).await?;
+            let writer = write.receive(conn, body, op.body.kinds()).await?;
             let trailers = body.aws_trailers()?;
             let prepared = writer.finish(&Expected { size: op.body.length, checksums: Vec::new() }).await?;
             let checksum = op.body.verify(prepared.size, &prepared.checksums, &trailers)?;

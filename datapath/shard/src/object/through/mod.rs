@@ -219,20 +219,24 @@ impl Through {
     }
 
     /// Step 2: receives the body. A large one is sent on while it arrives, if it goes in parts or its MD5 is stated.
+    /// `asked` are the checksums that the caller needs.
     pub async fn receive(
         &mut self,
         conn: &mut Conn,
         body: &mut Body,
-        kinds: &[ChecksumKind],
+        asked: impl IntoIterator<Item = ChecksumKind>,
     ) -> Result<Writer<RingDisk>, Failure> {
         let Changing { shard, place, .. } = &self.changing;
-        let size = streamed(body).filter(|size| self.md5.is_some() || *size > limits::ORIGIN_PUT_BYTES_MAX);
+        let in_parts = body.announced().is_some_and(send::goes_in_parts);
+        // Each part has its own MD5. One of the whole would limit the write to the speed of one MD5 on this shard.
+        let kinds = if in_parts { put::kinds(place, asked) } else { kinds(place, asked) };
+        let size = streamed(body).filter(|_| self.md5.is_some() || in_parts);
         let early = size.map(|size| send::Target::Object {
             size,
             headers: Box::new(self.headers.clone()),
             conditions: self.conditions.clone(),
         });
-        let (writer, outgoing) = receive(shard, conn, body, place, kinds, early, self.md5).await?;
+        let (writer, outgoing) = receive(shard, conn, body, place, &kinds, early, self.md5).await?;
         self.outgoing = outgoing;
         Ok(writer)
     }
@@ -345,19 +349,6 @@ async fn receive(
 /// shows whether it has stored the object.
 pub fn kinds(place: &Place, more: impl IntoIterator<Item = ChecksumKind>) -> Vec<ChecksumKind> {
     put::kinds(place, more.into_iter().chain([ChecksumKind::Md5]))
-}
-
-/// The same for [`Through::receive`]. A body that goes in parts needs no MD5 of the whole: each part has its own, and
-/// all origin threads compute those. One shard would limit the whole write to the speed of one MD5.
-pub fn kinds_to_receive(
-    place: &Place,
-    body: &Body,
-    more: impl IntoIterator<Item = ChecksumKind>,
-) -> Vec<ChecksumKind> {
-    match body.announced() > Some(limits::ORIGIN_PUT_BYTES_MAX) {
-        true => put::kinds(place, more),
-        false => kinds(place, more),
-    }
 }
 
 /// The metadata of an object in the form that its origin gets.

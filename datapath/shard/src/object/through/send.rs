@@ -17,8 +17,8 @@ use weir_origin::{
     Traffic, Turn, Written,
 };
 use weir_store::{Flight, FlightError, FlightHead, Lead, Prepared, Writer};
-use weir_types::checksum::Hasher;
-use weir_types::{Bucket, ByteRange, ChecksumKind, ObjectName, limits};
+use weir_types::md5::Md5;
+use weir_types::{Bucket, ByteRange, ObjectName, limits};
 
 use crate::fail::Failure;
 use crate::object::cold;
@@ -131,7 +131,7 @@ async fn send(
     };
     match target {
         Target::Object { size, headers, conditions } => {
-            if size > limits::ORIGIN_PUT_BYTES_MAX && to.bucket.completes_on(&conditions) {
+            if goes_in_parts(size) && to.bucket.completes_on(&conditions) {
                 match to.in_parts(source, size, (*headers).clone(), conditions.clone()).await {
                     Err(Failure::Origin(error)) if to.bucket.takes_whole_after(&error, size) => {}
                     done => return done,
@@ -226,6 +226,11 @@ impl Destination<'_> {
     }
 }
 
+/// Whether an object is too large for one request, if its origin allows parts.
+pub(super) fn goes_in_parts(size: u64) -> bool {
+    size > limits::ORIGIN_PUT_BYTES_MAX
+}
+
 /// The size of an object's parts: a whole number of MiB, so that there are at most `PARTS_MAX`.
 fn part_bytes(size: u64) -> u64 {
     size.div_ceil(u64::from(limits::PARTS_MAX)).next_multiple_of(1 << 20).max(limits::ORIGIN_PART_BYTES)
@@ -276,13 +281,13 @@ impl Source {
         range: ByteRange,
     ) -> Result<[u8; 16], Failure> {
         let end = range.start + range.len;
-        let (mut at, mut hasher) = (range.start, Hasher::new(ChecksumKind::Md5));
+        let (mut at, mut md5) = (range.start, Md5::default());
         while at < end {
             let bytes = self.piece(disk, at, end).await?;
             at += bytes.len() as u64;
-            hasher = origins.hash(hasher, bytes).await?;
+            md5 = origins.hash(md5, bytes).await?;
         }
-        Ok(super::md5_of(&[hasher.finish()]).unwrap_or_default())
+        Ok(md5.finish())
     }
 
     /// The next bytes from `at` on, once they have arrived: at least one, and none from `end` on.
