@@ -96,7 +96,11 @@ fn replaced_objects_leave_the_cache_unasked() {
     }
     let begun = std::time::Instant::now();
     while nameless_below(dir.path()) > 0 {
-        assert!(begun.elapsed() < std::time::Duration::from_secs(180), "{} files", nameless_below(dir.path()));
+        assert!(
+            begun.elapsed() < std::time::Duration::from_secs(180),
+            "{} files",
+            nameless_below(dir.path())
+        );
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
 }
