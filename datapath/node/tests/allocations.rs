@@ -11,13 +11,13 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static COUNTED: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Number of reads that are measured.
-const READS: usize = 2_000;
+/// Number of reads of one attempt. So few fit between the periodic work of other threads, on a slow host too.
+const READS: usize = 40;
 /// Allocations that the node's other threads (Raft, clocks) may make meanwhile: far less than one per read.
 const OTHERS_MAX: usize = READS / 10;
-/// Number of attempts. Other threads allocate in bursts, such as after startup, and may spoil one attempt. An
+/// Number of attempts. Other threads allocate in bursts, such as after startup, and spoil some attempts. An
 /// allocation caused by the reads would show in every attempt.
-const ATTEMPTS_MAX: usize = 5;
+const ATTEMPTS_MAX: usize = 250;
 /// The fields that boto3 adds to a GET. This node has no credentials, so it ignores the signature.
 const BOTO3: &str = "Accept-Encoding: identity\r\nx-amz-checksum-mode: ENABLED\r\nUser-Agent: Boto3/1.40.0\r\n\
     X-Amz-Date: 20260101T000000Z\r\nX-Amz-Security-Token: t\r\nX-Amz-Content-SHA256: UNSIGNED-PAYLOAD\r\n\
@@ -61,12 +61,13 @@ fn reads_of_what_is_at_hand_allocate_nothing() {
 #[test]
 fn a_first_read_allocates_little() {
     const OBJECTS: usize = 100;
+    const ATTEMPTS: usize = 5;
     let _alone = ALONE.lock();
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), 1, 1);
     let (mut client, content) = (node.client(), bytes(1, 4096));
     client.make_bucket("b", "relaxed");
-    for n in 0..ATTEMPTS_MAX * OBJECTS {
+    for n in 0..ATTEMPTS * OBJECTS {
         assert_eq!(client.ask(&format!("PUT /v1/objects/b/o{n}"), "", &content), 200);
     }
     drop((client, node));
@@ -74,7 +75,7 @@ fn a_first_read_allocates_little() {
         // After a start, every object is in its file, and no shard has read it.
         let node = start(dir.path(), 1, 1);
         let mut client = node.client();
-        let costs = (0..ATTEMPTS_MAX).map(|attempt| {
+        let costs = (0..ATTEMPTS).map(|attempt| {
             let names = attempt * OBJECTS..(attempt + 1) * OBJECTS;
             let lines = Vec::from_iter(names.map(|n| format!("GET {path}{n}{query}")));
             let counted = Region::new(COUNTED);
