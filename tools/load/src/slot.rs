@@ -143,7 +143,7 @@ impl Slot {
         for hop in 0..=REDIRECTS_MAX {
             let role = shared.roles.get(at).filter(|_| hop == 0);
             // A redirect is short, so do not wait for as many bytes as the object has.
-            let short = role.is_some_and(|role| role.get() == Role::Redirects);
+            let short = role.is_some_and(|role| matches!(role.get(), Role::Redirects | Role::TakesItsOwn));
             self.expected = expected.filter(|_| !short).unwrap_or(0);
             shared.requests.head(&mut self.head, &self.target, ask);
             let (mut conn, answer) = self.exchange(address).await?;
