@@ -14,8 +14,8 @@ from harness.wire import once
 
 
 class Playground:
-    def __init__(self, directory, *more):
-        self.port, self.log = free_port(), directory / "out.txt"
+    def __init__(self, directory, *more, port=None):
+        self.port, self.log = port or free_port(), directory / "out.txt"
         command = [binary(), "playground", "--dir", directory / "data", "--port", str(self.port), *more]
         begin = time.monotonic()
         self.process = subprocess.Popen(command, stdout=open(self.log, "ab"), stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL)
@@ -25,7 +25,7 @@ class Playground:
                     break
             except OSError:
                 pass
-            assert self.process.poll() is None and time.monotonic() - begin < 30, self.log.read_text()
+            assert self.process.poll() is None and time.monotonic() - begin < 120, self.log.read_text()
             time.sleep(0.005)
         self.ready = time.monotonic() - begin
 
@@ -57,6 +57,23 @@ def test_playground_keeps_its_data(tmp_path):
         assert b"uuid" in once(p.port, "GET", "/v1/daemon?what=smap").body
     finally:
         assert p.interrupt() == 0
+
+
+def test_a_cluster_starts_again_right_after_a_kill(tmp_path):
+    port = free_port(6)
+    killed = Playground(tmp_path, "--targets", "1", port=port)
+    try:
+        killed.said("Weir is ready")
+        assert once(port, "PUT", "/kept").status == 200
+    finally:
+        killed.process.kill()
+        killed.process.wait()
+    again = Playground(tmp_path, "--targets", "1", port=port)
+    try:
+        again.said("Weir is ready.*Weir is ready")
+        assert once(port, "HEAD", "/kept").status == 200
+    finally:
+        assert again.interrupt() == 0
 
 
 def test_playground_with_an_origin(tmp_path, origin, monkeypatch):

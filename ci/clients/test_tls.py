@@ -283,3 +283,25 @@ def test_tokens_of_an_issuer(start, authority):
     finally:
         node.stop()
         issuer.shutdown()
+
+
+def test_the_usual_self_signed_certificate(start, tmp_path):
+    for name in ("own", "other"):
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=weir", "-addext",
+                        "subjectAltName=IP:127.0.0.1", "-keyout", f"{name}.key", "-out", f"{name}.pem"],
+                       cwd=tmp_path, check=True, capture_output=True)
+    authority = Authority(tmp_path)
+    authority.context = lambda: ssl.create_default_context(cafile=tmp_path / "own.pem")
+    origin = start("self-signed", authority=authority, tls={"certificate": tmp_path / "own.pem", "key": tmp_path / "own.key"})
+    keys = {"AWS_ACCESS_KEY_ID": "any", "AWS_SECRET_ACCESS_KEY": "any"}
+    tier = start("trusting", origins=[origin.url], environment={**keys, "AWS_CA_BUNDLE": str(tmp_path / "own.pem")})
+
+    def weir(url, trusted, *words):
+        variables = {"WEIR_ENDPOINT": url, "AIS_CLIENT_CA": str(tmp_path / trusted)}
+        done = subprocess.run([binary(), *words], env=variables, capture_output=True, text=True, check=False)
+        return done.stdout + done.stderr
+
+    assert weir(origin.url, "own.pem", "create", "ais://trusted") == "created ais://trusted\n"
+    assert weir(tier.url, "own.pem", "ls") == "s3://trusted\n"
+    assert "name the node's certificate" in weir(origin.url, "other.pem", "ls")
+    assert "subjectAltName" in weir(origin.url.replace("127.0.0.1", "localhost"), "own.pem", "ls")

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use rustls::crypto::ring;
 use serde::Deserialize;
 use ureq::Agent;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use weir_auth::{Gate, TokenIssuers};
 use weir_threads::Place;
+use weir_trust::Trust;
 use weir_types::limits;
 
 use crate::{NodeConfig, NodeError, certificates};
@@ -156,11 +155,7 @@ fn agent(authorities: &Path) -> Result<Agent, NodeError> {
         true => rustls_native_certs::load_native_certs().certs,
         false => certificates::certificates(authorities)?,
     };
-    let roots = found.iter().map(|certificate| Certificate::from_der(certificate).to_owned());
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::from(roots))
-        .unversioned_rustls_crypto_provider(Arc::new(ring::default_provider()))
-        .build();
-    let config = Agent::config_builder().tls_config(tls).max_redirects(0).proxy(None).https_only(true);
-    Ok(config.timeout_global(Some(ANSWER_MAX)).build().new_agent())
+    let tls = Arc::new(Trust::of(found).client().with_no_client_auth());
+    let config = Agent::config_builder().max_redirects(0).proxy(None).https_only(true);
+    Ok(weir_trust::agent(config.timeout_global(Some(ANSWER_MAX)).build(), tls))
 }

@@ -65,7 +65,7 @@ fn port(listen: SocketAddr) -> Result<UnixListener, NodeError> {
     let io = |what: &Path, error| NodeError::Io { what: what.display().to_string(), error };
     {
         let taken = || NodeError::Locked { what: format!("address {listen}"), choose: "--port" };
-        let name = std::os::unix::net::SocketAddr::from_abstract_name(format!("weir-{}", listen.port()))
+        let name = std::os::unix::net::SocketAddr::from_abstract_name(format!("weir-{listen}"))
             .map_err(|e| io(Path::new("abstract socket"), e))?;
         let port = UnixListener::bind_addr(&name).map_err(|_| taken())?;
         // A plain bind finds a foreign server on the port. It can also find this node's predecessor: after a

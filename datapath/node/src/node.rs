@@ -356,7 +356,7 @@ pub(crate) fn control_config(config: &NodeConfig) -> Result<ControlConfig, NodeE
     })
 }
 
-fn origins(config: &NodeConfig, sizes: limits::Sizes) -> Result<Origins, NodeError> {
+pub(crate) fn origins(config: &NodeConfig, sizes: limits::Sizes) -> Result<Origins, NodeError> {
     let all = config.origins.iter().map(OriginConfig::client).collect::<Result<_, _>>()?;
     let started = Origins::start(OriginsConfig {
         origins: all,

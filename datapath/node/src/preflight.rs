@@ -28,6 +28,7 @@ const NO_AUDIENCES: &str = "auth.audiences is not set: a token that an issuer ma
 pub fn check(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
     let mut doubts = before_start(config)?;
     doubts.extend(HostPlan::of(config)?.doubt());
+    doubts.extend(crate::probes::of_host(config)?);
     doubts.extend(cluster_https::doubts(config));
     let there: Vec<&Path> =
         config.mountpaths.iter().map(PathBuf::as_path).filter(|path| path.exists()).collect();

@@ -16,7 +16,7 @@ use crate::threads::Threads;
 use crate::web::WebServer;
 use crate::{
     ChangeConditions, ListPage, ListQuery, ObjectHeaders, OriginBucket, OriginConfig, OriginError,
-    OriginObject, OriginStats, OriginStream, OriginsConfig, PutCall, RemoteBucket, Written,
+    OriginObject, OriginPart, OriginStats, OriginStream, OriginsConfig, PutCall, RemoteBucket, Written,
 };
 
 /// An object with its bucket.
@@ -90,6 +90,10 @@ pub(crate) trait Backend: Send + Sync {
         let got = format!("only an S3 origin has the setting {name:?}; use the origin's own tools");
         let (place, code) = (bucket.canonical(), "NotImplemented".to_owned());
         Box::pin(async move { Err(OriginError::Denied { place, status: 501, code, got }) })
+    }
+
+    fn part<'a>(&'a self, _object: Object<'a>, _number: u32) -> Answer<'a, Option<OriginPart>> {
+        Box::pin(async { Ok(None) })
     }
 
     fn put<'a>(&'a self, object: Object<'a>, call: &'a PutCall, bodies: Bodies) -> Answer<'a, Written>;
@@ -278,6 +282,10 @@ impl Backend for Client {
         name: &'static str,
     ) -> Answer<'a, Option<Vec<u8>>> {
         Box::pin(self.setting(bucket, object, name))
+    }
+
+    fn part<'a>(&'a self, (bucket, object): Object<'a>, number: u32) -> Answer<'a, Option<OriginPart>> {
+        Box::pin(self.part(bucket, object, number))
     }
 
     fn put<'a>(

@@ -21,7 +21,7 @@ use crate::left::Notes;
 use crate::rest::ignored_variables;
 use crate::threads::{Threads, bind_thread};
 use crate::{
-    CacheGuard, Gate, ListPage, ListQuery, OriginBucket, OriginError, OriginObject, OriginStats,
+    CacheGuard, Gate, ListPage, ListQuery, OriginBucket, OriginError, OriginObject, OriginPart, OriginStats,
     OriginStream, OriginsConfig, RemoteBucket, Traffic,
 };
 
@@ -204,6 +204,12 @@ impl OriginsHandle {
             bucket.kind(),
             move |origin| async move { origin.setting(&bucket, object.as_ref(), name).await },
         )
+    }
+
+    /// Where a part of an object lies. `None` if the origin does not tell.
+    pub fn part(&self, bucket: &RemoteBucket, object: &ObjectName, number: u32) -> Call<Option<OriginPart>> {
+        let (bucket, object) = (bucket.clone(), object.clone());
+        self.at(bucket.kind(), move |origin| async move { origin.part((&bucket, &object), number).await })
     }
 
     /// An object's bytes: all of them, or one range. With `if_match` (an ETag without quotes) only that

@@ -205,3 +205,14 @@ pub struct OriginStats {
     /// Open streams, ranges that are read ahead, and parts of large writes.
     pub streams: u64,
 }
+
+/// A part of an object that was uploaded in parts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OriginPart {
+    /// Its bytes in the object.
+    pub range: weir_types::ByteRange,
+    /// The number of all parts.
+    pub count: u32,
+    /// The object's ETag, as in [`OriginObject::etag`].
+    pub etag: String,
+}

@@ -240,7 +240,7 @@ fn answers_that_are_not_s3() {
         assert!(format!("{outcome:?}").starts_with(expected), "{answer}: {outcome:?}");
     };
     check("HTTP/1.1 200 OK\r\n\r\n", "Protocol");
-    check("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n", "Protocol");
+    check("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n", "Protocol");
     check("HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n", "Denied");
     check("HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\n\r\n", "Failed");
     check("HTTP/1.1 301 M\r\nx-amz-bucket-region: eu-west-9\r\nContent-Length: 0\r\n\r\n", "Denied");

@@ -121,6 +121,8 @@ pub struct ShardMetrics {
     pub hot_bytes: AtomicU64,
     /// Reads that found their object open or in memory.
     object_hits: AtomicU64,
+    /// Compressed bytes that were read to unpack archives.
+    pub unpacked: AtomicU64,
     /// Requests refused because a limit was reached.
     pub overloaded: AtomicU64,
     /// Caught panics. Each one closed the connection of its request.
@@ -169,6 +171,7 @@ impl Default for ShardMetrics {
             open_objects: AtomicU64::new(0),
             hot_bytes: AtomicU64::new(0),
             object_hits: AtomicU64::new(0),
+            unpacked: AtomicU64::new(0),
             overloaded: AtomicU64::new(0),
             panics: AtomicU64::new(0),
             stalls_slept: AtomicU64::new(0),
@@ -326,7 +329,7 @@ pub fn render(shards: &[std::sync::Arc<ShardMetrics>]) -> String {
         }
     });
     type Gauge = (&'static str, &'static str, &'static str, fn(&ShardMetrics) -> &AtomicU64);
-    let singles: [Gauge; 15] = [
+    let singles: [Gauge; 16] = [
         ("weir_connections", "gauge", "Connections open.", |m| &m.connections),
         ("weir_connections_accepted_total", "counter", "Connections accepted.", |m| &m.accepted),
         ("weir_tls_connections_total", "counter", "Connections accepted with TLS.", |m| &m.encrypted),
@@ -337,6 +340,12 @@ pub fn render(shards: &[std::sync::Arc<ShardMetrics>]) -> String {
         ("weir_sent_bytes_total", "counter", "Bytes of bodies sent.", |m| &m.bytes_out),
         ("weir_open_objects", "gauge", "Objects whose files are kept open.", |m| &m.open_objects),
         ("weir_hot_bytes", "gauge", "Bytes of objects kept in memory.", |m| &m.hot_bytes),
+        (
+            "weir_unpacked_bytes_total",
+            "counter",
+            "Compressed bytes that were read to unpack archives.",
+            |m| &m.unpacked,
+        ),
         ("weir_object_hits_total", "counter", "Reads that found their object open or in memory.", |m| {
             &m.object_hits
         }),

@@ -371,6 +371,11 @@ fn begin(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>) -> Result<S
         tracing::error!(shard = index, "a request panicked: {text}");
     });
     watch_stalls(handle, index, metrics.clone());
+    // The first shards may get all the locked memory. One warning is enough for the others.
+    static UNREGISTERED: std::sync::Once = std::sync::Once::new();
+    if let Some(why) = handle.buffers().registration_refused() {
+        UNREGISTERED.call_once(|| tracing::warn!(shard = index, "{why}"));
+    }
     weir_origin::bind_thread(index);
     let shard = Shard {
         index,
@@ -415,7 +420,11 @@ fn watch_stalls(handle: &Handle, index: usize, metrics: Arc<ShardMetrics>) {
         let now = Instant::now();
         if stall.how != StallCause::Ran && told.get().is_none_or(|at| now - at >= STALL_TELL) {
             told.set(Some(now));
-            tracing::warn!(shard = index, "{stall}");
+            match stall.how {
+                // Each start reads the pages of the program. The metric shows whether that goes on.
+                StallCause::Paged => tracing::debug!(shard = index, "{stall}"),
+                _ => tracing::warn!(shard = index, "{stall}"),
+            }
         }
     });
 }

@@ -2,6 +2,8 @@
 
 use weir_types::limits::{MEMBER_NAME_BYTES_MAX, RECORD_BYTES_MAX};
 
+use crate::Format;
+
 /// An archive, or a request for its members, that cannot be served.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ArchiveError {
@@ -11,6 +13,14 @@ pub enum ArchiveError {
         /// Name of the object.
         name: String,
     },
+    /// The first bytes show a format that Weir cannot read.
+    #[error(
+        "unrecognized or unsupported file format: it is {0}: expected zip, or tar alone or in gzip, lz4 or zstd"
+    )]
+    Foreign(&'static str),
+    /// The operation needs an archive whose name shows its format.
+    #[error("the archive is {}, which its name does not show: rename it", .0.as_str())]
+    Misnamed(Format),
     /// The stated MIME type names no known format.
     #[error("unknown mime type {0:?}")]
     Mime(String),

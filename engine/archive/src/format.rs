@@ -19,10 +19,15 @@ pub enum Format {
     TfRecordGz,
     /// MessagePack: a map for each record, one after the other.
     MsgPack,
+    /// tar in zstd frames.
+    TarZst,
 }
 
 /// Extensions of archives, longer ones first.
-const EXTENSIONS: [(&str, Format); 5] = [
+const EXTENSIONS: [(&str, Format); 8] = [
+    (".tar.zstd", Format::TarZst),
+    (".tar.zst", Format::TarZst),
+    (".tzst", Format::TarZst),
     (".tar.gz", Format::TarGz),
     (".tar.lz4", Format::TarLz4),
     (".tar", Format::Tar),
@@ -36,6 +41,15 @@ const OF_RECORDS: [(&str, Format); 5] = [
     (".tfrecords", Format::TfRecord),
     (".tfrecord", Format::TfRecord),
     (".msgpack", Format::MsgPack),
+];
+
+/// The first bytes of formats that Weir cannot read.
+const FOREIGN: [(&[u8], &str); 5] = [
+    (b"BZh", "bzip2"),
+    (b"\xfd7zXZ", "xz"),
+    (b"7z\xbc\xaf", "7z"),
+    (b"Rar!", "rar"),
+    (b"\x1f\x9d", "compress"),
 ];
 
 impl Format {
@@ -53,6 +67,9 @@ impl Format {
     pub fn of_mime(mime: &str) -> Result<Self, ArchiveError> {
         if mime.contains("gzip") {
             return Ok(Self::TarGz);
+        }
+        if mime.contains("zst") {
+            return Ok(Self::TarZst);
         }
         let named = EXTENSIONS.iter().find(|(extension, _)| mime.contains(extension.trim_start_matches('.')));
         named.map(|(_, format)| *format).ok_or_else(|| ArchiveError::Mime(mime.into()))
@@ -84,6 +101,7 @@ impl Format {
         match self {
             Self::TarGz | Self::TfRecordGz => Some(Codec::Gzip),
             Self::TarLz4 => Some(Codec::Lz4),
+            Self::TarZst => Some(Codec::Zstd),
             Self::Tar | Self::Zip | Self::TfRecord | Self::MsgPack => None,
         }
     }
@@ -93,17 +111,48 @@ impl Format {
         match self {
             Self::TfRecord | Self::TfRecordGz => Some(Records::TfRecord),
             Self::MsgPack => Some(Records::MsgPack),
-            Self::Tar | Self::TarGz | Self::TarLz4 | Self::Zip => None,
+            Self::Tar | Self::TarGz | Self::TarLz4 | Self::TarZst | Self::Zip => None,
         }
     }
 
     /// The format that an archive's first [`Format::MAGIC_BYTES`] show.
     pub fn of_magic(first: &[u8]) -> Option<Self> {
         match first {
+            _ if first.get(257..262) == Some(b"ustar") => Some(Self::Tar),
             [0x1f, 0x8b, ..] => Some(Self::TarGz),
-            [0x04, 0x22, 0x4d, 0x18, ..] => Some(Self::TarLz4),
+            [0x04, 0x22, 0x4d, 0x18, ..] | [0x02, 0x21, 0x4c, 0x18, ..] => Some(Self::TarLz4),
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => Some(Self::TarZst),
             [b'P', b'K', ..] => Some(Self::Zip),
-            _ => first.get(257..262).filter(|magic| *magic == b"ustar").map(|_| Self::Tar),
+            _ => None,
+        }
+    }
+
+    /// Fails if the first bytes show a format that Weir cannot read.
+    pub fn refuse_foreign(first: &[u8]) -> Result<(), ArchiveError> {
+        let found =
+            FOREIGN.iter().find(|(magic, _)| first.starts_with(magic) && Self::of_magic(first).is_none());
+        found.map_or(Ok(()), |(_, name)| Err(ArchiveError::Foreign(name)))
+    }
+
+    /// The true format of a shard that could not be read as this one, if its first bytes show another.
+    pub fn corrected(self, first: &[u8]) -> Option<Self> {
+        match (self, Self::of_magic(first)?) {
+            (Self::TfRecord, Self::TarGz) => Some(Self::TfRecordGz),
+            (_, shown) => Some(shown).filter(|shown| *shown != self && self.records().is_none()),
+        }
+    }
+
+    /// The name of the format in messages.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Tar => "tar",
+            Self::TarGz => "tar in gzip",
+            Self::TarLz4 => "tar in lz4",
+            Self::TarZst => "tar in zstd",
+            Self::Zip => "zip",
+            Self::TfRecord => "TFRecord",
+            Self::TfRecordGz => "TFRecord in gzip",
+            Self::MsgPack => "MessagePack",
         }
     }
 
@@ -113,6 +162,7 @@ impl Format {
             Self::Tar => "application/x-tar",
             Self::TarGz | Self::TfRecordGz => "application/gzip",
             Self::TarLz4 => "application/x-lz4",
+            Self::TarZst => "application/zstd",
             Self::Zip => "application/zip",
             Self::TfRecord | Self::MsgPack => "application/octet-stream",
         }
@@ -132,6 +182,8 @@ mod tests {
         check("", "b.tgz", Some(Format::TarGz));
         check("", "b.tar.gz", Some(Format::TarGz));
         check("", "b.tar.lz4", Some(Format::TarLz4));
+        check("", "b.tar.zst", Some(Format::TarZst));
+        check("application/zstd", "b", Some(Format::TarZst));
         check("", "b.zip", Some(Format::Zip));
         check("", "b.gz", None);
         check("", "tar", None);

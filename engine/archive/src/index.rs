@@ -8,12 +8,13 @@ use std::hash::{BuildHasher, RandomState};
 use hashbrown::HashTable;
 use weir_types::limits::MEMBER_NAME_BYTES_MAX;
 
+use crate::text::{escaped, plain};
 use crate::{ArchiveError, Kind};
 
 /// A member of an archive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Entry<'i> {
-    /// Its name, as the archive has it.
+    /// Its name. An index has it in UTF-8.
     pub name: &'i [u8],
     /// Its kind.
     pub kind: Kind,
@@ -94,6 +95,8 @@ impl Index {
 
     /// Appends a member. The caller may set its `crc32c` later, with [`Index::checked`].
     pub fn add(&mut self, entry: &Entry<'_>) -> Result<(), ArchiveError> {
+        let name = escaped(entry.name);
+        let entry = &Entry { name: &name, ..*entry };
         if entry.name.len() > MEMBER_NAME_BYTES_MAX {
             return Err(ArchiveError::LongName { got: entry.name.len(), at: entry.header });
         }
@@ -136,9 +139,10 @@ impl Index {
         }
     }
 
-    /// The number of the last member with this name. One leading slash is ignored, in `name` and in the member's name.
+    /// The number of the last member with this name. Leading slashes and `./` are ignored, in both names.
     pub fn find(&self, name: &[u8]) -> Option<usize> {
-        let name = plain(name);
+        let name = escaped(name);
+        let name = plain(&name);
         let is_it = |number: &u32| plain(name_at(&self.rows, &self.names, *number as usize)) == name;
         self.table.find(self.hasher.hash_one(name), is_it).map(|number| *number as usize)
     }
@@ -200,11 +204,6 @@ fn name_at<'n>(rows: &[Row], names: &'n [u8], number: usize) -> &'n [u8] {
     names.get(start..end(number)).unwrap_or_default()
 }
 
-/// A name without one leading slash.
-pub(crate) fn plain(name: &[u8]) -> &[u8] {
-    name.strip_prefix(b"/").unwrap_or(name)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -226,6 +225,7 @@ mod tests {
             ("/a", Some(2)),
             ("d/b", Some(1)),
             ("/d/b", Some(1)),
+            ("./d/b", Some(1)),
             ("c", Some(4)),
             ("b", None),
         ] {

@@ -18,7 +18,9 @@ pub mod records;
 mod scanner;
 mod streams;
 pub mod tar;
+mod text;
 pub mod zip;
+mod zstd_frames;
 
 pub use error::ArchiveError;
 pub use format::Format;

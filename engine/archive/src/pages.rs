@@ -7,7 +7,7 @@
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::index::plain;
+use crate::text::plain;
 use crate::{Entry, Format, Index, Kind};
 
 /// Bytes of a page. With its checksum it has 4 KiB.
@@ -33,6 +33,7 @@ pub fn stamp(format: Format) -> u32 {
         Format::TfRecord => 5,
         Format::TfRecordGz => 6,
         Format::MsgPack => 7,
+        Format::TarZst => 8,
     };
     STAMP_VERSION | number
 }

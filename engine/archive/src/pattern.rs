@@ -55,8 +55,13 @@ impl Pattern {
         })
     }
 
-    /// Whether the pattern selects a member with this name.
+    /// Whether the pattern selects a member with this name, or with this name after its leading `./` or slash.
     pub fn fits(&self, name: &[u8]) -> bool {
+        let plain = crate::text::plain(name);
+        self.fits_as_spelled(name) || (plain.len() < name.len() && self.fits_as_spelled(plain))
+    }
+
+    fn fits_as_spelled(&self, name: &[u8]) -> bool {
         match self {
             Self::All => true,
             Self::Expression(expression) => expression.is_match(name),

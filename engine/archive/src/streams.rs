@@ -156,7 +156,7 @@ fn truncated() -> io::Error {
 }
 
 /// Leaves out zeros. Returns whether other bytes follow.
-fn skip_padding(input: &mut impl BufRead) -> io::Result<bool> {
+pub(crate) fn skip_padding(input: &mut impl BufRead) -> io::Result<bool> {
     loop {
         let bytes = input.fill_buf()?;
         let (zeros, is_end) = (bytes.iter().take_while(|byte| **byte == 0).count(), bytes.is_empty());

@@ -137,7 +137,7 @@ impl BucketProps {
             write_policy: config.write_policy.clone(),
             checksum: config.checksum.clone(),
             rate_limit: config.rate_limit.clone(),
-            ec: config.ec.clone(),
+            ec: Erasure { enabled: config.ec.enabled && !bucket.is_remote(), ..config.ec.clone() },
             chunks: config.chunks.clone(),
             mirror: config.mirror.clone(),
             lru: Lru { enabled: config.lru.enabled && bucket.is_remote(), ..config.lru.clone() },

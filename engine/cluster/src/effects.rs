@@ -32,14 +32,19 @@ const STREAMS: Effect = Nothing("targets choose the pace and the form of what th
 /// Sections of bucket properties whose defaults are in the configuration.
 const SHARED: &[Rule] = &[
     ("write_policy.data", Obeyed),
-    ("write_policy.md", Nothing("the metadata of an object is always written with the object")),
+    // These allow AIS to do less, or tune how it stores an object. They promise a client nothing.
+    ("write_policy.md", Always),
+    ("chunks", Always),
     ("checksum.type", Obeyed),
     ("checksum.validate_cold_get", Obeyed),
     ("checksum.validate_warm_get", Always),
     ("checksum.validate_obj_move", Always),
     ("checksum.enable_read_range", Nothing("a range is answered with the checksum of the whole object")),
     ("rate_limit", Nothing("limit the requests of a user instead: weir rate set")),
-    ("chunks", Nothing("every object is one file; large ones can be uploaded in parts")),
+    ("ec", Obeyed),
+    ("ec.compression", STREAMS),
+    ("ec.bundle_multiplier", STREAMS),
+    ("ec.disk_only", STREAMS),
     ("mirror.copies", Obeyed),
     ("mirror.burst_buffer", Obeyed),
     ("lru.enabled", Obeyed),
@@ -53,10 +58,6 @@ const SHARED: &[Rule] = &[
 const OF_BUCKET: &[Rule] = &[
     ("backend_bck", Obeyed),
     ("mirror.enabled", Obeyed),
-    ("ec", Obeyed),
-    ("ec.compression", STREAMS),
-    ("ec.bundle_multiplier", STREAMS),
-    ("ec.disk_only", STREAMS),
     ("lru.dont_evict_time", Nothing("set lru.dont_evict_time in the cluster's configuration")),
     ("lru.capacity_upd_time", Nothing("set lru.capacity_upd_time in the cluster's configuration")),
     ("extra.custom", Obeyed),
@@ -74,7 +75,6 @@ const OF_BUCKET: &[Rule] = &[
 
 const OF_CLUSTER: &[Rule] = &[
     ("mirror.enabled", Nothing("set mirror.enabled on each bucket whose objects are to have copies")),
-    ("ec", Nothing("set the ec properties of each bucket whose objects are to be on several targets")),
     ("lru.dont_evict_time", Obeyed),
     ("lru.capacity_upd_time", Obeyed),
     ("rebalance.enabled", Obeyed),
@@ -235,7 +235,6 @@ mod tests {
         for (key, value) in [
             ("extra.aws.multipart_size", "1GiB"),
             ("rate_limit.frontend.enabled", "true"),
-            ("chunks.objsize_limit", "1GiB"),
             ("lru.dont_evict_time", "1h"),
             ("features", "Load-Balance-GET"),
         ] {
@@ -302,7 +301,7 @@ mod tests {
             ("auth.client_auth_required", "true"),
             ("auth.required_claims.aud", "a"),
             ("mirror.enabled", "true"),
-            ("ec.enabled", "true"),
+            ("ec.disk_only", "true"),
             ("backend.ais.other", "http://h:1"),
             ("backend.gcp", ""),
             ("timeout.send_file_time", "10m"),

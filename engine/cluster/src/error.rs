@@ -50,7 +50,7 @@ pub enum ClusterError {
         what: String,
     },
     /// Erasure coding needs more targets than the cluster has.
-    #[error("not enough targets: expected at least {needed}, have {have}")]
+    #[error("not enough targets: expected at least {needed}, have {have}{}", fitting(*have))]
     NotEnoughTargets {
         /// Number of targets that the slices need.
         needed: usize,
@@ -106,4 +106,12 @@ pub enum ClusterError {
 
 fn suggestion(nearest: Option<&str>) -> String {
     nearest.map(|name| format!(": did you mean {name:?}?")).unwrap_or_default()
+}
+
+/// The protection that a cluster with this many targets can have, as the end of a message.
+fn fitting(targets: usize) -> String {
+    match targets {
+        0 | 1 => String::new(),
+        _ => format!("; whole replicas fit: ec.objsize_limit=-1 ec.parity_slices={}", (targets / 2).min(2)),
+    }
 }

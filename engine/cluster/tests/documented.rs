@@ -10,10 +10,11 @@ use weir_cluster::{
 const PAGE: &str = include_str!("../../../docs/SETTINGS.md");
 
 /// For each type, values that differ from every default.
-const OTHERS: [(&str, &str); 6] = [
+const OTHERS: [(&str, &str); 7] = [
     ("boolean", "true false"),
     ("number", "7"),
     ("percent", "71"),
+    ("size", "3GiB"),
     ("duration", "77s"),
     ("path", "/a/file"),
     ("text", "ro http://h:1"),

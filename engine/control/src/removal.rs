@@ -149,7 +149,11 @@ impl Core {
                             false
                         }
                         Err(error) => {
-                            tracing::warn!("cannot delete the data of {bucket} yet: {error}");
+                            // A target may not have applied the removal yet, so the first try often fails.
+                            match runtime::since(since) > AGAIN {
+                                true => tracing::warn!("cannot delete the data of {bucket} yet: {error}"),
+                                false => tracing::debug!("cannot delete the data of {bucket} yet: {error}"),
+                            }
                             not_before = runtime::now() + AGAIN;
                             false
                         }

@@ -21,6 +21,7 @@ pub fn key_of(algorithm: &SortAlgorithm, sample: &Sample, content: &[u8]) -> Res
             hrw::mix(shard ^ u64::from(sample.place)).to_be_bytes().to_vec()
         }
         SortKey::Content { of, .. } => {
+            let content = weir_types::without_byte_order_mark(content);
             let text = String::from_utf8_lossy(content);
             let text = text.trim();
             let bad = |expected| SortError::BadKey {

@@ -45,7 +45,7 @@ pub enum Lookup {
 impl KeyMap {
     /// Reads a map: either JSON, `{"template": ["key", ...]}`, or lines with a key, the separator and a template.
     pub fn read(bytes: &[u8], separator: &str) -> Result<Self, SortError> {
-        let mut map = Building::default();
+        let (mut map, bytes) = (Building::default(), weir_types::without_byte_order_mark(bytes));
         if serde_json::from_slice::<IgnoredAny>(bytes).is_ok() {
             // A short key takes more memory than its text, so count them before they are parsed.
             if bytes.iter().filter(|byte| **byte == b'"').count() > 4 * KEYS_MAX {

@@ -22,6 +22,15 @@ pub enum Cut {
     AtLeast(u64),
     /// A shard is full when the next sample would make it larger than this many bytes, headers included.
     AtMost(u64),
+    /// All samples are shared among a number of shards, by their bytes. Each shard gets at least one.
+    Among {
+        /// The number of shards.
+        shards: u64,
+        /// The number of samples.
+        samples: u64,
+        /// The bytes of their members.
+        bytes: u64,
+    },
 }
 
 /// A shard that will be created.
@@ -57,6 +66,8 @@ pub struct Planner {
     plan: BlockWriter<Sample>,
     directory: BlockWriter<Planned>,
     ended: Vec<Planned>,
+    /// The samples so far, and their bytes.
+    pushed: (u64, u64),
 }
 
 impl Planner {
@@ -74,6 +85,7 @@ impl Planner {
             plan: BlockWriter::default(),
             directory: BlockWriter::default(),
             ended: Vec::new(),
+            pushed: (0, 0),
         }
     }
 
@@ -104,11 +116,28 @@ impl Planner {
         shard.samples += 1;
         shard.bytes += sample.bytes();
         let bytes = shard.bytes;
+        self.pushed = (self.pushed.0 + 1, self.pushed.1 + sample.bytes());
         self.shard = Some((shard, charged + charge));
         // Only the merge needs the key.
         sample.key = Vec::new();
         self.plan.push(&sample)?;
-        if matches!(self.cut, Cut::AtLeast(least) if bytes >= least) { self.end_shard() } else { Ok(()) }
+        if self.has_enough(bytes) { self.end_shard() } else { Ok(()) }
+    }
+
+    /// Whether the current shard, which has `in_shard` bytes, is complete.
+    fn has_enough(&self, in_shard: u64) -> bool {
+        match self.cut {
+            Cut::AtLeast(least) => in_shard >= least,
+            Cut::AtMost(_) => false,
+            Cut::Among { shards, samples, bytes } => {
+                let begun = self.taken.len() as u64;
+                // Each sample counts one byte more, so that empty ones are shared too.
+                let weight = |(samples, bytes): (u64, u64)| u128::from(samples) + u128::from(bytes);
+                let has_share =
+                    weight(self.pushed) * u128::from(shards) >= weight((samples, bytes)) * u128::from(begun);
+                begun < shards && (has_share || samples.saturating_sub(self.pushed.0) <= shards - begun)
+            }
+        }
     }
 
     /// Ends the last shard.

@@ -114,14 +114,21 @@ pub struct Grouped {
     pub samples: Vec<Sample>,
     /// The members or records whose name occurs again in the shard.
     pub duplicates: Gaps,
+    /// The members that an operating system has added. They belong to no sample.
+    pub of_systems: Gaps,
 }
 
 /// Groups the members of an archive into samples: see [`stem`]. Of several members with one name, the last takes the
 /// place of the first, and the others are left out.
 pub fn group(shard: &Arc<InputShard>, members: Vec<Member>) -> Grouped {
-    let Grouped { mut samples, mut duplicates } = Grouped::default();
+    let Grouped { mut samples, mut duplicates, mut of_systems } = Grouped::default();
     let (mut places, mut numbers) = (HashMap::new(), HashMap::new());
     for member in members {
+        if is_of_system(&member.name) {
+            of_systems
+                .add(&format!("{}/{}", shard.name, member.name), "a file of macOS or Windows, not a sample");
+            continue;
+        }
         let next = samples.len();
         let place = *places.entry(stem(&member.name).to_owned()).or_insert(next);
         if place == next {
@@ -138,7 +145,13 @@ pub fn group(shard: &Arc<InputShard>, members: Vec<Member>) -> Grouped {
             None => members.push(member),
         }
     }
-    Grouped { samples, duplicates }
+    Grouped { samples, duplicates, of_systems }
+}
+
+/// Whether a file is one that macOS or Windows puts beside the user's files.
+fn is_of_system(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    name.starts_with("._") || matches!(name, ".DS_Store" | "Thumbs.db" | "desktop.ini")
 }
 
 /// Makes a sample of each record of a file, also of records with equal keys. A record without a key is named after its
@@ -188,7 +201,7 @@ mod tests {
     #[test]
     fn records_with_equal_keys_are_all_kept() {
         let (shard, members) = shard_of(&["a", "", "a", "a.b"]);
-        let Grouped { samples, duplicates } = records(&shard, members);
+        let Grouped { samples, duplicates, .. } = records(&shard, members);
         let got: Vec<_> =
             samples.iter().map(|sample| (sample.name(), sample.bytes(), sample.place)).collect();
         assert_eq!(got, [("a", 1, 0), ("s/00000001", 2, 1), ("a", 3, 2), ("a.b", 4, 3)]);
@@ -198,7 +211,7 @@ mod tests {
     #[test]
     fn members_of_a_sample_keep_their_order() {
         let (shard, members) = shard_of(&["a.jpg", "b.jpg", "a.cls", "b.jpg", "d/a.jpg", "a.jpg.x"]);
-        let Grouped { samples, duplicates } = group(&shard, members);
+        let Grouped { samples, duplicates, .. } = group(&shard, members);
         let got = samples.iter().map(|s| s.members.iter().map(|m| m.name.as_str()).collect::<Vec<_>>());
         assert!(got.eq([vec!["a.jpg", "a.cls", "a.jpg.x"], vec!["b.jpg"], vec!["d/a.jpg"]]));
         assert_eq!((duplicates.count, duplicates.first[0].name.as_str()), (1, "s.tar/b.jpg"));

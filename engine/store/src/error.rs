@@ -258,6 +258,10 @@ impl From<DiskError> for StoreError {
     fn from(error: DiskError) -> Self {
         match error.kind {
             DiskErrorKind::NoSpace => Self::NoSpace(error),
+            // ENFILE and EMFILE.
+            _ if matches!(error.errno, Some(23 | 24)) => {
+                Self::Unavailable("too many open files: raise the node's limit (`ulimit -n`, LimitNOFILE)")
+            }
             _ => Self::Disk(error),
         }
     }

@@ -70,6 +70,7 @@ pub use multipart::{PartChoice, PartInfo, UploadInfo};
 pub use names::Names;
 pub use object::{Chunk, Chunks, Object, Piece};
 pub use path::{DiskPath, PathError};
+pub use probe::ATTRIBUTE_BYTES_MIN;
 pub use record::{
     Blocks, BootId, CommitId, ContentHeaders, Etag, FORMAT_VERSION, RECORD_BYTES_MAX, Record, RecordError,
     RemoteIdentity, Span,

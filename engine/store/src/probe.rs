@@ -9,7 +9,9 @@ const FILE: &str = "probe";
 /// Linux's error number for a file system without user attributes.
 const EOPNOTSUPP: i32 = 95;
 /// The sizes to test, in bytes: the largest record, and the limits of ext4 with blocks of 2 KiB and 1 KiB.
-const SIZES: [usize; 3] = [RECORD_BYTES_MAX, 1900, 900];
+const SIZES: [usize; 3] = [RECORD_BYTES_MAX, 1900, ATTRIBUTE_BYTES_MIN];
+/// A file system must take attributes of this size, in bytes.
+pub const ATTRIBUTE_BYTES_MIN: usize = 900;
 /// With less free space than this, in bytes, a refused attribute may only mean that the disk is full.
 const FREE_BYTES_MIN: u64 = 1 << 20;
 

@@ -53,3 +53,31 @@ impl std::ops::BitAnd for Access {
         Self(self.0 & other.0)
     }
 }
+
+impl Access {
+    /// The operations of these bits in words, such as "write objects and delete objects".
+    pub fn in_words(self) -> String {
+        const WORDS: [&str; 18] = [
+            "read objects",
+            "see the properties of objects",
+            "write objects",
+            "append to objects",
+            "delete objects",
+            "rename objects",
+            "promote files",
+            "change the metadata of objects",
+            "see the properties of buckets",
+            "list objects",
+            "change the properties of buckets",
+            "change the access to buckets",
+            "list buckets",
+            "see the state of the cluster",
+            "create buckets",
+            "delete buckets",
+            "rename buckets",
+            "administer the cluster",
+        ];
+        let set = WORDS.iter().enumerate().filter(|(bit, _)| self.0 >> bit & 1 == 1);
+        Vec::from_iter(set.map(|(_, words)| *words)).join(" and ")
+    }
+}

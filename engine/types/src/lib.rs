@@ -20,6 +20,7 @@ pub mod reserved;
 mod rule;
 mod slices;
 mod template;
+mod text;
 mod write_log;
 
 pub use access::Access;
@@ -37,4 +38,5 @@ pub use reach::Reach;
 pub use rule::{Rule, Scope};
 pub use slices::{Scheme, SlicesId};
 pub use template::Template;
+pub use text::without_byte_order_mark;
 pub use write_log::{LoggedWrite, OriginWrites, WriteLog, WriteOutcome, WritesCursor};

@@ -56,8 +56,8 @@ impl Members {
 /// archive's name in front.
 pub(crate) fn member_path<'p>(path: &'p str, object: &ObjectName) -> Result<&'p str, AisError> {
     let plain = path.strip_prefix('/').unwrap_or(path);
-    let is_odd = |part: &str| matches!(part, "." | "..");
-    if plain.is_empty() || plain.ends_with('/') || plain.starts_with("~/") || plain.split('/').any(is_odd) {
+    let is_directory = matches!(plain.rsplit('/').next(), Some("" | "."));
+    if is_directory || plain.starts_with("~/") || plain.split('/').any(|part| part == "..") {
         return Err(AisError::Bad(format!("invalid archpath {path:?}: expected the path of a file")));
     }
     let within = plain.strip_prefix(object.as_str()).and_then(|rest| rest.strip_prefix('/'));
@@ -101,10 +101,11 @@ mod tests {
         };
         check("x/y", Some("x/y"));
         check("/x", Some("x"));
+        check("d/a.tar/./x", Some("./x"));
         check("d/a.tar/x/y", Some("x/y"));
         check("d/a.tar", Some("d/a.tar"));
         check("d/a.tarx", Some("d/a.tarx"));
-        for bad in ["x/", "../x", "x/./y", "~/x", "/", ".."] {
+        for bad in ["x/", "../x", "x/.", "./", "~/x", "/", ".."] {
             check(bad, None);
         }
     }

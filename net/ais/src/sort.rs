@@ -109,7 +109,7 @@ impl SortSpec {
     /// Reads the body.
     pub fn read(body: &[u8]) -> Result<Self, AisError> {
         crate::MessageSize::of(body).check("the specification of a sort")?;
-        let spec: Value = serde_json::from_slice(body)
+        let spec: Value = serde_json::from_slice(weir_types::without_byte_order_mark(body))
             .map_err(|e| bad(format!("failed to read the specification: {e}")))?;
         let fields = Fields::of(&spec, "specification of a sort")?;
         expect_known(&spec, "")?;

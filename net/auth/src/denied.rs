@@ -2,9 +2,11 @@
 
 use weir_types::{Access, limits};
 
+use crate::Principal;
+
 /// Why a request was not admitted, or an operation not permitted. The texts say what is missing and never
 /// show a secret or a signature.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The request has no credential but needs one.
     #[error("token required: expected a bearer token or a signature")]
@@ -101,8 +103,11 @@ pub enum Denied {
     #[error("this user sends more requests than its rate allows: try again in {0} s")]
     TooFast(u32),
     /// The credential is valid but does not allow the operation.
-    #[error("access denied: permission bits {:#x} are needed", .0.0)]
-    Forbidden(Access),
+    #[error(
+        "access denied: {} may not {} here; use a key or token with that right, or have it granted by `weir user set`",
+        .1.in_messages(), .0.in_words()
+    )]
+    Forbidden(Access, Principal),
 }
 
 impl Denied {
@@ -117,7 +122,7 @@ impl Denied {
             | Self::CrossSite
             | Self::ForeignHost
             | Self::Peer
-            | Self::Forbidden(_) => (403, "AccessDenied"),
+            | Self::Forbidden(..) => (403, "AccessDenied"),
             Self::Ambiguous | Self::PayloadHash => (400, "InvalidArgument"),
             Self::Mechanism | Self::Version2 => (400, "InvalidRequest"),
             Self::Malformed(_) => (400, "AuthorizationHeaderMalformed"),
@@ -138,7 +143,7 @@ impl Denied {
     /// everything else (AIS `ais/prxauth.go`).
     pub fn ais_status(&self) -> u16 {
         match self {
-            Self::Forbidden(_) | Self::NotLoopback | Self::CrossSite | Self::ForeignHost | Self::Peer => 403,
+            Self::Forbidden(..) | Self::NotLoopback | Self::CrossSite | Self::ForeignHost | Self::Peer => 403,
             Self::BadEscape => 400,
             Self::TooFast(_) => 429,
             _ => 401,

@@ -26,6 +26,16 @@ pub enum Principal {
 }
 
 impl Principal {
+    /// The caller as the subject of a sentence.
+    pub(crate) fn in_messages(&self) -> String {
+        match self {
+            Self::Anonymous => "a caller without a credential".into(),
+            Self::AccessKey(id) => format!("the key {id}"),
+            Self::Subject(name) => format!("the token of {name}"),
+            Self::User { name, .. } => format!("the user {name}"),
+        }
+    }
+
     /// The caller's name. Empty for anonymous callers.
     pub fn name(&self) -> &str {
         match self {
@@ -108,18 +118,18 @@ impl Grant {
 
     /// Like [`Self::require`], for an operation on all objects whose names begin with `prefix`, such as a listing.
     pub fn require_below(&self, needed: Access, bucket: &Bucket, prefix: &str) -> Result<Permit, Denied> {
-        permit(self.rights.access(Touched::Names(bucket, prefix)), needed)
+        self.permit(self.rights.access(Touched::Names(bucket, prefix)), needed)
     }
 
     /// Like [`Self::require`], for an operation on one object.
     pub fn require_object(&self, needed: Access, bucket: &Bucket, name: &str) -> Result<Permit, Denied> {
-        permit(self.rights.access(Touched::Object(bucket, name)), needed)
+        self.permit(self.rights.access(Touched::Object(bucket, name)), needed)
     }
 
     /// Permits an operation on the whole cluster: to list, create or destroy buckets, and to show or
     /// administer the cluster.
     pub fn require_cluster(&self, needed: Access) -> Result<Permit, Denied> {
-        permit(self.rights.access(Touched::Cluster), needed)
+        self.permit(self.rights.access(Touched::Cluster), needed)
     }
 
     /// Permits to list buckets. The caller of this function must ask [`Self::may_see`] about each bucket.
@@ -129,13 +139,13 @@ impl Grant {
 
     /// Fails unless the caller has `needed` in any bucket. This is a first check, before the buckets are known.
     pub fn expect_somewhere(&self, needed: Access) -> Result<(), Denied> {
-        self.rights.has_somewhere(needed).then_some(()).ok_or(Denied::Forbidden(needed))
+        self.rights.has_somewhere(needed).then_some(()).ok_or_else(|| self.denial(needed))
     }
 
     /// Fails unless the caller has `needed` in a bucket with this name. This is a first check, before the bucket's
     /// provider is known.
     pub fn expect_by_name(&self, needed: Access, name: &BucketName) -> Result<(), Denied> {
-        self.rights.has_by_name(needed, name).then_some(()).ok_or(Denied::Forbidden(needed))
+        self.rights.has_by_name(needed, name).then_some(()).ok_or_else(|| self.denial(needed))
     }
 
     /// Whether the caller may learn the checksums of an object. A checksum reveals a short content.
@@ -158,10 +168,15 @@ impl Grant {
     /// Permits an operation that touches some objects of a bucket, if the caller has `needed` for any of them. The
     /// caller of this function must ask again for each object.
     pub fn require_some(&self, needed: Access, bucket: &Bucket) -> Result<Permit, Denied> {
-        permit(self.rights.access(Touched::Some(bucket)), needed)
+        self.permit(self.rights.access(Touched::Some(bucket)), needed)
     }
-}
 
-fn permit(has: Access, needed: Access) -> Result<Permit, Denied> {
-    if has.allows(needed) { Ok(Permit { access: needed }) } else { Err(Denied::Forbidden(needed)) }
+    /// The answer to this caller if it lacks a right. It does not name the bucket, whose provider may be a secret.
+    pub fn denial(&self, needed: Access) -> Denied {
+        Denied::Forbidden(needed, self.principal.clone())
+    }
+
+    fn permit(&self, has: Access, needed: Access) -> Result<Permit, Denied> {
+        if has.allows(needed) { Ok(Permit { access: needed }) } else { Err(self.denial(needed)) }
+    }
 }

@@ -235,7 +235,7 @@ fn every_access_is_granted_alone_and_missed_alone() {
             assert_eq!(permit.is_ok(), allowed, "{method} {path} with {access:?}");
             match permit {
                 Ok(permit) => assert_eq!(permit.access(), *needed),
-                Err(denied) => assert_eq!((denied, denied.ais_status()), (Denied::Forbidden(*needed), 403)),
+                Err(denied) => assert_eq!((denied.ais_status(), denied), (403, grant.denial(*needed))),
             }
         }
     }
@@ -269,7 +269,7 @@ fn denials_are_answered_in_both_dialects() {
         (Denied::BadEscape, (400, "InvalidURI"), 400),
         (Denied::NotLoopback, (403, "AccessDenied"), 403),
         (Denied::ForeignHost, (403, "AccessDenied"), 403),
-        (Denied::Forbidden(Access::PUT), (403, "AccessDenied"), 403),
+        (Denied::Forbidden(Access::PUT, Principal::Anonymous), (403, "AccessDenied"), 403),
     ] {
         assert_eq!((denied.s3(), denied.ais_status()), (s3, ais), "{denied:?}");
     }

@@ -39,6 +39,14 @@ impl fmt::Debug for DateText {
     }
 }
 
+/// The pause that a `Retry-After` asks for. Its value is a number of seconds or a date.
+pub fn retry_after(value: &str, now: std::time::SystemTime) -> Option<std::time::Duration> {
+    match value.trim().parse() {
+        Ok(seconds) => Some(std::time::Duration::from_secs(seconds)),
+        Err(_) => Some(httpdate::parse_http_date(value).ok()?.duration_since(now).unwrap_or_default()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

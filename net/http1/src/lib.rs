@@ -30,7 +30,7 @@ mod trailer;
 mod uri;
 
 pub use chunk::{ChunkDecoder, ChunkStep};
-pub use date::DateText;
+pub use date::{DateText, retry_after};
 pub use error::HttpError;
 pub use fields::Framing;
 pub use head::{HEADER_LINES_MAX, Head, HeaderSlots, OwnedHead};

@@ -122,7 +122,10 @@ fn user_metadata<H: RequestHead + ?Sized>(head: &H) -> Result<CustomMeta> {
     let mut user = CustomMeta::default();
     let mut refused = None;
     head.each_header(&mut |name, value| {
-        let Some(key) = strip_prefix_ignore_case(name, USER_META_PREFIX) else { return };
+        // Like S3, leave out a field without a name.
+        let Some(key) = strip_prefix_ignore_case(name, USER_META_PREFIX).filter(|key| !key.is_empty()) else {
+            return;
+        };
         let key = key.to_ascii_lowercase();
         // A header that is sent twice is equal to one header with a list (RFC 9110, 5.2).
         let value = match user.get(&key) {
@@ -275,7 +278,9 @@ pub fn object_headers(
     whole: bool,
     add: &mut dyn FnMut(&str, &dyn fmt::Display),
 ) {
-    add("etag", &format_args!("\"{}\"", view.etag));
+    if !view.etag.is_empty() {
+        add("etag", &quoted(view.etag));
+    }
     add("last-modified", &shown_date(view.mtime_ns));
     add("accept-ranges", &"bytes");
     for name in NAMES {

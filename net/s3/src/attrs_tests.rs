@@ -35,7 +35,7 @@ fn user_metadata_is_kept_in_lower_case_and_bounded() {
     let code = |headers: &[(&str, &str)]| ObjectAttrs::parse(&put(headers)).err().map(|e| e.code);
     assert_eq!(code(&[("x-amz-meta-k", &"v".repeat(2047))]), None);
     assert_eq!(code(&[("x-amz-meta-k", &"v".repeat(2048))]), Some(S3Code::MetadataTooLarge));
-    assert_eq!(code(&[("x-amz-meta-", "v")]), Some(S3Code::InvalidArgument));
+    assert_eq!(code(&[("x-amz-meta-", "v")]), None);
     assert_eq!(code(&[("cache-control", &"v".repeat(5000))]), Some(S3Code::InvalidRequest));
 }
 

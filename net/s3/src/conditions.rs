@@ -48,7 +48,7 @@ impl EtagMatch {
     pub fn matches_weakly(&self, etag: &str) -> bool {
         match self {
             Self::Any => true,
-            Self::List(tags) => tags.iter().any(|t| t.tag == etag),
+            Self::List(tags) => tags.iter().any(|t| t.tag == etag.strip_prefix("W/").map_or(etag, unquoted)),
         }
     }
 }

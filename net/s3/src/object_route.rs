@@ -265,8 +265,10 @@ fn create_upload<H: RequestHead + ?Sized>(head: &H) -> Result<ObjectOp> {
 fn complete_upload<H: RequestHead + ?Sized>(head: &H, id: &str) -> Result<ObjectOp> {
     refuse_on_read(head)?;
     const SIZE: &str = "x-amz-mp-object-size";
-    let size =
-        |v: &str| v.trim().parse().map_err(|_| S3Error::argument(SIZE, v, "expected a number of bytes"));
+    let no_number = |v: &str| {
+        S3Error::new(S3Code::InvalidRequest, format!("{SIZE}: expected a number of bytes, got {v:?}"))
+    };
+    let size = |v: &str| v.trim().parse().map_err(|_| no_number(v));
     let of_kind =
         |kind: FlexibleKind| head.header(kind.header()).map(|v| Expected { kind, wire: v.trim().to_owned() });
     let mut body = BodyPlan::parse_document(head)?;

@@ -27,7 +27,8 @@ impl Default for Owner {
 
 /// An ETag with quotes, as headers and documents show it.
 pub fn quoted(etag: &str) -> String {
-    format!("\"{etag}\"")
+    // The weak ETag of an origin has its quotes already.
+    if etag.starts_with("W/\"") { etag.to_owned() } else { format!("\"{etag}\"") }
 }
 
 pub(crate) fn owner_into(w: &mut Writer, element: &'static str, owner: &Owner) {

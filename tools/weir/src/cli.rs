@@ -4,11 +4,11 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::commands::{
     self, archive, bench, bucket, budgets, cache, cluster, completion, config, cp, create, download, dsort,
-    etl, evict, get, head, job, jobs, key, load, logs, ls, mountpath, prefetch, promote, put, remote, rm,
-    rmb, scrub, show, summary, token, top, user,
+    etl, evict, get, head, job, jobs, key, load, logs, ls, mountpath, prefetch, presign, promote, put,
+    remote, rm, rmb, scrub, show, summary, sync, token, top, user,
 };
 use crate::error::ToolError;
-use crate::{complete, playground, serve, usage};
+use crate::{complete, init, playground, serve, usage};
 
 /// Weir: an object store for AI datasets.
 #[derive(Parser, Debug)]
@@ -43,6 +43,8 @@ pub(crate) struct Common {
 pub(crate) enum Command {
     /// Run a node on this machine to try things out, with a sample dataset in an S3 bucket behind it
     Playground(playground::PlaygroundArgs),
+    /// Set up this host for production: a configuration with HTTPS, a first user and a key
+    Init(Box<init::InitArgs>),
     /// Run a node from a configuration file
     Serve(Box<serve::ServeArgs>),
     /// Create buckets
@@ -53,6 +55,10 @@ pub(crate) enum Command {
     Put(put::PutArgs),
     /// Read objects, or a range of one
     Get(get::GetArgs),
+    /// Copy what has changed between a directory and a bucket
+    Sync(sync::SyncArgs),
+    /// Print a link that reads or writes an object without a credential
+    Presign(presign::PresignArgs),
     /// Show size, checksum and place of an object
     Head(head::HeadArgs),
     /// Copy buckets and objects within the cluster
@@ -145,6 +151,9 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
     match cli.command {
         Command::Playground(args) => playground::run(args),
         Command::Serve(args) => serve::run(*args),
+        Command::Init(args) => init::run(&cli.common, &args),
+        Command::Sync(args) => sync::run(&context()?, &args),
+        Command::Presign(args) => presign::run(&context()?, &args),
         Command::Create(args) => create::run(&context()?, args),
         Command::Ls(args) => ls::run(&context()?, args),
         Command::Put(args) => put::run(&context()?, args),

@@ -188,7 +188,7 @@ mod tests {
         check(400, "unknown property \"a\"", Some("weir config show"));
         check(400, "unknown property \"a.b\": did you mean \"a.c\"?", None);
         check(401, "a credential is required", Some("weir token"));
-        check(403, "access denied: permission bits 0x4 are needed", Some("--read-only"));
+        check(403, "access denied: the token of ann may not write objects here", Some("--read-only"));
         check(403, "the Host header names another", Some("auth.hosts"));
         check(403, "bucket ais://b: PUT access denied", Some("`access`"));
         check(403, "s3://b/o at http://h: the origin refused with 403 AccessDenied", None);

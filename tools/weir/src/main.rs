@@ -7,6 +7,7 @@ mod client;
 mod commands;
 mod complete;
 mod error;
+mod init;
 mod interrupt;
 mod logging;
 mod node;

@@ -54,22 +54,30 @@ impl Output {
     /// Asks a person whether to go on. `None` where no person would see the question or could answer it: without a
     /// terminal on both ends, and with `--json`.
     pub(crate) fn ask(self, question: &str) -> Result<Option<bool>, ToolError> {
-        if self.json || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-            return Ok(None);
-        }
-        loop {
-            let mut answer = String::new();
-            let asked =
-                write!(io::stderr(), "{question} [y/n] ").and_then(|()| io::stdin().read_line(&mut answer));
-            match (asked, answer.trim().to_ascii_lowercase().as_str()) {
-                (Ok(0) | Err(_), _) => {
-                    return Err(ToolError::Usage("no answer came: nothing was done".into()));
-                }
-                (_, "y" | "yes") => return Ok(Some(true)),
-                (_, "n" | "no") => return Ok(Some(false)),
+        while self.has_person() {
+            match self.line(&format!("{question} [y/n]"))?.unwrap_or_default().to_ascii_lowercase().as_str() {
+                "y" | "yes" => return Ok(Some(true)),
+                "n" | "no" => return Ok(Some(false)),
                 _ => {}
             }
         }
+        Ok(None)
+    }
+
+    /// Asks a person for one line. `None` if the line is empty, and where [`Output::ask`] would not ask.
+    pub(crate) fn line(self, question: &str) -> Result<Option<String>, ToolError> {
+        if !self.has_person() {
+            return Ok(None);
+        }
+        let mut answer = String::new();
+        match write!(io::stderr(), "{question} ").and_then(|()| io::stdin().read_line(&mut answer)) {
+            Ok(0) | Err(_) => Err(ToolError::Usage("no answer came: nothing was done".into())),
+            Ok(_) => Ok(Some(answer.trim().to_owned()).filter(|answer| !answer.is_empty())),
+        }
+    }
+
+    fn has_person(self) -> bool {
+        !self.json && io::stdin().is_terminal() && io::stderr().is_terminal()
     }
 
     /// Starts a list that is printed entry by entry.

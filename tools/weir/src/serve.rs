@@ -81,7 +81,7 @@ pub(crate) struct ConfigArgs {
     /// Do not pin threads to cores. Use it if other programs share the cores
     #[arg(long)]
     no_pin: bool,
-    /// Shard threads; 0: one per core less one
+    /// Shard threads; 0: one on each CPU, except those of the control thread and the service cores
     #[arg(long, value_name = "N")]
     shards: Option<usize>,
     /// I/O buffers of each shard, 256 KiB each

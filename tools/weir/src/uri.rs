@@ -7,7 +7,8 @@ use std::str::FromStr;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use weir_types::{Bucket, BucketName, Namespace, ObjectName, OriginKind, Provider, web_bucket};
 
-const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+pub(crate) const PATH: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A bucket, and the name or prefix after it, which may be empty.
@@ -91,6 +92,13 @@ impl FromStr for ObjectUri {
     }
 }
 
+impl Uri {
+    /// A name without the directories of this prefix.
+    pub(crate) fn relative<'n>(&self, name: &'n str) -> &'n str {
+        name.get(self.name.rfind('/').map_or(0, |slash| slash + 1)..).unwrap_or_default()
+    }
+}
+
 impl ObjectUri {
     pub(crate) fn new(bucket: &Bucket, name: &str) -> Result<Self, String> {
         let name = ObjectName::new(name).map_err(|e| format!("{bucket}/{name}: {e}"))?;
@@ -101,6 +109,16 @@ impl ObjectUri {
     pub(crate) fn target(&self) -> String {
         let name = utf8_percent_encode(self.name.as_str(), PATH);
         format!("/v1/objects/{}/{name}?{}", self.bucket.name, bucket_query(&self.bucket))
+    }
+
+    /// Path and query for the member that the name means, if one of its directories has the extension of a shard.
+    pub(crate) fn target_as_member(&self) -> Option<String> {
+        let name = self.name.as_str();
+        let mut splits = name.match_indices('/').map(|(at, _)| (&name[..at], &name[at + 1..]));
+        let (shard, member) = splits
+            .find(|(shard, member)| weir_archive::Format::of_shard(shard).is_some() && !member.is_empty())?;
+        let shard = Self::new(&self.bucket, shard).ok()?.target();
+        Some(format!("{shard}&archpath={}", utf8_percent_encode(member, PATH)))
     }
 }
 

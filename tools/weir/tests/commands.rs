@@ -107,7 +107,7 @@ fn settings_are_changed_by_name(world: &World) {
     world.run("weir config set space.lowm=70").fails(&["did you mean \"space.lowwm\"?"]);
     world.run("weir config set space.lowwm=much").fails(&["space.lowwm"]);
     // A setting that would have no effect is refused, and the error names an alternative.
-    world.run("weir config set ec.enabled=true").fails(&["ec.enabled", "bucket"]);
+    world.run("weir config set mirror.enabled=true").fails(&["mirror.enabled", "bucket"]);
     let reset = world.json("weir config reset");
     assert_eq!(
         (&reset["changed"][0]["name"], &reset["changed"][0]["after"]),

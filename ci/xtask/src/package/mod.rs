@@ -20,7 +20,8 @@ use crate::flags::value;
 use crate::steps::{Steps, cargo, host, root, say, target};
 
 /// Documents for people who run nodes.
-const DOCS: [&str; 8] = [
+const DOCS: [&str; 9] = [
+    "PRODUCTION.md",
     "OPERATIONS.md",
     "USERS.md",
     "ACCOUNTS.md",

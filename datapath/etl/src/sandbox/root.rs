@@ -56,7 +56,10 @@ pub(super) fn enter(launch: &Launch) -> Step<()> {
     let proc = root.join("proc");
     step("its /proc", create_dir_all(&proc))?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
-    step("its /proc", mount(Some("proc"), &proc, Some("proc"), flags, NOTHING))?;
+    step(
+        "its /proc (a container must not mask paths of /proc: see docs/ETL.md)",
+        mount(Some("proc"), &proc, Some("proc"), flags, NOTHING),
+    )?;
     if let Some(container) = &launch.container {
         // Mount the image last. Otherwise an earlier step could create a file through a symbolic link of the image, and
         // that link could lead to a file of the host.

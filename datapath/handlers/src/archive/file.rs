@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use weir_archive::tar::{self, Dialect, END_BYTES};
-use weir_archive::{Form, Format, Records, records, zip};
+use weir_archive::{ArchiveError, Form, Format, Records, records, zip};
 use weir_disks::committer::now_ns;
 use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_origin::ChangeConditions;
@@ -36,6 +36,7 @@ impl<'s> Old<'s> {
         weir_shard::object::source::check(shard, place, &place.bucket).await?;
         let archive = open(shard, place, mime).await?;
         let (end, dialect) = archive.end().await?;
+        archive.members.expect_stated()?;
         let whole = open_whole(shard, place).await?;
         // A remote archive that the node could not keep has no commit, only the origin's version.
         let is_same_version = version_of(whole.record()) == version_of(archive.opened.object.record());
@@ -108,7 +109,8 @@ impl ArchiveFile {
     ) -> Result<(), MemberError> {
         if matches!(self.form, Layout::Zip(_)) {
             let directory = old.archive.directory().await?;
-            let (directory, members) = directory.ok_or(StoreError::GivenUp("the zip archive cannot grow"))?;
+            let what = "the zip archive cannot grow: other bytes precede it, or its directory is too long";
+            let (directory, members) = directory.ok_or(ArchiveError::Unsupported(what))?;
             self.copy_bytes(place, old, 0).await?;
             self.form = Layout::Zip(Box::new(zip::Writer::resume(old.end, directory, members)));
             return Ok(());

@@ -22,14 +22,17 @@ use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
 use weir_types::{ByteRange, limits};
 
-use super::{MemberError, Slot, Unpacked, bytes_of};
+use super::{MemberError, Slot, Unpacked, bytes_of, first_bytes};
 
 /// Interval at which a waiting scan checks whether the shard is below its limit of concurrent scans.
 const TURN_TICK: Duration = Duration::from_millis(5);
 
 /// The members of one archive, as far as they are known.
 pub(crate) struct Members {
-    format: Format,
+    /// The format that the name or the client states.
+    stated: Format,
+    /// The scan corrects this if the first bytes show another format.
+    format: Cell<Format>,
     stored: Cell<Option<Head>>,
     /// Whether a task has begun to fill `index`.
     has_task: Cell<bool>,
@@ -84,11 +87,12 @@ impl Members {
     pub(super) async fn of(shard: &Shard, opened: &Rc<Opened>, format: Format) -> Rc<Self> {
         let known = || {
             let known: Rc<dyn Any> = opened.derived().borrow().clone()?;
-            known.downcast::<Self>().ok().filter(|known| known.format == format)
+            known.downcast::<Self>().ok().filter(|known| known.stated == format)
         };
         let members = known().unwrap_or_else(|| {
             let members = Rc::new(Self {
-                format,
+                stated: format,
+                format: Cell::new(format),
                 stored: Cell::new(None),
                 has_task: Cell::new(false),
                 index: RefCell::new(Index::new(limits::SHARD_INDEX_BYTES_MAX)),
@@ -124,7 +128,12 @@ impl Members {
     }
 
     pub(super) fn format(&self) -> Format {
-        self.format
+        self.format.get()
+    }
+
+    /// Fails if the archive has another format than was stated. The scan must have ended.
+    pub(super) fn expect_stated(&self) -> Result<(), ArchiveError> {
+        if self.format() == self.stated { Ok(()) } else { Err(ArchiveError::Misnamed(self.format())) }
     }
 
     /// The members that are known.
@@ -139,9 +148,9 @@ impl Members {
         opened: &Rc<Opened>,
         path: &str,
     ) -> Result<Entry<'static>, MemberError> {
-        let place: Option<usize> = self.format.records().and_then(|_| path.parse().ok());
+        let place: Option<usize> = self.format().records().and_then(|_| path.parse().ok());
         if let Some(head) = self.stored.get().filter(|_| place.is_none() && self.ended.borrow().is_none()) {
-            match opened.object.find_member(self.format, head, path.as_bytes()).await {
+            match opened.object.find_member(self.format(), head, path.as_bytes()).await {
                 Some(found) => return found.ok_or(MemberError::Missing),
                 None => self.stored.set(None),
             }
@@ -225,9 +234,13 @@ impl Drop for Turn {
 impl Scan {
     async fn run(self) {
         let _turn = Turn::take(&self.shard).await;
-        let ended = match self.load().await {
-            Some(end) => Ok(end),
-            None => self.scan().await,
+        let ended = match self.fill().await {
+            Err(error @ (ScanError::Archive(_) | ScanError::Unverified(_)))
+                if self.members.index().is_empty() =>
+            {
+                self.fill_by_first_bytes(error).await
+            }
+            ended => ended,
         };
         self.members.index.borrow_mut().shrink();
         let is_final = !matches!(ended, Err(ScanError::Store(_)));
@@ -240,9 +253,26 @@ impl Scan {
         }
     }
 
+    async fn fill(&self) -> Result<u64, ScanError> {
+        match self.load().await {
+            Some(end) => Ok(end),
+            None => self.scan().await,
+        }
+    }
+
+    /// Tries the format that the first bytes show, after the stated one failed with `error`.
+    async fn fill_by_first_bytes(&self, error: ScanError) -> Result<u64, ScanError> {
+        let first = first_bytes(&self.opened).await?;
+        Format::refuse_foreign(&first)?;
+        let format = self.members.stated.corrected(&first).ok_or(error)?;
+        self.members.format.set(format);
+        self.members.stored.set(self.opened.object.index_head(format).await);
+        self.fill().await
+    }
+
     /// Takes the members from the stored index.
     async fn load(&self) -> Option<u64> {
-        let (object, format) = (&self.opened.object, self.members.format);
+        let (object, format) = (&self.opened.object, self.members.format());
         let head = self.members.stored.get()?;
         self.members
             .index
@@ -252,13 +282,13 @@ impl Scan {
 
     /// Reads the archive to find its members, and stores their index.
     async fn scan(&self) -> Result<u64, ScanError> {
-        let end = match (self.members.format, self.members.format.codec()) {
+        let end = match (self.members.format(), self.members.format().codec()) {
             (Format::Zip, _) => self.zip().await?,
             (_, Some(codec)) => self.packed(codec).await?,
             (_, None) => self.plain().await?,
         };
         let object = &self.opened.object;
-        if let Err(error) = object.store_index(self.members.format, &self.members.index, end).await {
+        if let Err(error) = object.store_index(self.members.format(), &self.members.index, end).await {
             tracing::debug!("the index of {} is not stored: {error}", object.name());
         }
         Ok(end)
@@ -267,7 +297,7 @@ impl Scan {
     async fn plain(&self) -> Result<u64, ScanError> {
         let object = &self.opened.object;
         let size = object.size();
-        let mut scanner = Scanner::new(self.members.format, Some(size));
+        let mut scanner = Scanner::new(self.members.format(), Some(size));
         get::choose_way(&self.opened, object.all()).map_err(MemberError::from)?;
         let rest = |at: u64| Pieces::of(&self.opened, ByteRange { start: at, len: size - at });
         let mut pieces = rest(0);
@@ -288,7 +318,7 @@ impl Scan {
         let give_up = self.shard.handle.now() + Duration::from_secs(limits::UNPACK_SECONDS_MAX);
         let begin = |slot| Unpacked::begin(&self.shard, slot, self.opened.clone(), codec, all, 0);
         let mut unpacked = Slot::of_scan().and_then(begin).map_err(MemberError::from)?;
-        let mut scanner = Scanner::new(self.members.format, None);
+        let mut scanner = Scanner::new(self.members.format(), None);
         let mut fed = Ok(());
         // The stream is read beyond the end of the tar, and beyond a fault in it, to verify the members so far.
         while let Some(piece) = unpacked.next().await? {

@@ -11,7 +11,9 @@ mod members;
 mod pack;
 mod part;
 mod select;
+mod stream;
 mod threads;
+mod together;
 mod unpack;
 
 use std::rc::Rc;
@@ -33,6 +35,7 @@ pub(crate) use pack::Packing;
 use part::Content;
 pub(crate) use part::{Part, Unsent};
 use threads::Slot;
+pub(crate) use together::Together;
 use unpack::Unpacked;
 pub(crate) use unpack::failure;
 
@@ -79,9 +82,9 @@ pub(crate) async fn open(shard: &Rc<Shard>, place: &Place, mime: &str) -> Result
     let format = match stated {
         Some(format) => format,
         None => {
-            let first = ByteRange { start: 0, len: Format::MAGIC_BYTES as u64 };
-            let magic = Format::of_magic(&bytes_of(&opened, first).await?);
-            magic.ok_or_else(|| ArchiveError::Unrecognized { name: name.into() })?
+            let first = first_bytes(&opened).await?;
+            Format::refuse_foreign(&first)?;
+            Format::of_magic(&first).ok_or_else(|| ArchiveError::Unrecognized { name: name.into() })?
         }
     };
     let members = Members::of(shard, &opened, format).await;
@@ -144,6 +147,11 @@ pub(crate) async fn bytes_of(opened: &Rc<Opened>, range: ByteRange) -> Result<Ve
     Ok(bytes)
 }
 
+/// The bytes that show the format of an object.
+async fn first_bytes(opened: &Rc<Opened>) -> Result<Vec<u8>, StoreError> {
+    bytes_of(opened, ByteRange { start: 0, len: Format::MAGIC_BYTES as u64 }).await
+}
+
 /// A string that identifies the content of an object. Unlike the commit ID, it stays the same if only the metadata
 /// changes, or if a remote object is fetched again.
 pub(crate) fn version_of(record: &Record) -> String {
@@ -181,11 +189,23 @@ impl Archive {
     }
 
     /// The unpacked tar up to the end of its last member. `None` if the archive is not compressed.
-    pub(crate) fn unpacked(&self, end: u64) -> Option<Part> {
+    fn unpacked(&self, end: u64) -> Option<Part> {
         let codec = self.members.format().codec()?;
         let (opened, again) = (self.opened.clone(), self.again);
         let content = Content::Packed { codec, packed: opened.object.all(), from: 0 };
         Some(Part { opened, again, content, size: end, sum: None, check: None })
+    }
+
+    /// The bytes of a tar or of a file of records, unpacked if they are compressed.
+    pub(crate) async fn without_compression(&self) -> Result<Part, MemberError> {
+        let (end, _) = self.end().await?;
+        if self.members.format() == Format::Zip {
+            return Err(ArchiveError::Misnamed(Format::Zip).into());
+        }
+        let (opened, size) = (self.opened.clone(), self.opened.object.size());
+        let plain =
+            Part { opened, again: self.again, content: Content::Range(0), size, sum: None, check: None };
+        Ok(self.unpacked(end).unwrap_or(plain))
     }
 
     /// The directory of a zip archive: its bytes and the number of its members. `None` if the archive cannot grow,

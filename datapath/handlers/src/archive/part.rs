@@ -15,6 +15,7 @@ use weir_shard::{Failure, Shard};
 use weir_store::Disk as _;
 use weir_types::{ByteRange, limits};
 
+use super::together::Held;
 use super::unpack::{self, Unpacked};
 use super::{MemberError, Slot, bytes_of};
 
@@ -22,12 +23,14 @@ use super::{MemberError, Slot, bytes_of};
 const PAGE_BYTES: u64 = 4096;
 
 /// Where the bytes are.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone)]
 pub(super) enum Content {
     /// In the object, from this position on.
     Range(u64),
     /// The result of unpacking the range `packed` of the object, without its first `from` bytes.
     Packed { codec: Codec, packed: ByteRange, from: u64 },
+    /// In a member that is unpacked already, from this position of the member on.
+    Held(Rc<Held>, usize),
 }
 
 /// An object or a member, or a range of it.
@@ -60,6 +63,15 @@ impl Part {
         super::version_of(self.opened.object.record())
     }
 
+    /// Takes the bytes from the unpacked member instead of its compressed archive.
+    pub(super) fn read_from(&mut self, member: Rc<Held>) {
+        if let Content::Packed { from, .. } = self.content
+            && let Some(at) = from.checked_sub(member.start)
+        {
+            self.content = Content::Held(member, at as usize);
+        }
+    }
+
     /// Whether the bytes are in a file of this node as they are, and not in the page cache. The part must not be empty.
     pub(crate) fn needs_disk(&self) -> bool {
         let file = self.opened.object.file().zip(self.plain());
@@ -88,8 +100,8 @@ impl Part {
             self.check.clone().map_or(Ok(()), |mut check| check.feed(&bytes))?;
             return Ok(bytes);
         }
-        let slot = Slot::short().await?;
-        let (mut reader, mut all) = (self.reader_with(shard, || Ok(slot))?, Vec::new());
+        let slot = if matches!(self.content, Content::Held(..)) { None } else { Some(Slot::short().await?) };
+        let (mut reader, mut all) = (self.reader_with(shard, slot)?, Vec::new());
         while let Some(piece) = reader.next().await? {
             all.extend_from_slice(&piece);
         }
@@ -98,20 +110,18 @@ impl Part {
 
     /// Reads the bytes piece by piece.
     pub(crate) fn reader(&self, shard: &Rc<Shard>) -> Result<PartReader, Failure> {
-        self.reader_with(shard, Slot::of_stream)
+        self.reader_with(shard, None)
     }
 
-    /// Creates the reader. If the bytes must be unpacked, calls `slot` for permission to run a thread.
-    fn reader_with(
-        &self,
-        shard: &Rc<Shard>,
-        slot: impl FnOnce() -> Result<Slot, Failure>,
-    ) -> Result<PartReader, Failure> {
+    /// Creates the reader. If the bytes must be unpacked, the thread has `slot`, or else the slot of a stream.
+    fn reader_with(&self, shard: &Rc<Shard>, slot: Option<Slot>) -> Result<PartReader, Failure> {
         let opened = self.opened.clone();
-        let source = match self.content {
+        let source = match self.content.clone() {
+            Content::Held(member, at) => Source::Held(member, at),
             Content::Range(start) => Source::Range(Pieces::of(&opened, ByteRange { start, len: self.size })),
             Content::Packed { codec, packed, from } => {
-                Source::Packed(Unpacked::begin(shard, slot()?, opened, codec, packed, from)?)
+                let slot = slot.map_or_else(Slot::of_stream, Ok)?;
+                Source::Packed(Unpacked::begin(shard, slot, opened, codec, packed, from)?)
             }
         };
         Ok(PartReader { source, size: self.size, left: self.size, check: self.check.clone() })
@@ -119,7 +129,7 @@ impl Part {
 
     /// The range of the object, if the bytes can be sent as they are, without a check of their own.
     fn plain(&self) -> Option<ByteRange> {
-        let (Content::Range(start), None) = (self.content, &self.check) else { return None };
+        let (&Content::Range(start), None) = (&self.content, &self.check) else { return None };
         Some(ByteRange { start, len: self.size })
     }
 
@@ -188,10 +198,10 @@ impl Part {
         }
         let (mut reader, mut is_first_copy) = (self.reader(shard)?, true);
         loop {
-            match (reader.next().await, self.content) {
+            match (reader.next().await, &self.content) {
                 (Ok(Some(piece)), _) => out.send_bytes(&piece).await?,
                 (Ok(None), _) => return Ok(()),
-                (Err(MemberError::Failure(Failure::Store(error))), Content::Range(start))
+                (Err(MemberError::Failure(Failure::Store(error))), &Content::Range(start))
                     if is_first_copy =>
                 {
                     let copy = Box::pin(opened::another(shard, place, &self.opened)).await.ok_or(error)?;
@@ -239,6 +249,8 @@ enum Source {
     Range(Pieces),
     /// Unpacked bytes, which may continue beyond the part.
     Packed(Unpacked),
+    /// A member in memory, and the position of its next bytes.
+    Held(Rc<Held>, usize),
 }
 
 impl PartReader {
@@ -249,6 +261,12 @@ impl PartReader {
             _ if was_left == 0 => Some(Vec::new()),
             Source::Range(pieces) => pieces.next().await?.map(|piece| piece.bytes().to_vec()),
             Source::Packed(unpacked) => unpacked.next().await?,
+            Source::Held(member, at) => {
+                let rest = member.bytes.get(*at..).unwrap_or_default();
+                *at += limits::IO_BUFFER_BYTES;
+                let most = limits::IO_BUFFER_BYTES.min(usize::try_from(was_left).unwrap_or(usize::MAX));
+                rest.chunks(most).next().map(<[u8]>::to_vec)
+            }
         };
         let (end, expected) = (self.size - was_left, self.size);
         let mut piece = piece.ok_or(ArchiveError::Truncated { end, expected })?;

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use weir_archive::tar::{self, Dialect, END_BYTES};
-use weir_archive::{ArchiveError, Codec, Entry, Format, Kind, Pattern};
+use weir_archive::{ArchiveError, Entry, Format, Kind, Pattern};
 use weir_conn::Conn;
 use weir_shard::Failure;
 use weir_shard::object::get::{Outgoing, body};
 use weir_shard::object::place::Place;
 use weir_types::ByteRange;
 
-use super::unpack::{self, Unpacked};
-use super::{Archive, MemberError, Slot, Unsent};
+use super::stream::Stream;
+use super::{Archive, MemberError, Unsent, unpack};
 
 /// Memory for the files that the chosen hard links of a compressed tar name, in bytes.
 const LINKED_BYTES_MAX: u64 = 4 << 20;
@@ -39,13 +39,12 @@ enum Step {
 impl Archive {
     /// Chooses members. `None` if none fits.
     pub(crate) async fn select(&self, pattern: &Pattern) -> Result<Option<Selection<'_>>, MemberError> {
-        let format = self.members.format();
-        if format.records().is_some() {
+        if self.members.format().records().is_some() {
             let what = "records have no headers for a tar: ask for one record by its number";
             return Err(ArchiveError::Unsupported(what).into());
         }
         self.all().await?;
-        let index = self.members.index();
+        let (index, format) = (self.members.index(), self.members.format());
         let mut chosen =
             Selection { archive: self, steps: Vec::new(), linked: BTreeMap::new(), bytes: END_BYTES as u64 };
         // A global tar header applies to the members after it, so it is sent with the next chosen member.
@@ -130,7 +129,7 @@ impl Selection<'_> {
 
     async fn send_steps(&self, out: &mut Outgoing<'_>, place: &Place) -> Result<(), MemberError> {
         let Archive { shard, opened, again, members, .. } = self.archive;
-        let mut stream = members.format().codec().map(|codec| Stream::of(self.archive, codec));
+        let mut stream = members.format().codec().map(|codec| Stream::of(self.archive, codec, None));
         let linked = self.load_linked().await?;
         for step in &self.steps {
             match step {
@@ -158,16 +157,9 @@ impl Selection<'_> {
     async fn load_linked(&self) -> Result<BTreeMap<u64, Vec<u8>>, MemberError> {
         let mut loaded = BTreeMap::new();
         let Some(codec) = self.archive.members.format().codec() else { return Ok(loaded) };
-        let mut stream = Stream::of(self.archive, codec);
+        let mut stream = Stream::of(self.archive, codec, None);
         for (&start, &len) in &self.linked {
-            let content: &mut Vec<u8> = loaded.entry(start).or_default();
-            let keep = async |bytes: &[u8]| {
-                content.extend_from_slice(bytes);
-                Ok(())
-            };
-            if stream.read(ByteRange { start, len }, keep).await? < len {
-                return Err(unpack::ended_early().into());
-            }
+            loaded.insert(start, stream.load(ByteRange { start, len }).await?);
         }
         Ok(loaded)
     }
@@ -193,53 +185,6 @@ impl Selection<'_> {
             }
         }
         Ok(fill(out, tar::padding(entry.size)).await?)
-    }
-}
-
-/// Reads ranges of a compressed tar in ascending order. Unpacking begins with the first read.
-struct Stream<'a> {
-    archive: &'a Archive,
-    codec: Codec,
-    unpacked: Option<Unpacked>,
-    /// The latest unpacked bytes, and the offset at which they begin.
-    piece: Vec<u8>,
-    at: u64,
-}
-
-impl<'a> Stream<'a> {
-    fn of(archive: &'a Archive, codec: Codec) -> Self {
-        Self { archive, codec, unpacked: None, piece: Vec::new(), at: 0 }
-    }
-
-    /// Passes the bytes of a range to `each`. Returns their number, which is less than asked if the tar ends before.
-    async fn read(
-        &mut self,
-        range: ByteRange,
-        mut each: impl AsyncFnMut(&[u8]) -> Result<(), Failure>,
-    ) -> Result<u64, MemberError> {
-        let Archive { shard, opened, .. } = self.archive;
-        let unpacked = match &mut self.unpacked {
-            Some(unpacked) => unpacked,
-            none => {
-                let (slot, all) = (Slot::of_stream()?, opened.object.all());
-                self.at = range.start;
-                none.insert(Unpacked::begin(shard, slot, opened.clone(), self.codec, all, range.start)?)
-            }
-        };
-        let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
-        let mut done = 0;
-        while done < range.len {
-            let rest = self.piece.get(number(range.start + done - self.at)..).unwrap_or_default();
-            let wanted = rest.get(..number(range.len - done)).unwrap_or(rest);
-            if wanted.is_empty() {
-                let Some(next) = unpacked.next().await? else { break };
-                self.at += std::mem::replace(&mut self.piece, next).len() as u64;
-            } else {
-                each(wanted).await?;
-                done += wanted.len() as u64;
-            }
-        }
-        Ok(done)
     }
 }
 

@@ -9,6 +9,7 @@
 use std::cell::RefCell;
 use std::io::{self, Read};
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures_channel::mpsc;
 use futures_executor::block_on;
@@ -74,13 +75,15 @@ impl Unpacked {
         let (output, pieces) = mpsc::channel(0);
         slot.run("unpack", move || run(codec, Pieces::new(taken), output, from))?;
         let failed = Rc::new(RefCell::new(None));
-        let tell = failed.clone();
+        let (tell, metrics) = (failed.clone(), shard.metrics.clone());
         let feed = async move {
             let mut pieces = partial::Pieces::of(&opened, packed);
             loop {
                 match pieces.next().await {
                     // The thread ends early if nobody wants more.
-                    Ok(Some(piece)) if give.send(piece.bytes().to_vec()).await.is_ok() => {}
+                    Ok(Some(piece)) if give.send(piece.bytes().to_vec()).await.is_ok() => {
+                        metrics.unpacked.fetch_add(piece.bytes().len() as u64, Relaxed);
+                    }
                     Ok(_) => return,
                     Err(error) => {
                         *tell.borrow_mut() = Some(error);
@@ -104,6 +107,13 @@ impl Unpacked {
             Some(Ok(piece)) => {
                 self.at += piece.len() as u64;
                 Ok(Some(piece))
+            }
+            Some(Err(error)) if error.kind() == io::ErrorKind::OutOfMemory => {
+                let what = "its zstd window exceeds 128 MiB: compress it with --long=27 or less";
+                Err(ArchiveError::Unsupported(what).into())
+            }
+            Some(Err(error)) if error.kind() == io::ErrorKind::ResourceBusy => {
+                Err(Failure::Overloaded("too many archives with wide zstd windows are unpacked").into())
             }
             Some(Err(error)) => {
                 tracing::debug!("an archive cannot be unpacked: {error}");

@@ -1,5 +1,6 @@
 //! Converts between the store's records and the values of the S3 API.
 
+use weir_origin::OriginPart;
 use weir_s3::attrs::{ContentHeaders, ObjectAttrs, ObjectView};
 use weir_s3::conditions::{EtagMatch, WriteConditions};
 use weir_s3::flexible::{ChecksumType, FlexibleKind, StoredChecksum, parts_from_text};
@@ -20,6 +21,8 @@ pub(crate) struct Facts {
     pub(crate) tags: Tags,
     pub(crate) checksums: Vec<StoredChecksum>,
     pub(crate) part_sizes: Vec<u64>,
+    /// The part that the request names, if only the origin knows the parts.
+    pub(crate) part_at_origin: Option<OriginPart>,
     /// One checksum for each part, or none at all.
     part_checksums: Vec<StoredChecksum>,
     version: Option<String>,
@@ -48,6 +51,7 @@ impl Facts {
                 .unwrap_or_default(),
             checksums,
             part_sizes,
+            part_at_origin: None,
             part_checksums,
             version: record.remote.as_ref().and_then(|r| r.version.clone()),
             storage_class: storage_class(record).map(str::to_owned),
@@ -63,7 +67,7 @@ impl Facts {
             tags: self.tags.len(),
             checksums: &self.checksums,
             checksum_type: None,
-            parts: self.part_sizes.len() as u32,
+            parts: self.part_at_origin.as_ref().map_or(self.part_sizes.len() as u32, |part| part.count),
             version: self.version.as_deref(),
             storage_class: self.storage_class(),
         }

@@ -12,7 +12,7 @@ mod through;
 mod write;
 
 use weir_ais::Pipeline;
-use weir_auth::{BodyRule, ChunkSigner, Denied, Grant, Permit};
+use weir_auth::{BodyRule, ChunkSigner, Grant, Permit};
 use weir_conn::{Conn, ConnError};
 use weir_s3::body::{BodyPlan, Framing};
 use weir_s3::chunked::{ChunkVerifier, ChunkedBody, Unverified};
@@ -294,7 +294,7 @@ impl<'h> S3<'_, 'h> {
             None => None,
         };
         if conditions.names_etag() || upload.as_ref().and_then(parts_at_first).is_some() {
-            return Err(errors::denied(&Denied::Forbidden(Access::HEAD_OBJECT)).into());
+            return Err(errors::denied(&self.grant.denial(Access::HEAD_OBJECT)).into());
         }
         Ok(())
     }

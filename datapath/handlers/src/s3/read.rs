@@ -2,6 +2,7 @@
 
 use weir_conn::Conn;
 use weir_http::{BodyLength, FieldLines};
+use weir_origin::OriginPart;
 use weir_s3::attributes::AttributesView;
 use weir_s3::conditions::ReadConditions;
 use weir_s3::op::{Absent, GetAttributes, GetObject};
@@ -17,7 +18,7 @@ use weir_shard::object::place::Place;
 use weir_shard::object::{cold, get, through};
 use weir_shard::{Failure, Op};
 use weir_store::Record;
-use weir_types::ByteRange;
+use weir_types::{ByteRange, RangeSpec};
 
 use super::errors::Refusal;
 use super::facts::Facts;
@@ -42,13 +43,18 @@ impl S3<'_, '_> {
         get: &GetObject,
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
+        let mut part = None;
         if place.bucket.is_remote() && may_send_nothing(get) {
             // Boxed: otherwise each connection would hold the state of this future.
-            Box::pin(self.refuse_by_metadata(place, get)).await?;
+            part = Box::pin(self.refuse_by_metadata(place, get)).await?;
         }
-        let readable = get::open(shard, place, get.range).await?;
+        let of_part = |part: &OriginPart| {
+            RangeSpec::From(part.range.start, Some(part.range.start + part.range.len - 1))
+        };
+        let readable = get::open(shard, place, part.as_deref().map(of_part).or(get.range)).await?;
         let op = if readable.is_warm() { Op::Get } else { Op::ColdGet };
         let mut facts = Facts::of(&readable.record);
+        facts.part_at_origin = part.map(|part| *part);
         if let Some(opened) = readable.opened().filter(|_| get.part.is_some()) {
             facts.part_sizes = Box::pin(opened.object.parts()).await?;
         }
@@ -76,14 +82,46 @@ impl S3<'_, '_> {
     }
 
     /// Refuses a read of a remote object by its metadata alone, before any of its bytes are downloaded.
-    async fn refuse_by_metadata(&self, place: &Place, get: &GetObject) -> Result<(), Refusal> {
-        if matches!(latest::cached(self.request.shard, place).await?, Cached::Whole(_)) {
-            return Ok(());
+    /// Returns the part that the request names, if only the origin knows it.
+    async fn refuse_by_metadata(
+        &self,
+        place: &Place,
+        get: &GetObject,
+    ) -> Result<Option<Box<OriginPart>>, Refusal> {
+        let is_whole = matches!(latest::cached(self.request.shard, place).await?, Cached::Whole(_));
+        if is_whole && get.part.is_none() {
+            return Ok(None);
         }
         let record = self.record(place).await?;
-        let facts = Facts::of(&record);
+        let mut facts = Facts::of(&record);
+        self.read_parts(place, get, &record, &mut facts).await?;
         get.conditions.check(&facts.etag, facts.mtime_ns)?;
-        select(get, &facts, record.size).map(drop)
+        select(get, &facts, record.size)?;
+        Ok(facts.part_at_origin.map(Box::new))
+    }
+
+    /// Adds what is known about the part that a request names, beyond the record.
+    async fn read_parts(
+        &self,
+        place: &Place,
+        get: &GetObject,
+        record: &Record,
+        facts: &mut Facts,
+    ) -> Result<(), Refusal> {
+        let Some(number) = get.part else { return Ok(()) };
+        self.read_part_sizes(place, record, facts).await?;
+        // The ETag of an object in parts ends with their number.
+        let count = facts.etag.rsplit_once('-').and_then(|(_, count)| count.parse::<u32>().ok());
+        if place.bucket.is_remote()
+            && facts.part_sizes.is_empty()
+            && count.is_some_and(|count| number <= count)
+        {
+            let part = Box::pin(cold::part(self.request.shard, place, number)).await;
+            // Without an answer about this version, the whole object is its first and only part.
+            let part = if number == 1 { part.unwrap_or_default() } else { part? };
+            facts.part_at_origin = part.filter(|part| part.etag == facts.etag);
+        }
+        Ok(())
     }
 
     pub(super) async fn head(
@@ -94,9 +132,7 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let record = self.record(place).await?;
         let mut facts = Facts::of(&record);
-        if get.part.is_some() {
-            self.read_part_sizes(place, &record, &mut facts).await?;
-        }
+        self.read_parts(place, get, &record, &mut facts).await?;
         get.conditions.check(&facts.etag, facts.mtime_ns)?;
         let selection = select(get, &facts, record.size)?;
         conn.send_two(&self.object_head(get, &facts, &record, &selection), &[]).await?;
@@ -230,6 +266,12 @@ fn may_send_nothing(get: &GetObject) -> bool {
 }
 
 fn select(get: &GetObject, facts: &Facts, size: u64) -> Result<Selection, Refusal> {
+    if let Some(OriginPart { range, etag, .. }) = &facts.part_at_origin {
+        if *etag != facts.etag || range.start + range.len > size {
+            return Err(Failure::Overloaded("the object was changed meanwhile").into());
+        }
+        return Ok(Selection { range: *range, partial: true, whole: false });
+    }
     if let Some(number) = get.part {
         let range = weir_s3::multipart::part_range(number, &facts.part_sizes, size)?;
         let whole = facts.part_sizes.is_empty() || facts.part_checksum(number).is_some();

@@ -105,3 +105,13 @@ impl Body {
         })
     }
 }
+
+/// Reads a body of unknown length to its end, and returns that length.
+pub(crate) async fn count_bytes(mut body: Incoming, stall_max: Duration) -> Result<u64, String> {
+    let mut bytes = 0;
+    let stalled = |_| format!("no byte within {stall_max:?}");
+    while let Some(frame) = tokio::time::timeout(stall_max, body.frame()).await.map_err(stalled)? {
+        bytes += frame.map_err(|error| chain(&error))?.data_ref().map_or(0, Bytes::len) as u64;
+    }
+    Ok(bytes)
+}

@@ -16,8 +16,8 @@ use http::{Request, Response, Uri, header};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
+use weir_trust::Trust;
 use weir_types::Reach;
 use weir_types::limits::IO_BUFFER_BYTES;
 
@@ -46,7 +46,7 @@ impl Pool {
     /// A new pool. Without a `reach` it contacts every address, those of metadata services too. Without `tls` it trusts
     /// no certificate, and works even if the system has no root certificates.
     pub(crate) fn new(config: &OriginsConfig, reach: Option<Reach>, tls: bool) -> io::Result<Self> {
-        let roots = if tls { authorities(&config.environment)? } else { RootCertStore::empty() };
+        let roots = if tls { authorities(&config.environment)? } else { Trust::of(Vec::new()) };
         let proxies = Arc::new(Proxies::of(&config.environment));
         let (connector, threads) =
             (Connector::new(config, reach, proxies.clone(), roots), config.sizes.origin_threads.max(1));
@@ -102,10 +102,9 @@ fn allows(reach: Option<Reach>, address: IpAddr) -> bool {
 }
 
 /// The authorities of the host, and those in `AWS_CA_BUNDLE`.
-fn authorities(environment: &Environment) -> io::Result<RootCertStore> {
+fn authorities(environment: &Environment) -> io::Result<Trust> {
     let native = rustls_native_certs::load_native_certs();
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(native.certs.into_iter().chain(bundle(environment).unwrap_or_default()));
+    let roots = Trust::of([native.certs, bundle(environment).unwrap_or_default()].concat());
     if roots.is_empty() {
         let causes: String = native.errors.iter().map(|error| format!(" ({error})")).collect();
         let advice = "install its root certificates, or name a PEM file in SSL_CERT_FILE";

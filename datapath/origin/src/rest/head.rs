@@ -78,7 +78,7 @@ pub(crate) fn wanted<B>(
 }
 
 /// Parses `bytes a-b/size` and checks that it is consistent. The size may be `*`, that is, unknown.
-fn content_range(head: &HeaderMap) -> Option<(ByteRange, Option<u64>)> {
+pub(crate) fn content_range(head: &HeaderMap) -> Option<(ByteRange, Option<u64>)> {
     let value = text(head, header::CONTENT_RANGE.as_str())?;
     let (range, size) = value.strip_prefix("bytes ")?.split_once('/')?;
     let (first, last) = range.split_once('-')?;

@@ -19,10 +19,12 @@ mod tree;
 mod words;
 
 pub(crate) use crate::download::Opened;
-pub(crate) use body::Body;
+pub(crate) use body::{Body, count_bytes};
 pub(crate) use client::{Asked, Built, Web, chain};
 pub(crate) use connections::{Pool, Unanswered, ignored_variables};
-pub(crate) use head::{Wanted, content, for_bytes, modified, plain_etag, range_header, size, text, wanted};
+pub(crate) use head::{
+    Wanted, content, content_range, for_bytes, modified, plain_etag, range_header, size, text, wanted,
+};
 pub(crate) use origins::Client;
 pub(crate) use outgoing::{Outgoing, Source};
 pub(crate) use redirect::Hops;

@@ -44,10 +44,7 @@ impl Temporary {
 fn after(head: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = |name| head.get(name).and_then(|value: &http::HeaderValue| value.to_str().ok()).map(str::trim);
     if let Some(value) = text(header::RETRY_AFTER.as_str()) {
-        return match value.parse() {
-            Ok(seconds) => Some(Duration::from_secs(seconds)),
-            Err(_) => Some(httpdate::parse_http_date(value).ok()?.duration_since(now).unwrap_or_default()),
-        };
+        return weir_http::retry_after(value, now);
     }
     let window = text("ratelimit")?.split(';').find_map(|part| part.trim().strip_prefix("t="))?;
     window.parse().ok().map(Duration::from_secs)

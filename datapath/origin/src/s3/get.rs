@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use http::{Method, Response};
+use http::header::TRANSFER_ENCODING;
+use http::{Method, Response, StatusCode};
 use hyper::body::Incoming;
 use weir_types::{ObjectName, RangeSpec};
 
@@ -11,7 +12,7 @@ use super::facts;
 use crate::backend::{Accepts, Object};
 use crate::download::{self, Opened, Opens};
 use crate::endpoint::{Endpoint, Site};
-use crate::rest::{About, Answer, range_header, size, wanted};
+use crate::rest::{About, Answer, count_bytes, range_header, size, wanted};
 use crate::{OriginError, OriginObject, OriginStream, RemoteBucket};
 
 impl Opens for (Arc<Client>, Arc<Endpoint>) {
@@ -127,6 +128,7 @@ impl Client {
     }
 
     /// The size of an object if neither GET nor HEAD states it. The answer to a range request contains the size.
+    /// A server that ignores the range sends the whole object, and its bytes are counted.
     async fn size_by_range(
         &self,
         endpoint: &Endpoint,
@@ -140,8 +142,20 @@ impl Client {
         match self.ask(endpoint, about, &ask).await {
             Ok(response) => {
                 same(about, expected, etag(&response))?;
-                let none = || about.protocol("Content-Length or Content-Range", "an answer without a size");
-                size(&response).ok_or_else(none)
+                match size(&response) {
+                    Some(size) => Ok(size),
+                    // Only a chunked body shows whether it is complete.
+                    None if response.status() == StatusCode::OK
+                        && response.headers().contains_key(TRANSFER_ENCODING) =>
+                    {
+                        let counted =
+                            count_bytes(response.into_body(), self.core.shared.config.stall_max).await;
+                        counted.map_err(|got| about.protocol("a whole body", got))
+                    }
+                    None => {
+                        Err(about.protocol("Content-Length or Content-Range", "an answer without a size"))
+                    }
+                }
             }
             // An empty object has no first byte, so the range is refused.
             Err(OriginError::Range { size: 0, .. }) => Ok(0),

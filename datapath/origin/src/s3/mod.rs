@@ -7,6 +7,7 @@ mod delete;
 mod facts;
 mod get;
 mod list;
+mod parts;
 mod put;
 mod route;
 mod settings;

@@ -109,6 +109,15 @@ pub async fn tags(shard: &Shard, place: &Place) -> Result<Vec<(String, String)>,
     }
 }
 
+/// Where a part of the object lies, as its origin tells.
+pub async fn part(
+    shard: &Shard,
+    place: &Place,
+    number: u32,
+) -> Result<Option<weir_origin::OriginPart>, Failure> {
+    Ok(origins(shard, place)?.part(&remote_bucket(place), &place.name, number).await?)
+}
+
 /// Replaces the object's tags at its origin.
 pub async fn set_tags(shard: &Shard, place: &Place, tags: &Tags) -> Result<(), Failure> {
     let tags = tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();

@@ -1,7 +1,7 @@
 //! Reads the directory of a zip archive.
 
 use super::{CENTRAL, DEFLATED, END, END_64, END_64_LOCATOR, EXTRA_64, IN_EXTRA, IN_EXTRA_16, LOCAL, STORED};
-use crate::{ArchiveError, Entry, Index, Kind, Unreadable};
+use crate::{ArchiveError, Entry, Index, Kind, Unreadable, text};
 
 /// Bytes that [`Directory::locate`] needs from the end of an archive. They cover the end record with the longest
 /// possible comment, and the zip64 end record and locator before it.
@@ -10,6 +10,8 @@ pub const TAIL_BYTES_MAX: u64 = 22 + 65_535 + 20 + 56;
 pub const LOCAL_HEADER_BYTES: usize = 30;
 /// Size of a member's entry in the directory without name, extra fields and comment.
 const CENTRAL_BYTES: usize = 46;
+/// ID of the extra field with a version, a checksum and the name in UTF-8.
+const EXTRA_UNICODE_NAME: u16 = 0x7075;
 /// Flag of an encrypted member.
 const ENCRYPTED: u16 = 1;
 /// The systems whose archives have a Unix mode for each member: Unix and macOS.
@@ -129,7 +131,8 @@ impl DirectoryReader {
         }
         let (name, rest) = bytes.get(CENTRAL_BYTES..).unwrap_or_default().split_at(name);
         let extra = rest.get(..extra).unwrap_or_default();
-        let entry = entry_of(fields, name, extra).ok_or_else(|| self.damaged("an entry lacks its sizes"))?;
+        let name = text::of_zip(unicode_name(name, extra).unwrap_or(name));
+        let entry = entry_of(fields, &name, extra).ok_or_else(|| self.damaged("an entry lacks its sizes"))?;
         let header = entry.header.checked_add(self.directory.before);
         let within = header.and_then(|header| header.checked_add(entry.packed));
         if within.is_none_or(|end| end > self.directory.offset) {
@@ -147,7 +150,7 @@ impl DirectoryReader {
 
 fn entry_of<'b>(fields: Fields<'b>, name: &'b [u8], extra: &'b [u8]) -> Option<Entry<'b>> {
     let (flags, method) = (fields.u16(8)?, fields.u16(10)?);
-    let large = numbers_of_64_bits(extra);
+    let large = extra_field(extra, EXTRA_64);
     let mut taken = 0;
     // The extra field has the numbers that do not fit into 32 bits, in the order in which they are read below.
     let mut number = |at: usize| {
@@ -172,13 +175,21 @@ fn entry_of<'b>(fields: Fields<'b>, name: &'b [u8], extra: &'b [u8]) -> Option<E
     Some(Entry { name, kind, header, data: header, size, packed, crc32c: None })
 }
 
-/// The content of the extra field with numbers of 64 bits.
-fn numbers_of_64_bits(mut extra: &[u8]) -> Option<Fields<'_>> {
+/// The name in UTF-8 that Info-ZIP and WinZip add to a name in the host's code page. Its checksum of that name shows
+/// whether another program has renamed the member since.
+fn unicode_name<'b>(name: &[u8], extra: &'b [u8]) -> Option<&'b [u8]> {
+    let field = extra_field(extra, EXTRA_UNICODE_NAME)?;
+    let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, name);
+    field.0.get(5..).filter(|name| !name.is_empty() && field.u32(1).map(u64::from) == Some(sum))
+}
+
+/// The content of an extra field.
+fn extra_field(mut extra: &[u8], wanted: u16) -> Option<Fields<'_>> {
     loop {
         let fields = Fields(extra);
         let (id, length) = (fields.u16(0)?, usize::from(fields.u16(2)?));
         let content = extra.get(4..4 + length)?;
-        if id == EXTRA_64 && length != usize::from(IN_EXTRA_16) {
+        if id == wanted && length != usize::from(IN_EXTRA_16) {
             return Some(Fields(content));
         }
         extra = extra.get(4 + length..)?;

@@ -117,7 +117,13 @@ impl Extraction<'_> {
             return Ok(Vec::new());
         }
         let mut unpacked = None;
-        if format.codec().is_some() {
+        let mut listing = None;
+        if format.codec().is_none() {
+            // Members without an offset show that the shard is compressed, although its name does not.
+            let is_direct = |member: &Member| format == Format::Zip || member.position != Position::ByName;
+            listing = Some(self.members(&name, &source).await?).filter(|of| of.members.iter().all(is_direct));
+        }
+        if listing.is_none() {
             let kind = if format.records().is_some() { "tfrecord" } else { "tar" };
             let digest = hrw::digest(name.as_str().as_bytes());
             let path = format!("shards/{digest:016x}-{}.{kind}", work.attempt.number);
@@ -126,7 +132,10 @@ impl Extraction<'_> {
             source.object = object_name(copy.clone()).map_err(|error| Stop::Failed(error.to_string()))?;
             unpacked = Some(copy);
         }
-        let Listing { version, members, unreadable, large: _large } = self.members(&name, &source).await?;
+        let Listing { version, members, unreadable, large: _large } = match listing {
+            Some(listing) => listing,
+            None => self.members(&name, &source).await?,
+        };
         work.leave_out(SortGap::Unreadable, &unreadable)?;
         let shard = InputShard { name: name.to_string(), unpacked, version: version.unwrap_or_default() };
         let (shard, are_records) = (Arc::new(shard), format.records().is_some());
@@ -134,7 +143,10 @@ impl Extraction<'_> {
             let shard = shard.clone();
             move || if are_records { records(&shard, members) } else { group(&shard, members) }
         });
-        let Grouped { samples, duplicates } = grouped.await?;
+        let Grouped { samples, duplicates, of_systems } = grouped.await?;
+        super::first_of(&of_systems)
+            .into_iter()
+            .for_each(|first| work.live.warn(format!("left out {first}")));
         work.note_duplicates(&duplicates, are_records)?;
         let bytes: u64 = samples.iter().map(Sample::bytes).sum();
         work.live.change(|report| {

@@ -136,11 +136,12 @@ async fn planner(work: &Work<'_>, reports: &[SortReport]) -> Result<Planner, Sto
         return Ok(Planner::new(names, output_extension, Cut::AtMost(*shard_bytes)));
     }
     let names = OutputNames::parse(output).map_err(failed)?;
-    let bytes = match (shard_bytes, names.count()) {
-        (0, Some(count)) => reports.iter().map(|report| report.bytes).sum::<u64>().div_ceil(count.max(1)),
-        (bytes, _) => *bytes,
+    let sum = |of: fn(&SortReport) -> u64| reports.iter().map(of).sum();
+    let cut = match (shard_bytes, names.count()) {
+        (0, Some(shards)) => Cut::Among { shards, samples: sum(|of| of.samples), bytes: sum(|of| of.bytes) },
+        (bytes, _) => Cut::AtLeast((*bytes).max(1)),
     };
-    Ok(Planner::new([names], output_extension, Cut::AtLeast(bytes.max(1))))
+    Ok(Planner::new([names], output_extension, cut))
 }
 
 /// Writes the plan. Also returns the samples whose names occur twice in a new shard.

@@ -88,7 +88,9 @@ impl RaftNode {
             },
             Ok(Err(ControlError::Refused(refused))) => Proposed::Refused(refused),
             Ok(Err(e)) => Proposed::Unknown(e.to_string()),
-            Err(_) => Proposed::Unknown("no majority agreed in time".into()),
+            Err(_) => {
+                Proposed::Unknown("no majority agreed in time; the change may still take effect".into())
+            }
         }
     }
 

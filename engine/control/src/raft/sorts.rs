@@ -20,7 +20,9 @@ pub(super) fn begin(view: &mut ClusterView, sort: &mut SortOrder, now_ns: u64) -
     if present.is_some() && !sort.dry_run {
         view.bmd.takes_objects(&sort.to)?;
     }
-    let work = BucketProps::inherit(&view.config, &sort.work);
+    let mut work = BucketProps::inherit(&view.config, &sort.work);
+    // A sort that loses a target begins again, so replicas of its files would serve nobody.
+    work.ec.enabled = false;
     let bmd = Arc::make_mut(&mut view.bmd);
     bmd.create(sort.work.clone(), work, now_ns)?;
     if present.is_none()

@@ -30,6 +30,9 @@ pub const SHORT_THREADS_MAX: usize = 32;
 pub const BATCH_SMALL_BYTES_MAX: u64 = 128 << 10;
 /// Largest item of a batch that is read ahead if it comes from a disk, in bytes. A larger one is read while it is sent.
 pub const BATCH_MEDIUM_BYTES_MAX: u64 = 1 << 20;
+/// Members that one pass over a compressed shard unpacks into memory for a batch, in bytes. All batches together hold
+/// at most [`batches_ahead_bytes`] of them.
+pub const BATCH_UNPACKED_BYTES_MAX: u64 = 32 << 20;
 /// Items of one batch that a node reads at a time.
 pub const fn batch_items_ahead(disks: usize) -> usize {
     if disks > 4 { 8 * disks } else { 32 }

@@ -27,7 +27,7 @@ pub(crate) fn at(now: u64) -> Arrival {
 }
 
 /// Why the request is not admitted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Refusal {
     Http(u16),
     Denied(Denied),

@@ -20,9 +20,13 @@ pub(crate) struct ListAsk {
     pub(crate) props: String,
     /// AIS's listing flags, one bit each.
     pub(crate) flags: u64,
+    /// A layout of Go for the times of the entries. Empty for the default.
+    pub(crate) time_format: &'static str,
 }
 
 impl ListAsk {
+    /// Archives are followed by their members.
+    pub(crate) const MEMBERS: u64 = 1 << 3;
     /// Only objects on the node's disks.
     pub(crate) const CACHED: u64 = 1;
     /// List directories instead of the objects below them.
@@ -31,6 +35,15 @@ impl ListAsk {
     pub(crate) const DIFF: u64 = 1 << 12;
     /// No directories.
     pub(crate) const NO_DIRS: u64 = 1 << 13;
+
+    /// Asks for names, sizes, and what [`Entry::modified`] needs.
+    pub(crate) fn with_times() -> Self {
+        Self {
+            props: "name,size,atime,custom".into(),
+            time_format: "2006-01-02T15:04:05.999999999Z07:00",
+            ..Self::default()
+        }
+    }
 }
 
 /// One line of a listing.
@@ -80,6 +93,15 @@ impl Entry {
     /// States that only Weir reports.
     const PARTIAL: u64 = 1 << 14;
     const UNKNOWN: u64 = 1 << 15;
+
+    /// The time of the last change, in a listing [with times](ListAsk::with_times). For a remote object it is the origin's.
+    pub(crate) fn modified(&self) -> Option<std::time::SystemTime> {
+        let at_origin =
+            self.custom.split_once("LastModified:").and_then(|(_, rest)| rest.split_inclusive("GMT").next());
+        let here =
+            || time::OffsetDateTime::parse(&self.atime, &time::format_description::well_known::Rfc3339).ok();
+        at_origin.and_then(|date| httpdate::parse_http_date(date).ok()).or_else(|| here().map(Into::into))
+    }
 
     fn read(value: &Value) -> Option<Self> {
         let text = |key: &str| value.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -197,6 +219,7 @@ impl Objects {
             "start_after": self.ask.start_after,
             "continuation_token": cursor.token,
             "flags": self.ask.flags.to_string(),
+            "time_format": self.ask.time_format,
             "pagesize": 0,
         });
         let body = json!({ "action": "list", "name": "", "value": message });

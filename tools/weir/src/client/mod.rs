@@ -12,12 +12,13 @@ mod tls;
 mod wire_tests;
 
 use std::io::{self, Read};
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::Duration;
 
+use rustls::ClientConfig;
 use serde_json::Value;
 use ureq::http::{Method, Request, Response, StatusCode};
-use ureq::tls::TlsConfig;
 use ureq::{Agent, Body, SendBody};
 
 pub(crate) use buckets::{Entry, ListAsk};
@@ -47,6 +48,7 @@ const ANSWER_BYTES_MAX: u64 = 64 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     agent: Agent,
+    tls: Arc<ClientConfig>,
     endpoint: String,
     token: Option<String>,
 }
@@ -68,8 +70,18 @@ impl Client {
     pub(crate) fn new(endpoint: &str, token: Option<String>) -> Result<Self, ToolError> {
         let endpoint = endpoint::read(endpoint)?;
         // Loading the host's CA certificates takes milliseconds, so it is done only for HTTPS.
-        let tls = if endpoint.starts_with("https:") { tls::config()? } else { TlsConfig::default() };
-        Ok(Self { agent: agent(ANSWER_MAX, tls), endpoint, token })
+        let tls = if endpoint.starts_with("https:") { tls::config()? } else { tls::none() };
+        Ok(Self { agent: agent(ANSWER_MAX, tls.clone()), tls, endpoint, token })
+    }
+
+    /// A client that trusts only the authority in this file, whatever the environment says.
+    pub(crate) fn trusting(
+        endpoint: &str,
+        token: String,
+        authority: &std::path::Path,
+    ) -> Result<Self, ToolError> {
+        let tls = tls::trusting(&authority.to_string_lossy())?;
+        Ok(Self { agent: agent(ANSWER_MAX, tls.clone()), tls, endpoint: endpoint.into(), token: Some(token) })
     }
 
     /// The node's URL.
@@ -219,18 +231,16 @@ fn retry_after(response: &Response<Body>, tries: u32) -> Duration {
 }
 
 /// Builds the HTTP client. `answer_max` is how long the head of an answer may take.
-fn agent(answer_max: Duration, tls: TlsConfig) -> Agent {
-    Agent::config_builder()
-        .tls_config(tls)
+fn agent(answer_max: Duration, tls: Arc<ClientConfig>) -> Agent {
+    let config = Agent::config_builder()
         .http_status_as_error(false)
         .max_redirects(0)
         .allow_non_standard_methods(true)
         .proxy(None)
         .max_idle_connections_per_host(64)
         .timeout_connect(Some(CONNECT_MAX.min(answer_max)))
-        .timeout_recv_response(Some(answer_max))
-        .build()
-        .new_agent()
+        .timeout_recv_response(Some(answer_max));
+    weir_trust::agent(config.build(), tls)
 }
 
 #[cfg(test)]

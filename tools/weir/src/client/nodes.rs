@@ -20,8 +20,8 @@ impl Client {
     }
 
     /// A copy of the client that waits at most `answer_max` for an answer.
-    fn waiting(&self, answer_max: Duration) -> Self {
-        Self { agent: agent(answer_max, self.agent.config().tls_config().clone()), ..self.clone() }
+    pub(crate) fn waiting(&self, answer_max: Duration) -> Self {
+        Self { agent: agent(answer_max, self.tls.clone()), ..self.clone() }
     }
 
     /// Whether the connected node can reach the node `id`. A refusal counts as an answer.
@@ -35,6 +35,6 @@ impl Client {
 
     /// Whether the connected node has a leader. Without one, its map may be out of date, and nothing can be changed.
     pub(crate) fn is_led(&self) -> bool {
-        !matches!(self.ready(), Err(ToolError::Refused { status: 503, .. }))
+        !matches!(self.ready(), Err(ToolError::Refused { status: 503, message }) if !message.contains("no target"))
     }
 }

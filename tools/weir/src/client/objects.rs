@@ -80,9 +80,26 @@ impl Facts {
 }
 
 impl Client {
+    /// Asks for an object. If there is none and the name is like `shard.tar/0.jpg`, asks for that member of the shard.
+    fn read(
+        &self,
+        method: Method,
+        uri: &ObjectUri,
+        headers: super::Headers<'_>,
+    ) -> Result<Response<Body>, ToolError> {
+        let answer = self.send(method.clone(), &uri.target(), headers, Payload::None);
+        match (answer, uri.target_as_member()) {
+            (Err(missing), Some(member)) if missing.is_missing_object() => {
+                let answer = self.send(method, &member, headers, Payload::None);
+                answer.map_err(|error| if error.is_absence() { missing } else { error })
+            }
+            (answer, _) => answer,
+        }
+    }
+
     /// An object's properties.
     pub(crate) fn head(&self, uri: &ObjectUri) -> Result<Facts, ToolError> {
-        let response = self.send(Method::HEAD, &uri.target(), &[], Payload::None)?;
+        let response = self.read(Method::HEAD, uri, &[])?;
         Ok(Facts::read(response.headers()))
     }
 
@@ -90,7 +107,7 @@ impl Client {
     /// arrived.
     pub(crate) fn open(&self, uri: &ObjectUri, range: Option<&str>) -> Result<Download, ToolError> {
         let headers: Vec<_> = range.map(|r| ("range", r.to_owned())).into_iter().collect();
-        let response = self.send(Method::GET, &uri.target(), &headers, Payload::None)?;
+        let response = self.read(Method::GET, uri, &headers)?;
         if range.is_some() && response.status() != 206 {
             let (what, got) = (uri.to_string(), response.status().to_string());
             return Err(ToolError::Protocol { what, expected: "206 to a range", got });

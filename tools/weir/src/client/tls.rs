@@ -1,11 +1,13 @@
 //! Certificates for nodes that speak HTTPS, from the variables that AIS's tools read.
 
 use std::env;
-use std::fs;
 use std::sync::Arc;
 
-use rustls::crypto::ring;
-use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
+use rustls::CertificateError::{Expired, ExpiredContext, NotValidForName, NotValidForNameContext};
+use rustls::ClientConfig;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use weir_trust::Trust;
 
 use crate::error::ToolError;
 
@@ -19,51 +21,58 @@ const CERTIFICATE: &str = "AIS_CRT";
 const KEY: &str = "AIS_CRT_KEY";
 
 /// Reads the files that the variables name.
-pub(super) fn config() -> Result<TlsConfig, ToolError> {
+pub(super) fn config() -> Result<Arc<ClientConfig>, ToolError> {
     let skip = variable(SKIP_VERIFY).unwrap_or_default();
     let disable = match skip.to_ascii_lowercase().as_str() {
         "true" | "yes" | "1" => true,
         "" | "false" | "no" | "0" => false,
         _ => return Err(ToolError::Usage(format!("{SKIP_VERIFY}={skip:?}: expected true or false"))),
     };
-    let roots = match variable(AUTHORITIES) {
-        _ if disable => Vec::new(),
-        Some(path) => read(AUTHORITIES, &path)?.0,
-        None => {
-            let found = rustls_native_certs::load_native_certs().certs;
-            found.iter().map(|certificate| Certificate::from_der(certificate).to_owned()).collect()
-        }
+    let trust = match variable(AUTHORITIES) {
+        _ if disable => Trust::everyone(),
+        Some(path) => Trust::of(read(AUTHORITIES, &path)?),
+        None => Trust::of(rustls_native_certs::load_native_certs().certs),
     };
-    let own = match (variable(CERTIFICATE), variable(KEY)) {
-        (None, None) => None,
-        (Some(certificate), Some(key)) => {
-            let (chain, _) = read(CERTIFICATE, &certificate)?;
-            let (_, found) = read_all(KEY, &key)?;
-            let found = found.ok_or_else(|| unfit(KEY, &key, "expected a private key in PEM"))?;
-            Some(ClientCert::new_with_certs(&chain, found))
+    let config = match (variable(CERTIFICATE), variable(KEY)) {
+        (None, None) => trust.client().with_no_client_auth(),
+        (Some(certificate), Some(path)) => {
+            let chain = read(CERTIFICATE, &certificate)?;
+            let key = PrivateKeyDer::from_pem_slice(&content(KEY, &path)?);
+            let key = key.map_err(|_| unfit(KEY, &path, "expected a private key in PEM"))?;
+            trust.client().with_client_auth_cert(chain, key).map_err(|e| unfit(KEY, &path, &e.to_string()))?
         }
         _ => {
             return Err(ToolError::Usage(format!("one of {CERTIFICATE} and {KEY}: expected both or none")));
         }
     };
-    Ok(TlsConfig::builder()
-        .disable_verification(disable)
-        .root_certs(RootCerts::from(roots))
-        .client_cert(own)
-        .unversioned_rustls_crypto_provider(Arc::new(ring::default_provider()))
-        .build())
+    Ok(Arc::new(config))
+}
+
+/// The settings that trust only the certificates in one file.
+pub(super) fn trusting(path: &str) -> Result<Arc<ClientConfig>, ToolError> {
+    Ok(Arc::new(Trust::of(read("authority", path)?).client().with_no_client_auth()))
+}
+
+/// The settings for a node that speaks plain HTTP: no certificate is trusted.
+pub(super) fn none() -> Arc<ClientConfig> {
+    Arc::new(Trust::of(Vec::new()).client().with_no_client_auth())
 }
 
 /// Says what to do about a failed handshake.
 pub(super) fn explained(error: &ureq::Error) -> String {
     let of_tls = match error {
-        ureq::Error::Rustls(error) => Some(error),
         ureq::Error::Io(error) => error.get_ref().and_then(|inner| inner.downcast_ref()),
         _ => None,
     };
     let advice = match of_tls {
+        Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
+            "call the node by a name or an address that its certificate has in subjectAltName"
+        }
+        Some(rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. })) => {
+            "give the node a new certificate"
+        }
         Some(rustls::Error::InvalidCertificate(_)) => {
-            "name the authority that signed the node's certificate in AIS_CLIENT_CA"
+            "name the node's certificate, or the authority that signed it, in AIS_CLIENT_CA"
         }
         Some(rustls::Error::InvalidMessage(_)) => {
             "does the node speak plain HTTP? Then its URL begins with http://"
@@ -80,28 +89,15 @@ fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-type Found = (Vec<Certificate<'static>>, Option<PrivateKey<'static>>);
-
-/// The certificates and the key of a PEM file. There must be a certificate.
-fn read(variable: &str, path: &str) -> Result<Found, ToolError> {
-    let found = read_all(variable, path)?;
-    match found.0.is_empty() {
-        true => Err(unfit(variable, path, "expected certificates in PEM")),
-        false => Ok(found),
-    }
+/// The certificates of a PEM file. There must be one.
+fn read(variable: &str, path: &str) -> Result<Vec<CertificateDer<'static>>, ToolError> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&content(variable, path)?).collect();
+    let found = found.ok().filter(|found| !found.is_empty());
+    found.ok_or_else(|| unfit(variable, path, "expected certificates in PEM"))
 }
 
-fn read_all(variable: &str, path: &str) -> Result<Found, ToolError> {
-    let text = fs::read(path).map_err(|error| unfit(variable, path, &error.to_string()))?;
-    let mut found = (Vec::new(), None);
-    for item in parse_pem(&text) {
-        match item.map_err(|error| unfit(variable, path, &error.to_string()))? {
-            PemItem::Certificate(certificate) => found.0.push(certificate),
-            PemItem::PrivateKey(key) => found.1 = Some(key),
-            _ => {}
-        }
-    }
-    Ok(found)
+fn content(variable: &str, path: &str) -> Result<Vec<u8>, ToolError> {
+    std::fs::read(path).map_err(|error| unfit(variable, path, &error.to_string()))
 }
 
 fn unfit(variable: &str, path: &str, why: &str) -> ToolError {

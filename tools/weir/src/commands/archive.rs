@@ -17,7 +17,7 @@ use crate::uri::{ObjectUri, Uri, bucket_target};
 #[command(override_usage = "weir archive [OPTIONS] <URI>... <ARCHIVE>")]
 pub(crate) struct ArchiveArgs {
     /// Objects of one bucket, or many by a template as in ais://data/{000..999}.jpg, or with -r a prefix. The last one
-    /// is the archive. Its extension tells the format: .tar, .tgz, .tar.gz, .tar.lz4 or .zip
+    /// is the archive. Its extension tells the format: .tar, .tgz, .tar.gz, .tar.lz4, .tar.zst or .zip
     #[arg(required = true, num_args = 2.., value_name = "URI", add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
     /// Take all objects with this prefix

@@ -88,6 +88,13 @@ fn listed(context: &Context, path: &str) -> Result<Vec<Value>, ToolError> {
 pub(crate) fn quota(context: &Context, command: QuotaCommand) -> Result<(), ToolError> {
     match command {
         QuotaCommand::Set(QuotaArgs { bucket, bytes, objects }) => {
+            if bucket.0.is_remote() {
+                let text = format!(
+                    "quotas are for ais:// buckets; `weir cache set {} --budget SIZE` limits a cache",
+                    bucket.0
+                );
+                return Err(ToolError::Usage(text));
+            }
             let quota = json!({ "bucket": bucket.0.to_string(), "bytes": bytes, "objects": objects });
             put(context, "/v1/quotas", &quota)?;
             context.output.result(&quota, |out| writeln!(out, "{} has a quota", bucket.0))

@@ -149,6 +149,10 @@ pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), Tool
         }
         ClusterCommand::Remove(args) => {
             let value = json!({ "sid": args.node });
+            let question = "If this node is a target, each ais:// bucket without ec.enabled loses the objects that it has. Remove it?";
+            if args.lost && context.output.ask(question)? == Some(false) {
+                return Err(ToolError::Usage("nothing was removed".into()));
+            }
             match args.lost {
                 true => act(context, "rm-unsafe", &args.node, value, "is off the map"),
                 false => act(context, "decommission-node", &args.node, value, "leaves the cluster"),

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Component, Path, PathBuf};
 
 use clap::{Args, ValueHint};
 use clap_complete::engine::ArgValueCompleter;
 use weir_types::{Bucket, RangeSpec};
 
+use super::filter::Filter;
 use super::save::{is_stdout, save};
 use super::{Context, absent, parallel};
 use crate::client::ListAsk;
@@ -38,6 +40,8 @@ pub(crate) struct GetArgs {
     /// With -r: omit the URI's directories from the paths. This restores a directory that `put -r` has stored
     #[arg(long, requires = "recursive")]
     strip_prefix: bool,
+    #[command(flatten)]
+    filter: Filter,
     /// Bytes of one object: 0-99, 100-, or -100 for the last ones
     #[arg(long, value_name = "RANGE", value_parser = range, allow_hyphen_values = true)]
     range: Option<String>,
@@ -57,6 +61,7 @@ struct Plan {
 
 pub(crate) fn run(context: &Context, mut args: GetArgs) -> Result<(), ToolError> {
     let (uris, dest) = arguments(&mut args)?;
+    args.filter.expect_recursive(args.recursive)?;
     if let Some(uri) = uris.iter().find(|uri| uri.name.is_empty() && !args.recursive) {
         return Err(ToolError::Usage(format!(
             "{} is a bucket: name an object, or add -r to read all",
@@ -145,7 +150,7 @@ fn many(context: &Context, args: &GetArgs, uris: &[Uri], dir: &Path) -> Result<p
     let mut plan = Plan::default();
     for uri in uris {
         if args.recursive {
-            plan.prefix(context, uri, args.strip_prefix)?;
+            plan.prefix(context, uri, args)?;
         } else if template::is_template(&uri.name) {
             template::expand(&uri.name)?.iter().try_for_each(|name| plan.add(&uri.bucket, name, name))?;
         } else {
@@ -155,11 +160,17 @@ fn many(context: &Context, args: &GetArgs, uris: &[Uri], dir: &Path) -> Result<p
     if uris.len() > 1 {
         plan.check()?;
     }
+    // Nothing can be below a device, so all objects go into it: /dev/null discards them.
+    let is_device = dir.metadata().is_ok_and(|meta| meta.file_type().is_char_device());
     let progress = Progress::start("get", plan.bytes, context.progress);
     let failed = plan.failed.into_iter().map(Err);
     let items = failed.chain(plan.objects.into_iter().map(Ok)).map(Ok);
     let total = parallel::run(args.jobs, items, |item| {
         let (object, place) = item?;
+        if is_device {
+            let download = context.client.open(&object, None)?;
+            return save(dir, |file| download.copy(file, true, &progress));
+        }
         let path = dir.join(place);
         // S3 clients mark an empty directory with an object whose name ends with a slash.
         if object.name.as_str().ends_with('/') {
@@ -187,19 +198,21 @@ impl Plan {
     }
 
     /// Adds all objects whose names begin with the URI's prefix.
-    fn prefix(&mut self, context: &Context, uri: &Uri, strip: bool) -> Result<(), ToolError> {
+    fn prefix(&mut self, context: &Context, uri: &Uri, args: &GetArgs) -> Result<(), ToolError> {
         let ask = ListAsk {
             prefix: uri.name.clone(),
             props: "name,size".into(),
             flags: ListAsk::NO_DIRS,
             ..ListAsk::default()
         };
-        let directories = if strip { uri.name.rfind('/').map_or(0, |slash| slash + 1) } else { 0 };
         let mut is_empty = true;
         for entry in context.client.objects(&uri.bucket, ask) {
             let entry = entry?;
             is_empty = false;
-            let local = entry.name.get(directories..).unwrap_or_default();
+            if !args.filter.takes(uri.relative(&entry.name)) {
+                continue;
+            }
+            let local = if args.strip_prefix { uri.relative(&entry.name) } else { &entry.name };
             match entry.name.strip_suffix('/').filter(|_| entry.size == 0) {
                 // Skip the marker object of the directory that is being read.
                 Some(_) if local.is_empty() => continue,
@@ -240,7 +253,7 @@ fn object(bucket: &Bucket, name: &str) -> Result<ObjectUri, ToolError> {
 
 /// The path of an object below `dir`. Object names are untrusted, so this refuses any that could lead out of the
 /// directory.
-fn below(dir: &Path, name: &str) -> Result<PathBuf, ToolError> {
+pub(super) fn below(dir: &Path, name: &str) -> Result<PathBuf, ToolError> {
     let path = Path::new(name);
     let plain = path.components().all(|c| matches!(c, Component::Normal(_)));
     let same =

@@ -7,6 +7,7 @@ use clap_complete::engine::ArgValueCompleter;
 use weir_types::Provider;
 
 use super::Context;
+use super::filter::Filter;
 use crate::client::{Entry, ListAsk};
 use crate::complete;
 use crate::error::ToolError;
@@ -43,6 +44,14 @@ pub(crate) struct LsArgs {
     /// shows them as a table in this order. A pipe gets lines: size, name, then the others in the order of this help
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = property)]
     props: Vec<Shown>,
+    /// Begin each line with the time of the last change, in UTC
+    #[arg(long, short, conflicts_with_all = ["props", "diff"])]
+    long: bool,
+    /// Follow each archive with its members, which `weir get` reads by these names
+    #[arg(long)]
+    members: bool,
+    #[command(flatten)]
+    filter: Filter,
 }
 
 /// The properties that one word of `--props` selects.
@@ -105,17 +114,23 @@ pub(crate) fn run(context: &Context, args: LsArgs) -> Result<(), ToolError> {
     let Some(uri) = &args.uri else { return buckets(context, args.provider) };
     let flag = |set: bool, bit: u64| if set { bit } else { 0 };
     let props: Vec<Property> = args.props.iter().copied().flatten().copied().collect();
+    let shown = match args.long {
+        true => ListAsk::with_times(),
+        false => ListAsk { props: asked(&args.props, &props), ..ListAsk::default() },
+    };
     let ask = ListAsk {
         prefix: uri.name.clone(),
         start_after: args.start_after,
-        props: asked(&args.props, &props),
-        flags: flag(args.cached, ListAsk::CACHED)
+        flags: flag(args.members, ListAsk::MEMBERS)
+            | flag(args.cached, ListAsk::CACHED)
             | flag(args.no_recursion, ListAsk::NO_RECURSION)
             | flag(args.diff, ListAsk::DIFF | ListAsk::NO_DIRS),
+        ..shown
     };
     let mut lines = context.output.list();
     let differs = |entry: &Result<Entry, ToolError>| {
-        !args.diff || entry.as_ref().map_or(true, |entry| entry.changed || entry.gone)
+        let is_taken = |entry: &Entry| args.filter.takes(uri.relative(&entry.name));
+        entry.as_ref().map_or(true, |entry| is_taken(entry) && (!args.diff || entry.changed || entry.gone))
     };
     let entries = context.client.objects(&uri.bucket, ask).filter(differs);
     let entries = entries.take(args.limit.unwrap_or(usize::MAX));
@@ -125,7 +140,7 @@ pub(crate) fn run(context: &Context, args: LsArgs) -> Result<(), ToolError> {
     let remote = uri.bucket.is_remote();
     for entry in entries {
         let entry = entry.inspect_err(|_| drop(lines.flush()))?;
-        lines.entry(&entry, || line(&entry, remote))?;
+        lines.entry(&entry, || if args.long { long_line(&entry, remote) } else { line(&entry, remote) })?;
     }
     lines.end()
 }
@@ -169,6 +184,18 @@ fn line(entry: &Entry, remote: bool) -> String {
         }
     }
     line
+}
+
+/// Formats a line that begins with the time of the last change.
+fn long_line(entry: &Entry, remote: bool) -> String {
+    let text = |at: time::OffsetDateTime| {
+        format!("{} {:02}:{:02}:{:02}", at.date(), at.hour(), at.minute(), at.second())
+    };
+    let changed = entry.modified().map(|at| text(at.into())).unwrap_or_default();
+    format!(
+        "{changed:19}{}",
+        line(&Entry { atime: String::new(), custom: String::new(), ..entry.clone() }, remote)
+    )
 }
 
 /// Prints a table with one column for each property, in the requested order.

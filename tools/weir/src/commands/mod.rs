@@ -15,6 +15,7 @@ pub(crate) mod download;
 pub(crate) mod dsort;
 pub(crate) mod etl;
 pub(crate) mod evict;
+pub(crate) mod filter;
 pub(crate) mod get;
 pub(crate) mod head;
 pub(crate) mod job;
@@ -26,6 +27,7 @@ pub(crate) mod ls;
 pub(crate) mod mountpath;
 pub(crate) mod parallel;
 pub(crate) mod prefetch;
+pub(crate) mod presign;
 pub(crate) mod promote;
 pub(crate) mod put;
 pub(crate) mod remote;
@@ -37,6 +39,7 @@ pub(crate) mod scrub;
 pub(crate) mod settings;
 pub(crate) mod show;
 pub(crate) mod summary;
+pub(crate) mod sync;
 pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod user;
@@ -59,8 +62,8 @@ pub(crate) struct Context {
 impl Context {
     /// Takes each setting from the flags, or else from the environment, or else its default.
     pub(crate) fn new(common: &Common) -> Result<Self, ToolError> {
-        let endpoint = common.endpoint.clone().or_else(|| env(["WEIR_ENDPOINT", "AIS_ENDPOINT"]));
-        let token = common.token.clone().or_else(|| env(["WEIR_TOKEN", "AIS_AUTHN_TOKEN"]));
+        let endpoint = common.endpoint.clone().or_else(|| env(&["WEIR_ENDPOINT", "AIS_ENDPOINT"]));
+        let token = common.token.clone().or_else(|| env(&["WEIR_TOKEN", "AIS_AUTHN_TOKEN"]));
         Ok(Self {
             client: Client::new(endpoint.as_deref().unwrap_or(ENDPOINT_DEFAULT), token)?,
             output: Output { json: common.json },
@@ -86,6 +89,6 @@ fn absent(context: &Context, uri: &Uri, error: ToolError) -> ToolError {
     }
 }
 
-fn env(names: [&str; 2]) -> Option<String> {
-    names.into_iter().find_map(|name| std::env::var(name).ok().filter(|v| !v.is_empty()))
+fn env(names: &[&str]) -> Option<String> {
+    names.iter().find_map(|name| std::env::var(name).ok().filter(|v| !v.is_empty()))
 }

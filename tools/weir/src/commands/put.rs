@@ -8,6 +8,7 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
 use super::content::Content;
+use super::filter::Filter;
 use super::walk::{Found, Local, Walk};
 use super::{Context, parallel};
 use crate::complete;
@@ -38,6 +39,8 @@ pub(crate) struct PutArgs {
     /// With -r: skip symbolic links
     #[arg(long, requires = "recursive")]
     no_follow_symlinks: bool,
+    #[command(flatten)]
+    filter: Filter,
     /// Number of files to store in parallel
     #[arg(long, short, value_name = "N", default_value_t = 8)]
     jobs: usize,
@@ -47,6 +50,7 @@ pub(crate) struct PutArgs {
 type Plan = Vec<Result<Local, ToolError>>;
 
 pub(crate) fn run(context: &Context, mut args: PutArgs) -> Result<(), ToolError> {
+    args.filter.expect_recursive(args.recursive)?;
     let mut sources = vec![std::mem::take(&mut args.source), std::mem::take(&mut args.uri)];
     sources.append(&mut args.more);
     let uri = sources.pop().unwrap_or_default();
@@ -86,7 +90,7 @@ fn one(context: &Context, args: &PutArgs, source: &Path, uri: &Uri) -> Result<Pl
             source.display()
         )));
     }
-    let mut found = Walk::below(source, "", !args.no_follow_symlinks);
+    let mut found = Walk::below(source, "", !args.no_follow_symlinks, &args.filter);
     if found.files.is_empty() && found.failed.is_empty() {
         return Err(ToolError::Usage(format!("{} holds no files", source.display())));
     }
@@ -115,7 +119,7 @@ fn several(context: &Context, args: &PutArgs, sources: &[PathBuf], uri: &Uri) ->
                 plan.push(Ok(Local { path: source.clone(), name, bytes: meta.len() }));
             }
             Ok(_) if args.recursive => {
-                let found = Walk::below(source, &format!("{name}/"), !args.no_follow_symlinks);
+                let found = Walk::below(source, &format!("{name}/"), !args.no_follow_symlinks, &args.filter);
                 plan.extend(planned(context, found));
             }
             Ok(_) => {
@@ -198,20 +202,29 @@ fn store(context: &Context, args: &PutArgs, uri: &Uri, plan: Plan) -> Result<par
         all => format!("{} files", all.len()),
     };
     let progress = Progress::start(&title, bytes, context.progress);
-    let total = parallel::run(args.jobs, plan.into_iter().map(Ok), |file| {
-        let Local { path, name, .. } = file?;
-        let uri = ObjectUri::new(&uri.bucket, &name).map_err(ToolError::Usage)?;
-        let failed = |error| ToolError::File { path: path.clone(), error };
-        let content = match path == Path::new("-") {
-            true => Content::stream(Box::new(io::stdin())),
-            false => Content::open(&path),
-        };
-        let content = content.map_err(failed)?;
-        match context.client.put(&uri, &mut || content.reader(), content.size(), &progress) {
-            Err(ToolError::Source(error)) => Err(failed(error)),
-            stored => stored,
-        }
+    let total = parallel::run(args.jobs, plan.into_iter().map(Ok), |planned| {
+        let Local { path, name, .. } = planned?;
+        file(context, &path, &ObjectUri::new(&uri.bucket, &name).map_err(ToolError::Usage)?, &progress)
     });
     progress.end();
     total
+}
+
+/// Stores one file, or standard input for `-`. Returns its size.
+pub(super) fn file(
+    context: &Context,
+    path: &Path,
+    uri: &ObjectUri,
+    progress: &Progress,
+) -> Result<u64, ToolError> {
+    let failed = |error| ToolError::File { path: path.to_owned(), error };
+    let content = match path == Path::new("-") {
+        true => Content::stream(Box::new(io::stdin())),
+        false => Content::open(path),
+    };
+    let content = content.map_err(failed)?;
+    match context.client.put(uri, &mut || content.reader(), content.size(), progress) {
+        Err(ToolError::Source(error)) => Err(failed(error)),
+        stored => stored,
+    }
 }

@@ -55,6 +55,11 @@ impl FromStr for Single {
 }
 
 impl Rights {
+    /// The right to read one bucket, or all.
+    pub(crate) fn to_read(bucket: Option<&weir_types::Bucket>) -> Self {
+        Self { read: vec![Place(bucket.map_or("*".into(), ToString::to_string))], ..Self::default() }
+    }
+
     /// Whether no right is named.
     pub(crate) fn are_none(&self) -> bool {
         !self.admin && self.read.is_empty() && self.write.is_empty() && self.allow.is_empty()

@@ -55,6 +55,11 @@ pub(crate) fn run(context: &Context, args: SummaryArgs) -> Result<(), ToolError>
             rows
         }
     };
+    if !args.origin && rows.iter().any(|row| !row.name.starts_with("ais://")) {
+        context
+            .output
+            .note("of remote buckets only the cached objects are counted: --origin counts the others too");
+    }
     context.output.result(&rows.iter().map(Row::value).collect::<Vec<_>>(), |out| {
         if rows.is_empty() {
             return writeln!(out, "there is no bucket: `weir create ais://NAME` makes one");

@@ -84,6 +84,25 @@ fn revoke(context: &Context, args: RevokeArgs) -> Result<(), ToolError> {
         .result(&json!({ "revoked": tokens.len() }), |out| writeln!(out, "revoked {}", tokens.len()))
 }
 
+/// A token with all rights for some minutes, by the key in a node's directory.
+pub(crate) fn of_operator(dir: &std::path::Path) -> Result<String, ToolError> {
+    Ok(signed(&dir.join("token.key"), "operator", Access::ALL, 600)?.0)
+}
+
+/// A token that is signed by the key in this file, and the time at which it expires.
+fn signed(
+    path: &std::path::Path,
+    subject: &str,
+    access: Access,
+    seconds: u64,
+) -> Result<(String, u64), ToolError> {
+    let key = Secret::new(fs::read(path).map_err(ToolError::file(path))?.trim_ascii());
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_secs());
+    let token =
+        issue_token(&key, subject, access, seconds, now).map_err(|e| ToolError::Usage(e.to_string()))?;
+    Ok((token, now + seconds))
+}
+
 fn issue(output: Output, args: TokenArgs) -> Result<(), ToolError> {
     if !(1..=DAYS_MAX).contains(&args.days) {
         return Err(ToolError::Usage(format!("--days: expected 1 to {DAYS_MAX}, got {}", args.days)));
@@ -92,16 +111,12 @@ fn issue(output: Output, args: TokenArgs) -> Result<(), ToolError> {
         (Some(file), _) => file,
         (None, dir) => dir.unwrap_or_default().join("token.key"),
     };
-    let key = fs::read(&path).map_err(ToolError::file(&path))?;
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_secs());
     let seconds = u64::from(args.days) * 24 * 3600;
     let (subject, access) = match args.user {
         Some(user) => (user, Access(0)),
         None if args.read_only => (args.subject, Access::READ_ONLY),
         None => (args.subject, Access::ALL),
     };
-    let key = Secret::new(key.trim_ascii());
-    let token =
-        issue_token(&key, &subject, access, seconds, now).map_err(|e| ToolError::Usage(e.to_string()))?;
-    output.result(&json!({ "token": token, "expires": now + seconds }), |out| writeln!(out, "{token}"))
+    let (token, expires) = signed(&path, &subject, access, seconds)?;
+    output.result(&json!({ "token": token, "expires": expires }), |out| writeln!(out, "{token}"))
 }

@@ -29,12 +29,18 @@ pub(crate) struct TopArgs {
     /// Print the state once. This is the default without a terminal, and with --json
     #[arg(long)]
     once: bool,
+    /// Print a link to the live page. The key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY signs it, if there is one
+    #[arg(long)]
+    url: bool,
     /// Seconds between refreshes
     #[arg(long, short, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     interval: u64,
 }
 
 pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
+    if args.url {
+        return super::presign::live_page(context);
+    }
     if args.once || context.output.json || !io::stdout().is_terminal() {
         let live = look(context)?;
         return context.output.result(&live, |out| write!(out, "{}", text(&live, WIDTH)));

@@ -73,7 +73,7 @@ pub(crate) fn text<'v>(value: &'v Value, field: &str) -> &'v str {
     value.get(field).and_then(Value::as_str).unwrap_or_default()
 }
 
-fn target(name: &str) -> String {
+pub(crate) fn target(name: &str) -> String {
     format!("/v1/users/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))
 }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use weir_types::limits::OBJECT_NAME_BYTES_MAX;
 
+use super::filter::Filter;
 use crate::error::ToolError;
 use crate::output::printable;
 
@@ -43,7 +44,10 @@ impl Found {
 
 /// The state of one walk through a directory tree. It follows symbolic links if `follow` is set, and
 /// otherwise skips them.
-pub(crate) struct Walk {
+pub(crate) struct Walk<'f> {
+    filter: &'f Filter,
+    /// Bytes at the beginning of each name that the filter does not see.
+    prefix_bytes: usize,
     follow: bool,
     /// Device and inode of the directories from the first one down to the current one. A link that leads back to one of
     /// them would be followed without end.
@@ -51,10 +55,11 @@ pub(crate) struct Walk {
     found: Found,
 }
 
-impl Walk {
-    /// Everything below `dir`; names begin with `prefix`.
-    pub(crate) fn below(dir: &Path, prefix: &str, follow: bool) -> Found {
-        let mut walk = Self { follow, above: Vec::new(), found: Found::default() };
+impl<'f> Walk<'f> {
+    /// Everything below `dir` that `filter` takes; names begin with `prefix`.
+    pub(crate) fn below(dir: &Path, prefix: &str, follow: bool, filter: &'f Filter) -> Found {
+        let mut walk =
+            Self { filter, prefix_bytes: prefix.len(), follow, above: Vec::new(), found: Found::default() };
         match dir.metadata() {
             Ok(meta) => walk.directory(dir, &meta, prefix),
             Err(error) => walk.found.failed.push(ToolError::file(dir)(error)),
@@ -101,7 +106,14 @@ impl Walk {
         if is_link && !self.follow {
             return;
         }
-        let meta = match path.metadata() {
+        let (meta, relative) =
+            (path.metadata(), format!("{}{}", &prefix[self.prefix_bytes..], entry.file_name().display()));
+        let is_taken = match meta.as_ref().is_ok_and(Metadata::is_dir) {
+            true => !self.filter.excludes_all_below(&format!("{relative}/")),
+            false => self.filter.takes(&relative),
+        };
+        let meta = match meta {
+            _ if !is_taken => return,
             Ok(meta) => meta,
             Err(error) => return self.found.failed.push(unreadable(path, is_link, error)),
         };
@@ -169,11 +181,14 @@ mod tests {
         symlink(dir.path(), at("a/circle")).unwrap();
         symlink(at("b"), at("link")).unwrap();
         symlink(other.path(), at("train")).unwrap();
-        let found = Walk::below(dir.path(), "p/", true);
+        let found = Walk::below(dir.path(), "p/", true, &Filter::default());
         assert_eq!(names(&found), ["p/a/1", "p/a/2", "p/a/x/y", "p/b", "p/link", "p/train/1", "p/train/d/2"]);
         assert!(found.failed.is_empty() && found.left_out.len() == 1, "{found:?}");
         assert!(found.left_out[0].contains("a/circle"), "{found:?}");
-        assert_eq!(names(&Walk::below(dir.path(), "", false)), ["a/1", "a/2", "a/x/y", "b"]);
+        assert_eq!(
+            names(&Walk::below(dir.path(), "", false, &Filter::default())),
+            ["a/1", "a/2", "a/x/y", "b"]
+        );
     }
 
     #[test]
@@ -182,7 +197,7 @@ mod tests {
         let at = |name: &str| dir.path().join(name);
         symlink(at("b"), at("a/to-b")).unwrap();
         symlink(at("a"), at("b/to-a")).unwrap();
-        let found = Walk::below(dir.path(), "", true);
+        let found = Walk::below(dir.path(), "", true, &Filter::default());
         assert_eq!(names(&found), ["a/f", "a/to-b/f", "b/f", "b/to-a/f"]);
         assert_eq!(found.left_out.len(), 2, "{found:?}");
     }
@@ -193,7 +208,7 @@ mod tests {
         fs::write(dir.path().join(OsStr::from_bytes(b"caf\xe9.txt")), "").unwrap();
         symlink("nowhere", dir.path().join("dangling")).unwrap();
         fs::create_dir(dir.path().join("empty")).unwrap();
-        let found = Walk::below(dir.path(), "", true);
+        let found = Walk::below(dir.path(), "", true, &Filter::default());
         assert_eq!(names(&found), ["a", "z"]);
         let failed: Vec<_> = found.failed.iter().map(ToString::to_string).collect();
         assert!(failed[0].contains("not UTF-8") && failed[1].contains("link to nowhere"), "{failed:?}");

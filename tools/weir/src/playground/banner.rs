@@ -45,6 +45,7 @@ fn text(called: &str, endpoints: &[String], dir: &Path, origins: &[String]) -> S
         "\nWeir is ready.\n
   AIS API   {url}
   S3 API    {url}/s3   (and {url}/)
+  live page {url}/metrics/live
   origin    {behind}
   data      {dir}
 

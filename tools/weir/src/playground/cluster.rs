@@ -47,6 +47,7 @@ struct Node {
 /// The running nodes. Dropping this value stops them and waits for them.
 pub(super) struct Cluster {
     nodes: Vec<Node>,
+    _lock: fs::File,
 }
 
 impl Cluster {
@@ -74,8 +75,8 @@ impl Cluster {
         }
         let root = dir.join("cluster");
         make(&root)?;
+        let mut cluster = Self { nodes: Vec::new(), _lock: take_over(&root)? };
         let secret = secret(&root)?;
-        let mut cluster = Self { nodes: Vec::new() };
         for i in 0..all {
             let (role, name) = match i.checked_sub(gateways) {
                 None => ("gateway", format!("p{}", i + 1)),
@@ -215,4 +216,26 @@ fn secret(root: &Path) -> Result<PathBuf, ToolError> {
         file.and_then(|mut f| f.write_all(text.as_bytes())).map_err(ToolError::file(&path))?;
     }
     Ok(path)
+}
+
+/// Locks the directory of a cluster. The nodes of a playground that was killed take a moment to stop, so this waits
+/// for them.
+fn take_over(root: &Path) -> Result<fs::File, ToolError> {
+    let lock = fs::File::open(root).map_err(ToolError::file(root))?;
+    if lock.try_lock().is_err() {
+        let text = format!(
+            "directory {} is in use by another process: stop it, or choose another --dir",
+            root.display()
+        );
+        return Err(ToolError::Node(text));
+    }
+    let begin = Instant::now();
+    for entry in fs::read_dir(root).map_err(ToolError::file(root))?.flatten() {
+        let Ok(of_node) = fs::File::open(entry.path().join("node/lock")) else { continue };
+        // If a node stays, the start of its successor reports that.
+        while of_node.try_lock().is_err() && begin.elapsed() < READY_MAX {
+            std::thread::sleep(LOOK);
+        }
+    }
+    Ok(lock)
 }

@@ -128,7 +128,7 @@ fn store_files(client: &Client, root: &Path) -> Result<(), ToolError> {
         let name = dir.file_name();
         let Some(name) = name.to_str().filter(|name| BucketName::new(*name).is_ok()) else { continue };
         let bucket = bucket(client, name)?;
-        let found = walk::Walk::below(&dir.path(), "", true);
+        let found = walk::Walk::below(&dir.path(), "", true, &Default::default());
         let files = found.failed.into_iter().map(Err).chain(found.files.into_iter().map(Ok));
         parallel::run(JOBS, files, |file: walk::Local| {
             let uri = ObjectUri::new(&bucket, &file.name).map_err(ToolError::Node)?;

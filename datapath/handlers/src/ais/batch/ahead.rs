@@ -15,7 +15,7 @@ use weir_types::{Access, limits};
 
 use super::item::{self, Found, Mode, Unread};
 use super::window::Window;
-use crate::archive::MemberError;
+use crate::archive::{MemberError, Together};
 
 /// An item with its number in the request.
 pub(super) type Next = (usize, Result<Found, Unread>);
@@ -45,9 +45,10 @@ pub(super) fn ahead(
     let (owner, grant) = (shard.clone(), grant.clone());
     let reading = async move {
         let (shard, grant, request) = (&owner, &grant, &request);
-        let mut later = numbers.into_iter().map(|number| async move {
+        let together = &Together::new(&request.items, &numbers);
+        let mut later = numbers.iter().map(|&number| async move {
             let item = request.items.get(number)?;
-            Some((number, one(shard, grant, item, (mode, role), request.latest).await))
+            Some((number, one(shard, grant, item, (together, number), (mode, role), request.latest).await))
         });
         let width = limits::batch_items_ahead(shard.shared.disks.load().disks.len());
         let mut window = Window::new(width, &TAKEN, limits::batches_ahead_bytes(shard.shared.inbound.len()));
@@ -95,6 +96,7 @@ async fn one(
     shard: &Rc<Shard>,
     grant: &Grant,
     item: &BatchItem,
+    batch: (&Together<'_>, usize),
     (mode, role): (Mode, Role),
     latest: bool,
 ) -> Result<Found, Unread> {
@@ -103,7 +105,7 @@ async fn one(
     if latest && item.version.is_none() {
         source::refresh(shard, &place).await.map_err(MemberError::from)?;
     }
-    item::read(shard, place, item, mode).await
+    item::read(shard, place, item, batch, mode).await
 }
 
 async fn place_of(shard: &Shard, grant: &Grant, item: &BatchItem, role: Role) -> Result<Place, PlaceError> {

@@ -11,7 +11,7 @@ use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
 use weir_types::{ByteRange, RangeSpec, limits};
 
-use crate::archive::{self, MemberError, Part};
+use crate::archive::{self, MemberError, Part, Together};
 
 /// The data that a request asks for about each of its items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -124,11 +124,12 @@ impl From<MemberError> for Unread {
     }
 }
 
-/// Reads the data that `mode` asks for from an item.
+/// Reads the data that `mode` asks for from an item. `batch` has the other items, and the number of this one.
 pub(super) async fn read(
     shard: &Rc<Shard>,
     place: Place,
     item: &BatchItem,
+    batch: (&Together<'_>, usize),
     mode: Mode,
 ) -> Result<Found, Unread> {
     if !matches!(mode, Mode::Content | Mode::Sizes) {
@@ -139,11 +140,12 @@ pub(super) async fn read(
         let size = latest::record(shard, &place).await.map_err(MemberError::from)?.size;
         return Ok(Found::Size(wanted_of(item, size)?.len));
     }
-    let mut part = part_of(shard, &place, item).await;
+    let batch = Some(batch).filter(|_| mode == Mode::Content);
+    let mut part = part_of(shard, &place, item, batch).await;
     if is_missing(&part) && !place.holders().is_empty() {
         // Another target may still hold the object.
         moves::own(shard, &place).await.map_err(MemberError::from)?;
-        part = part_of(shard, &place, item).await;
+        part = part_of(shard, &place, item, batch).await;
     }
     if is_missing(&part) && place.is_outdated(shard) {
         return Err(MemberError::from(Failure::Behind).into());
@@ -183,9 +185,7 @@ async fn of_archive(shard: &Rc<Shard>, place: Place, item: &BatchItem, mode: Mod
     if mode == Mode::Entries {
         return Ok(Found::Bytes(archive.entries(first, most).await?));
     }
-    let (end, _) = archive.end().await?;
-    let plain = || ArchiveError::Damaged { what: "expected a compressed archive", at: 0 };
-    let part = archive.unpacked(end).ok_or_else(|| MemberError::from(plain()))?;
+    let part = archive.without_compression().await?;
     ready(shard, place, part).await
 }
 
@@ -207,13 +207,22 @@ fn expected_of(item: &BatchItem) -> Option<RangeSpec> {
     item.range.map(|range| RangeSpec::From(range.start, range.len.map(|len| last(range.start, len))))
 }
 
-async fn part_of(shard: &Rc<Shard>, place: &Place, item: &BatchItem) -> Result<Part, MemberError> {
+async fn part_of(
+    shard: &Rc<Shard>,
+    place: &Place,
+    item: &BatchItem,
+    batch: Option<(&Together<'_>, usize)>,
+) -> Result<Part, MemberError> {
     let wanted = |size| wanted_of(item, size);
     let part = match item.member() {
         None => archive::object(shard, place, expected_of(item), wanted, item.crc32c).await?,
         Some(member) => {
             let (archive, entry) = archive::open_member(shard, place, "", member).await?;
-            archive.part(&entry, wanted(entry.size)?).await?
+            let mut part = archive.part(&entry, wanted(entry.size)?).await?;
+            if let Some((together, number)) = batch {
+                together.supply(number, &archive, &mut part).await;
+            }
+            part
         }
     };
     match item.version.as_ref().is_some_and(|version| *version != part.version()) {

@@ -61,6 +61,8 @@ enum Identity {
 /// The file or URL that provides the token of an external account, which is an identity outside of Google.
 #[derive(Deserialize)]
 struct Subject {
+    /// Set for a federation from AWS, whose token is a signed request.
+    environment_id: Option<String>,
     file: Option<String>,
     url: Option<String>,
     #[serde(default)]
@@ -155,6 +157,11 @@ async fn of_file(environment: &Environment, path: &str, text: &str) -> Result<Ke
             oauth::exchange(environment, token_uri.as_deref().unwrap_or(TOKENS), &fields).await?
         }
         Identity::ExternalAccount { audience, subject_token_type, token_url, credential_source, .. } => {
+            if let Some(id) = &credential_source.environment_id {
+                return Err(bad(format!(
+                    "credential_source with environment_id {id}; expected a file or a URL with a token"
+                )));
+            }
             let subject = credential_source.token(environment).await.map_err(bad)?;
             let fields = [
                 ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),

@@ -17,9 +17,9 @@ use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tower_service::Service;
+use weir_trust::Trust;
 use weir_types::Reach;
 
 use super::proxies::{Proxies, Proxy, Way};
@@ -44,9 +44,9 @@ impl Connector {
         config: &OriginsConfig,
         reach: Option<Reach>,
         proxies: Arc<Proxies>,
-        roots: RootCertStore,
+        roots: Trust,
     ) -> Self {
-        let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let tls = roots.client().with_no_client_auth();
         let tls = HttpsConnector::from((Dialer::new(config, reach, proxies.clone()), tls));
         Self { tls, proxies, reach, within: config.connect_max * 2 }
     }

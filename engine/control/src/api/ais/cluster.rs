@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use weir_ais::headers::names;
-use weir_ais::{ClusterPut, HealthQuery, NodeStateInfo, Unsupported, What};
+use weir_ais::{AisError, ClusterPut, HealthQuery, NodeStateInfo, Unsupported, What};
 use weir_cluster::Role;
 
 use super::{Answer, error, jobs, json, members, node, others};
@@ -22,6 +22,10 @@ pub(super) async fn health(core: &Core, query: HealthQuery) -> Answer {
     let response = match query {
         HealthQuery::Alive => ControlResponse::new(200),
         HealthQuery::Ready => ControlResponse::new(if ready { 200 } else { 503 }),
+        // Scripts wait for this answer, and then create buckets.
+        HealthQuery::PrimaryReady if ready && led && view.smap.active_targets().next().is_none() => {
+            return Err(AisError::Unavailable { what: "the cluster has no target yet".into(), retry_s: 1 });
+        }
         // A follower need not ask the leader: its own valid lease shows that a leader was active recently.
         HealthQuery::PrimaryReady => ControlResponse::new(if ready && led { 200 } else { 503 }),
         HealthQuery::IsPrimary => ControlResponse::new(if leads { 200 } else { 503 }),

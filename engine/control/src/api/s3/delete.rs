@@ -1,6 +1,5 @@
 //! Multi-object delete.
 
-use weir_auth::Denied;
 use weir_s3::conditions::{EtagMatch, WriteConditions};
 use weir_s3::documents::{DeleteTarget, parse_delete};
 use weir_s3::{S3Error, render};
@@ -16,7 +15,7 @@ pub(super) async fn objects(core: &Core, bucket: &Bucket, caller: &Asked<'_>) ->
     let request = parse_delete(&caller.body)?;
     let permitted = |name: ObjectName, conditions: &WriteConditions| {
         if conditions.names_etag() && !caller.grant.may_know(bucket, name.as_str()) {
-            return Err(error::denied(Denied::Forbidden(Access::HEAD_OBJECT)));
+            return Err(error::denied(caller.grant.denial(Access::HEAD_OBJECT)));
         }
         let permit = caller.grant.require_object(Access::DELETE_OBJECT, bucket, name.as_str());
         permit.map(|_| name).map_err(error::denied)

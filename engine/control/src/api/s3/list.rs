@@ -56,6 +56,13 @@ pub(super) async fn versions(
 
 /// ListMultipartUploads.
 pub(super) async fn uploads(core: &Core, bucket: &Bucket, query: &ListUploads) -> Answer {
+    // The upload of a valid ID may have ended since the last page. The IDs of remote buckets are the node's own too.
+    if let Some(id) =
+        query.upload_marker.as_deref().filter(|id| weir_store::CommitId::parse(id.as_bytes()).is_none())
+    {
+        let text = format!("upload-id-marker: expected the ID of an upload, got {id:?}");
+        return Err(weir_s3::S3Error::new(weir_s3::S3Code::InvalidArgument, text));
+    }
     let mut uploads = core.uploads(bucket).await.map_err(error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(move || {

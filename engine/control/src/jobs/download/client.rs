@@ -13,20 +13,20 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{ACCEPT_ENCODING, HOST, IF_RANGE, LOCATION, RANGE, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
-use hyper_rustls::ConfigBuilderExt as _;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 use weir_ais::shown_link;
 use weir_cluster::Reach;
 use weir_threads::Place;
+use weir_trust::Trust;
 
-use super::url::{host_and_port, joined};
+use super::pauses::Pauses;
+use super::url::{host_and_port, of_link, of_redirect};
 
 /// Redirects of one request.
 const REDIRECTS_MAX: usize = 10;
@@ -71,6 +71,7 @@ impl Ask {
 pub(super) struct Client {
     runtime: Handle,
     tls: Result<TlsConnector, String>,
+    pauses: Pauses,
     /// `None` only while the client is dropped.
     threads: Option<Runtime>,
 }
@@ -95,10 +96,12 @@ impl Client {
             .build()
             .map_err(|error| format!("the threads for downloads: {error}"))?;
         // Without the system's certificates, only `https` URLs fail.
-        let tls = ClientConfig::builder().with_native_roots();
-        let tls = tls.map(|tls| TlsConnector::from(Arc::new(tls.with_no_client_auth())));
-        let tls = tls.map_err(|error| format!("the certificates of this host: {error}"));
-        Ok(Self { runtime: threads.handle().clone(), tls, threads: Some(threads) })
+        let trust = Trust::of(rustls_native_certs::load_native_certs().certs);
+        let tls = match trust.is_empty() {
+            true => Err("this host has no root certificates: install them, or set SSL_CERT_FILE".into()),
+            false => Ok(TlsConnector::from(Arc::new(trust.client().with_no_client_auth()))),
+        };
+        Ok(Self { runtime: threads.handle().clone(), tls, pauses: Pauses::default(), threads: Some(threads) })
     }
 
     /// The runtime of the client's threads. Tasks that send requests or read their answers must run on it.
@@ -108,18 +111,22 @@ impl Client {
 
     /// Sends a request and follows redirects. Must run on the client's runtime.
     pub(super) async fn open(&self, ask: &Ask) -> Result<Response<Incoming>, Problem> {
-        let first = uri(&ask.link)?;
+        let lasting = |what: &str| Problem::Lasting(format!("{}: {what}", ask.shown()));
+        let first = of_link(&ask.link).ok_or_else(|| lasting("expected a URL with http:// or https://"))?;
         let mut at = first.clone();
         for _ in 0..=REDIRECTS_MAX {
             let own = host_and_port(&at) == host_and_port(&first) && at.scheme() == first.scheme();
+            self.pauses.wait(&host_and_port(&at)).await;
             let response = self.send(&at, ask, own).await?;
+            self.pauses.note(host_and_port(&at), &response).map_err(|why| lasting(&why))?;
             if !response.status().is_redirection() || response.status() == StatusCode::NOT_MODIFIED {
                 return Ok(response);
             }
-            let to = response.headers().get(LOCATION).and_then(|to| to.to_str().ok()).unwrap_or_default();
-            at = uri(&joined(&at, to))?;
+            let to = response.headers().get(LOCATION).and_then(|to| of_redirect(&at, to.as_bytes()));
+            at =
+                to.ok_or_else(|| lasting("a redirect has no Location, or not one of http:// or https://"))?;
         }
-        Err(Problem::Lasting(format!("{}: more than {REDIRECTS_MAX} redirects", ask.shown())))
+        Err(lasting(&format!("more than {REDIRECTS_MAX} redirects")))
     }
 
     /// Sends one request. `own` says whether the user's header fields are for this host.
@@ -213,14 +220,6 @@ pub(super) fn reason(error: &dyn Error) -> String {
         cause = inner;
     }
     cause.to_string()
-}
-
-fn uri(link: &str) -> Result<Uri, Problem> {
-    let uri = link.parse::<Uri>().ok();
-    let uri = uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some());
-    uri.ok_or_else(|| {
-        Problem::Lasting(format!("{:?}: expected a URL with http:// or https://", shown_link(link)))
-    })
 }
 
 /// The value of a header field, if it is text.

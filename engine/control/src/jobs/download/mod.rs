@@ -15,6 +15,7 @@
 
 mod client;
 mod owners;
+mod pauses;
 mod small_file;
 mod tasks;
 mod transfer;

@@ -1,0 +1,105 @@
+"""The commands of docs/PRODUCTION.md as printed, on hosts that are directories and loopback addresses."""
+
+import os
+import pathlib
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+
+import pytest
+import requests
+from harness import data
+from harness.node import ORIGIN_KEYS, binary, free_port
+from harness.readers import wait_for
+
+DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs"
+FIRST, ADMINISTER, JOIN, PROTECT = (DOCS / "PRODUCTION.md").read_text().split("```\n")[1::2]
+SHARD = data.content(1, 100_000)
+
+
+class Host:
+    """A host of the guide. `weir init` gets its directories and its port, and `systemctl` runs the unit's command."""
+
+    def __init__(self, base, number, origin):
+        self.base, self.address, self.port = base / f"host{number}", f"127.0.37.{number}", free_port(3)
+        self.node, self.origin = None, origin
+        for disk in "01":
+            (self.base / "disks" / disk).mkdir(parents=True)
+
+    def localized(self, text):
+        text = re.sub(r"(?<![\w.])/(disks|etc/weir|var/lib/weir)", rf"{self.base}/\1", text)
+        text = re.sub(r"weir\d\.example\.com", self.address, text).replace(":8080", f":{self.port}")
+        own = f"--config-dir {self.base}/etc/weir --dir {self.base}/var/lib/weir --port {self.port}"
+        return text.replace("weir init", f"weir init {own}").replace("--bucket", f"--origin {self.origin.url} --bucket")
+
+    def shell(self, script):
+        path = os.pathsep.join([os.path.dirname(binary()), os.path.dirname(sys.executable), os.environ["PATH"]])
+        return subprocess.run(["bash", "-euc", self.localized(script)], cwd=self.base, text=True, capture_output=True,
+                              stdin=subprocess.DEVNULL, env={**os.environ, **ORIGIN_KEYS, "PATH": path}, check=False)
+
+    def run(self, script):
+        before, starts, after = script.partition("systemctl enable --now weir\n")
+        done = self.shell(before)
+        assert done.returncode == 0, done.stdout + done.stderr
+        if starts:
+            command = re.search(r"ExecStart=\S+ (.*)", (DOCS / "deploy/weir.service").read_text())[1]
+            with open(self.base / "log", "wb") as log:
+                self.node = subprocess.Popen([binary(), *shlex.split(self.localized(command)), "--no-pin"], stderr=log)
+            wait_for(lambda: self.shell(ADMINISTER.splitlines()[0] + "\nweir ls").returncode == 0)
+        return done.stdout + (self.run(after) if after else "")
+
+    def as_administrator(self, script):
+        return self.run(ADMINISTER.splitlines()[0] + "\n" + script)
+
+
+@pytest.fixture
+def hosts(tmp_path, origin):
+    origin.make("datasets")
+    assert requests.put(f"{origin.url}/datasets/train/shard-000.tar", data=SHARD, timeout=60).ok
+    made = [Host(tmp_path, number, origin) for number in (1, 2, 3)]
+    yield made
+    for node in (host.node for host in made if host.node):
+        node.kill()
+        node.wait()
+
+
+def test_from_a_bucket_and_disks_to_a_cluster(hosts, origin):
+    first, *others = hosts
+    # The package brings this file.
+    (first.base / "etc/weir").mkdir(parents=True)
+    shutil.copy(DOCS / "deploy/weir.toml", first.base / "etc/weir")
+    assert len(FIRST.splitlines()) <= 4, "five commands with the installation"
+    assert "weir init --join" in first.run(FIRST)
+    assert (first.base / "shard-000.tar").read_bytes() == SHARD
+    assert "shard-000.tar" in first.as_administrator("weir ls --cached s3://datasets")
+    gets, as_reader = origin.counts()["get_total"], FIRST.splitlines()[2] + "\n"
+    link = first.run(as_reader + f"weir presign --endpoint https://{first.address}:8080 s3://datasets/train/shard-000.tar")
+    assert requests.get(link.strip(), verify=first.base / "etc/weir/ca.crt", timeout=60).content == SHARD
+    assert origin.counts()["get_total"] == gets
+    assert "the user reader may not write objects" in first.shell(as_reader + "aws s3 cp shard-000.tar s3://datasets/x").stderr
+    assert "AWS_SECRET_ACCESS_KEY=" in first.run(ADMINISTER)
+    public = {file.name for file in (first.base / "etc/weir").iterdir() if file.stat().st_mode & 0o077}
+    assert public <= {"ca.crt", "tls.crt", "weir.toml.example"}
+
+    for host in others:
+        shutil.copytree(first.base / "etc/weir", host.base / "first-host")
+        host.run(JOIN)
+    first.as_administrator(PROTECT + "weir create ais://new")
+    assert re.search(r"ec.enabled\s+true", others[1].as_administrator("weir bucket props show ais://new"))
+    assert re.search(r"ec.enabled\s+false", first.as_administrator("weir bucket props reset s3://datasets; weir bucket props show s3://datasets"))
+    assert "this host has a node" in first.shell(FIRST.splitlines()[0]).stderr
+
+
+@pytest.mark.parametrize("wrong, right, cause", [
+    ("s3://mistyped", "s3://datasets", "mistyped"),
+    ("/disks/7", "/disks/1", "mount the disk first"),
+    ("--disk /disks/0", "--disk /disks/1", "twice"),
+    ("s3://datasets --user 'a b'", "s3://datasets", "a b"),
+    ("--host 192.0.2.1", "--host weir1.example.com", "listen on 192.0.2.1"),
+])
+def test_a_wrong_answer_leaves_no_file(hosts, wrong, right, cause):
+    done = hosts[0].shell(FIRST.splitlines()[0].replace(right, wrong))
+    assert done.returncode == 1 and cause in done.stderr, done.stderr
+    assert not [path for path in hosts[0].base.rglob("*") if path.is_file()]

@@ -1,0 +1,54 @@
+//! The cluster's own authority, and the certificates that it signs for the hosts.
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, Error, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose,
+};
+use time::{Duration, OffsetDateTime};
+
+const AUTHORITY_DAYS: i64 = 3650;
+/// The longest time that macOS accepts.
+const HOST_DAYS: i64 = 824;
+
+/// A certificate and its private key, in PEM.
+pub(super) struct Pair {
+    pub(super) certificate: String,
+    pub(super) key: String,
+}
+
+impl Pair {
+    pub(super) fn of_new_authority() -> Result<Self, Error> {
+        let key = KeyPair::generate()?;
+        Ok(Self { certificate: authority()?.self_signed(&key)?.pem(), key: key.serialize_pem() })
+    }
+
+    /// Signs a certificate for these names and addresses, with this pair as the authority.
+    pub(super) fn sign(&self, mut names: Vec<String>) -> Result<Self, Error> {
+        names.dedup();
+        let mut params = params("Weir node", names, HOST_DAYS)?;
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        // Python 3.13 and newer demand it.
+        params.use_authority_key_identifier_extension = true;
+        let (key, issuer) = (KeyPair::generate()?, Issuer::new(authority()?, KeyPair::from_pem(&self.key)?));
+        Ok(Self { certificate: params.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
+    }
+}
+
+/// Later hosts sign with these values too, so the name must never change.
+fn authority() -> Result<CertificateParams, Error> {
+    let mut params = params("Weir authority", Vec::new(), AUTHORITY_DAYS)?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    Ok(params)
+}
+
+fn params(name: &str, hosts: Vec<String>, days: i64) -> Result<CertificateParams, Error> {
+    let (mut params, now) = (CertificateParams::new(hosts)?, OffsetDateTime::now_utc());
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    // The clocks of clients may be behind.
+    (params.not_before, params.not_after) = (now - Duration::DAY, now + Duration::days(days));
+    Ok(params)
+}

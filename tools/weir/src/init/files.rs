@@ -1,0 +1,247 @@
+//! The files that `weir init` writes. Only the node's account can read those with secrets.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::net::SocketAddr;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+
+use nix::unistd::{User, geteuid, setgid, setgroups, setuid};
+use serde_json::json;
+use toml::{Table, Value};
+
+use super::answers::{Answers, OF_NODE};
+use super::certificates::Pair;
+use crate::commands::user::text;
+use crate::error::ToolError;
+
+pub(super) const CONFIG: &str = "weir.toml";
+pub(super) const AUTHORITY: &str = "ca.crt";
+pub(super) const CLIENT: &str = "client.env";
+const AUTHORITY_KEY: &str = "ca.key";
+const SECRET: &str = "secret";
+const TOKEN_KEY: &str = "token.key";
+const PRIVATE: u32 = 0o600;
+const PUBLIC: u32 = 0o644;
+
+/// The values that all hosts of a cluster share.
+pub(super) struct Shared {
+    authority: Pair,
+    secret: String,
+    token_key: String,
+    /// `seeds` and `origins` of the configuration.
+    settings: Table,
+}
+
+impl Shared {
+    pub(super) fn new(answers: &Answers) -> Result<Self, ToolError> {
+        let random = || hex::encode(rand::random::<[u8; 32]>());
+        let mut settings =
+            Table::from_iter([("seeds".into(), vec![after(answers.listen, 1).to_string()].into())]);
+        settings.extend(origin(answers).map(|origin| ("origins".into(), vec![origin].into())));
+        let authority = Pair::of_new_authority().map_err(of_certificate)?;
+        Ok(Self { authority, secret: random(), token_key: random(), settings })
+    }
+
+    /// Reads them from a copy of the first host's directory.
+    pub(super) fn read(copy: &Path) -> Result<Self, ToolError> {
+        let read = |name: &str| fs::read_to_string(copy.join(name)).map_err(ToolError::file(copy.join(name)));
+        let unreadable = |error| ToolError::Usage(format!("{}: {error}", copy.join(CONFIG).display()));
+        let mut settings: Table = read(CONFIG)?.parse().map_err(unreadable)?;
+        settings.retain(|key, _| matches!(key, "seeds" | "origins"));
+        let authority = Pair { certificate: read(AUTHORITY)?, key: read(AUTHORITY_KEY)? };
+        Ok(Self { authority, secret: read(SECRET)?, token_key: read(TOKEN_KEY)?, settings })
+    }
+}
+
+/// The S3 origin. A service lacks this environment, so lasting keys go into the configuration.
+fn origin(answers: &Answers) -> Option<Table> {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let region =
+        variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")).unwrap_or("us-east-1".into());
+    let of_aws = || answers.bucket.as_ref().map(|_| format!("https://s3.{region}.amazonaws.com"));
+    let endpoint = answers.origin.clone().or_else(of_aws)?;
+    let keys = variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"));
+    let credential = match (keys.filter(|_| variable("AWS_SESSION_TOKEN").is_none()), variable("AWS_PROFILE"))
+    {
+        (Some((id, secret)), _) => vec![("access_key", id), ("secret_key", secret)],
+        (None, Some(profile)) => vec![("profile", profile)],
+        (None, None) => vec![("credentials", "aws".into())],
+    };
+    let fields =
+        [("provider", "s3".into()), ("endpoint", endpoint), ("region", region)].into_iter().chain(credential);
+    Some(fields.map(|(key, value)| (key.to_owned(), Value::String(value))).collect())
+}
+
+fn after(listen: SocketAddr, ports: u16) -> SocketAddr {
+    SocketAddr::new(listen.ip(), listen.port() + ports)
+}
+
+fn of_certificate(error: rcgen::Error) -> ToolError {
+    ToolError::Usage(format!("the certificate cannot be made: {error}"))
+}
+
+/// The directories of a new node.
+pub(super) struct Files {
+    pub(super) config: PathBuf,
+    pub(super) state: PathBuf,
+}
+
+/// The files of a new node. They are deleted again unless they are kept, so that the command can be repeated.
+pub(super) struct Written {
+    paths: Vec<PathBuf>,
+    /// The directory of the node's state, which was empty.
+    state: Option<PathBuf>,
+}
+
+impl Written {
+    pub(super) fn keep(mut self) {
+        (self.paths, self.state) = Default::default();
+    }
+}
+
+impl Drop for Written {
+    fn drop(&mut self) {
+        for path in self.state.iter().flat_map(|state| entries(state)).chain(self.paths.drain(..)) {
+            // The error that ended the command matters more than one of these.
+            drop(if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) });
+        }
+    }
+}
+
+/// The entries of a directory, without the one that a new file system has.
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    let all = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    all.filter(|path| !path.ends_with("lost+found")).collect()
+}
+
+impl Files {
+    /// Fails if there is a node in these directories.
+    pub(super) fn new(config: &Path, state: &Path) -> Result<Self, ToolError> {
+        let absolute = |path: &Path| std::path::absolute(path).map_err(ToolError::file(path));
+        let files = Self { config: absolute(config)?, state: absolute(state)? };
+        if (files.at(CONFIG).exists() && !files.has_example()) || !entries(&files.state).is_empty() {
+            return Err(ToolError::Usage(format!(
+                "{} exists, or {} is not empty: this host has a node. Choose another --config-dir and --dir for a second one",
+                files.at(CONFIG).display(),
+                files.state.display()
+            )));
+        }
+        match files.config.starts_with(&files.state) {
+            true => Err(ToolError::Usage("--config-dir: expected a directory outside of --dir".into())),
+            false => Ok(files),
+        }
+    }
+
+    /// Whether the configuration is the example that the package brings.
+    fn has_example(&self) -> bool {
+        fs::read(self.at(CONFIG))
+            .is_ok_and(|text| text == include_bytes!("../../../../docs/deploy/weir.toml"))
+    }
+
+    pub(super) fn at(&self, name: &str) -> PathBuf {
+        self.config.join(name)
+    }
+
+    /// The text of the node's configuration.
+    pub(super) fn configuration(&self, answers: &Answers, shared: &Shared) -> Result<String, ToolError> {
+        let path = |path: &Path| path.to_string_lossy().into_owned();
+        let own = json!({
+            "dir": path(&self.state),
+            "mountpaths": Vec::from_iter(answers.disks.iter().map(|disk| path(disk))),
+            "listen": answers.listen,
+            "intra_control": after(answers.listen, 1),
+            "intra_data": after(answers.listen, 2),
+            "intra_tls": "required",
+            "join_secret": path(&self.at(SECRET)),
+            "advertise": { "public": answers.host },
+            "auth": { "tokens": true },
+            "tls": { "certificate": path(&self.at("tls.crt")), "key": path(&self.at("tls.key")) },
+        });
+        let mut all = Table::try_from(own).map_err(|error| ToolError::Usage(error.to_string()))?;
+        all.extend(shared.settings.clone());
+        Ok(format!("# A node of Weir. CONFIGURATION.md has all keys.\n{all}"))
+    }
+
+    /// Makes the directories. Root gives them and the disks to the owner, and goes on as the owner.
+    pub(super) fn become_owner(&self, owner: Option<&str>, disks: &[PathBuf]) -> Result<(), ToolError> {
+        let user = User::from_name(owner.unwrap_or("weir")).ok().flatten();
+        if let Some(name) = owner.filter(|_| user.is_none()) {
+            return Err(ToolError::Usage(format!("--owner {name}: this host has no such account")));
+        }
+        let user = user.filter(|user| user.uid != geteuid() && (owner.is_some() || geteuid().is_root()));
+        for dir in [&self.config, &self.state].into_iter().chain(disks) {
+            fs::create_dir_all(dir).map_err(ToolError::file(dir))?;
+            if let Some(user) = &user {
+                chown(dir, Some(user.uid.into()), Some(user.gid.into())).map_err(ToolError::file(dir))?;
+            }
+        }
+        fs::set_permissions(&self.state, fs::Permissions::from_mode(0o700))
+            .map_err(ToolError::file(&self.state))?;
+        let Some(user) = user else { return Ok(()) };
+        let changed = setgroups(&[]).and_then(|()| setgid(user.gid)).and_then(|()| setuid(user.uid));
+        changed.map_err(|error| ToolError::Usage(format!("cannot go on as {}: {error}", user.name)))
+    }
+
+    /// Writes all files of the node. It replaces none.
+    pub(super) fn write(
+        &self,
+        answers: &Answers,
+        shared: &Shared,
+        config: &str,
+    ) -> Result<Written, ToolError> {
+        let host = shared.authority.sign(vec![answers.host.clone(), answers.listen.ip().to_string()]);
+        let host = host.map_err(of_certificate)?;
+        let mut written = Written { paths: Vec::new(), state: None };
+        if self.has_example() {
+            fs::rename(self.at(CONFIG), self.at("weir.toml.example"))
+                .map_err(ToolError::file(self.at(CONFIG)))?;
+        }
+        for (path, text, mode) in [
+            (self.at(AUTHORITY), shared.authority.certificate.as_str(), PUBLIC),
+            (self.at(AUTHORITY_KEY), &shared.authority.key, PRIVATE),
+            (self.at("tls.crt"), &host.certificate, PUBLIC),
+            (self.at("tls.key"), &host.key, PRIVATE),
+            (self.at(SECRET), &shared.secret, PRIVATE),
+            (self.at(TOKEN_KEY), &shared.token_key, PRIVATE),
+            (self.state.join(TOKEN_KEY), &shared.token_key, PRIVATE),
+            (self.at(CONFIG), config, PRIVATE),
+        ] {
+            create(&path, text, mode).map_err(ToolError::file(&path))?;
+            written.paths.push(path);
+        }
+        // Only now is it certain that no other run of this command uses these directories.
+        written.state = Some(self.state.clone());
+        let on_disks = answers.disks.iter().flat_map(|disk| OF_NODE.map(|name| disk.join(name)));
+        written.paths.extend(on_disks);
+        Ok(written)
+    }
+
+    /// Writes the variables with which S3 clients use this key.
+    pub(super) fn write_client(&self, answers: &Answers, key: &serde_json::Value) -> Result<(), ToolError> {
+        let variables = [
+            ("AWS_ENDPOINT_URL", answers.endpoint()),
+            ("AWS_CA_BUNDLE", self.at(AUTHORITY).to_string_lossy().into_owned()),
+            ("AWS_ACCESS_KEY_ID", text(key, "id").into()),
+            ("AWS_SECRET_ACCESS_KEY", text(key, "secret").into()),
+        ];
+        let lines = variables.map(|(name, value)| format!("export {name}={}\n", quoted(&value))).concat();
+        create(&self.at(CLIENT), &(lines + "unset AWS_SESSION_TOKEN\n"), PRIVATE)
+            .map_err(ToolError::file(self.at(CLIENT)))
+    }
+}
+
+fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+/// A text as one word for a shell.
+pub(super) fn quoted(text: &str) -> String {
+    match text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/:._-+=".contains(&byte)) {
+        true => text.into(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}

@@ -1,0 +1,162 @@
+//! `weir init`: sets up a host for production, from its disks and an origin.
+//!
+//! It checks the answers, writes the configuration with its certificates and secrets, and runs the node for a moment to
+//! add the first user. A further host takes the secrets from a copy of the first host's directory.
+
+mod answers;
+mod certificates;
+mod files;
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use serde_json::{Value, json};
+use ureq::http::Method;
+use weir_node::{NodeConfig, NodeError};
+
+use crate::cli::Common;
+use crate::client::{Client, Payload};
+use crate::commands::rights::{self, Rights};
+use crate::commands::token;
+use crate::error::ToolError;
+use crate::output::Output;
+use crate::uri::BucketUri;
+use crate::{logging, node};
+use answers::Answers;
+use files::{Files, Shared, quoted};
+
+/// Time that the new node gets to become ready.
+const READY_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Args, Debug)]
+pub(crate) struct InitArgs {
+    /// A directory on a mounted disk of its own; may be repeated. A terminal asks for what is not given
+    #[arg(long = "disk", alias = "mountpath", value_name = "DIR")]
+    disks: Vec<PathBuf>,
+    /// The name or address under which clients reach this host. The default is 127.0.0.1
+    #[arg(long, value_name = "HOST")]
+    host: Option<String>,
+    /// The address to listen on, if it is not the one that the name has
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// The port for clients. Other nodes use the next two
+    #[arg(long, value_name = "PORT", default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..65534))]
+    port: u16,
+    /// A bucket at the origin, as in s3://datasets. It is checked, and the first user may read it
+    #[arg(long, value_name = "BUCKET", conflicts_with = "join")]
+    bucket: Option<BucketUri>,
+    /// The S3 endpoint, if it is not AWS. The keys in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY go into the
+    /// configuration. Without them the node uses AWS's roles and profiles
+    #[arg(long, value_name = "URL", conflicts_with = "join")]
+    origin: Option<String>,
+    /// The first user. Without flags for rights it may read --bucket, or else everything
+    #[arg(long, value_name = "NAME", default_value = "reader", conflicts_with = "join")]
+    user: String,
+    #[command(flatten)]
+    rights: Rights,
+    /// Join a cluster. DIR is a copy of the directory of the configuration on its first host
+    #[arg(long, value_name = "DIR")]
+    join: Option<PathBuf>,
+    /// Directory for the configuration, the certificates and the secrets
+    #[arg(long, value_name = "DIR", default_value = "/etc/weir")]
+    config_dir: PathBuf,
+    /// Directory of the node's own state
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/weir")]
+    dir: PathBuf,
+    /// The account that runs the node and owns its files. For root the default is weir, if that exists
+    #[arg(long, value_name = "NAME")]
+    owner: Option<String>,
+}
+
+pub(crate) fn run(common: &Common, args: &InitArgs) -> Result<(), ToolError> {
+    let output = Output { json: common.json };
+    let files = Files::new(&args.config_dir, &args.dir)?;
+    let answers = Answers::gather(args, output)?;
+    let shared = match &args.join {
+        Some(copy) => Shared::read(copy)?,
+        None => Shared::new(&answers)?,
+    };
+    let text = files.configuration(&answers, &shared)?;
+    let config: NodeConfig = toml::from_str(&text).map_err(|error| ToolError::Usage(error.to_string()))?;
+    config.check().map_err(of_node)?;
+    files.become_owner(args.owner.as_deref(), &answers.disks)?;
+    if !config.origins.is_empty() && args.join.is_none() {
+        weir_node::check_origin(&config, answers.bucket.as_ref()).map_err(of_node)?;
+    }
+    let written = files.write(&answers, &shared, &text)?;
+    let doubts = weir_node::check(&config).map_err(of_node)?;
+    output.notes(&Vec::from_iter(doubts.iter().map(|doubt| format!("warning: {doubt}"))));
+    let first = match args.join {
+        Some(_) => None,
+        None => Some(first_user(args, &answers, &files, config)?),
+    };
+    written.keep();
+    let result = json!({ "config": files.at(files::CONFIG), "endpoint": answers.endpoint(), "user": first });
+    output.result(&result, |out| out.write_all(next_steps(&answers, &files, first.as_ref()).as_bytes()))
+}
+
+fn of_node(error: NodeError) -> ToolError {
+    ToolError::Node(error.to_string())
+}
+
+/// Runs the node until it has the first user, and writes the user's key into a file. Returns the user.
+fn first_user(
+    args: &InitArgs,
+    answers: &Answers,
+    files: &Files,
+    config: NodeConfig,
+) -> Result<Value, ToolError> {
+    let rights = match args.rights.are_none() {
+        true => Rights::to_read(answers.bucket.as_ref()).json(),
+        false => args.rights.json(),
+    };
+    let token = token::of_operator(&config.dir)?;
+    let client = Client::trusting(&format!("https://{}", config.listen), token, &files.at(files::AUTHORITY))?;
+    logging::start("error");
+    let node = node::Running::start(config).map_err(of_node)?;
+    let key = add_user(&client, &args.user, &rights);
+    node.stop();
+    files.write_client(answers, &key?)?;
+    Ok(json!({ "name": args.user, "rights": rights, "environment": files.at(files::CLIENT) }))
+}
+
+/// Adds a user with a key, and returns the key.
+fn add_user(client: &Client, name: &str, rights: &Value) -> Result<Value, ToolError> {
+    let begun = Instant::now();
+    while client.ready().is_err_and(|error| error.may_pass()) && begun.elapsed() < READY_MAX {
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    let target = crate::commands::user::target(name);
+    client.send(Method::POST, &target, &[], Payload::Json(&json!({ "rights": rights })))?;
+    client.json(Method::POST, "/v1/keys", Payload::Json(&json!({ "user": name })))
+}
+
+fn next_steps(answers: &Answers, files: &Files, user: Option<&Value>) -> String {
+    let path = |name: &str| quoted(&files.at(name).to_string_lossy());
+    let (config, authority, endpoint) = (path(files::CONFIG), path(files::AUTHORITY), answers.endpoint());
+    let mut text = format!(
+        "wrote {config}\n\n\
+         Start the node with `systemctl enable --now weir`, or:\n  weir serve --config {config}\n\n\
+         Administer it:\n  export WEIR_ENDPOINT={} AIS_CLIENT_CA={authority} WEIR_TOKEN=$(weir token --dir {})\n  weir top\n",
+        quoted(&endpoint),
+        quoted(&files.state.to_string_lossy()),
+    );
+    if let Some(user) = user {
+        let bucket =
+            answers.bucket.as_ref().map(|bucket| format!(" s3://{}", bucket.name)).unwrap_or_default();
+        text += &format!(
+            "\nRead as the user {} ({}). Clients on other hosts need a copy of {} and {}:\n  . {}\n  aws s3 ls{bucket}\n\n\
+             Add a host. Copy {} to it as first-host, and delete the copy afterwards:\n  \
+             weir init --join first-host --host HOST --disk DIR\n",
+            user["name"].as_str().unwrap_or_default(),
+            rights::shown(&user["rights"]),
+            files::CLIENT,
+            files::AUTHORITY,
+            path(files::CLIENT),
+            quoted(&files.config.to_string_lossy()),
+        );
+    }
+    text
+}
