@@ -58,6 +58,13 @@ origins: []
 cloud:
   awsSecretName: ""   # a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for origins without keys of their own
 
+# For the identities of clouds: an existing service account with a role, and labels such as azure.workload.identity/use.
+serviceAccountName: ""
+podLabels: {}
+# Further files of the nodes, such as certificates or the key_file of an origin.
+extraVolumes: []
+extraVolumeMounts: []
+
 # More lines for weir.toml, before its sections.
 config: ""
 

@@ -105,6 +105,9 @@ spec:
     metadata:
       labels:
         {{- $selector | nindent 8 }}
+        {{- with $root.Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         checksum/config: {{ include "weir.config" . | sha256sum }}
     spec:
@@ -114,6 +117,9 @@ spec:
       {{- end }}
       # Requests in progress end, then the journals are emptied.
       terminationGracePeriodSeconds: 60
+      {{- with $root.Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -174,7 +180,13 @@ spec:
             {{- range $i, $mount := $spec.mounts }}
             - { name: disk-{{ $i }}, mountPath: {{ $mount.path }} }
             {{- end }}
+            {{- with $root.Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
+        {{- with $root.Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         - name: config
           secret: { secretName: {{ $name }}-config, defaultMode: 0440 }
         - name: keys
