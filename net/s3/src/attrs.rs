@@ -279,7 +279,7 @@ pub fn object_headers(
     add: &mut dyn FnMut(&str, &dyn fmt::Display),
 ) {
     if !view.etag.is_empty() {
-        add("etag", &quoted(view.etag));
+        add("etag", &crate::render::in_quotes(view.etag));
     }
     add("last-modified", &shown_date(view.mtime_ns));
     add("accept-ranges", &"bytes");

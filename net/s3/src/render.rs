@@ -27,8 +27,14 @@ impl Default for Owner {
 
 /// An ETag with quotes, as headers and documents show it.
 pub fn quoted(etag: &str) -> String {
+    in_quotes(etag).to_string()
+}
+
+/// The same as [`quoted`], without an allocation.
+pub(crate) fn in_quotes(etag: &str) -> impl std::fmt::Display {
     // The weak ETag of an origin has its quotes already.
-    if etag.starts_with("W/\"") { etag.to_owned() } else { format!("\"{etag}\"") }
+    let quote = if etag.starts_with("W/\"") { "" } else { "\"" };
+    std::fmt::from_fn(move |f| write!(f, "{quote}{etag}{quote}"))
 }
 
 pub(crate) fn owner_into(w: &mut Writer, element: &'static str, owner: &Owner) {
