@@ -1,6 +1,5 @@
 //! Certificates for nodes that speak HTTPS, from the variables that AIS's tools read.
 
-use std::env;
 use std::sync::Arc;
 
 use rustls::CertificateError::{Expired, ExpiredContext, NotValidForName, NotValidForNameContext};
@@ -9,6 +8,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use weir_trust::Trust;
 
+use crate::commands::env;
 use crate::error::ToolError;
 
 /// Variable that names the file with the CA certificates for nodes. Without it, the client trusts the host's CAs.
@@ -22,18 +22,18 @@ const KEY: &str = "AIS_CRT_KEY";
 
 /// Reads the files that the variables name.
 pub(super) fn config() -> Result<Arc<ClientConfig>, ToolError> {
-    let skip = variable(SKIP_VERIFY).unwrap_or_default();
+    let skip = env(&[SKIP_VERIFY]).unwrap_or_default();
     let disable = match skip.to_ascii_lowercase().as_str() {
         "true" | "yes" | "1" => true,
         "" | "false" | "no" | "0" => false,
         _ => return Err(ToolError::Usage(format!("{SKIP_VERIFY}={skip:?}: expected true or false"))),
     };
-    let trust = match variable(AUTHORITIES) {
+    let trust = match env(&[AUTHORITIES]) {
         _ if disable => Trust::everyone(),
         Some(path) => Trust::of(read(AUTHORITIES, &path)?),
         None => Trust::of(rustls_native_certs::load_native_certs().certs),
     };
-    let config = match (variable(CERTIFICATE), variable(KEY)) {
+    let config = match (env(&[CERTIFICATE]), env(&[KEY])) {
         (None, None) => trust.client().with_no_client_auth(),
         (Some(certificate), Some(path)) => {
             let chain = read(CERTIFICATE, &certificate)?;
@@ -83,10 +83,6 @@ pub(super) fn explained(error: &ureq::Error) -> String {
         _ => return error.to_string(),
     };
     format!("{error}; {advice}")
-}
-
-fn variable(name: &str) -> Option<String> {
-    env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// The certificates of a PEM file. There must be one.

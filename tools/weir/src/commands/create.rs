@@ -3,7 +3,6 @@
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::{Value, json};
-use weir_types::Bucket;
 
 use super::{Context, settings};
 use crate::complete;
@@ -31,23 +30,26 @@ pub(crate) fn run(context: &Context, args: CreateArgs) -> Result<(), ToolError> 
             Err(ToolError::Refused { status: 409, .. }) if args.exists_ok => {}
             other => other?,
         }
-        warn_of_twin(context, bucket);
     }
+    warn_of_twins(context, &args.buckets);
     let names: Vec<_> = args.buckets.iter().map(|b| b.0.to_string()).collect();
     context.output.result(&json!({ "created": names }), |out| {
         names.iter().try_for_each(|name| writeln!(out, "created {name}"))
     })
 }
 
-/// Warns if another provider has a bucket with this name. S3 clients name no provider, so they cannot tell the two apart.
-fn warn_of_twin(context: &Context, bucket: &Bucket) {
+/// Warns if another provider has a bucket with one of these names. S3 clients name no provider, so they cannot tell the
+/// two apart.
+fn warn_of_twins(context: &Context, buckets: &[BucketUri]) {
     // An origin that does not answer must not hold up the command.
     let all = context.client.waiting(std::time::Duration::from_secs(2)).buckets(None).unwrap_or_default();
-    if let Some(twin) =
-        all.iter().find(|other| other.name == bucket.name && other.provider != bucket.provider)
-    {
-        context.output.note(&format!(
-            "warning: {twin} exists too. S3 clients name no provider, so they may get an error or the other bucket"
-        ));
+    for BucketUri(bucket) in buckets {
+        if let Some(twin) =
+            all.iter().find(|other| other.name == bucket.name && other.provider != bucket.provider)
+        {
+            context.output.note(&format!(
+                "warning: {twin} exists too. S3 clients name no provider, so they may get an error or the other bucket"
+            ));
+        }
     }
 }

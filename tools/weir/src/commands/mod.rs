@@ -89,6 +89,7 @@ fn absent(context: &Context, uri: &Uri, error: ToolError) -> ToolError {
     }
 }
 
-fn env(names: &[&str]) -> Option<String> {
+/// The first of these variables that is set and not empty.
+pub(crate) fn env(names: &[&str]) -> Option<String> {
     names.iter().find_map(|name| std::env::var(name).ok().filter(|v| !v.is_empty()))
 }

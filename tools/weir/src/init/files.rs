@@ -12,8 +12,10 @@ use toml::{Table, Value};
 
 use super::answers::{Answers, OF_NODE};
 use super::certificates::Pair;
+use crate::commands::env;
 use crate::commands::user::text;
 use crate::error::ToolError;
+use crate::output::shell_word;
 
 pub(super) const CONFIG: &str = "weir.toml";
 pub(super) const AUTHORITY: &str = "ca.crt";
@@ -56,14 +58,11 @@ impl Shared {
 
 /// The S3 origin. A service lacks this environment, so lasting keys go into the configuration.
 fn origin(answers: &Answers) -> Option<Table> {
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let region =
-        variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")).unwrap_or("us-east-1".into());
+    let region = env(&["AWS_REGION", "AWS_DEFAULT_REGION"]).unwrap_or("us-east-1".into());
     let of_aws = || answers.bucket.as_ref().map(|_| format!("https://s3.{region}.amazonaws.com"));
     let endpoint = answers.origin.clone().or_else(of_aws)?;
-    let keys = variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"));
-    let credential = match (keys.filter(|_| variable("AWS_SESSION_TOKEN").is_none()), variable("AWS_PROFILE"))
-    {
+    let keys = env(&["AWS_ACCESS_KEY_ID"]).zip(env(&["AWS_SECRET_ACCESS_KEY"]));
+    let credential = match (keys.filter(|_| env(&["AWS_SESSION_TOKEN"]).is_none()), env(&["AWS_PROFILE"])) {
         (Some((id, secret)), _) => vec![("access_key", id), ("secret_key", secret)],
         (None, Some(profile)) => vec![("profile", profile)],
         (None, None) => vec![("credentials", "aws".into())],
@@ -225,7 +224,7 @@ impl Files {
             ("AWS_ACCESS_KEY_ID", text(key, "id").into()),
             ("AWS_SECRET_ACCESS_KEY", text(key, "secret").into()),
         ];
-        let lines = variables.map(|(name, value)| format!("export {name}={}\n", quoted(&value))).concat();
+        let lines = variables.map(|(name, value)| format!("export {name}={}\n", shell_word(&value))).concat();
         create(&self.at(CLIENT), &(lines + "unset AWS_SESSION_TOKEN\n"), PRIVATE)
             .map_err(ToolError::file(self.at(CLIENT)))
     }
@@ -236,12 +235,4 @@ fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     File::open(path.parent().unwrap_or(path))?.sync_all()
-}
-
-/// A text as one word for a shell.
-pub(super) fn quoted(text: &str) -> String {
-    match text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/:._-+=".contains(&byte)) {
-        true => text.into(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }

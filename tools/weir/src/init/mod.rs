@@ -21,11 +21,11 @@ use crate::client::{Client, Payload};
 use crate::commands::rights::{self, Rights};
 use crate::commands::token;
 use crate::error::ToolError;
-use crate::output::Output;
+use crate::output::{Output, shell_word};
 use crate::uri::BucketUri;
 use crate::{logging, node};
 use answers::Answers;
-use files::{Files, Shared, quoted};
+use files::{Files, Shared};
 
 /// Time that the new node gets to become ready.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -134,14 +134,14 @@ fn add_user(client: &Client, name: &str, rights: &Value) -> Result<Value, ToolEr
 }
 
 fn next_steps(answers: &Answers, files: &Files, user: Option<&Value>) -> String {
-    let path = |name: &str| quoted(&files.at(name).to_string_lossy());
+    let path = |name: &str| shell_word(&files.at(name).to_string_lossy());
     let (config, authority, endpoint) = (path(files::CONFIG), path(files::AUTHORITY), answers.endpoint());
     let mut text = format!(
         "wrote {config}\n\n\
          Start the node with `systemctl enable --now weir`, or:\n  weir serve --config {config}\n\n\
          Administer it:\n  export WEIR_ENDPOINT={} AIS_CLIENT_CA={authority} WEIR_TOKEN=$(weir token --dir {})\n  weir top\n",
-        quoted(&endpoint),
-        quoted(&files.state.to_string_lossy()),
+        shell_word(&endpoint),
+        shell_word(&files.state.to_string_lossy()),
     );
     if let Some(user) = user {
         let bucket =
@@ -155,7 +155,7 @@ fn next_steps(answers: &Answers, files: &Files, user: Option<&Value>) -> String 
             files::CLIENT,
             files::AUTHORITY,
             path(files::CLIENT),
-            quoted(&files.config.to_string_lossy()),
+            shell_word(&files.config.to_string_lossy()),
         );
     }
     text

@@ -29,11 +29,7 @@ fn text(called: &str, endpoints: &[String], dir: &Path, origins: &[String]) -> S
         [] => format!("an S3 server of its own; sample dataset in s3://{}", sample::BUCKET),
         urls => urls.join(", "),
     };
-    let weir = match called {
-        "" => "weir".to_owned(),
-        plain if plain.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+".contains(c)) => plain.to_owned(),
-        other => format!("'{}'", other.replace('\'', r"'\''")),
-    };
+    let weir = crate::output::shell_word(if called.is_empty() { "weir" } else { called });
     let place = if called.contains('/') && !called.starts_with('/') { ", from this directory" } else { "" };
     // The commands need `WEIR_ENDPOINT` only if the node is not at the default address.
     let named =
