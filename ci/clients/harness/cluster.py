@@ -34,7 +34,9 @@ class Cluster:
 
     port = None
 
-    def __init__(self, base, gateways=1, targets=3, token_key=None, **more):
+    def __init__(self, base, gateways=1, targets=3, token_key=None, hosts=0, **more):
+        """With `hosts`, the cluster has that many nodes instead, each with both roles."""
+        gateways, targets = (hosts, 0) if hosts else (gateways, targets)
         base.mkdir(parents=True, exist_ok=True)
         secret = base / "secret"
         secret.write_text("the secret of a test's cluster\n")
@@ -42,13 +44,13 @@ class Cluster:
         seeds = [f"127.0.0.1:{port}" for port in control[:gateways]]
         self.nodes = []
         for i, port in enumerate(control):
-            role = "gateway" if i < gateways else "target"
+            role = "both" if hosts else "gateway" if i < gateways else "target"
             self.nodes.append(Member(base / f"n{i}", role, seeds, secret, (port, free_port()), **more))
             if token_key:
                 key = self.nodes[-1].state / "token.key"
                 key.write_text(token_key)
                 key.chmod(0o600)
-        self.gateways, self.targets = self.nodes[:gateways], self.nodes[gateways:]
+        self.gateways, self.targets = self.nodes[:gateways], self.nodes[0 if hosts else gateways:]
 
     @property
     def url(self):

@@ -242,8 +242,15 @@ impl Node {
     /// Accepts no new requests, gives open ones at most `drain` to end, and then stops everything within
     /// [`STOP_MAX`]. A part that takes longer ends with the process. That loses no data: the next start
     /// handles it like a crash.
+    ///
+    /// After an operator's signal, the node first hands its leadership and its protected names to other nodes.
     pub fn stop(mut self, drain: Duration) {
-        self.ready.store(false, Ordering::Relaxed);
+        if self.ready.swap(false, Ordering::Relaxed)
+            && self.stop_signals.came_from_outside()
+            && let Err(error) = futures_executor::block_on(self.control.prepare_to_stop())
+        {
+            tracing::warn!("the other nodes are not told of this stop: {error}");
+        }
         let end = Instant::now() + drain + STOP_MAX;
         if let Some(shared) = self.shared.take() {
             shared.disks.close_by(end - STOP_MAX / 4);

@@ -13,6 +13,9 @@ use crate::NodeError;
 /// Whether a stop was requested.
 static ASKED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
+/// Whether the process has signalled itself, on the order of the cluster.
+static RAISED: AtomicBool = AtomicBool::new(false);
+
 /// Whether the handlers are installed. If they were installed twice, the first signal would count as the
 /// second.
 static INSTALLED: Mutex<bool> = Mutex::new(false);
@@ -43,6 +46,11 @@ impl StopSignals {
         ASKED.load(Ordering::SeqCst)
     }
 
+    /// Whether a signal has arrived that [`ask_to_stop`] did not send. Only such a stop may be part of a restart.
+    pub(crate) fn came_from_outside(&self) -> bool {
+        self.came() && !RAISED.load(Ordering::SeqCst)
+    }
+
     /// Waits for the first signal. Returns at once if it has arrived.
     pub fn wait(&mut self) {
         if !self.came() {
@@ -56,7 +64,6 @@ impl StopSignals {
 /// stop is in progress. Only a second signal from an operator ends the process at once.
 pub fn ask_to_stop() {
     // If several threads ask at the same time, only the first one raises the signal.
-    static RAISED: AtomicBool = AtomicBool::new(false);
     if ASKED.load(Ordering::SeqCst) || RAISED.swap(true, Ordering::SeqCst) {
         return;
     }

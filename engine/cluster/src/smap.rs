@@ -81,6 +81,9 @@ impl NodeFlags {
     /// The leader has lost contact with the node. The node keeps its names, and requests for them are
     /// answered with 503. This flag is Weir's own, and AIS clients do not see it.
     pub const AWAY: Self = Self(1 << 32);
+    /// Together with [`Self::AWAY`]: the target announced its stop a moment ago, and is expected back. Requests that
+    /// need it wait. This flag is Weir's own too. Earlier releases keep it and ignore it.
+    pub const RESTARTING: Self = Self(1 << 33);
 
     /// The bits that AIS clients know.
     pub fn of_ais(self) -> u64 {
@@ -142,6 +145,11 @@ impl Node {
     /// Whether the leader has contact with the node.
     pub fn is_here(&self) -> bool {
         !self.flags.any(NodeFlags::AWAY)
+    }
+
+    /// Whether the node is away for a planned stop, and is expected back.
+    pub fn is_restarting(&self) -> bool {
+        !self.is_here() && self.flags.any(NodeFlags::RESTARTING)
     }
 
     /// Whether the node may own names.

@@ -32,6 +32,7 @@ pub(crate) enum Call {
     Propose(Command, oneshot::Sender<Result<Applied, ControlError>>),
     FindRemote(Bucket, oneshot::Sender<Result<BucketInfo, ControlError>>),
     SetPrimary(NodeId, oneshot::Sender<Result<(), ControlError>>),
+    PrepareToStop(oneshot::Sender<Result<(), ControlError>>),
     FindName(BucketName, oneshot::Sender<Result<Option<(Bucket, BucketInfo)>, ControlError>>),
 }
 
@@ -173,6 +174,13 @@ impl ControlHandle {
     ) -> impl Future<Output = Result<(), ControlError>> + Send + use<> {
         let (reply, answer) = oneshot::channel();
         self.call(Call::SetPrimary(gateway, reply), answer)
+    }
+
+    /// Hands this process's leadership and protected names to others, as far as that is possible within five seconds.
+    /// The process must stop afterwards.
+    pub fn prepare_to_stop(&self) -> impl Future<Output = Result<(), ControlError>> + Send + use<> {
+        let (reply, answer) = oneshot::channel();
+        self.call(Call::PrepareToStop(reply), answer)
     }
 
     /// Asks the core to stop. Requests in progress are answered for a limited time, and new ones are refused.

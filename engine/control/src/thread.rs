@@ -241,6 +241,10 @@ async fn carry_out(core: Arc<Core>, call: Call, permit: OwnedSemaphorePermit) {
         Call::SetPrimary(gateway, reply) => {
             let _ = reply.send(core.raft.set_primary(&gateway).await);
         }
+        Call::PrepareToStop(reply) => {
+            core.raft.prepare_to_stop().await;
+            let _ = reply.send(Ok(()));
+        }
         Call::FindRemote(bucket, reply) => {
             let _ = reply.send(core.bucket(&bucket, false).await);
         }

@@ -243,6 +243,10 @@ pub const REPLICA_SECONDS_MAX: u64 = 20;
 pub const RELAYED_CONNECTIONS_MAX: usize = 1000;
 /// Seconds that a node waits until its cluster view is as new as that of a request.
 pub const CATCH_UP_SECONDS_MAX: u64 = 5;
+/// Seconds that one request waits for a target that restarts. Clients commonly allow a minute, and then try again.
+pub const RESTART_WAIT_SECONDS_MAX: u64 = 10;
+/// Seconds after its announcement for which a stopping target is expected back: a drain, a stop and a start.
+pub const RESTART_SECONDS_MAX: u64 = 30;
 
 /// Earlier sets of owners that the cluster remembers while objects move. Beyond this limit, a search for an object asks
 /// every target.

@@ -1,5 +1,6 @@
 //! Where an object is: its bucket's properties, and the disk of this node that its name belongs to.
 
+mod restart;
 mod there;
 
 use std::rc::Rc;
@@ -232,6 +233,12 @@ impl Place {
         others.map(|node| self.at(&node.id)).collect()
     }
 
+    /// A target that may have had an upload of this protected name when it stopped, and is expected back.
+    pub(crate) fn restarting_holder(&self) -> Option<There> {
+        self.protected()?;
+        self.view.smap.targets.values().find(|node| node.is_restarting()).map(|node| self.at(&node.id))
+    }
+
     fn at(&self, target: &NodeId) -> There {
         There { view: self.view.clone(), bucket: self.bucket.clone(), owner: target.clone() }
     }
@@ -339,7 +346,8 @@ pub enum Located {
 
 impl Shard {
     /// Makes the place of an object. Fails if the bucket's own access mask does not allow the operation. If
-    /// the cluster does not know the bucket, its provider's origin is asked, and the bucket is added.
+    /// the cluster does not know the bucket, its provider's origin is asked, and the bucket is added. Waits for an
+    /// owner that restarts.
     pub async fn place(
         &self,
         bucket: &Bucket,
@@ -366,7 +374,13 @@ impl Shard {
         if !info.props.access.allows(permit.access()) {
             return Err(PlaceError::Masked);
         }
-        self.own_place(view, bucket, name, permit)
+        match self.own_place(view, bucket, name, permit.clone()) {
+            Err(error) if error.may_pass() => {
+                Box::pin(self.wait_for_owner(bucket, name, permit.access())).await
+            }
+            placed => return placed,
+        }
+        self.own_place(self.view(), bucket, name, permit)
     }
 
     /// Makes the place of an object that this target owns under `view`. Ignores the bucket's access mask.

@@ -16,7 +16,7 @@ use crate::{ControlError, PROCEDURE};
 /// Interval between two keepalives.
 const KEEPALIVE: Duration = Duration::from_millis(KEEPALIVE_MILLIS);
 /// Interval between two keepalives while this process has no lease.
-const EAGER: Duration = Duration::from_millis(20);
+pub(super) const EAGER: Duration = Duration::from_millis(20);
 /// How long the leader may take to answer a keepalive.
 const ANSWER_MAX: Duration = Duration::from_millis(1000);
 /// How long startup waits for a lease if this process has earlier state. After that it continues without a
@@ -46,7 +46,7 @@ impl RaftNode {
 
     /// Sends one keepalive to the leader. While the leader is unknown or does not answer, tries the other
     /// nodes in turn; `at` counts the failed attempts.
-    async fn say_hello(&self, peers_state: &PeersState, at: &mut usize) {
+    pub(super) async fn say_hello(&self, peers_state: &PeersState, at: &mut usize) {
         let (endpoint, to) = match self.leader() {
             Some(leader) if at.is_multiple_of(2) => leader,
             _ => {
@@ -63,10 +63,12 @@ impl RaftNode {
             run_id: peers_state.run_id,
             nonce: *peers_state.nonce.lock(),
         };
+        let call = match peers_state.announcing.load(Ordering::Relaxed) {
+            true => PeerCall::Stopping(Box::new(hello)),
+            false => PeerCall::Keepalive(Box::new(hello)),
+        };
         let asked = runtime::now();
-        let answer =
-            peers_state.peers.call(&endpoint, &to, &PeerCall::Keepalive(Box::new(hello)), ANSWER_MAX).await;
-        match answer {
+        match peers_state.peers.call(&endpoint, &to, &call, ANSWER_MAX).await {
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Lease { millis })) => {
                 // Record the membership before the lease takes effect. A process that has had a lease may own
                 // objects, so it must not be admitted as a new process after it was removed from the map.

@@ -12,8 +12,9 @@ use crate::raft::types::Peer;
 use crate::runtime::{self, Bug, injected};
 
 impl RaftNode {
-    /// Answers the keepalive of a process.
-    pub(crate) fn hear(&self, hello: Keepalive) -> KeepaliveAnswer {
+    /// Answers the keepalive of a process. One that `is_stopping` gets leases although it is marked away, so that it
+    /// can finish the requests that it has begun.
+    pub(crate) fn hear(&self, hello: Keepalive, is_stopping: bool) -> KeepaliveAnswer {
         let (Some(peers_state), Ok(view)) = (self.peers_state(), self.view()) else {
             return KeepaliveAnswer::NotLeader;
         };
@@ -40,7 +41,8 @@ impl RaftNode {
             return KeepaliveAnswer::Wait;
         }
         let is_member = self.membership().1.contains_key(&main.id.digest());
-        let settled = is_member && hello.nodes.iter().filter(|n| is_new || known(n)).all(|n| is_on(&view, n));
+        let is_current = |n: &Node| if is_stopping { is_mapped(&view, n) } else { is_on(&view, n) };
+        let settled = is_member && hello.nodes.iter().filter(|n| is_new || known(n)).all(is_current);
         // A delayed keepalive from the time when a process was new may arrive after the process was removed,
         // while its old lease still runs. The challenge distinguishes such a replay from a live process.
         if let Some(nonce) = leading.challenge(id, hello.fresh && !settled, hello.nonce, now) {
@@ -49,8 +51,10 @@ impl RaftNode {
         let said = (hello.applied, hello.run_id);
         let lease = leading.hear(id, said, self.progress().last_log, settled, now);
         leading.lives_at(id, &endpoint);
-        if !settled {
-            self.admit(peers_state, hello);
+        match (settled, is_stopping) {
+            (false, false) => self.admit(peers_state, hello),
+            (true, true) => self.mark_restarting(peers_state, &view, hello.nodes),
+            _ => {}
         }
         lease.map_or(KeepaliveAnswer::Wait, |left| KeepaliveAnswer::Lease {
             millis: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
@@ -133,9 +137,13 @@ fn note_successors(view: &ClusterView, nodes: &[Node]) {
     }
 }
 
-/// Whether the node is on the map, is not marked away, and has the same data there as in `node`. The node's
-/// flags are not compared: only the map decides them.
+/// Whether the node [is on the map as it is](is_mapped), and is not marked away.
 pub(super) fn is_on(view: &ClusterView, node: &Node) -> bool {
-    let mapped = view.smap.node(node.id.as_str());
-    mapped.is_some_and(|m| m.is_here() && Node { flags: m.flags, ..node.clone() } == *m)
+    is_mapped(view, node) && view.smap.node(node.id.as_str()).is_some_and(Node::is_here)
+}
+
+/// Whether the node is on the map, and has the same data there as in `node`. The node's flags are not compared: only
+/// the map decides them.
+fn is_mapped(view: &ClusterView, node: &Node) -> bool {
+    view.smap.node(node.id.as_str()).is_some_and(|m| Node { flags: m.flags, ..node.clone() } == *m)
 }

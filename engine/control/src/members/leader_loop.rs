@@ -133,6 +133,7 @@ impl RaftNode {
                 self.change(Command::SetFlags { node, set, clear }).await;
             }
         }
+        self.end_restarts(&view).await;
         self.arrange_votes(peers_state, &all);
         self.tend_moves(&view).await;
         self.tend_replicas(peers_state, &view, &others).await;

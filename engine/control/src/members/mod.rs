@@ -12,6 +12,7 @@
 //! | `rebalance_trigger` | the leader begins rebalances, and removes decommissioned targets |
 //! | `change` | forwards a command to the leader, and waits until every live node has applied it |
 //! | `primary` | hands the leadership to a chosen gateway |
+//! | `restart` | a process that stops hands over its leadership and its names |
 //! | `process` | groups the nodes of the map into processes, and chooses the voters |
 //!
 //! Times and their reasons: docs/decisions/0021-leases.md.
@@ -27,6 +28,7 @@ mod peers_state;
 mod primary;
 mod process;
 mod rebalance_trigger;
+mod restart;
 #[cfg(test)]
 mod tests;
 

@@ -28,7 +28,11 @@ pub(crate) struct PeersState {
     pub(super) nonce: Mutex<Option<u64>>,
     /// The leader's table of the other processes; `None` unless this process leads.
     pub(crate) leading: Mutex<Option<LeaderState>>,
-    /// IDs of processes whose admission is in progress.
+    /// Whether this process is about to stop. It then stands for no election that a leader asks for.
+    pub(super) stopping: AtomicBool,
+    /// Whether the keepalives announce the stop.
+    pub(super) announcing: AtomicBool,
+    /// IDs of processes whose admission is in progress, or that are being marked as restarting.
     pub(super) admitting: Mutex<HashSet<String>>,
     /// Held while a process is added to the Raft members: Raft adds one at a time.
     pub(super) adding: tokio::sync::Mutex<()>,
@@ -53,6 +57,8 @@ impl PeersState {
             fresh: AtomicBool::new(fresh),
             nonce: Mutex::default(),
             leading: Mutex::default(),
+            stopping: AtomicBool::new(false),
+            announcing: AtomicBool::new(false),
             admitting: Mutex::default(),
             adding: tokio::sync::Mutex::default(),
             voting: AtomicBool::new(false),

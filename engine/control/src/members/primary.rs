@@ -2,6 +2,7 @@
 //! for election as soon as the voters may vote again. The election timeouts of the other voters have not
 //! expired at that point.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use weir_cluster::{NodeFlags, NodeId};
@@ -93,6 +94,9 @@ impl RaftNode {
 
     /// The chosen gateway's part: calls elections until it leads, for at most [`STAND_MAX`].
     pub(crate) async fn run_for_leader(&self) -> Result<(), ControlError> {
+        if self.peers_state().is_some_and(|state| state.stopping.load(Ordering::Relaxed)) {
+            return Err(no("it is stopping"));
+        }
         let begin = runtime::now();
         let mut patience = STAND_FIRST;
         runtime::sleep(STAND_AFTER).await;
@@ -118,7 +122,7 @@ impl RaftNode {
         }
     }
 
-    fn electable(&self, gateway: &NodeId) -> Result<(), ControlError> {
+    pub(super) fn electable(&self, gateway: &NodeId) -> Result<(), ControlError> {
         let view = self.view()?;
         let node = view.smap.gateways.get(gateway);
         let node = node.ok_or_else(|| crate::Refused::NodeNotFound(gateway.clone()))?;

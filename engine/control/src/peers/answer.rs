@@ -125,7 +125,8 @@ impl PeerService {
             PeerCall::Append(rpc) => PeerAnswer::Append(raft.append_entries(*rpc).await),
             PeerCall::Vote(rpc) => PeerAnswer::Vote(raft.vote(rpc).await),
             PeerCall::Snapshot(rpc) => PeerAnswer::Snapshot(raft.install_snapshot(*rpc).await),
-            PeerCall::Keepalive(hello) => PeerAnswer::Keepalive(self.raft.hear(*hello)),
+            PeerCall::Keepalive(hello) => PeerAnswer::Keepalive(self.raft.hear(*hello, false)),
+            PeerCall::Stopping(hello) => PeerAnswer::Keepalive(self.raft.hear(*hello, true)),
             PeerCall::Propose(command) => PeerAnswer::Proposed(self.raft.propose_leading(*command).await),
             PeerCall::Applied { index } => match self.applied(index).await {
                 Ok(()) => PeerAnswer::Done,

@@ -31,6 +31,7 @@ impl PeerCall {
                 | Self::Vote(_)
                 | Self::Snapshot(_)
                 | Self::Keepalive(_)
+                | Self::Stopping(_)
                 | Self::Propose(_)
                 | Self::Applied { .. }
                 | Self::Elect

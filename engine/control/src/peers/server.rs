@@ -269,7 +269,7 @@ impl Server {
     ) -> Result<(), PeerDenied> {
         let Some(tls) = &self.tls else { return Ok(()) };
         match call {
-            PeerCall::Keepalive(hello) => {
+            PeerCall::Keepalive(hello) | PeerCall::Stopping(hello) => {
                 hello.nodes.iter().try_for_each(|node| tls.check(other, node.id.as_str()))?
             }
             PeerCall::Propose(command) => {

@@ -178,6 +178,8 @@ pub(crate) enum PeerCall {
         /// Log index of the view that makes the receiver their owner.
         index: u64,
     },
+    /// The keepalive of a process that is about to stop. The leader marks it away, and still answers with a lease.
+    Stopping(Box<Keepalive>),
 }
 
 /// The part of a bucket to list, with the fields of [`weir_store::ListQuery`].
@@ -224,6 +226,7 @@ impl PeerCall {
             Self::Listing(_) => "listing",
             Self::Step { .. } => "step",
             Self::Batch { .. } => "batch",
+            Self::Stopping(_) => "stopping",
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Notes how long nodes have been silent, as far as this process knows.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -12,6 +13,8 @@ use crate::members::AWAY_AFTER;
 /// Name of the field in the map's JSON that says since when an away node has been silent. AIS's clients ignore
 /// fields that they do not know.
 const SILENT_SINCE: &str = "silent_since";
+/// Name of the field that lists the nodes with a key for `intra_tls`. A cluster without such keys lacks the field.
+const WITH_KEYS: &str = "nodes_with_keys";
 /// The map's JSON shows times in whole seconds.
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -29,8 +32,9 @@ impl Absences {
         let nodes = smap.gateways.values().chain(smap.targets.values());
         for node in nodes.filter(|node| !node.is_here()) {
             if !since.contains_key(&node.id) {
-                // The leader marks a node away after it was silent for this long.
-                let silent_ns = u64::try_from(AWAY_AFTER.as_nanos()).unwrap_or(u64::MAX);
+                // The leader marks a node away after it was silent for this long, unless it announces its stop.
+                let silent = if node.is_restarting() { Duration::ZERO } else { AWAY_AFTER };
+                let silent_ns = u64::try_from(silent.as_nanos()).unwrap_or(u64::MAX);
                 since.insert(node.id.clone(), now_ns.saturating_sub(silent_ns));
             }
         }
@@ -54,6 +58,9 @@ impl Absences {
                     fields.insert(SILENT_SINCE.into(), rfc3339(ns / SECOND_NS * SECOND_NS).into());
                 }
             }
+        }
+        if let Some(fields) = map.as_object_mut().filter(|_| !smap.keys.is_empty()) {
+            fields.insert(WITH_KEYS.into(), json!(smap.keys.keys().collect::<Vec<_>>()));
         }
         map
     }

@@ -49,6 +49,12 @@ pub(super) fn run_hand_over(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 4), Cluster::hand_over)
 }
 
+/// Scenario: targets announce their stop while clients use their names. Some are cut off halfway, or announce it and
+/// run on for a while.
+pub(super) fn run_restarts(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 1, 4), Cluster::restarts)
+}
+
 pub(super) fn key(number: usize) -> Key {
     let bucket = Bucket::global(Provider::Ais, BucketName::new("protected").unwrap());
     (bucket, ObjectName::new(format!("o{number}")).unwrap())
@@ -175,6 +181,48 @@ impl Cluster {
         self.pass(LOST_AFTER)?;
         self.rest()?;
         self.read_all()
+    }
+
+    fn restarts(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.create_protected(2, None)?;
+        for round in 0..4 {
+            let (place, raft) =
+                self.rafts().swap_remove(self.gateways + self.any(self.len() - self.gateways));
+            let id = self.target(place).cloned().ok_or("it is no target")?;
+            self.world.spawn_at(place, async move { raft.prepare_to_stop().await });
+            if round == 0 {
+                self.use_names(Duration::from_secs(1))?;
+                let replicas = self.seen.newest().and_then(|view| view.bmd.replicas());
+                if replicas.is_none_or(|replicas| replicas.has_all(id.as_str())) {
+                    return Err(format!("{id} has its names a second after it announced its stop"));
+                }
+            } else {
+                self.use_names(Duration::from_millis(self.world.below(150)))?;
+                if self.world.chance(500) {
+                    self.cut_off(place);
+                }
+                self.use_names(Duration::from_millis(self.world.below(4000)))?;
+            }
+            self.kill(place, false);
+            self.world.net.heal();
+            self.use_names(Duration::from_millis(self.world.below(2000)))?;
+            self.start(place);
+            self.use_names(Duration::from_millis(self.world.below(4000)))?;
+        }
+        self.pass(LOST_AFTER)?;
+        self.rest()?;
+        self.read_all()
+    }
+
+    /// Lets time pass while clients read and change the names.
+    fn use_names(&mut self, time: Duration) -> Result<(), Wrong> {
+        let end = self.world.elapsed() + time;
+        while self.world.elapsed() < end {
+            self.request_protected(self.any(NAMES), None);
+            self.pass(Duration::from_millis(5 + self.world.below(40)))?;
+        }
+        Ok(())
     }
 
     /// Creates the bucket. `data` is its number of data slices, if it has slices.

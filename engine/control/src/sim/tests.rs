@@ -7,7 +7,7 @@ use std::thread;
 use parking_lot::Mutex;
 
 use super::cluster::{Outcome, run};
-use super::losses::{run_half_a_change, run_hand_over, run_last_replica, run_losses};
+use super::losses::{run_half_a_change, run_hand_over, run_last_replica, run_losses, run_restarts};
 use super::scenarios::{
     run_back_while_marked_away, run_cut_while_voters_change, run_forgotten_vote, run_mute_then_leading,
     run_pass_on,
@@ -206,6 +206,11 @@ fn the_last_replica_is_kept_although_an_emptied_target_was_lost_later() {
 fn a_new_owner_changes_nothing_while_the_former_one_may_answer_reads() {
     holds(run_hand_over, STORY_SEEDS);
     finds_by(run_hand_over, Bug::HandOverSkipped);
+}
+
+#[test]
+fn a_target_that_announces_its_stop_hands_over_its_names_and_loses_nothing() {
+    holds(run_restarts, number("WEIR_SIMULATE_SEEDS", SEEDS));
 }
 
 #[test]

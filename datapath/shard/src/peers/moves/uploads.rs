@@ -10,6 +10,7 @@
 //! Every request about an upload waits for these steps, so **an upload changes only while no other target has
 //! it**. Until step 4, the parts that are here are the same as there.
 
+use weir_cluster::Node;
 use weir_conn::Conn;
 use weir_disks::{CommitError, RingDisk, relocate};
 use weir_http::Method;
@@ -23,11 +24,25 @@ use crate::http::serve::{Handled, Request};
 use crate::object::place::Place;
 use crate::object::{source, uploads};
 use crate::peers::fields::{PART_HEADER, PARTS_HEADER, RECORD_HEADER};
-use crate::peers::relay::{Taking, UploadPiece, record_text};
+use crate::peers::relay::{LinkError, Taking, UploadPiece, record_text};
 use crate::shard::Shard;
 
-/// Takes the upload from all targets that may hold it. Other requests for the same upload wait meanwhile.
+/// Takes the upload from all targets that may hold it. If none has it while a target restarts, this waits for that
+/// target and then fails with 503: the client's next attempt finds the upload, whereas 404 would end it.
 pub(crate) async fn own(shard: &Shard, place: &Place, id: &str) -> Result<(), Failure> {
+    take_from_holders(shard, place, id).await?;
+    let Some(there) = place.restarting_holder() else { return Ok(()) };
+    let here = Box::pin(uploads::here(shard, place, id)).await;
+    if !matches!(here, Err(Failure::Store(StoreError::NoSuchUpload { .. }))) {
+        return Ok(());
+    }
+    shard.wait_for_restart(|view| view.smap.targets.get(&there.owner).is_some_and(Node::is_restarting)).await;
+    let error = LinkError::Away("it may have the upload, and was restarting".into());
+    Err(Failure::Peer { node: format!("t[{}]", there.owner), error })
+}
+
+/// Other requests for the same upload wait meanwhile.
+async fn take_from_holders(shard: &Shard, place: &Place, id: &str) -> Result<(), Failure> {
     let holders = place.holders_of_uploads();
     if holders.is_empty() {
         return Ok(());

@@ -332,7 +332,8 @@ pub async fn while_here<T>(
     let gone = async {
         let is_here = || {
             let view = shard.shared.view.load();
-            view.smap.targets.get(&there.owner).is_some_and(|node| node.is_here())
+            // A target that announces its stop still answers the requests that it has.
+            view.smap.targets.get(&there.owner).is_some_and(|node| node.is_here() || node.is_restarting())
         };
         // Most answers come before the first look.
         shard.handle.sleep(LOOK).await;

@@ -313,7 +313,8 @@ impl Work<'_> {
         }
         let smap = Arc::make_mut(&mut self.view.smap);
         for target in smap.targets.values_mut() {
-            target.flags = target.flags.without(NodeFlags::AWAY.with(NodeFlags::MAINTENANCE_REBALANCED));
+            let passing = NodeFlags::AWAY.with(NodeFlags::RESTARTING).with(NodeFlags::MAINTENANCE_REBALANCED);
+            target.flags = target.flags.without(passing);
         }
         let all: BTreeSet<NodeId> = smap.targets.keys().cloned().collect();
         // If each target was the only owner once, each one may hold any object.
