@@ -5,7 +5,6 @@ import os
 import pathlib
 import re
 import shutil
-import struct
 import subprocess
 import sys
 import tarfile
@@ -115,9 +114,7 @@ def images(node, bucket):
 def samples(node, name):
     body = requests.get(f"{node.url}/s3/{name}").content
     assert body[:4] == b"RIFF"
-    # A program that writes to a pipe cannot know the length at the beginning.
-    at = body.index(b"data") + 8
-    with wave.open(io.BytesIO(body[: at - 4] + struct.pack("<I", len(body) - at) + body[at:])) as sound:
+    with wave.open(io.BytesIO(body)) as sound:
         assert sound.getframerate() == RATE
         return sound.getnframes()
 

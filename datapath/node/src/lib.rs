@@ -36,6 +36,7 @@ mod recovery;
 mod registry;
 mod signals;
 mod starting_shard;
+mod strays;
 
 pub use config::{
     AccessKey, Advertise, AuditConfig, AuditLog, AuthConfig, ClientAuth, KernelUse, NetworkAccess,

@@ -225,6 +225,11 @@ impl Node {
         }
         self.ready.store(true, Ordering::Relaxed);
         self.print_limits();
+        // Without a lease, the view may lack buckets that exist.
+        if let Some(shared) = self.shared.as_ref().filter(|shared| shared.lease.holds(Instant::now())) {
+            let set = shared.disks.now();
+            crate::strays::warn(set.disks.iter().map(|disk| disk.path.as_path()), &shared.view.load().bmd);
+        }
         Ok(self)
     }
 

@@ -199,6 +199,10 @@ impl Kinds {
         &self.shared.counters.buckets
     }
 
+    pub(crate) fn silent(&self) -> std::collections::BTreeMap<String, String> {
+        self.shared.silences.now()
+    }
+
     pub(crate) fn stats(&self) -> OriginStats {
         self.shared.stats()
     }

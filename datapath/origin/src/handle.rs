@@ -255,6 +255,11 @@ impl OriginsHandle {
         self.shared.kinds.stats()
     }
 
+    /// The URLs of the origins that gave no answer to their last request, with the causes.
+    pub fn silent(&self) -> std::collections::BTreeMap<String, String> {
+        self.shared.kinds.silent()
+    }
+
     /// The requests to origins and the bytes from them, by bucket.
     pub fn counts(&self) -> &weir_types::CacheTally {
         self.shared.kinds.counts()

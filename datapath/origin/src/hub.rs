@@ -114,6 +114,22 @@ impl Hub {
         Ok((rows.into_iter().filter_map(entry).collect(), next_query(answer.headers())))
     }
 
+    /// Requests a file, and returns its identity with the answer.
+    async fn file(
+        &self,
+        web: &Web,
+        about: About<'_>,
+        target: &str,
+        range: Option<RangeSpec>,
+    ) -> Result<(Option<String>, Response<Incoming>), OriginError> {
+        if let Some(response) = self.by_link(web, about, target, range).await {
+            return Ok((about.if_match.map(str::to_owned), response));
+        }
+        let build = || rest::for_bytes(self.site.request(Method::GET, target), range);
+        let response = web.ask(self.asked(about), build).await?;
+        Ok((self.identify(target.to_owned(), &response), response))
+    }
+
     /// Requests the version `about.if_match` from its cached signed URL. `None` if no URL is cached, or if the request
     /// fails, as it does after the URL has expired.
     async fn by_link(
@@ -205,13 +221,13 @@ impl Reads for Hub {
             "models" => format!("/{repository}/resolve/{revision}{path}"),
             kind => format!("/{kind}/{repository}/resolve/{revision}{path}"),
         };
-        let (etag, response) = match self.by_link(web, about, &target, range).await {
-            Some(response) => (about.if_match.map(str::to_owned), response),
-            None => {
-                let build = || rest::for_bytes(self.site.request(Method::GET, &target), range);
-                let response = web.ask(self.asked(about), build).await?;
-                (self.identify(target, &response), response)
+        let (range, (etag, response)) = match self.file(web, about, &target, range).await {
+            // The hub's servers of large files refuse to send hundreds of gigabytes, unless the request has a range.
+            Err(OriginError::Denied { status: 400, .. }) if range.is_none() => {
+                let all = Some(RangeSpec::From(0, None));
+                (all, self.file(web, about, &target, all).await?)
             }
+            answer => (range, answer?),
         };
         let facts = OriginObject {
             size: rest::size(&response).ok_or_else(|| about.protocol("the size of the file", "none"))?,

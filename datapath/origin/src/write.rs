@@ -22,6 +22,8 @@ pub struct ObjectHeaders {
     pub storage_class: Option<String>,
     /// Header fields that ask for encryption at rest.
     pub encryption: Vec<(&'static str, String)>,
+    /// A canned ACL. Only S3 has these, and other origins ignore it.
+    pub acl: Option<&'static str>,
 }
 
 /// Conditions of a change, as the values of their header fields.

@@ -37,6 +37,8 @@ pub struct ObjectAttrs {
     pub storage_class: Option<StorageClass>,
     /// Encryption at the origin of a remote bucket.
     pub encryption: Encryption,
+    /// The canned ACL. Only the origin of a remote bucket may act on it: see [`Acl::for_origin`].
+    pub acl: Acl,
 }
 
 /// The content headers of an object. An absent header is not sent, except the content type, which has a
@@ -110,11 +112,12 @@ fn without_aws_chunked(value: &str) -> Option<String> {
 impl ObjectAttrs {
     /// Reads the headers of a PUT, of a copy that replaces metadata, or of a new upload.
     pub fn parse<H: RequestHead + ?Sized>(head: &H) -> Result<Self> {
+        let acl = Acl::parse(head)?;
         let storage_class = StorageClass::parse(head)?;
         refuse_unsupported(head)?;
         let tags = head.header("x-amz-tagging").map(Tags::parse_header).transpose()?.unwrap_or_default();
         let (content, user) = (ContentHeaders::parse(head)?, user_metadata(head)?);
-        Ok(Self { content, user, tags, storage_class, encryption: Encryption::parse(head)? })
+        Ok(Self { content, user, tags, storage_class, encryption: Encryption::parse(head)?, acl })
     }
 }
 
@@ -196,6 +199,12 @@ impl Acl {
     /// The name as S3 writes it.
     pub fn as_str(self) -> &'static str {
         Self::ALL.iter().find(|(acl, _)| *acl == self).map_or("private", |(_, name)| name)
+    }
+
+    /// The name of an ACL that an origin gets with a write. These favour only the bucket's owner, whose policy may
+    /// demand them. The others would let a user of this server publish objects of the origin.
+    pub fn for_origin(self) -> Option<&'static str> {
+        matches!(self, Self::BucketOwnerRead | Self::BucketOwnerFullControl).then(|| self.as_str())
     }
 
     /// The ACL with this name.

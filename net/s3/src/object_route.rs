@@ -143,8 +143,6 @@ fn put<H: RequestHead + ?Sized>(
 }
 
 fn put_object<H: RequestHead + ?Sized>(head: &H) -> Result<ObjectOp> {
-    // Parsed only to find errors: the effective ACL is always private.
-    Acl::parse(head)?;
     let (attrs, body) = (ObjectAttrs::parse(head)?, BodyPlan::parse_object(head)?);
     Ok(ObjectOp::Put(PutObject { attrs, body, conditions: WriteConditions::parse(head) }))
 }
@@ -184,7 +182,7 @@ fn copy<H: RequestHead + ?Sized>(
     bucket: &BucketName,
     key: &ObjectName,
 ) -> Result<CopyObject> {
-    Acl::parse(head)?;
+    let acl = Acl::parse(head)?;
     let source = copy_source(source)?;
     let replace = match replaces(head, "x-amz-metadata-directive")? {
         true => Some(ObjectAttrs::parse(head)?),
@@ -207,6 +205,7 @@ fn copy<H: RequestHead + ?Sized>(
         checksum: algorithm(head)?,
         storage_class,
         encryption: Encryption::parse(head)?,
+        acl,
     };
     copy.check_target(bucket, key)?;
     Ok(copy)
@@ -241,7 +240,6 @@ fn post<H: RequestHead + ?Sized>(head: &H, query: &Query) -> Result<ObjectOp> {
 }
 
 fn create_upload<H: RequestHead + ?Sized>(head: &H) -> Result<ObjectOp> {
-    Acl::parse(head)?;
     let checksum = algorithm(head)?;
     let asked = match head.header("x-amz-checksum-type") {
         None => None,

@@ -54,6 +54,7 @@ impl S3<'_, '_> {
         // The copy does not inherit the source's storage class (S3, CopyObject).
         attrs.storage_class = op.storage_class;
         attrs.encryption = op.encryption;
+        attrs.acl = op.acl;
         let record = if place.bucket.is_remote() {
             let (stored, write) = self.begin_through(place, &attrs, &op.conditions)?;
             Box::pin(write.finish(prepared, stored)).await?

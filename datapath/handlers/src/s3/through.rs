@@ -107,7 +107,11 @@ impl S3<'_, '_> {
 fn headers(sent: &ObjectAttrs, attrs: &Attrs) -> weir_origin::ObjectHeaders {
     let class = sent.storage_class.and_then(weir_s3::StorageClass::label).map(str::to_owned);
     let headers = through::headers(&attrs.custom, &attrs.content, sent.tags.to_text(), class);
-    weir_origin::ObjectHeaders { encryption: sent.encryption.fields().to_vec(), ..headers }
+    weir_origin::ObjectHeaders {
+        encryption: sent.encryption.fields().to_vec(),
+        acl: sent.acl.for_origin(),
+        ..headers
+    }
 }
 
 /// The conditions for the origin.

@@ -55,7 +55,7 @@ impl DiskManager {
             return Err(refused(path, "is no absolute path"));
         }
         if !path.is_dir() {
-            return Err(refused(path, "is no directory"));
+            return Err(refused(path, if path.exists() { "is no directory" } else { "does not exist" }));
         }
         let max = limits::MOUNTPATHS_MAX;
         if self.registry.count() >= max {

@@ -13,6 +13,8 @@ use crate::starting_shard::shard_error;
 
 /// "Operation not permitted" and "Permission denied" (errno(3)).
 const DENIED: [i32; 2] = [1, 13];
+/// "Invalid argument": the answer to a direct transfer that is not aligned to the disk's sectors.
+const INVALID: i32 = 22;
 
 /// The reason without the mountpath's name.
 pub(super) fn why(path: &Path, error: &StartError, registry: &Registry) -> String {
@@ -33,6 +35,10 @@ pub(super) fn why(path: &Path, error: &StartError, registry: &Registry) -> Strin
         StoreError::Disk(disk) if disk.errno.is_some_and(|errno| DENIED.contains(&errno)) => {
             owner::advice(&path.join(&disk.path), path)
         }
+        StoreError::Disk(disk) if disk.errno == Some(INVALID) => Some(
+            "the disk may be healthy, with sectors above 4 KiB. Format it with sectors of 512 bytes or 4 KiB"
+                .into(),
+        ),
         _ => None,
     };
     more.map_or_else(|| plain.to_owned(), |more| format!("{plain}: {more}"))

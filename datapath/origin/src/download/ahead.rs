@@ -164,7 +164,7 @@ impl Source {
                 Now::Part(part) => (part.next(&mut self.window, share).await, part.at, part.end),
             };
             match came {
-                Err(error) if !by_one && !is_final(&error) => {
+                Err(error) if !by_one && !is_final(&self.version, &error) => {
                     tracing::debug!(object = %self.version.object, at, %error, "one request reads the rest");
                     self.alone = true;
                     self.turn(at);
@@ -241,6 +241,9 @@ impl Source {
 }
 
 /// Whether the error of a read-ahead range ends the download, because a single request for the rest would fail too.
-fn is_final(error: &OriginError) -> bool {
-    matches!(error, OriginError::Changed { .. } | OriginError::Stopped)
+fn is_final(version: &Version, error: &OriginError) -> bool {
+    match error {
+        OriginError::Changed { .. } => !version.may_have_mirrors(),
+        other => matches!(other, OriginError::Stopped),
+    }
 }

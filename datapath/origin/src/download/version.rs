@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use weir_types::limits::ORIGIN_RESUMES_MAX;
-use weir_types::{Bucket, ByteRange, ObjectName, RangeSpec};
+use weir_types::{Bucket, ByteRange, ObjectName, OriginKind, RangeSpec};
 
 use super::{Opens, late};
 use crate::backend::Accepts;
@@ -15,6 +15,10 @@ use crate::flow::LATE_MIN;
 use crate::rest::{About, Body, Shared};
 use crate::stream::Demand;
 use crate::{OriginError, OriginObject, RemoteBucket};
+
+/// Requests with which a reader looks for the mirror that has its version. Of eight mirrors, it then misses the right
+/// one in one of 70 cases.
+const MIRROR_TRIES_MAX: u32 = 32;
 
 /// One version of an object, from which several requests may read.
 pub(super) struct Version {
@@ -32,6 +36,12 @@ impl Version {
     /// The ETag that distinguishes this version from all others. A weak one does not.
     pub(super) fn identity(&self) -> Option<&str> {
         self.facts.etag.as_deref().filter(|etag| !etag.starts_with("W/"))
+    }
+
+    /// Whether several servers may answer under the origin's name, each with ETags of its own. Another ETag is then no
+    /// proof of a change.
+    pub(super) fn may_have_mirrors(&self) -> bool {
+        self.origin.site().config.kind == OriginKind::Web
     }
 
     pub(super) fn place(&self) -> String {
@@ -179,7 +189,15 @@ impl Reader {
             version.shared.counters.resumes.fetch_add(1, Ordering::Relaxed);
             tracing::debug!(bucket = %version.bucket.name, object = %version.object, at = self.at, why, "resuming a broken origin stream");
         }
-        match version.open(self.at, self.end, etag).await {
+        let mut tries = if version.may_have_mirrors() && !self.only_range { MIRROR_TRIES_MAX } else { 1 };
+        let opened = loop {
+            tries -= 1;
+            match version.open(self.at, self.end, etag).await {
+                Err(OriginError::Changed { .. }) if tries > 0 => {}
+                opened => break opened,
+            }
+        };
+        match opened {
             Err(error @ OriginError::Changed { .. }) => Err(error),
             Err(error) if why.is_empty() => Err(error),
             Err(error) => Err(version.broken(self.at, format!("{why}; then {error}"))),

@@ -218,11 +218,13 @@ impl Site {
         }
     }
 
-    /// Logs that the origin answers again, if a failure was logged before.
-    pub(crate) fn note_answer(&self) {
-        if self.silent.load(Ordering::Relaxed) && self.silent.swap(false, Ordering::Relaxed) {
+    /// Logs that the origin answers again, if a failure was logged before. Returns whether one was.
+    pub(crate) fn note_answer(&self) -> bool {
+        let was_silent = self.silent.load(Ordering::Relaxed) && self.silent.swap(false, Ordering::Relaxed);
+        if was_silent {
             tracing::info!("origin {} answers again", self.url);
         }
+        was_silent
     }
 }
 

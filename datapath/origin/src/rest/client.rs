@@ -223,7 +223,7 @@ impl Web {
         sent: impl Future + Send,
     ) -> Result<Response<Incoming>, Refusal> {
         let silent = |got: String| {
-            site.note_silence(&got);
+            self.shared.silences.note_silence(site, &got);
             let error = OriginError::Unreachable { endpoint: site.url.clone(), got };
             Refusal { error, temporary: Some(Temporary::default()) }
         };
@@ -247,7 +247,7 @@ impl Web {
             Ok(Err(barred)) => return Err(Refusal::lasting(about.forbidden(barred.to_string()))),
             Err(_) => return Err(silent(format!("no answer within {:?}", self.shared.config.head_max))),
         };
-        site.note_answer();
+        self.shared.silences.note_answer(site);
         if response.status().is_success() || is_followed(site, &response) {
             return Ok(response);
         }

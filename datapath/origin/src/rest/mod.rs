@@ -15,6 +15,7 @@ mod retry;
 mod routes;
 mod service;
 mod shared;
+mod silences;
 mod tree;
 mod words;
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use weir_types::{Bucket, CacheCounts, CacheTally};
 
+use super::silences::Silences;
 use crate::flow::Budget;
 use crate::threads::Threads;
 use crate::{OriginStats, OriginsConfig, RemoteBucket};
@@ -16,6 +17,7 @@ pub(crate) struct Shared {
     pub(crate) threads: Threads,
     pub(crate) budget: Arc<Budget>,
     pub(crate) counters: Counters,
+    pub(crate) silences: Silences,
 }
 
 /// The counters behind [`OriginStats`].
@@ -49,7 +51,7 @@ impl Counters {
 impl Shared {
     pub(crate) fn new(config: OriginsConfig, threads: Threads) -> Self {
         let budget = Arc::new(Budget::new(config.sizes));
-        Self { config, threads, budget, counters: Counters::default() }
+        Self { config, threads, budget, counters: Counters::default(), silences: Silences::default() }
     }
 
     pub(crate) fn stats(&self) -> OriginStats {

@@ -158,7 +158,7 @@ impl Client {
             if endpoint.tls && got.contains("InvalidContentType") {
                 got.push_str("; the endpoint does not speak TLS: use http://");
             }
-            endpoint.note_silence(&got);
+            self.core.shared.silences.note_silence(endpoint, &got);
             let error = OriginError::Unreachable { endpoint: endpoint.url.clone(), got };
             Refusal { error, temporary: Some(Temporary::default()) }
         };
@@ -184,7 +184,7 @@ impl Client {
             Ok(Err(error)) => return Err(silent(error.to_string())),
             Err(_) => return Err(silent(format!("no answer within {:?}", self.core.shared.config.head_max))),
         };
-        endpoint.note_answer();
+        self.core.shared.silences.note_answer(endpoint);
         if response.status().is_success() {
             return Ok(response);
         }

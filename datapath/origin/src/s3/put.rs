@@ -118,6 +118,7 @@ pub(super) fn describe(ask: &mut Ask<'_>, headers: &ObjectHeaders) {
         value.iter().for_each(|value| ask.header(name, value));
     }
     headers.encryption.iter().for_each(|(name, value)| ask.header(name, value));
+    headers.acl.into_iter().for_each(|acl| ask.header("x-amz-acl", acl));
     if !headers.tags.is_empty() {
         ask.header("x-amz-tagging", &headers.tags);
     }

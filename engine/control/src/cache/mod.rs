@@ -45,4 +45,6 @@ pub struct CacheTraffic {
     pub buckets: BTreeMap<Bucket, CacheCounts>,
     /// The bytes of all buckets, also of those that have left the cluster. So these counters never decrease.
     pub all: CacheCounts,
+    /// The URLs of the origins that gave no answer to their last request, with the causes.
+    pub silent_origins: BTreeMap<String, String>,
 }

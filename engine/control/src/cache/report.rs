@@ -38,6 +38,8 @@ pub(crate) struct Report {
     pub(crate) all: CacheCounts,
     /// `None` without a count of the cached objects.
     pub(crate) counted: Option<Counted>,
+    /// See [`CacheTraffic::silent_origins`].
+    pub(crate) silent_origins: BTreeMap<String, String>,
 }
 
 /// The facts of a target that depend on a count of its cached objects.
@@ -60,6 +62,8 @@ pub(crate) struct Sums {
     pub(crate) counted_seconds_ago: u64,
     /// The bytes that pins may take. `None` if no active target has told its room.
     pub(crate) pin_room: Option<u64>,
+    /// The origins that are silent for any process, with one of the causes.
+    pub(crate) silent_origins: BTreeMap<String, String>,
 }
 
 /// The figures of this process.
@@ -89,7 +93,7 @@ pub(crate) async fn of_process(core: &Core, question: Question) -> Result<Report
         }),
         None => None,
     };
-    Ok(Report { buckets, all: traffic.all, counted })
+    Ok(Report { buckets, all: traffic.all, counted, silent_origins: traffic.silent_origins })
 }
 
 /// The space below the low watermark, less the data that eviction cannot remove. Eviction must be able to reach that
@@ -136,6 +140,7 @@ pub(crate) async fn of_cluster(core: &Core, view: &ClusterView, question: Questi
             sums.missing.extend(target);
             continue;
         };
+        sums.silent_origins.extend(report.silent_origins);
         for (bucket, figures) in report.buckets {
             let sum = sums.buckets.entry(bucket).or_default();
             sum.cached += figures.cached;

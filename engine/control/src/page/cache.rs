@@ -1,6 +1,7 @@
 //! The cache on the live page: the busiest remote buckets.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 use weir_cluster::ClusterView;
@@ -18,17 +19,20 @@ pub(super) struct CacheRow {
     figures: FiguresJson,
 }
 
-/// The remote buckets with the most bytes read, and then those with the most bytes cached.
-pub(super) async fn rows(core: &Core, view: &ClusterView) -> Vec<CacheRow> {
-    if !view.bmd.iter().any(|(bucket, _)| bucket.is_remote()) {
-        return Vec::new();
+/// The remote buckets with the most bytes read, and then those with the most bytes cached. Also returns the origins
+/// that do not answer, with the causes.
+pub(super) async fn rows(core: &Core, view: &ClusterView) -> (Vec<CacheRow>, BTreeMap<String, String>) {
+    if !view.bmd.iter().any(|(bucket, _)| bucket.is_remote()) && core.backend.remote_providers().is_empty() {
+        return Default::default();
     }
-    let mut all = Vec::from_iter(cache::of_cluster(core, view, Question::Buckets).await.buckets);
+    let sums = cache::of_cluster(core, view, Question::Buckets).await;
+    let mut all = Vec::from_iter(sums.buckets);
     all.sort_by_key(|(_, Figures { cached, counts })| {
         Reverse((counts.hit_bytes.saturating_add(counts.missed_bytes), cached.cached_bytes))
     });
     all.truncate(BUCKETS_MAX);
-    all.into_iter()
-        .map(|(bucket, figures)| CacheRow { bucket: bucket.to_string(), figures: figures.into() })
-        .collect()
+    let rows = all
+        .into_iter()
+        .map(|(bucket, figures)| CacheRow { bucket: bucket.to_string(), figures: figures.into() });
+    (rows.collect(), sums.silent_origins)
 }

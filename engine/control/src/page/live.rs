@@ -29,6 +29,9 @@ pub(super) struct Live {
     pub(super) disks: Vec<DiskRow>,
     pub(super) jobs: Vec<JobRow>,
     pub(super) cache: Vec<CacheRow>,
+    /// The causes by URL. The page shows them among the problems.
+    #[serde(skip)]
+    pub(super) silent_origins: BTreeMap<String, String>,
     pub(super) history: Series,
     pub(super) problems: Vec<Problem>,
 }
@@ -120,7 +123,7 @@ pub(super) async fn gather(core: &Core) -> Live {
     let disks = join_all(
         view.smap.targets.values().filter(|node| node.is_here()).map(|node| disk_rows(core, &view, node)),
     );
-    let (mut nodes, disks, jobs, cache) =
+    let (mut nodes, disks, jobs, (cache, silent_origins)) =
         join4(nodes, disks, jobs(core, &view), cache::rows(core, &view)).await;
     let rates = core.figures.history.rates();
     for node in &mut nodes {
@@ -144,6 +147,7 @@ pub(super) async fn gather(core: &Core) -> Live {
         disks,
         jobs,
         cache,
+        silent_origins,
         history: core.figures.history.series(),
         problems: Vec::new(),
     };

@@ -42,6 +42,12 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
     }
     nodes(live, &mut found);
     disks(live, &mut found);
+    found.extend(live.silent_origins.iter().map(|(url, why)| {
+        critical(
+            format!("Origin {url} does not answer, so only cached objects can be read: {why}"),
+            "Check the origin, and the way to it from the nodes: weir logs --errors",
+        )
+    }));
     found.extend(room_for_loss(live));
     jobs(live, &mut found);
     errors(live, &mut found);

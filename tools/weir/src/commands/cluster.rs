@@ -99,6 +99,8 @@ struct NewNode {
     intra_data: SocketAddr,
     seeds: Vec<String>,
     join_secret: PathBuf,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    intra_tls: Option<&'static str>,
     mountpaths: Vec<PathBuf>,
 }
 
@@ -191,6 +193,7 @@ fn add(context: &Context, args: AddArgs) -> Result<(), ToolError> {
         listen: args.listen,
         seeds: seeds(&map)?,
         join_secret: args.join_secret,
+        intra_tls: intra_tls(&map),
         mountpaths: args.mountpath,
     };
     let mut text = toml::to_string(&node).map_err(|error| ToolError::Usage(error.to_string()))?;
@@ -203,6 +206,14 @@ fn add(context: &Context, args: AddArgs) -> Result<(), ToolError> {
         writeln!(out, "# it needs [auth] as the other nodes have it. It joins by itself when it starts.")?;
         write!(out, "{text}")
     })
+}
+
+/// The strictest `intra_tls` with which a new node can talk to all nodes of a map. `None` if no node encrypts.
+fn intra_tls(map: &Value) -> Option<&'static str> {
+    let with_keys = map.get("nodes_with_keys")?.as_array()?.len();
+    let nodes: usize =
+        ["pmap", "tmap"].iter().filter_map(|part| Some(map.get(part)?.as_object()?.len())).sum();
+    Some(if with_keys >= nodes { "required" } else { "on" })
 }
 
 /// The addresses at which other nodes reach the gateways of a map.
@@ -291,6 +302,7 @@ mod tests {
             seeds: vec!["h1:8081".into()],
             join_secret: "/etc/weir.secret".into(),
             mountpaths: vec!["/disks/0".into(), "/disks/a \"b\"".into()],
+            intra_tls: None,
         };
         let read: weir_node::NodeConfig = toml::from_str(&toml::to_string(&node).unwrap()).unwrap();
         assert_eq!(

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use serde_json::Value;
 
 use super::Context;
 use crate::complete;
@@ -18,6 +19,8 @@ pub(crate) struct HeadArgs {
 
 pub(crate) fn run(context: &Context, args: HeadArgs) -> Result<(), ToolError> {
     let facts = context.client.head(&args.uri)?;
+    // The user may lack the right to see the bucket's properties.
+    let props = context.client.bucket_props(&args.uri.bucket).unwrap_or_default();
     context.output.result(&facts, |out| {
         writeln!(out, "{}", printable(&args.uri.to_string()))?;
         let mut row = |name: &str, value: Option<String>| match value {
@@ -37,6 +40,14 @@ pub(crate) fn run(context: &Context, args: HeadArgs) -> Result<(), ToolError> {
         row("location", facts.location.clone())?;
         let copies = facts.copies.filter(|copies| *copies > 1);
         row("copies", copies.map(|copies| format!("{copies}, on {}", facts.mountpaths.join(" and "))))?;
+        row("protection", protection(&props))?;
         facts.custom.iter().try_for_each(|(k, v)| row("custom", Some(format!("{k}={v}"))))
     })
+}
+
+/// The protection that a bucket's properties ask for, in words. `None` without any.
+pub(super) fn protection(props: &Value) -> Option<String> {
+    let ec = props.get("ec").filter(|ec| ec.get("enabled") == Some(&Value::Bool(true)))?;
+    let losses = ec.get("parity_slices")?.as_u64()?;
+    Some(format!("on other targets too, so that {losses} may be lost. `weir scrub` verifies that"))
 }

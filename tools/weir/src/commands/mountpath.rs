@@ -46,7 +46,7 @@ pub(crate) struct ListArgs {
 pub(crate) struct ChangeArgs {
     /// Its directory, as the node knows it
     path: String,
-    /// The target. Optional if the cluster has only one
+    /// The target. Optional if only one target has this mountpath
     #[arg(long, value_name = "ID")]
     node: Option<String>,
     /// Do not wait until the objects have moved
@@ -67,7 +67,7 @@ pub(crate) struct AttachArgs {
 pub(crate) struct CheckArgs {
     /// Its directory, as the node knows it
     path: String,
-    /// The target. Optional if the cluster has only one
+    /// The target. Optional if only one target has this mountpath
     #[arg(long, value_name = "ID")]
     node: Option<String>,
 }
@@ -99,7 +99,7 @@ pub(crate) fn run(context: &Context, command: MountpathCommand) -> Result<(), To
             change(context, Method::POST, "disable-mp", &args.change, how(args.no_resilver))
         }
         MountpathCommand::Check(args) => {
-            let target = target(context, args.node.as_deref())?;
+            let target = target(context, args.node.as_deref(), &args.path)?;
             send(context, Method::POST, "fshc-mp", &target, &args.path, "")?;
             tell(context, &args.path, "is being checked: `weir mountpath list` shows the outcome")
         }
@@ -117,13 +117,22 @@ fn targets(context: &Context) -> Result<Vec<String>, ToolError> {
     Ok(targets.into_iter().flatten().map(|(id, _)| id.clone()).collect())
 }
 
-fn target(context: &Context, node: Option<&str>) -> Result<String, ToolError> {
+/// The target that the user names, or else the only one, or the only one with the mountpath `path`.
+fn target(context: &Context, node: Option<&str>, path: &str) -> Result<String, ToolError> {
     if let Some(node) = node {
         return Ok(node.to_owned());
     }
-    match targets(context)?.as_slice() {
-        [only] => Ok(only.clone()),
-        all => Err(ToolError::Usage(format!("which target? --node, one of: {}", all.join(", ")))),
+    let all = targets(context)?;
+    // A target that does not answer may have the path too.
+    let has_path = |target: &str| {
+        let states = about(context, target, "mountpaths", Payload::None).ok()?;
+        Some(["available", "waiting_dd", "disabled"].iter().any(|state| lists(&states, state, path)))
+    };
+    let possible: Vec<_> =
+        all.iter().map(|id| (id, has_path(id))).filter(|(_, has)| *has != Some(false)).collect();
+    match (all.as_slice(), possible.as_slice()) {
+        ([only], _) | (_, &[(only, Some(true))]) => Ok(only.clone()),
+        _ => Err(ToolError::Usage(format!("which target? --node, one of: {}", all.join(", ")))),
     }
 }
 
@@ -239,7 +248,7 @@ fn change(
     args: &ChangeArgs,
     query: &str,
 ) -> Result<(), ToolError> {
-    let target = target(context, args.node.as_deref())?;
+    let target = target(context, args.node.as_deref(), &args.path)?;
     let before = about(context, &target, "mountpaths", Payload::None)?;
     if action == "enable-mp" && lists(&before, "available", &args.path) {
         return tell(context, &args.path, "is in service already");
@@ -258,7 +267,10 @@ fn change(
 fn outcome(action: &str, moves: bool, no_wait: bool) -> &'static str {
     match (action, moves) {
         ("detach-mp", false) => "is detached. Objects that were only there are lost to the cluster",
-        ("disable-mp", false) => "is out of service. Its objects answer 503 until `weir mountpath enable`",
+        ("disable-mp", false) => {
+            "is out of service. Its objects answer 503 until `weir mountpath enable`. Its cached copies of remote \
+             objects are dropped, because they may be outdated by then"
+        }
         ("detach-mp" | "disable-mp", true) if no_wait => {
             "is being emptied: `weir mountpath list` shows when it has left"
         }

@@ -60,6 +60,14 @@ pub(crate) fn run(context: &Context, args: SummaryArgs) -> Result<(), ToolError>
             .output
             .note("of remote buckets only the cached objects are counted: --origin counts the others too");
     }
+    for uri in &args.uris {
+        let props = context.client.bucket_props(&uri.bucket).unwrap_or_default();
+        if let Some(protection) = super::head::protection(&props) {
+            context
+                .output
+                .note(&format!("the sizes are those at the owners. {} is {protection}", uri.bucket));
+        }
+    }
     context.output.result(&rows.iter().map(Row::value).collect::<Vec<_>>(), |out| {
         if rows.is_empty() {
             return writeln!(out, "there is no bucket: `weir create ais://NAME` makes one");

@@ -125,3 +125,14 @@ fn ranges_of_a_file_are_cached() {
     let world = World::start(&format!("[[origins]]\nprovider = 'hf'\nendpoint = '{}'", hub.url()));
     world.caches_ranges("/v1/objects/models/me/net/model.safetensors?namespace=@hf", &weights);
 }
+
+#[test]
+fn a_file_that_is_only_sent_in_ranges_is_read_whole() {
+    let hub = Server::start(|asked| match asked.header("range") {
+        "" => Reply::new(400, "the file is too large for one answer"),
+        _ => Reply::new(200, content(1, 500_000)).with("ETag", "\"3\"").in_range(asked),
+    });
+    let world = World::start(&format!("[[origins]]\nprovider = 'hf'\nendpoint = '{}'", hub.url()));
+    let got = world.ask("GET /v1/objects/models/me/net/weights?namespace=@hf", &[], b"");
+    assert!(got.status == 200 && got.body == content(1, 500_000), "{}", got.status);
+}

@@ -117,3 +117,19 @@ fn a_job_that_needs_a_listing_fails_and_deletes_nothing() {
     assert!(complaint.contains("web servers have no listings"), "{complaint}");
     assert_eq!(world.names(&["ais://own"]), ["a"]);
 }
+
+#[test]
+fn a_download_goes_on_at_the_mirror_that_it_began_with() {
+    let turn = AtomicU64::new(0);
+    let site = Server::start(move |asked| {
+        let mirror = turn.fetch_add(u64::from(asked.method == "GET"), Ordering::Relaxed) % 3;
+        Reply::new(200, content(mirror, BYTES)).with("ETag", format!("\"inode-{mirror}\"")).in_range(asked)
+    });
+    let world = World::start(&format!(
+        "[[origins]]\nprovider = 'ht'\nendpoint = '{}/v1'\nbucket = 'web'",
+        site.url()
+    ));
+    site.fail("GET", Fault::Cut(1000));
+    let got = world.ask("GET /v1/objects/web/a?namespace=@ht", &[], b"");
+    assert!(got.status == 200 && got.body == content(0, BYTES), "{}: {} bytes", got.status, got.body.len());
+}

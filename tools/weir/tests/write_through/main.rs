@@ -284,6 +284,21 @@ fn metadata_reaches_the_origin_and_the_copy() {
 }
 
 #[test]
+fn the_origin_gets_only_the_acls_that_favour_its_owner() {
+    let world = World::start();
+    for (acl, is_passed) in [("bucket-owner-full-control", true), ("public-read", false)] {
+        let field = format!("x-amz-acl: {acl}");
+        assert_eq!(ask(world.port, "PUT /s3/remote/o", &[&field], b"abc").unwrap().status, 200);
+        let copy = ["x-amz-copy-source: /remote/o", &field];
+        assert_eq!(ask(world.port, "PUT /s3/remote/copy", &copy, b"").unwrap().status, 200);
+        for name in ["o", "copy"] {
+            let headers = world.origin.object(name).unwrap().headers;
+            assert_eq!(headers.get("x-amz-acl").map(String::as_str), is_passed.then_some(acl), "{name}");
+        }
+    }
+}
+
+#[test]
 fn the_origin_encrypts() {
     let world = World::start();
     let kms = ["x-amz-server-side-encryption: aws:kms", "x-amz-server-side-encryption-aws-kms-key-id: k1"];

@@ -27,6 +27,10 @@ use super::{Unanswered, allows, host};
 use crate::OriginsConfig;
 use crate::rest::chain;
 
+/// Addresses of each family that are tried for one connection. They share its time limit, so with many of them none
+/// would have the time for a long round trip.
+const ADDRESSES_MAX: usize = 4;
+
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// Makes the connections of one pool.
@@ -154,8 +158,18 @@ async fn resolve(name: &str, port: u16, reach: Option<Reach>) -> Result<Vec<Sock
     let (allowed, barred): (Vec<_>, Vec<_>) = found.partition(|address| allows(reach, address.ip()));
     match barred.first() {
         Some(address) if allowed.is_empty() => Err(Unanswered::Barred(address.ip()).into()),
-        _ => Ok(allowed),
+        _ => Ok(first_of_each_family(allowed)),
     }
+}
+
+fn first_of_each_family(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let (mut v4, mut v6) = (0, 0);
+    addresses.retain(|address| {
+        let seen = if address.is_ipv4() { &mut v4 } else { &mut v6 };
+        *seen += 1;
+        *seen <= ADDRESSES_MAX
+    });
+    addresses
 }
 
 #[derive(Clone, Debug)]
@@ -230,6 +244,13 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[test]
+    fn a_name_with_many_addresses_keeps_some_of_each_family() {
+        let all = (1..=16).map(|n| format!("[::{n}]:1")).chain((1..=16).map(|n| format!("127.0.0.{n}:1")));
+        let all: Vec<SocketAddr> = all.map(|address| address.parse().unwrap()).collect();
+        assert_eq!(first_of_each_family(all.clone()), [&all[..4], &all[16..20]].concat());
+    }
 
     /// If the proxy resolved the name again, its owner could change the address after the check.
     #[tokio::test]

@@ -372,6 +372,7 @@ pub fn headers(
         tags,
         storage_class,
         encryption: Vec::new(),
+        acl: None,
     }
 }
 

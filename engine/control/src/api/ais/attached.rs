@@ -102,6 +102,11 @@ pub(super) async fn unknown_buckets(
     let mut aliases = OriginKind::ALIASED.map(OriginKind::as_str).to_vec();
     aliases.extend(view.config.backend.clusters.keys().map(String::as_str));
     aliases.retain(|alias| [alias, BucketScope::ANY_CLUSTER].contains(&wanted));
+    if aliases.is_empty() && !wanted.is_empty() {
+        return Err(AisError::Bad(format!(
+            "remote cluster {wanted:?} does not exist: `weir remote ls` shows the attached ones"
+        )));
+    }
     let mut all = Vec::new();
     for alias in aliases {
         match buckets(core, view, alias).await {
