@@ -1,5 +1,6 @@
 //! Where an object is: its bucket's properties, and the disk of this node that its name belongs to.
 
+mod error;
 mod restart;
 mod there;
 
@@ -22,6 +23,7 @@ use weir_types::{Access, Bucket, BucketName, ObjectName, limits};
 use crate::fail::Failure;
 use crate::object::cold;
 use crate::shard::Shard;
+pub use error::PlaceError;
 pub use there::There;
 
 /// How often a node that is behind checks whether it has caught up.
@@ -476,33 +478,4 @@ impl Shard {
     fn may_adopt(&self, bucket: &Bucket) -> bool {
         bucket.origin_kind().is_some_and(|kind| self.shared.origins.serves(kind))
     }
-}
-
-/// Why a place could not be made.
-#[derive(Debug, thiserror::Error)]
-pub enum PlaceError {
-    /// Usually: the bucket does not exist.
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    /// The bucket's origin did not answer.
-    #[error("{0}")]
-    Origin(String),
-    /// The origin refuses to show the bucket, or this node must not contact it.
-    #[error("{0}")]
-    Denied(String),
-    /// The bucket's access mask does not allow the operation.
-    #[error("the bucket's access mask does not allow this")]
-    Masked,
-    /// The name belongs to another node.
-    #[error("the name belongs to t[{}]", .0.owner)]
-    Elsewhere(Box<There>),
-    /// This target owns the name, but it is marked away. Another one may take the name over.
-    #[error("this target is marked away, and another one may take its names over: try again")]
-    MarkedAway,
-    /// Every target is in maintenance, or there is none.
-    #[error("no target is in service")]
-    NoTarget,
-    /// Every disk is out of service.
-    #[error("no disk is in service")]
-    NoDisk,
 }

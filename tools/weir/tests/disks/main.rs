@@ -251,7 +251,9 @@ fn impossible_mountpath_requests_name_the_reason() {
         assert!(answer.status == status && answer.text().contains(why), "{action} {mountpath}: {answer:?}");
     };
     refused("PUT", "attach-mp", "mp1", "attached already");
-    refused("PUT", "attach-mp", "nowhere", "no directory");
+    refused("PUT", "attach-mp", "nowhere", "does not exist");
+    fs::write(dir.path().join("file"), "x").unwrap();
+    refused("PUT", "attach-mp", "file", "no directory");
     fs::create_dir_all(dir.path().join("mp1/inner")).unwrap();
     refused("PUT", "attach-mp", "mp1/inner", "one inside the other");
     refused("DELETE", "detach-mp", "mp9", "does not exist");
