@@ -114,6 +114,22 @@ def test_a_refusal_names_its_cause(bucket, make, shard, command, cause):
         bucket.get(shard, archpath="text")
 
 
+def test_a_damaged_end_of_a_zip_never_shows_other_members(bucket, make):
+    made = io.BytesIO()
+    with zipfile.ZipFile(made, "w") as archive:
+        archive.writestr("first", b"1")
+        archive.writestr("inner.zip", make("zip -qr - a.txt"))
+        archive.comment = b"a comment"
+    whole = made.getvalue()
+    bucket.put("comment.zip", whole[:-3])
+    assert listed(bucket, "comment.zip") == ["comment.zip/first", "comment.zip/inner.zip"]
+    # The end record states a directory that has only the second entry.
+    end = whole.rindex(b"PK\5\6")
+    bucket.put("short.zip", whole[: end + 12] + (46 + len("inner.zip")).to_bytes(4, "little") + whole[end + 16 :])
+    with pytest.raises(Refused, match="400.*damaged archive"):
+        bucket.get("short.zip", archpath="first")
+
+
 def test_members_are_added_only_where_the_result_is_right(bucket, make):
     bucket.put("grows.tar.zst", make("tar --zstd -cf - ."))
     bucket.append("grows.tar.zst", "a.txt", b"new")

@@ -99,6 +99,9 @@ def test_members_of_shards(weir, tmp_path):
     assert "shards/s.tgz/d/größe 1%.jpg\n" in weir("ls", "--members", "ais://local/shards/")
     assert weir("get", "ais://local/shards/s.tgz/d/größe 1%.jpg", "-") == "BB"
     assert "s.tgz/none" in weir("get", "ais://local/shards/s.tgz/none", "-", status=1)
+    (tmp_path / "cut.tgz").write_bytes((tmp_path / "s.tgz").read_bytes()[:-9])
+    weir("put", "cut.tgz", "ais://local/shards/")
+    assert re.search("without their members: 1;.*cut.tgz.*end early", weir("ls", "--members", "ais://local/shards/", status=1))
 
 
 def test_links(weir):

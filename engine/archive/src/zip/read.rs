@@ -48,6 +48,8 @@ pub struct Directory {
     /// Bytes before the archive, for instance a program that unpacks it. Positions in the directory do not
     /// count them.
     pub before: u64,
+    /// The least number of entries. Old programs write only the last 16 bits of the number.
+    pub entries: u64,
 }
 
 impl Directory {
@@ -55,15 +57,20 @@ impl Directory {
     /// of them.
     pub fn locate(tail: &[u8], total: u64) -> Result<Self, ArchiveError> {
         let damaged = |what| ArchiveError::Damaged { what, at: total };
-        let is_end = |at: &usize| {
-            let comment = Fields(tail).u16(at + 20);
-            Fields(tail).u32(*at) == Some(END)
-                && comment.is_some_and(|c| at + 22 + usize::from(c) <= tail.len())
+        let first = total.saturating_sub(tail.len() as u64);
+        let is_end = |&at: &usize| {
+            let number = |field| Fields(tail).u32(at + field).map_or(0, u64::from);
+            let has_comment =
+                || Fields(tail).u16(at + 20).is_some_and(|c| at + 22 + usize::from(c) <= tail.len());
+            // If the comment is cut, an earlier end record would be that of a zip archive among the members.
+            let follows_directory = || number(12) + number(16) == first + at as u64;
+            number(0) == u64::from(END) && (has_comment() || follows_directory())
         };
         let last = tail.len().checked_sub(22).ok_or_else(|| damaged("it is too short for a zip archive"))?;
         let at = (0..=last).rev().find(is_end).ok_or_else(|| damaged("a zip archive has no directory"))?;
-        let first = total.saturating_sub(tail.len() as u64);
         let end = Fields(tail.get(at..).unwrap_or_default());
+        // Some programs fill all fields of a zip64 archive's end record with this mark.
+        let entries = end.u16(10).filter(|entries| *entries != IN_EXTRA_16).map_or(0, u64::from);
         let small = || Some((u64::from(end.u32(12)?), u64::from(end.u32(16)?)));
         let ((bytes, offset), end) = match large(tail, at) {
             Some((sizes, record)) => (sizes, first + record as u64),
@@ -71,7 +78,7 @@ impl Directory {
         };
         let before = end.checked_sub(bytes).and_then(|begin| begin.checked_sub(offset));
         let before = before.ok_or_else(|| damaged("the directory is outside the archive"))?;
-        Ok(Self { offset: offset + before, bytes, before })
+        Ok(Self { offset: offset + before, bytes, before, entries })
     }
 }
 
@@ -89,12 +96,13 @@ pub struct DirectoryReader {
     directory: Directory,
     pending: Vec<u8>,
     read: u64,
+    entries: u64,
 }
 
 impl DirectoryReader {
     /// A reader of this directory.
     pub fn new(directory: Directory) -> Self {
-        Self { directory, pending: Vec::new(), read: 0 }
+        Self { directory, pending: Vec::new(), read: 0, entries: 0 }
     }
 
     /// Reads the next bytes of the directory.
@@ -103,15 +111,17 @@ impl DirectoryReader {
         let mut at = 0;
         while let Some(used) = self.entry(at, index)? {
             at += used;
+            self.entries += 1;
         }
         self.pending.drain(..at);
         self.read += at as u64;
         Ok(())
     }
 
-    /// Fails if the directory ended within an entry.
+    /// Fails if the directory ended within an entry, or before its last one.
     pub fn finish(&self) -> Result<(), ArchiveError> {
-        if self.pending.is_empty() { Ok(()) } else { Err(self.damaged("the directory ends early")) }
+        let is_whole = self.pending.is_empty() && self.entries >= self.directory.entries;
+        if is_whole { Ok(()) } else { Err(self.damaged("the directory ends early")) }
     }
 
     /// Reads the entry at `at` of the pending bytes. Returns its length, or `None` if it is incomplete.

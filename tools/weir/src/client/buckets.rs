@@ -62,6 +62,9 @@ pub(crate) struct Entry {
     /// A directory of a listing without recursion.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) dir: bool,
+    /// An archive that is followed by its members, or one of these members.
+    #[serde(skip)]
+    pub(crate) opened: bool,
     /// The origin has another version of the cached object. Only listings with [`ListAsk::DIFF`] set this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) changed: bool,
@@ -87,6 +90,7 @@ impl Entry {
     /// Bits of `flags`: the object is cached in the cluster; the entry is a directory.
     const CACHED: u64 = 1 << 6;
     const DIR: u64 = 1 << 8;
+    const ARCHIVE_OR_MEMBER: u64 = 1 << 9 | 1 << 7;
     /// Differences from the origin.
     const CHANGED: u64 = 1 << 10;
     const GONE: u64 = 1 << 11;
@@ -113,6 +117,7 @@ impl Entry {
             partial: flags & Self::PARTIAL != 0,
             unknown: flags & Self::UNKNOWN != 0,
             dir: flags & Self::DIR != 0,
+            opened: flags & Self::ARCHIVE_OR_MEMBER != 0,
             changed: flags & Self::CHANGED != 0,
             gone: flags & Self::GONE != 0,
             version: text("version"),

@@ -4,15 +4,17 @@ use std::io::{self, IsTerminal};
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use weir_types::Provider;
+use ureq::http::Method;
+use weir_archive::Format;
+use weir_types::{Bucket, Provider};
 
 use super::Context;
 use super::filter::Filter;
-use crate::client::{Entry, ListAsk};
+use crate::client::{Entry, ListAsk, Payload};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{Lines, printable, size};
-use crate::uri::Uri;
+use crate::uri::{ObjectUri, Uri};
 
 /// Number of table rows that are printed together, with common column widths.
 const ROWS: usize = 1000;
@@ -134,15 +136,46 @@ pub(crate) fn run(context: &Context, args: LsArgs) -> Result<(), ToolError> {
     };
     let entries = context.client.objects(&uri.bucket, ask).filter(differs);
     let entries = entries.take(args.limit.unwrap_or(usize::MAX));
+    let (mut closed, mut first_closed) = (0, None);
+    let entries = entries.inspect(|entry| {
+        if let Some(archive) = entry.as_ref().ok().filter(|entry| args.members && is_closed_archive(entry)) {
+            closed += 1;
+            first_closed.get_or_insert_with(|| archive.clone());
+        }
+    });
     if !props.is_empty() && !context.output.json && io::stdout().is_terminal() {
-        return table(entries, &props, lines);
+        table(entries, &props, lines)?;
+    } else {
+        let remote = uri.bucket.is_remote();
+        for entry in entries {
+            let entry = entry.inspect_err(|_| drop(lines.flush()))?;
+            lines
+                .entry(&entry, || if args.long { long_line(&entry, remote) } else { line(&entry, remote) })?;
+        }
+        lines.end()?;
     }
-    let remote = uri.bucket.is_remote();
-    for entry in entries {
-        let entry = entry.inspect_err(|_| drop(lines.flush()))?;
-        lines.entry(&entry, || if args.long { long_line(&entry, remote) } else { line(&entry, remote) })?;
+    let Some(first) = first_closed else { return Ok(()) };
+    let why = why_closed(context, &uri.bucket, &first);
+    Err(ToolError::Usage(format!(
+        "archives that are listed without their members: {closed}; the first: {why}"
+    )))
+}
+
+fn is_closed_archive(entry: &Entry) -> bool {
+    !entry.opened && !entry.dir && Format::of_name(&entry.name).is_some()
+}
+
+/// A listing has no place for the cause, but the answer to a read of any member has it.
+fn why_closed(context: &Context, bucket: &Bucket, archive: &Entry) -> String {
+    let name = format!("{bucket}/{}", printable(&archive.name));
+    if !archive.cached {
+        return format!("{name} is not cached. `weir prefetch` fetches it");
     }
-    lines.end()
+    let Ok(object) = ObjectUri::new(bucket, &archive.name) else { return name };
+    match context.client.send(Method::GET, &format!("{}&archpath=%3F", object.target()), &[], Payload::None) {
+        Err(ToolError::Refused { status: 400, message }) => message,
+        _ => name,
+    }
 }
 
 /// The properties to request from the node. They always include the size, because every line shows it.
