@@ -10,6 +10,7 @@ use weir_ring::{Buf, Fd, Handle, Watch, sys};
 
 use crate::is_on_this_host;
 use crate::pause::{LOOK, Patience, Pauses, Scarce};
+use crate::spare;
 use crate::tls::{Offloaded, Tls};
 use crate::zero_copy::Unacknowledged;
 
@@ -178,7 +179,8 @@ impl Conn {
     /// Frees the inbox if it is empty. Call this between requests, so that an idle connection holds no
     /// buffer.
     pub fn rest(&mut self) {
-        if self.start == self.end && self.inbox.take().is_some() {
+        if let Some(inbox) = self.inbox.take_if(|_| self.start == self.end) {
+            spare::give_back(inbox);
             (self.start, self.end) = (0, 0);
         }
         if let Some(tls) = &self.tls {
@@ -221,7 +223,7 @@ impl Conn {
                 inbox
             }
             smaller => {
-                let mut larger = full(self.handle.buffers().heap(bytes));
+                let mut larger = spare::take(bytes);
                 if let Some(held) = smaller.as_deref().and_then(|inbox| inbox.get(self.start..self.end)) {
                     larger[..held.len()].copy_from_slice(held);
                 }
@@ -385,6 +387,19 @@ impl Conn {
             self.send(left, 0..len).await?;
         }
         Ok(())
+    }
+
+    /// Like [`Conn::send_two`], but a small message leaves with the ring's next turn, together with those of other
+    /// connections. A peer then wakes up once for all of them.
+    pub async fn send_in_turn(&self, head: &[u8], body: &[u8]) -> Result<(), ConnError> {
+        let len = head.len() + body.len();
+        if self.tls.is_some() || len > spare::BYTES_MAX {
+            return self.send_two(head, body).await;
+        }
+        let mut buf = spare::take(len);
+        buf[..head.len()].copy_from_slice(head);
+        buf[head.len()..len].copy_from_slice(body);
+        self.send_plain(buf, 0..len, false).await.map(spare::give_back)
     }
 
     /// Copies the unsent part of a head and its body into one buffer. `sent` is the number of bytes already sent.

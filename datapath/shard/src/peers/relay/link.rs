@@ -16,7 +16,7 @@ use weir_types::limits;
 use crate::fail::Failure;
 
 /// Bytes to receive at a time while waiting for the head of an answer. The body of a small answer comes
-/// along. Each request clears this much memory, and copies this much of a large body.
+/// along. A request copies this much of a large body.
 const REPLY_BYTES: usize = 20 << 10;
 /// How long the result of a probe holds. A dead peer then costs each shard one connection attempt in this time.
 const PROBE_HOLDS: Duration = Duration::from_secs(1);
@@ -102,12 +102,14 @@ impl Links {
         Ok(Turn { links: self, to: to.clone() })
     }
 
-    /// An idle connection to the peer that is still open.
-    fn used(&self, (to, id): Address<'_>, now: Instant) -> Option<Link> {
+    /// An idle connection to the peer that is still open. A request that may be sent `again` saves the system call that
+    /// checks this, unless TLS may have left records in the socket.
+    fn used(&self, (to, id): Address<'_>, now: Instant, again: bool) -> Option<Link> {
         let mut idle = self.idle.borrow_mut();
         let kept = idle.get_mut(&to)?;
         while let Some((since, conn)) = kept.pop() {
-            if is_young(since, now) && sys::is_quiet(&conn.sock) && self.conns.check(&conn, id).is_ok() {
+            let is_open = || (again && !conn.is_encrypted()) || sys::is_quiet(&conn.sock);
+            if is_young(since, now) && is_open() && self.conns.check(&conn, id).is_ok() {
                 return Some(Link::new(to, conn));
             }
         }
@@ -157,7 +159,7 @@ impl Links {
 
     /// An idle connection, or else a new one.
     pub(super) async fn any(&self, handle: &Handle, to: Address<'_>) -> Result<Link, LinkError> {
-        match self.used(to, handle.now()) {
+        match self.used(to, handle.now(), false) {
             Some(link) => Ok(link),
             None => self.fresh(handle, to).await,
         }
@@ -177,14 +179,14 @@ impl Links {
         again: bool,
     ) -> Result<(Link, Option<Reply>), LinkError> {
         let ask = async |mut link: Link| {
-            link.conn.send_two(head, &[]).await?;
+            link.conn.send_in_turn(head, &[]).await?;
             let reply = match first {
                 Some(within) => Some(link.reply(within).await?),
                 None => None,
             };
             Ok::<_, LinkError>((link, reply))
         };
-        if let Some(link) = self.used(to, handle.now()) {
+        if let Some(link) = self.used(to, handle.now(), again) {
             match ask(link).await {
                 Err(LinkError::Conn(ConnError::Closed | ConnError::Io(_))) if again => {}
                 asked => return asked,
@@ -344,7 +346,7 @@ mod tests {
             let begun = handle.now();
             let mut end = kept(&links, &handle, &peer, to).await;
             links.sweep(begun);
-            assert!(links.used(to, begun).is_some_and(|link| {
+            assert!(links.used(to, begun, false).is_some_and(|link| {
                 links.keep(link, begun);
                 true
             }));

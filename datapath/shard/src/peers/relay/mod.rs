@@ -263,7 +263,7 @@ impl Relay<'_, '_> {
         link.conn.consume(reply.bytes());
         let handled = |broken| Handled { op: self.op, status: reply.status, broken };
         let at_hand = link.conn.pending().len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
-        conn.send_two(&head, link.conn.pending().get(..at_hand).unwrap_or_default()).await?;
+        conn.send_in_turn(&head, link.conn.pending().get(..at_hand).unwrap_or_default()).await?;
         link.conn.consume(at_hand);
         let left = bytes - at_hand as u64;
         if left > 0
