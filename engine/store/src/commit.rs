@@ -152,7 +152,7 @@ impl<D: Disk> Committer<D> {
             return;
         }
         let this = &*self;
-        let mut steps: Vec<Step<D::File>> = join_all(requests.into_iter().map(|r| this.plan(r))).await;
+        let mut steps: Vec<Step<D::File>> = this.plan_all(requests).await;
         #[cfg(any(test, feature = "sim"))]
         if let Some(bug) = self.injected {
             return self.round_with(bug, steps).await;

@@ -156,7 +156,7 @@ impl<F: Clone + Send + Sync + 'static> Sidecar<F> {
         if let Some((_, page)) = self.page.lock().as_ref().filter(|(n, _)| *n == number) {
             return Ok(page.clone());
         }
-        let page: Arc<[u8]> = self.read_page(disk, number).await?.into();
+        let page = weir_types::shared_copy(&self.read_page(disk, number).await?);
         *self.page.lock() = Some((number, page.clone()));
         Ok(page)
     }

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use weir_types::ChecksumKind;
 use weir_types::checksum::{Checksum, Hasher};
 use weir_types::limits::{CHECKSUM_BLOCK_BYTES_MAX, CHECKSUM_BLOCKS_INLINE_MAX, IO_BUFFER_BYTES};
+use weir_types::{ChecksumKind, shared_copy};
 
 use crate::ahead::Ahead;
 use crate::blocks::{Summer, Sums};
@@ -189,7 +189,7 @@ impl<D: Disk> Writer<D> {
                 (buf, Err(StoreError::SizeMismatch { expected: *size, got }))
             }
             Gathering::Memory { size, whole, .. } if buf.len() as u64 == *size => {
-                *whole = Some(Arc::from(&buf[..]));
+                *whole = Some(shared_copy(&buf));
                 (buf, Ok(()))
             }
             Gathering::Memory { size, pieces, .. } => {
@@ -325,7 +325,7 @@ impl<D: Disk> Writer<D> {
         check_stated(expected, sums.size, &checksums)?;
         let body = match self.body {
             Gathering::Memory { whole: Some(whole), .. } => Body::Memory(whole),
-            Gathering::Memory { pieces, .. } => Body::Memory(pieces.into()),
+            Gathering::Memory { pieces, .. } => Body::Memory(shared_copy(&pieces)),
             Gathering::File(work) => {
                 if self.allocated != 0 && self.allocated != sums.size {
                     let trimmed = self.disk.truncate(work.file(), sums.size).await;

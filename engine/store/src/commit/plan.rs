@@ -2,7 +2,10 @@
 //! request's terms, builds the new record and chooses the path.
 
 use std::sync::Arc;
+use std::task::Poll;
 
+use futures_util::future::join_all;
+use futures_util::poll;
 use weir_types::{Bucket, ObjectName};
 
 use super::step::{Action, Listed, Step};
@@ -21,6 +24,23 @@ use crate::{
 type Planned<F> = Result<Step<F>, StoreError>;
 
 impl<D: Disk> Committer<D> {
+    /// Plans requests side by side. Most plans never wait. Each of these ends before the next one begins, so they all
+    /// use the same memory while it is in the processor's cache.
+    pub(super) async fn plan_all(&self, requests: Vec<Request<D::File>>) -> Vec<Step<D::File>> {
+        let (mut steps, mut waiting) = (Vec::with_capacity(requests.len()), Vec::new());
+        for (at, request) in requests.into_iter().enumerate() {
+            let mut plan = Box::pin(self.plan(request));
+            match poll!(plan.as_mut()) {
+                Poll::Ready(step) => steps.push(step),
+                Poll::Pending => waiting.push(async move { (at, plan.await) }),
+            }
+        }
+        for (at, step) in join_all(waiting).await {
+            steps.insert(at, step);
+        }
+        steps
+    }
+
     /// Plans one request. A request that fails here has changed nothing.
     pub(super) async fn plan(&self, request: Request<D::File>) -> Step<D::File> {
         let Request { change, combined, now_ns, reply } = request;

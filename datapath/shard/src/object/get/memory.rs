@@ -2,9 +2,8 @@
 
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::Arc;
 
-use weir_types::{ByteRange, limits};
+use weir_types::{ByteRange, limits, shared_copy};
 
 use super::out::Outgoing;
 use crate::fail::Failure;
@@ -31,7 +30,7 @@ pub(super) async fn bring(shard: &Shard, place: &Place, opened: Rc<Opened>) -> R
     for chunk in object.chunks(object.all()) {
         content.extend_from_slice(object.read(chunk).await?.bytes());
     }
-    let kept = opened::keep_content(shard, place, &opened, Arc::from(content));
+    let kept = opened::keep_content(shard, place, &opened, shared_copy(&content));
     Ok(kept.unwrap_or(opened))
 }
 
