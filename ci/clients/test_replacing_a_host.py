@@ -71,7 +71,8 @@ def test_a_host_with_both_roles_is_replaced(assemble, tmp_path, is_lost):
         assert old.process.wait(180) == 0
     wait_until_away("pmap", gateway)
     weir(stays, "cluster", "remove", "--lost", gateway)
-    until("the cluster is at rest", lambda: metric(stays.port, "weir_raft_voters") == 3 and metric(stays.port, "weir_replicas_settled") == 1)
+    until("the cluster is at rest",
+          lambda: metric(stays.port, "weir_raft_voters") == 3 and metric(stays.port, "weir_replicas_settled") == 1)
     assert objects(new, "safe") == OBJECTS
     assert is_lost or objects(new, "plain") == OBJECTS
 

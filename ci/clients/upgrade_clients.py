@@ -22,7 +22,7 @@ from harness.readers import wait_for
 from harness.wire import once
 
 
-def replace_all(cluster, program):
+def replace_all(cluster, program, protected):
     """Follows the guide: the targets, then the gateways that do not lead, then the leader."""
 
     def smap():
@@ -35,6 +35,8 @@ def replace_all(cluster, program):
         cluster.wait()
         wait_for(lambda: not any(target.get("flags") for target in smap()["tmap"].values()), 60)
         wait_for(lambda: all(b"weir_raft_voters 3" in once(one.port, "GET", "/metrics").body for one in cluster.gateways), 60)
+        if protected:
+            wait_for(lambda: b"weir_replicas_settled 1" in once(cluster.gateways[0].port, "GET", "/metrics").body, 120)
         time.sleep(1)
 
     ids = {int(one["public_net"]["daemon_port"]): id_ for id_, one in smap()["pmap"].items()}
@@ -47,11 +49,15 @@ def replace_all(cluster, program):
 
 
 @pytest.mark.timeout(900)
-def test_clients_see_no_error(assemble, monkeypatch):
+@pytest.mark.parametrize("protected", [False, True], ids=["plain", "protected"])
+def test_clients_see_no_error(assemble, monkeypatch, protected):
     new, old = binary(), os.path.abspath(os.environ["WEIR_OLD"])
     monkeypatch.setenv("WEIR_BIN", old)
-    cluster = assemble("upgraded", gateways=3, targets=3)
-    bucket = aistore.Client(cluster.url).bucket("data").create()
+    cluster = assemble(f"upgraded-{protected}", gateways=3, targets=3)
+    props = {"ec": {"enabled": True, "objsize_limit": -1, "parity_slices": 1}} if protected else None
+    order = json.dumps({"action": "create-bck", "value": props}).encode()
+    assert once(cluster.gateways[0].port, "POST", "/v1/buckets/data?provider=ais", order).status == 200
+    bucket = aistore.Client(cluster.url).bucket("data")
     s3 = boto3.client("s3", endpoint_url=cluster.gateways[1].url, region_name="us-east-1", aws_access_key_id="any",
                       aws_secret_access_key="anything")
     clients = {
@@ -76,8 +82,8 @@ def test_clients_see_no_error(assemble, monkeypatch):
     with ThreadPoolExecutor() as pool:
         pool.map(work, clients)
         try:
-            replace_all(cluster, new)
-            replace_all(cluster, old)
+            replace_all(cluster, new, protected)
+            replace_all(cluster, old, protected)
         finally:
             stop.set()
     lost = [name for name in stored if once(cluster.targets[0].port, "GET", f"/data/{name}").body != data.content(name, 10_000)]
