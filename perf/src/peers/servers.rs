@@ -17,13 +17,12 @@ use crate::rig::place::Place;
 /// `limit=` overrides it.
 const PEER_SLACK: u64 = 256 << 20;
 
-/// Memory limit in bytes under which Weir starts for cold cases. Weir uses a sixteenth of the limit for its cache of
-/// small objects.
+/// Memory limit in bytes under which Weir starts for cold cases. Its cache of small objects then has 64 MiB.
 const START_BYTES: u64 = 512 << 20;
 
 /// Extra memory in bytes for Weir in cold cases, on top of its use after startup. It covers the caches of small objects
-/// and of open objects.
-const OWN_SLACK: u64 = 64 << 20;
+/// and of open objects, and the allocator's huge pages. With too little, the kernel evicts Weir's code, and the run hangs.
+const OWN_SLACK: u64 = 128 << 20;
 
 /// Running servers. Rust drops the fields in this order, so each cgroup goes after its processes.
 pub(crate) struct Servers {
