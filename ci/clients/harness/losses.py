@@ -130,8 +130,12 @@ class Losses(Cluster):
     def give_up(self, ids):
         """Removes targets from the map, as soon as the cluster has noticed that they are silent."""
         for name in ids:
-            removal = {"action": "rm-unsafe", "value": {"sid": name}}
-            until(f"{name} is removed", lambda removal=removal: self.ask("PUT", "/v1/cluster", removal).status == 200, 60)
+            until(f"{name} is removed", lambda name=name: self.remove(name), 60)
+
+    def remove(self, name):
+        """Whether a target is off the map. A removal that got 503 may have happened, and its repetition is then refused."""
+        answer = self.ask("PUT", "/v1/cluster", {"action": "rm-unsafe", "value": {"sid": name}})
+        return answer.status == 200 or name not in self.ids().values()
 
     def bring_back(self, targets, seconds=60):
         """Starts targets, and waits until every object has its whole scheme."""

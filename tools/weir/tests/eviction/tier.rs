@@ -14,7 +14,7 @@ pub(crate) const MIB: usize = 1 << 20;
 /// The size of most objects.
 pub(crate) const OBJECT: usize = 256 << 10;
 /// Clients that read at the same time.
-const READERS: usize = 4;
+pub(crate) const READERS: usize = 4;
 
 /// The fields are dropped in this order.
 pub(crate) struct Tier {
