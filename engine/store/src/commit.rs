@@ -151,8 +151,7 @@ impl<D: Disk> Committer<D> {
         if requests.is_empty() {
             return;
         }
-        let this = &*self;
-        let mut steps: Vec<Step<D::File>> = this.plan_all(requests).await;
+        let mut steps = self.plan_all(requests).await;
         #[cfg(any(test, feature = "sim"))]
         if let Some(bug) = self.injected {
             return self.round_with(bug, steps).await;

@@ -42,7 +42,7 @@ impl<D: Disk> Committer<D> {
     }
 
     /// Plans one request. A request that fails here has changed nothing.
-    pub(super) async fn plan(&self, request: Request<D::File>) -> Step<D::File> {
+    async fn plan(&self, request: Request<D::File>) -> Step<D::File> {
         let Request { change, combined, now_ns, reply } = request;
         let (bucket, name) = change.key();
         let key = (bucket.clone(), name.cloned());
