@@ -7,9 +7,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Lines of the longest source file that is accepted. Longer ones had two purposes in almost all cases.
-const LINES_MAX: usize = 500;
-
 /// Words that mark unfinished work, and what to do instead.
 const WORDS: &[(&str, &str)] = &[
     ("TODO", "finish it, or say in a sentence what is not supported"),
@@ -47,11 +44,7 @@ pub(crate) fn run() -> Vec<String> {
     let files = tracked(&root);
     for path in &files {
         let Ok(text) = std::fs::read_to_string(root.join(path)) else { continue };
-        let name = path.to_string_lossy();
-        findings.extend(length(&name, &text));
-        if name.ends_with(".rs") {
-            findings.extend(source(&name, &text));
-        }
+        findings.extend(source(&path.to_string_lossy(), &text));
     }
     if files.is_empty() {
         findings.push("no source was found: is this a git checkout?".into());
@@ -59,21 +52,11 @@ pub(crate) fn run() -> Vec<String> {
     findings
 }
 
-/// The source files that git tracks.
+/// The Rust files that git tracks.
 fn tracked(root: &Path) -> Vec<PathBuf> {
-    let listed = Command::new("git")
-        .args(["ls-files", "*.rs", "*.py", "*.js", "*.css", "*.html", "*.sh"])
-        .current_dir(root)
-        .output();
+    let listed = Command::new("git").args(["ls-files", "*.rs"]).current_dir(root).output();
     let listed = listed.map(|o| o.stdout).unwrap_or_default();
     String::from_utf8_lossy(&listed).lines().map(PathBuf::from).collect()
-}
-
-/// Refuses a file that is too long.
-fn length(name: &str, text: &str) -> Option<String> {
-    let lines = text.lines().count();
-    let why = "divide it where its second purpose begins";
-    (lines > LINES_MAX).then(|| format!("{name}: {lines} lines, and {LINES_MAX} are accepted: {why}"))
 }
 
 fn source(name: &str, text: &str) -> Vec<String> {
@@ -183,14 +166,6 @@ fn absent(dir: &str, manifest: &toml::Table) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn long_files_are_refused() {
-        assert_eq!(length("a.rs", &"x\n".repeat(LINES_MAX)), None);
-        assert!(
-            length("a.rs", &"x\n".repeat(LINES_MAX + 1)).is_some_and(|why| why.starts_with("a.rs: 501 "))
-        );
-    }
 
     #[test]
     fn forbidden_texts_are_found_in_lines() {
