@@ -14,7 +14,7 @@ from harness.data import SHORT  # noqa: E402
 from harness.node import Node, binary  # noqa: E402
 from harness.origin import Origin  # noqa: E402
 
-pytest.register_assert_rewrite("crossings_rows")
+pytest.register_assert_rewrite("crossings_rows", "harness.datasets")
 
 # No client library may ask the metadata service of a cloud for keys or a region.
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"

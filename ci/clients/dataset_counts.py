@@ -17,10 +17,11 @@ import zipfile
 
 import pytest
 import tomllib
-from dataset_figures import GIB, SMALL, check_sorted, filled, names, on_xfs, origin, picks, say, three  # noqa: F401
 from harness import shards
 from harness.cluster import Member
 from harness.data import MIB
+from harness.datasets import GIB, SMALL, check_sorted, filled, names, on_xfs, origin, picks, three  # noqa: F401
+from harness.figures import say
 from harness.ports import free_port
 from harness.readers import wait_for
 from harness.shards import Bucket, Refused, members, sample

@@ -11,7 +11,6 @@ import io
 import os
 import random
 import re
-import shutil
 import statistics
 import subprocess
 import tarfile
@@ -20,20 +19,16 @@ import time
 
 import pytest
 from harness import shards
-from harness.cluster import Cluster
 from harness.data import MIB
-from harness.disks import disk
+from harness.datasets import GIB, SMALL, check_sorted, filled, names, on_xfs, origin, running, three  # noqa: F401
 from harness.figures import say, timed
 from harness.node import Node
-from harness.origin import Origin
 from harness.programs import program
 from harness.readers import together
 from harness.shards import Bucket, members, sample
 from harness.wire import once
 
 pytestmark = pytest.mark.timeout(900)
-GIB = 1 << 30
-SMALL = 10 << 10
 ROUNDS = 3
 SERVER_CPU, CLIENT_CPU = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
 ARCH_DIR = 8
@@ -47,56 +42,6 @@ def drain(answer):
     """Reads an answer without keeping it, and returns its size."""
     buffer = bytearray(MIB)
     return sum(iter(lambda: answer.readinto(buffer), 0))
-
-
-def names(shard, count):
-    return [f"{shard:04}-{i:07}.bin" for i in range(count)]
-
-
-def filled(url, name, count, samples, size):
-    """A new bucket with the shards `0.tar`, `1.tar` and so on."""
-    bucket = Bucket(url, name).create()
-    for shard in range(count):
-        bucket.put_tar(f"{shard}.tar", names(shard, samples), size)
-    return bucket
-
-
-def picks(rng, count, samples, batch=256):
-    drawn = [(rng.randrange(count), rng.randrange(samples)) for _ in range(batch)]
-    return [(f"{shard}.tar", f"{shard:04}-{i:07}.bin") for shard, i in drawn]
-
-
-@contextlib.contextmanager
-def running(server, base):
-    try:
-        server.start()
-        yield server
-    finally:
-        server.stop()
-        shutil.rmtree(base)
-
-
-@contextlib.contextmanager
-def on_xfs(tmp_path, size, count=1):
-    """One node, and its disks."""
-    with contextlib.ExitStack() as undo:
-        disks = [undo.enter_context(disk(tmp_path / f"d{i}", size)) for i in range(count)]
-        node = Node(tmp_path / "node", mountpath_dirs=[d.path for d in disks], buffers=512)
-        yield undo.enter_context(running(node, node.base)), disks
-
-
-@pytest.fixture
-def origin():
-    server = Origin(total=200 * MIB, delay_ms=5, keep=0)
-    yield server
-    server.stop()
-
-
-@pytest.fixture
-def three(tmp_path, origin):
-    """A gateway and three targets."""
-    with running(Cluster(tmp_path / "c", mountpaths=1, buffers=512, origins=[origin.url]), tmp_path / "c") as cluster:
-        yield cluster
 
 
 @pytest.fixture
@@ -301,16 +246,6 @@ def test_random_samples_beside_whole_shards(three):
                 batches = [drawn[at : at + 256] for at in range(0, len(drawn), 256)]
                 ratios.append(whole / sum(timed(lambda b=b: take(bucket.batch(b))) for b in batches))  # noqa: B023
             say(f"random samples of {size >> 10} KiB, {how}, rate relative to whole shards", ratios)
-
-
-def check_sorted(to, count, samples, size):
-    """Compares every sample in the new shards with its name."""
-    found = set()
-    for shard in to.names():
-        for name, body in members(to.get(shard)):
-            assert body == sample(name, size) and name not in found
-            found.add(name)
-    assert len(found) == count * samples
 
 
 def test_a_sort_beside_another_server(urls):

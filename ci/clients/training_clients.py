@@ -8,8 +8,9 @@ import random
 import time
 
 import pytest
-from dataset_figures import SMALL, names, say
 from harness import shards
+from harness.datasets import SMALL, names
+from harness.figures import say
 from harness.programs import aws_environment
 from harness.shards import sample
 
