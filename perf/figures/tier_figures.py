@@ -1,6 +1,6 @@
 """Figures of a node in front of a paced origin, each beside the same requests sent directly. It runs only by name:
 
-    pytest ci/clients/tier_figures.py -s
+    pytest perf/figures/tier_figures.py -s
 
 The tests print their figures, and assert only counts and bytes. perf/README.md has the results.
 """

@@ -1,6 +1,6 @@
 """The cost of TLS and of the audit log. It needs `wrk` and two idle cores, takes two minutes, and runs only by name:
 
-    pytest ci/clients/access_figures.py -s
+    pytest perf/figures/access_figures.py -s
 
 The node has the first core and the client the second. The tests print medians with their ranges, and assert only counts.
 """

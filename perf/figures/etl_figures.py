@@ -1,6 +1,6 @@
 """Figures of transformers (ETL) on a gateway and three targets. It runs only by name, in the environment of SDK 1.26.0:
 
-    pytest ci/clients/etl_figures.py -s
+    pytest perf/figures/etl_figures.py -s
 
 The tests print their figures, and assert only counts and bytes. docs/ETL.md has the results.
 """

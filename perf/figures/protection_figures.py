@@ -1,6 +1,6 @@
 """Figures of protected buckets, each beside the same work without protection or without a loss. It runs only by name:
 
-    pytest ci/clients/protection_figures.py -s
+    pytest perf/figures/protection_figures.py -s
 
 The tests print their figures, and assert only counts and bytes. perf/README.md has the results.
 """

@@ -1,6 +1,6 @@
 """Figures of partial objects. It runs only by name:
 
-    pytest ci/clients/range_figures.py -s
+    pytest perf/figures/range_figures.py -s
 
 The tests print their figures, and assert only counts and bytes. perf/README.md has the results. With WEIR_OLD, the path of an
 older `weir`, cold whole GETs are compared with that program.

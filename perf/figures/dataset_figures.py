@@ -1,6 +1,6 @@
 """Figures of shards, batches and sorts. It needs root, `wrk`, two idle cores and 12 GiB of disk, and runs only by name:
 
-    pytest ci/clients/dataset_figures.py -s [--ais URL]
+    pytest perf/figures/dataset_figures.py -s [--ais URL]
 
 With `--ais`, batches and sorts take turns with that cluster, which should have three targets too. The tests print their
 figures, and assert only counts and bytes. perf/README.md has the results.
