@@ -17,7 +17,7 @@ use weir_store::{
     Recovered, Request, StoreError,
 };
 use weir_threads::Place;
-use weir_types::limits;
+use weir_types::{Class, Classified, limits};
 
 use crate::StartError;
 use crate::admission::Admission;
@@ -425,4 +425,14 @@ pub fn open_disk(
 /// Wall clock, nanoseconds since 1970.
 pub fn now_ns() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64)
+}
+
+impl Classified for CommitError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::Overloaded | Self::Stopped => Class::Busy,
+            Self::Store(error) => error.class(),
+        }
+    }
 }

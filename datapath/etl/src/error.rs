@@ -1,5 +1,7 @@
 //! Errors of transformers.
 
+use weir_types::{Absent, Class, Classified, Reason};
+
 /// Why a transformer does not run, or an object was not transformed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EtlError {
@@ -36,5 +38,18 @@ pub enum EtlError {
 impl EtlError {
     pub(crate) fn system(what: impl Into<String>, why: impl std::fmt::Display) -> Self {
         Self::System { what: what.into(), why: why.to_string() }
+    }
+}
+
+impl Classified for EtlError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::NotFound(name) => Absent::Transformer(name.clone()).into(),
+            Self::Busy(_) => Class::Busy,
+            Self::Refused(_) | Self::Failed(_) | Self::Timeout { .. } | Self::System { .. } => {
+                Reason::Transform.into()
+            }
+        }
     }
 }

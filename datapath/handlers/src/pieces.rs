@@ -11,15 +11,14 @@ use futures_util::StreamExt as _;
 use weir_ais::{BatchItem, BatchRequest, ItemRange};
 use weir_archive::{Content, Form, Piece, PieceOf};
 use weir_auth::Grant;
-use weir_shard::object::copies::{CopyFailure, failure};
 use weir_shard::object::place::{Place, PlaceError};
 use weir_shard::object::put;
 use weir_shard::peers::moves;
 use weir_shard::{Failure, Shard};
 use weir_store::Watch;
-use weir_types::{Access, Bucket, ObjectName, limits};
+use weir_types::{Access, Bucket, Class, Classified, Error, ObjectName, Upstream, limits};
 
-use crate::ais::batch::{Mode, Sources, Unread, Why};
+use crate::ais::batch::{Mode, Sources, Unread};
 use crate::ais::put_member::is_changed;
 use crate::archive::{self, ArchiveFile, Commit, MemberError, Old};
 
@@ -44,7 +43,7 @@ pub struct MakeTask {
     /// Receives the progress and the errors for each piece.
     pub watch: Arc<dyn Watch>,
     /// Receives the size of the object in bytes.
-    pub done: oneshot::Sender<Result<u64, CopyFailure>>,
+    pub done: oneshot::Sender<Result<u64, Error>>,
 }
 
 /// The reaction to a piece that does not exist, or that can never be read.
@@ -65,7 +64,7 @@ pub struct ReadTask {
     /// The data of each.
     pub what: ReadPart,
     /// Receives the data in the order of the pieces.
-    pub done: oneshot::Sender<Vec<Result<Vec<u8>, ReadFailure>>>,
+    pub done: oneshot::Sender<Vec<Result<Vec<u8>, Error>>>,
 }
 
 /// The data that a [`ReadTask`] wants of each piece.
@@ -81,27 +80,6 @@ pub enum ReadPart {
     Members,
     /// The number of files in the index of an archive, as 8 bytes, little-endian. Empty if it lacks its index.
     Indexed,
-}
-
-/// Why a piece was not read.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ReadFailure {
-    /// It does not exist.
-    Missing,
-    /// A retry may succeed shortly.
-    Later(String),
-    /// A retry would fail too.
-    Never(String),
-}
-
-impl From<Unread> for ReadFailure {
-    fn from(unread: Unread) -> Self {
-        match unread.why {
-            Why::Missing => Self::Missing,
-            Why::Range | Why::Damaged | Why::Forbidden => Self::Never(unread.text),
-            Why::Failed | Why::Elsewhere => Self::Later(unread.text),
-        }
-    }
 }
 
 /// Starts to make an object. If there is no room for the task, `done` is dropped, which its receiver notices.
@@ -129,11 +107,7 @@ pub fn read(shard: &Rc<Shard>, task: ReadTask) {
     }
 }
 
-async fn read_all(
-    shard: &Rc<Shard>,
-    pieces: &[PieceOf],
-    what: ReadPart,
-) -> Vec<Result<Vec<u8>, ReadFailure>> {
+async fn read_all(shard: &Rc<Shard>, pieces: &[PieceOf], what: ReadPart) -> Vec<Result<Vec<u8>, Error>> {
     let mode = match what {
         ReadPart::Content => Mode::Content,
         ReadPart::Size | ReadPart::LatestSize => Mode::Sizes,
@@ -147,7 +121,7 @@ async fn read_all(
     for number in 0..pieces.len() {
         let read = sources.collect(number, limits::JOB_READ_BYTES_MAX - bytes).await;
         bytes += read.as_ref().map_or(0, |read| read.len() as u64);
-        all.push(read.map_err(ReadFailure::from));
+        all.push(read.map_err(Error::from));
     }
     all
 }
@@ -176,34 +150,11 @@ fn grant_of(request: &BatchRequest) -> Grant {
     Grant::of_job("job", buckets.into_iter().map(|bucket| (bucket, Access::GET)))
 }
 
-/// Why an object was not made.
-enum Problem {
-    Failure(Failure),
-    Later(String),
-    Never(String),
-}
-
-impl From<Failure> for Problem {
-    fn from(failure: Failure) -> Self {
-        Self::Failure(failure)
-    }
-}
-
-impl From<Problem> for CopyFailure {
-    fn from(problem: Problem) -> Self {
-        match problem {
-            Problem::Failure(error) => failure(error),
-            Problem::Later(what) => Self::Later(what),
-            Problem::Never(what) => Self::Never(what),
-        }
-    }
-}
-
-/// Converts an error from reading or writing `name` into the [`Problem`] that the job gets.
-fn problem(name: &str, error: MemberError) -> Problem {
+/// Converts an error from reading or writing the archive or member `name`.
+fn problem(name: &str, error: MemberError) -> Error {
     match error {
         MemberError::Failure(failure) => failure.into(),
-        error => Problem::Never(format!("{name}: {error}")),
+        error => Error::invalid(error).about(name),
     }
 }
 
@@ -218,10 +169,10 @@ struct Making<'m> {
     members: u64,
 }
 
-type Done = oneshot::Sender<Result<u64, CopyFailure>>;
+type Done = oneshot::Sender<Result<u64, Error>>;
 
 impl Making<'_> {
-    async fn run(shard: &Rc<Shard>, task: MakeTask) -> (Result<u64, CopyFailure>, Done) {
+    async fn run(shard: &Rc<Shard>, task: MakeTask) -> (Result<u64, Error>, Done) {
         let MakeTask { bucket, name, form, append, mut pieces, unpack, missing, made_by, watch, done } = task;
         let made = async {
             let place = place_of(shard, &bucket, &name).await?;
@@ -229,8 +180,7 @@ impl Making<'_> {
                 true => match Old::open(shard, &place, "").await {
                     Ok(old) => Some(old),
                     Err(MemberError::Failure(failure)) if failure.is_not_found() => None,
-                    Err(MemberError::Failure(failure)) => return Err(failure.into()),
-                    Err(error) => return Err(Problem::Never(format!("{bucket}/{name}: {error}"))),
+                    Err(error) => return Err(problem(&format!("{bucket}/{name}"), error)),
                 },
                 false => None,
             };
@@ -251,7 +201,7 @@ impl Making<'_> {
                 return Ok(old.bytes());
             }
             if making.members == 0 && form != Form::Plain {
-                return Err(Problem::Never("there is no object to archive".into()));
+                return Err(Error::invalid("there is no object to archive"));
             }
             let prepared = making.file.finish().await?;
             let must_be_new = append && old.is_none();
@@ -259,24 +209,28 @@ impl Making<'_> {
             match archive::commit(shard, &place, prepared, how).await {
                 Ok(record) => Ok(record.size),
                 // Another writer changed the archive first. Retry, so that its members are not lost.
-                Err(failure) if append && is_changed(&failure) => Err(Problem::Later(failure.to_string())),
+                Err(failure) if append && is_changed(&failure) => Err(Error::unavailable(failure)),
+                // The origin may have stored the longer archive, so the append must not be repeated.
+                Err(failure) if append && failure.class() == Upstream::Down.into() => {
+                    Err(Error::new(Upstream::Failed, failure))
+                }
                 Err(failure) => Err(failure.into()),
             }
         };
-        (made.await.map_err(CopyFailure::from), done)
+        (made.await, done)
     }
 
-    async fn all(&mut self, pages: &mut mpsc::Receiver<Vec<Piece>>) -> Result<(), Problem> {
+    async fn all(&mut self, pages: &mut mpsc::Receiver<Vec<Piece>>) -> Result<(), Error> {
         loop {
             match pages.next().await {
                 Some(page) if page.is_empty() => return Ok(()),
                 Some(page) => self.page(&page).await?,
-                None => return Err(Problem::Never("the job ended before the object was complete".into())),
+                None => return Err(Error::invalid("the job ended before the object was complete")),
             }
         }
     }
 
-    async fn page(&mut self, page: &[Piece]) -> Result<(), Problem> {
+    async fn page(&mut self, page: &[Piece]) -> Result<(), Error> {
         let of_others = page.iter().filter_map(|piece| piece.content.source());
         let request = Rc::new(request_of(of_others, self.is_remote));
         let (grant, numbers) = (grant_of(&request), (0..request.items.len()).collect());
@@ -284,7 +238,7 @@ impl Making<'_> {
         let mut number = 0;
         for piece in page {
             if self.watch.is_over() {
-                return Err(Problem::Never("the job was stopped".into()));
+                return Err(Error::invalid("the job was stopped"));
             }
             let size = match &piece.content {
                 Content::Sample(fields) => {
@@ -343,15 +297,16 @@ impl Making<'_> {
     /// Classifies the failure of a piece that was read only in part. An owner that shuts down and an owner that finds a
     /// damaged block both just close the stream. So read the piece twice more: if both reads end at the same byte,
     /// every retry would.
-    async fn broken(&self, of: &PieceOf, failure: Failure) -> Problem {
+    async fn broken(&self, of: &PieceOf, failure: Failure) -> Error {
         if matches!(failure, Failure::Conn(_))
             && let Some(at) = self.breaks_at(of).await
             && self.breaks_at(of).await == Some(at)
         {
             let PieceOf { bucket, object, .. } = of;
-            return Problem::Never(format!(
-                "{bucket}/{object}: its owner cannot read it: see the log of that target"
-            ));
+            return Error::new(
+                Class::Damaged,
+                format!("{bucket}/{object}: its owner cannot read it: see the log of that target"),
+            );
         }
         failure.into()
     }
@@ -370,16 +325,18 @@ impl Making<'_> {
     }
 
     /// Handles a piece that cannot be read. A piece is never skipped if a retry may succeed in reading it.
-    fn unread(&self, of: &PieceOf, unread: Unread) -> Result<(), Problem> {
-        let what = format!("{}/{}: {}", of.bucket, of.object, unread.text);
-        let why = unread.text.clone();
-        match (ReadFailure::from(unread), self.missing) {
-            (ReadFailure::Later(_), _) => return Err(Problem::Later(what)),
-            (_, OnMissing::Fail) => return Err(Problem::Never(what)),
-            (ReadFailure::Missing, missing) => {
-                self.watch.left_out(of.object.as_str(), "it does not exist", missing == OnMissing::Report);
-            }
-            (ReadFailure::Never(_), _) => self.watch.left_out(of.object.as_str(), &why, true),
+    fn unread(&self, of: &PieceOf, unread: Unread) -> Result<(), Error> {
+        let error = Error::from(unread);
+        if error.is_temporary() || self.missing == OnMissing::Fail {
+            return Err(error.about(format_args!("{}/{}", of.bucket, of.object)));
+        }
+        match error.is_not_found() {
+            true => self.watch.left_out(
+                of.object.as_str(),
+                "it does not exist",
+                self.missing == OnMissing::Report,
+            ),
+            false => self.watch.left_out(of.object.as_str(), &error.message, true),
         }
         Ok(())
     }

@@ -4,8 +4,7 @@ use futures_channel::oneshot;
 use weir_control::BackendError;
 use weir_disks::CommitError;
 use weir_origin::OriginError;
-use weir_shard::CopyFailure;
-use weir_types::Bucket;
+use weir_types::{Bucket, Class, Error};
 
 /// The error if no shard accepted a task.
 pub(crate) fn no_room() -> BackendError {
@@ -14,17 +13,17 @@ pub(crate) fn no_room() -> BackendError {
 
 /// The result of a copy that a shard was asked to make.
 pub(crate) fn outcome(
-    told: Result<Result<Option<u64>, CopyFailure>, oneshot::Canceled>,
+    told: Result<Result<Option<u64>, Error>, oneshot::Canceled>,
 ) -> Result<Option<u64>, BackendError> {
     told.map_err(|_| no_room())?.map_err(of_shard)
 }
 
 /// Converts the failure of a shard's work for a job.
-pub(crate) fn of_shard(failure: CopyFailure) -> BackendError {
-    match failure {
-        CopyFailure::Later(why) => BackendError::Busy(why),
-        CopyFailure::Never(why) => BackendError::Failed(why),
-        CopyFailure::NoRoom(why) => BackendError::NoRoom(why),
+pub(crate) fn of_shard(failure: Error) -> BackendError {
+    match failure.class {
+        class if class.is_temporary() => BackendError::Busy(failure.message),
+        Class::NoSpace => BackendError::NoRoom(failure.message),
+        _ => BackendError::Failed(failure.message),
     }
 }
 

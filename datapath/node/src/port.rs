@@ -5,9 +5,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use weir_cluster::ClusterError;
 use weir_control::{BackendError, ControlError, ControlHandle, ControlRequest, ControlResponse};
-use weir_shard::object::place::PlaceError;
 use weir_shard::{ControlCall, ControlOp, ControlPort, ControlReply};
-use weir_types::{Bucket, BucketName};
+use weir_types::{Bucket, BucketName, Error, Reason, Upstream};
 
 /// Passes requests of shards to the control core.
 pub(crate) struct Port(pub(crate) ControlHandle);
@@ -32,28 +31,28 @@ impl ControlPort for Port {
         Some(answer.map(move |answer| answer.ok().map(turn)).boxed())
     }
 
-    fn adopt_bucket(&self, bucket: Bucket) -> BoxFuture<'static, Result<bool, PlaceError>> {
+    fn adopt_bucket(&self, bucket: Bucket) -> BoxFuture<'static, Result<bool, Error>> {
         let control = self.0.clone();
         async move {
             match control.add_remote_bucket(bucket).await {
                 Ok(_) => Ok(true),
                 Err(error) if is_absence(&error) => Ok(false),
                 Err(error @ ControlError::Backend(BackendError::Denied { .. })) => {
-                    Err(PlaceError::Denied(error.to_string()))
+                    Err(Error::new(Reason::Forbidden, error))
                 }
-                Err(error) => Err(PlaceError::Origin(error.to_string())),
+                Err(error) => Err(Error::new(Upstream::Down, error)),
             }
         }
         .boxed()
     }
 
-    fn find_bucket(&self, name: BucketName) -> BoxFuture<'static, Result<Option<Bucket>, String>> {
+    fn find_bucket(&self, name: BucketName) -> BoxFuture<'static, Result<Option<Bucket>, Error>> {
         let control = self.0.clone();
         async move {
             match control.bucket_by_name(name).await {
                 Ok(found) => Ok(found.map(|(bucket, _)| bucket)),
                 Err(error) if is_absence(&error) => Ok(None),
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(Error::new(Upstream::Down, error)),
             }
         }
         .boxed()

@@ -1,5 +1,7 @@
 //! Errors of calls to origins, and how the node reports them to its own clients.
 
+use weir_types::{Absent, Class, Classified, RangeError, Reason, Upstream};
+
 /// A call to an origin failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OriginError {
@@ -162,6 +164,17 @@ fn is_about_credentials(code: &str) -> bool {
     )
 }
 
+/// See [`OriginError::refusal`].
+fn for_client(status: u16, code: &str) -> (u16, &str) {
+    match code {
+        "" if matches!(status, 401 | 403) => (403, "AccessDenied"),
+        code if is_about_credentials(code) => (403, "AccessDenied"),
+        // A redirect that this node does not follow. The node's client could not follow it either.
+        _ if status < 400 => (400, "InvalidRequest"),
+        code => (status, code),
+    }
+}
+
 impl OriginError {
     /// Whether the origin refuses this node's credentials, for any request.
     pub(crate) fn is_about_credentials(&self) -> bool {
@@ -196,32 +209,38 @@ impl OriginError {
     /// node's credentials becomes `AccessDenied`. `None` if the origin did not refuse.
     pub fn refusal(&self) -> Option<(u16, &str)> {
         match self {
-            Self::Denied { status, code, .. } => match code.as_str() {
-                "" if matches!(status, 401 | 403) => Some((403, "AccessDenied")),
-                code if is_about_credentials(code) => Some((403, "AccessDenied")),
-                // A redirect that this node does not follow. The node's client could not follow it either.
-                _ if *status < 400 => Some((400, "InvalidRequest")),
-                code => Some((*status, code)),
-            },
+            Self::Denied { status, code, .. } => Some(for_client(*status, code)),
             _ => None,
         }
-    }
-
-    /// Whether the same call may succeed a little later, without any action.
-    pub fn is_passing(&self) -> bool {
-        matches!(
-            self,
-            Self::Unreachable { .. }
-                | Self::Broken { .. }
-                | Self::Failed { .. }
-                | Self::Busy { .. }
-                | Self::Unsure(_)
-        )
     }
 
     /// Whether the origin says that the object or bucket does not exist. False if the origin could not
     /// answer.
     pub fn is_absence(&self) -> bool {
         matches!(self, Self::NotFound { .. } | Self::BucketNotFound { .. })
+    }
+}
+
+impl Classified for OriginError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::NotFound { object, .. } => Absent::Object(Some(object.clone())).into(),
+            Self::BucketNotFound { .. } => Absent::Bucket(None).into(),
+            Self::Denied { status, code, .. } => {
+                let (status, code) = for_client(*status, code);
+                Reason::ByOrigin { status, code: code.into() }.into()
+            }
+            Self::Range { size, .. } => Reason::Range(RangeError::Unsatisfiable { size: *size }).into(),
+            Self::NotConfigured { .. } => Reason::Unsupported.into(),
+            Self::Busy { .. } => Class::Busy,
+            Self::Changed { .. } => Upstream::Changed.into(),
+            Self::Unreachable { .. } | Self::Broken { .. } | Self::Failed { .. } | Self::Unsure(_) => {
+                Upstream::Down.into()
+            }
+            Self::Checksum { .. } | Self::Protocol { .. } | Self::Config { .. } | Self::Stopped => {
+                Upstream::Failed.into()
+            }
+        }
     }
 }

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
-use weir_types::{BucketName, ChecksumKind, Namespace, ObjectName, Provider, checksum};
+use weir_types::{BucketName, ChecksumKind, Classified, Namespace, ObjectName, Provider, checksum};
 
 use crate::endpoint::QUERY;
 use crate::handle::Call;
@@ -134,7 +134,7 @@ async fn abort_left(handle: &OriginsHandle, dir: PathBuf) -> Result<(), OriginEr
                 None => Ok(()),
             };
             match done {
-                Err(error) if error.is_passing() => again.push((path, text)),
+                Err(error) if error.is_temporary() => again.push((path, text)),
                 // The next start tries again.
                 Err(error) => {
                     tracing::warn!("cannot remove the parts of a broken upload from their origin: {error}")

@@ -9,7 +9,7 @@ use support::proxy::{Fault, Proxy};
 use support::server::Server;
 use support::{bucket, object, origins, origins_with, pattern, read, run, until};
 use weir_origin::{OriginError, OriginStream, OriginsHandle};
-use weir_types::RangeSpec;
+use weir_types::{Classified, RangeSpec};
 
 const MIB: u64 = 1 << 20;
 
@@ -221,7 +221,7 @@ fn origins_that_do_not_answer() {
     let (_server, proxy, _) = setup(&[Fault::StallAfter(0)]);
     let (_running, handle) = origins_with(&[&proxy.url()], |c| c.head_max = Duration::from_millis(50));
     let silent = get(&handle).unwrap_err();
-    assert!(matches!(&silent, OriginError::Unreachable { .. }) && silent.is_passing(), "{silent}");
+    assert!(matches!(&silent, OriginError::Unreachable { .. }) && silent.is_temporary(), "{silent}");
     assert_eq!(handle.stats().retries, 3);
     let (_running, handle) = origins(&["http://127.0.0.1:1"]);
     let closed = get(&handle).unwrap_err().to_string();

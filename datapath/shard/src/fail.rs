@@ -5,7 +5,7 @@ use weir_disks::CommitError;
 use weir_etl::EtlError;
 use weir_origin::OriginError;
 use weir_store::{FlightError, StoreError};
-use weir_types::RangeError;
+use weir_types::{Class, Classified, Error, RangeError, Reason};
 
 use crate::http::body::BodyError;
 use crate::object::place::PlaceError;
@@ -29,9 +29,6 @@ pub enum Failure {
     /// The object's disk is too full for clients' writes.
     #[error("{0}")]
     Full(String),
-    /// The quota of the bucket does not allow the object.
-    #[error("{0}")]
-    Quota(String),
     /// A queue is full: retry later.
     #[error("{0}")]
     Overloaded(&'static str),
@@ -65,6 +62,9 @@ pub enum Failure {
     /// Not supported for remote buckets.
     #[error("{0}")]
     Unsupported(&'static str),
+    /// Any other failure. Callers see only its class.
+    #[error(transparent)]
+    Other(#[from] Error),
 }
 
 impl From<BodyError> for Failure {
@@ -120,6 +120,26 @@ impl Failure {
             Self::Store(error) => error.is_not_found(),
             Self::Origin(error) => matches!(error, OriginError::NotFound { .. }),
             _ => false,
+        }
+    }
+}
+
+impl Classified for Failure {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::Place(error) => error.class(),
+            Self::Store(error) => error.class(),
+            Self::Origin(error) => error.class(),
+            Self::Transform(error) => error.class(),
+            Self::Peer { error, .. } => error.class(),
+            Self::Other(error) => error.class.clone(),
+            Self::Conn(_) | Self::Behind | Self::NotHeld => Class::Unavailable,
+            Self::Overloaded(_) => Class::Busy,
+            Self::Full(_) => Class::NoSpace,
+            Self::Body(_) | Self::NotPromoted(_) => Reason::Invalid.into(),
+            Self::Range(error) => Reason::Range(*error).into(),
+            Self::Unsupported(_) => Reason::Unsupported.into(),
         }
     }
 }

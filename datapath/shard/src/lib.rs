@@ -27,7 +27,7 @@ pub use drain::Drain;
 pub use fail::Failure;
 pub use http::serve::Handlers;
 pub use metrics::{Op, ShardMetrics, render as render_metrics};
-pub use object::copies::{CopyFailure, CopyTask};
+pub use object::copies::CopyTask;
 pub use object::fetch::FetchTask;
 pub use object::idle::{IdleAppend, idle_appends};
 pub use object::promote::{PromotableDir, PromoteDirs, PromoteError, PromoteTask};

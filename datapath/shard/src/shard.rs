@@ -22,7 +22,7 @@ use weir_http::{DateText, OwnedHead, ResponseHead};
 use weir_origin::OriginsHandle;
 use weir_ring::{Fd, Handle, Mailbox, Reactor, ReactorConfig, Sender, StallCause};
 use weir_s3::{S3Config, S3Op};
-use weir_types::{Bucket, BucketName, limits};
+use weir_types::{Bucket, BucketName, Error, limits};
 
 use crate::accept::{NewConnection, accept, receive};
 use crate::http::answer::add_field;
@@ -85,12 +85,9 @@ pub trait ControlPort: Send + Sync {
     /// core has stopped.
     fn submit(&self, call: ControlCall) -> Option<BoxFuture<'static, Option<ControlReply>>>;
     /// Adds a bucket that exists at its origin to the cluster. Yields `false` if the origin does not have it.
-    fn adopt_bucket(
-        &self,
-        bucket: Bucket,
-    ) -> BoxFuture<'static, Result<bool, crate::object::place::PlaceError>>;
+    fn adopt_bucket(&self, bucket: Bucket) -> BoxFuture<'static, Result<bool, Error>>;
     /// The bucket that an S3 bucket name stands for. Asks the origins if the cluster does not know it.
-    fn find_bucket(&self, name: BucketName) -> BoxFuture<'static, Result<Option<Bucket>, String>>;
+    fn find_bucket(&self, name: BucketName) -> BoxFuture<'static, Result<Option<Bucket>, Error>>;
 }
 
 /// The node's IDs in the cluster map.

@@ -1,6 +1,6 @@
 //! Errors of this crate.
 
-use weir_types::Bucket;
+use weir_types::{Absent, Bucket, Class, Classified, Reason};
 
 /// Why a value or an operation is refused: the expected value, the actual one, and the place.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -113,5 +113,26 @@ fn fitting(targets: usize) -> String {
     match targets {
         0 | 1 => String::new(),
         _ => format!("; whole replicas fit: ec.objsize_limit=-1 ec.parity_slices={}", (targets / 2).min(2)),
+    }
+}
+
+impl Classified for ClusterError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::BucketNotFound(bucket) => Absent::Bucket(Some(bucket.clone())).into(),
+            Self::BucketExists(bucket) => Reason::BucketExists(bucket.clone()).into(),
+            Self::BucketBeingRemoved(_) => Class::Unavailable,
+            Self::AmbiguousBucket { .. } | Self::ReservedName { .. } => Reason::BucketName.into(),
+            Self::TooManyBuckets { max } => Reason::TooManyBuckets(*max).into(),
+            Self::NoEffect { .. } => Reason::Unsupported.into(),
+            Self::Id { .. }
+            | Self::UnknownKey { .. }
+            | Self::BadValue { .. }
+            | Self::Conflict { .. }
+            | Self::NotEnoughTargets { .. }
+            | Self::Absent { .. }
+            | Self::Taken { .. } => Reason::Invalid.into(),
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Errors of the disk and of the store.
 
-use weir_types::{Bucket, ChecksumKind, CustomMetaError, ObjectName};
+use weir_types::{Absent, Bucket, ChecksumKind, Class, Classified, CustomMetaError, ObjectName, Reason};
 
 use crate::{DiskPath, IdentityError, PathError, RecordError};
 
@@ -281,5 +281,39 @@ impl StoreError {
     /// Whether this is an I/O error of the disk. After it, nobody knows which writes are durable.
     pub fn is_io(&self) -> bool {
         matches!(self, Self::Disk(e) if e.kind == DiskErrorKind::Io)
+    }
+}
+
+impl Classified for StoreError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::NotFound { name, .. } => Absent::Object(Some(name.to_string())).into(),
+            Self::NoSuchUpload { id } => Absent::Upload(id.clone()).into(),
+            Self::BucketClosed { bucket, removing: false } => Absent::Bucket(Some(bucket.clone())).into(),
+            Self::Precondition { what, .. } => Reason::Precondition(what).into(),
+            Self::Outdated { .. } => Reason::Precondition("a newer commit").into(),
+            Self::ChecksumMismatch { kind, expected, got } => {
+                Reason::Checksum { kind: *kind, expected: expected.clone(), got: got.clone() }.into()
+            }
+            Self::SizeMismatch { expected, got } => Reason::Length { expected: *expected, got: *got }.into(),
+            Self::Part { number, .. } => Reason::Part(*number).into(),
+            Self::Custom(_) | Self::RecordTooLarge { .. } => Reason::Metadata.into(),
+            Self::Path(_) => Reason::NameTooLong.into(),
+            Self::TooMany { .. } => Class::Limited { retry_s: 1 },
+            // The bucket's removal may still be refused, so the caller should retry.
+            Self::BucketClosed { removing: true, .. }
+            | Self::NoLease
+            | Self::NotOwner
+            | Self::Unavailable(_)
+            | Self::Replicas(_)
+            | Self::Contended(_)
+            | Self::GivenUp(_) => Class::Unavailable,
+            Self::Away { .. } | Self::Poisoned(_) => Class::Blocked,
+            Self::Flight(error) => error.class(),
+            Self::NoSpace(_) => Class::NoSpace,
+            Self::Corrupt { .. } | Self::Truncated { .. } | Self::Record { .. } => Class::Damaged,
+            Self::Disk(_) | Self::Identity(_) | Self::Bug(_) => Class::Internal,
+        }
     }
 }

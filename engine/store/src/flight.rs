@@ -2,6 +2,7 @@
 //! and followers on any thread read it while it grows. The followers of a download are clients. The follower of
 //! an upload sends the bytes to the origin.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,6 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
+
+use weir_types::{Absent, Class, Classified, Upstream};
 
 use crate::writer::Body;
 use crate::{Attrs, Disk, Prepared, StoreError, Writer, object};
@@ -25,11 +28,15 @@ pub struct FlightHead {
 /// An origin's error, as its client reported it. This crate knows no origins, so the caller recovers the
 /// error by its type.
 #[derive(Clone, Debug)]
-pub struct OriginFailure(Arc<dyn std::error::Error + Send + Sync>);
+pub struct OriginFailure(Arc<dyn Cause>);
+
+trait Cause: Classified + Any + std::fmt::Debug + Send + Sync {}
+
+impl<E: Classified + Any + std::fmt::Debug + Send + Sync> Cause for E {}
 
 impl std::fmt::Display for OriginFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
+        std::fmt::Display::fmt(&self.0, f)
     }
 }
 
@@ -295,14 +302,14 @@ impl From<&StoreError> for FlightError {
 
 impl FlightError {
     /// Wraps an origin's error for all followers of the flight.
-    pub fn of_origin(error: impl std::error::Error + Send + Sync + 'static) -> Self {
+    pub fn of_origin(error: impl Classified + std::fmt::Debug + Send + Sync + 'static) -> Self {
         Self::OriginFailed(OriginFailure(Arc::new(error)))
     }
 
     /// The origin's error, if it has type `E`.
     pub fn origin<E: std::error::Error + 'static>(&self) -> Option<&E> {
         match self {
-            Self::OriginFailed(failure) => failure.0.downcast_ref(),
+            Self::OriginFailed(failure) => (&*failure.0 as &dyn Any).downcast_ref(),
             _ => None,
         }
     }
@@ -340,6 +347,20 @@ impl<F, C> Drop for Until<'_, F, C> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
             self.flight.state.lock().wakers.remove(&key);
+        }
+    }
+}
+
+impl Classified for FlightError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::Origin(_) => Upstream::Failed.into(),
+            Self::OriginFailed(failure) => failure.0.class(),
+            Self::NotFound => Absent::Object(None).into(),
+            // A client's retry reads from the origin, and needs no space.
+            Self::NoSpace | Self::Store(_) => Class::Blocked,
+            Self::Abandoned => Class::Unavailable,
         }
     }
 }

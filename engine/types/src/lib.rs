@@ -1,4 +1,4 @@
-//! The vocabulary of Weir: bucket and object names, checksums, ranges, sizes and every limit.
+//! The vocabulary of Weir: bucket and object names, checksums, ranges, sizes, error classes and every limit.
 //!
 //! This crate has no sockets, files, clocks, JSON or HTTP.
 
@@ -7,6 +7,7 @@ mod blocks;
 mod bucket;
 mod cache_counts;
 pub mod checksum;
+mod class;
 mod combine;
 mod custom;
 mod expression;
@@ -29,6 +30,7 @@ pub use blocks::{BlocksId, block_count, blocks_of_bytes, bytes_of_blocks};
 pub use bucket::{Bucket, BucketName, BucketNameError, Namespace, Provider};
 pub use cache_counts::{CacheCounts, CacheTally};
 pub use checksum::{Checksum, ChecksumKind};
+pub use class::{Absent, Class, Classified, Error, Reason, Upstream};
 pub use combine::combine_crc;
 pub use custom::{CustomMeta, CustomMetaError, RESERVED_META_PREFIX};
 pub use expression::{folded_classes, large_classes};

@@ -98,6 +98,9 @@ pub enum AisError {
         /// The object.
         object: Cname,
     },
+    /// An object, a bucket or an upload does not exist. The text names it.
+    #[error("{0}")]
+    NotFound(String),
     /// The object to delete does not exist.
     #[error("{object} doesn't exist")]
     DeleteNotFound {

@@ -14,6 +14,7 @@ mod batch;
 mod bucket_action;
 mod budgets;
 mod cache;
+mod class;
 mod cluster_action;
 mod copy_action;
 mod download;

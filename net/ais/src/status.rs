@@ -1,4 +1,4 @@
-//! Maps each error to its HTTP status, AIS type name and retry time. No other file maps errors.
+//! Maps each error to its HTTP status, AIS type name and retry time.
 
 use weir_cluster::ClusterError;
 
@@ -28,6 +28,7 @@ impl AisError {
             Self::Unauthorized(_) => 401,
             Self::Forbidden(_) | Self::AccessDenied { .. } => 403,
             Self::ObjectNotFound { .. }
+            | Self::NotFound(_)
             | Self::DeleteNotFound { .. }
             | Self::JobNotFound(_)
             | Self::InventoryNotFound { .. }
@@ -68,6 +69,7 @@ impl AisError {
             Self::Cluster(ClusterError::BucketNotFound(_)) => "ErrBckNotFound",
             Self::Cluster(ClusterError::NotEnoughTargets { .. }) => "ErrNotEnoughTargets",
             Self::ObjectNotFound { .. }
+            | Self::NotFound(_)
             | Self::UploadNotFound { .. }
             | Self::InventoryNotFound { .. }
             | Self::NodeNotFound(_) => "ErrNotFound",

@@ -1,6 +1,6 @@
 //! Reasons to deny a request, and the status and code of each API for them. No other file maps denials.
 
-use weir_types::{Access, limits};
+use weir_types::{Access, Class, Classified, Reason, limits};
 
 use crate::Principal;
 
@@ -148,6 +148,15 @@ impl Denied {
             Self::TooFast(_) => 429,
             _ => 401,
         }
+    }
+}
+
+impl Classified for Denied {
+    fn class(&self) -> Class {
+        if let Self::TooFast(retry_s) = *self {
+            return Class::Limited { retry_s };
+        }
+        Reason::Credential { status: self.ais_status(), code: self.s3().1 }.into()
     }
 }
 

@@ -11,6 +11,7 @@ pub mod attributes;
 pub mod attrs;
 pub mod body;
 pub mod chunked;
+mod class;
 pub mod conditions;
 mod dates;
 pub mod documents;

@@ -9,7 +9,7 @@ use weir_types::limits::CONTROL_BODY_BYTES_MAX;
 use weir_types::{Access, Bucket, ChecksumKind};
 
 use super::Ais;
-use super::errors::{Refusal, denied};
+use super::errors::Refusal;
 use crate::message::{Message, Unread};
 
 impl Ais<'_, '_> {
@@ -50,7 +50,7 @@ impl Ais<'_, '_> {
             Unread::TooLarge(got) => {
                 Refusal::Answer(AisError::TooLarge { got, max: CONTROL_BODY_BYTES_MAX as u64 }, true)
             }
-            Unread::Denied(why) => denied(&why).into(),
+            Unread::Denied(why) => AisError::of(why).into(),
             Unread::Failed(failure) => failure.into(),
         })?;
         let is_other = |signed| weir_types::checksum::of(ChecksumKind::Sha256, &message) != signed;

@@ -50,7 +50,7 @@ pub(crate) async fn serve(
 ) -> Result<Handled, ConnError> {
     let grant = match redirect::vouched(request).unwrap_or_else(|| request.admit()) {
         Ok(grant) => grant,
-        Err(denied) => return refuse(request, conn, Op::Control, errors::denied(&denied).into()).await,
+        Err(denied) => return refuse(request, conn, Op::Control, AisError::of(denied).into()).await,
     };
     let head = &request.head;
     if grant.body_rule().is_aws_chunked() {
@@ -279,8 +279,7 @@ impl Ais<'_, '_> {
         let view = shard.view();
         let found = view.behind(bucket);
         let bucket: &Bucket = &found;
-        let permit =
-            self.grant.require_object(needed, bucket, name.as_str()).map_err(|d| errors::denied(&d))?;
+        let permit = self.grant.require_object(needed, bucket, name.as_str()).map_err(AisError::of)?;
         let placed = match self.request.held() {
             Some(_) => shard.place_under(view.clone(), bucket, name, permit),
             None => shard.place(bucket, name, permit).await,

@@ -1,6 +1,6 @@
 //! Answers requests for a remote object of another node. If that node is away, a stand-in reads from the origin.
 
-use weir_ais::{ObjectOp, Presence, Redirect};
+use weir_ais::{AisError, ObjectOp, Presence, Redirect};
 use weir_conn::Conn;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
@@ -10,7 +10,7 @@ use weir_shard::peers::stand_in;
 use weir_shard::{Failure, Side};
 use weir_types::Access;
 
-use super::errors::{self, Refusal};
+use super::errors::Refusal;
 use super::redirect::Asked;
 use super::{Ais, access};
 
@@ -70,7 +70,7 @@ impl Ais<'_, '_> {
         There { view, bucket, .. }: &There,
     ) -> Result<Handled, Refusal> {
         let permit = self.grant.require_object(access(&op), bucket, asked.name.as_str());
-        let permit = permit.map_err(|denied| errors::denied(&denied))?;
+        let permit = permit.map_err(AisError::of)?;
         let place = self.request.shard.place_as_stand_in(view.clone(), bucket, asked.name, permit);
         self.here(conn, body, &place.map_err(Failure::from)?, op).await
     }

@@ -6,8 +6,7 @@ use weir_s3::tags::Tags;
 use weir_shard::object::cold;
 use weir_shard::object::place::Place;
 use weir_shard::{Failure, Shard};
-use weir_store::StoreError;
-use weir_types::{CustomMeta, RESERVED_META_PREFIX, reserved};
+use weir_types::{Class, CustomMeta, Error, RESERVED_META_PREFIX, reserved};
 
 /// Replaces [`MADE_BY`] in a remote archive, because an origin gets only the metadata that clients see. Azure allows
 /// neither dots nor hyphens in a key.
@@ -49,7 +48,7 @@ pub(crate) async fn tags_at_origin(shard: &Shard, place: &Place) -> Result<Strin
         Err(Failure::Origin(OriginError::Denied { .. } | OriginError::NotFound { .. })) => Vec::new(),
         pairs => pairs?,
     };
-    let invalid = |_| StoreError::GivenUp("the object has tags at its origin that S3 does not allow");
+    let invalid = |_| Error::new(Class::Blocked, "the object has tags at its origin that S3 does not allow");
     Ok(Tags::new(pairs, usize::MAX).map_err(invalid)?.to_text())
 }
 

@@ -23,10 +23,10 @@ use weir_archive::{ArchiveError, Codec, Entry, Format, Kind, Unreadable, zip};
 use weir_shard::object::get::{self, Seekable};
 use weir_shard::object::opened::{self, Opened};
 use weir_shard::object::partial::Pieces;
-use weir_shard::object::place::Place;
+use weir_shard::object::place::{Place, PlaceError};
 use weir_shard::{Failure, Shard};
 use weir_store::{CommitId, Record, StoreError};
-use weir_types::{ByteRange, RangeSpec, limits};
+use weir_types::{Absent, ByteRange, Class, Classified, RangeSpec, Reason, limits};
 
 pub(crate) use file::{ArchiveFile, Commit, Old, commit};
 pub(crate) use list::decode as decode_files;
@@ -54,6 +54,24 @@ pub(crate) enum MemberError {
     /// The object cannot be read.
     #[error(transparent)]
     Failure(#[from] Failure),
+}
+
+impl Classified for MemberError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::Missing => Absent::Object(None).into(),
+            Self::Unreadable(..) | Self::Archive(_) => Reason::Invalid.into(),
+            Self::Failure(failure) => failure.class(),
+        }
+    }
+}
+
+impl MemberError {
+    /// Whether another node owns the archive, or will soon.
+    pub(crate) fn is_elsewhere(&self) -> bool {
+        matches!(self, Self::Failure(Failure::Place(PlaceError::Elsewhere(_)) | Failure::Behind))
+    }
 }
 
 impl From<StoreError> for MemberError {

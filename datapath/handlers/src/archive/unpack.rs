@@ -19,7 +19,7 @@ use weir_shard::object::opened::Opened;
 use weir_shard::object::partial;
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
-use weir_types::{ByteRange, limits};
+use weir_types::{ByteRange, Class, Error, limits};
 
 use super::{MemberError, Slot};
 
@@ -169,11 +169,11 @@ pub(crate) fn failure(error: MemberError) -> Failure {
         MemberError::Failure(failure) => failure,
         other => {
             tracing::warn!("a member cannot be read: {other}");
-            StoreError::GivenUp("the archive is damaged within a member").into()
+            Error::new(Class::Blocked, "the archive is damaged within a member").into()
         }
     }
 }
 
 pub(super) fn ended_early() -> Failure {
-    StoreError::GivenUp("the archive ended before a member did").into()
+    Error::new(Class::Blocked, "the archive ended before a member did").into()
 }

@@ -10,7 +10,7 @@ use weir_shard::{ControlOp, Op};
 use weir_types::limits::XML_BYTES_MAX;
 
 use super::S3;
-use super::errors::{Refusal, denied};
+use super::errors::Refusal;
 use crate::message::{Message, Unread};
 
 impl S3<'_, '_> {
@@ -71,7 +71,7 @@ impl S3<'_, '_> {
         let received = Message::receive(conn, body, &self.grant, XML_BYTES_MAX, has_right).await;
         let mut message = received.map_err(|unread| match unread {
             Unread::TooLarge(_) => Refusal::from(S3Error::from(S3Code::MaxMessageLengthExceeded)),
-            Unread::Denied(why) => denied(&why).into(),
+            Unread::Denied(why) => S3Error::of(why).into(),
             Unread::Failed(failure) => failure.into(),
         })?;
         plan.verify_bytes(&message, &body.aws_trailers()?)?;

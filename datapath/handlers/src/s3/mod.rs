@@ -49,7 +49,7 @@ pub(crate) async fn serve(
 ) -> Result<Handled, ConnError> {
     let grant = match request.admit() {
         Ok(grant) => grant,
-        Err(denied) => return refuse(request, conn, Op::Control, errors::denied(&denied).into()).await,
+        Err(denied) => return refuse(request, conn, Op::Control, S3Error::of(denied).into()).await,
     };
     let op = match weir_s3::route(&request.head, &request.shard.s3) {
         Ok(op) => op,
@@ -138,15 +138,14 @@ impl<'h> S3<'_, 'h> {
     ) -> Result<Located, Refusal> {
         let shard = self.request.shard;
         let proxied = proxy::bucket(self.request, bucket).map(|bucket| Ok(Some(bucket)));
-        let known =
-            match proxied.unwrap_or_else(|| shard.bucket_by_name(bucket)).map_err(|e| errors::cluster(&e))? {
-                None => {
-                    // A caller without the right must not cause requests to origins, nor add their buckets.
-                    self.grant.expect_by_name(needed, bucket).map_err(|denied| errors::denied(&denied))?;
-                    Box::pin(cold::find_bucket(shard, bucket, key)).await?
-                }
-                known => known,
-            };
+        let known = match proxied.unwrap_or_else(|| shard.bucket_by_name(bucket)).map_err(S3Error::of)? {
+            None => {
+                // A caller without the right must not cause requests to origins, nor add their buckets.
+                self.grant.expect_by_name(needed, bucket).map_err(S3Error::of)?;
+                Box::pin(cold::find_bucket(shard, bucket, key)).await?
+            }
+            known => known,
+        };
         let Some(found) = known else {
             // A caller without this right must not learn whether the bucket exists.
             let unknown = Bucket::global(Provider::Ais, bucket.clone());
@@ -294,14 +293,14 @@ impl<'h> S3<'_, 'h> {
             None => None,
         };
         if conditions.names_etag() || upload.as_ref().and_then(parts_at_first).is_some() {
-            return Err(errors::denied(&self.grant.denial(Access::HEAD_OBJECT)).into());
+            return Err(S3Error::of(self.grant.denial(Access::HEAD_OBJECT)).into());
         }
         Ok(())
     }
 
     fn permit(&self, needed: Access, bucket: &Bucket, key: &ObjectName) -> Result<Permit, Refusal> {
         let permit = self.grant.require_object(needed, bucket, key.as_str());
-        permit.map_err(|denied| errors::denied(&denied).into())
+        permit.map_err(|denied| S3Error::of(denied).into())
     }
 
     async fn object(
@@ -422,12 +421,12 @@ impl ChunkVerifier for Signed {
         self.0.update(bytes);
     }
     fn chunk(&mut self, signature: &str) -> weir_s3::Result<()> {
-        self.0.finish_chunk(signature).map_err(|d| errors::denied(&d))
+        self.0.finish_chunk(signature).map_err(S3Error::of)
     }
     fn trailer(&mut self, canonical: &[u8], signature: &str) -> weir_s3::Result<()> {
         let text =
             std::str::from_utf8(canonical).map_err(|_| S3Error::from(S3Code::MalformedTrailerError))?;
         let fields = text.lines().filter_map(|line| line.split_once(':'));
-        self.0.finish_trailer(fields, signature).map_err(|d| errors::denied(&d))
+        self.0.finish_trailer(fields, signature).map_err(S3Error::of)
     }
 }

@@ -2,7 +2,7 @@
 
 use futures_channel::oneshot;
 use weir_control::{BackendError, MakeCall, Missing, ReadCall, ReadWhat, Unread};
-use weir_handlers::{MakeTask, OnMissing, ReadFailure, ReadPart, ReadTask};
+use weir_handlers::{MakeTask, OnMissing, ReadPart, ReadTask};
 use weir_shard::Inbound;
 
 use super::NodeBackend;
@@ -37,10 +37,10 @@ pub(super) async fn read(
     };
     let task = ReadTask { pieces: call.pieces, what, done };
     node.give(Inbound::Work(Box::new(move |shard| weir_handlers::read(shard, task))))?;
-    let failure = |failure| match failure {
-        ReadFailure::Missing => Unread::Missing,
-        ReadFailure::Later(why) => Unread::Later(why),
-        ReadFailure::Never(why) => Unread::Never(why),
+    let failure = |error: weir_types::Error| match error {
+        error if error.is_not_found() => Unread::Missing,
+        error if error.is_temporary() => Unread::Later(error.message),
+        error => Unread::Never(error.message),
     };
     let read = read.await.map_err(|_| no_room())?;
     Ok(read.into_iter().map(|piece| piece.map_err(failure)).collect())

@@ -4,7 +4,7 @@ use weir_origin::{
     ChangeConditions, ContentHeaders, Credentials, ListQuery, ObjectHeaders, OriginConfig, OriginError,
     PutCall, RemoteBucket,
 };
-use weir_types::{Bucket, Provider, RangeSpec};
+use weir_types::{Bucket, Classified, Provider, RangeSpec};
 
 use super::google::{Google, TOKEN};
 use super::server::{Fault, Reply};
@@ -120,7 +120,7 @@ fn errors_say_what_is_the_matter() {
     let check = |b: &str, expected: &str, passes: bool| {
         let error = read(&handle, &bucket(b), "none", None, None).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
-        assert_eq!(error.is_passing(), passes, "{error}");
+        assert_eq!(error.is_temporary(), passes, "{error}");
     };
     check("data", "gs://data/none is not at the origin", false);
     check("gone", "bucket gs://gone is not at the origin", false);

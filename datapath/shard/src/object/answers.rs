@@ -16,7 +16,7 @@ use weir_cluster::hrw;
 use weir_origin::{GuardedDownload, OriginError};
 use weir_store::Record;
 use weir_store::clock::Clock;
-use weir_types::{ObjectName, limits};
+use weir_types::{Classified, ObjectName, limits};
 
 use crate::fail::Failure;
 use crate::object::cold;
@@ -140,7 +140,7 @@ impl Question {
         let texts = match said {
             Ok(record) => record.encode().len(),
             Err(OriginError::NotFound { object, .. }) => object.len(),
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_temporary() => {
                 let failed = &mut stripe(shard, place.bid()).lock().failed;
                 failed.retain(|_, at| at.elapsed() < OUTAGE);
                 failed.insert(place.bid(), Instant::now());
@@ -167,7 +167,7 @@ pub async fn head(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> 
     };
     cold::origins(shard, place)?;
     match (once(shard, place, Purpose::Metadata, ask(shard, place)).await, old) {
-        (Err(error), Some((said, _))) if error.is_passing() => Ok(said?),
+        (Err(error), Some((said, _))) if error.is_temporary() => Ok(said?),
         (said, _) => Ok(said?),
     }
 }

@@ -5,9 +5,8 @@ use std::rc::Rc;
 
 use futures_channel::oneshot;
 use weir_auth::Grant;
-use weir_etl::EtlError;
 use weir_store::{Attrs, Condition, Record, StoreError, Terms};
-use weir_types::{Access, Bucket, Checksum, ChecksumKind, ObjectName};
+use weir_types::{Access, Bucket, Checksum, ChecksumKind, Error, ObjectName};
 
 use crate::fail::Failure;
 use crate::object::cold;
@@ -16,7 +15,7 @@ use crate::object::place::{Place, PlaceError};
 use crate::object::put;
 use crate::object::source::Source;
 use crate::object::through;
-use crate::peers::relay::{LinkError, have_copied};
+use crate::peers::relay::have_copied;
 use crate::shard::Shard;
 
 /// The value of the `weir-copy` header field that skips the copy if any object has the new name.
@@ -35,25 +34,14 @@ pub struct CopyTask {
     /// Keep any object that already has the new name. Otherwise keep only one with the same content.
     pub if_absent: bool,
     /// Receives the size of the object in bytes, or `None` if there is no such object.
-    pub done: oneshot::Sender<Result<Option<u64>, CopyFailure>>,
-}
-
-/// Why an object was not copied.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum CopyFailure {
-    /// A retry may succeed shortly.
-    Later(String),
-    /// A retry would fail too.
-    Never(String),
-    /// No copy of a remote object could be kept.
-    NoRoom(String),
+    pub done: oneshot::Sender<Result<Option<u64>, Error>>,
 }
 
 /// Starts a copy. If there is no room for it, `done` is dropped, which its receiver notices.
 pub(crate) fn start(shard: &Rc<Shard>, task: CopyTask) {
     let owner = shard.clone();
     let copying = async move {
-        let copied = copy(&owner, &task).await.map_err(failure_of_copy);
+        let copied = copy(&owner, &task).await.map_err(Error::from);
         // The receiver is gone if the job was aborted.
         let _ = task.done.send(copied);
     };
@@ -166,59 +154,9 @@ fn has_content(record: &Record, need: &str) -> bool {
     })
 }
 
-/// Classifies a failure. Failures of the cluster, or because of load, are temporary. Failures of the object
-/// or the bucket are not.
-pub fn failure(failure: Failure) -> CopyFailure {
-    let text = failure.to_string();
-    let passes = match &failure {
-        Failure::Overloaded(_) | Failure::Behind | Failure::Conn(_) | Failure::NotHeld => true,
-        Failure::Peer { error: LinkError::Answered(status), .. } => matches!(status, 429 | 503),
-        Failure::Peer { .. } | Failure::Transform(EtlError::Busy(_)) => true,
-        Failure::Place(PlaceError::Elsewhere(_) | PlaceError::MarkedAway) => true,
-        Failure::Place(PlaceError::NoTarget | PlaceError::NoDisk) => true,
-        // The name got another owner between the placement and the commit.
-        Failure::Store(StoreError::NoLease | StoreError::NotOwner) => true,
-        // A target of a replica may be about to be replaced. Its refusal may also last, so jobs limit their retries.
-        Failure::Store(StoreError::Replicas(_)) => true,
-        _ => false,
-    };
-    if passes { CopyFailure::Later(text) } else { CopyFailure::Never(text) }
-}
-
-/// Like [`failure`], but an origin that is briefly down counts as temporary too. A copy may be repeated after any
-/// answer of an origin, unlike an append to an archive.
-pub(crate) fn failure_of_copy(error: Failure) -> CopyFailure {
-    match &error {
-        Failure::Origin(origin) if origin.is_passing() => CopyFailure::Later(error.to_string()),
-        // The owner of the copy could not write it to its origin.
-        Failure::Peer { error: LinkError::Answered(502 | 504), .. } => CopyFailure::Later(error.to_string()),
-        _ => failure(error),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn temporary_refusals_of_the_cluster_are_retried() {
-        let check = |refused: Failure, later: bool| {
-            let text = refused.to_string();
-            assert_eq!(matches!(failure(refused), CopyFailure::Later(_)), later, "{text}");
-        };
-        check(Failure::Store(StoreError::NotOwner), true);
-        check(Failure::Store(StoreError::NoLease), true);
-        check(Failure::NotHeld, true);
-        check(Failure::Behind, true);
-        check(Failure::Place(PlaceError::MarkedAway), true);
-        let answered = |status| Failure::Peer { node: "t1".into(), error: LinkError::Answered(status) };
-        check(answered(503), true);
-        check(answered(507), false);
-        check(Failure::Store(StoreError::Replicas("no lease".into())), true);
-        assert!(matches!(failure_of_copy(answered(502)), CopyFailure::Later(_)));
-        check(Failure::Store(StoreError::Poisoned("EIO".into())), false);
-        check(Failure::Place(PlaceError::Masked), false);
-    }
 
     #[test]
     fn copies_of_equal_content_are_recognised() {

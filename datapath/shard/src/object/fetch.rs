@@ -10,10 +10,9 @@ use futures_util::future::join_all;
 use weir_auth::Grant;
 use weir_origin::{Gate, Traffic};
 use weir_store::{FlightError, StoreError};
-use weir_types::{Access, Bucket, Fetched, ObjectName};
+use weir_types::{Access, Bucket, Class, Error, Fetched, ObjectName};
 
 use crate::fail::Failure;
-use crate::object::copies::{self, CopyFailure};
 use crate::object::fill::Reason;
 use crate::object::place::PlaceError;
 use crate::object::{fill, get, room};
@@ -21,7 +20,7 @@ use crate::peers::moves;
 use crate::shard::Shard;
 
 /// The result for each name, and the number of objects that the node downloads from their bucket at a time.
-type FetchReport = (Vec<Result<Fetched, CopyFailure>>, usize);
+type FetchReport = (Vec<Result<Fetched, Error>>, usize);
 
 /// Objects that this target owns and that a job wants on its disks.
 pub struct FetchTask {
@@ -51,15 +50,14 @@ pub(crate) fn start(shard: &Rc<Shard>, task: FetchTask) {
     }
 }
 
-/// Classifies a failure. An origin that is overloaded or cannot be reached may recover.
-fn failure(failure: Failure) -> CopyFailure {
+/// A client could do without a copy, but a job has nothing else to do.
+fn failure(failure: Failure) -> Error {
     match failure {
-        Failure::Origin(error) if error.is_passing() => CopyFailure::Later(error.to_string()),
-        Failure::Store(StoreError::Flight(FlightError::NoSpace)) => CopyFailure::NoRoom(
-            "no room for a copy: the disk or the budget is taken by this job's copies, pinned ones, or users' objects"
-                .into(),
+        Failure::Store(StoreError::Flight(FlightError::NoSpace)) => Error::new(
+            Class::NoSpace,
+            "no room for a copy: the disk or the budget is taken by this job's copies, pinned ones, or users' objects",
         ),
-        failure => copies::failure(failure),
+        failure => failure.into(),
     }
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use weir_disks::committer::now_ns;
 use weir_origin::OriginError;
 use weir_store::{Change, CustomChange, Durability, Record, StoreError, Terms};
-use weir_types::{CustomMeta, reserved};
+use weir_types::{Classified, CustomMeta, reserved};
 
 use crate::fail::Failure;
 use crate::object::answers::{self, Purpose};
@@ -148,7 +148,7 @@ async fn recheck(shard: &Shard, place: &Place, copy: &Record) -> Result<(), Fail
     match answers::once(shard, place, Purpose::Recheck, ask).await {
         Ok(there) if cold::is_same(copy, &there) => Ok(()),
         Ok(_) => evict(shard, place, copy).await,
-        Err(error) if error.is_passing() && answers::is_down(shard, place) => Ok(()),
+        Err(error) if error.is_temporary() && answers::is_down(shard, place) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }

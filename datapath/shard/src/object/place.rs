@@ -472,7 +472,7 @@ impl Shard {
             return Ok(None);
         }
         let found = self.shared.control.find_bucket(name.clone()).await;
-        Ok(found.map_err(PlaceError::Origin)?)
+        Ok(found?)
     }
 
     fn may_adopt(&self, bucket: &Bucket) -> bool {

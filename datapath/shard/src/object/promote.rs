@@ -9,13 +9,12 @@ use weir_cluster::NodeId;
 use weir_conn::Conn;
 use weir_disks::RingFile;
 use weir_store::{Attrs, Buffer as _, Condition, Disk as _, Expected, Prepared, Record, StoreError, Terms};
-use weir_types::{Access, Bucket, ObjectName, limits};
+use weir_types::{Access, Bucket, Error, ObjectName, limits};
 
 use crate::Op;
 use crate::fail::Failure;
 use crate::http::answer::Answer;
 use crate::http::serve::{Handled, Request};
-use crate::object::copies::{CopyFailure, failure};
 use crate::object::place::{Place, PlaceError, There};
 use crate::object::source::Source;
 use crate::object::{get, put};
@@ -38,14 +37,14 @@ pub struct PromoteTask {
     /// Whether to replace an existing object.
     pub overwrite: bool,
     /// Receives the size of the object in bytes, or `None` if an existing object was kept.
-    pub done: oneshot::Sender<Result<Option<u64>, CopyFailure>>,
+    pub done: oneshot::Sender<Result<Option<u64>, Error>>,
 }
 
 /// Starts the task. If there is no room for it, `done` is dropped, which its receiver notices.
 pub(crate) fn start(shard: &Rc<Shard>, task: PromoteTask) {
     let owner = shard.clone();
     let promoting = async move {
-        let promoted = promote(&owner, &task).await.map_err(failure);
+        let promoted = promote(&owner, &task).await.map_err(Error::from);
         // The receiver is gone if the job was aborted.
         let _ = task.done.send(promoted);
     };

@@ -8,7 +8,7 @@ use weir_store::{
     Attrs, Buffer as _, Change, Committed, Disk as _, Durability, Expected, Outcome, Prepared, Put,
     StoreError, Terms, WriteOptions, Writer,
 };
-use weir_types::{ChecksumKind, limits};
+use weir_types::{ChecksumKind, Error, Reason, limits};
 
 use crate::fail::Failure;
 use crate::http::body::Body;
@@ -42,7 +42,7 @@ async fn within_quota(place: &Place, bytes: u64) -> Result<(), Failure> {
         Ok(old) => refusal(&Quota { objects: None, bytes: quota.bytes }, bytes - old.size),
         Err(_) => Some(why),
     };
-    why.map_or(Ok(()), |why| Err(Failure::Quota(why)))
+    why.map_or(Ok(()), |why| Err(Error::new(Reason::Quota, why).into()))
 }
 
 /// Refuses a write for which the disk has no room, even after cached copies have given way. Replicas and slices need

@@ -4,12 +4,11 @@ use std::rc::Rc;
 
 use weir_ais::BatchItem;
 use weir_archive::ArchiveError;
-use weir_shard::object::place::{Place, PlaceError};
+use weir_shard::object::place::Place;
 use weir_shard::object::{cold, get, latest};
 use weir_shard::peers::moves;
 use weir_shard::{Failure, Shard};
-use weir_store::StoreError;
-use weir_types::{ByteRange, RangeSpec, limits};
+use weir_types::{Absent, ByteRange, Class, Classified, Error, RangeError, RangeSpec, Reason, limits};
 
 use crate::archive::{self, MemberError, Part, Together};
 
@@ -98,29 +97,29 @@ pub(crate) struct Unread {
 
 impl From<MemberError> for Unread {
     fn from(error: MemberError) -> Self {
-        let text = error.to_string();
-        let why = match &error {
-            MemberError::Missing => Why::Missing,
-            MemberError::Archive(_) | MemberError::Unreadable(..) => Why::Damaged,
-            MemberError::Failure(failure) if failure.is_not_found() => Why::Missing,
-            MemberError::Failure(Failure::Store(
-                StoreError::Corrupt { .. } | StoreError::Truncated { .. },
-            )) => Why::Damaged,
-            MemberError::Failure(Failure::Range(_)) => Why::Range,
-            MemberError::Failure(Failure::Place(PlaceError::Elsewhere(_)) | Failure::Behind) => {
-                Why::Elsewhere
-            }
-            MemberError::Failure(Failure::Place(PlaceError::Masked | PlaceError::Denied(_))) => {
-                Why::Forbidden
-            }
-            MemberError::Failure(Failure::Origin(error)) => match error.refusal() {
-                Some((401 | 403, _)) => Why::Forbidden,
-                Some(_) => Why::Damaged,
-                None => Why::Failed,
-            },
-            MemberError::Failure(_) => Why::Failed,
+        let why = match error.class() {
+            _ if error.is_elsewhere() => Why::Elsewhere,
+            Class::Absent(Absent::Object(_)) => Why::Missing,
+            Class::Refused(Reason::Range(_)) => Why::Range,
+            Class::Refused(Reason::Forbidden | Reason::ByOrigin { status: 401 | 403, .. }) => Why::Forbidden,
+            Class::Refused(Reason::Invalid | Reason::ByOrigin { .. }) | Class::Damaged => Why::Damaged,
+            // A job may leave out an item for the reasons above. It must not for any other.
+            _ => Why::Failed,
         };
-        Self { why, text }
+        Self { why, text: error.to_string() }
+    }
+}
+
+impl From<Unread> for Error {
+    fn from(unread: Unread) -> Self {
+        let class = match unread.why {
+            Why::Missing => Absent::Object(None).into(),
+            Why::Range => Reason::Range(RangeError::Malformed).into(),
+            Why::Damaged => Reason::Invalid.into(),
+            Why::Forbidden => Reason::Forbidden.into(),
+            Why::Failed | Why::Elsewhere => Class::Unavailable,
+        };
+        Self { class, message: unread.text }
     }
 }
 

@@ -37,7 +37,7 @@ use weir_shard::http::serve::Handled;
 use weir_shard::object::place::{PlaceError, There};
 use weir_shard::peers::{relay, stand_in};
 use weir_shard::{Failure, Op, Side};
-use weir_types::{Access, RangeError};
+use weir_types::{Access, Error};
 
 use super::Ais;
 use super::errors::Refusal;
@@ -201,17 +201,9 @@ impl Ais<'_, '_> {
         let Some(item) = request.items.get(number) else { return Failure::Behind.into() };
         let path = item.member().map(|member| format!("{}/{member}", item.object));
         let name = path.and_then(|path| weir_types::ObjectName::new(path).ok());
-        let object = Cname::new(&item.bucket, name.as_ref().unwrap_or(&item.object));
-        match unread.why {
-            Why::Missing => AisError::ObjectNotFound { node: self.node(), object },
-            Why::Range => AisError::Range { object, error: RangeError::Malformed, size: 0 },
-            Why::Damaged => AisError::Bad(format!("{object}: {}", unread.text)),
-            Why::Forbidden => AisError::Forbidden(format!("{object}: {}", unread.text)),
-            Why::Failed | Why::Elsewhere => {
-                AisError::Unavailable { what: format!("{object}: {}", unread.text), retry_s: 1 }
-            }
-        }
-        .into()
+        let name = name.as_ref().unwrap_or(&item.object);
+        let error = Error::from(unread).about(Cname::new(&item.bucket, name));
+        AisError::about(error, &self.node(), &item.bucket, name).into()
     }
 
     async fn send_items(

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use weir_origin::OriginError;
 use weir_store::{FlightError, Record, StoreError};
-use weir_types::{ByteRange, RangeSpec, limits};
+use weir_types::{ByteRange, Classified, RangeSpec, limits};
 
 use super::out::Outgoing;
 use super::{Readable, Source, local, of_file};
@@ -133,7 +133,7 @@ async fn by_flight(
             Ok(stream.map_or(Look::Unkept, passing))
         }
         // The blocks may have every byte.
-        Err(Failure::Origin(error)) if is_partial && error.is_passing() => Ok(Look::Unkept),
+        Err(Failure::Origin(error)) if is_partial && error.is_temporary() => Ok(Look::Unkept),
         Err(failure) => Err(failure),
     }
 }

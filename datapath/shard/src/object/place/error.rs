@@ -1,6 +1,7 @@
 //! The reasons why this node has no place for a name.
 
 use weir_cluster::ClusterError;
+use weir_types::{Class, Classified, Error, Reason};
 
 use super::There;
 
@@ -10,12 +11,9 @@ pub enum PlaceError {
     /// Usually: the bucket does not exist.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// The bucket's origin did not answer.
-    #[error("{0}")]
-    Origin(String),
-    /// The origin refuses to show the bucket, or this node must not contact it.
-    #[error("{0}")]
-    Denied(String),
+    /// The search for an unknown bucket at the origins failed.
+    #[error(transparent)]
+    Lookup(#[from] Error),
     /// The bucket's access mask does not allow the operation.
     #[error("the bucket's access mask does not allow this")]
     Masked,
@@ -31,4 +29,16 @@ pub enum PlaceError {
     /// Every disk is out of service.
     #[error("no disk is in service")]
     NoDisk,
+}
+
+impl Classified for PlaceError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::Cluster(error) => error.class(),
+            Self::Lookup(error) => error.class.clone(),
+            Self::Masked => Reason::Forbidden.into(),
+            Self::Elsewhere(_) | Self::MarkedAway | Self::NoTarget | Self::NoDisk => Class::Unavailable,
+        }
+    }
 }

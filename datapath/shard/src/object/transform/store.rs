@@ -7,11 +7,10 @@ use weir_ais::Pipeline;
 use weir_auth::Grant;
 use weir_disks::RingFile;
 use weir_store::{Attrs, Buffer as _, Expected, Prepared, Terms};
-use weir_types::{Access, Bucket, ObjectName, limits};
+use weir_types::{Access, Bucket, Error, ObjectName, limits};
 
 use super::{Object, Part, note_missing, open, transform};
 use crate::fail::Failure;
-use crate::object::copies::{self, CopyFailure};
 use crate::object::place::{Place, PlaceError};
 use crate::object::put;
 use crate::object::through;
@@ -29,7 +28,7 @@ pub struct TransformTask {
     /// How to transform it.
     pub how: Transforming,
     /// Receives the size of the object in bytes, or `None` if there is no such object.
-    pub done: oneshot::Sender<Result<Option<u64>, CopyFailure>>,
+    pub done: oneshot::Sender<Result<Option<u64>, Error>>,
 }
 
 /// A pipeline, and the job that uses it.
@@ -45,7 +44,7 @@ pub struct Transforming {
 pub(crate) fn start(shard: &Rc<Shard>, task: TransformTask) {
     let owner = shard.clone();
     let transforming = async move {
-        let done = run(&owner, &task).await.map_err(copies::failure_of_copy);
+        let done = run(&owner, &task).await.map_err(Error::from);
         // The receiver is gone if the job was aborted.
         let _ = task.done.send(done);
     };

@@ -9,12 +9,12 @@ use weir_disks::committer::now_ns;
 use weir_etl::EtlError;
 use weir_http::{Framing, HttpError, Method, Reply, RequestHead};
 use weir_store::{Blocks, Record, StoreError};
-use weir_types::{Bucket, ByteRange, ObjectName, RangeError, limits};
+use weir_types::{Bucket, ByteRange, Error, ObjectName, RangeError, Reason, limits};
 
 use super::link::{Link, LinkError, Turn};
 use super::{LAST_WORDS, address, answer_within, failed, while_here};
 use crate::fail::Failure;
-use crate::object::place::{PlaceError, There};
+use crate::object::place::There;
 use crate::object::transform::Transforming;
 use crate::peers::fields::{NEED_HEADER, RECORD_HEADER};
 use crate::peers::stand_in;
@@ -258,7 +258,7 @@ pub(crate) async fn have_transformed(
 /// retries it.
 async fn refusal(there: &There, link: &mut Link, reply: &Reply) -> Failure {
     let lasting: fn(String) -> Failure = match reply.status {
-        403 => |why| PlaceError::Denied(why).into(),
+        403 => |why| Error::new(Reason::Forbidden, why).into(),
         422 => |why| EtlError::Failed(why).into(),
         507 => Failure::Full,
         other => return failed(there, LinkError::Answered(other)),

@@ -11,7 +11,7 @@ use weir_cluster::NodeId;
 use weir_conn::{Conn, ConnError, PeerConns, Pipe, Scarce};
 use weir_http::{HeaderSlots, HttpError, Reply, parse_reply};
 use weir_ring::{Handle, sys};
-use weir_types::limits;
+use weir_types::{Class, Classified, limits};
 
 use crate::fail::Failure;
 
@@ -260,6 +260,18 @@ impl Link {
     /// The fields of an answer whose head is not consumed yet.
     pub(super) fn fields(&self, reply: &Reply) -> impl Iterator<Item = (&str, &str)> {
         reply.fields(self.conn.pending(), &self.slots)
+    }
+}
+
+impl Classified for LinkError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::Away(_) | Self::Conn(_) | Self::Http(_) => Class::Unavailable,
+            // 502 and 504 say that the peer's origin is down.
+            Self::Answered(429 | 502..=504) => Class::Unavailable,
+            Self::Answered(_) => Class::Blocked,
+        }
     }
 }
 
