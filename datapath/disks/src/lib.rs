@@ -16,11 +16,13 @@ pub mod handles;
 pub mod health;
 #[cfg(debug_assertions)]
 pub mod injected;
+#[path = "../../../engine/replicas/src/locks.rs"]
 pub mod locks;
 pub mod mirror;
 mod promote_dirs;
 mod promotion;
 pub mod relocate;
+#[path = "../../../engine/replicas/src/lib.rs"]
 pub mod replicas;
 pub mod resilver;
 pub mod room;

@@ -2,6 +2,7 @@
 //! A task must hold the name's lock ([`NameLocks::turn`]) while it changes a name with copies or repairs them.
 
 pub mod delayed;
+#[path = "../../../../engine/replicas/src/dirty.rs"]
 pub mod dirty;
 pub mod repair;
 
