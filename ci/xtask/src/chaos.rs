@@ -10,7 +10,7 @@ const SHORT: &[&str] =
     &["--kinds", "leader,target,all,moves", "--phase", "100", "--clients", "6", "--shards", "8"];
 /// Bugs that can be injected into the processes of a cluster, and the kinds of rounds that show them.
 const PLANTED: &[(&str, &[&str])] = &[
-    ("miss-not-forwarded", &["--kinds", "join"]),
+    ("MissKept", &["--kinds", "join"]),
     ("stale-map", &["--kinds", "join,leave"]),
     ("ClaimForEver", &["--kinds", "cut"]),
 ];

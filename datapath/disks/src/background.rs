@@ -13,6 +13,7 @@ use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 use weir_cluster::{NodeId, hrw};
+use weir_replicas::Named;
 use weir_store::{Access, Change, Outcome, Record, StoreError, Volume, Watch};
 use weir_types::{Bucket, ObjectName};
 
@@ -24,18 +25,19 @@ pub(crate) use walker::Walker;
 use crate::StartError;
 use crate::change::change_by_name;
 use crate::committer::CommitError;
-use crate::locks::NameLocks;
 use crate::mirror::{self, repair};
 use crate::resilver::{self, Pass};
 use crate::room::evictor::Budgets;
 use crate::set::{Disk, Disks};
+use crate::state::DiskState;
+use crate::target::ThisTarget;
 use crate::uring::{RingDisk, RingFile};
-use crate::{relocate, replicas, room};
+use crate::{relocate, room};
 
 /// Sends work to the walkers. Work on a name goes to the walker of the name's disk. Any thread may use the port.
 #[derive(Clone)]
 pub struct WalkerPort {
-    moves: NameLocks,
+    state: DiskState,
     budgets: Budgets,
     /// The threads by their numbers. A new walker takes the first number whose thread has ended.
     threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
@@ -54,7 +56,7 @@ impl WalkerPort {
         F: Future<Output = T> + 'static,
     {
         let run = move |walker: Rc<Walker>| async move { Ok(work(walker.own()?).await) };
-        self.moves.crew.ask(To::Disk(disk.id), run).await?
+        self.state.crew.ask(To::Disk(disk.id), run).await?
     }
 
     /// Like [`WalkerPort::call`], for work that needs two buffers at a time. It waits until the walker can spare them.
@@ -71,7 +73,7 @@ impl WalkerPort {
             let _place = walker.assemblies.take(1).await;
             Ok(work(walker.own()?).await)
         };
-        self.moves.crew.ask(To::Disk(disk.id), run).await?
+        self.state.crew.ask(To::Disk(disk.id), run).await?
     }
 
     /// Reads the metadata of an object, on whichever of the node's disks it is.
@@ -79,10 +81,10 @@ impl WalkerPort {
         let (to, bucket, name) = (home(bucket, name), bucket.clone(), name.clone());
         let find = move |walker: Rc<Walker>| async move {
             let found =
-                relocate::find(&walker.volumes, &walker.moves, &bucket, &name, Access::Buffered).await;
+                relocate::find(&walker.volumes, &walker.state, &bucket, &name, Access::Buffered).await;
             found.map(|object| object.record().clone())
         };
-        Ok(self.moves.crew.ask(to, find).await??)
+        Ok(self.state.crew.ask(to, find).await??)
     }
 
     /// Carries out a change of a name, as a shard would. The change must not bring a work file.
@@ -90,25 +92,25 @@ impl WalkerPort {
         let (bucket, name) = change.key();
         let to = home(bucket, name.ok_or(StoreError::Bug("a change names no object"))?);
         let work = move |walker: Rc<Walker>| async move {
-            let Walker { volumes, moves, .. } = &*walker;
+            let Walker { volumes, state, .. } = &*walker;
             match change {
-                Change::Evict { bucket, name } => room::partial::evict(volumes, moves, bucket, name).await,
-                change => change_by_name(volumes, moves, change).await,
+                Change::Evict { bucket, name } => room::partial::evict(volumes, state, bucket, name).await,
+                change => change_by_name(volumes, state, change).await,
             }
         };
-        self.moves.crew.ask(to, work).await?
+        self.state.crew.ask(to, work).await?
     }
 
     /// Queues a repair of a name's copies, if there is room for it.
     pub fn mend(&self, bucket: &Bucket, name: &ObjectName) {
         let digest = hrw::object_digest(bucket, name.as_str());
-        if let Some(mended) = self.moves.repairs.begin(digest, self.moves.out_of_sync()) {
+        if let Some(mended) = self.state.repairs.begin(digest, &self.state.replicas.out_of_sync) {
             let (bucket, name) = (bucket.clone(), name.clone());
             // If the work is dropped before it runs, it releases its reservation in `repairs`.
             let work = move |walker: Rc<Walker>| async move {
-                mended.run(&walker.volumes, &walker.moves, bucket, name).await;
+                mended.run(&walker.volumes, &walker.state, bucket, name).await;
             };
-            if let Err(error) = self.moves.crew.send(To::Name(digest), work) {
+            if let Err(error) = self.state.crew.send(To::Name(digest), work) {
                 tracing::debug!("an object is not repaired: {error}");
             }
         }
@@ -116,13 +118,13 @@ impl WalkerPort {
 
     /// Runs one pass of the resilver: it moves every name to the disk that it belongs to.
     pub async fn resilver(&self, watch: Arc<dyn Watch>) -> Pass {
-        resilver::pass(&self.moves.crew, watch).await
+        resilver::pass(&self.state.crew, watch).await
     }
 
     /// Brings the copies of a bucket's objects in sync. If `thorough`, reads and checks every byte. Returns
     /// whether all are in sync, except for objects that are damaged on every disk.
     pub async fn repair_copies(&self, bucket: &Bucket, thorough: bool, watch: Arc<dyn Watch>) -> bool {
-        repair::pass(&self.moves.crew, bucket, thorough, watch).await
+        repair::pass(&self.state.crew, bucket, thorough, watch).await
     }
 
     /// Brings the replicas of an object in sync with the object on this target, which must own the name. `at`
@@ -135,9 +137,10 @@ impl WalkerPort {
     ) -> Result<u64, CommitError> {
         let (to, bucket, name, at) = (home(bucket, name), bucket.clone(), name.clone(), at.cloned());
         let work = move |walker: Rc<Walker>| async move {
-            replicas::sync(&walker.volumes, &walker.moves, (&bucket, &name), at.as_ref()).await
+            let Walker { volumes, state, .. } = &*walker;
+            ThisTarget { volumes, state }.sync(Named::new(&bucket, &name), at.as_ref()).await
         };
-        self.moves.crew.ask(to, work).await?
+        self.state.crew.ask(to, work).await?
     }
 
     /// Returns the damage of an object that cannot be read whole from any of its copies. Damaged copies are
@@ -149,14 +152,14 @@ impl WalkerPort {
     ) -> Result<Option<StoreError>, CommitError> {
         let (to, bucket, name) = (home(bucket, name), bucket.clone(), name.clone());
         let look = move |walker: Rc<Walker>| async move {
-            let Walker { volumes, moves, .. } = &*walker;
-            if moves.copies(&bucket) > 1 {
-                return mirror::mend(volumes, moves, (&bucket, &name), true).await.map(drop);
+            let Walker { volumes, state, .. } = &*walker;
+            if state.views().copies(&bucket) > 1 {
+                return mirror::mend(volumes, state, (&bucket, &name), true).await.map(drop);
             }
-            let found = relocate::find(volumes, moves, &bucket, &name, Access::Direct).await;
+            let found = relocate::find(volumes, state, &bucket, &name, Access::Direct).await;
             found?.verify().await.map_err(CommitError::Store)
         };
-        match self.moves.crew.ask(to, look).await? {
+        match self.state.crew.ask(to, look).await? {
             Err(CommitError::Store(error)) if error.is_damage() || error.is_io() => Ok(Some(error)),
             Err(CommitError::Store(error)) if error.is_not_found() => Ok(None),
             looked => looked.map(|()| None),
@@ -167,7 +170,7 @@ impl WalkerPort {
     pub fn start(&self, disk: &Disk) -> Result<(), StartError> {
         let mut threads = self.threads.lock();
         let number = threads.iter().position(JoinHandle::is_finished).unwrap_or(threads.len());
-        let thread = walker::start(number, disk, self.moves.clone(), self.budgets.clone())?;
+        let thread = walker::start(number, disk, self.state.clone(), self.budgets.clone())?;
         match threads.get_mut(number) {
             Some(ended) => *ended = thread,
             None => threads.push(thread),
@@ -177,15 +180,15 @@ impl WalkerPort {
 
     /// Retires the walkers of disks that are not in the disk set, and has the others close those disks.
     pub fn follow(&self) {
-        let (crew, set) = (&self.moves.crew, self.moves.crew.disks().now());
+        let (crew, set) = (&self.state.crew, self.state.crew.disks().now());
         crew.close(|disk| set.has(disk));
         // A walker follows the set before each piece of work. So one with a full queue needs no call.
         set.disks.iter().for_each(|disk| drop(crew.send(To::Disk(disk.id), |_| async {})));
     }
 
-    /// The locks on names, which the walkers share with the shards.
-    pub fn moves(&self) -> &NameLocks {
-        &self.moves
+    /// The state that the walkers share with the shards.
+    pub fn state(&self) -> &DiskState {
+        &self.state
     }
 }
 
@@ -203,7 +206,7 @@ impl Walkers {
     /// Starts a walker for each disk in the set.
     pub fn start(disks: Disks) -> Result<Self, StartError> {
         let (set, (budgets, threads)) = (disks.now(), Default::default());
-        let walkers = Self { port: WalkerPort { moves: NameLocks::new(disks), budgets, threads } };
+        let walkers = Self { port: WalkerPort { state: DiskState::new(disks), budgets, threads } };
         set.disks.iter().try_for_each(|disk| walkers.port.start(disk))?;
         Ok(walkers)
     }
@@ -218,7 +221,7 @@ impl Walkers {
 
 impl Drop for Walkers {
     fn drop(&mut self) {
-        self.port.moves.crew.close(|_| false);
+        self.port.state.crew.close(|_| false);
     }
 }
 
@@ -235,7 +238,7 @@ mod tests {
         for n in 0..=limits::MENDED_AT_ONCE_MAX {
             port.mend(&bucket, &ObjectName::new(format!("o{n}")).unwrap());
         }
-        assert!(port.moves.repairs.begin(7, port.moves.out_of_sync()).is_some(), "no place is left");
-        assert!(!port.moves.are_even(), "nobody was told that copies may be uneven");
+        assert!(port.state.repairs.begin(7, &port.state.replicas.out_of_sync).is_some(), "no place is left");
+        assert!(!port.state.are_even(), "nobody was told that copies may be uneven");
     }
 }

@@ -63,12 +63,12 @@ async fn count(walker: &Walker, bucket: &Bucket, prefix: &str) -> Result<u64, Co
 }
 
 async fn remove(walker: &Walker, bucket: &Bucket, prefix: &str) -> Result<(), CommitError> {
-    let Walker { volumes, moves, partials, .. } = walker;
+    let Walker { volumes, state, partials, .. } = walker;
     let _place = partials.take(1).await;
     let volume = walker.own()?;
     let evict = async |name: ObjectName| {
         if let Err(error) =
-            change_by_name(volumes, moves, Change::Evict { bucket: bucket.clone(), name }).await
+            change_by_name(volumes, state, Change::Evict { bucket: bucket.clone(), name }).await
         {
             tracing::debug!("a block of {prefix}* is not removed: {error}");
         }

@@ -11,6 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use weir_replicas::{Arrival, Named};
 use weir_store::{
     Change, CombinedChange, CommitId, Durability, Holder as _, Outcome, Put, StoreError, Terms, Volume,
     remove_object,
@@ -19,11 +20,10 @@ use weir_store::{
 use crate::Rare;
 use crate::committer::{CommitError, now_ns};
 use crate::handles::Volumes;
-use crate::locks::NameLocks;
-use crate::mirror::{self, Named};
 use crate::relocate::{End, What, absent, end};
-use crate::replicas::Arrival;
 use crate::set::{Disk, DiskSet};
+use crate::state::DiskState;
+use crate::target::ThisTarget;
 use crate::uring::{RingDisk, RingFile};
 use crate::usage;
 
@@ -57,11 +57,11 @@ impl Home {
     /// Moves the object, and the upload if `what` names one, to the disk that the name belongs to. Returns that disk.
     pub async fn reached(
         volumes: &Volumes,
-        moves: &NameLocks,
+        state: &DiskState,
         named: Named<'_>,
         what: What<'_>,
     ) -> Result<Self, CommitError> {
-        let (set, _) = moves.settle(volumes, named.bucket, named.name, what).await?;
+        let (set, _) = state.settle(volumes, named.bucket, named.name, what).await?;
         let at = set.placed(named.digest).ok_or(StoreError::Unavailable("no disk is in service"))?;
         let volume = volumes.at(&set, at).ok_or(StoreError::Unavailable("a disk could not be opened"))?;
         Ok(Self { set, at, volume, has_moved: true })
@@ -88,7 +88,7 @@ impl Home {
 /// for the replica on this target.
 pub async fn change(
     volumes: &Volumes,
-    moves: &NameLocks,
+    state: &DiskState,
     named: Named<'_>,
     home: &Home,
     change: Change<RingFile>,
@@ -102,7 +102,7 @@ pub async fn change(
         let home = moved.as_ref().unwrap_or(home);
         let same = volumes.disks().load().version == home.set.version;
         if !(same && home.has_moved) {
-            let now = Home::reached(volumes, moves, named, needed_for(&change)).await?;
+            let now = Home::reached(volumes, state, named, needed_for(&change)).await?;
             if now.disk().id != home.disk().id {
                 change = take_over(&now.volume, change).await?;
             }
@@ -110,13 +110,13 @@ pub async fn change(
             continue;
         }
         if arrival.is_none() {
-            refuse_unknown(moves, &home.set, named, &change)?;
+            refuse_unknown(state, &home.set, named, &change)?;
         }
-        let done = match moves.spread(named.bucket) {
+        let done = match state.views().spread(named.bucket) {
             (1, false) if !has_copies && arrival.is_none() => home.disk().commits.change(change).await,
             // An upload has no copies, and a target drops it when the name has another owner.
             _ if matches!(change, Change::DropUpload { .. }) => home.disk().commits.change(change).await,
-            (copies, _) => mirror::change(volumes, moves, &home.set, copies, change, arrival).await,
+            _ => ThisTarget { volumes, state }.change(named, &home.set, change, arrival).await,
         };
         match done {
             Ok(Outcome::HasCopies(back)) => {
@@ -129,21 +129,21 @@ pub async fn change(
             }
             Err(CommitError::Store(error)) if error.is_not_found() => {
                 let may_have_stayed = removes && !has_copies && !home.set.settled;
-                if may_have_stayed && remove_stayed(volumes, moves, named).await? {
+                if may_have_stayed && remove_stayed(volumes, state, named).await? {
                     return Ok(Outcome::Deleted(None));
                 }
-                return Err(absent(moves, &home.set, named.bucket, named.name, named.digest).into());
+                return Err(absent(state, &home.set, named.bucket, named.name, named.digest).into());
             }
             done => {
                 // Only the owner counts an object towards the quota. The targets that hold its replicas do not.
                 if let (Ok(outcome), None) = (&done, arrival) {
-                    usage::note(moves, named.bucket, outcome);
+                    usage::note(state, named.bucket, outcome);
                 }
                 if let Ok(Outcome::Deleted(Some(record))) = &done
                     && let Some(id) = record.partial()
                 {
                     // Boxed: this path is rare, and each connection would hold the state of its future.
-                    Box::pin(moves.blocks.remove(named.bucket, named.name, id)).await;
+                    Box::pin(state.blocks.remove(named.bucket, named.name, id)).await;
                 }
                 return done;
             }
@@ -154,7 +154,7 @@ pub async fn change(
 /// Like [`change()`], for a change that brings no work file.
 pub async fn change_by_name(
     volumes: &Volumes,
-    moves: &NameLocks,
+    state: &DiskState,
     asked: Change<RingFile>,
 ) -> Result<Outcome<RingFile>, CommitError> {
     let (bucket, name) = match asked.key() {
@@ -163,7 +163,7 @@ pub async fn change_by_name(
     };
     let named = Named::new(&bucket, &name);
     let home = Home::now(volumes, named.digest).ok_or(StoreError::Unavailable("no disk is in service"))?;
-    change(volumes, moves, named, &home, asked, None).await
+    change(volumes, state, named, &home, asked, None).await
 }
 
 /// Whether the change removes the object without a condition on its content.
@@ -192,7 +192,7 @@ fn needed_for(change: &Change<RingFile>) -> What<'_> {
 /// Refuses a change that depends on the existing object, if a disk that is out of service may hold that
 /// object.
 fn refuse_unknown(
-    moves: &NameLocks,
+    state: &DiskState,
     set: &DiskSet,
     named: Named<'_>,
     change: &Change<RingFile>,
@@ -202,7 +202,7 @@ fn refuse_unknown(
         Change::Put(put) => !put.terms.is_empty(),
         _ => false,
     };
-    match absent(moves, set, named.bucket, named.name, named.digest) {
+    match absent(state, set, named.bucket, named.name, named.digest) {
         away @ StoreError::Away { .. } if depends => Err(away),
         _ => Ok(()),
     }
@@ -236,11 +236,11 @@ fn take_over<'a>(
 #[inline(never)]
 fn remove_stayed<'a>(
     volumes: &'a Volumes,
-    moves: &'a NameLocks,
+    state: &'a DiskState,
     named: Named<'a>,
 ) -> Rare<'a, Result<bool, CommitError>> {
     Box::pin(async move {
-        let _turn = moves.turn(named.digest).await;
+        let _turn = state.replicas.locks.lock(named.digest).await;
         let set = volumes.disks().now();
         let Some(at) = set.placed(named.digest) else { return Ok(false) };
         let mut any = false;
@@ -258,7 +258,7 @@ fn remove_stayed<'a>(
 }
 
 /// Deletes an object whose record or size is damaged. Its commit ID cannot be read, so the deletion is unconditional.
-async fn remove_unreadable(from: &End<'_>, set: &DiskSet, named: Named<'_>) -> Result<bool, CommitError> {
+async fn remove_unreadable(from: &End, set: &DiskSet, named: Named<'_>) -> Result<bool, CommitError> {
     let removal = Change::Delete {
         bucket: named.bucket.clone(),
         name: named.name.clone(),

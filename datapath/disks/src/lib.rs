@@ -16,17 +16,15 @@ pub mod handles;
 pub mod health;
 #[cfg(debug_assertions)]
 pub mod injected;
-#[path = "../../../engine/replicas/src/locks.rs"]
-pub mod locks;
-pub mod mirror;
+mod mirror;
 mod promote_dirs;
 mod promotion;
 pub mod relocate;
-#[path = "../../../engine/replicas/src/lib.rs"]
-pub mod replicas;
 pub mod resilver;
 pub mod room;
 pub mod set;
+mod state;
+mod target;
 pub mod uring;
 mod usage;
 
@@ -35,12 +33,12 @@ pub use background::{WalkerPort, Walkers};
 pub use committer::{CommitError, CommitPort, CommitterConfig, CommitterThread, serve_changes};
 pub use count::count_all;
 pub use health::{HealthBounds, check_disk};
-pub use locks::NameLocks;
-pub use mirror::dirty::OutOfSync;
 pub use promote_dirs::{PromotableDir, PromoteDirs, PromoteError};
 pub use promotion::Promotion;
 pub use resilver::Pass;
 pub use set::{Away, Disk, DiskId, DiskSet, Disks, Duty};
+pub use state::{Delivery, DiskState, TargetPort};
+pub use target::ThisTarget;
 pub use uring::{RingDisk, RingFile, Role};
 
 /// Why a shard or one of its helper threads cannot start.

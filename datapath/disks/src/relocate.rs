@@ -1,12 +1,13 @@
 //! Moves object names from one disk of the node to another ([`weir_store::move_object`]).
 //!
 //! While a name may still be on the wrong disk, every change of it waits until it is moved. Only one task at
-//! a time moves or changes a name: each holds its lock ([`NameLocks::turn`]).
+//! a time moves or changes a name: each holds its lock ([`weir_replicas::NameLocks`]).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use weir_cluster::hrw;
+use weir_replicas::Named;
 use weir_store::{
     Attrs, Change, Holder, Object, Outcome, StoreError, UploadInfo, Volume, move_object, remove_object,
 };
@@ -15,10 +16,9 @@ use weir_types::{Bucket, ObjectName, limits};
 use crate::Rare;
 use crate::committer::{CommitError, CommitPort};
 use crate::handles::Volumes;
-use crate::locks::NameLocks;
-use crate::mirror::{self, Named};
-use crate::replicas::Others;
-use crate::set::{Away, Disk, DiskId, DiskSet};
+use crate::mirror;
+use crate::set::{Away, DiskId, DiskSet};
+use crate::state::DiskState;
 use crate::uring::{RingDisk, RingFile};
 
 /// Interval at which a waiting change looks again at a disk set that is about to change.
@@ -44,7 +44,7 @@ pub struct Moved {
     pub bytes: u64,
 }
 
-impl NameLocks {
+impl DiskState {
     /// Waits until a name may be changed, and moves it to its disk. Returns the disk set that was used to choose the
     /// disk. There is nothing to move once the set is settled.
     pub async fn settle(
@@ -69,8 +69,8 @@ impl NameLocks {
             if set.settled {
                 return Ok((set, moved));
             }
-            let turn = self.turn(digest).await;
-            let copies = self.copies(bucket);
+            let turn = self.replicas.locks.lock(digest).await;
+            let copies = self.views().copies(bucket);
             let more = pull(volumes, &set, (bucket, name, digest), what, copies).await;
             drop(turn);
             let same = volumes.disks().load().version == set.version;
@@ -89,7 +89,7 @@ impl NameLocks {
     }
 }
 
-impl NameLocks {
+impl DiskState {
     /// Removes an object from a returning disk if another disk has the same or a newer version.
     ///
     /// An older version elsewhere is a copy that was not yet updated when the disk went away. Then the newer
@@ -103,7 +103,7 @@ impl NameLocks {
         (bucket, name): (&Bucket, &ObjectName),
     ) -> Result<Moved, CommitError> {
         let digest = hrw::object_digest(bucket, name.as_str());
-        let _turn = self.turn(digest).await;
+        let _turn = self.replicas.locks.lock(digest).await;
         let from = end(volumes, set, at).ok_or(CommitError::Stopped)?;
         let record = match from.volume.head(bucket, name).await {
             Ok(record) => record,
@@ -171,24 +171,17 @@ fn pull<'a>(
 }
 
 /// One of the two disks of a move.
-pub struct End<'s> {
+pub struct End {
     volume: Volume<RingDisk>,
-    disk: &'s Disk,
+    commits: CommitPort,
     /// Rank of this disk among the copies of a name. The first disk (0) decides which version is visible.
     nth: usize,
-    /// The other targets of the name, if they must have each change too.
-    others: Option<&'s Others<'s>>,
 }
 
-impl<'s> End<'s> {
-    /// Returns this disk with rank `nth` among the name's disks, counted from 0. `others` are the name's other targets.
-    pub(crate) fn of_rank(self, nth: usize, others: Option<&'s Others<'s>>) -> Self {
-        Self { nth, others, ..self }
-    }
-
-    /// The other targets of the name, if they must have each change too.
-    pub(crate) fn others(&self) -> Option<&Others<'s>> {
-        self.others
+impl End {
+    /// Returns this disk with rank `nth` among the name's disks, counted from 0.
+    pub(crate) fn of_rank(self, nth: usize) -> Self {
+        Self { nth, ..self }
     }
 
     /// Whether this is the first disk of the name.
@@ -198,11 +191,11 @@ impl<'s> End<'s> {
 
     /// The port that sends changes to the committer of this disk.
     pub fn commits(&self) -> &CommitPort {
-        &self.disk.commits
+        &self.commits
     }
 }
 
-impl Holder<RingDisk> for End<'_> {
+impl Holder<RingDisk> for End {
     type Error = CommitError;
 
     fn volume(&self) -> &Volume<RingDisk> {
@@ -216,7 +209,7 @@ impl Holder<RingDisk> for End<'_> {
         {
             return Err(StoreError::NotFound { bucket: bucket.clone(), name: name.clone() }.into());
         }
-        self.disk.commits.change(change).await
+        self.commits.change(change).await
     }
 
     fn refusal(error: &CommitError) -> Option<&StoreError> {
@@ -228,16 +221,16 @@ impl Holder<RingDisk> for End<'_> {
 }
 
 /// A disk of the set as one side of a move; `None` if this thread cannot open it.
-pub fn end<'s>(volumes: &Volumes, set: &'s DiskSet, at: usize) -> Option<End<'s>> {
-    Some(End { volume: volumes.at(set, at)?, disk: set.disks.get(at)?, nth: 0, others: None })
+pub fn end(volumes: &Volumes, set: &DiskSet, at: usize) -> Option<End> {
+    Some(End { volume: volumes.at(set, at)?, commits: set.disks.get(at)?.commits.clone(), nth: 0 })
 }
 
 /// Moves an upload. It is first created on the new disk under the same ID, then its parts are copied, then it
 /// is deleted from the old disk. Until that deletion, a part that is only on the old disk still has to be
 /// copied.
 async fn upload(
-    from: &End<'_>,
-    to: &End<'_>,
+    from: &End,
+    to: &End,
     bucket: &Bucket,
     name: &ObjectName,
     id: &str,
@@ -250,7 +243,7 @@ async fn upload(
             upload: id.to_owned(),
             attrs: attrs_of(&info),
         };
-        to.disk.commits.change(change).await?;
+        to.commits.change(change).await?;
     }
     for part in from.volume.parts(bucket, name, id).await? {
         if to.volume.part_object(bucket, name, id, part.number).await?.is_some() {
@@ -265,7 +258,7 @@ async fn upload(
             prepared: to.volume.carry(&object).await?,
             etag: part.record.etag.clone(),
         };
-        match to.disk.commits.change(change).await? {
+        match to.commits.change(change).await? {
             Outcome::Misplaced(_) => return Err(CommitError::Overloaded),
             _ => drop(object),
         }
@@ -276,7 +269,7 @@ async fn upload(
         upload: id.to_owned(),
         map_version: None,
     };
-    match from.disk.commits.change(gone).await {
+    match from.commits.change(gone).await {
         Err(CommitError::Store(StoreError::NoSuchUpload { .. })) => Ok(()),
         done => done.map(drop),
     }
@@ -305,14 +298,14 @@ pub fn attrs_of(upload: &UploadInfo) -> Attrs {
 /// Opens an object on any disk of the node ([`look`]).
 pub async fn find(
     volumes: &Volumes,
-    moves: &NameLocks,
+    state: &DiskState,
     bucket: &Bucket,
     name: &ObjectName,
     access: weir_store::Access,
 ) -> Result<Object<RingDisk>, StoreError> {
     let digest = hrw::object_digest(bucket, name.as_str());
     let open = async |_, volume: &Volume<RingDisk>| volume.open_as(bucket, name, access).await;
-    look(volumes, moves, (bucket, name, digest), None, open).await
+    look(volumes, state, (bucket, name, digest), None, open).await
 }
 
 /// Looks for a name on all disks that may hold it, as a reader does. `open` opens it on one disk.
@@ -327,13 +320,13 @@ pub async fn find(
 /// step 1.
 pub async fn look<T>(
     volumes: &Volumes,
-    moves: &NameLocks,
+    state: &DiskState,
     (bucket, name, digest): (&Bucket, &ObjectName, u64),
     tried: Option<&Arc<DiskSet>>,
     open: impl AsyncFn(DiskId, &Volume<RingDisk>) -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
     let mut set = tried.cloned().unwrap_or_else(|| volumes.disks().now());
-    let copies = moves.copies(bucket);
+    let copies = state.views().copies(bucket);
     loop {
         let at = set.placed(digest).ok_or(StoreError::Unavailable("no disk is in service"))?;
         let first = tried.is_none_or(|tried| tried.version != set.version).then_some(at);
@@ -355,9 +348,9 @@ pub async fn look<T>(
         }
         if copies > 1 {
             // A change in progress writes copies that readers must not see yet. Take the name's lock to wait for it.
-            let _turn = moves.turn(digest).await;
+            let _turn = state.replicas.locks.lock(digest).await;
             let named = Named { bucket, name, digest };
-            if let Some(at) = mirror::find(volumes, moves, &set, named, copies).await? {
+            if let Some(at) = mirror::find(volumes, state, &set, named, copies).await? {
                 match opened(at).await {
                     // The object was removed after the search found it.
                     Err(error) if error.is_not_found() => {}
@@ -367,7 +360,7 @@ pub async fn look<T>(
         }
         let now = volumes.disks().now();
         if now.version == set.version {
-            return Err(absent(moves, &set, bucket, name, digest));
+            return Err(absent(state, &set, bucket, name, digest));
         }
         set = now;
     }
@@ -375,7 +368,7 @@ pub async fn look<T>(
 
 /// The error for a name that no disk in service has.
 pub fn absent(
-    moves: &NameLocks,
+    state: &DiskState,
     set: &DiskSet,
     bucket: &Bucket,
     name: &ObjectName,
@@ -384,7 +377,7 @@ pub fn absent(
     let (bucket, name) = (bucket.clone(), name.clone());
     // An object that is missing from a remote bucket can be read from its origin.
     let has_origin = bucket.is_remote() || bucket.holds_blocks();
-    let may_be_away = |_: &&Away| !has_origin && !moves.ignores_away(&bucket, digest);
+    let may_be_away = |_: &&Away| !has_origin && !state.views().ignores_away(&bucket, digest);
     match set.away_of(digest).filter(may_be_away) {
         Some(away) => StoreError::Away { name, disk: away.path.display().to_string() },
         None => StoreError::NotFound { bucket, name },

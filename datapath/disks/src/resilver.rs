@@ -78,7 +78,7 @@ impl Resilver {
     async fn bucket(&self, bucket: &Bucket) -> Result<(), StoreError> {
         let each = |name: ObjectName| async move {
             // An object with copies is visited even on its own disk: other disks may lack a copy.
-            if self.belongs_elsewhere(bucket, &name) || self.0.walker.moves.copies(bucket) > 1 {
+            if self.belongs_elsewhere(bucket, &name) || self.0.walker.state.views().copies(bucket) > 1 {
                 self.one(bucket, &name, What::Object).await;
             }
         };
@@ -115,11 +115,11 @@ impl Resilver {
     }
 
     async fn try_one(&self, bucket: &Bucket, name: &ObjectName, what: What<'_>) -> Result<(), CommitError> {
-        let (Part { walk, at, .. }, Walker { volumes, moves, .. }) = (&self.0, &*self.0.walker);
+        let (Part { walk, at, .. }, Walker { volumes, state, .. }) = (&self.0, &*self.0.walker);
         let returning = walk.set.disks.get(*at).is_some_and(|disk| disk.duty == Duty::Returning);
         let done = match returning {
-            true => moves.give_way(volumes, &walk.set, *at, (bucket, name)).await,
-            false => moves.settle(volumes, bucket, name, what).await.map(|(_, moved)| moved),
+            true => state.give_way(volumes, &walk.set, *at, (bucket, name)).await,
+            false => state.settle(volumes, bucket, name, what).await.map(|(_, moved)| moved),
         };
         match done {
             Ok(Moved { objects, bytes }) => {

@@ -4,13 +4,12 @@ use weir_cluster::Usage;
 use weir_store::Outcome;
 use weir_types::Bucket;
 
-use crate::locks::NameLocks;
+use crate::state::DiskState;
 use crate::uring::RingFile;
 
 /// Notes the result of a change in the ledger of this process, if the bucket has a quota.
-pub(crate) fn note(moves: &NameLocks, bucket: &Bucket, outcome: &Outcome<RingFile>) {
-    let Some(views) = moves.views.get() else { return };
-    let view = views.load();
+pub(crate) fn note(state: &DiskState, bucket: &Bucket, outcome: &Outcome<RingFile>) {
+    let Some(view) = state.views().load() else { return };
     let Some(info) = view.budgets.quota(bucket).and_then(|_| view.bmd.get(bucket)) else { return };
     let bytes = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
     let change = match outcome {

@@ -59,7 +59,7 @@ impl NodeBackend {
     /// Refuses a change or a listing of a whole bucket while a disk is out of service, because that disk
     /// could not take part. A protected bucket and its slices are exempt, because other targets have the disk's objects.
     fn refuse_away(&self, bucket: &Bucket) -> Result<(), BackendError> {
-        if bucket.slices_of().is_some() || self.walker.moves().has_replicas(bucket)? {
+        if bucket.slices_of().is_some() || self.walker.state().replicas.has_replicas(bucket)? {
             return Ok(());
         }
         match self.disks.load().away.first().filter(|_| !bucket.is_remote() && !bucket.holds_blocks()) {
@@ -280,11 +280,11 @@ impl Backend for NodeBackend {
     }
 
     fn lost_data(&self) -> Option<u64> {
-        self.walker.moves().replicas.loss.due()
+        self.walker.state().replicas.unreported_loss()
     }
 
     fn loss_is_known(&self, mark: u64) {
-        self.walker.moves().replicas.loss.seen_to(mark);
+        self.walker.state().replicas.loss.seen_to(mark);
     }
 
     fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool> {
@@ -421,11 +421,11 @@ impl Backend for NodeBackend {
     }
 
     fn out_of_sync(&self) -> Option<u64> {
-        self.walker.moves().out_of_sync().due()
+        self.walker.state().replicas.out_of_sync.due()
     }
 
     fn seen_to(&self, mark: u64) {
-        self.walker.moves().out_of_sync().seen_to(mark);
+        self.walker.state().replicas.out_of_sync.seen_to(mark);
     }
 
     fn damage<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<String>> {

@@ -31,7 +31,8 @@ pub(crate) async fn coldest(
 ) -> Result<Vec<ColdObject>, BackendError> {
     // The greatest entry is the one that was read most recently. It is dropped first.
     let mut kept: BinaryHeap<ColdObject> = BinaryHeap::new();
-    let view = walker.moves().view().ok_or_else(|| BackendError::Busy("the node is starting".into()))?;
+    let view =
+        walker.state().views().now().ok_or_else(|| BackendError::Busy("the node is starting".into()))?;
     let blocks = buckets.iter().filter(|bucket| bucket.is_remote()).map(|bucket| (bucket, bucket.blocks()));
     for (bucket, stored) in buckets.iter().map(|bucket| (bucket, bucket.clone())).chain(blocks) {
         let (bucket, view, room) = (bucket.clone(), view.clone(), disk.room.clone());

@@ -178,7 +178,7 @@ impl DiskManager {
     /// Starts the thread that accepts changes.
     pub(crate) fn run(self, walker: WalkerPort) -> Result<DiskThread, NodeError> {
         if self.has_lost {
-            walker.moves().replicas.loss.mark();
+            walker.state().replicas.loss.mark();
         }
         let (sender, asks) = sync_channel(ASKS_MAX);
         let work = move || self.serve(&asks, &walker);
@@ -189,7 +189,7 @@ impl DiskManager {
 
     fn serve(mut self, asks: &Receiver<Ask>, walker: &WalkerPort) {
         if !self.was_even {
-            walker.moves().out_of_sync().mark();
+            walker.state().replicas.out_of_sync.mark();
         }
         loop {
             match asks.recv_timeout(LOOK) {
@@ -208,7 +208,7 @@ impl DiskManager {
             self.look(walker);
         }
         // No thread changes objects any more.
-        let even = walker.moves().are_even();
+        let even = walker.state().are_even();
         self.forget();
         let mut well = true;
         for (_, kept) in std::mem::take(&mut self.threads) {
@@ -241,7 +241,7 @@ impl DiskManager {
         if !keeps_all {
             // The action below writes the registry with this flag, so the node reports the loss even after a crash.
             self.registry.lost = true;
-            walker.moves().replicas.loss.mark();
+            walker.state().replicas.loss.mark();
         }
         let done = match change.action {
             MountpathAction::Attach => self.attach(path, &change.label, walker),
@@ -252,7 +252,7 @@ impl DiskManager {
         };
         if !keeps_all {
             // Mark the loss again: the cluster may have handled the first mark before the disk left or returned.
-            walker.moves().replicas.loss.mark();
+            walker.state().replicas.loss.mark();
         }
         done
     }
@@ -358,7 +358,7 @@ impl DiskManager {
         let now = self.disks.now();
         if now.disks.iter().any(|disk| disk.mountpath.take_rebuilt()) {
             // The new index lacks the names whose files are missing. Other disks or targets may have these objects.
-            walker.moves().out_of_sync().mark();
+            walker.state().replicas.out_of_sync.mark();
         }
         let failed = |disk: &Disk| {
             let errors = disk.mountpath.stats().read_errors;
@@ -368,12 +368,18 @@ impl DiskManager {
             Some((disk.path.clone(), why))
         };
         let failed: Vec<_> = now.disks.iter().filter_map(failed).collect();
-        if let Some(has_replicas) = walker.moves().has_any_replicas().filter(|_| failed.is_empty()) {
+        if let Some(has_replicas) = walker
+            .state()
+            .views()
+            .now()
+            .map(|view| view.bmd.replicas().is_some())
+            .filter(|_| failed.is_empty())
+        {
             self.formats.follow(&now, has_replicas);
         }
         drop(now);
         failed.into_iter().for_each(|(path, why)| self.fail(&path, &why, walker));
-        if self.registry.lost && walker.moves().replicas.loss.due().is_none() {
+        if self.registry.lost && walker.state().replicas.loss.due().is_none() {
             self.registry.lost = false;
             if let Err(error) = self.write() {
                 tracing::warn!("the next start reports a lost disk again: {error}");

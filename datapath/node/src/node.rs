@@ -160,8 +160,8 @@ impl Node {
         starting.iter().try_for_each(StartingShard::until_it_listens)?;
         let control = Control::start(control_config, Arc::new(backend)).map_err(control_error)?;
         closed.heed(control.views(), control.lease(), disks.clone());
-        walker.port.moves().heed(control.views(), control.lease());
-        walker.port.moves().replicas.connect(Arc::new(ReplicaPort::new(senders.clone())));
+        walker.port.state().views().heed(control.views(), control.lease());
+        walker.port.state().connect(Arc::new(ReplicaPort::new(senders.clone())));
         let views = control.views();
         let mapped_key = move |id: &str| views.load().smap.key_of(id);
         let shared = Arc::new(Shared {

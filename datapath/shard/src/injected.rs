@@ -18,26 +18,6 @@ pub(crate) fn late_generation(early: Option<u64>, late: impl FnOnce() -> Option<
     late()
 }
 
-/// `change-unasked`: an owner changes a name without asking the targets that may hold its object.
-pub(crate) fn changes_unasked() -> bool {
-    is("change-unasked") || takes_anything()
-}
-
-/// `move-anything`: like `change-unasked`, and the owner stores moved objects without comparing versions.
-pub(crate) fn takes_anything() -> bool {
-    is("move-anything")
-}
-
-/// `away-is-empty`: a target that is away is treated as if it held nothing.
-pub(crate) fn away_is_empty() -> bool {
-    is("away-is-empty")
-}
-
-/// `miss-not-forwarded`: while objects move, an owner that lacks an object answers that it does not exist.
-pub(crate) fn keeps_misses() -> bool {
-    is("miss-not-forwarded")
-}
-
 /// `stale-map`: views of the cluster arrive late (in the control core), and this node does not wait for newer
 /// ones that a request needs.
 pub(crate) fn takes_stale_maps() -> bool {

@@ -16,6 +16,7 @@ use weir_ais::AisOp;
 use weir_auth::{Gate, Grant, Vouching};
 use weir_cluster::{ClusterView, Lease, NodeId};
 use weir_conn::{Handshakes, KernelTls, PeerConns, Scarce, TlsSettings};
+use weir_disks::ThisTarget;
 use weir_disks::{Disks, Role, StartError, WalkerPort, committer::now_ns, handles::Volumes};
 use weir_etl::Transformers;
 use weir_http::{DateText, OwnedHead, ResponseHead};
@@ -259,6 +260,11 @@ impl Drop for Busy<'_> {
 }
 
 impl Shard {
+    /// This target, for the protocols between targets.
+    pub(crate) fn target(&self) -> ThisTarget<'_> {
+        ThisTarget { volumes: &self.volumes, state: self.shared.walker.state() }
+    }
+
     /// Counts a request as in progress until the result is dropped.
     pub(crate) fn busy(&self) -> Busy<'_> {
         self.active.set(self.active.get() + 1);

@@ -9,14 +9,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use weir_store::{AmongTargets, CommitId, StoreError};
+use weir_store::{
+    AmongTargets, Attrs, Change, CommitId, CustomChange, Durability, Prepared, Put, Record, StoreError, Terms,
+};
 
-use super::plan_of;
-use crate::locks::NameLocks;
+use crate::injected::{Bug, injected};
+use crate::{Named, ReplicaState, Verdict, Views};
 
 /// The changes in progress, by the digest of their name. Clones share them.
 #[derive(Clone, Default)]
-pub struct Arrivals(Arc<Mutex<HashMap<u64, InProgress>>>);
+pub(crate) struct Arrivals(Arc<Mutex<HashMap<u64, InProgress>>>);
 
 #[derive(Default)]
 struct InProgress {
@@ -33,24 +35,69 @@ pub struct Arrival {
     turn: CommitId,
 }
 
-impl Arrivals {
-    /// Registers a change that has arrived. `turn` is the number of the change. `plan` is the number of the
-    /// replica plan under which the owner chose this target.
-    pub fn note(&self, digest: u64, plan: u64, turn: CommitId) -> Arrival {
-        self.0.lock().entry(digest).or_default().count += 1;
-        Arrival { all: self.clone(), digest, plan, turn }
-    }
+/// A change that has arrived with all its bytes.
+pub enum Received<F> {
+    /// A replica, a stub or a slice, with its record.
+    Put(Record, Prepared<F>),
+    /// A new record for the object with this commit ID.
+    SetCustom(Record, CommitId),
+    /// The removal of the object.
+    Remove,
 }
 
 impl Arrival {
-    /// Call this while holding the name's lock, before making the change. Fails if a later change was already
-    /// made, or if the sender may no longer own the name.
-    pub(crate) fn begin(&self, moves: &NameLocks) -> Result<(), StoreError> {
-        if moves.view().and_then(|view| plan_of(&view)) != Some(self.plan) {
-            return Err(StoreError::NotOwner);
-        }
-        match self.is_in_order() {
-            true => Ok(()),
+    /// Registers a change when its message begins to arrive. `turn` is the number of the change. `plan` is the number
+    /// of the replica plan under which the owner chose this target.
+    pub fn new(state: &ReplicaState, digest: u64, plan: u64, turn: CommitId) -> Self {
+        state.arrivals.0.lock().entry(digest).or_default().count += 1;
+        Self { all: state.arrivals.clone(), digest, plan, turn }
+    }
+
+    /// Returns the change for this target's disks, and a function that turns its refusal into the answer. Pass the
+    /// change to [`crate::change()`], with this arrival.
+    pub fn prepare<F>(
+        named: Named<'_>,
+        received: Received<F>,
+        durability: Durability,
+    ) -> (Change<F>, impl FnOnce(StoreError) -> Result<Verdict, StoreError> + use<F>) {
+        let (bucket, name, terms) = (named.bucket.clone(), named.name.clone(), Terms::default());
+        let durability = if injected(Bug::ConfirmedUnsynced) { Durability::Relaxed } else { durability };
+        let (change, commit, over) = match received {
+            Received::Remove => (Change::Delete { bucket, name, terms, durability }, None, None),
+            Received::SetCustom(record, over) => {
+                let change = CustomChange::ReplaceAll(record.custom, record.content);
+                let terms = Terms { if_unchanged: Some(over), ..terms };
+                (
+                    Change::SetCustom { bucket, name, change, terms, durability },
+                    Some(record.commit),
+                    Some(over),
+                )
+            }
+            Received::Put(record, prepared) => {
+                let attrs = Attrs::moved(&record);
+                let put = Put { bucket, name, prepared, terms, attrs, flight: None, upload: None };
+                (Change::Put(Box::new(put)), Some(record.commit), None)
+            }
+        };
+        let judge = move |error| match error {
+            StoreError::NotFound { .. } if commit.is_none() => Ok(Verdict::Done),
+            StoreError::NotFound { .. } | StoreError::Precondition { .. } if over.is_some() => {
+                Ok(Verdict::Differs)
+            }
+            // This commit is already here: the owner missed the answer and sent the change again.
+            StoreError::Outdated { present, .. } if Some(present) == commit => Ok(Verdict::Done),
+            error => Err(error),
+        };
+        (change, judge)
+    }
+
+    /// Call this while holding the name's lock, before making the change. Returns the `targets` of the combined change.
+    /// Fails if a later change was already made, or if the sender may no longer own the name.
+    pub(crate) fn begin(&self, views: &Views) -> Result<AmongTargets, StoreError> {
+        let obeys = injected(Bug::FormerOwnerObeyed);
+        let plan = views.plan().filter(|plan| *plan == self.plan || obeys).ok_or(StoreError::NotOwner)?;
+        match self.is_in_order() || obeys {
+            true => Ok(AmongTargets { plan, given: Some(self.turn) }),
             false => Err(StoreError::Replicas("a later change of the name was made here".into())),
         }
     }
@@ -65,11 +112,6 @@ impl Arrival {
             name.last = Some(self.turn);
         }
         is_last
-    }
-
-    /// The `targets` of the combined change: the replica plan, and the commit ID that the owner has chosen.
-    pub(crate) fn part(&self) -> AmongTargets {
-        AmongTargets { plan: self.plan, given: Some(self.turn) }
     }
 }
 
@@ -90,14 +132,14 @@ mod tests {
 
     #[test]
     fn an_overtaken_change_is_refused_and_nothing_is_kept_after_the_last() {
-        let all = Arrivals::default();
-        let note = |name, sequence| all.note(name, 1, CommitId { map_version: 2, sequence });
+        let state = ReplicaState::default();
+        let note = |name, sequence| Arrival::new(&state, name, 1, CommitId { map_version: 2, sequence });
         let (slow, other) = (note(7, 1), note(8, 1));
         assert!(note(7, 2).is_in_order());
         assert!(!slow.is_in_order() && other.is_in_order());
         // The owner sends a change again if it missed the answer.
         assert!(note(7, 2).is_in_order());
         drop((slow, other));
-        assert!(all.0.lock().is_empty());
+        assert!(state.arrivals.0.lock().is_empty());
     }
 }

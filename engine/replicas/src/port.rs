@@ -2,24 +2,12 @@
 
 use std::sync::Arc;
 
-use futures_channel::oneshot;
 use weir_cluster::{ClusterView, NodeId};
 use weir_store::{CommitId, Content, Prepared, Record, SlicedRange, StoreError};
 use weir_types::{Bucket, ObjectName};
 
-use crate::uring::RingFile;
-
-/// Sends messages to other targets. Any thread may use it.
-pub trait TargetPort: Send + Sync {
-    /// Sends a message. If too many messages are in flight, the returned [`Delivery`] is cancelled.
-    fn send(&self, letter: Letter) -> Delivery;
-}
-
-/// Receives the answer to a message.
-pub type Delivery = oneshot::Receiver<Result<Answer, Undelivered>>;
-
 /// A message about a protected name.
-pub struct Letter {
+pub struct Message<F> {
     /// The view under which the sender owns the name.
     pub view: Arc<ClusterView>,
     /// The target that gets the message.
@@ -33,12 +21,12 @@ pub struct Letter {
     /// The position of this message in the order of the name's changes.
     pub turn: CommitId,
     /// The message.
-    pub order: Order,
+    pub order: Order<F>,
 }
 
 /// The request of an owner.
 #[derive(Clone)]
-pub enum Order {
+pub enum Order<F> {
     /// Return the object's record.
     Look,
     /// Store a new object. If the record describes a stub, no bytes are sent, here or with [`Order::Own`].
@@ -46,7 +34,7 @@ pub enum Order {
         /// Its record.
         record: Arc<Record>,
         /// Its bytes.
-        content: Content<RingFile>,
+        content: Content<F>,
         /// The crc32c of all bytes.
         crc32c: u32,
         /// Sizes of its multipart parts. Empty if it has none.
@@ -75,17 +63,24 @@ pub enum Order {
 }
 
 /// The answer of a target.
-pub enum Answer {
-    /// The change is durable there.
-    Done,
-    /// The object there has another commit ID, or there is none.
-    Differs,
+pub enum Answer<F> {
+    /// The answer to a change.
+    Changed(Verdict),
     /// The record of the object there; `None` if there is none.
     Record(Option<Box<Record>>),
     /// The object, in a work file on the disk that its name belongs to; `None` if the other target has no object.
-    Fetched(Option<Box<(Prepared<RingFile>, Record)>>),
+    Fetched(Option<Box<(Prepared<F>, Record)>>),
     /// The record of the object or slice there, and the bytes that were asked for; `None` if there is none.
     Bytes(Option<Box<(Record, Vec<u8>)>>),
+}
+
+/// The result of a change at another target.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// The change is durable there.
+    Done,
+    /// A change of metadata found another commit ID there, or no object.
+    Differs,
 }
 
 /// Why a message had no effect, as far as is known.

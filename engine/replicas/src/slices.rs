@@ -9,74 +9,76 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use weir_cluster::NodeId;
-use weir_store::{CommitId, Cutter, Prepared, Record, SlicedRange, StoreError, Volume};
+use weir_store::{CommitId, Cutter, Prepared, Record, SlicedRange, StoreError};
 use weir_types::{Bucket, ChecksumKind, ObjectName, SlicesId, limits};
 
-use super::owner::{Others, all_told};
-use super::port::Order;
-use crate::mirror::Named;
-use crate::set::DiskSet;
-use crate::uring::{RingDisk, RingFile};
+use crate::injected::{Bug, injected};
+use crate::owner::Owner;
+use crate::peers::{Peers, all_told};
+use crate::target::File;
+use crate::{Named, Order, Target};
 
 /// The slices of one version of an object's content.
-pub(crate) struct Slices<'s> {
-    others: &'s Others<'s>,
+pub(crate) struct Slices<'s, T: Target> {
+    owner: &'s Owner<'s, T>,
     bucket: &'s Bucket,
     name: ObjectName,
-    pub(super) id: SlicesId,
+    pub(crate) id: SlicesId,
     /// The targets that must hold one slice each. Empty if the cluster has too few suitable targets.
-    pub(super) holders: Vec<&'s NodeId>,
+    pub(crate) holders: Vec<&'s NodeId>,
 }
 
 /// Slices to make: their targets and their numbers.
-pub(super) type Lacking<'s> = (Vec<&'s NodeId>, Vec<usize>);
+pub(crate) type Lacking<'s> = (Vec<&'s NodeId>, Vec<usize>);
 
-impl Others<'_> {
+/// The content that the name of a slice identifies.
+fn content_of(record: &Record) -> u128 {
+    if injected(Bug::SlicesMixed) { 0 } else { record.content_id() }
+}
+
+impl<T: Target> Owner<'_, T> {
     /// The slices that an object must have. `None` if the object must have whole replicas instead.
-    pub(super) fn slices_for(&self, record: &Record) -> Option<Slices<'_>> {
-        let scheme = self.view.bmd.get(self.named.bucket)?.props.scheme(record.size)?;
-        let slices = self.slices(SlicesId { content: record.content_id(), scheme })?;
-        (!slices.holders.is_empty() && self.named.name.as_str().len() <= limits::SLICED_NAME_BYTES_MAX)
+    pub(crate) fn slices_for(&self, record: &Record) -> Option<Slices<'_, T>> {
+        let scheme = T::scheme(&self.peers.view.bmd.get(self.peers.named.bucket)?.props, record.size)?;
+        let slices = self.slices(SlicesId { content: content_of(record), scheme })?;
+        (!slices.holders.is_empty() && self.peers.named.name.as_str().len() <= limits::SLICED_NAME_BYTES_MAX)
             .then_some(slices)
     }
 
-    pub(super) fn slices(&self, id: SlicesId) -> Option<Slices<'_>> {
-        let holders = self.name().ok()?.slice_holders(id.scheme).unwrap_or_default();
-        let (bucket, name) = (self.view.bmd.slices(self.named.bucket)?, id.name(self.named.name)?);
-        Some(Slices { others: self, bucket, name, id, holders })
+    pub(crate) fn slices(&self, id: SlicesId) -> Option<Slices<'_, T>> {
+        let holders = self.peers.name().ok()?.slice_holders(id.scheme).unwrap_or_default();
+        assert!(holders.is_empty() || holders.len() == id.scheme.slices(), "a slice without a holder");
+        let (bucket, name) =
+            (self.peers.view.bmd.slices(self.peers.named.bucket)?, id.name(self.peers.named.name)?);
+        Some(Slices { owner: self, bucket, name, id, holders })
     }
 }
 
-impl<'s> Slices<'s> {
+impl<'s, T: Target> Slices<'s, T> {
     /// Returns the sender for messages about the slices. They are stored under another name than their object.
-    fn port(&self) -> Others<'_> {
-        self.others.about(Named::new(self.bucket, &self.name))
+    fn port(&self) -> Peers<'_, T> {
+        self.owner.peers.about(Named::new(self.bucket, &self.name))
     }
 
     /// The ID of the slices if `target` must keep its replica as a stub. `None` for the target that owns the
     /// name after the next sync, because that target needs the whole object.
-    pub(super) fn stub_at(&self, target: &NodeId) -> Option<SlicesId> {
-        (self.others.name().ok()?.next_owner() != Some(target)).then_some(self.id)
+    pub(crate) fn stub_at(&self, target: &NodeId) -> Option<SlicesId> {
+        (self.owner.peers.name().ok()?.next_owner() != Some(target)).then_some(self.id)
     }
 
     /// Whether these are the slices of this record's content.
     pub(crate) fn are_of(&self, record: &Record) -> bool {
-        self.id.content == record.content_id()
+        self.id.content == content_of(record)
     }
 
     /// Cuts a new object into slices and stores them all. Returns `false` if the replica plan has changed meanwhile.
-    pub(super) async fn store(
-        &self,
-        volume: &Volume<RingDisk>,
-        object: &Prepared<RingFile>,
-        turn: CommitId,
-    ) -> Result<bool, StoreError> {
+    pub(crate) async fn store(&self, object: &Prepared<File<T>>, turn: CommitId) -> Result<bool, StoreError> {
         let all = (self.holders.clone(), Vec::from_iter(0..self.holders.len()));
-        let (mut cutter, content) = (volume.cutter(self.id.scheme, &all.1).await?, object.bytes());
+        let (mut cutter, content) = (self.owner.volume.cutter(self.id.scheme, &all.1).await?, object.bytes());
         let mut sum = weir_types::checksum::Crc32c::default();
         for chunk in content.chunks() {
             // Copy the bytes out of the pool buffer, so that no task waits for a buffer while it holds another.
-            let bytes = content.read(volume.disk(), chunk).await?.to_vec();
+            let bytes = content.read(self.owner.volume.disk(), chunk).await?.to_vec();
             sum.update(&bytes);
             cutter.feed(&bytes).await?;
         }
@@ -87,13 +89,14 @@ impl<'s> Slices<'s> {
     }
 
     /// Sends the slices that a cutter has made. Returns `false` if the replica plan has changed meanwhile.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
-        cutter: Cutter<RingDisk>,
+        cutter: Cutter<T::Disk>,
         (targets, numbers): &Lacking<'_>,
         turn: CommitId,
     ) -> Result<bool, StoreError> {
         let (port, slices) = (self.port(), cutter.finish().await?);
+        assert_eq!((slices.len(), numbers.len()), (targets.len(), targets.len()), "a target gets one slice");
         let sent = slices.iter().zip(targets).zip(numbers).map(|((slice, to), number)| {
             let checksums = slice.checksum(ChecksumKind::Crc32c).into_iter().collect();
             let record = Record {
@@ -111,12 +114,15 @@ impl<'s> Slices<'s> {
 
     /// Finds the holders that lack a slice, and the numbers of the missing slices. Each holder keeps the
     /// slice that it already has, so replacing one holder moves only one slice.
-    pub(super) async fn lacking(&self) -> Result<Lacking<'s>, StoreError> {
+    pub(crate) async fn lacking(&self) -> Result<Lacking<'s>, StoreError> {
         let port = self.port();
         let (mut targets, mut numbers) = (Vec::new(), Vec::from_iter(0..self.holders.len()));
-        for seen in join_all(self.holders.iter().map(|holder| port.look(holder))).await {
+        let looks = join_all(self.holders.iter().map(|holder| port.look(holder))).await;
+        for (place, seen) in looks.into_iter().enumerate() {
             let (holder, slice) = seen?;
-            match slice.and_then(|slice| numbers.iter().position(|wanted| *wanted == slice.slice_number())) {
+            let has = slice.map(|slice| slice.slice_number());
+            let has = has.filter(|number| *number == place || !injected(Bug::SlicesInOrder));
+            match numbers.iter().position(|wanted| Some(*wanted) == has) {
                 Some(at) => _ = numbers.remove(at),
                 None => targets.push(holder),
             }
@@ -125,13 +131,12 @@ impl<'s> Slices<'s> {
     }
 
     /// Fetches enough slices to rebuild the object, and writes it. Skips targets that fail and slices that are damaged.
-    pub(super) async fn join(
+    pub(crate) async fn join(
         &self,
-        volume: &Volume<RingDisk>,
         record: &Record,
         parts: Vec<u64>,
-    ) -> Result<Prepared<RingFile>, StoreError> {
-        let (port, view) = (self.port(), &self.others.view);
+    ) -> Result<Prepared<File<T>>, StoreError> {
+        let (port, view) = (self.port(), &self.owner.peers.view);
         // Ask all targets, the holders first: until a sync has ended, slices may still be on other targets.
         let mut targets: Vec<_> =
             view.smap.targets.values().filter(|node| node.is_here()).map(|node| &node.id).collect();
@@ -149,13 +154,13 @@ impl<'s> Slices<'s> {
             }
         }
         let contents: Vec<_> = found.iter().map(|slice| slice.as_ref().map(Prepared::bytes)).collect();
-        volume.join_slices(self.id.scheme, &contents, record, parts).await
+        self.owner.volume.join_slices(self.id.scheme, &contents, record, parts).await
     }
 
     /// Reads a range of the object from its data slices. The range must fit into memory.
-    pub(super) async fn read(&self, range: SlicedRange) -> Result<Vec<u8>, StoreError> {
+    pub(crate) async fn read(&self, range: SlicedRange) -> Result<Vec<u8>, StoreError> {
         let (port, scheme) = (self.port(), self.id.scheme);
-        let holders = self.others.name()?.synced_slice_holders(scheme);
+        let holders = self.owner.peers.name()?.synced_slice_holders(scheme);
         let read = join_all(holders.into_iter().map(|from| port.read(from, range))).await;
         let mut shares: BTreeMap<usize, &[u8]> =
             read.iter().flatten().map(|(slice, bytes)| (slice.slice_number(), &bytes[..])).collect();
@@ -165,13 +170,13 @@ impl<'s> Slices<'s> {
     }
 
     /// Removes the slice of one target. Returns `false` if the replica plan has changed meanwhile.
-    pub(super) async fn remove_at(&self, target: &NodeId, turn: CommitId) -> Result<bool, StoreError> {
+    pub(crate) async fn remove_at(&self, target: &NodeId, turn: CommitId) -> Result<bool, StoreError> {
         self.port().tell(target, turn, Order::Remove).await
     }
 
     /// Tries once to remove all slices. Returns whether that worked. Otherwise a sync must remove the rest.
-    pub(crate) async fn discard(&self, set: &DiskSet) -> bool {
-        let (port, Ok(turn)) = (self.port(), self.others.next_turn(set)) else { return false };
+    pub(crate) async fn discard(&self) -> bool {
+        let (port, turn) = (self.port(), self.owner.next_turn());
         let removed = join_all(self.holders.iter().map(|holder| port.send(holder, turn, Order::Remove)));
         removed.await.iter().all(Result::is_ok)
     }

@@ -14,9 +14,9 @@ use super::crew::Work;
 use crate::StartError;
 use crate::committer::CommitError;
 use crate::handles::Volumes;
-use crate::locks::NameLocks;
 use crate::room::evictor::{self, Budgets};
 use crate::set::{Disk, DiskId};
+use crate::state::DiskState;
 use crate::uring::RingDisk;
 use crate::uring::budget::Ration;
 
@@ -31,7 +31,7 @@ const LOOK: Duration = Duration::from_millis(10);
 pub(crate) struct Walker {
     pub(crate) disk: DiskId,
     pub(crate) volumes: Volumes,
-    pub(crate) moves: NameLocks,
+    pub(crate) state: DiskState,
     /// Places for joining the parts of uploads. Each such task keeps one buffer while it waits for a second.
     pub(crate) assemblies: Ration,
     /// Places for removing the blocks of partial objects.
@@ -46,7 +46,7 @@ pub(crate) struct Walker {
 pub(super) fn start(
     number: usize,
     disk: &Disk,
-    moves: NameLocks,
+    state: DiskState,
     budgets: Budgets,
 ) -> Result<JoinHandle<()>, StartError> {
     let (tell, started) = std::sync::mpsc::sync_channel(1);
@@ -60,11 +60,11 @@ pub(super) fn start(
         };
         let handle = reactor.handle();
         handle.on_task_panic(|text| tracing::error!("a walker panicked: {text}"));
-        let queue = moves.crew.open(id);
+        let queue = state.crew.open(id);
         let walker = Rc::new(Walker {
             disk: id,
-            volumes: Volumes::of_walker(handle, id, moves.crew.disks().clone()),
-            moves,
+            volumes: Volumes::of_walker(handle, id, state.crew.disks().clone()),
+            state,
             assemblies: Ration::new(WALKER_BUFFERS / 2),
             partials: Ration::new(PARTIALS_AT_ONCE),
             delayed: Ration::new(limits::COPIES_AFTER_TOGETHER_MAX),

@@ -69,10 +69,10 @@ impl Repair {
     }
 
     async fn one(&self, name: &ObjectName) {
-        let (walk, Walker { volumes, moves, .. }) = (&self.part.walk, &*self.part.walker);
+        let (walk, Walker { volumes, state, .. }) = (&self.part.walk, &*self.part.walker);
         let mut tries = 0;
         while walk.goes_on() {
-            match mirror::mend(volumes, moves, (&self.bucket, name), self.thorough).await {
+            match mirror::mend(volumes, state, (&self.bucket, name), self.thorough).await {
                 Err(CommitError::Overloaded | CommitError::Store(StoreError::NoLease)) if tries < TRIES => {
                     tries += 1;
                     volumes.handle().sleep(AGAIN).await;

@@ -18,8 +18,8 @@ use super::round::{Freed, Goal, Round};
 use super::survey::{Opened, Part};
 use super::{PARTS, Room, marks, space_now};
 use crate::background::Walker;
-use crate::locks::NameLocks;
 use crate::set::Disk;
+use crate::state::DiskState;
 
 /// Pause between two looks at the disks, unless a fill or a write wakes the evictor.
 const LOOK: Duration = Duration::from_millis(250);
@@ -40,10 +40,10 @@ pub(crate) struct Budgets(Arc<Mutex<(u64, All)>>);
 
 impl Budgets {
     /// Returns the current view and its budgets, and gives those to all disks.
-    fn follow(&self, moves: &NameLocks, disks: &[Disk]) -> Option<(Arc<ClusterView>, All)> {
+    fn follow(&self, state: &DiskState, disks: &[Disk]) -> Option<(Arc<ClusterView>, All)> {
         // The view is read under the lock, so that an older one never replaces a newer one.
         let (index, budgets) = &mut *self.0.lock();
-        let view = moves.view()?;
+        let view = state.views().now()?;
         if std::mem::replace(index, view.index) != view.index {
             *budgets = Arc::new(Budget::all(&view, budgets));
         }
@@ -81,7 +81,7 @@ impl Evictor {
     fn begin_rounds(&self, budgets: &Budgets) -> Option<Arc<Room>> {
         let set = self.0.volumes.disks().now();
         let own = set.disks.iter().find(|disk| disk.id == self.0.disk)?;
-        if let Some((view, budgets)) = budgets.follow(&self.0.moves, &set.disks) {
+        if let Some((view, budgets)) = budgets.follow(&self.0.state, &set.disks) {
             let device = |disk: &Disk| disk.room.device.ok_or(disk.id);
             let sharing = set.disks.iter().filter(|disk| device(disk) == device(own));
             let first = sharing.clone().next().unwrap_or(own);
@@ -141,7 +141,7 @@ impl Evictor {
             Vec::from_iter(disks.iter().map(|disk| std::mem::take(&mut *disk.room.stretches.lock())));
         let round = round(view, disks, parts, None, goal);
         let attempt = Attempt::begin(&queues);
-        let freed = round.run(&self.0.moves.crew, &mut stretches).await;
+        let freed = round.run(&self.0.state.crew, &mut stretches).await;
         disks.iter().zip(stretches).for_each(|(disk, stretches)| *disk.room.stretches.lock() = stretches);
         let (took, bytes) = (attempt.began.elapsed(), freed.as_ref().map_or(0, |freed| freed.bytes));
         // The next round must see the space of this one. Otherwise it would free the same excess again.
@@ -171,7 +171,7 @@ impl Evictor {
             let count = |disk: &Disk| {
                 let budget = budget.clone();
                 let count = move |disk: Opened| async move { disk.count(&budget.parts).await };
-                Opened::on_walker(&self.0.moves.crew, disk.clone(), count)
+                Opened::on_walker(&self.0.state.crew, disk.clone(), count)
             };
             match try_join_all(disks.iter().map(count)).await {
                 Ok(counts) => budget.correct(before, counts.into_iter().sum()),
@@ -185,7 +185,7 @@ impl Evictor {
         let mut stretches =
             Vec::from_iter(disks.iter().map(|disk| known.remove(&disk.id).unwrap_or_default()));
         let round = round(view, disks, budget.parts.to_vec(), Some(budget.clone()), goal);
-        let freed = round.run(&self.0.moves.crew, &mut stretches).await;
+        let freed = round.run(&self.0.state.crew, &mut stretches).await;
         *budget.stretches.lock() = disks.iter().map(|disk| disk.id).zip(stretches).collect();
         let took = attempt.began.elapsed();
         attempt.end(&round, &freed, took);

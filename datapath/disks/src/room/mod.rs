@@ -37,11 +37,11 @@ use arc_swap::ArcSwap;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use weir_cluster::{ClusterView, Fill, JobOrder};
+use weir_replicas::Named;
 use weir_store::{Disk as _, Space, Volume};
 use weir_types::limits::{self, EVICTION_PARTS as PARTS};
 
 use crate::committer::now_ns;
-use crate::mirror::Named;
 use crate::uring::RingDisk;
 use budget::Budget;
 use history::{History, State};

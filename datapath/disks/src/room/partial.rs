@@ -14,8 +14,8 @@ use crate::background::Walker;
 use crate::change::change_by_name;
 use crate::committer::CommitError;
 use crate::handles::Volumes;
-use crate::locks::NameLocks;
 use crate::relocate;
+use crate::state::DiskState;
 use crate::uring::RingFile;
 
 impl Round {
@@ -27,16 +27,16 @@ impl Round {
         partials: impl Iterator<Item = Partial>,
         candidates: &mut Vec<Candidate>,
     ) -> Result<(), StoreError> {
-        let Walker { volumes, moves, .. } = &*disk.walker;
+        let Walker { volumes, state, .. } = &*disk.walker;
         let most = candidates.len() + limits::EVICTIONS_MAX;
         for partial in partials {
             let part = &self.parts[partial.part];
             if !part.has_blocks() {
-                drop_if_empty(volumes, moves, &part.remote, &partial.object, partial.id).await;
+                drop_if_empty(volumes, state, &part.remote, &partial.object, partial.id).await;
                 continue;
             }
             let Some(name) = whole_name(&partial) else { continue };
-            let found = header(volumes, moves, &part.remote, &name, partial.id).await;
+            let found = header(volumes, state, &part.remote, &name, partial.id).await;
             if candidates.len() >= most || !matches!(found, Ok(None)) {
                 continue;
             }
@@ -56,18 +56,18 @@ impl Round {
 /// Evicts one copy or block for a job. The header of a partial object goes with its last block.
 pub(crate) async fn evict(
     volumes: &Volumes,
-    moves: &NameLocks,
+    state: &DiskState,
     bucket: Bucket,
     name: ObjectName,
 ) -> Result<Outcome<RingFile>, CommitError> {
     let evicted =
-        change_by_name(volumes, moves, Change::Evict { bucket: bucket.clone(), name: name.clone() }).await?;
-    let view = moves.view().filter(|_| bucket.holds_blocks());
+        change_by_name(volumes, state, Change::Evict { bucket: bucket.clone(), name: name.clone() }).await?;
+    let view = state.views().now().filter(|_| bucket.holds_blocks());
     if let (Some(view), Some((object, id, _))) = (view, BlocksId::of_name(name.as_str()))
         && let Some((remote, _)) =
             view.bmd.iter().find(|(remote, _)| remote.is_remote() && remote.blocks() == bucket)
     {
-        drop_if_empty(volumes, moves, remote, object, id).await;
+        drop_if_empty(volumes, state, remote, object, id).await;
     }
     Ok(evicted)
 }
@@ -76,12 +76,13 @@ pub(crate) async fn evict(
 /// survey finds it.
 pub(super) async fn drop_if_empty(
     volumes: &Volumes,
-    moves: &NameLocks,
+    state: &DiskState,
     bucket: &Bucket,
     object: &str,
     id: BlocksId,
 ) {
-    let (Ok(name), Some(view), set) = (ObjectName::new(object), moves.view(), volumes.disks().now()) else {
+    let (Ok(name), Some(view), set) = (ObjectName::new(object), state.views().now(), volumes.disks().now())
+    else {
         return;
     };
     if !set.settled || view.cache.of(bucket, object).pinned {
@@ -95,11 +96,11 @@ pub(super) async fn drop_if_empty(
             return;
         }
     }
-    let Ok(Some(header)) = header(volumes, moves, bucket, &name, id).await else { return };
+    let Ok(Some(header)) = header(volumes, state, bucket, &name, id).await else { return };
     // The whole object may replace the header meanwhile.
     let terms = Terms { if_commit: Some(header.commit), ..Terms::default() };
     let removal = Change::Delete { bucket: bucket.clone(), name, terms, durability: Durability::Relaxed };
-    if change_by_name(volumes, moves, removal).await.is_ok() {
+    if change_by_name(volumes, state, removal).await.is_ok() {
         view.ledger.evicted(bucket, 1, 0);
     }
 }
@@ -107,12 +108,12 @@ pub(super) async fn drop_if_empty(
 /// The header of a partial object. `None` if its name has no object, or another one.
 async fn header(
     volumes: &Volumes,
-    moves: &NameLocks,
+    state: &DiskState,
     bucket: &Bucket,
     name: &ObjectName,
     id: BlocksId,
 ) -> Result<Option<Arc<Record>>, StoreError> {
-    match relocate::find(volumes, moves, bucket, name, Access::Buffered).await {
+    match relocate::find(volumes, state, bucket, name, Access::Buffered).await {
         Ok(object) => Ok(Some(object.record().clone()).filter(|record| record.partial() == Some(id))),
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error),

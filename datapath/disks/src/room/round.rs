@@ -207,10 +207,10 @@ impl Round {
                 self.view.ledger.evicted(&self.parts[part].remote, objects, bytes);
             }
         }
-        let Walker { volumes, moves, .. } = &*disk.walker;
+        let Walker { volumes, state, .. } = &*disk.walker;
         let partials = partials.iter().take_while(|_| disk.expect_in_service().is_ok());
         let headers = stream::iter(partials).for_each_concurrent(limits::JOB_OBJECTS_OF_DISK, |partial| {
-            drop_if_empty(volumes, moves, &self.parts[partial.part].remote, &partial.object, partial.id)
+            drop_if_empty(volumes, state, &self.parts[partial.part].remote, &partial.object, partial.id)
         });
         headers.await;
         Ok(freed)
@@ -218,9 +218,9 @@ impl Round {
 
     /// Evicts a candidate, unless it was pinned or has gained in value since the survey. Returns whether it did.
     async fn evict_one(&self, disk: &Opened, survey: &Survey<'_>, candidate: &Candidate) -> bool {
-        let Walker { volumes, moves, .. } = &*disk.walker;
+        let Walker { volumes, state, .. } = &*disk.walker;
         let (part, room) = (&self.parts[candidate.part], &disk.disk.room);
-        let (Ok(name), Some(view)) = (ObjectName::new(&candidate.name), moves.view()) else {
+        let (Ok(name), Some(view)) = (ObjectName::new(&candidate.name), state.views().now()) else {
             return false;
         };
         let digest = hrw::object_digest(&part.stored, &candidate.name);
@@ -234,7 +234,7 @@ impl Round {
             return false;
         }
         let change = Change::Evict { bucket: part.stored.clone(), name };
-        if let Err(error) = change_by_name(volumes, moves, change).await {
+        if let Err(error) = change_by_name(volumes, state, change).await {
             tracing::debug!(bucket = %part.remote, name = candidate.name, "not evicted: {error}");
             return false;
         }

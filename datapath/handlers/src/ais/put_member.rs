@@ -48,7 +48,7 @@ impl Ais<'_, '_> {
         })?;
         // Clients add to one archive over many connections. Without this lock, all commits but the first would fail.
         let digest = hrw::object_digest(&place.bucket, place.name.as_str());
-        let _turn = shard.shared.walker.moves().turn(hrw::mix(digest ^ ADDING)).await;
+        let _turn = shard.shared.walker.state().replicas.locks.lock(hrw::mix(digest ^ ADDING)).await;
         let old = match append {
             Append::Replace => None,
             _ => match Old::open(shard, place, &mime).await {

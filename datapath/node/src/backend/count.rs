@@ -14,7 +14,7 @@ pub(super) async fn count(node: &NodeBackend, call: CountCall) -> Result<Counted
     node.refuse_away(&call.bucket)?;
     loop {
         let set = node.disks.now();
-        if !set.settled || set.disks.is_empty() || !node.walker.moves().are_even() {
+        if !set.settled || set.disks.is_empty() || !node.walker.state().are_even() {
             return count_by_pages(node, call).await;
         }
         let at_disk = |at: usize, query: CountQuery| {

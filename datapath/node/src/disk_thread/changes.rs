@@ -182,7 +182,7 @@ impl DiskManager {
             return;
         }
         tracing::error!("{} has failed and is out of service, its names answer 503: {why}", path.display());
-        walker.moves().replicas.loss.mark();
+        walker.state().replicas.loss.mark();
         if let Err(error) = self.close(path, Standing::Disabled, why, walker) {
             tracing::error!("{}: {error}", path.display());
         }

@@ -249,7 +249,7 @@ async fn fill(
     let is_committed = flight_file::commit(shard, (place, lead), prepared, head.attrs.clone(), terms).await;
     drop(permit);
     if let Some(id) = blocks.filter(|_| is_committed) {
-        shard.shared.walker.moves().blocks.remove(&place.bucket, &place.name, id).await;
+        shard.shared.walker.state().blocks.remove(&place.bucket, &place.name, id).await;
     }
 }
 

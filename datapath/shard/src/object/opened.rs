@@ -15,8 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use weir_cluster::Protected;
-use weir_disks::{CommitError, DiskId, DiskSet, RingDisk, relocate, replicas};
+use weir_disks::{CommitError, DiskId, DiskSet, RingDisk, relocate};
 use weir_http::FieldLines;
 use weir_store::clock::{Clock, Costs, Seen};
 use weir_store::{CommitId, Object, Record, Slot, StoreError, Volume};
@@ -179,9 +178,7 @@ pub(crate) async fn restored(
     place: &Place,
     bad: CommitId,
 ) -> Result<(Rc<Opened>, bool), StoreError> {
-    replicas::restore(&shard.volumes, shard.shared.walker.moves(), (&place.bucket, &place.name), bad)
-        .await
-        .map_err(of_replicas)?;
+    shard.target().restore(place.named(), bad).await.map_err(of_replicas)?;
     open_here(shard, place).await
 }
 
@@ -195,41 +192,18 @@ fn of_replicas(error: CommitError) -> StoreError {
 /// Like [`open`], for a caller that reads no bytes. The object may be a stub, or the header of a partial one.
 pub(crate) async fn open_record(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
     let opened = open_here(shard, place).await;
-    match place.protected() {
-        None => opened,
-        // Boxed: this path is rare, and each connection would hold the state of its future.
-        Some(name) => Box::pin(without_doubt(shard, place, name, opened)).await,
-    }
-}
-
-/// Checks the result `opened` for a protected name that this target owns. If a former owner may have left the replicas
-/// different, brings them in sync and opens the object again. It also does so if only the replicas have the object.
-async fn without_doubt(
-    shard: &Shard,
-    place: &Place,
-    name: Protected<'_>,
-    opened: Result<(Rc<Opened>, bool), StoreError>,
-) -> Result<(Rc<Opened>, bool), StoreError> {
-    if !place.is_own() {
+    if place.protected().is_none() {
         return opened;
     }
-    let moves = shard.shared.walker.moves();
-    moves.replicas.refuse_after_loss()?;
-    let may_differ = match &opened {
-        Ok((opened, _)) => name.may_differ(Some(opened.object.record().commit.map_version)),
-        Err(error) if error.is_not_found() => name.may_differ(None),
-        Err(error) if error.is_damage() => false,
-        Err(_) => return opened,
-    };
-    let object = (&place.bucket, &place.name);
-    if may_differ {
-        replicas::settle_doubt(&shard.volumes, moves, object).await.map_err(of_replicas)?;
-    } else if opened.is_ok()
-        || !replicas::recover(&shard.volumes, moves, object).await.map_err(of_replicas)?
-    {
-        return opened;
-    }
-    open_here(shard, place).await
+    // Boxed: each connection would hold the state of this future.
+    Box::pin(async {
+        let found = opened.as_ref().map(|(opened, _)| opened.object.record().commit);
+        match shard.target().confirm(&place.view, place.named(), found).await.map_err(of_replicas)? {
+            true => opened,
+            false => open_here(shard, place).await,
+        }
+    })
+    .await
 }
 
 async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
@@ -273,8 +247,8 @@ async fn search(shard: &Shard, place: &Place) -> Result<Rc<Opened>, StoreError> 
     // Read the generation before the search, so that a later change on the first disk invalidates the result.
     let generation = place.volume().mountpath().generation(place.slot());
     let open = async |disk, volume: &Volume<RingDisk>| open_at(place, disk, volume).await;
-    let moves = shard.shared.walker.moves();
-    let mut found = relocate::look(&shard.volumes, moves, name, Some(place.set()), open).await?;
+    let state = shard.shared.walker.state();
+    let mut found = relocate::look(&shard.volumes, state, name, Some(place.set()), open).await?;
     let copies = usize::from(found.object.record().copies);
     if found.disk != place.disk().id && copies.max(place.copies()) > 1 {
         // If the disk set has changed, the first disk may be another one. So store no generation then.

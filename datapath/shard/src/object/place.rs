@@ -13,10 +13,9 @@ use weir_cluster::{BucketInfo, ClusterError, ClusterView, Fill, NodeId, Policy, 
 use weir_disks::{
     CommitError, Disk, DiskSet, RingDisk, RingFile,
     change::{self, Home},
-    mirror::Named,
     relocate::What,
-    replicas::Arrival,
 };
+use weir_replicas::{Arrival, Named, moves};
 use weir_store::{Change, Durability, Outcome, Slot, StoreError, Volume};
 use weir_types::{Access, Bucket, BucketName, ObjectName, limits};
 
@@ -36,7 +35,7 @@ const CATCH_UP_TICK: Duration = Duration::from_millis(5);
 #[derive(Clone)]
 pub struct Place {
     _permit: Permit,
-    pub(super) view: Arc<ClusterView>,
+    pub(crate) view: Arc<ClusterView>,
     /// Its bucket.
     pub bucket: Bucket,
     /// Its name.
@@ -213,16 +212,7 @@ impl Place {
 
     /// The other targets that may hold the object. Empty for a remote object, because its origin has it.
     pub fn holders(&self) -> Vec<There> {
-        if self.bucket.is_remote() { Vec::new() } else { self.former_owners() }
-    }
-
-    /// The other targets that may hold the object, or a cached copy if it is remote. Empty for a protected
-    /// bucket, because there the owner always knows the state of its names.
-    pub(crate) fn former_owners(&self) -> Vec<There> {
-        if self.view.moving.is_none() || self.protected().is_some() {
-            return Vec::new();
-        }
-        self.view.holders_of(self.digest).into_iter().map(|owner| self.at(owner)).collect()
+        moves::holders(&self.view, self.named()).into_iter().map(|holder| self.at(holder)).collect()
     }
 
     /// The other targets that may hold an upload of the name. The state keeps no former owners of protected names, so
@@ -241,7 +231,8 @@ impl Place {
         self.view.smap.targets.values().find(|node| node.is_restarting()).map(|node| self.at(&node.id))
     }
 
-    fn at(&self, target: &NodeId) -> There {
+    /// The name on another target.
+    pub(crate) fn at(&self, target: &NodeId) -> There {
         There { view: self.view.clone(), bucket: self.bucket.clone(), owner: target.clone() }
     }
 
@@ -277,13 +268,9 @@ impl Place {
         shard: &Shard,
         change: Change<RingFile>,
     ) -> Result<Outcome<RingFile>, CommitError> {
-        let is_outdated = shard.shared.view.load().owners_changed_since(self.view.smap.version);
-        if is_outdated && self.protected().is_none() && !self.bucket.holds_blocks() && self.is_own() {
-            // The owners changed after this target took the object from its holders. Other targets may hold it too.
-            return Err(CommitError::Store(StoreError::NotOwner));
-        }
-        let moves = shard.shared.walker.moves();
-        change::change(&shard.volumes, moves, self.named(), &self.home, change, None).await
+        moves::refuse_outdated(&self.view, &shard.shared.view.load(), self.named())?;
+        let state = shard.shared.walker.state();
+        change::change(&shard.volumes, state, self.named(), &self.home, change, None).await
     }
 
     /// Makes a change that the owner of the name has sent to this target.
@@ -293,32 +280,29 @@ impl Place {
         change: Change<RingFile>,
         arrival: &Arrival,
     ) -> Result<Outcome<RingFile>, CommitError> {
-        let moves = shard.shared.walker.moves();
-        change::change(&shard.volumes, moves, self.named(), &self.home, change, Some(arrival)).await
+        let state = shard.shared.walker.state();
+        change::change(&shard.volumes, state, self.named(), &self.home, change, Some(arrival)).await
     }
 
-    /// Stores data fetched from another target, unless the cluster map has changed since the request. In
-    /// between, another owner may have changed or removed the object, and this target may own it again.
+    /// Stores data fetched from another target, unless the cluster map has changed since the request.
     pub(crate) async fn take_in(
         &self,
         shard: &Shard,
         change: Change<RingFile>,
     ) -> Result<Outcome<RingFile>, CommitError> {
-        if self.is_outdated(shard) {
-            return Err(CommitError::Store(StoreError::NotOwner));
-        }
+        moves::refuse_new_map(&self.view, &shard.shared.view.load())?;
         self.change(shard, change).await
     }
 
     /// Waits for all changes of the name that this node has begun, on all disks that may have a copy.
     pub(crate) async fn wait_for_changes(&self, shard: &Shard) -> Result<(), CommitError> {
         let wait_for_changes = || Change::Barrier { bucket: self.bucket.clone() };
-        let moves = shard.shared.walker.moves();
-        if moves.spread(&self.bucket) == (1, false) {
+        let state = shard.shared.walker.state();
+        if state.views().spread(&self.bucket) == (1, false) {
             return self.change(shard, wait_for_changes()).await.map(drop);
         }
         // A combined change holds the name's lock until it is done.
-        let _turn = moves.turn(self.digest).await;
+        let _turn = state.replicas.locks.lock(self.digest).await;
         for disk in &shard.shared.disks.now().disks {
             disk.commits.change(wait_for_changes()).await?;
         }
@@ -328,12 +312,12 @@ impl Place {
     /// Makes the place again under the current disk set, and moves the object to its disk first. Does the
     /// same for an upload, if its ID is given.
     pub async fn again(&self, shard: &Shard, upload: Option<&str>) -> Result<Self, CommitError> {
-        let (moves, what) = (shard.shared.walker.moves(), upload.map_or(What::Object, What::Upload));
-        let home = Home::reached(&shard.volumes, moves, self.named(), what).await?;
+        let (state, what) = (shard.shared.walker.state(), upload.map_or(What::Object, What::Upload));
+        let home = Home::reached(&shard.volumes, state, self.named(), what).await?;
         Ok(Self { home, ..self.clone() })
     }
 
-    fn named(&self) -> Named<'_> {
+    pub(crate) fn named(&self) -> Named<'_> {
         Named { bucket: &self.bucket, name: &self.name, digest: self.digest }
     }
 }

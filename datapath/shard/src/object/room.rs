@@ -1,7 +1,7 @@
 //! Tells the evictor ([`weir_disks::room`]) of reads, fills and writes, and waits for it where a disk is full.
 
 use weir_cluster::Fill;
-use weir_disks::mirror::Named;
+use weir_replicas::Named;
 use weir_store::{DiskError, DiskErrorKind, StoreError};
 
 use crate::fail::Failure;

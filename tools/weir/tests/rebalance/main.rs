@@ -283,9 +283,9 @@ fn returning_target_restores_no_deleted_object() {
 #[ignore = "slow: cargo xtask night"]
 fn finds_injected_bugs() {
     for (bug, test) in [
-        ("change-unasked", "changes_at_the_owner_survive_a_rebalance"),
-        ("move-anything", "changes_at_the_owner_survive_a_rebalance"),
-        ("away-is-empty", "returning_target_restores_no_deleted_object"),
+        ("ChangeUnasked", "changes_at_the_owner_survive_a_rebalance"),
+        ("MovesAnything", "changes_at_the_owner_survive_a_rebalance"),
+        ("AwayIsEmpty", "returning_target_restores_no_deleted_object"),
     ] {
         let mut run = std::process::Command::new(std::env::current_exe().unwrap());
         let output = run.args(["--exact", test]).env("WEIR_INJECTED", bug).output().unwrap();

@@ -26,8 +26,8 @@ pub struct Whole<'s> {
 /// remote object.
 pub async fn open_whole<'s>(shard: &'s Rc<Shard>, place: &Place) -> Result<Whole<'s>, Failure> {
     crate::peers::moves::own(shard, place).await?;
-    let moves = shard.shared.walker.moves();
-    let open = || relocate::find(&shard.volumes, moves, &place.bucket, &place.name, Access::Buffered);
+    let state = shard.shared.walker.state();
+    let open = || relocate::find(&shard.volumes, state, &place.bucket, &place.name, Access::Buffered);
     let whole = |object, remote| Whole { shard, place: place.clone(), object, remote };
     if place.bucket.is_remote() {
         // Boxed: copies of other objects would hold the state of this future.

@@ -26,7 +26,7 @@ pub(super) async fn if_all_there(remote: &Remote) {
     let is_small = remote.record.size <= SMALL_BYTES_MAX;
     let lane = if is_small { 1 + place.digest() % SMALL_TOGETHER_MAX } else { 0 };
     let disk = hrw::digest(place.mountpath().as_os_str().as_bytes());
-    let _turn = shard.shared.walker.moves().turn(disk.wrapping_add(lane)).await;
+    let _turn = shard.shared.walker.state().replicas.locks.lock(disk.wrapping_add(lane)).await;
     // The eviction may have taken blocks that an earlier search found. Nobody has asked for them again.
     let missing = first_missing(remote, 0).await;
     if missing < count {

@@ -64,7 +64,8 @@ async fn claim(remote: &Remote, needed: Option<u64>, ahead: Range<u64>) -> (Vec<
         return (Vec::new(), None);
     }
     // One reader of an object claims at a time. Otherwise neighbours would get different leaders, and a request each.
-    let turn = shard.shared.walker.moves().turn(hrw::mix(object.digest().rotate_left(1))).await;
+    let turn =
+        shard.shared.walker.state().replicas.locks.lock(hrw::mix(object.digest().rotate_left(1))).await;
     let answers = join_all(needed.into_iter().chain(ahead).map(join)).await;
     drop(turn);
     let (mut claimed, mut of_needed, mut has_room) = (Vec::new(), None, true);

@@ -159,7 +159,7 @@ pub fn shown(header: &Record) -> Record {
 pub async fn cached_bytes(shard: &Shard, place: &Place) -> Option<u64> {
     let Ok(Cached::Partial(header)) = latest::cached(shard, place).await else { return None };
     let id = header.object.record().partial()?;
-    shard.shared.walker.moves().blocks.count(&place.bucket, &place.name, id).await
+    shard.shared.walker.state().blocks.count(&place.bucket, &place.name, id).await
 }
 
 /// An ETag that tells each version from all others. A weak one does not.

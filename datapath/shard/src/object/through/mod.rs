@@ -83,9 +83,9 @@ impl Changing {
         let (shard, place) = (&self.shard, &self.place);
         self.write.no_copy_is_made().await;
         moves::drop_copies(shard, place).await?;
-        let names = shard.shared.walker.moves();
+        let state = shard.shared.walker.state();
         let old =
-            relocate::find(&shard.volumes, names, &place.bucket, &place.name, Access::Buffered).await.ok();
+            relocate::find(&shard.volumes, state, &place.bucket, &place.name, Access::Buffered).await.ok();
         // Without a copy, this only checks that the node still owns the name and has a lease.
         match place.change(shard, removal(place)).await.map_err(Failure::from) {
             Ok(_) => self.old = old.filter(|object| is_worth_restoring(object.record())),

@@ -1,16 +1,5 @@
-//! Moves objects between targets after the owners of names have changed. The new owner asks the targets that
-//! may still hold its objects.
-//!
-//! | request to the owner | what it does first |
-//! |---|---|
-//! | a read of an object that it does not have | passes the read on to the target that may hold the object |
-//! | any change | takes the object from every possible holder: stores it durably, then removes it there |
-//! | a request of a target that scans its disks for objects of other owners | takes the object, as for a change |
-//! | any request about an upload in progress | takes the upload in the same way (`uploads.rs`) |
-//!
-//! So **a name changes only while no other target holds its object**. All copies of a name in the cluster are
-//! therefore the same version, and an older one can never come back. If a target that may hold the object
-//! cannot be asked, the request gets 503: never 404, and no change is made.
+//! Transport for objects that move to a new owner. [`weir_replicas::moves`] decides what to ask the former owners, and
+//! when. `uploads` takes uploads in progress in the same way.
 
 mod serve;
 mod uploads;
@@ -19,8 +8,11 @@ use std::rc::Rc;
 
 use futures_channel::oneshot;
 use weir_auth::Grant;
-use weir_disks::CommitError;
-use weir_store::{Attrs, Change, CommitId, Put, StoreError, Terms};
+use weir_cluster::{ClusterView, NodeId};
+use weir_disks::RingFile;
+use weir_replicas::moves::{self, Mover};
+use weir_replicas::{Named, ReplicaState};
+use weir_store::{Change, CommitId, Prepared, Record, StoreError};
 use weir_types::{Access, Bucket, ObjectName};
 
 use crate::fail::Failure;
@@ -55,7 +47,7 @@ pub(crate) async fn run(shard: &Rc<Shard>, claim_task: ClaimTask) {
         let place = shard.own_place(shard.view(), &bucket, &name, permit).map_err(|e| e.to_string())?;
         let owned = match &upload {
             None if bucket.is_remote() => drop_copies(shard, &place).await.map(|()| None),
-            None => gather(shard, &place).await,
+            None => moves::gather(&Moving { shard, place: &place }).await,
             Some(id) => own_upload(shard, &place, id).await.map(|()| None),
         };
         owned.map_err(|e| e.to_string())
@@ -71,17 +63,14 @@ fn own_grant(bucket: &Bucket) -> Grant {
 
 /// Takes the object from all targets that may hold it. Call this before every change.
 pub async fn own(shard: &Shard, place: &Place) -> Result<(), Failure> {
-    #[cfg(debug_assertions)]
-    if crate::injected::changes_unasked() {
-        return Ok(());
-    }
-    gather(shard, place).await.map(drop)
+    moves::own(&Moving { shard, place }).await
 }
 
 /// Deletes the copies of a remote object on all targets that may hold one. They were made when those targets owned
 /// the name.
 pub(crate) async fn drop_copies(shard: &Shard, place: &Place) -> Result<(), Failure> {
-    for there in &place.former_owners() {
+    for holder in moves::former_owners(&place.view, place.named()) {
+        let there = &place.at(holder);
         let from = Taking { shard, grant: &own_grant(&place.bucket), there, name: &place.name };
         if let Some(record) = from.look().await? {
             from.release(record.commit).await?;
@@ -138,83 +127,66 @@ async fn without_damaged(shard: &Shard, place: &Place, fate: Fate, failure: Fail
     Ok(())
 }
 
-/// Takes the object from all holders. Returns its size in bytes if a holder had it.
-async fn gather(shard: &Shard, place: &Place) -> Result<Option<u64>, Failure> {
-    if place.protected().is_some_and(|name| name.may_differ(None)) {
-        // This call also brings the replicas in sync, if a former owner may have left them different.
-        commit_here(shard, place).await?;
-    }
-    let holders = place.holders();
-    if holders.is_empty() {
-        return Ok(None);
-    }
-    // Only one task at a time. Otherwise a slow task could bring back an object that another task has already taken and
-    // a client has then deleted.
-    let _turn = shard.shared.walker.moves().turn_to_take(place.digest()).await;
-    let grant = own_grant(&place.bucket);
-    let mut given = None;
-    for there in &holders {
-        #[cfg(debug_assertions)]
-        if crate::injected::away_is_empty() && there.node().is_none_or(|node| !node.is_here()) {
-            continue;
-        }
-        let from = Taking { shard, grant: &grant, there, name: &place.name };
-        // Boxed: this path is rare, and each connection would hold the state of its future.
-        given = Box::pin(take(shard, place, &from)).await?.or(given);
-    }
-    Ok(given)
+/// A name at its owner, with the connections to its former owners.
+pub(crate) struct Moving<'m> {
+    pub(crate) shard: &'m Shard,
+    pub(crate) place: &'m Place,
 }
 
-/// Takes the object from one holder. Returns its size in bytes if the holder had it.
-async fn take(shard: &Shard, place: &Place, from: &Taking<'_>) -> Result<Option<u64>, Failure> {
-    let mut here = commit_here(shard, place).await?;
-    if here.is_some() {
-        // A previous owner may have taken this copy and may still be removing it. Wait for that, then look again.
-        place.wait_for_changes(shard).await?;
-        here = commit_here(shard, place).await?;
+impl Moving<'_> {
+    async fn at<T>(&self, holder: &NodeId, ask: impl AsyncFnOnce(Taking<'_>) -> T) -> T {
+        let (grant, there) = (own_grant(&self.place.bucket), self.place.at(holder));
+        ask(Taking { shard: self.shard, grant: &grant, there: &there, name: &self.place.name }).await
     }
-    #[cfg(debug_assertions)]
-    let here = here.filter(|_| !crate::injected::takes_anything());
-    if let Some(here) = here {
-        match from.look().await? {
-            None => return Ok(None),
-            Some(record) if record.commit <= here => {
-                return from.release(record.commit).await.map(|()| Some(record.size));
-            }
-            Some(_) => {}
+}
+
+impl Mover for Moving<'_> {
+    type File = RingFile;
+    type Error = Failure;
+
+    fn place(&self) -> (&ReplicaState, &ClusterView, Named<'_>) {
+        (&self.shard.shared.walker.state().replicas, &self.place.view, self.place.named())
+    }
+
+    async fn commit_here(&self) -> Result<Option<CommitId>, Failure> {
+        match crate::object::get::head(self.shard, self.place).await {
+            Ok(record) => Ok(Some(record.commit)),
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) => Err(error.into()),
         }
     }
+
+    async fn wait_for_changes(&self) -> Result<(), Failure> {
+        Ok(self.place.wait_for_changes(self.shard).await?)
+    }
+
+    async fn change(&self, change: Change<RingFile>) -> Result<(), Failure> {
+        Ok(self.place.change(self.shard, change).await.map(drop)?)
+    }
+
+    fn refusal(failure: &Failure) -> Option<&StoreError> {
+        if let Failure::Store(error) = failure { Some(error) } else { None }
+    }
+
+    async fn look(&self, holder: &NodeId) -> Result<Option<Record>, Failure> {
+        self.at(holder, async |from| from.look().await).await
+    }
+
+    async fn fetch(&self, holder: &NodeId) -> Result<Option<(Prepared<RingFile>, Record)>, Failure> {
+        self.at(holder, async |from| copy_here(&from, self.place).await).await
+    }
+
+    async fn release(&self, holder: &NodeId, commit: CommitId) -> Result<(), Failure> {
+        self.at(holder, async |from| from.release(commit).await).await
+    }
+}
+
+/// Copies the object of another target to a work file on the disk of `place`.
+pub(crate) async fn copy_here(
+    from: &Taking<'_>,
+    place: &Place,
+) -> Result<Option<(Prepared<RingFile>, Record)>, Failure> {
     let Some((fetched, parts)) = from.take().await? else { return Ok(None) };
     let record = fetched.record().clone();
-    let prepared = source::receive_moved(fetched, place, parts).await?;
-    let attrs = Attrs::moved(&record);
-    #[cfg(debug_assertions)]
-    let attrs = Attrs { moved: attrs.moved.filter(|_| !crate::injected::takes_anything()), ..attrs };
-    let put = Put {
-        bucket: place.bucket.clone(),
-        name: place.name.clone(),
-        prepared,
-        terms: Terms::default(),
-        attrs,
-        flight: None,
-        upload: None,
-    };
-    match place.take_in(shard, Change::Put(Box::new(put))).await {
-        // Another request took it meanwhile.
-        Ok(_) | Err(CommitError::Store(StoreError::Outdated { .. })) => {}
-        Err(error) => return Err(error.into()),
-    }
-    from.release(record.commit).await.map(|()| Some(record.size))
+    Ok(Some((source::receive_moved(fetched, place, parts).await?, record)))
 }
-
-pub(crate) async fn commit_here(shard: &Shard, place: &Place) -> Result<Option<CommitId>, Failure> {
-    match crate::object::get::head(shard, place).await {
-        Ok(record) => Ok(Some(record.commit)),
-        Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// How many times the holders are asked for an object that is not here. An object that moves here during the
-/// first round is found in the second.
-pub(crate) const LOOKS: usize = 2;

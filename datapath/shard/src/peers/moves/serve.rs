@@ -81,8 +81,8 @@ async fn held_object(request: &Request<'_>, conn: &Conn, held: &str) -> Result<D
         (Method::Get, None) => give(request, conn, &place, None).await.map(Done::Sent),
         (Method::Head, None) => {
             // Ask the disks, not the cache of open objects: that may still have a file that has lost its name.
-            let moves = shard.shared.walker.moves();
-            let found = relocate::find(&shard.volumes, moves, &bucket, &object, weir_store::Access::Buffered);
+            let state = shard.shared.walker.state();
+            let found = relocate::find(&shard.volumes, state, &bucket, &object, weir_store::Access::Buffered);
             // Boxed: otherwise each connection would hold the state of this future.
             let found = Box::pin(found).await?;
             let answer = Answer::new(200).header(RECORD_HEADER, record_text(found.record()));

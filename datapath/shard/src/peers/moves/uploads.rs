@@ -11,6 +11,7 @@
 //! it**. Until step 4, the parts that are here are the same as there.
 
 use weir_cluster::Node;
+use weir_cluster::hrw;
 use weir_conn::Conn;
 use weir_disks::{CommitError, RingDisk, relocate};
 use weir_http::Method;
@@ -47,8 +48,7 @@ async fn take_from_holders(shard: &Shard, place: &Place, id: &str) -> Result<(),
     if holders.is_empty() {
         return Ok(());
     }
-    let moves = shard.shared.walker.moves();
-    let _turn = moves.turn_of_upload(id).await;
+    let _lock = shard.shared.walker.state().replicas.locks.lock(hrw::digest(id.as_bytes())).await;
     let grant = own_grant(&place.bucket);
     for there in &holders {
         let from = Taking { shard, grant: &grant, there, name: &place.name };

@@ -28,9 +28,12 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use weir_auth::{Grant, RelayedRequest};
+use weir_cluster::NodeId;
 use weir_conn::{Conn, Scarce};
 use weir_disks::committer::now_ns;
 use weir_http::{BodyLength, HttpError, Method, Reply};
+pub use weir_replicas::moves::Around;
+use weir_replicas::moves::{Passed, ask_around};
 use weir_types::limits;
 
 use crate::Op;
@@ -41,7 +44,7 @@ use crate::http::serve::{Handled, Request};
 use crate::http::streamed::framing;
 use crate::object::place::{Place, There};
 use crate::peers::fields::{HELD_HEADER, HELD_READ, MAP_HEADER};
-use crate::peers::moves;
+use crate::peers::moves::Moving;
 use crate::shard::Shard;
 use body::Outcome;
 use head::{Carried, To};
@@ -52,7 +55,7 @@ pub(crate) use fetch::{have_transformed, record_of};
 pub(crate) use held::{Taking, UploadPiece};
 pub(crate) use link::Links;
 pub use link::{Link, LinkError};
-pub(crate) use replica::{Replica, Sending, Sent};
+pub(crate) use replica::{Replica, Sending};
 
 /// Bodies up to this size, in bytes, are sent right after their head. A longer one waits until the owner asks
 /// for it.
@@ -93,59 +96,30 @@ pub struct Held<'r, 'h> {
     pub host_bucket: Option<&'r str>,
 }
 
-/// The result of asking the other targets for an object.
-pub enum Around {
-    /// A target that holds the object has answered the client.
-    Answered(Handled),
-    /// This target had the object when it looked. But another target that owned the name for a time may be removing
-    /// this copy. So if the copy vanishes, the object may still exist elsewhere.
-    Here,
-    /// No other target has the object.
-    Nowhere,
-}
-
 impl Held<'_, '_> {
     /// Asks the targets that may hold the object to answer the request. Fails if none of them does and one
     /// could not be asked.
-    pub async fn read(&self, conn: &mut Conn, body: &mut Body, place: &Place) -> Result<Around, Failure> {
+    pub async fn read(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        place: &Place,
+    ) -> Result<Around<Handled>, Failure> {
         if place.holders().is_empty() {
             return Ok(Around::Nowhere);
         }
-        // Boxed, so that connections do not hold the state of this future.
-        Box::pin(self.ask_around(conn, body, place)).await
-    }
-
-    async fn ask_around(&self, conn: &mut Conn, body: &mut Body, place: &Place) -> Result<Around, Failure> {
         let Self { request, grant, op, host_bucket } = *self;
-        for _ in 0..moves::LOOKS {
-            let holders = place.holders();
-            #[cfg(debug_assertions)]
-            let holders = if crate::injected::keeps_misses() { Vec::new() } else { holders };
-            if holders.is_empty() {
-                return Ok(Around::Nowhere);
+        let pass = async |holder: &NodeId| {
+            let relay = Relay { request, grant, there: &place.at(holder), op, host_bucket, held: true };
+            match relay.serve(conn, body, Payload::Nothing).await {
+                Ok(handled) => Ok(Passed::Answered(handled)),
+                Err(Failure::NotHeld) => Ok(Passed::NotHeld),
+                Err(error @ Failure::Peer { .. }) => Ok(Passed::Unknown(error)),
+                Err(error) => Err(error),
             }
-            if moves::commit_here(request.shard, place).await?.is_some() {
-                return Ok(Around::Here);
-            }
-            let mut unknown = None;
-            for there in &holders {
-                let relay = Relay { request, grant, there, op, host_bucket, held: true };
-                match relay.serve(conn, body, Payload::Nothing).await {
-                    Ok(handled) => return Ok(Around::Answered(handled)),
-                    Err(Failure::NotHeld) => {}
-                    Err(error @ Failure::Peer { .. }) => unknown = Some(error),
-                    Err(error) => return Err(error),
-                }
-            }
-            if let Some(error) = unknown {
-                #[cfg(debug_assertions)]
-                if crate::injected::away_is_empty() {
-                    continue;
-                }
-                return Err(error);
-            }
-        }
-        Ok(Around::Nowhere)
+        };
+        // Boxed, so that connections do not hold the state of this future.
+        Box::pin(ask_around(&Moving { shard: request.shard, place }, pass)).await
     }
 }
 

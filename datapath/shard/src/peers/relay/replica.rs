@@ -2,6 +2,7 @@
 
 use weir_auth::Grant;
 use weir_http::{HttpError, Method, Reply};
+use weir_replicas::Verdict;
 use weir_ring::Buf;
 use weir_store::{CommitId, Record};
 use weir_types::ObjectName;
@@ -29,15 +30,6 @@ pub(crate) struct Replica<'r> {
     pub(crate) turn: CommitId,
 }
 
-/// The answer of the other target.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Sent {
-    /// The change is durable there.
-    Done,
-    /// The object there has another commit ID than expected.
-    Differs,
-}
-
 /// The metadata of an object that is sent.
 #[derive(Clone, Copy)]
 pub(crate) struct Sending<'s> {
@@ -50,18 +42,18 @@ pub(crate) struct Sending<'s> {
 
 impl<'r> Replica<'r> {
     /// Asks the other target to remove the object.
-    pub(crate) async fn remove(&self) -> Result<Sent, Failure> {
+    pub(crate) async fn remove(&self) -> Result<Verdict, Failure> {
         self.at_once(Method::Delete, Vec::new(), &[]).await
     }
 
     /// Asks the other target to replace the metadata, if the object there has the commit ID `over`.
-    pub(crate) async fn set_custom(&self, over: CommitId, record: &Record) -> Result<Sent, Failure> {
+    pub(crate) async fn set_custom(&self, over: CommitId, record: &Record) -> Result<Verdict, Failure> {
         let fields = vec![(RECORD_HEADER, record_text(record)), (OVER_HEADER, over.to_string())];
         self.at_once(Method::Put, fields, &[]).await
     }
 
     /// Sends a small object in one message.
-    pub(crate) async fn put(&self, sending: Sending<'_>, content: &[u8]) -> Result<Sent, Failure> {
+    pub(crate) async fn put(&self, sending: Sending<'_>, content: &[u8]) -> Result<Verdict, Failure> {
         let mut body = sizes(sending.parts);
         body.extend_from_slice(content);
         self.at_once(Method::Put, fields_of(sending), &body).await
@@ -85,7 +77,7 @@ impl<'r> Replica<'r> {
         method: Method,
         fields: Vec<(&'static str, String)>,
         body: &[u8],
-    ) -> Result<Sent, Failure> {
+    ) -> Result<Verdict, Failure> {
         let _turn = self.shard.links.turn(&self.there.owner)?;
         let (to, mut all) = self.head(method, fields, body.len() as u64)?;
         all.extend_from_slice(body);
@@ -111,15 +103,15 @@ impl<'r> Replica<'r> {
         Ok((to, head.map_err(|e| self.failed(e.into()))?))
     }
 
-    fn outcome(&self, mut link: Link, reply: &Reply) -> Result<Sent, Failure> {
+    fn outcome(&self, mut link: Link, reply: &Reply) -> Result<Verdict, Failure> {
         let status = reply.status;
         if reply.keep_alive && reply.length == Some(0) && link.conn.pending().len() == reply.bytes() {
             link.conn.consume(reply.bytes());
             self.shard.links.keep(link, self.shard.handle.now());
         }
         match status {
-            200 => Ok(Sent::Done),
-            409 => Ok(Sent::Differs),
+            200 => Ok(Verdict::Done),
+            409 => Ok(Verdict::Differs),
             507 => Err(Failure::Full(format!("t[{}] has no room for the object", self.there.owner))),
             other => Err(self.failed(LinkError::Answered(other))),
         }
@@ -148,7 +140,7 @@ impl Putting<'_> {
     }
 
     /// Waits until the object is durable there.
-    pub(crate) async fn finish(mut self) -> Result<Sent, Failure> {
+    pub(crate) async fn finish(mut self) -> Result<Verdict, Failure> {
         let Replica { shard, there, .. } = self.replica;
         let reply = while_here(shard, there, self.link.reply(answer_within(""))).await;
         let reply = reply.map_err(|e| self.replica.failed(e))?;

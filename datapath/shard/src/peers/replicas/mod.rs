@@ -1,11 +1,10 @@
 //! Transport for the replicas of protected objects. [`ReplicaPort`] sends this owner's changes to other targets, and
-//! `serve` applies the changes that other owners send. [`weir_disks::replicas`] decides what to send, and when.
+//! `serve` applies the changes that other owners send. [`weir_replicas`] decides what to send, and when.
 
 mod serve;
 
 use std::pin::pin;
 use std::rc::Rc;
-use std::time::Duration;
 
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
@@ -13,20 +12,18 @@ use weir_auth::Grant;
 use weir_cluster::hrw;
 use weir_conn::full;
 use weir_disks::RingFile;
-use weir_disks::replicas::{Answer, Delivery, Letter, Order, TargetPort, Undelivered};
+use weir_disks::{Delivery, TargetPort};
+use weir_replicas::{Answer, Message, Order, Undelivered, Verdict};
 use weir_ring::Sender;
 use weir_store::{Access as Way, CommitId, Content, Record, StoreError};
 use weir_types::{Access, limits};
 
 use crate::fail::Failure;
 use crate::object::place::{Place, There};
-use crate::object::source;
-use crate::peers::relay::{Replica, Sending, Sent, Taking};
+use crate::peers::moves::copy_here;
+use crate::peers::relay::{Replica, Sending, Taking};
 use crate::shard::{Inbound, Shard};
 pub(crate) use serve::serve;
-
-/// After this long without a lease, a target stops trying to deliver its messages. It is marked away by then.
-const CUT_OFF: Duration = Duration::from_secs(2);
 
 /// Sends messages to other targets through the shards.
 pub struct ReplicaPort(Vec<Sender<Inbound>>);
@@ -39,42 +36,37 @@ impl ReplicaPort {
 }
 
 impl TargetPort for ReplicaPort {
-    fn send(&self, letter: Letter) -> Delivery {
-        let (tell, told) = oneshot::channel();
-        let digest = hrw::object_digest(&letter.bucket, letter.name.as_str());
-        let deliver = move |shard: &Rc<Shard>| {
+    fn send(&self, message: Message<RingFile>) -> Delivery {
+        let (mut tell, told) = oneshot::channel();
+        let digest = hrw::object_digest(&message.bucket, message.name.as_str());
+        let work = move |shard: &Rc<Shard>| {
             let own = shard.clone();
             // If there is no room for the task, `tell` is dropped, and the sender tries again.
-            let _ = shard.handle.spawn(async move { drop(tell.send(delivered(&own, letter).await)) });
+            let _ = shard.handle.spawn(async move {
+                let answer = match select(pin!(deliver(&own, message)), tell.cancellation()).await {
+                    Either::Left((answer, _)) => answer,
+                    Either::Right(_) => return,
+                };
+                drop(tell.send(answer.map_err(undelivered)));
+            });
         };
         if let Some(shard) = self.0.get((digest % self.0.len().max(1) as u64) as usize) {
-            drop(shard.send(Inbound::Work(Box::new(deliver))));
+            drop(shard.send(Inbound::Work(Box::new(work))));
         }
         told
     }
 }
 
-async fn delivered(shard: &Shard, letter: Letter) -> Result<Answer, Undelivered> {
-    // Give up after `CUT_OFF` without a lease. A target that is cut off from the cluster never learns that the receiver
-    // is away, or that its own names have another owner.
-    let cut_off = async {
-        while shard.shared.lease.stale_for(shard.handle.now()).is_none_or(|over| over < CUT_OFF) {
-            shard.handle.sleep(CUT_OFF / 4).await;
-        }
-    };
-    let (delivery, cut_off) = (pin!(deliver(shard, letter)), pin!(cut_off));
-    let Either::Left((answer, _)) = select(delivery, cut_off).await else {
-        return Err(Undelivered::Never("this target has lost contact with the cluster".into()));
-    };
-    answer.map_err(|failure| match failure {
+fn undelivered(failure: Failure) -> Undelivered {
+    match failure {
         Failure::Full(why) => Undelivered::Never(why),
         Failure::Store(error) if error.is_damage() => Undelivered::Damaged(error),
         other => Undelivered::Later(other.to_string()),
-    })
+    }
 }
 
-async fn deliver(shard: &Shard, letter: Letter) -> Result<Answer, Failure> {
-    let Letter { view, to, bucket, name, plan, turn, order } = letter;
+async fn deliver(shard: &Shard, message: Message<RingFile>) -> Result<Answer<RingFile>, Failure> {
+    let Message { view, to, bucket, name, plan, turn, order } = message;
     let grant = Grant::of_job("replicas", [(bucket.clone(), Access::ALL)]);
     let there = There { view: view.clone(), bucket: bucket.clone(), owner: to };
     let from = Taking { shard, grant: &grant, there: &there, name: &name };
@@ -86,12 +78,7 @@ async fn deliver(shard: &Shard, letter: Letter) -> Result<Answer, Failure> {
     };
     let sent = match order {
         Order::Look => return Ok(Answer::Record(from.look().await?.map(Box::new))),
-        Order::Fetch => {
-            let Some((fetched, parts)) = from.take().await? else { return Ok(Answer::Fetched(None)) };
-            let record = fetched.record().clone();
-            let prepared = source::receive_moved(fetched, &here()?, parts).await?;
-            return Ok(Answer::Fetched(Some(Box::new((prepared, record)))));
-        }
+        Order::Fetch => return Ok(Answer::Fetched(copy_here(&from, &here()?).await?.map(Box::new))),
         Order::Read(of) => {
             let Some(mut fetched) = from.take_range(of).await? else { return Ok(Answer::Bytes(None)) };
             let (buf, n) = fetched.fill(full(shard.handle.buffers().heap(of.range.len as usize))).await?;
@@ -107,10 +94,7 @@ async fn deliver(shard: &Shard, letter: Letter) -> Result<Answer, Failure> {
         }
         Order::Own { commit, record } => put_own(&replica, &here()?, commit, &record).await?,
     };
-    Ok(match sent {
-        Sent::Done => Answer::Done,
-        Sent::Differs => Answer::Differs,
-    })
+    Ok(Answer::Changed(sent))
 }
 
 /// Sends an object that has no name yet.
@@ -119,7 +103,7 @@ async fn put(
     place: &Place,
     sending: Sending<'_>,
     content: &Content<RingFile>,
-) -> Result<Sent, Failure> {
+) -> Result<Verdict, Failure> {
     if sending.record.is_stub() {
         return replica.put(sending, &[]).await;
     }
@@ -140,7 +124,7 @@ async fn put_own(
     place: &Place,
     commit: CommitId,
     record: &Record,
-) -> Result<Sent, Failure> {
+) -> Result<Verdict, Failure> {
     // The sender of the message holds the name's lock, so the object is on its disk and stays the same.
     let object = place.volume().open_as(&place.bucket, &place.name, Way::Direct).await?;
     if object.record().commit != commit {

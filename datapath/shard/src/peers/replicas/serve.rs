@@ -11,9 +11,8 @@ use weir_ais::AisOp;
 use weir_conn::{Conn, ConnError, full};
 use weir_disks::{CommitError, RingFile, uring::RingBuf};
 use weir_http::Method;
-use weir_store::{
-    Attrs, Buffer as _, Change, CommitId, CustomChange, Expected, Prepared, Put, Record, StoreError, Terms,
-};
+use weir_replicas::{Arrival, Received, Verdict};
+use weir_store::{Buffer as _, CommitId, Expected, Prepared, Record, StoreError};
 use weir_types::{Access, ChecksumKind, limits};
 
 use crate::Op;
@@ -56,39 +55,28 @@ async fn make(request: &Request<'_>, conn: &mut Conn, body: &mut Body) -> Result
     let Ok(permit) = grant.require(Access::ALL, &bucket) else { return Ok(403) };
     let Some((plan, turn)) = head.header(TURN_HEADER).and_then(turn_of) else { return Ok(400) };
     let place = shard.place_under(shard.view(), &bucket, &object, permit)?;
-    let arrival = shard.shared.walker.moves().replicas.arrivals.note(place.digest(), plan, turn);
+    let arrival = Arrival::new(&shard.shared.walker.state().replicas, place.digest(), plan, turn);
     let record = head.header(RECORD_HEADER).and_then(record_of);
     let over = head.header(OVER_HEADER).and_then(|over| CommitId::parse(over.as_bytes()));
-    let (bucket, name, durability) = (place.bucket.clone(), place.name.clone(), place.durability());
-    let commit = record.as_ref().map(|record| record.commit);
-    let change = match (head.method, record) {
-        (Method::Delete, None) => Change::Delete { bucket, name, terms: Terms::default(), durability },
-        (Method::Put, Some(record)) if over.is_some() => Change::SetCustom {
-            bucket,
-            name,
-            change: CustomChange::ReplaceAll(record.custom, record.content),
-            terms: Terms { if_unchanged: over, ..Terms::default() },
-            durability,
-        },
-        (Method::Put, Some(record)) => {
+    let received = match (head.method, record, over) {
+        (Method::Delete, None, _) => Received::Remove,
+        (Method::Put, Some(record), Some(over)) => Received::SetCustom(record, over),
+        (Method::Put, Some(record), None) => {
             let prepared = receive(request, conn, body, &place, &record).await?;
-            let (terms, attrs) = (Terms::default(), Attrs::moved(&record));
-            let put = Put { bucket, name, prepared, terms, attrs, flight: None, upload: None };
-            Change::Put(Box::new(put))
+            Received::Put(record, prepared)
         }
         _ => return Ok(400),
     };
-    match place.change_for_owner(shard, change, &arrival).await {
-        Ok(_) => Ok(200),
-        Err(CommitError::Store(error)) => match error {
-            StoreError::NotFound { .. } if commit.is_none() => Ok(200),
-            StoreError::NotFound { .. } | StoreError::Precondition { .. } if over.is_some() => Ok(409),
-            // This commit is already here: the owner missed the answer and sent the change again.
-            StoreError::Outdated { present, .. } if Some(present) == commit => Ok(200),
-            error => Err(error.into()),
-        },
-        Err(error) => Err(error.into()),
-    }
+    let (change, judge) = Arrival::prepare(place.named(), received, place.durability());
+    let verdict = match place.change_for_owner(shard, change, &arrival).await {
+        Ok(_) => Verdict::Done,
+        Err(CommitError::Store(error)) => judge(error)?,
+        Err(error) => return Err(error.into()),
+    };
+    Ok(match verdict {
+        Verdict::Done => 200,
+        Verdict::Differs => 409,
+    })
 }
 
 /// Parses [`TURN_HEADER`]: the number of the replica plan, and the number of the change.

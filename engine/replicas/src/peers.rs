@@ -1,0 +1,210 @@
+//! Sends an owner's messages about one name to other targets.
+//!
+//! A target that does not answer holds a change up until the cluster has marked it away. Then the replica plan changes,
+//! and the change begins again with other targets. So the loss of a target fails no request.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use weir_cluster::{ClusterView, NodeId, Protected};
+use weir_store::{CommitId, Prepared, Record, SlicedRange, StoreError};
+use weir_types::limits;
+
+use crate::injected::{Bug, injected};
+use crate::state::plan_of;
+use crate::target::File;
+use crate::{Answer, Message, Named, Order, Target, Undelivered, Verdict};
+
+/// Pause before a message is sent again.
+const AGAIN: Duration = Duration::from_millis(50);
+/// After this long without a lease, a target stops trying to deliver its messages. It is marked away by then.
+const CUT_OFF: Duration = Duration::from_secs(2);
+/// Longest wait for another target, or for a hand-over.
+const PATIENCE: Duration = Duration::from_secs(limits::REPLICA_SECONDS_MAX);
+
+/// The other targets, as the owner of a protected name sees them under one view.
+pub(crate) struct Peers<'p, T> {
+    pub(crate) target: &'p T,
+    pub(crate) named: Named<'p>,
+    pub(crate) view: Arc<ClusterView>,
+    /// The number of the view's replica plan.
+    pub(crate) plan: u64,
+}
+
+impl<'p, T: Target> Peers<'p, T> {
+    /// Returns `None` if the bucket is not protected. Fails if another target owns the name.
+    pub(crate) fn of_owner(
+        target: &'p T,
+        view: Arc<ClusterView>,
+        named: Named<'p>,
+    ) -> Result<Option<Self>, StoreError> {
+        let Some(plan) = view.bmd.protected(named.bucket, named.digest).and(plan_of(&view)) else {
+            return Ok(None);
+        };
+        if !view.is_own_digest(named.bucket, named.digest) {
+            return Err(StoreError::NotOwner);
+        }
+        target.state().refuse_after_loss()?;
+        Ok(Some(Self { target, named, view, plan }))
+    }
+
+    /// The same targets, for messages about another name.
+    pub(crate) fn about<'n>(&'n self, named: Named<'n>) -> Peers<'n, T> {
+        Peers { target: self.target, named, view: self.view.clone(), plan: self.plan }
+    }
+
+    /// The targets of the name.
+    pub(crate) fn name(&self) -> Result<Protected<'_>, StoreError> {
+        let name = self.view.bmd.protected(self.named.bucket, self.named.digest);
+        name.ok_or(StoreError::Bug("a protected bucket is not protected in the same view"))
+    }
+
+    pub(crate) fn is_me(&self, id: &NodeId) -> bool {
+        self.view.me.target.as_ref() == Some(id)
+    }
+
+    /// Waits while a former owner may still answer reads of the name. Returns `true` if it had to wait. In that case
+    /// `self` is out of date.
+    pub(crate) async fn wait_for_hand_over(&self) -> Result<bool, StoreError> {
+        if !self.view.bmd.is_handing_over() || injected(Bug::HandOverSkipped) {
+            return Ok(false);
+        }
+        let give_up = self.target.now() + PATIENCE;
+        while self.target.state().views.load().is_some_and(|view| view.bmd.is_handing_over()) {
+            if self.target.now() >= give_up {
+                return Err(StoreError::Replicas(
+                    "not every node knows the new owners yet: try again".into(),
+                ));
+            }
+            self.target.sleep(AGAIN / 5).await;
+        }
+        Ok(true)
+    }
+
+    /// The record of the object at another target.
+    pub(crate) async fn look<'t>(
+        &self,
+        to: &'t NodeId,
+    ) -> Result<(&'t NodeId, Option<Box<Record>>), StoreError> {
+        match self.ask(to, Order::Look).await? {
+            Answer::Record(found) => Ok((to, found)),
+            _ => Err(failed(to, "its answer does not match the request")),
+        }
+    }
+
+    /// Copies the object of another target to a work file.
+    pub(crate) async fn fetch(&self, from: &NodeId) -> Result<(Prepared<File<T>>, Record), StoreError> {
+        match self.ask(from, Order::Fetch).await? {
+            Answer::Fetched(Some(fetched)) => Ok(*fetched),
+            _ => Err(failed(from, "it lacks the object")),
+        }
+    }
+
+    /// Reads a range from the replica or the slice of another target. The range must fit into memory.
+    pub(crate) async fn read(
+        &self,
+        from: &NodeId,
+        range: SlicedRange,
+    ) -> Result<(Record, Vec<u8>), StoreError> {
+        match self.ask(from, Order::Read(range)).await? {
+            Answer::Bytes(Some(read)) => Ok(*read),
+            _ => Err(failed(from, "it lacks the object")),
+        }
+    }
+
+    /// Sends a message that changes nothing, once.
+    async fn ask(&self, to: &NodeId, order: Order<File<T>>) -> Result<Answer<File<T>>, StoreError> {
+        self.send(to, CommitId::default(), order).await.map_err(|why| undelivered(to, why))
+    }
+
+    /// Tells one target to make a change, and retries while the target does not answer. Returns `false` if the replica
+    /// plan has changed meanwhile.
+    pub(crate) async fn tell(
+        &self,
+        to: &NodeId,
+        turn: CommitId,
+        order: Order<File<T>>,
+    ) -> Result<bool, StoreError> {
+        let mut answer = self.insist(to, turn, &order).await?;
+        if let (Some(Answer::Changed(Verdict::Differs)), Order::SetCustom { over, record }) = (&answer, order)
+        {
+            // The target lacks the version whose metadata changes, so send it the whole replica.
+            answer = self.insist(to, turn, &Order::Own { commit: over, record }).await?;
+        }
+        match answer {
+            Some(Answer::Changed(Verdict::Done)) => Ok(true),
+            Some(_) => Err(failed(to, "its answer does not match the request")),
+            None => Ok(false),
+        }
+    }
+
+    /// Repeats a message until the target answers. Returns `None` if the replica plan has changed meanwhile.
+    pub(crate) async fn insist(
+        &self,
+        to: &NodeId,
+        turn: CommitId,
+        order: &Order<File<T>>,
+    ) -> Result<Option<Answer<File<T>>>, StoreError> {
+        let give_up = self.target.now() + PATIENCE;
+        loop {
+            let why = match self.send(to, turn, order.clone()).await {
+                Ok(answer) => return Ok(Some(answer)),
+                Err(Undelivered::Later(why)) => why,
+                Err(why) => return Err(undelivered(to, why)),
+            };
+            if self.target.state().views.plan() != Some(self.plan) {
+                return Ok(None);
+            }
+            if self.target.now() >= give_up {
+                return Err(failed(to, &why));
+            }
+            self.target.sleep(AGAIN).await;
+        }
+    }
+
+    /// Sends one message. Gives up after [`CUT_OFF`] without a lease: a target that is cut off from the cluster never
+    /// learns that the receiver is away, or that its own names have another owner.
+    pub(crate) async fn send(
+        &self,
+        to: &NodeId,
+        turn: CommitId,
+        order: Order<File<T>>,
+    ) -> Result<Answer<File<T>>, Undelivered> {
+        let Self { target, named, plan, .. } = *self;
+        let (bucket, name) = (named.bucket.clone(), named.name.clone());
+        let message = Message { view: self.view.clone(), to: to.clone(), bucket, name, plan, turn, order };
+        let cut_off = async {
+            let without_lease = || target.state().views.lease()?.stale_for(target.now());
+            while without_lease().is_none_or(|time| time < CUT_OFF) {
+                target.sleep(CUT_OFF / 4).await;
+            }
+        };
+        match select(pin!(target.send(message)), pin!(cut_off)).await {
+            Either::Left((answer, _)) => answer,
+            Either::Right(_) => {
+                Err(Undelivered::Never("this target has lost contact with the cluster".into()))
+            }
+        }
+    }
+}
+
+/// Whether all targets have made a change. Returns `false` if the replica plan has changed, even if a target failed.
+pub(crate) fn all_told(told: Vec<Result<bool, StoreError>>) -> Result<bool, StoreError> {
+    if told.iter().any(|told| matches!(told, Ok(false))) {
+        return Ok(false);
+    }
+    told.into_iter().find(Result::is_err).unwrap_or(Ok(true))
+}
+
+fn undelivered(to: &NodeId, why: Undelivered) -> StoreError {
+    match why {
+        Undelivered::Later(why) | Undelivered::Never(why) => failed(to, &why),
+        Undelivered::Damaged(error) => error,
+    }
+}
+
+fn failed(to: &NodeId, why: &str) -> StoreError {
+    StoreError::Replicas(format!("t[{to}] did not make the change: {why}"))
+}
