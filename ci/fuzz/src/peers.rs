@@ -1,6 +1,6 @@
 //! Messages of other nodes and of transformers: calls, snapshots, rows of listings, and the heads of frames.
 
-use weir_control::{Command, is_peer_message};
+use weir_agreement::{Command, is_peer_message};
 use weir_etl::Frame;
 use weir_store::{Record, Rows};
 use weir_types::{Bucket, BucketName, Provider};

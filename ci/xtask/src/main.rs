@@ -41,7 +41,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
   kill9 [--rounds N]    kill a node with SIGKILL under load, restart it, compare its objects. Default: 50 rounds
   crash [--images N] [--seed S]
                         power loss: check N crash images of the real store on XFS and ext4. Default: 20000. Above 1000
-                        it uses a release build. Runs with seeds 1, 101, 201, ... test different histories
+                        it uses an optimised build. Runs with seeds 1, 101, 201, ... test different histories
   linearize [--operations N]
                         read and change names over many connections on four shards, and check that the operations could
                         have happened one after the other. Default: 1000000 operations
@@ -211,9 +211,9 @@ fn linearize(steps: &mut Steps, operations: u64) {
 
 /// Runs the simulation. Above 1000 seeds it uses a release build. The ordinary tests run 10 seeds.
 fn simulate(steps: &mut Steps, seeds: u64, from: u64) {
-    let speed: &[&str] = if seeds > 1000 { &["--release"] } else { &[] };
-    let test = ["--lib", "--", "sim::tests::nothing", "sim::tests::losing", "--nocapture"];
-    let mut command = cargo(&[&["test", "-p", "weir-control"], speed, &test].concat());
+    let speed: &[&str] = if seeds > 1000 { &["--profile", "simulate"] } else { &[] };
+    let test = ["--lib", "--", "tests::nothing", "tests::losing", "--nocapture"];
+    let mut command = cargo(&[&["test", "-p", "weir-sim"], speed, &test].concat());
     command.env("WEIR_SIMULATE_SEEDS", seeds.to_string()).env("WEIR_SIMULATE_FROM", from.to_string());
     steps.command(&format!("simulation: {seeds} seeds"), command);
 }

@@ -17,9 +17,10 @@ const AT_ONCE: usize = 4;
 const ALONE: [&str; 3] = ["test_slow_disk", "datapath/node: allocations", "test_etl_guide"];
 /// Texts that match the names of the longest tests, longest first. These tests start first, so that the
 /// run does not end with a long test.
-const LONG: [&str; 13] = [
+const LONG: [&str; 14] = [
     "lints",
     "tools/weir: rebalance",
+    "weir_sim",
     "weir_control",
     "tools/weir: answers",
     "test_crossings",

@@ -16,17 +16,18 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 use weir_cluster::{FileState, NodeId, Promotable, hrw};
-use weir_control::{
-    Backend, BackendError, BackendFuture, CacheTraffic, ColdObject, CopyCall, CountCall, DiskCounters,
-    EtlHost, FetchReport, LocalPage, MakeCall, MountpathChange, MountpathFacts, PromoteCall, ReadCall,
-    RemoteOrigin, RemotePage, RemoteQuery, TransformCall, Unread, Upload, union,
-};
 use weir_disks::{CommitError, Disks, HealthBounds, Pass, RingFile, WalkerPort};
+use weir_jobs::union;
 use weir_origin::OriginsHandle;
 use weir_ring::Sender;
 use weir_shard::{ClaimTask, FetchTask, Inbound, PromoteDirs, PromoteError, PromoteTask, ShardMetrics};
 use weir_store::{Change, Counted, Durability, ListQuery, Record, Terms, UploadInfo, Watch};
 use weir_types::{Bucket, ObjectName, OriginKind, Provider};
+use weir_work::{
+    Backend, BackendError, BackendFuture, CacheTraffic, ColdObject, CopyCall, CountCall, DiskCounters,
+    EtlHost, FetchReport, LocalPage, MakeCall, MountpathChange, MountpathFacts, PromoteCall, ReadCall,
+    RemoteOrigin, RemotePage, RemoteQuery, TransformCall, Unread, Upload,
+};
 
 use remote::remote_bucket;
 
@@ -325,7 +326,7 @@ impl Backend for NodeBackend {
         self.disks.load().placed(hrw::object_digest(bucket, name)).unwrap_or(0)
     }
 
-    fn load(&self) -> weir_control::NodeLoad {
+    fn load(&self) -> weir_work::NodeLoad {
         metrics::load(&self.metrics, self.disks.load().disks.len())
     }
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use weir_cluster::{ClusterView, hrw};
-use weir_control::{BackendError, ColdObject};
 use weir_disks::room::Room;
 use weir_disks::{CommitError, Disk, RingDisk, WalkerPort};
 use weir_shard::idle_appends;
 use weir_store::{Change, ListQuery, StoreError, Volume};
 use weir_types::{BlocksId, Bucket, BucketName, ObjectName, Provider, limits};
+use weir_work::{BackendError, ColdObject};
 
 use crate::failures::commit_error;
 

@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use weir_cluster::hrw;
-use weir_control::{BY_COMMAND, BackendError, MountpathAction, MountpathChange};
 use weir_disks::{
     Admission, Away, CommitterConfig, CommitterThread, Disk, DiskId, DiskSet, Disks, Duty, RingFile,
     WalkerPort,
@@ -26,6 +25,7 @@ use weir_disks::{
 use weir_store::{BootId, Change, CommitClock, Mountpath, MountpathOptions};
 use weir_threads::Place;
 use weir_types::{Bucket, BucketName, Provider, limits};
+use weir_work::{BY_COMMAND, BackendError, MountpathAction, MountpathChange};
 
 mod changes;
 mod identity;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use serde_json::{Value, json};
 use weir_ais::EtlMessage;
-use weir_cluster::{EtlFacts, EtlObjectError, EtlWanted};
-use weir_control::EtlHost;
+use weir_cluster::{EtlFacts, EtlObjectError, EtlStage, EtlWanted, Etls};
 use weir_etl::{EtlConfig, Transformers, transform_local};
+use weir_work::EtlHost;
 
 use crate::NodeConfig;
 
@@ -29,8 +29,8 @@ impl Host {
 }
 
 impl EtlHost for Host {
-    fn keep(&self, wanted: Vec<EtlWanted>) {
-        self.0.keep(wanted);
+    fn keep(&self, etls: &Etls) {
+        self.0.keep(wanted(etls));
     }
 
     fn facts(&self) -> Vec<EtlFacts> {
@@ -44,6 +44,21 @@ impl EtlHost for Host {
     fn errors(&self, name: &str, job: &str) -> Vec<EtlObjectError> {
         self.0.get(name).map(|running| running.errors(job)).unwrap_or_default()
     }
+}
+
+/// The transformers that a target should have.
+fn wanted(etls: &Etls) -> Vec<EtlWanted> {
+    let wanted = etls.iter().filter_map(|(name, etl)| match EtlMessage::read(&etl.message) {
+        Ok(message) => {
+            let is_active = etl.stage != EtlStage::Aborted;
+            Some(EtlWanted { spec: message.spec, run: etl.run.to_string(), is_active })
+        }
+        Err(error) => {
+            tracing::error!("the definition of etl {name} cannot be read: {error}");
+            None
+        }
+    });
+    wanted.collect()
 }
 
 /// Prepares the transformers of a node.

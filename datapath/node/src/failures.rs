@@ -1,10 +1,10 @@
 //! Converts errors of disks, shards and origins into errors for the control core.
 
 use futures_channel::oneshot;
-use weir_control::BackendError;
 use weir_disks::CommitError;
 use weir_origin::OriginError;
 use weir_types::{Bucket, Class, Error};
+use weir_work::BackendError;
 
 /// The error if no shard accepted a task.
 pub(crate) fn no_room() -> BackendError {

@@ -8,10 +8,10 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use weir_control::BackendError;
 use weir_disks::{Disk, HealthBounds, check_disk};
 use weir_threads::Place;
 use weir_types::limits::HEALTH_SECONDS_MAX;
+use weir_work::BackendError;
 
 use crate::disk_thread::DiskManagerPort;
 

@@ -6,10 +6,10 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::Path;
 
+use weir_agreement::Identity;
 use weir_auth::{
     Credentials, Gate, NodeKey, Opener, PeerKey, PeerVerifier, Secret, SharedDirectory, Vouching,
 };
-use weir_control::Identity;
 
 use crate::{NodeConfig, NodeError, owner, registry};
 

@@ -51,5 +51,6 @@ pub use plan::describe_plan;
 pub use preflight::check;
 pub use recovery::{keep_backup, restore, salvage};
 pub use signals::{StopSignals, ask_to_stop};
+pub use weir_agreement::{AllowedGaps, SAVED_BYTES_MAX};
 pub use weir_cluster::Roles;
-pub use weir_control::{AllowedGaps, LogLine, SAVED_BYTES_MAX};
+pub use weir_control::LogLine;

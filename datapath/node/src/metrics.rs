@@ -6,10 +6,11 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use weir_control::{CacheTraffic, NodeLoad, metric_label};
+use weir_control::metric_label;
 use weir_disks::{Disk, DiskSet};
 use weir_origin::OriginsHandle;
 use weir_shard::{Op, ShardMetrics, render_metrics};
+use weir_work::{CacheTraffic, NodeLoad};
 
 /// Requests, errors, bytes and times of all shards, under AIS's names and with AIS's meaning. An operation counts on
 /// the node that served it, an absent object is no error, and times are sums in nanoseconds. Two names do not exist in

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use weir_control::{DiskCounters, MountpathFacts};
 use weir_disks::{DiskSet, Duty};
 use weir_etl::Mount;
+use weir_work::{DiskCounters, MountpathFacts};
 
 /// The unit of `/proc/diskstats`. It does not depend on the disk.
 const SECTOR_BYTES: u64 = 512;

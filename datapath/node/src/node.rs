@@ -8,6 +8,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use weir_agreement::MemberConfig;
 use weir_cluster::{NetInfo, NodeId};
 use weir_control::{Control, ControlConfig, ControlHandle, PeersConfig};
 use weir_disks::{Admission, Walkers};
@@ -355,17 +356,16 @@ pub(crate) fn control_config(config: &NodeConfig) -> Result<ControlConfig, NodeE
             Some(PeersConfig { listen, seeds: config.seeds.clone(), key: keys::peer_key(config)?, tls })
         }
     };
-    Ok(ControlConfig {
+    let member = MemberConfig {
         domain: config.domain.clone(),
         roles: config.role,
-        peers,
         gateway: id("gateway_id", &config.gateway_id)?,
         target: id("target_id", &config.target_id)?,
         intra_control: intra(&config.advertise.intra_control, config.intra_control),
         intra_data: intra(&config.advertise.intra_data, config.intra_data),
-        openers: keys::openers(config)?,
-        ..ControlConfig::new(config.dir.join("control"), public.clone())
-    })
+        ..MemberConfig::new(config.dir.join("control"), public.clone())
+    };
+    Ok(ControlConfig { peers, openers: keys::openers(config)?, ..ControlConfig::new(member) })
 }
 
 pub(crate) fn origins(config: &NodeConfig, sizes: limits::Sizes) -> Result<Origins, NodeError> {
@@ -404,9 +404,9 @@ fn joined(what: &str, result: std::thread::Result<()>) {
     }
 }
 
-fn control_error(error: weir_control::ControlError) -> NodeError {
+fn control_error(error: weir_agreement::ControlError) -> NodeError {
     match error {
-        weir_control::ControlError::NotTaken(_) => NodeError::NotTaken(error.to_string()),
+        weir_agreement::ControlError::NotTaken(_) => NodeError::NotTaken(error.to_string()),
         other => NodeError::Control(other.to_string()),
     }
 }

@@ -3,10 +3,12 @@
 use futures_channel::oneshot;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use weir_agreement::ControlError;
 use weir_cluster::ClusterError;
-use weir_control::{BackendError, ControlError, ControlHandle, ControlRequest, ControlResponse};
+use weir_control::{ControlHandle, ControlRequest, ControlResponse};
 use weir_shard::{ControlCall, ControlOp, ControlPort, ControlReply};
 use weir_types::{Bucket, BucketName, Error, Reason, Upstream};
+use weir_work::BackendError;
 
 /// Passes requests of shards to the control core.
 pub(crate) struct Port(pub(crate) ControlHandle);

@@ -9,7 +9,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use weir_control::PROCEDURE;
+use weir_agreement::PROCEDURE;
 use weir_store::{Attach, Identity};
 
 use crate::{NodeError, owner};

@@ -26,3 +26,12 @@ impl EtlOrder {
         }
     }
 }
+
+/// The transformers that a request sends an object through, one after the other.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Pipeline {
+    /// Their names. Never empty.
+    pub stages: Vec<String>,
+    /// The client's arguments. Each stage gets them.
+    pub args: String,
+}

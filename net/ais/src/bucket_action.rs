@@ -146,7 +146,7 @@ fn transform(value: &Value, copy: CopyOrder) -> Result<EtlOrder, AisError> {
     if copy.from == copy.to && keeps_names && !copy.dry_run {
         return Err(AisError::Bad(format!("cannot transform objects of {} onto themselves", copy.to)));
     }
-    let Pipeline { stages, args } = Pipeline::new(stages, fields.text("etl_args")?.to_owned())?;
+    let Pipeline { stages, args } = crate::etl::pipeline(stages, fields.text("etl_args")?.to_owned())?;
     Ok(EtlOrder { copy, stages, args, continue_on_error: fields.flag("coer")?.unwrap_or(false) })
 }
 

@@ -41,7 +41,7 @@ impl ClusterPut {
             return Ok(Self::SetConfig(from_query(pairs)?));
         }
         let msg = ActionMsg::parse(body)?;
-        if let Some(action) = crate::NodeAction::of(&msg)? {
+        if let Some(action) = crate::node_action::node_action(&msg)? {
             return Ok(Self::Node(action));
         }
         Ok(match msg.action.as_str() {

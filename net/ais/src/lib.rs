@@ -60,7 +60,7 @@ pub use cache::{CacheOp, CacheOrder, CacheRuleJson};
 pub use cluster_action::{ClusterPut, DaemonPut};
 pub use download::*;
 pub use error::{AisError, Cname, Unsupported};
-pub use etl::{EtlMessage, EtlOp, EtlProblem, Pipeline};
+pub use etl::{EtlMessage, EtlOp, EtlProblem, read_pipeline};
 pub use head_props::HeadProps;
 pub use headers::{ChunkFacts, EcFacts, HeaderSink, Location, ObjectFacts, PutHeaders};
 pub use inventory::{INVENTORY_HEADER, INVENTORY_NAME_HEADER, InventoryInfo, InventoryMsg};
@@ -70,7 +70,6 @@ pub use list_msg::{LsoFlags, LsoMsg, Shown, member_token};
 pub use message::MessageSize;
 pub use mountpath_action::MountpathMsg;
 pub use multipart::PartRef;
-pub use node_action::{NodeAction, NodeActionKind};
 pub use node_json::{
     Capacity, CapacityMountpath, CapacityWithDisks, DiskStat, FsInfo, LoadAvg, MemCpu, MemStat, Mountpaths,
     NodeStateFlags, NodeStateInfo, NodeStats, NodeStatus, Primary, ProcCpu, ProcMem, ProcStat, SmapState,
@@ -78,7 +77,7 @@ pub use node_json::{
 };
 pub use object_action::{DeleteAction, PostAction, custom_patch};
 pub use op::{
-    AisOp, BucketQuery, BucketScope, GetArgs, HeadArgs, HeadSummary, HealthQuery, ObjectOp, Presence, What,
+    AisOp, BucketQuery, BucketScope, GetArgs, HeadArgs, HeadSummary, HealthQuery, ObjectOp, Presence,
 };
 pub use promote_action::{ObjectsPost, PromoteMsg};
 pub use query::Query;
@@ -95,6 +94,7 @@ pub use sort_info::{SortEnd, SortInfo};
 pub use summary::{BucketSummary, ObjectCount, ObjectSize, ShardSummary, SummaryMsg, TotalSize};
 pub use times::rfc3339;
 pub use users::{KeyJson, KeyOrder, NewKeyJson, Right, UserJson, UsersOp, UsersOrder, rights, rules};
+pub use weir_cluster::{NodeAction, NodeActionKind, Pipeline, What};
 
 /// The AIS version whose API this crate implements. The `ais` command line compares this version with its
 /// own.

@@ -1,6 +1,6 @@
 //! The typed operations of the AIS API, as the router returns them.
 
-use serde::{Deserialize, Serialize};
+use weir_cluster::What;
 use weir_types::{Bucket, BucketName, Namespace, ObjectName, Provider};
 
 use crate::error::Unsupported;
@@ -358,42 +358,4 @@ pub enum HealthQuery {
         /// Whether only the leader may answer.
         primary: bool,
     },
-}
-
-/// AIS's `what=`. Nodes send it to each other: add variants and fields only at the end.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "each is AIS's query of that name")]
-pub enum What {
-    Smap,
-    Bmd,
-    Config,
-    ClusterConfig,
-    Snode,
-    SysInfo,
-    NodeStats,
-    NodeStatus,
-    Metrics,
-    Mountpaths,
-    Disk,
-    Remote,
-    Backends,
-    TargetIps,
-    SoftwareVersion,
-    TlsCertificate,
-    Log {
-        severity: char,
-        offset: u64,
-        all: bool,
-    },
-    JobStatus,
-    JobStatusAll,
-    JobSnaps,
-    JobsRunning,
-    /// Not a query: the request changes the node, and its body is the action message. Nodes forward it to each other as
-    /// they forward queries.
-    Change,
-    /// A query about the transformers of a target, with its details in the body. Only nodes send it.
-    Etl,
-    /// A query about the cache of a process, with its details in the body. Only nodes send it.
-    Cache,
 }

@@ -9,9 +9,10 @@ use weir_types::{BucketName, ObjectName, Provider};
 
 use crate::archive::{Members, Pick, member_path};
 use crate::error::Unsupported;
-use crate::op::{AisOp, BucketQuery, GetArgs, HeadArgs, HeadSummary, HealthQuery, ObjectOp, What};
+use crate::op::{AisOp, BucketQuery, GetArgs, HeadArgs, HeadSummary, HealthQuery, ObjectOp};
+use crate::read_pipeline;
 use crate::{
-    AisError, AppendHandle, HeadProps, Pipeline, Query, UsersOp, budgets, cache, download, etl, sort, users,
+    AisError, AppendHandle, HeadProps, Query, UsersOp, What, budgets, cache, download, etl, sort, users,
 };
 
 /// Whether a path belongs to the AIS API; every other path is S3's.
@@ -135,7 +136,7 @@ type Served<T> = Result<Result<T, Unsupported>, AisError>;
 
 fn get(query: &Query<'_>, object: &ObjectName) -> Result<ObjectOp, AisError> {
     let args = GetArgs { latest: query.flag("latest-ver"), silent: query.flag("sln") };
-    Ok(match (Members::read(query, object)?, Pipeline::read(query)?) {
+    Ok(match (Members::read(query, object)?, read_pipeline(query)?) {
         (None, None) => ObjectOp::Get(args),
         (Some(members), None) => ObjectOp::GetMembers(members),
         (None, Some(pipeline)) => ObjectOp::GetTransformed(pipeline, args),
@@ -160,7 +161,7 @@ fn put(query: &Query<'_>, bucket: &weir_types::Bucket, object: &ObjectName) -> S
     if let Some(kind) = query.text("append_type") {
         return append(&kind, query, bucket, object).map(Ok);
     }
-    let pipeline = Pipeline::read(query)?;
+    let pipeline = read_pipeline(query)?;
     if let Some((to, name)) = query.object_to()? {
         if query.flag("synchronize") {
             return Ok(Err(Unsupported::new("synchronize", format!("{bucket}/{object}"))));

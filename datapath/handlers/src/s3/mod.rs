@@ -354,7 +354,7 @@ impl<'h> S3<'_, 'h> {
         if !query.contains("etl_") {
             return Ok(None);
         }
-        let read = weir_ais::Query::parse(query).and_then(|query| Pipeline::read(&query));
+        let read = weir_ais::Query::parse(query).and_then(|query| weir_ais::read_pipeline(&query));
         read.map_err(|error| S3Error::new(S3Code::InvalidArgument, error.to_string()).into())
     }
 

@@ -2,8 +2,8 @@
 //! if there is no such object.
 
 use futures_channel::oneshot;
-use weir_control::{BackendError, CopyCall, TransformCall};
 use weir_shard::{CopyTask, Inbound, TransformTask, Transforming};
+use weir_work::{BackendError, CopyCall, TransformCall};
 
 use super::NodeBackend;
 use crate::failures::outcome;

@@ -1,9 +1,10 @@
 //! Counts the objects on the node's disks.
 
 use weir_cluster::hrw;
-use weir_control::{BackendError, CountCall, count_by_pages};
 use weir_disks::count_all;
+use weir_jobs::count_by_pages;
 use weir_store::{CountQuery, Counted};
+use weir_work::{BackendError, CountCall};
 
 use super::NodeBackend;
 use crate::failures::commit_error;

@@ -1,8 +1,8 @@
 //! Has a shard download objects for a job.
 
 use futures_channel::oneshot;
-use weir_control::{BackendError, FetchReport};
 use weir_types::{Bucket, Fetched, ObjectName};
+use weir_work::{BackendError, FetchReport};
 
 use super::{FetchTask, Inbound, NodeBackend};
 use crate::failures::{no_room, of_shard};

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use weir_control::{BackendError, LocalPage, Merge, Place};
 use weir_disks::{Disk, DiskSet};
+use weir_jobs::Merge;
 use weir_store::{ListQuery, Page};
 use weir_types::Bucket;
+use weir_work::{BackendError, LocalPage, Place};
 
 use super::NodeBackend;
 use crate::failures::commit_error;

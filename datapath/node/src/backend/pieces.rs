@@ -1,9 +1,9 @@
 //! Passes work to the shards for jobs that build new objects from pieces of existing objects.
 
 use futures_channel::oneshot;
-use weir_control::{BackendError, MakeCall, Missing, ReadCall, ReadWhat, Unread};
 use weir_handlers::{MakeTask, OnMissing, ReadPart, ReadTask};
 use weir_shard::Inbound;
+use weir_work::{BackendError, MakeCall, Missing, ReadCall, ReadWhat, Unread};
 
 use super::NodeBackend;
 use crate::failures::{no_room, outcome};

@@ -2,12 +2,12 @@
 //! (`weir_shard`, `object/through`). The cached copies are deleted first, so no outdated copy is left if the node dies.
 
 use futures_util::{StreamExt, stream};
-use weir_control::{BackendError, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
 use weir_disks::CommitError;
 use weir_origin::{GuardedWrite, ListEntry, ListPage, OriginError, OriginObject, RemoteBucket};
 use weir_store::{Change, Durability, Terms};
 use weir_types::limits::ORIGIN_DELETES_MAX;
 use weir_types::{Bucket, ObjectName, OriginKind, Provider};
+use weir_work::{BackendError, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
 
 use super::NodeBackend;
 use crate::failures::{commit_error, origin_error};

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use weir_control::{BY_COMMAND, BackendError};
 use weir_disks::{Disk, Duty, WalkerPort};
 use weir_types::limits;
+use weir_work::{BY_COMMAND, BackendError};
 
 use super::loss::Loss;
 use super::{DiskManager, duty, failed, refusal};

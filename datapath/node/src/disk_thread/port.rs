@@ -5,7 +5,7 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 use std::thread::JoinHandle;
 
 use futures_channel::oneshot;
-use weir_control::{BackendError, MountpathChange};
+use weir_work::{BackendError, MountpathChange};
 
 /// Maximum number of waiting requests.
 pub(super) const ASKS_MAX: usize = 64;

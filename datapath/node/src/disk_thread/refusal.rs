@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use weir_control::PROCEDURE;
+use weir_agreement::PROCEDURE;
 use weir_disks::StartError;
 use weir_store::{IdentityError, StoreError};
 

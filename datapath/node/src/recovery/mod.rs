@@ -9,8 +9,9 @@ use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use weir_agreement::{AllowedGaps, DiskFacts, RecoveryError, Restored, SAVED_BYTES_MAX, Saved};
 use weir_cluster::{ClusterUuid, NodeId};
-use weir_control::{AllowedGaps, ControlConfig, DiskFacts, RecoveryError, Restored, SAVED_BYTES_MAX, Saved};
+use weir_control::ControlConfig;
 use weir_disks::{Admission, Walkers};
 use weir_ring::sys;
 use weir_store::{BootId, Identity};
@@ -44,7 +45,7 @@ pub fn restore(config: &NodeConfig, files: &[PathBuf], allowed: &AllowedGaps) ->
     let named = |path: &PathBuf| Ok((path.display().to_string(), read(path)?));
     let files = files.iter().map(named).collect::<Result<_, NodeError>>()?;
     let (_locks, control) = stopped(config)?;
-    Ok(weir_control::restore(&control, salvaged(config, &control)?, files, allowed)?)
+    Ok(control.restore(salvaged(config, &control)?, files, allowed)?)
 }
 
 /// Takes the locks of a node, so that it cannot run meanwhile.
@@ -72,7 +73,7 @@ fn stopped(config: &NodeConfig) -> Result<(ProcessLocks, ControlConfig), NodeErr
 }
 
 fn salvaged(config: &NodeConfig, control: &ControlConfig) -> Result<Saved, NodeError> {
-    let mut saved = weir_control::salvage(control, disk_facts(config)?.as_ref())?;
+    let mut saved = weir_agreement::salvage(&control.member, disk_facts(config)?.as_ref())?;
     if let Some((cluster, target)) = saved.target() {
         let disks = write_back(config, cluster, target)?;
         saved.buckets = survey::buckets(&disks, &saved.known_buckets()?)?;

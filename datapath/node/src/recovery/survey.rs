@@ -7,8 +7,8 @@ use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use weir_agreement::FoundBucket;
 use weir_cluster::hrw;
-use weir_control::FoundBucket;
 use weir_ring::sys;
 use weir_store::Record;
 use weir_types::{Bucket, BucketName, Namespace, Provider, SlicesId};

@@ -5,7 +5,7 @@ mod message;
 mod pod;
 mod problem;
 
-use serde::{Deserialize, Serialize};
+use weir_cluster::Pipeline;
 use weir_http::{Method, percent_decode};
 use weir_types::limits::{ETL_ARGS_BYTES_MAX, ETL_STAGES_MAX};
 
@@ -74,45 +74,35 @@ pub(crate) fn route(method: Method, rest: &str, query: &Query<'_>) -> Result<Ais
     }))
 }
 
-/// The transformers that a request sends an object through, one after the other.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Pipeline {
-    /// Their names. Never empty.
-    pub stages: Vec<String>,
-    /// The client's arguments. Each stage gets them.
-    pub args: String,
+/// Reads `etl_name`, `etl_pipeline` and `etl_args`. `None` if the request names no transformer.
+pub fn read_pipeline(query: &Query<'_>) -> Result<Option<Pipeline>, AisError> {
+    let Some(first) = query.text("etl_name") else {
+        return match query.text("etl_pipeline") {
+            None => Ok(None),
+            Some(_) => Err(AisError::Bad("etl_pipeline without etl_name: expected the first stage".into())),
+        };
+    };
+    let more = query.get("etl_pipeline").unwrap_or_default();
+    let more = more.split(',').map(str::trim).filter(|name| !name.is_empty());
+    let args = query.get("etl_args").unwrap_or_default().into_owned();
+    pipeline(std::iter::once(first.as_ref()).chain(more), args).map(Some)
 }
 
-impl Pipeline {
-    /// Reads `etl_name`, `etl_pipeline` and `etl_args`. `None` if the request names no transformer.
-    pub fn read(query: &Query<'_>) -> Result<Option<Self>, AisError> {
-        let Some(first) = query.text("etl_name") else {
-            return match query.text("etl_pipeline") {
-                None => Ok(None),
-                Some(_) => {
-                    Err(AisError::Bad("etl_pipeline without etl_name: expected the first stage".into()))
-                }
-            };
-        };
-        let more = query.get("etl_pipeline").unwrap_or_default();
-        let more = more.split(',').map(str::trim).filter(|name| !name.is_empty());
-        let args = query.get("etl_args").unwrap_or_default().into_owned();
-        Self::new(std::iter::once(first.as_ref()).chain(more), args).map(Some)
+/// A pipeline of these transformers.
+pub(crate) fn pipeline<'n>(
+    stages: impl Iterator<Item = &'n str>,
+    args: String,
+) -> Result<Pipeline, AisError> {
+    let stages: Vec<String> = stages.map(str::to_owned).collect();
+    if stages.len() > ETL_STAGES_MAX || args.len() > ETL_ARGS_BYTES_MAX {
+        return Err(AisError::Bad(format!(
+            "a pipeline of {} stages with {} bytes of arguments: expected at most {ETL_STAGES_MAX} and \
+             {ETL_ARGS_BYTES_MAX}",
+            stages.len(),
+            args.len()
+        )));
     }
-
-    /// A pipeline of these transformers.
-    pub(crate) fn new<'n>(stages: impl Iterator<Item = &'n str>, args: String) -> Result<Self, AisError> {
-        let stages: Vec<String> = stages.map(str::to_owned).collect();
-        if stages.len() > ETL_STAGES_MAX || args.len() > ETL_ARGS_BYTES_MAX {
-            return Err(AisError::Bad(format!(
-                "a pipeline of {} stages with {} bytes of arguments: expected at most {ETL_STAGES_MAX} and \
-                 {ETL_ARGS_BYTES_MAX}",
-                stages.len(),
-                args.len()
-            )));
-        }
-        Ok(Self { stages, args })
-    }
+    Ok(Pipeline { stages, args })
 }
 
 #[cfg(test)]
@@ -144,7 +134,7 @@ mod tests {
 
     #[test]
     fn pipelines() {
-        let read = |text: &str| Pipeline::read(&Query::parse(text).unwrap());
+        let read = |text: &str| read_pipeline(&Query::parse(text).unwrap());
         let stages = |text: &str| read(text).unwrap().map(|pipeline| pipeline.stages.join(" "));
         assert_eq!(stages("etl_name="), None);
         assert_eq!(stages("etl_name=a&etl_pipeline="), Some("a".into()));

@@ -1,0 +1,65 @@
+//! Deterministic simulation of a cluster.
+//!
+//! Several processes run in one thread, with the real code of `weir-agreement` and `weir-jobs`,
+//! including openraft and redb. They use a model of the datapath that stores objects.
+//!
+//! One seed decides everything: message delays and losses, network partitions, pauses and deaths of
+//! processes, power losses, and the order of tasks. Nothing else has an influence, so the same seed gives the
+//! same trace. Calls to other processes, to the state file and to the clock reach the simulation through
+//! `Network`, `Db`, `Simulation` and `Backend`. Sockets and the authentication of peers are not simulated.
+//!
+//! | file | its part |
+//! |---|---|
+//! | `world` | time, tasks, random numbers |
+//! | `net` | messages between processes |
+//! | `disk` | a process's state file |
+//! | `shard` | serves objects: a model of the datapath |
+//! | `store` | a target's objects |
+//! | `backend` | the target's interface for jobs |
+//! | `cluster` | the processes and their faults |
+//! | `clients` | requests of clients and operators |
+//! | `history` | changes of objects, and the answers that clients got |
+//! | `replicas` | serves the objects of protected buckets |
+//! | `repair` | brings their replicas in sync |
+//! | `slices` | places, joins and removes their slices |
+//! | `ledger` | changes of protected objects, and the answers that clients got |
+//! | `losses` | a protected bucket whose targets are killed, emptied and brought back |
+//! | `scenarios` | scenarios with a fixed order of events |
+//! | `schemes` | such scenarios for buckets with slices |
+//! | `checks` | invariants after every step |
+//! | `tests` | random seeds, injected bugs, reproducibility |
+
+#![cfg(test)]
+
+mod backend;
+mod checks;
+mod clients;
+mod cluster;
+mod disk;
+mod history;
+mod ledger;
+mod losses;
+mod net;
+mod repair;
+mod replicas;
+mod scenarios;
+mod schemes;
+mod shard;
+mod slices;
+mod store;
+mod tests;
+mod world;
+
+use std::sync::LazyLock;
+
+use checks::Wrong;
+use world::World;
+
+/// Prints an event with its time and its process, if `WEIR_SIMULATE_TRACE` is set. This is for the study of one seed.
+#[expect(clippy::print_stdout, reason = "the trace is for a person")]
+fn trace(event: std::fmt::Arguments<'_>) {
+    static IS_ON: LazyLock<bool> = LazyLock::new(|| std::env::var_os("WEIR_SIMULATE_TRACE").is_some());
+    if *IS_ON && let Some(world) = World::here() {
+        println!("{:9.4} {:>2} {event}", world.elapsed().as_secs_f64(), world.place() as isize);
+    }
+}

@@ -1,0 +1,245 @@
+//! The network between simulated processes. It loses, delays and reorders requests and answers.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use futures_util::future::BoxFuture;
+use weir_agreement::{NOT_KNOWN, Network, PeerAnswer, PeerCall, PeerError, Published, Transport};
+use weir_cluster::ClusterUuid;
+use weir_jobs::PeerService;
+
+use crate::shard::Shard;
+use crate::world::{NOBODY, Place, World};
+
+/// The state of the network, and the processes that listen.
+#[derive(Default)]
+pub(super) struct Net {
+    /// The listening processes by their endpoints.
+    listening: RefCell<BTreeMap<String, Listener>>,
+    /// Pairs of processes whose messages are lost in this direction.
+    cut: RefCell<BTreeSet<(Place, Place)>>,
+    /// How many of 1000 messages are lost.
+    loss: RefCell<u64>,
+    /// How many of 1000 messages are delayed by up to [`LATE_MAX`].
+    late: RefCell<u64>,
+    /// Additional delay of every message.
+    slow: RefCell<Duration>,
+    /// Number of messages sent so far.
+    sent: RefCell<u64>,
+}
+
+/// The process that listens at an endpoint.
+#[derive(Clone)]
+pub(super) struct Listener {
+    pub(super) place: Place,
+    pub(super) hub: PeerService,
+    pub(super) shard: Arc<Shard>,
+}
+
+/// Why a request got no answer.
+pub(super) enum Lost {
+    /// No process listens at the endpoint: the remote kernel refuses the connection.
+    Nobody,
+    /// The connection broke.
+    CutOff,
+}
+
+/// The longest delay of a normal message.
+const USUAL_MAX: Duration = Duration::from_millis(3);
+/// The longest delay of a late message.
+const LATE_MAX: Duration = Duration::from_millis(2500);
+
+/// How long a connection without an answer lasts before it breaks.
+const BREAKS_AFTER: Duration = Duration::from_secs(10);
+
+impl Net {
+    pub(super) fn listen(&self, endpoint: &str, listener: Listener) {
+        self.listening.borrow_mut().insert(endpoint.to_owned(), listener);
+    }
+
+    pub(super) fn gone(&self, place: Place) {
+        let all = self.listening.take();
+        let (gone, stay): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, at)| at.place == place);
+        *self.listening.borrow_mut() = stay.into_iter().collect();
+        drop(gone);
+    }
+
+    pub(super) fn clear(&self) {
+        let all = self.listening.take();
+        drop(all);
+    }
+
+    pub(super) fn weather(&self, loss: u64, late: u64) {
+        (*self.loss.borrow_mut(), *self.late.borrow_mut()) = (loss, late);
+    }
+
+    /// Adds a delay to every message.
+    pub(super) fn slow(&self, time: Duration) {
+        *self.slow.borrow_mut() = time;
+    }
+
+    /// Loses all messages from one process to another.
+    pub(super) fn cut(&self, from: Place, to: Place) {
+        self.cut.borrow_mut().insert((from, to));
+    }
+
+    pub(super) fn heal(&self) {
+        self.cut.borrow_mut().clear();
+    }
+
+    pub(super) fn sent(&self) -> u64 {
+        *self.sent.borrow()
+    }
+
+    /// The run of the process that listens at an endpoint.
+    pub(super) fn run_at(&self, endpoint: &str) -> Option<u64> {
+        self.listener(endpoint).map(|there| there.shard.life)
+    }
+
+    fn listener(&self, endpoint: &str) -> Option<Listener> {
+        self.listening.borrow().get(endpoint).cloned()
+    }
+}
+
+impl World {
+    /// The delay of a message; `None` if it is lost.
+    fn fate(&self, from: Place, to: Place) -> Option<Duration> {
+        *self.net.sent.borrow_mut() += 1;
+        let late = self.chance(*self.net.late.borrow());
+        let max = if late { LATE_MAX } else { USUAL_MAX };
+        let takes = Duration::from_nanos(50_000 + self.below(u64::try_from(max.as_nanos()).unwrap_or(1)));
+        let lost = self.chance(*self.net.loss.borrow()) || self.net.cut.borrow().contains(&(from, to));
+        self.note(if lost { 1 } else { 2 } ^ (from as u64) << 8 ^ (to as u64) << 16);
+        (!lost).then_some(takes + *self.net.slow.borrow())
+    }
+}
+
+/// The network as one process sees it.
+#[derive(Clone)]
+pub(super) struct Link {
+    pub(super) seeds: Vec<String>,
+}
+
+impl Network for Link {
+    fn listens_at(&self) -> String {
+        String::new()
+    }
+
+    fn seeds(&self) -> &[String] {
+        &self.seeds
+    }
+
+    fn transport(&self, _: Option<(&ClusterUuid, &Published)>) -> Box<dyn Transport> {
+        Box::new(self.clone())
+    }
+}
+
+impl Transport for Link {
+    fn exchange<'a>(
+        &'a self,
+        at: &'a str,
+        to: &'a str,
+        call: &'a PeerCall,
+    ) -> BoxFuture<'a, Result<PeerAnswer, PeerError>> {
+        Box::pin(async move {
+            let (name, to) = (call.name(), to.to_owned());
+            let body = postcard::to_stdvec(call).expect("a call can be written");
+            let answered = carry(at, move |there: Listener| async move {
+                // The call is meant for the node that had this address before.
+                if to != NOT_KNOWN && !there.hub.raft.published().me().has(&to) {
+                    return None;
+                }
+                let call: PeerCall = postcard::from_bytes(&body).expect("a call is read as it was written");
+                let answer = there.hub.answer(call).await;
+                Some(postcard::to_stdvec(&answer).expect("an answer can be written"))
+            });
+            match answered.expect("a simulation runs on this thread").await {
+                Ok(Some(body)) => postcard::from_bytes(&body).map_err(|e| PeerError::Failed(e.to_string())),
+                Ok(None) => Err(PeerError::Refused(format!("{name}: another node is at {at}"))),
+                Err(Lost::Nobody) => Err(PeerError::Unreachable(format!("nobody listens at {at}"))),
+                Err(Lost::CutOff) => Err(PeerError::Failed(format!("{name}: it was cut off"))),
+            }
+        })
+    }
+}
+
+/// Sends a request to the process that listens at an endpoint, and returns its answer. Returns `None` if
+/// there is no simulation. A message in transit arrives even if its sender dies.
+pub(super) fn carry<A, F, Q>(
+    endpoint: &str,
+    question: Q,
+) -> Option<impl Future<Output = Result<A, Lost>> + Send + use<A, F, Q>>
+where
+    A: Send + 'static,
+    F: Future<Output = A> + Send + 'static,
+    Q: FnOnce(Listener) -> F + Send + 'static,
+{
+    let world = World::here()?;
+    let (reply, answer) = oneshot::channel();
+    let (from, endpoint) = (world.place(), endpoint.to_owned());
+    let to = world.net.listener(&endpoint).map_or(NOBODY, |there| there.place);
+    let asker = Asker(Some(reply));
+    if let Some(takes) = world.fate(from, to) {
+        world.spawn_at(NOBODY, async move {
+            sleep(takes).await;
+            arrive(from, &endpoint, question, asker);
+        });
+    }
+    Some(async move { answer.await.unwrap_or(Err(Lost::CutOff)) })
+}
+
+/// The side that waits for an answer. If none comes, because a message is lost or the other process dies, the
+/// connection breaks after [`BREAKS_AFTER`].
+struct Asker<A: Send + 'static>(Option<oneshot::Sender<Result<A, Lost>>>);
+
+impl<A: Send + 'static> Asker<A> {
+    fn tell(mut self, answer: Result<A, Lost>) {
+        if let Some(reply) = self.0.take() {
+            // The requester may have stopped waiting.
+            let _ = reply.send(answer);
+        }
+    }
+}
+
+impl<A: Send + 'static> Drop for Asker<A> {
+    fn drop(&mut self) {
+        if let (Some(reply), Some(world)) = (self.0.take(), World::here()) {
+            world.spawn_at(NOBODY, async move {
+                sleep(BREAKS_AFTER).await;
+                let _ = reply.send(Err(Lost::CutOff));
+            });
+        }
+    }
+}
+
+async fn sleep(time: Duration) {
+    let sleep = World::here().map(|world| world.sleep(time));
+    if let Some(sleep) = sleep {
+        sleep.await;
+    }
+}
+
+fn arrive<A, F, Q>(from: Place, endpoint: &str, question: Q, asker: Asker<A>)
+where
+    A: Send + 'static,
+    F: Future<Output = A> + Send + 'static,
+    Q: FnOnce(Listener) -> F + Send + 'static,
+{
+    let Some(world) = World::here() else { return };
+    let Some(there) = world.net.listener(endpoint) else { return asker.tell(Err(Lost::Nobody)) };
+    let to = there.place;
+    // A task of its own: it continues even if the requester stops waiting.
+    world.spawn_at(to, async move {
+        let answer = question(there).await;
+        let takes = World::here().and_then(|world| world.fate(to, from));
+        let (Some(takes), Some(world)) = (takes, World::here()) else { return };
+        world.spawn_at(NOBODY, async move {
+            sleep(takes).await;
+            asker.tell(Ok(answer));
+        });
+    });
+}

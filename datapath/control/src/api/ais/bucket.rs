@@ -1,0 +1,203 @@
+//! Operations on buckets for AIS clients: list, head, create, change properties, destroy, evict.
+
+use weir_agreement::Command;
+use weir_ais::headers::names;
+use weir_ais::{
+    AisError, BckJson, BucketDelete, BucketPatch, BucketQuery, Presence, Unsupported, bprops_json,
+};
+use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, ClusterError, JobOrder};
+use weir_types::{Access, Bucket, Provider};
+use weir_work::{BackendError, RemoteOrigin};
+
+use super::node::on_worker;
+use super::{
+    Answer, backing, error, header_json, inventory, jobs, json, mirror, on_bucket, on_cluster, on_mask,
+};
+use crate::ControlResponse;
+use crate::api::Asked;
+use crate::core::ControlCore;
+
+/// Lists the buckets that match the query, and `name` unless it is empty. Fails if the query asks for a
+/// provider without an origin and without buckets here. An empty list would suggest that the account at the
+/// origin is empty.
+pub(super) async fn list(core: &ControlCore, query: &BucketQuery, name: String, asked: &Asked<'_>) -> Answer {
+    let _permit = asked.grant.require_listing().map_err(error::denied)?;
+    let view = core.view().map_err(error::of)?;
+    let mut unknown = Vec::new();
+    if !query.presence.in_cluster_only() && query.scope.provider != Some(Provider::Ais) {
+        let is_served = |provider: &Provider| {
+            core.backend.remote_providers().contains(provider)
+                || view.bmd.iter().any(|(bucket, _)| bucket.provider == *provider)
+        };
+        if let Some(provider) = query.scope.provider.filter(|provider| !is_served(provider)) {
+            return Err(error::of(BackendError::NotConfigured(provider.into())));
+        }
+        unknown = core.unknown_remote_buckets(query.scope.provider).await;
+    }
+    if !query.presence.in_cluster_only() {
+        unknown.extend(super::attached::unknown_buckets(core, &view, &query.scope).await?);
+    }
+    let (query, grant) = (query.clone(), asked.grant.clone());
+    on_worker(move || {
+        let known = view.bmd.iter().map(|(b, _)| b).filter(|_| query.presence != Presence::ExistsOutside);
+        let is_named = |b: &Bucket| name.is_empty() || b.name.as_str() == name;
+        let admits =
+            |b: &&Bucket| query.scope.admits(b) && is_named(b) && grant.may_see(b) && b.slices_of().is_none();
+        json(&known.chain(&unknown).filter(admits).map(BckJson::from).collect::<Vec<_>>())
+    })
+    .await
+}
+
+/// Returns a bucket's properties.
+pub(super) async fn head(
+    core: &ControlCore,
+    bucket: &Bucket,
+    dont_add: bool,
+    presence: Presence,
+    asked: &Asked<'_>,
+) -> Answer {
+    on_bucket(asked, Access::HEAD_BUCKET, bucket)?;
+    let info = seen(core, bucket, dont_add, presence.in_cluster_only()).await?;
+    on_mask(asked, Access::HEAD_BUCKET, bucket, &info, "HEAD-BUCKET")?;
+    Ok(with_props(ControlResponse::new(200), bucket, &info))
+}
+
+/// Adds the bucket's properties to a response, in a header.
+pub(super) fn with_props(response: ControlResponse, bucket: &Bucket, info: &BucketInfo) -> ControlResponse {
+    response.with(names::BUCKET_PROPS, header_json(&bprops_json(bucket, info)))
+}
+
+/// Returns the bucket's metadata. A remote bucket that only its origin knows is added to the cluster. With
+/// `dont_add` it is not added, and the result shows the properties that it would get. With `cluster_only`
+/// such a bucket counts as missing.
+pub(super) async fn seen(
+    core: &ControlCore,
+    bucket: &Bucket,
+    dont_add: bool,
+    cluster_only: bool,
+) -> Result<BucketInfo, AisError> {
+    let view = core.view().map_err(error::of)?;
+    if let Some(info) = view.bmd.get(bucket) {
+        return Ok(info.clone());
+    }
+    if !bucket.is_remote() || cluster_only {
+        return Err(ClusterError::BucketNotFound(bucket.clone()).into());
+    }
+    if !dont_add {
+        return core.bucket(bucket, false).await.map_err(error::of);
+    }
+    core.look_at_origin(bucket).await.map_err(error::of)?;
+    Ok(BucketInfo { bid: 0, created_ns: 0, props: BucketProps::inherit(&view.config, bucket) })
+}
+
+/// Creates a bucket.
+pub(super) async fn create(
+    core: &ControlCore,
+    bucket: Bucket,
+    props: BucketPropsPatch,
+    dont_head: bool,
+    asked: &Asked<'_>,
+) -> Answer {
+    on_cluster(asked, Access::CREATE_BUCKET)?;
+    mirror::settable(core, &bucket, &props).await?;
+    if !bucket.is_remote() {
+        return create_own(core, bucket, props).await;
+    }
+    if core.view().map_err(error::of)?.bmd.get(&bucket).is_some() {
+        return Err(ClusterError::BucketExists(bucket).into());
+    }
+    if !dont_head {
+        let props = BucketProps::default().patched(&props, &bucket, usize::MAX)?;
+        let origin = RemoteOrigin::with(&*core.view().map_err(error::of)?, &bucket, &props);
+        match core.backend.remote_head(&bucket, &origin).await {
+            Err(BackendError::NoBucket(_)) => {
+                return Err(Unsupported::new("create", format!("{bucket} at its origin")).into());
+            }
+            found => found.map_err(error::of)?,
+        }
+    }
+    core.add_remote(&bucket).await.map_err(error::of)?;
+    if !props.is_empty() {
+        let set = Command::SetBucketProps { bucket, props };
+        core.raft.propose(set).await.map_err(error::of)?;
+    }
+    Ok(ControlResponse::new(200))
+}
+
+/// Creates an `ais://` bucket. It may stand for a remote one from the beginning.
+async fn create_own(core: &ControlCore, bucket: Bucket, props: BucketPropsPatch) -> Answer {
+    let (backend, others): (Vec<_>, Vec<_>) = props
+        .iter()
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .partition(|(name, _)| name.to_ascii_lowercase().starts_with("backend_bck"));
+    let others = BucketPropsPatch::new(others, props.force())?;
+    let info = core.create_bucket(bucket.clone(), others).await.map_err(error::of)?;
+    if let Err(refused) = backing::set(core, &bucket, &BucketPropsPatch::new(backend, false)?).await {
+        core.destroy_bucket(bucket, Some(info.bid)).await.map_err(error::of)?;
+        return Err(refused);
+    }
+    Ok(ControlResponse::new(200))
+}
+
+/// PATCH: changes or resets properties.
+pub(super) async fn patch(core: &ControlCore, bucket: Bucket, asked: &Asked<'_>) -> Answer {
+    on_bucket(asked, Access::PATCH, &bucket)?;
+    core.bucket(&bucket, false).await.map_err(error::of)?;
+    let command = match BucketPatch::read(&asked.body)? {
+        BucketPatch::Set(props) => {
+            if props.iter().any(|(name, _)| name.eq_ignore_ascii_case("access")) {
+                on_bucket(asked, Access::SET_BUCKET_ACL, &bucket)?;
+            }
+            mirror::settable(core, &bucket, &props).await?;
+            if backing::set(core, &bucket, &props).await? {
+                return Ok(ControlResponse::new(200));
+            }
+            Command::SetBucketProps { bucket: bucket.clone(), props }
+        }
+        BucketPatch::Reset => {
+            on_bucket(asked, Access::SET_BUCKET_ACL, &bucket)?;
+            Command::ResetBucketProps { bucket: bucket.clone() }
+        }
+    };
+    mirror::follow(core, &bucket, command, asked).await
+}
+
+/// DELETE: destroys or evicts a bucket, some of its objects, or its inventory.
+pub(super) async fn delete(core: &ControlCore, bucket: Bucket, keep_md: bool, asked: &Asked<'_>) -> Answer {
+    let behind = backing::behind(core, bucket.clone())?;
+    let action = BucketDelete::read(&asked.body, &behind);
+    // A destroy removes the `ais://` bucket itself, not the remote bucket that it may stand for.
+    let bucket = if matches!(action, Ok(BucketDelete::Destroy)) { bucket } else { behind };
+    if let Ok(BucketDelete::Inventory { name }) = &action {
+        return inventory::destroy(core, &bucket, name, asked).await;
+    }
+    if let Ok(BucketDelete::Objects(selection) | BucketDelete::AtOrigin(selection)) = &action {
+        on_bucket(asked, Access::DELETE_OBJECT, &bucket)?;
+        let info = core.view().map_err(error::of)?.bmd.expect(&bucket)?.clone();
+        on_mask(asked, Access::DELETE_OBJECT, &bucket, &info, "DELETE-OBJECT")?;
+        let (bid, selection) = (info.bid, selection.clone());
+        jobs::bounded(&selection)?;
+        let order = match &action {
+            Ok(BucketDelete::AtOrigin(_)) => JobOrder::DeleteAtOrigin { bucket, bid, selection },
+            _ => JobOrder::RemoveObjects { bucket, bid, selection },
+        };
+        return jobs::start_for(core, order, asked).await;
+    }
+    on_cluster(asked, Access::DESTROY_BUCKET)?;
+    let action = action?;
+    let info = core.view().map_err(error::of)?.bmd.expect(&bucket)?.clone();
+    on_mask(asked, Access::DESTROY_BUCKET, &bucket, &info, "DESTROY-BUCKET")?;
+    match action {
+        BucketDelete::Destroy if bucket.is_remote() => {
+            return Err(
+                Unsupported::new("destroy", format!("{bucket} at its origin (evict it instead)")).into()
+            );
+        }
+        BucketDelete::Evict if keep_md => core.drop_copies(&bucket).await.map_err(error::of)?,
+        BucketDelete::Destroy | BucketDelete::Evict => {
+            core.destroy_bucket(bucket, Some(info.bid)).await.map_err(error::of)?;
+        }
+        BucketDelete::Objects(_) | BucketDelete::AtOrigin(_) | BucketDelete::Inventory { .. } => {}
+    }
+    Ok(ControlResponse::new(200))
+}

@@ -1,0 +1,25 @@
+//! Lists quotas and rates.
+
+use serde_json::{Value, json};
+use weir_ais::{BudgetsOp, QuotaJson, RateJson};
+use weir_cluster::ClusterView;
+
+/// The quotas with their usage, or the rates.
+pub(super) fn listed(view: &ClusterView, op: BudgetsOp) -> Value {
+    if matches!(op, BudgetsOp::Rates | BudgetsOp::SetRate) {
+        let rate = |(user, requests): (&str, u32)| RateJson { user: user.into(), requests: Some(requests) };
+        return json!(view.budgets.rates().map(rate).collect::<Vec<_>>());
+    }
+    let positive = |n: i64| u64::try_from(n).unwrap_or(0);
+    let listed = view.budgets.quotas().map(|(bucket, quota)| {
+        let used = view.bmd.get(bucket).map(|info| view.ledger.used(info.bid)).unwrap_or_default();
+        QuotaJson {
+            bucket: bucket.to_string(),
+            bytes: quota.bytes,
+            objects: quota.objects,
+            used_bytes: positive(used.bytes),
+            used_objects: positive(used.objects),
+        }
+    });
+    json!(listed.collect::<Vec<_>>())
+}

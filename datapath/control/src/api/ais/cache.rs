@@ -1,0 +1,120 @@
+//! `/v1/cache`: shows the figures and the rules of the cache, and changes the rules.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use serde_json::json;
+use weir_agreement::Command;
+use weir_ais::{AisError, CacheOp, CacheOrder, CacheRuleJson};
+use weir_auth::Grant;
+use weir_cluster::units::print_duration;
+use weir_cluster::{CacheRule, ClusterView};
+use weir_types::{Access, Bucket};
+
+use super::node::on_worker;
+use super::{Answer, behind, error, on_bucket};
+use crate::api::Asked;
+use crate::cache::{self, FiguresJson, Question};
+use crate::core::ControlCore;
+
+/// A bucket in an answer.
+#[derive(Serialize)]
+struct Row {
+    bucket: String,
+    /// Only for callers who may list the whole bucket.
+    #[serde(flatten)]
+    figures: Option<FiguresJson>,
+    metadata_ttl: Option<String>,
+    rules: Vec<CacheRuleJson>,
+}
+
+impl Row {
+    /// A bucket with the rules for the names that the caller may list.
+    fn of(view: &ClusterView, bucket: &Bucket, grant: &Grant) -> Self {
+        let may_see =
+            |rule: &&CacheRule| grant.require_below(Access::LIST_OBJECTS, bucket, &rule.prefix).is_ok();
+        Self {
+            bucket: bucket.to_string(),
+            figures: None,
+            metadata_ttl: view.cache.metadata_ttl(bucket).map(print_duration),
+            rules: view.cache.rules(bucket).iter().filter(may_see).map(CacheRuleJson::from).collect(),
+        }
+    }
+}
+
+/// Answers one request.
+pub(super) async fn answer(core: &ControlCore, op: CacheOp, asked: &Asked<'_>) -> Answer {
+    match op {
+        CacheOp::Show(bucket) => show(core, bucket, asked).await,
+        CacheOp::Set => set(core, CacheOrder::read(&asked.body)?, asked).await,
+    }
+}
+
+/// Answers another node's question for the figures of this process.
+pub(super) async fn told(core: &ControlCore, body: &[u8]) -> Answer {
+    let question =
+        serde_json::from_slice(body).map_err(|error| AisError::Bad(format!("invalid question: {error}")))?;
+    let report = cache::of_process(core, question).await.map_err(error::of)?;
+    on_worker(move || super::json(&report)).await
+}
+
+/// Changes a rule for a caller who administers its bucket. Answers with the bucket's rules.
+async fn set(core: &ControlCore, order: CacheOrder, asked: &Asked<'_>) -> Answer {
+    let mut change = order.change;
+    change.bucket = behind(core, change.bucket)?;
+    on_bucket(asked, Access::PATCH, &change.bucket)?;
+    let bucket = change.bucket.clone();
+    if change.sets() {
+        // A rule for a misspelled bucket would never have an effect.
+        core.bucket(&bucket, false).await.map_err(error::of)?;
+    }
+    change.sizes = cache::pin_sizes(core, &change, order.size).await.map_err(error::of)?;
+    core.raft.propose(Command::Cache(Box::new(change))).await.map_err(error::of)?;
+    Ok(super::json(&Row::of(&*core.view().map_err(error::of)?, &bucket, &asked.grant)))
+}
+
+/// Shows one bucket, or all of which the caller may list something.
+async fn show(core: &ControlCore, bucket: Option<Bucket>, asked: &Asked<'_>) -> Answer {
+    let (view, grant) = (core.view().map_err(error::of)?, asked.grant.clone());
+    let buckets: BTreeSet<Bucket> = match bucket {
+        Some(bucket) => [named(core, &view, behind(core, bucket)?, &grant).await?].into(),
+        None => {
+            let _permit = grant.require_listing().map_err(error::denied)?;
+            let may_see = |bucket: &&Bucket| grant.require_some(Access::LIST_OBJECTS, bucket).is_ok();
+            let remote = view.bmd.iter().map(|(bucket, _)| bucket).filter(|bucket| bucket.is_remote());
+            remote.chain(view.cache.buckets()).filter(may_see).cloned().collect()
+        }
+    };
+    let sums = cache::of_cluster(core, &view, Question::Counted).await;
+    on_worker(move || {
+        let row = |bucket: &Bucket| {
+            let figures = sums.buckets.get(bucket).copied().unwrap_or_default();
+            let figures = grant.require(Access::LIST_OBJECTS, bucket).is_ok().then(|| figures.into());
+            Row { figures, ..Row::of(&view, bucket, &grant) }
+        };
+        super::json(&json!({
+            "buckets": Vec::from_iter(buckets.iter().map(row)),
+            "missing_targets": sums.missing,
+            "counting_targets": sums.counting,
+            "counted_seconds_ago": sums.counted_seconds_ago,
+        }))
+    })
+    .await
+}
+
+/// Checks the bucket that a caller asks for. It must be remote, and have rules or exist.
+async fn named(
+    core: &ControlCore,
+    view: &ClusterView,
+    bucket: Bucket,
+    grant: &Grant,
+) -> Result<Bucket, AisError> {
+    let _permit = grant.require_some(Access::LIST_OBJECTS, &bucket).map_err(error::denied)?;
+    if !view.cache.buckets().any(|ruled| *ruled == bucket) {
+        super::bucket::seen(core, &bucket, true, false).await?;
+    }
+    match bucket.is_remote() {
+        true => Ok(bucket),
+        false => Err(AisError::Bad(format!("{bucket} has no origin, so it has no cache"))),
+    }
+}

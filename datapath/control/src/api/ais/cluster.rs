@@ -1,0 +1,99 @@
+//! Requests about the whole cluster: health, `what=` queries, configuration, jobs.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use weir_agreement::Command;
+use weir_ais::headers::names;
+use weir_ais::{AisError, ClusterPut, HealthQuery, NodeStateInfo, Unsupported, What};
+use weir_cluster::Role;
+
+use super::{Answer, error, jobs, json, members, node, others};
+use crate::ControlResponse;
+use crate::api::Asked;
+use crate::core::ControlCore;
+
+/// `/v1/health`.
+pub(super) async fn health(core: &ControlCore, query: HealthQuery) -> Answer {
+    let view = core.view().map_err(error::of)?;
+    let leads = core.raft.surely_leads();
+    let led = core.raft.lease().holds(Instant::now());
+    let ready = core.backend.is_ready();
+    let response = match query {
+        HealthQuery::Alive => ControlResponse::new(200),
+        HealthQuery::Ready => ControlResponse::new(if ready { 200 } else { 503 }),
+        // Scripts wait for this answer, and then create buckets.
+        HealthQuery::PrimaryReady if ready && led && view.smap.active_targets().next().is_none() => {
+            return Err(AisError::Unavailable { what: "the cluster has no target yet".into(), retry_s: 1 });
+        }
+        // A follower need not ask the leader: its own valid lease shows that a leader was active recently.
+        HealthQuery::PrimaryReady => ControlResponse::new(if ready && led { 200 } else { 503 }),
+        HealthQuery::IsPrimary => ControlResponse::new(if leads { 200 } else { 503 }),
+        HealthQuery::State { .. } => json(&NodeStateInfo::new(&view, node::state(core, &view).await?)),
+    };
+    let up = core.started.elapsed().as_nanos();
+    // Each gateway reports the uptime of its own process as the cluster's uptime too.
+    Ok(response.with(names::NODE_UPTIME, up.to_string()).with(names::CLUSTER_UPTIME, up.to_string()))
+}
+
+/// `/v1/cluster?what=`.
+pub(super) async fn about(core: &ControlCore, what: What, asked: &Asked<'_>) -> Answer {
+    let me = core.raft.published().me();
+    match what {
+        What::NodeStats | What::SysInfo => {
+            let gateway = me.gateway.iter().cloned().collect();
+            let (gateways, targets) = match what {
+                // As in AIS, only the gateway that is asked reports its own statistics.
+                What::NodeStats => (gateway, others::here(core, Role::Target)?),
+                _ => (others::here(core, Role::Gateway)?, others::here(core, Role::Target)?),
+            };
+            let proxy = others::of_each(core, gateways, &what).await?;
+            let target = others::of_each(core, targets, &what).await?;
+            Ok(json(&serde_json::json!({ "proxy": proxy, "target": target })))
+        }
+        What::Mountpaths => {
+            let targets = others::of_each(core, others::here(core, Role::Target)?, &what).await?;
+            Ok(json(&serde_json::json!({ "targets": targets })))
+        }
+        What::JobStatus | What::JobStatusAll | What::JobSnaps | What::JobsRunning => {
+            jobs::of_cluster(core, &what, &asked.body).await
+        }
+        other => node::about(core, &node::own(core)?, other, &asked.body).await,
+    }
+}
+
+/// `PUT /v1/cluster`.
+pub(super) async fn change(
+    core: &Arc<ControlCore>,
+    assignments: Option<Vec<(String, String)>>,
+    transient: bool,
+    asked: &Asked<'_>,
+) -> Answer {
+    let now_ns = weir_agreement::runtime::now_ns();
+    let command = match ClusterPut::read(assignments, &asked.body)? {
+        ClusterPut::SetConfig(_) if transient => {
+            return Err(Unsupported::new("set", "configuration that does not survive a restart").into());
+        }
+        ClusterPut::SetConfig(config) => {
+            let present = core.view().map_err(error::of)?.config.clone();
+            present.patched(&config)?;
+            present.expect_effect(&config)?;
+            Command::SetConfig { config, now_ns }
+        }
+        ClusterPut::ResetConfig => {
+            core.raft.propose(Command::ResetConfig { now_ns }).await.map_err(error::of)?;
+            // That command switches eviction off, as it does in nodes of earlier versions.
+            let config = weir_cluster::ConfigPatch::new([("lru.enabled".into(), "true".into())], false)?;
+            Command::SetConfig { config, now_ns }
+        }
+        ClusterPut::StartJob(msg) => return jobs::start_kind(core, msg).await,
+        ClusterPut::StopJob(msg) => return jobs::stop(core, &msg, &asked.body).await,
+        ClusterPut::ResetStats { .. } => return Err(Unsupported::new("reset", "statistics").into()),
+        ClusterPut::RotateLogs => return others::change_all(core, &asked.body).await,
+        ClusterPut::Node(action) => return members::act(core, &action).await,
+        ClusterPut::Shutdown => return members::shutdown(core).await,
+        ClusterPut::Unsupported(what) => return Err(what.into()),
+    };
+    core.raft.propose(command).await.map_err(error::of)?;
+    Ok(ControlResponse::new(200))
+}

@@ -1,0 +1,109 @@
+//! Copies and renames buckets: checks the rights, and starts the job.
+
+use std::time::Duration;
+
+use weir_agreement::runtime;
+use weir_ais::AisError;
+use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, ClusterView, CopyOrder, JobOrder};
+use weir_jobs::rebalance;
+use weir_types::{Access, Bucket};
+
+use super::{Answer, error, jobs, on_bucket, on_cluster, on_mask};
+use crate::api::Asked;
+use crate::core::ControlCore;
+
+/// How long a rename waits until every object is at its owner. After that the client is told to try again.
+const OWNERS_MAX: Duration = Duration::from_secs(10);
+/// Pause between two checks.
+const LOOK: Duration = Duration::from_millis(50);
+
+/// Starts the job, and returns its ID. A missing destination is created.
+pub(super) async fn begin(core: &ControlCore, order: CopyOrder, asked: &Asked<'_>) -> Answer {
+    if order.is_rename() {
+        allow_rename(core, &order, asked).await?;
+        at_owners(core).await?;
+    } else {
+        allow(core, &order, asked).await?;
+    }
+    jobs::start_for(core, JobOrder::CopyObjects(Box::new(order)), asked).await
+}
+
+/// The bucket to create before a job begins, if the job would create one that refuses its writes. A new destination has
+/// the properties of its source. This one has them too, except for the access mask.
+pub(super) fn writable_destination(
+    view: &ClusterView,
+    order: &JobOrder,
+) -> Result<Option<(Bucket, BucketPropsPatch)>, AisError> {
+    let (from, to) = match (order, order.copies()) {
+        (JobOrder::Sort(sort), _) if !sort.dry_run => (&sort.from, &sort.to),
+        (_, Some(copy)) if !copy.dry_run => (&copy.from, &copy.to),
+        _ => return Ok(None),
+    };
+    let props = &view.bmd.expect(from)?.props;
+    if from.is_remote() || view.bmd.get(to).is_some() || props.access.allows(Access::PUT) {
+        return Ok(None);
+    }
+    if order.copies().is_some_and(CopyOrder::is_rename) {
+        return Err(AisError::Forbidden(format!(
+            "bucket {from} takes no objects, and its new name would not either: allow writes, then rename it"
+        )));
+    }
+    let props = BucketProps { access: Access::ALL, ..props.clone() };
+    Ok(Some((to.clone(), BucketProps::inherit(&view.config, to).patch_to(&props)?)))
+}
+
+/// Checks the rights for a rename. The right to rename is enough, as in AIS. But a client with rights on objects of the
+/// destination also needs the rights for a copy, or the rename would give it access to the source's objects.
+async fn allow_rename(core: &ControlCore, order: &CopyOrder, asked: &Asked<'_>) -> Result<(), AisError> {
+    on_cluster(asked, Access::MOVE_BUCKET)?;
+    let mut uses =
+        [Access::GET, Access::HEAD_OBJECT, Access::LIST_OBJECTS, Access::PUT, Access::DELETE_OBJECT]
+            .into_iter();
+    if uses.any(|right| asked.grant.require_some(right, &order.to).is_ok()) {
+        return allow(core, order, asked).await;
+    }
+    let from = core.bucket(&order.from, false).await.map_err(error::of)?;
+    on_mask(asked, Access::GET | Access::LIST_OBJECTS, &order.from, &from, "COPY-BUCKET")
+}
+
+/// Fails unless the client may read the source and write to the destination.
+pub(super) async fn allow(core: &ControlCore, order: &CopyOrder, asked: &Asked<'_>) -> Result<(), AisError> {
+    jobs::bounded(&order.selection)?;
+    let needed = Access::GET | Access::LIST_OBJECTS;
+    on_bucket(asked, needed, &order.from)?;
+    // A copy that synchronizes also deletes the destination's objects that the source lacks, so it needs the
+    // right to delete.
+    let changes = if order.synchronizes() { Access::PUT | Access::DELETE_OBJECT } else { Access::PUT };
+    on_bucket(asked, changes, &order.to)?;
+    let from = core.bucket(&order.from, false).await.map_err(error::of)?;
+    on_mask(asked, needed, &order.from, &from, "COPY-BUCKET")?;
+    match destination(core, &order.to).await? {
+        Some(to) => on_mask(asked, changes, &order.to, &to, "COPY-BUCKET")?,
+        None => on_cluster(asked, Access::CREATE_BUCKET)?,
+    }
+    Ok(())
+}
+
+/// Waits until every object is at its owner, because only then can a bucket be renamed. Starts a rebalance if
+/// none runs: after a maintenance with `skip_rebalance`, for example, no other process would.
+async fn at_owners(core: &ControlCore) -> Result<(), AisError> {
+    let asked = runtime::now();
+    while let Some(id) = rebalance::begin(core).await.map_err(error::of)? {
+        if runtime::since(asked) > OWNERS_MAX {
+            let what = format!(
+                "objects are moved to their owners first: rename the bucket when rebalance {id} has ended"
+            );
+            return Err(AisError::Busy { what });
+        }
+        runtime::sleep(LOOK).await;
+    }
+    Ok(())
+}
+
+/// The bucket that gets the copies; `None` if the job must create it. A remote bucket must exist at its origin.
+async fn destination(core: &ControlCore, bucket: &Bucket) -> Result<Option<BucketInfo>, AisError> {
+    match bucket.is_remote() {
+        true => core.bucket(bucket, false).await.map(Some).map_err(error::of),
+        false => Ok(core.view().map_err(error::of)?.bmd.get(bucket).cloned()),
+    }
+}

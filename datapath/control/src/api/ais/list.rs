@@ -1,0 +1,377 @@
+//! Lists objects page by page.
+//!
+//! The server keeps no state between two pages. The continuation token says after which name the next page
+//! starts, and the listing's UUID is only passed on from page to page.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use weir_agreement::ControlError;
+use weir_ais::{
+    AisError, BucketQuery, CONTENT_JSON, CONTENT_MSGPACK, EntryFacts, EntryFlags, Location, LsoEntry,
+    LsoFlags, LsoMsg, LsoRes, Shown, accepts_msgpack,
+};
+use weir_cluster::{ClusterView, JobId};
+use weir_jobs::{Copies, Held};
+use weir_store::{ListQuery, ListedObject, Rows, StoreError};
+use weir_types::{Access, Bucket, CustomMeta, Provider, RESERVED_META_PREFIX};
+use weir_work::{BackendError, LocalPage, RemoteEntry, RemotePage};
+
+use super::node::on_worker;
+use super::{Answer, below, bucket, directory, error, on_mask};
+use crate::ControlResponse;
+use crate::api::Asked;
+use crate::core::ControlCore;
+
+/// Returns one page of a bucket.
+pub(super) async fn objects(
+    core: &Arc<ControlCore>,
+    query: &BucketQuery,
+    mut msg: LsoMsg,
+    asked: &Asked<'_>,
+) -> Answer {
+    let bucket =
+        query.bucket().ok_or_else(|| AisError::Bad("list-objects: expected a bucket name".into()))?;
+    below(asked, Access::LIST_OBJECTS, &bucket, &msg.prefix)?;
+    msg.check(&bucket)?;
+    check_prefix(&msg.prefix)?;
+    let has = |flag| msg.flags.has(flag);
+    if has(LsoFlags::DONT_HEAD_REMOTE) && bucket.is_remote() {
+        // No HEAD request: the listing itself shows whether the origin has the bucket.
+    } else {
+        let cluster_only = has(LsoFlags::CACHED) || has(LsoFlags::BUCKET_PRESENT);
+        let info = bucket::seen(core, &bucket, has(LsoFlags::DONT_ADD_REMOTE), cluster_only).await?;
+        on_mask(asked, Access::LIST_OBJECTS, &bucket, &info, "LIST-OBJECTS")?;
+    }
+    if msg.uuid.is_empty() {
+        msg.uuid = crate::sessions::job_id();
+    }
+    JobId::new(msg.uuid.as_str())?;
+    let target = core.identity().target.to_string();
+    // With `ARCH_DIR` the page must be JSON: the client's shard parses it to add the members of archives.
+    let msgpack =
+        !has(LsoFlags::ARCH_DIR) && accepts_msgpack(asked.head.header("accept").unwrap_or_default());
+    let page = read(core, &bucket, &msg, asked).await?;
+    let view = core.view().map_err(error::of)?;
+    let limit = msg.page_entries(&bucket);
+    let versions = has_versions(core, &bucket).map_err(error::of)?;
+    on_worker(move || {
+        let shown = Shown { version: msg.shown().version && versions, ..msg.shown() };
+        let entries = page.entries(&view, &bucket, &msg, &shown, &target)?;
+        let answer = answer(&msg, entries, page.next(), limit);
+        Ok(encode(&answer, msgpack))
+    })
+    .await?
+    .map_err(|e: StoreError| error::of(BackendError::from(e)))
+}
+
+/// Whether clients see the versions of a bucket's objects. Remote objects always show the version of their
+/// origin.
+fn has_versions(core: &ControlCore, bucket: &Bucket) -> Result<bool, ControlError> {
+    let view = core.view()?;
+    let info = view.bmd.get(bucket).filter(|_| !bucket.is_remote());
+    Ok(info.is_none_or(|info| info.props.versioning.enabled))
+}
+
+fn encode(page: &LsoRes, msgpack: bool) -> ControlResponse {
+    let response = ControlResponse::new(200);
+    if msgpack {
+        response.body(CONTENT_MSGPACK, page.msgpack())
+    } else {
+        response.body(CONTENT_JSON, weir_ais::json(page))
+    }
+}
+
+/// Refuses a prefix that is not a path within a bucket, as AIS does.
+fn check_prefix(prefix: &str) -> Result<(), AisError> {
+    if prefix.split('/').any(|part| matches!(part, "." | "..")) {
+        return Err(AisError::Bad(format!("invalid prefix {prefix:?}: '.' and '..' are not allowed in it")));
+    }
+    Ok(())
+}
+
+fn list_query(bucket: &Bucket, msg: &LsoMsg) -> ListQuery {
+    let no_recursion = msg.flags.has(LsoFlags::NO_RECURSION);
+    ListQuery {
+        prefix: msg.prefix.clone(),
+        start_after: msg.after().to_owned(),
+        delimiter: if no_recursion { "/".into() } else { String::new() },
+        limit: msg.page_entries(bucket),
+    }
+}
+
+/// Builds the response. A full page always has a continuation token, even if nothing follows, as in AIS.
+fn answer(msg: &LsoMsg, entries: Vec<LsoEntry>, next: Option<&str>, limit: usize) -> LsoRes {
+    let mut page = LsoRes::page(&msg.uuid, entries, limit);
+    if let Some(next) = next {
+        page.continuation_token = next.to_owned();
+    }
+    page
+}
+
+/// A page before it is converted into AIS's format.
+enum Raw {
+    Local(LocalPage),
+    Remote { page: RemotePage, copies: Copies, next: Option<String> },
+}
+
+/// Reads the page from the source that the request chooses.
+async fn read(
+    core: &Arc<ControlCore>,
+    bucket: &Bucket,
+    msg: &LsoMsg,
+    asked: &Asked<'_>,
+) -> Result<Raw, AisError> {
+    let (has, query) = (|flag| msg.flags.has(flag), list_query(bucket, msg));
+    if has(LsoFlags::CACHED) || !bucket.is_listed_by_origin(&msg.prefix) {
+        return local(core, bucket, query, has(LsoFlags::CACHED)).await.map(Raw::Local).map_err(error::of);
+    }
+    if has(LsoFlags::DIFF) {
+        return compared(core, bucket, &query).await.map_err(error::of);
+    }
+    let name = asked.inventory().or(has(LsoFlags::INVENTORY).then_some(""));
+    let saved = match name {
+        Some(name) => core.inventory_page(bucket, name, &query).await.map_err(error::of)?,
+        None => None,
+    };
+    let (page, copies) = match (saved, name) {
+        (Some(page), _) => (page, None),
+        (None, Some(name)) if has(LsoFlags::INVENTORY) => {
+            return Err(AisError::InventoryNotFound { bucket: bucket.clone(), name: name.to_owned() });
+        }
+        (None, _) => core.jobs.client_page(bucket, &query).await.map_err(error::of)?,
+    };
+    let copies = match copies {
+        Some(copies) => copies,
+        None => core.copies_on(bucket, &query, &page).await.map_err(error::of)?,
+    };
+    Ok(Raw::Remote { next: page.last().filter(|_| page.more).map(str::to_owned), page, copies })
+}
+
+/// One page of the cluster's objects. With `whole`, partial objects are left out.
+async fn local(
+    core: &ControlCore,
+    bucket: &Bucket,
+    mut query: ListQuery,
+    whole: bool,
+) -> Result<LocalPage, ControlError> {
+    loop {
+        let mut page = directory::page(core, bucket, &query).await?;
+        if whole && bucket.is_remote() {
+            let mut rows = Rows::default();
+            let is_partial = |object: ListedObject| object.partial().is_some();
+            page.rows.iter().filter(|row| !row.object().is_ok_and(is_partial)).for_each(|row| rows.push(row));
+            page.rows = rows;
+        }
+        match page.next.take_if(|_| page.rows.is_empty() && page.common_prefixes.is_empty()) {
+            // Some clients take an empty page for the end.
+            Some(next) => query.start_after = next,
+            None => return Ok(page),
+        }
+    }
+}
+
+/// One page of a comparison (`DIFF`) with the origin. It needs every target, and it drops no copy, so that a job can
+/// still update the copies that it reports.
+async fn compared(core: &ControlCore, bucket: &Bucket, query: &ListQuery) -> Result<Raw, ControlError> {
+    let mut page = core.origin_page(bucket, core.remote_query(bucket, query.clone())?).await?;
+    let copies = core.copies_on(bucket, query, &page).await?;
+    if let Some(target) = copies.unreached.any() {
+        let why = format!("the copies of t[{target}] cannot be compared, because it does not answer");
+        return Err(BackendError::Busy(why).into());
+    }
+    let next = copies.cut.clone().or(page.last().filter(|_| page.more).map(str::to_owned));
+    if let Some(cut) = &copies.cut {
+        // The next page continues with the rest.
+        page.entries.retain(|entry| entry.name.as_str() <= cut.as_str());
+        page.common_prefixes.retain(|prefix| prefix <= cut);
+    }
+    Ok(Raw::Remote { page, copies, next })
+}
+
+/// Whether the origin lists another version than the cluster has.
+fn is_changed(here: &Held, there: &RemoteEntry) -> bool {
+    let Some(remote) = &here.object.remote else { return true };
+    let is_same = match (&remote.etag, &there.etag) {
+        (Some(here), Some(there)) => here == there,
+        _ => remote.modified_ns == there.modified_ns,
+    };
+    !is_same || here.object.size != there.size
+}
+
+impl Raw {
+    /// The name after which the next page starts, if there is one.
+    fn next(&self) -> Option<&str> {
+        match self {
+            Self::Local(page) => page.next.as_deref(),
+            Self::Remote { next, .. } => next.as_deref(),
+        }
+    }
+
+    /// Objects and directories of the page in byte order, with the requested fields.
+    fn entries(
+        &self,
+        view: &ClusterView,
+        bucket: &Bucket,
+        msg: &LsoMsg,
+        shown: &Shown<'_>,
+        target: &str,
+    ) -> Result<Vec<LsoEntry>, StoreError> {
+        let (objects, prefixes): (Vec<LsoEntry>, &[String]) = match self {
+            // All objects of an AIS bucket are in the cluster.
+            Self::Local(_) if msg.flags.has(LsoFlags::NOT_CACHED) => return Ok(Vec::new()),
+            Self::Local(page) => {
+                let mut entries = Vec::with_capacity(page.rows.len());
+                for row in page.rows.iter() {
+                    let here = Held { object: row.object()?, place: page.place(&row) };
+                    entries.push(held(row.name, &here, bucket, shown, target));
+                }
+                (entries, &page.common_prefixes)
+            }
+            Self::Remote { page, copies, .. } => {
+                let local = &copies.held;
+                let is_cached =
+                    |name: &str| local.get(name).is_some_and(|here| here.object.partial().is_none());
+                let wanted =
+                    |e: &&RemoteEntry| !(msg.flags.has(LsoFlags::NOT_CACHED) && is_cached(e.name.as_str()));
+                let lacks_targets = copies.unreached.any().is_some();
+                let is_unknown = |name: &str| {
+                    lacks_targets
+                        && view.owner(bucket, name).is_some_and(|owner| copies.unreached.contains(&owner.id))
+                };
+                let compares = msg.flags.has(LsoFlags::DIFF);
+                let entry = |e: &RemoteEntry| match local.get(e.name.as_str()) {
+                    Some(here) => {
+                        let mut entry = held(e.name.as_str(), here, bucket, shown, target);
+                        if compares && is_changed(here, e) {
+                            entry.flags = entry.flags | EntryFlags::CHANGED;
+                        }
+                        entry
+                    }
+                    None if is_unknown(e.name.as_str()) => {
+                        LsoEntry { flags: EntryFlags::UNKNOWN, ..outside(e, bucket.provider, shown) }
+                    }
+                    None => outside(e, bucket.provider, shown),
+                };
+                let mut entries: Vec<_> = page.entries.iter().filter(wanted).map(entry).collect();
+                if compares {
+                    let there: HashSet<&str> = page.entries.iter().map(|e| e.name.as_str()).collect();
+                    let gone = local.iter().filter(|(name, _)| !there.contains(name.as_str()));
+                    entries.extend(gone.map(|(name, here)| {
+                        let entry = held(name, here, bucket, shown, target);
+                        LsoEntry { flags: entry.flags | EntryFlags::GONE, ..entry }
+                    }));
+                    entries.sort_by(|a, b| a.name.cmp(&b.name));
+                }
+                (entries, &page.common_prefixes)
+            }
+        };
+        // As in AIS, `no-dirs` hides only the directories that an origin reports, never those of local
+        // objects.
+        let hidden = matches!(self, Self::Remote { .. }) && msg.flags.has(LsoFlags::NO_DIRS);
+        if prefixes.is_empty() || hidden {
+            return Ok(objects);
+        }
+        let mut all = objects;
+        all.extend(prefixes.iter().map(|p| virtual_directory(p, shown)));
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(all)
+    }
+}
+
+/// A virtual directory. Its name ends with a slash, which distinguishes `d/` from an object `d` and puts it
+/// in the right order.
+fn virtual_directory(name: &str, shown: &Shown<'_>) -> LsoEntry {
+    LsoEntry::new(&EntryFacts { name, flags: EntryFlags::DIR, ..EntryFacts::default() }, shown)
+}
+
+/// The entry of an object in the cluster. `target` is the ID of this node. To AIS's clients, a partial object looks
+/// like one that only the origin has.
+fn held(name: &str, here: &Held, bucket: &Bucket, shown: &Shown<'_>, target: &str) -> LsoEntry {
+    let Held { object, place } = here;
+    let version = match &object.remote {
+        _ if !shown.version => String::new(),
+        Some(remote) => remote.version.clone().unwrap_or_default(),
+        None if object.version == 0 => String::new(),
+        None => object.version.to_string(),
+    };
+    let custom = if shown.custom { custom_of(object, bucket.provider) } else { CustomMeta::default() };
+    let node = if place.target.is_empty() { target } else { &*place.target };
+    let chunked = if object.in_parts { EntryFlags::CHUNKED } else { EntryFlags::default() };
+    if object.partial().is_some() {
+        let flags = EntryFlags::PARTIAL;
+        let facts = EntryFacts {
+            name,
+            size: object.size,
+            version: &version,
+            custom: Some(&custom),
+            flags,
+            ..EntryFacts::default()
+        };
+        return LsoEntry::new(&facts, shown);
+    }
+    let facts = EntryFacts {
+        name,
+        size: object.size,
+        checksum: object.checksum.as_ref(),
+        atime_ns: object.modified_ns,
+        version: &version,
+        custom: Some(&custom),
+        location: Some(Location { node, mountpath: &place.mountpath }),
+        copies: object.copies.into(),
+        flags: EntryFlags::CACHED | chunked,
+    };
+    LsoEntry::new(&facts, shown)
+}
+
+/// The entry of an object that only the origin has.
+fn outside(entry: &RemoteEntry, provider: Provider, shown: &Shown<'_>) -> LsoEntry {
+    let version = entry.version.as_deref().unwrap_or_default();
+    let mut custom = CustomMeta::default();
+    if shown.custom {
+        identity(&mut custom, provider, entry.etag.as_deref(), entry.version.as_deref(), entry.modified_ns);
+    }
+    let facts = EntryFacts {
+        name: entry.name.as_str(),
+        size: entry.size,
+        version,
+        custom: Some(&custom),
+        ..EntryFacts::default()
+    };
+    LsoEntry::new(&facts, shown)
+}
+
+/// The custom metadata, together with the object's identity at the origin under AIS's keys.
+fn custom_of(object: &ListedObject, provider: Provider) -> CustomMeta {
+    let mut custom = object.custom.clone();
+    // Clients must not see the server's own keys.
+    let own: Vec<String> = custom.iter().map(|(key, _)| key.to_owned()).collect();
+    own.iter().filter(|key| key.starts_with(RESERVED_META_PREFIX)).for_each(|key| custom.remove(key));
+    if let Some(remote) = &object.remote {
+        let (etag, version) = (remote.etag.as_deref(), remote.version.as_deref());
+        identity(&mut custom, provider, etag, version, remote.modified_ns);
+    }
+    custom
+}
+
+fn identity(
+    custom: &mut CustomMeta,
+    provider: Provider,
+    etag: Option<&str>,
+    version: Option<&str>,
+    modified_ns: Option<u64>,
+) {
+    let modified = modified_ns.map(weir_s3::http_date);
+    let pairs = [
+        ("source", Some(provider.as_str())),
+        ("ETag", etag),
+        ("version", version),
+        ("LastModified", modified.as_deref()),
+    ];
+    for (key, value) in pairs {
+        // If the metadata is full, these values are left out, so that the user's own stay.
+        if let Some(value) = value {
+            let _ = custom.set(key, value);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The jobs of callers who are not administrators. A caller may watch and stop its own jobs, and cannot take all places
+//! for jobs.
+//!
+//! The ID of such a job ends with a digest of the caller's name. So every node knows whose job it is, and the job's
+//! record stays readable for nodes of earlier versions.
+
+use tokio::sync::MutexGuard;
+use weir_ais::{AisError, ClusterPut, JobQuery, What};
+use weir_cluster::{JobId, hrw};
+use weir_types::Access;
+use weir_types::limits::{JOBS_RESERVED, JOBS_RUNNING_MAX};
+
+use super::{error, on_cluster};
+use crate::api::Asked;
+use crate::core::ControlCore;
+
+/// Precedes the digest in an ID. No other ID has this character.
+const MARK: char = '_';
+/// Longest request about one job that is read before the caller's rights are known, in bytes.
+pub(super) const QUERY_BYTES_MAX: usize = 4096;
+
+fn digest(asked: &Asked<'_>) -> String {
+    format!("{:012x}", hrw::digest(asked.grant.principal().name().as_bytes()) >> 16)
+}
+
+fn digest_in(id: &str) -> Option<&str> {
+    Some(id.split_once(MARK)?.1)
+}
+
+/// The ID for a new job of the caller. `kind` is the beginning that AIS gives the IDs of some jobs.
+pub(super) fn new_id(kind: &str, asked: &Asked<'_>) -> Result<JobId, AisError> {
+    let id = JobId::generate(weir_agreement::runtime::random());
+    Ok(JobId::new(match on_cluster(asked, Access::ADMIN) {
+        Ok(()) => format!("{kind}{id}"),
+        Err(_) => format!("{kind}{id}{MARK}{}", digest(asked)),
+    })?)
+}
+
+/// Fails unless the caller has started the job with this ID, or has a right on the whole cluster.
+pub(super) fn own_or(asked: &Asked<'_>, id: &str, access: Access) -> Result<(), AisError> {
+    if digest_in(id) == Some(&digest(asked)) { Ok(()) } else { on_cluster(asked, access) }
+}
+
+/// The ID of the one job that a query to the cluster is about. Empty for any other query.
+pub(super) fn watched(what: &What, body: &[u8]) -> String {
+    let is_about_one = matches!(what, What::JobStatus | What::JobSnaps) && body.len() <= QUERY_BYTES_MAX;
+    is_about_one.then(|| JobQuery::read(body).ok()).flatten().map(|query| query.id).unwrap_or_default()
+}
+
+/// The ID of the one job that an action on the cluster stops. Empty for any other action.
+pub(super) fn stopped(body: &[u8]) -> String {
+    match (body.len() <= QUERY_BYTES_MAX).then(|| ClusterPut::read(None, body)) {
+        Some(Ok(ClusterPut::StopJob(msg))) => msg.id,
+        _ => String::new(),
+    }
+}
+
+/// Refuses a job if its caller runs as many as there are free places. So one caller gets at most half of the places,
+/// and the next one half of the rest. Keep the result until the job has begun.
+pub(super) async fn place<'c>(
+    core: &'c ControlCore,
+    id: &JobId,
+) -> Result<Option<MutexGuard<'c, ()>>, AisError> {
+    let Some(caller) = digest_in(id.as_str()) else { return Ok(None) };
+    let turn = core.parts.starting.lock().await;
+    let view = core.view().map_err(error::of)?;
+    let running = || view.jobs.iter().filter(|job| job.runs());
+    let own = running().filter(|job| digest_in(job.id.as_str()) == Some(caller)).count();
+    let free = (JOBS_RUNNING_MAX - JOBS_RESERVED).saturating_sub(running().count());
+    if own < free {
+        return Ok(Some(turn));
+    }
+    let what = format!(
+        "too many jobs at once: {own} of yours run, and the other places are taken or kept for others; \
+         try again when a job has ended"
+    );
+    Err(AisError::Unavailable { what, retry_s: 1 })
+}

@@ -1,0 +1,99 @@
+//! Creates, lists and deletes buckets for S3 clients.
+
+use weir_agreement::{ControlError, Refused};
+use weir_cluster::{BucketInfo, BucketPropsPatch};
+use weir_s3::uploads::{BucketEntry, ListBuckets};
+use weir_s3::{S3Code, S3Error, Setting, check_new_bucket, documents};
+use weir_types::{Access, Bucket, BucketName, Provider};
+use weir_work::{BackendError, RemoteOrigin};
+
+use super::{Answer, Asked, error, rendered};
+use crate::ControlResponse;
+use crate::core::ControlCore;
+
+/// Lists the buckets of the cluster and of its origins that the caller may list.
+pub(super) async fn list_buckets(core: &ControlCore, query: &ListBuckets, asked: &Asked<'_>) -> Answer {
+    let _permit = asked.grant.require_listing().map_err(error::denied)?;
+    let view = core.view().map_err(error::of)?;
+    let unknown = core.unknown_remote_buckets(None).await;
+    let (query, grant, s3) = (query.clone(), asked.grant.clone(), core.config.s3.clone());
+    rendered(move || {
+        let known = view.bmd.iter().map(|(bucket, info)| (bucket, info.created_ns));
+        let mut all: Vec<(&Bucket, u64)> = known
+            .chain(unknown.iter().map(|bucket| (bucket, 0)))
+            .filter(|(bucket, _)| bucket.namespace.is_global())
+            .filter(|(bucket, _)| {
+                grant.may_see(bucket) && grant.require_some(Access::LIST_OBJECTS, bucket).is_ok()
+            })
+            .collect();
+        // Sort by name alone, because this API has no providers. If several providers have a bucket of one
+        // name, the cluster's own comes first.
+        all.sort_by(|a, b| a.0.name.cmp(&b.0.name));
+        all.dedup_by(|later, first| later.0.name == first.0.name);
+        let entries: Vec<BucketEntry<'_>> = all
+            .iter()
+            .map(|(bucket, created_ns)| BucketEntry { name: bucket.name.as_str(), created_ns: *created_ns })
+            .collect();
+        query.render(&entries, &s3.owner, &s3.region)
+    })
+    .await
+}
+
+/// Creates an `ais://` bucket. If it exists already, this succeeds and changes nothing, as S3 does in the
+/// region that Weir reports to clients.
+pub(super) async fn create(core: &ControlCore, name: BucketName, asked: &Asked<'_>) -> Answer {
+    let _permit = asked.grant.require_cluster(Access::CREATE_BUCKET).map_err(error::denied)?;
+    check_new_bucket(name.as_str())?;
+    // There is only one region, so any location constraint is accepted and ignored.
+    let _constraint = documents::parse_create_bucket(&asked.body)?;
+    let view = core.view().map_err(error::of)?;
+    let made = Ok(ControlResponse::new(200).with("Location", format!("/{name}")));
+    match view.bmd.by_name(&name).map_err(error::of)? {
+        None => {}
+        Some((bucket, _)) if bucket.provider == Provider::Ais => return made,
+        Some(_) => {
+            return Err(S3Error::from(S3Code::BucketAlreadyOwnedByYou).with("BucketName", name.as_str()));
+        }
+    }
+    let defaults = BucketPropsPatch::new([], false).map_err(error::of)?;
+    match core.create_bucket(Bucket::global(Provider::Ais, name), defaults).await {
+        // Another request may have created the bucket meanwhile.
+        Ok(_) | Err(ControlError::Refused(Refused::BucketExists(_))) => made,
+        Err(e) => Err(error::of(e)),
+    }
+}
+
+/// Deletes an empty bucket.
+pub(super) async fn delete(core: &ControlCore, bucket: Bucket, info: &BucketInfo) -> Answer {
+    if bucket.is_remote() {
+        return Err(S3Error::not_implemented("deleting a bucket of an origin"));
+    }
+    let name = bucket.name.clone();
+    match core.destroy_if_empty(bucket, info.bid).await.map_err(error::of)? {
+        true => Ok(ControlResponse::new(204)),
+        false => Err(S3Error::from(S3Code::BucketNotEmpty).with("BucketName", name.as_str())),
+    }
+}
+
+/// Sets the versioning state. Objects have only one version, so a request to suspend versioning is accepted.
+/// A request to enable it is refused, because an overwrite would lose data that the client believes is kept.
+pub(super) fn put_versioning(body: &[u8]) -> Answer {
+    match documents::parse_versioning(body)? {
+        true => Err(S3Error::not_implemented("keeping old versions of objects")),
+        false => Ok(ControlResponse::new(200)),
+    }
+}
+
+/// The origin's document with a setting of a remote bucket. `None` if the setting is not set there.
+pub(super) async fn setting_at_origin(
+    core: &ControlCore,
+    bucket: &Bucket,
+    setting: Setting,
+) -> Result<Option<Vec<u8>>, S3Error> {
+    let name = setting.to_read_at_origin()?;
+    let origin = RemoteOrigin::of(&*core.view().map_err(error::of)?, bucket);
+    core.backend.remote_setting(bucket, &origin, name).await.map_err(|failure| match failure {
+        BackendError::Unsupported(why) => S3Error::new(S3Code::NotImplemented, why),
+        failure => error::of(failure),
+    })
+}

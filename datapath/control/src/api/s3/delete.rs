@@ -1,0 +1,98 @@
+//! Multi-object delete.
+
+use weir_agreement::ControlError;
+use weir_s3::conditions::{EtagMatch, WriteConditions};
+use weir_s3::documents::{DeleteTarget, parse_delete};
+use weir_s3::{S3Error, render};
+use weir_store::{Condition, Terms};
+use weir_types::{Access, Bucket, ObjectName};
+use weir_work::BackendError;
+
+use super::{Answer, Asked, document, error};
+use crate::core::ControlCore;
+
+/// Deletes up to 1000 objects. Each key has its own outcome, in the order of the request.
+pub(super) async fn objects(core: &ControlCore, bucket: &Bucket, caller: &Asked<'_>) -> Answer {
+    let request = parse_delete(&caller.body)?;
+    let permitted = |name: ObjectName, conditions: &WriteConditions| {
+        if conditions.names_etag() && !caller.grant.may_know(bucket, name.as_str()) {
+            return Err(error::denied(caller.grant.denial(Access::HEAD_OBJECT)));
+        }
+        let permit = caller.grant.require_object(Access::DELETE_OBJECT, bucket, name.as_str());
+        permit.map(|_| name).map_err(error::denied)
+    };
+    let mut asked = Vec::new();
+    let mut outcomes = Vec::new();
+    for DeleteTarget { key, name, conditions } in request.objects {
+        let outcome = name
+            .and_then(|name| permitted(name, &conditions))
+            .map(|name| asked.push((name, terms(&conditions))));
+        outcomes.push((key, outcome));
+    }
+    let mut removed = core.remove_objects(bucket, asked).await.into_iter();
+    let outcomes: Vec<(String, Result<(), S3Error>)> = outcomes
+        .into_iter()
+        .map(|(key, outcome)| {
+            let removed = |()| removed.next().map_or(Ok(()), judged);
+            let outcome = outcome.and_then(removed);
+            (key, outcome)
+        })
+        .collect();
+    let outcomes = outcomes.iter().map(|(key, outcome)| (key.as_str(), outcome.clone()));
+    Ok(document(render::delete_result(outcomes, request.quiet)))
+}
+
+/// The outcome of one key. A missing object counts as deleted whatever the conditions are, as in
+/// DeleteObject.
+fn judged(removed: Result<bool, ControlError>) -> Result<(), S3Error> {
+    match removed {
+        Ok(_) => Ok(()),
+        Err(ControlError::Backend(BackendError::Store(e))) if e.is_not_found() => Ok(()),
+        Err(e) => Err(error::of(e)),
+    }
+}
+
+/// Converts S3's conditions into the store's form.
+fn terms(conditions: &WriteConditions) -> Terms {
+    const SECOND_NS: u64 = 1_000_000_000;
+    let condition = |m: &EtagMatch| match m {
+        EtagMatch::Any => Condition::Any,
+        EtagMatch::List(tags) => {
+            // A weak tag never matches.
+            Condition::Etags(tags.iter().filter(|t| !t.weak).map(|t| t.tag.clone()).collect())
+        }
+    };
+    // The client sends whole seconds, so any time within that second matches.
+    let second = conditions.if_match_mtime.map(|s| s.saturating_mul(SECOND_NS));
+    Terms {
+        if_match: conditions.if_match.as_ref().map(condition),
+        if_none_match: conditions.if_none_match.as_ref().map(condition),
+        if_unmodified_since_ns: second.map(|ns| ns.saturating_add(SECOND_NS - 1)),
+        if_modified_since_ns: second.map(|ns| ns.saturating_sub(1)),
+        if_size: conditions.if_match_size,
+        ..Terms::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conditions_become_terms() {
+        let parsed = WriteConditions {
+            if_match: Some(EtagMatch::parse("\"a\", W/\"b\"")),
+            if_none_match: Some(EtagMatch::Any),
+            if_match_mtime: Some(2),
+            if_match_size: Some(7),
+        };
+        let terms = terms(&parsed);
+        assert_eq!(terms.if_match, Some(Condition::Etags(vec!["a".into()])));
+        assert_eq!(terms.if_none_match, Some(Condition::Any));
+        assert_eq!(
+            (terms.if_modified_since_ns, terms.if_unmodified_since_ns),
+            (Some(1_999_999_999), Some(2_999_999_999))
+        );
+        assert_eq!(terms.if_size, Some(7));
+    }
+}

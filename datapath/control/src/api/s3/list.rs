@@ -1,0 +1,160 @@
+//! Listings of objects and uploads for S3 clients.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use weir_agreement::ControlError;
+use weir_s3::STORAGE_CLASS_KEY;
+use weir_s3::listing::{Entry, ListObjects, ListVersions, Page, Scope};
+use weir_s3::uploads::{ListUploads, UploadEntry};
+use weir_store::{ListQuery, Row, StoreError};
+use weir_types::Bucket;
+use weir_work::BackendError;
+
+use super::{Answer, Asked, error, rendered};
+use crate::core::ControlCore;
+
+/// One object in an S3 listing.
+struct Listed {
+    key: String,
+    size: u64,
+    mtime_ns: u64,
+    etag: String,
+    storage_class: Option<String>,
+}
+
+/// One page. It owns its data, so that a worker can render it.
+#[derive(Default)]
+struct Found {
+    entries: Vec<Listed>,
+    prefixes: Vec<String>,
+    truncated: bool,
+}
+
+/// ListObjects, versions 1 and 2.
+pub(super) async fn objects(
+    core: &Arc<ControlCore>,
+    bucket: &Bucket,
+    query: &ListObjects,
+    asked: &Asked<'_>,
+) -> Answer {
+    let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(error::of)?;
+    let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
+    rendered(move || query.render(name.as_str(), &found.page(), &owner)).await
+}
+
+/// ListObjectVersions. Each object has one version.
+pub(super) async fn versions(
+    core: &Arc<ControlCore>,
+    bucket: &Bucket,
+    query: &ListVersions,
+    asked: &Asked<'_>,
+) -> Answer {
+    let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(error::of)?;
+    let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
+    rendered(move || query.render(name.as_str(), &found.page(), &owner)).await
+}
+
+/// ListMultipartUploads.
+pub(super) async fn uploads(core: &ControlCore, bucket: &Bucket, query: &ListUploads) -> Answer {
+    // The upload of a valid ID may have ended since the last page. The IDs of remote buckets are the node's own too.
+    if let Some(id) =
+        query.upload_marker.as_deref().filter(|id| weir_store::CommitId::parse(id.as_bytes()).is_none())
+    {
+        let text = format!("upload-id-marker: expected the ID of an upload, got {id:?}");
+        return Err(weir_s3::S3Error::new(weir_s3::S3Code::InvalidArgument, text));
+    }
+    let mut uploads = core.uploads(bucket).await.map_err(error::of)?;
+    let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
+    rendered(move || {
+        uploads.sort_by(|a, b| (&a.key, &a.id).cmp(&(&b.key, &b.id)));
+        let entries: Vec<UploadEntry<'_>> = uploads
+            .iter()
+            .map(|u| UploadEntry { key: u.key.as_str(), upload_id: &u.id, initiated_ns: u.initiated_ns })
+            .collect();
+        query.render(name.as_str(), &entries, &owner)
+    })
+    .await
+}
+
+impl Listed {
+    fn entry(&self) -> Entry<'_> {
+        Entry {
+            key: &self.key,
+            size: self.size,
+            mtime_ns: self.mtime_ns,
+            etag: Cow::Borrowed(&self.etag),
+            storage_class: self.storage_class.as_deref(),
+        }
+    }
+}
+
+impl Found {
+    fn page(&self) -> Page<'_> {
+        Page {
+            entries: self.entries.iter().map(Listed::entry).collect(),
+            prefixes: self.prefixes.iter().map(String::as_str).collect(),
+            truncated: self.truncated,
+        }
+    }
+}
+
+async fn find(
+    core: &Arc<ControlCore>,
+    bucket: &Bucket,
+    scope: &Scope,
+    after: Option<&str>,
+    asked: &Asked<'_>,
+) -> Result<Found, ControlError> {
+    if scope.max_keys == 0 {
+        return Ok(Found::default());
+    }
+    let query = ListQuery {
+        prefix: scope.prefix.clone(),
+        start_after: after.unwrap_or_default().to_owned(),
+        delimiter: scope.delimiter.clone().unwrap_or_default(),
+        limit: scope.max_keys,
+    };
+    if bucket.is_listed_by_origin(&query.prefix) {
+        return remote(core, bucket, &query, asked).await;
+    }
+    let page = core.list_page(bucket, &query).await?;
+    let entry = |row: Row<'_>| {
+        let object = row.object()?;
+        Ok(Listed {
+            size: object.size,
+            mtime_ns: object.last_modified_ns(),
+            storage_class: object.custom.get(STORAGE_CLASS_KEY).map(str::to_owned),
+            etag: object.etag.as_ref().map(ToString::to_string).unwrap_or_default(),
+            key: row.name.to_owned(),
+        })
+    };
+    let entries =
+        page.rows.iter().map(entry).collect::<Result<_, StoreError>>().map_err(BackendError::from)?;
+    Ok(Found { entries, prefixes: page.common_prefixes, truncated: page.next.is_some() })
+}
+
+/// Lists a remote bucket: from its inventory if the client asks for that and there is one.
+async fn remote(
+    core: &Arc<ControlCore>,
+    bucket: &Bucket,
+    query: &ListQuery,
+    asked: &Asked<'_>,
+) -> Result<Found, ControlError> {
+    let saved = match asked.inventory() {
+        Some(name) => core.inventory_page(bucket, name, query).await?,
+        None => None,
+    };
+    let page = match saved {
+        Some(page) => page,
+        None => core.jobs.client_page(bucket, query).await?.0,
+    };
+    let entries = page.entries.into_iter().map(|e| Listed {
+        size: e.size,
+        mtime_ns: e.modified_ns.unwrap_or(0),
+        etag: e.etag.unwrap_or_default(),
+        storage_class: e.storage_class,
+        key: e.name.into(),
+    });
+    Ok(Found { entries: entries.collect(), prefixes: page.common_prefixes, truncated: page.more })
+}

@@ -1,0 +1,160 @@
+//! Answers S3 requests on buckets.
+
+mod bucket;
+mod delete;
+mod error;
+mod list;
+
+use std::sync::Arc;
+
+use weir_agreement::ControlError;
+use weir_auth::{Denied, Grant, Permit};
+use weir_cluster::BucketInfo;
+use weir_s3::render::CONTENT_TYPE;
+use weir_s3::{BucketOp, S3Code, S3Error, S3Op, documents, render};
+use weir_types::{Bucket, BucketName};
+
+use super::{Asked, mask_allows};
+use crate::ControlResponse;
+use crate::core::ControlCore;
+
+/// The result of every operation in this module.
+type Answer = Result<ControlResponse, S3Error>;
+
+/// Answers one request.
+pub(crate) async fn answer(core: &Arc<ControlCore>, op: S3Op, asked: &Asked<'_>) -> ControlResponse {
+    let answered = match op {
+        S3Op::ListBuckets(query) => bucket::list_buckets(core, &query, asked).await,
+        S3Op::Bucket { bucket, op } => on_bucket(core, bucket, op, asked).await,
+        S3Op::Object { .. } => {
+            Err(S3Error::new(S3Code::InternalError, "an object operation came to the control core"))
+        }
+    };
+    answered.unwrap_or_else(|e| error_response(core, &e, asked))
+}
+
+/// Answers the permitted HeadBucket of a known bucket.
+pub(crate) fn from_view(core: &ControlCore, op: &S3Op, grant: &Grant) -> Option<ControlResponse> {
+    let S3Op::Bucket { bucket: name, op: op @ BucketOp::Head } = op else { return None };
+    let view = core.view().ok()?;
+    let (named, _) = view.bmd.by_name(name).ok()??;
+    let bucket = view.behind(named);
+    permitted(&bucket, view.bmd.get(&bucket)?, op, grant).ok()?;
+    Some(head(core))
+}
+
+fn head(core: &ControlCore) -> ControlResponse {
+    ControlResponse::new(200).with("x-amz-bucket-region", core.config.s3.region.as_str())
+}
+
+/// The response to a refused request. The shard adds the headers that identify it (`x-amz-request-id`,
+/// `x-amz-id-2`).
+fn error_response(core: &ControlCore, error: &S3Error, asked: &Asked<'_>) -> ControlResponse {
+    let mut response = ControlResponse::new(error.status());
+    for (name, value) in &error.headers {
+        response = response.with(name, value.as_str());
+    }
+    if error.status() == 503 {
+        response = response.with("Retry-After", "1");
+    }
+    if !render::error_has_body(error, asked.head.method.as_str()) {
+        return response;
+    }
+    let host = core.identity().target.as_str();
+    response.body(CONTENT_TYPE, render::error(error, asked.head.path, asked.request_id, host))
+}
+
+/// A response with an XML document.
+fn document(xml: Vec<u8>) -> ControlResponse {
+    ControlResponse::new(200).body(CONTENT_TYPE, xml)
+}
+
+/// Renders an XML document on a thread that runs no tasks, because rendering may take long.
+async fn rendered(render: impl FnOnce() -> Vec<u8> + Send + 'static) -> Answer {
+    let xml = weir_agreement::runtime::on_worker(render).await;
+    xml.map(document).map_err(|e| error::of(ControlError::Thread(format!("listing worker: {e}"))))
+}
+
+async fn on_bucket(core: &Arc<ControlCore>, name: BucketName, op: BucketOp, asked: &Asked<'_>) -> Answer {
+    if let BucketOp::Create(_) = op {
+        return bucket::create(core, name, asked).await;
+    }
+    let (bucket, info) = find(core, &name, &op, asked).await?;
+    if let Some(setting) = op.setting_of_origin().filter(|_| bucket.is_remote())
+        && let Some(xml) = bucket::setting_at_origin(core, &bucket, setting).await?
+    {
+        return Ok(document(xml));
+    }
+    match op {
+        BucketOp::Create(_) => Err(S3Code::InternalError.into()),
+        BucketOp::Delete => bucket::delete(core, bucket, &info).await,
+        BucketOp::Head => Ok(head(core)),
+        BucketOp::GetLocation => Ok(document(render::location(&core.config.s3.region))),
+        BucketOp::GetVersioning => Ok(document(render::versioning(None))),
+        BucketOp::PutVersioning(_) => bucket::put_versioning(&asked.body),
+        BucketOp::ListObjects(query) => list::objects(core, &bucket, &query, asked).await,
+        BucketOp::ListVersions(query) => list::versions(core, &bucket, &query, asked).await,
+        BucketOp::ListUploads(query) => list::uploads(core, &bucket, &query).await,
+        BucketOp::DeleteObjects(_) => delete::objects(core, &bucket, asked).await,
+        BucketOp::GetAcl => Ok(document(render::private_acl(&core.config.s3.owner))),
+        BucketOp::PutAcl(..) => {
+            documents::parse_acl(&asked.body, &core.config.s3.owner)?;
+            Ok(ControlResponse::new(200))
+        }
+        BucketOp::GetTagging => Err(S3Code::NoSuchTagSet.into()),
+        BucketOp::PutTagging(_) => Err(S3Error::not_implemented("PutBucketTagging")),
+        BucketOp::DeleteTagging | BucketOp::DeleteAbsent(_) => Ok(ControlResponse::new(204)),
+        BucketOp::Absent(_, absent) => Ok(document(absent.answer()?.into())),
+    }
+}
+
+/// Finds the bucket with this name, whatever its provider. Fails unless both the caller's grant and the
+/// bucket's mask allow the operation.
+async fn find(
+    core: &ControlCore,
+    name: &BucketName,
+    op: &BucketOp,
+    asked: &Asked<'_>,
+) -> Result<(Bucket, BucketInfo), S3Error> {
+    let missing = || S3Error::no_such_bucket(name.as_str());
+    let known = core.view().map_err(error::of)?.bmd.by_name(name).map_err(error::of)?.is_some();
+    if !known {
+        // A caller without this right must not trigger a request to an origin, nor learn its answer.
+        let here = Bucket::global(weir_types::Provider::Ais, name.clone());
+        let _permit = permit(op, &here, &asked.grant).map_err(error::denied)?;
+    }
+    let (mut bucket, mut info) = core.bucket_by_name(name).await.map_err(error::of)?.ok_or_else(missing)?;
+    let behind =
+        Some(core.view().map_err(error::of)?.behind(&bucket).into_owned()).filter(|behind| *behind != bucket);
+    // DeleteBucket removes the `ais://` bucket itself, not the remote bucket that it may stand for.
+    if let Some(behind) = behind.filter(|_| !matches!(op, BucketOp::Delete)) {
+        info = core.bucket(&behind, false).await.map_err(error::of)?;
+        bucket = behind;
+    }
+    permitted(&bucket, &info, op, &asked.grant)?;
+    Ok((bucket, info))
+}
+
+/// Permits an operation if the caller has its right for all names that it touches.
+fn permit(op: &BucketOp, bucket: &Bucket, grant: &Grant) -> Result<Permit, Denied> {
+    let access = op.access();
+    match op {
+        // This right applies to the whole cluster, not to one bucket.
+        BucketOp::Delete => grant.require_cluster(access),
+        BucketOp::ListObjects(query) => grant.require_below(access, bucket, &query.scope.prefix),
+        BucketOp::ListVersions(query) => grant.require_below(access, bucket, &query.scope.prefix),
+        BucketOp::ListUploads(query) => grant.require_below(access, bucket, &query.scope.prefix),
+        // Each name is judged by itself later.
+        BucketOp::DeleteObjects(_) => grant.require_some(access, bucket),
+        _ => grant.require(access, bucket),
+    }
+}
+
+fn permitted(bucket: &Bucket, info: &BucketInfo, op: &BucketOp, grant: &Grant) -> Result<(), S3Error> {
+    let _permit = permit(op, bucket, grant).map_err(error::denied)?;
+    if mask_allows(&info.props, op.access(), grant) {
+        return Ok(());
+    }
+    let text = format!("the access mask of bucket {bucket} does not allow this");
+    Err(S3Error::new(S3Code::AccessDenied, text))
+}

@@ -1,0 +1,129 @@
+//! Counts the cached objects and blocks of this target, from the indexes of its disks.
+//!
+//! A count runs in the background, and only when somebody looks at the figures. They get the result of the last count.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use weir_agreement::{ControlError, runtime};
+use weir_cluster::ClusterView;
+use weir_store::{CountQuery, ListQuery};
+use weir_types::limits::{LIST_PAGE_MAX, PEER_COUNT_MAX};
+use weir_types::{BlocksId, Bucket};
+use weir_work::{Backend, CountCall};
+
+use crate::core::ControlCore;
+
+/// The pause after a count is this many times as long as the count took, to limit the load on a target.
+const PAUSE_FACTOR: u32 = 50;
+/// Longest wait for a count. A count that takes less is repeated for each caller who waits.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The cached part of one remote bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Cached {
+    /// Objects that are cached whole.
+    pub(crate) cached_objects: u64,
+    /// Objects of which only some blocks are cached.
+    pub(crate) partial_objects: u64,
+    /// Bytes of the whole objects and of the blocks. Mirrored copies count once.
+    pub(crate) cached_bytes: u64,
+}
+
+impl std::ops::AddAssign for Cached {
+    fn add_assign(&mut self, more: Self) {
+        self.cached_objects = self.cached_objects.saturating_add(more.cached_objects);
+        self.partial_objects = self.partial_objects.saturating_add(more.partial_objects);
+        self.cached_bytes = self.cached_bytes.saturating_add(more.cached_bytes);
+    }
+}
+
+/// The result of a count.
+pub(super) struct Count {
+    pub(super) buckets: BTreeMap<Bucket, Cached>,
+    /// The bytes that eviction could free, mirrored copies included.
+    pub(super) on_disk: u64,
+    pub(super) ended: Instant,
+    took: Duration,
+}
+
+/// The last count of this target.
+#[derive(Default)]
+pub(crate) struct LastCount {
+    count: Arc<Mutex<Option<Arc<Count>>>>,
+    /// The task that counts holds this lock.
+    running: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The last count, after a short wait for a new one if the caller `waits`. `None` before the first has ended.
+pub(super) async fn look(core: &ControlCore, waits: bool) -> Option<Arc<Count>> {
+    let last = &core.figures.cached;
+    let is_due = last.count.lock().as_ref().is_none_or(|count| {
+        (waits && count.took < WAIT_MAX) || runtime::since(count.ended) >= count.took * PAUSE_FACTOR
+    });
+    if is_due && let (Ok(running), Ok(view)) = (last.running.clone().try_lock_owned(), core.view()) {
+        let (backend, result) = (core.backend.clone(), last.count.clone());
+        runtime::spawn(async move {
+            match count_all(backend.as_ref(), &view).await {
+                Ok(count) => *result.lock() = Some(Arc::new(count)),
+                Err(error) => tracing::debug!("the cached objects are not counted: {error}"),
+            }
+            drop(running);
+        });
+    }
+    if waits {
+        // After the time limit the earlier count must do.
+        drop(runtime::timeout(WAIT_MAX, last.running.lock()).await);
+    }
+    last.count.lock().clone()
+}
+
+async fn count_all(backend: &dyn Backend, view: &ClusterView) -> Result<Count, ControlError> {
+    let begun = runtime::now();
+    let (mut buckets, mut on_disk) = (BTreeMap::new(), 0);
+    for (bucket, _) in view.bmd.iter().filter(|(bucket, _)| bucket.is_remote()) {
+        let (mut cached, whole_on_disk) = whole_objects(backend, bucket).await?;
+        let partial = partial_objects(backend, &bucket.blocks()).await?;
+        cached += partial;
+        on_disk += whole_on_disk + partial.cached_bytes;
+        buckets.insert(bucket.clone(), cached);
+    }
+    Ok(Count { buckets, on_disk, ended: runtime::now(), took: runtime::since(begun) })
+}
+
+/// Counts the whole objects of a bucket. Also returns the bytes of all their copies.
+async fn whole_objects(backend: &dyn Backend, bucket: &Bucket) -> Result<(Cached, u64), ControlError> {
+    let (mut cached, mut on_disk, mut next) = (Cached::default(), 0, Some(String::new()));
+    while let Some(start_after) = next {
+        let query = CountQuery { prefix: String::new(), start_after, last: None, names_max: PEER_COUNT_MAX };
+        let sizes;
+        (sizes, next) = backend.count(CountCall { bucket: bucket.clone(), query, counts: None }).await?;
+        cached += Cached { cached_objects: sizes.objects, partial_objects: 0, cached_bytes: sizes.bytes };
+        on_disk += sizes.on_disk;
+    }
+    Ok((cached, on_disk))
+}
+
+/// Counts the objects that have blocks in a bucket of blocks. A listing has the blocks of one object side by side.
+async fn partial_objects(backend: &dyn Backend, blocks: &Bucket) -> Result<Cached, ControlError> {
+    let (mut cached, mut last, mut next) = (Cached::default(), None, Some(String::new()));
+    while let Some(start_after) = next {
+        let query = ListQuery { start_after, limit: LIST_PAGE_MAX, ..ListQuery::default() };
+        let page = backend.list_page(blocks, &query).await?;
+        let count = move || {
+            let (blocks, next) = page.read()?;
+            for (name, block) in blocks {
+                let id = BlocksId::of_name(name.as_str()).map(|(_, id, _)| id);
+                cached.partial_objects += u64::from(std::mem::replace(&mut last, id) != id);
+                cached.cached_bytes += block.size;
+            }
+            Ok::<_, ControlError>((cached, last, next))
+        };
+        (cached, last, next) = runtime::on_worker(count).await.map_err(ControlError::Thread)??;
+    }
+    Ok(cached)
+}

@@ -1,0 +1,98 @@
+//! Configuration of a node's control core.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use weir_agreement::{
+    AllowedGaps, MemberConfig, Network, OwnKeys, Published, RecoveryError, Restored, Saved,
+};
+use weir_auth::{IntraTls, NodeKey, Opener, PeerKey, PeerTls, PublicKey, SharedDirectory};
+use weir_cluster::Me;
+use weir_s3::S3Config;
+
+use crate::Certificate;
+use crate::users::Follower;
+
+/// The settings with which the control core of a node starts.
+#[derive(Clone, Debug)]
+pub struct ControlConfig {
+    /// The process's roles, addresses and state directory.
+    pub member: MemberConfig,
+    /// Settings for the connection to other nodes; `None` if the cluster is this process alone.
+    pub peers: Option<PeersConfig>,
+    /// The certificate that clients get there; `None` without TLS.
+    pub certificate: Option<Arc<dyn Certificate>>,
+    /// The limits that follow the hardware.
+    pub sizes: weir_types::limits::Sizes,
+    /// Region and owner that the S3 API reports.
+    pub s3: S3Config,
+    /// The directory from which this process's gates read the cluster's users.
+    pub users: SharedDirectory,
+    /// Keys that decrypt the secrets of the users' access keys. Empty if this process requires no credentials.
+    pub openers: Vec<Opener>,
+}
+
+impl ControlConfig {
+    /// Defaults for a cluster of one process.
+    pub fn new(member: MemberConfig) -> Self {
+        Self {
+            member,
+            peers: None,
+            certificate: None,
+            sizes: Default::default(),
+            s3: S3Config::default(),
+            users: SharedDirectory::default(),
+            openers: Vec::new(),
+        }
+    }
+
+    /// Gives this stopped gateway the state with which its cluster goes on: see [`weir_agreement::restore`].
+    pub fn restore(
+        &self,
+        own: Saved,
+        files: Vec<(String, Saved)>,
+        allowed: &AllowedGaps,
+    ) -> Result<Restored, RecoveryError> {
+        let node = self.peers.as_ref().and_then(|peers| peers.tls.as_ref()).map(|(key, _)| key.public());
+        let follower = Follower::new(self.users.clone(), self.openers.clone());
+        let keys = OwnKeys { node, opens_secrets: &|users| follower.secrets_key(users).is_some() };
+        weir_agreement::restore(&self.member, &keys, own, files, allowed)
+    }
+
+    /// The way to other nodes; `None` if the cluster is this process alone.
+    pub(crate) fn network(&self) -> Option<&dyn Network> {
+        self.peers.as_ref().map(|peers| peers as _)
+    }
+}
+
+/// How a process finds and authenticates the other nodes.
+#[derive(Clone, Debug)]
+pub struct PeersConfig {
+    /// Address of the intra-control listener.
+    pub listen: SocketAddr,
+    /// `host:port` of the intra-control listeners to ask for the cluster. If no seed knows a cluster, the
+    /// first one on the list creates it. A process with an empty list does the same.
+    pub seeds: Vec<String>,
+    /// Key derived from the join secret.
+    pub key: PeerKey,
+    /// The key of this process, and whether it encrypts. `None` if it neither opens nor accepts encrypted connections.
+    pub tls: Option<(NodeKey, IntraTls)>,
+}
+
+impl PeersConfig {
+    /// The settings of TLS for the process `me`. `mapped` finds the key of an ID in the current cluster map.
+    pub fn tls(
+        &self,
+        me: &Me,
+        mapped: impl Fn(&str) -> Option<PublicKey> + Send + Sync + 'static,
+    ) -> Option<PeerTls> {
+        let (own, mode) = self.tls.as_ref()?;
+        Some(PeerTls::new(*mode, own, &self.key, me.ids(), mapped))
+    }
+
+    /// Like [`Self::tls`], with the keys of the latest published view.
+    pub(crate) fn published_tls(&self, published: &Published) -> Option<PeerTls> {
+        let latest = published.clone();
+        self.tls(published.me(), move |id| latest.views()?.load().smap.key_of(id))
+    }
+}

@@ -1,0 +1,41 @@
+//! The cache on the live page: the busiest remote buckets.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use weir_cluster::ClusterView;
+
+use crate::cache::{self, Figures, FiguresJson, Question};
+use crate::core::ControlCore;
+
+/// Most buckets that the page shows. `weir cache` shows all.
+const BUCKETS_MAX: usize = 20;
+
+#[derive(Serialize, Debug)]
+pub(super) struct CacheRow {
+    bucket: String,
+    #[serde(flatten)]
+    figures: FiguresJson,
+}
+
+/// The remote buckets with the most bytes read, and then those with the most bytes cached. Also returns the origins
+/// that do not answer, with the causes.
+pub(super) async fn rows(
+    core: &ControlCore,
+    view: &ClusterView,
+) -> (Vec<CacheRow>, BTreeMap<String, String>) {
+    if !view.bmd.iter().any(|(bucket, _)| bucket.is_remote()) && core.backend.remote_providers().is_empty() {
+        return Default::default();
+    }
+    let sums = cache::of_cluster(core, view, Question::Buckets).await;
+    let mut all = Vec::from_iter(sums.buckets);
+    all.sort_by_key(|(_, Figures { cached, counts })| {
+        Reverse((counts.hit_bytes.saturating_add(counts.missed_bytes), cached.cached_bytes))
+    });
+    all.truncate(BUCKETS_MAX);
+    let rows = all
+        .into_iter()
+        .map(|(bucket, figures)| CacheRow { bucket: bucket.to_string(), figures: figures.into() });
+    (rows.collect(), sums.silent_origins)
+}

@@ -1,0 +1,293 @@
+//! The state of the cluster at one time, gathered from all nodes.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures_util::future::{join, join_all, join4};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use weir_agreement::{PeerAnswer, PeerCall};
+use weir_ais::{CapacityWithDisks, NodeStateFlags, NodeStatus, Snap, What, rfc3339};
+use weir_cluster::{ClusterView, Fill, Job, Node, NodeFlags, Role};
+
+use super::cache::{self, CacheRow};
+use super::history::Series;
+use super::problems::{self, Problem};
+use crate::api::map_json;
+use crate::core::ControlCore;
+
+/// How long a node may take to answer. A node that is slower than this is shown without its figures.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// Maximum number of ended jobs that the page shows besides the running ones.
+const ENDED_MAX: usize = 20;
+
+/// All data that the page shows. Programs read it too, so the field names must not change.
+#[derive(Serialize, Default, Debug)]
+pub(super) struct Live {
+    pub(super) cluster: ClusterRow,
+    pub(super) nodes: Vec<NodeRow>,
+    pub(super) disks: Vec<DiskRow>,
+    pub(super) jobs: Vec<JobRow>,
+    pub(super) cache: Vec<CacheRow>,
+    /// The causes by URL. The page shows them among the problems.
+    #[serde(skip)]
+    pub(super) silent_origins: BTreeMap<String, String>,
+    pub(super) history: Series,
+    pub(super) problems: Vec<Problem>,
+}
+
+#[derive(Serialize, Default, Debug)]
+pub(super) struct ClusterRow {
+    pub(super) uuid: String,
+    pub(super) version: &'static str,
+    /// RFC 3339.
+    pub(super) time: String,
+    pub(super) buckets: usize,
+    /// Whether a majority of the gateways confirms a leader, so that this node can accept changes.
+    pub(super) has_leader: bool,
+    /// The share of the disks that a rebuild may fill, in percent. `None` without protected buckets.
+    pub(super) rebuild_percent_max: Option<i64>,
+}
+
+#[derive(Serialize, Default, Clone, Debug)]
+pub(super) struct NodeRow {
+    pub(super) id: String,
+    pub(super) role: &'static str,
+    pub(super) address: String,
+    /// The failure domain of a target; empty for none.
+    pub(super) domain: String,
+    /// `ok`, `away`, `silent` (did not answer this time), `maintenance` or `leaving`.
+    pub(super) state: &'static str,
+    /// RFC 3339: since when the node is away.
+    pub(super) away_since: Option<String>,
+    pub(super) leads: bool,
+    /// `ended`, `refused` or `ends soon`, if its certificate needs attention.
+    pub(super) certificate: Option<&'static str>,
+    pub(super) uptime_seconds: u64,
+    /// Processor time of its process since the start, in percent of one core.
+    pub(super) cpu_percent: f64,
+    pub(super) memory_bytes: u64,
+    pub(super) gets_per_second: u64,
+    pub(super) puts_per_second: u64,
+    pub(super) get_bytes_per_second: u64,
+    pub(super) put_bytes_per_second: u64,
+}
+
+#[derive(Serialize, Default, Clone, Debug)]
+pub(super) struct DiskRow {
+    pub(super) node: String,
+    pub(super) path: String,
+    /// `ok`, `high` (above `space.highwm`), `full` (above `space.out_of_space`), `leaving` or `out`.
+    pub(super) state: &'static str,
+    /// Why it is out of service.
+    pub(super) why: Option<String>,
+    pub(super) used_bytes: u64,
+    pub(super) total_bytes: u64,
+    pub(super) used_percent: i32,
+    pub(super) devices: Vec<String>,
+    /// Utilisation of the busiest device below the mountpath, in percent.
+    pub(super) busy_percent: i64,
+    pub(super) read_bytes_per_second: i64,
+    pub(super) written_bytes_per_second: i64,
+}
+
+#[derive(Serialize, Default, Clone, Debug)]
+pub(super) struct JobRow {
+    pub(super) id: String,
+    pub(super) kind: String,
+    pub(super) buckets: String,
+    pub(super) started: String,
+    pub(super) ended: Option<String>,
+    pub(super) objects: u64,
+    pub(super) bytes: u64,
+    /// `runs`, `done`, `stopped` or `failed`.
+    pub(super) state: &'static str,
+    /// The job's error, or a message about objects that the job could not process yet.
+    pub(super) message: Option<String>,
+}
+
+/// Sends a node one of the `what=` queries of AIS's clients. `None` if the node does not answer in time.
+pub(super) async fn ask<T: DeserializeOwned>(
+    core: &ControlCore,
+    node: &Node,
+    what: What,
+    body: &[u8],
+) -> Option<T> {
+    let call = PeerCall::About { node: node.id.clone(), what, body: body.to_vec() };
+    match core.ask_api(node, call, ANSWER_MAX).await {
+        Ok(PeerAnswer::Told { status: 200, body, .. }) => serde_json::from_slice(&body).ok(),
+        _ => None,
+    }
+}
+
+/// Asks all nodes at once.
+pub(super) async fn gather(core: &ControlCore) -> Live {
+    let Ok(view) = core.view() else { return Live::default() };
+    let all = view.smap.gateways.values().chain(view.smap.targets.values());
+    let nodes = join_all(all.map(|node| node_row(core, &view, node)));
+    let disks = join_all(
+        view.smap.targets.values().filter(|node| node.is_here()).map(|node| disk_rows(core, &view, node)),
+    );
+    let (mut nodes, disks, jobs, (cache, silent_origins)) =
+        join4(nodes, disks, jobs(core, &view), cache::rows(core, &view)).await;
+    let rates = core.figures.history.rates();
+    for node in &mut nodes {
+        if let Some(work) = rates.iter().find(|(id, _)| id.as_str() == node.id).map(|(_, work)| work) {
+            (node.gets_per_second, node.puts_per_second) = (work.gets, work.puts);
+            (node.get_bytes_per_second, node.put_bytes_per_second) = (work.get_bytes, work.put_bytes);
+        }
+    }
+    let cluster = ClusterRow {
+        uuid: view.smap.uuid.to_string(),
+        version: env!("CARGO_PKG_VERSION"),
+        time: rfc3339(weir_agreement::runtime::now_ns()),
+        buckets: view.bmd.iter().filter(|(bucket, _)| bucket.slices_of().is_none()).count(),
+        rebuild_percent_max: view.bmd.replicas().map(|_| view.config.space.highwm),
+        has_leader: core.raft.lease().holds(Instant::now()),
+    };
+    let disks = disks.into_iter().flatten().collect();
+    let mut live = Live {
+        cluster,
+        nodes,
+        disks,
+        jobs,
+        cache,
+        silent_origins,
+        history: core.figures.history.series(),
+        problems: Vec::new(),
+    };
+    live.problems = problems::find(&live);
+    live
+}
+
+async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRow {
+    let status: Option<NodeStatus> = match node.is_here() {
+        true => ask(core, node, What::NodeStatus, &[]).await,
+        false => None,
+    };
+    let state = match () {
+        () if !node.is_here() => "away",
+        () if status.is_none() => "silent",
+        () if node.flags.any(NodeFlags::DECOMMISSION) => "leaving",
+        () if node.flags.any(NodeFlags::MAINTENANCE) => "maintenance",
+        () => "ok",
+    };
+    let map = map_json(core.raft.published().absences(), &view.smap);
+    let part = if node.role == Role::Gateway { "pmap" } else { "tmap" };
+    let since = map.get(part).and_then(|nodes| nodes.get(node.id.as_str())?.get("silent_since")?.as_str());
+    let mut row = NodeRow {
+        id: node.id.to_string(),
+        // Use Weir's term, not AIS's "proxy", so that the page matches Weir's documentation.
+        role: if node.role == Role::Gateway { "gateway" } else { "target" },
+        domain: view.smap.domains.stated(node.id.as_str()).to_owned(),
+        address: node.public.to_string(),
+        state,
+        away_since: since.map(str::to_owned),
+        leads: node.id == view.smap.primary,
+        ..NodeRow::default()
+    };
+    if let Some(status) = status {
+        row.uptime_seconds = status.stats.tracker.get("up.ns.time").copied().unwrap_or(0) / 1_000_000_000;
+        let alerts = [
+            (NodeStateFlags::CERTIFICATE_EXPIRED, "ended"),
+            (NodeStateFlags::CERTIFICATE_INVALID, "refused"),
+            (NodeStateFlags::CERTIFICATE_ENDS_SOON, "ends soon"),
+        ];
+        row.certificate =
+            alerts.into_iter().find(|(flag, _)| status.cluster.flags.any(*flag)).map(|(_, is)| is);
+        let process = status.sys_info.mem_cpu.proc;
+        (row.cpu_percent, row.memory_bytes) = (process.cpu.percent, process.mem.resident);
+    }
+    row
+}
+
+async fn disk_rows(core: &ControlCore, view: &ClusterView, target: &Node) -> Vec<DiskRow> {
+    let space = ask::<CapacityWithDisks>(core, target, What::Disk, &[]);
+    let states = ask::<Value>(core, target, What::Mountpaths, &[]);
+    let (Some(space), Some(states)) = join(space, states).await else { return Vec::new() };
+    let mut rows = Vec::new();
+    for (list, state) in [("available", "ok"), ("waiting_dd", "leaving"), ("disabled", "out")] {
+        for path in states.get(list).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
+        {
+            let why = states.get("why").and_then(|why| why.get(path)?.as_str());
+            let mut row = DiskRow {
+                node: target.id.to_string(),
+                path: path.to_owned(),
+                state,
+                why: why.map(str::to_owned),
+                ..DiskRow::default()
+            };
+            if let Some(mountpath) = space.capacity.mountpaths.get(path) {
+                (row.used_bytes, row.total_bytes) =
+                    (mountpath.used, mountpath.used.saturating_add(mountpath.avail));
+                (row.used_percent, row.devices) = (mountpath.pct_used, mountpath.disks.clone());
+                row.state = match view.config.space.fill(row.used_bytes, row.total_bytes) {
+                    Fill::High if state == "ok" => "high",
+                    Fill::Out if state == "ok" => "full",
+                    _ => state,
+                };
+            }
+            for device in row.devices.iter().filter_map(|device| space.disks.get(device)) {
+                row.busy_percent = row.busy_percent.max(device.util);
+                row.read_bytes_per_second += device.read_bps;
+                row.written_bytes_per_second += device.write_bps;
+            }
+            rows.push(row);
+        }
+    }
+    rows
+}
+
+/// The running jobs, then the ones that ended last.
+async fn jobs(core: &ControlCore, view: &ClusterView) -> Vec<JobRow> {
+    let mut jobs: Vec<&Job> = view.jobs.iter().map(AsRef::as_ref).collect();
+    jobs.sort_by_key(|job| (!job.runs(), std::cmp::Reverse(job.ended_ns.unwrap_or(job.started_ns))));
+    let running = jobs.iter().filter(|job| job.runs()).count();
+    jobs.truncate(running + ENDED_MAX);
+    let mut snaps: BTreeMap<String, Vec<Snap>> = BTreeMap::new();
+    if running > 0 {
+        // Only the targets know how far their parts are.
+        let targets = view.smap.targets.values().filter(|node| node.is_here());
+        let asked = targets.map(|target| {
+            ask::<BTreeMap<String, Vec<Snap>>>(core, target, What::JobSnaps, br#"{"show_active":true}"#)
+        });
+        for snap in join_all(asked).await.into_iter().flatten().flat_map(BTreeMap::into_values).flatten() {
+            snaps.entry(snap.id.clone()).or_default().push(snap);
+        }
+    }
+    jobs.into_iter().map(|job| job_row(job, snaps.get(job.id.as_str()).map_or(&[], Vec::as_slice))).collect()
+}
+
+fn job_row(job: &Job, snaps: &[Snap]) -> JobRow {
+    let buckets = match (job.order.copies(), job.order.bucket()) {
+        (Some(copy), _) => format!("{} → {}", copy.from, copy.to),
+        (None, bucket) => bucket.map(ToString::to_string).unwrap_or_default(),
+    };
+    let (state, message) = match (job.runs(), job.stopped.as_deref(), job.error()) {
+        (true, ..) => ("runs", snaps.iter().map(|snap| snap.ctlmsg.as_str()).find(|left| !left.is_empty())),
+        (false, Some(why), _) => ("stopped", Some(why)),
+        (false, None, Some(error)) => ("failed", Some(error)),
+        (false, None, None) => ("done", None),
+    };
+    let (objects, bytes) = match job.runs() {
+        true => snaps.iter().map(|snap| &snap.stats).fold((0, 0), |(objects, bytes), stats| {
+            (objects + stats.loc_objs + stats.out_objs, bytes + stats.loc_bytes + stats.out_bytes)
+        }),
+        false => job
+            .parts
+            .values()
+            .fold((0, 0), |(objects, bytes), part| (objects + part.done.objects, bytes + part.done.bytes)),
+    };
+    JobRow {
+        id: job.id.to_string(),
+        kind: job.order.kind().to_owned(),
+        buckets,
+        started: rfc3339(job.started_ns),
+        ended: job.ended_ns.map(rfc3339),
+        objects,
+        bytes,
+        state,
+        message: message.map(str::to_owned),
+    }
+}

@@ -1,0 +1,233 @@
+//! Problems that the state of the cluster shows, and what to do about them.
+
+use serde::Serialize;
+use weir_work::BY_COMMAND;
+
+use super::live::Live;
+
+/// Percentage of failed requests at which the page reports a problem.
+const ERRORS_PERCENT: u64 = 1;
+/// Steps of the history in which errors are counted: five minutes.
+const ERROR_STEPS: usize = 30;
+/// With fewer requests than this, the percentage of failures is not meaningful.
+const REQUESTS_MIN: u64 = 100;
+
+/// A problem, in words for people.
+#[derive(Serialize, PartialEq, Eq, Clone, Debug)]
+pub(super) struct Problem {
+    /// `critical` where clients get errors or data is in danger, otherwise `warning`.
+    severity: &'static str,
+    problem: String,
+    /// A command, or a sentence.
+    action: String,
+}
+
+fn critical(problem: String, action: impl Into<String>) -> Problem {
+    Problem { severity: "critical", problem, action: action.into() }
+}
+
+fn warning(problem: String, action: impl Into<String>) -> Problem {
+    Problem { severity: "warning", problem, action: action.into() }
+}
+
+/// All problems, the critical ones first.
+pub(super) fn find(live: &Live) -> Vec<Problem> {
+    let mut found = Vec::new();
+    if !live.cluster.has_leader {
+        found.push(critical(
+            "No majority of the gateways answers: nothing can be changed, and the state shown may be old"
+                .into(),
+            "Start the other gateways",
+        ));
+    }
+    nodes(live, &mut found);
+    disks(live, &mut found);
+    found.extend(live.silent_origins.iter().map(|(url, why)| {
+        critical(
+            format!("Origin {url} does not answer, so only cached objects can be read: {why}"),
+            "Check the origin, and the way to it from the nodes: weir logs --errors",
+        )
+    }));
+    found.extend(room_for_loss(live));
+    jobs(live, &mut found);
+    errors(live, &mut found);
+    found.sort_by_key(|problem| problem.severity);
+    found
+}
+
+fn nodes(live: &Live, found: &mut Vec<Problem>) {
+    for node in &live.nodes {
+        let (id, since) = (&node.id, node.away_since.as_deref().unwrap_or("a moment ago"));
+        match (node.state, node.role) {
+            ("away", "target") => found.push(critical(
+                format!(
+                    "Target {id} is away since {since}: its objects answer 503, except in protected buckets"
+                ),
+                format!("Start its process. If the host is lost: weir cluster remove --lost {id}"),
+            )),
+            ("away", _) => found.push(warning(
+                format!("Gateway {id} is away since {since}"),
+                format!("Start its process. If the host is lost: weir cluster remove --lost {id}"),
+            )),
+            ("silent", _) => found.push(warning(
+                format!("Node {id} does not answer in time"),
+                format!("Look at its host, and at its log: weir logs {id}"),
+            )),
+            _ => {}
+        }
+        let replace = "Replace the files that [tls] names in its configuration. It needs no restart";
+        found.extend(node.certificate.map(|state| match state {
+            "ended" => critical(format!("The certificate of {id} has ended: clients refuse it"), replace),
+            "refused" => warning(
+                format!("Node {id} refuses the files of its certificate, or they are not valid yet"),
+                format!("weir logs {id} --errors"),
+            ),
+            _ => warning(format!("The certificate of {id} ends within two weeks"), replace),
+        }));
+    }
+    let gateways = live.nodes.iter().filter(|node| node.role == "gateway").count();
+    if gateways == 2 {
+        found.push(warning(
+            "Two gateways: if one of them is away, nothing can be changed".into(),
+            "Add a third one: weir cluster add --role gateway",
+        ));
+    }
+}
+
+fn disks(live: &Live, found: &mut Vec<Problem>) {
+    for disk in &live.disks {
+        let (path, node) = (&disk.path, &disk.node);
+        match (disk.state, disk.why.as_deref()) {
+            ("out", Some(BY_COMMAND)) => found.push(warning(
+                format!("Disk {path} of {node} was taken out of service"),
+                format!("weir mountpath enable {path} --node {node}"),
+            )),
+            ("out", why) => found.push(critical(
+                format!("Disk {path} of {node} has failed: {}", why.unwrap_or("unknown reason")),
+                format!("If the disk is healthy: weir mountpath enable {path} --node {node}. Otherwise replace it"),
+            )),
+            ("full", _) => found.push(critical(
+                format!("Disk {path} of {node} is full ({} %): it refuses writes", disk.used_percent),
+                "Delete objects, evict remote ones (weir evict -r s3://BUCKET), or add a disk (weir mountpath attach)",
+            )),
+            ("high", _) => found.push(warning(
+                format!("Disk {path} of {node} is nearly full ({} %)", disk.used_percent),
+                "Delete objects, evict remote ones (weir evict -r s3://BUCKET), or add a disk (weir mountpath attach)",
+            )),
+            _ => {}
+        }
+    }
+}
+
+/// Warns if the other targets could not take the data of the largest one.
+fn room_for_loss(live: &Live) -> Option<Problem> {
+    let percent = u64::try_from(live.cluster.rebuild_percent_max?).ok()?;
+    let (mut used, mut sizes) = (0, std::collections::BTreeMap::<&str, u64>::new());
+    for disk in live.disks.iter().filter(|disk| disk.state != "out") {
+        used += disk.used_bytes;
+        *sizes.entry(&disk.node).or_default() += disk.total_bytes;
+    }
+    let (largest, size) = sizes.iter().max_by_key(|(_, size)| **size)?;
+    let problem =
+        format!("If target {largest} is lost, the others have no room to protect its objects again");
+    (used > (sizes.values().sum::<u64>() - size) / 100 * percent)
+        .then(|| warning(problem, "Add a target or disks, or delete objects"))
+}
+
+fn jobs(live: &Live, found: &mut Vec<Problem>) {
+    for job in &live.jobs {
+        let (id, kind, message) = (&job.id, &job.kind, job.message.as_deref().unwrap_or_default());
+        match job.state {
+            "failed" => {
+                found
+                    .push(warning(format!("Job {kind} {id} failed: {message}"), format!("weir job ls {id}")));
+            }
+            "runs" if !message.is_empty() => found.push(warning(
+                format!("Job {kind} {id} cannot end: {message}"),
+                format!("Objects that cannot be moved are tried again. Follow them: weir job ls {id}"),
+            )),
+            _ => {}
+        }
+    }
+}
+
+fn errors(live: &Live, found: &mut Vec<Problem>) {
+    let (errors, requests) = live.history.errors_and_requests(ERROR_STEPS);
+    if requests >= REQUESTS_MIN && errors * 100 >= requests * ERRORS_PERCENT {
+        found.push(warning(
+            format!("{errors} of {requests} requests failed in the last five minutes"),
+            "weir logs --errors",
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::live::{ClusterRow, DiskRow, JobRow, NodeRow};
+    use super::*;
+
+    fn well() -> Live {
+        Live { cluster: ClusterRow { has_leader: true, ..ClusterRow::default() }, ..Live::default() }
+    }
+
+    #[test]
+    fn each_problem_has_its_action() {
+        let check = |live: Live, severity: &str, problem: &str, action: &str| {
+            let found = find(&live);
+            assert_eq!(found.len(), 1, "{found:?}");
+            assert_eq!(found[0].severity, severity);
+            assert!(found[0].problem.contains(problem) && found[0].action.contains(action), "{found:?}");
+        };
+        assert_eq!(find(&well()), []);
+        check(Live::default(), "critical", "majority", "gateways");
+        let node = |role, state| NodeRow { id: "n1".into(), role, state, ..NodeRow::default() };
+        let nodes = |nodes| Live { nodes, ..well() };
+        check(nodes(vec![node("target", "away")]), "critical", "503", "--lost n1");
+        check(nodes(vec![node("gateway", "away")]), "warning", "Gateway n1", "--lost n1");
+        check(nodes(vec![node("target", "silent")]), "warning", "in time", "weir logs n1");
+        check(
+            nodes(vec![node("gateway", "ok"), node("gateway", "ok")]),
+            "warning",
+            "Two gateways",
+            "--role gateway",
+        );
+        let certified = |state| nodes(vec![NodeRow { certificate: Some(state), ..node("target", "ok") }]);
+        check(certified("ended"), "critical", "certificate of n1", "[tls]");
+        check(certified("refused"), "warning", "refuses the files", "weir logs n1");
+        check(certified("ends soon"), "warning", "two weeks", "[tls]");
+        let disk = |state, why: Option<&str>| {
+            let why = why.map(str::to_owned);
+            Live { disks: vec![DiskRow { path: "/d".into(), state, why, ..DiskRow::default() }], ..well() }
+        };
+        check(disk("out", Some("EIO")), "critical", "EIO", "replace");
+        check(disk("out", Some(BY_COMMAND)), "warning", "taken out", "weir mountpath enable /d");
+        check(disk("full", None), "critical", "refuses writes", "weir evict");
+        check(disk("high", None), "warning", "nearly full", "weir mountpath attach");
+        let job = |state, message: &str| {
+            let message = Some(message.to_owned());
+            Live { jobs: vec![JobRow { id: "j1".into(), state, message, ..JobRow::default() }], ..well() }
+        };
+        check(job("failed", "no disk"), "warning", "no disk", "weir job ls j1");
+        check(job("runs", "2 left"), "warning", "2 left", "weir job ls j1");
+    }
+
+    #[test]
+    fn too_little_room_for_a_loss_is_a_problem() {
+        let has_problem = |used_bytes, rebuild_percent_max| {
+            let disk = |(node, total_bytes): (&str, u64)| DiskRow {
+                node: node.into(),
+                used_bytes,
+                total_bytes,
+                ..DiskRow::default()
+            };
+            let mut live =
+                Live { disks: [("a", 1000), ("b", 1000), ("c", 5000)].map(disk).into(), ..Live::default() };
+            live.cluster.rebuild_percent_max = rebuild_percent_max;
+            room_for_loss(&live).is_some()
+        };
+        assert_eq!(
+            [has_problem(600, Some(90)), has_problem(601, Some(90)), has_problem(601, None)],
+            [false, true, false]
+        );
+    }
+}

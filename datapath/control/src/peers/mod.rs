@@ -1,0 +1,23 @@
+//! Requests between the nodes of a cluster, on the control network.
+//!
+//! Each request is one [`weir_agreement::PeerCall`] in postcard. It is sent by POST to [`PATH`], with a proof that the sender
+//! knows the join secret ([`weir_auth::PEER_HEADER`]). The answer has a proof of its own. Bodies, connections
+//! and times are limited. Connections may be encrypted ([`weir_auth::PeerTls`]).
+
+mod client;
+mod connector;
+mod refusals;
+mod server;
+mod socket;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use server::{listen, serve};
+
+/// The URL path of all requests between nodes.
+const PATH: &str = "/weir/peer";
+
+/// Milliseconds since 1970, for the proofs.
+fn now_ms() -> u64 {
+    weir_agreement::runtime::now_ns() / 1_000_000
+}

@@ -1,0 +1,149 @@
+//! Proposes commands: forwards a command to the leader, commits it to the log, and waits for every live node
+//! to apply it.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use weir_types::limits::PEER_CALL_MILLIS_MAX;
+
+use super::PeersState;
+use super::leader_state::LaggingPeer;
+use super::process::{Process, processes};
+use crate::ControlError;
+use crate::peers::{PeerAnswer, PeerCall, PeerError, Proposed};
+use crate::raft::command::{Applied, Command};
+use crate::raft::node::RaftNode;
+use crate::runtime::{self, Bug, injected};
+
+/// How long a command waits for a leader: longer than an election takes.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Pause between two checks for a leader.
+const LEADER_LOOK: Duration = Duration::from_millis(50);
+/// Timeout of one request that asks a node whether it has applied a change. The request is repeated.
+const ASK_MAX: Duration = Duration::from_secs(1);
+/// Pause before a failed request is repeated.
+const ASK_AGAIN: Duration = Duration::from_millis(50);
+/// How long Raft may take to commit a change.
+const AGREE_MAX: Duration = Duration::from_secs(4);
+
+impl RaftNode {
+    /// Commits the command through the leader, wherever it is. When this resolves, every live node has
+    /// applied the command, this node included. Any thread may call this.
+    pub async fn propose(&self, command: Command) -> Result<Applied, ControlError> {
+        let node = self.clone();
+        self.thread().run(Box::pin(async move { node.propose_here(command).await })).await?
+    }
+
+    async fn propose_here(&self, command: Command) -> Result<Applied, ControlError> {
+        let Some(peers_state) = self.peers_state() else { return self.write(command).await };
+        let begin = runtime::now();
+        loop {
+            let outcome = if self.leads() {
+                self.propose_leading(command.clone()).await
+            } else if let Some((endpoint, id)) = self.leader() {
+                forward(peers_state, &endpoint, &id, &command).await
+            } else {
+                Proposed::NotLeader
+            };
+            match outcome {
+                Proposed::Applied(applied) => return self.caught_up(applied).await,
+                Proposed::Refused(refused) => return Err(refused.into()),
+                Proposed::Unknown(why) => return Err(ControlError::NoAgreement(why)),
+                Proposed::NotLeader if runtime::since(begin) < LEADER_WAIT_MAX => {
+                    runtime::sleep(LEADER_LOOK).await;
+                }
+                Proposed::NotLeader => {
+                    return Err(ControlError::NoAgreement("no gateway leads a majority".into()));
+                }
+            }
+        }
+    }
+
+    async fn caught_up(&self, applied: Applied) -> Result<Applied, ControlError> {
+        let within = Some(Duration::from_millis(PEER_CALL_MILLIS_MAX));
+        let here = self.raft().wait(within).applied_index_at_least(Some(applied.index), "a change").await;
+        here.map(|_| applied).map_err(|e| {
+            ControlError::NoAgreement(format!(
+                "the change is committed, but this node has not applied it yet: {e}"
+            ))
+        })
+    }
+
+    /// Commits a command on the leader, and waits for all lease holders to apply it.
+    pub(crate) async fn propose_leading(&self, command: Command) -> Proposed {
+        let Some(peers_state) = self.peers_state() else { return Proposed::NotLeader };
+        let can_begin = self.leads() && peers_state.leading.lock().as_ref().is_some_and(|l| !l.handing_over);
+        if !can_begin {
+            return Proposed::NotLeader;
+        }
+        if self.lease().over_for(runtime::now()).is_some_and(|over| !over.is_zero()) {
+            return Proposed::Unknown("this gateway led, and has lost its majority".into());
+        }
+        match runtime::timeout(AGREE_MAX, self.write(command)).await {
+            Ok(Ok(applied)) => match self.wait_applied(peers_state, applied.index).await {
+                true => Proposed::Applied(applied),
+                false => {
+                    Proposed::Unknown("the leader changed before every node had applied the change".into())
+                }
+            },
+            Ok(Err(ControlError::Refused(refused))) => Proposed::Refused(refused),
+            Ok(Err(e)) => Proposed::Unknown(e.to_string()),
+            Err(_) => {
+                Proposed::Unknown("no majority agreed in time; the change may still take effect".into())
+            }
+        }
+    }
+
+    /// Waits until every process that may hold a lease has applied the log up to `index`. Returns `false` if
+    /// this process loses the leadership.
+    pub(super) async fn wait_applied(&self, peers_state: &PeersState, index: u64) -> bool {
+        if injected(Bug::AnsweredWhenAgreed) {
+            return true;
+        }
+        loop {
+            let Ok(view) = self.view() else { return false };
+            let own = |p: &Process| peers_state.nodes.iter().any(|n| n.id == p.id);
+            let others: Vec<Process> = processes(&view.smap).into_iter().filter(|p| !own(p)).collect();
+            if !self.leads() {
+                return false;
+            }
+            let behind = {
+                let mut leading = peers_state.leading.lock();
+                let Some(leading) = leading.as_mut() else { return false };
+                let behind = leading.behind(&others, index, runtime::now());
+                if behind.is_empty() {
+                    // Under the same lock as the check: from here on, a process gets a lease only after it
+                    // has applied `index`.
+                    leading.answered(index);
+                    return true;
+                }
+                behind
+            };
+            join_all(behind.iter().map(|behind| self.ask(peers_state, behind, index))).await;
+        }
+    }
+
+    async fn ask(&self, peers_state: &PeersState, behind: &LaggingPeer, index: u64) {
+        let process = &behind.process;
+        let call = PeerCall::Applied { index };
+        match peers_state.peers.call(&process.endpoint, process.id.as_str(), &call, ASK_MAX).await {
+            Ok(PeerAnswer::Done) => {
+                if let Some(leading) = peers_state.leading.lock().as_mut() {
+                    leading.applied(behind, index, runtime::now());
+                }
+            }
+            Ok(_) | Err(_) => runtime::sleep(ASK_AGAIN).await,
+        }
+    }
+}
+
+async fn forward(peers_state: &PeersState, endpoint: &str, id: &str, command: &Command) -> Proposed {
+    let call = PeerCall::Propose(Box::new(command.clone()));
+    let within = Duration::from_millis(2 * PEER_CALL_MILLIS_MAX);
+    match peers_state.peers.call(endpoint, id, &call, within).await {
+        Ok(PeerAnswer::Proposed(proposed)) => proposed,
+        Ok(other) => Proposed::Unknown(format!("unexpected answer {other:?}")),
+        Err(PeerError::Unreachable(_)) => Proposed::NotLeader,
+        Err(PeerError::Failed(why) | PeerError::Refused(why)) => Proposed::Unknown(why),
+    }
+}

@@ -1,0 +1,149 @@
+//! Answers keepalives on the leader: a lease for a process that is on the map and up to date, admission for a
+//! new one.
+
+use weir_cluster::{ClusterView, Node};
+
+use super::{LeaderState, PeersState};
+use crate::ControlError;
+use crate::peers::{Keepalive, KeepaliveAnswer};
+use crate::raft::command::Command;
+use crate::raft::node::RaftNode;
+use crate::raft::types::Peer;
+use crate::runtime::{self, Bug, injected};
+
+impl RaftNode {
+    /// Answers the keepalive of a process. One that `is_stopping` gets leases although it is marked away, so that it
+    /// can finish the requests that it has begun.
+    pub fn hear(&self, hello: Keepalive, is_stopping: bool) -> KeepaliveAnswer {
+        let (Some(peers_state), Ok(view)) = (self.peers_state(), self.view()) else {
+            return KeepaliveAnswer::NotLeader;
+        };
+        if !self.leads() {
+            return KeepaliveAnswer::NotLeader;
+        }
+        let Some(main) = hello.nodes.first() else { return KeepaliveAnswer::Removed };
+        let known = |n: &Node| view.smap.node(n.id.as_str()).is_some();
+        let is_new = hello.fresh || injected(Bug::RemovedIsTakenIn);
+        if !is_new && !hello.nodes.iter().any(known) {
+            return KeepaliveAnswer::Removed;
+        }
+        if hello.applied > self.progress().last_log {
+            // The process has a newer state than this one, so this one cannot vouch for it.
+            return KeepaliveAnswer::Wait;
+        }
+        let mut leading = peers_state.leading.lock();
+        let Some(leading) = leading.as_mut() else { return KeepaliveAnswer::NotLeader };
+        let (id, endpoint, now) = (main.id.as_str(), main.intra_control.authority(), runtime::now());
+        // Wait if this ID was heard from another address, or another ID from this address, within the last
+        // lease duration. In the second case the sender may have been removed from the map and replaced. Its
+        // delayed messages must not admit it again beside its successor.
+        if leading.is_elsewhere(&view, main, now) || leading.is_taken(id, &endpoint, now) {
+            return KeepaliveAnswer::Wait;
+        }
+        let is_member = self.membership().1.contains_key(&main.id.digest());
+        let is_current = |n: &Node| if is_stopping { is_mapped(&view, n) } else { is_on(&view, n) };
+        let settled = is_member && hello.nodes.iter().filter(|n| is_new || known(n)).all(is_current);
+        // A delayed keepalive from the time when a process was new may arrive after the process was removed,
+        // while its old lease still runs. The challenge distinguishes such a replay from a live process.
+        if let Some(nonce) = leading.challenge(id, hello.fresh && !settled, hello.nonce, now) {
+            return KeepaliveAnswer::Challenge { nonce };
+        }
+        let said = (hello.applied, hello.run_id);
+        let lease = leading.hear(id, said, self.progress().last_log, settled, now);
+        leading.lives_at(id, &endpoint);
+        match (settled, is_stopping) {
+            (false, false) => self.admit(peers_state, hello),
+            (true, true) => self.mark_restarting(peers_state, &view, hello.nodes),
+            _ => {}
+        }
+        lease.map_or(KeepaliveAnswer::Wait, |left| KeepaliveAnswer::Lease {
+            millis: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
+        })
+    }
+
+    /// Adds a process to the map and to the Raft members, in the background. Each process has at most one
+    /// admission in progress.
+    fn admit(&self, peers_state: &PeersState, hello: Keepalive) {
+        let Some(main) = hello.nodes.first().map(|n| n.id.to_string()) else { return };
+        if !peers_state.admitting.lock().insert(main.clone()) {
+            return;
+        }
+        let node = self.clone();
+        runtime::spawn(async move {
+            if let Err(error) = node.admit_nodes(&hello).await {
+                tracing::warn!("cannot admit {main}: {error}");
+            }
+            if let Some(peers_state) = node.peers_state() {
+                peers_state.admitting.lock().remove(&main);
+            }
+        });
+    }
+
+    /// Adds the nodes of a process to the map. A new process first follows the log as a learner. It goes on
+    /// the map once it has every acknowledged change, because from then on it owns names and serves them at
+    /// once.
+    async fn admit_nodes(&self, hello: &Keepalive) -> Result<(), ControlError> {
+        let Some(main) = hello.nodes.first() else { return Ok(()) };
+        let view = self.view()?;
+        if hello.nodes.iter().all(|node| view.smap.node(node.id.as_str()).is_none()) {
+            self.add_learner(main).await?;
+            let has_all = |leading: &LeaderState| leading.has_all(hello.applied);
+            if !self.peers_state().is_some_and(|c| c.leading.lock().as_ref().is_some_and(has_all)) {
+                return Ok(());
+            }
+        }
+        note_successors(&view, &hello.nodes);
+        for node in &hello.nodes {
+            let view = self.view()?;
+            let known = view.smap.node(node.id.as_str()).is_some();
+            let is_new = hello.fresh || injected(Bug::RemovedIsTakenIn);
+            if (is_new || known) && !is_on(&view, node) {
+                self.write(Command::Admit(Box::new(node.clone()))).await?;
+            }
+        }
+        self.add_learner(main).await
+    }
+
+    /// Makes a process a Raft member, unless it is one already.
+    async fn add_learner(&self, main: &Node) -> Result<(), ControlError> {
+        let Some(peers_state) = self.peers_state() else { return Ok(()) };
+        let _alone = peers_state.adding.lock().await;
+        let id = main.id.digest();
+        if !self.membership().1.contains_key(&id) {
+            let peer = Peer { node: main.id.to_string(), endpoint: main.intra_control.authority() };
+            let added = self.raft().add_learner(id, peer, false).await;
+            added.map_err(|e| ControlError::NoAgreement(e.to_string()))?;
+        }
+        Ok(())
+    }
+}
+
+/// Warns if a new node has the address of a node on the map, and says what to do. Either an operator emptied
+/// the state directory, or the address was given to another node.
+fn note_successors(view: &ClusterView, nodes: &[Node]) {
+    for new in nodes.iter().filter(|new| view.smap.node(new.id.as_str()).is_none()) {
+        let all = view.smap.gateways.values().chain(view.smap.targets.values());
+        for old in all.filter(|old| old.role == new.role && old.intra_control == new.intra_control) {
+            tracing::warn!(
+                "{} joins at {}, the address of {}. If the state directory of {} is lost, take it off the map: \
+                 weir cluster remove --lost {}",
+                new.id,
+                new.intra_control.authority(),
+                old.id,
+                old.id,
+                old.id,
+            );
+        }
+    }
+}
+
+/// Whether the node [is on the map as it is](is_mapped), and is not marked away.
+pub(super) fn is_on(view: &ClusterView, node: &Node) -> bool {
+    is_mapped(view, node) && view.smap.node(node.id.as_str()).is_some_and(Node::is_here)
+}
+
+/// Whether the node is on the map, and has the same data there as in `node`. The node's flags are not compared: only
+/// the map decides them.
+fn is_mapped(view: &ClusterView, node: &Node) -> bool {
+    view.smap.node(node.id.as_str()).is_some_and(|m| Node { flags: m.flags, ..node.clone() } == *m)
+}

@@ -1,0 +1,216 @@
+//! The leader's periodic work: it confirms its majority, updates the primary on the map, marks silent nodes
+//! away, and chooses the voters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use std::time::Instant;
+
+use openraft::{ChangeMembers, ServerState};
+use weir_cluster::NodeFlags;
+
+use super::PeersState;
+use super::keepalive_server::is_on;
+use super::leader_state::{self, LeaderState};
+use super::process::{Process, processes, voters};
+use crate::raft::command::Command;
+use crate::raft::node::RaftNode;
+use crate::raft::types::{Peer, RaftId};
+use crate::runtime::{self, Bug, injected};
+
+/// Pause between two requests that confirm the majority.
+const CONFIRM: Duration = Duration::from_millis(150);
+/// Pause between two checks of the other processes.
+const TEND: Duration = Duration::from_millis(100);
+/// How long the majority may take to confirm the leadership.
+const CONFIRM_MAX: Duration = Duration::from_millis(1000);
+/// How long a change that the leader makes by itself may take.
+const CHANGE_MAX: Duration = Duration::from_secs(3);
+
+impl RaftNode {
+    /// Whether this process leads, as far as it knows. Also creates its table of the other processes when a
+    /// term begins, and drops the table when the leadership ends.
+    pub fn leads(&self) -> bool {
+        let Some(peers_state) = self.peers_state() else { return self.term_led().is_some() };
+        // Workers ask too. A term that was read before the lock could drop the table of a later term.
+        let mut leading = peers_state.leading.lock();
+        match self.term_led() {
+            None => *leading = None,
+            Some(term) if leading.as_ref().is_none_or(|l| l.term != term) => {
+                *leading = Some(LeaderState::new(term, self.progress().last_log, runtime::now()));
+            }
+            Some(_) => {}
+        }
+        leading.is_some()
+    }
+
+    /// Whether this process leads and no other process can lead at this moment.
+    pub fn surely_leads(&self) -> bool {
+        let Some(peers_state) = self.peers_state() else { return self.term_led().is_some() };
+        self.leads() && peers_state.leading.lock().as_ref().is_some_and(|l| l.is_sure(runtime::now()))
+    }
+
+    /// The result of [`Self::surely_leads`] at `now`, without its side effects.
+    pub fn would_lead(&self, now: Instant) -> bool {
+        let term = self.term_led();
+        let Some(peers_state) = self.peers_state() else { return term.is_some() };
+        let leading = peers_state.leading.lock();
+        leading.as_ref().is_some_and(|l| Some(l.term) == term && l.is_sure(now))
+    }
+
+    /// The term in which this process leads; `None` if it does not lead.
+    fn term_led(&self) -> Option<u64> {
+        let metrics = self.raft().metrics();
+        let m = metrics.borrow();
+        (m.running_state.is_ok() && m.state == ServerState::Leader && m.current_leader == Some(m.id))
+            .then_some(m.current_term)
+    }
+
+    /// While this process leads: lets a majority confirm the leadership, and extends this process's own
+    /// lease.
+    pub(crate) async fn confirm_forever(self) {
+        let Some(peers_state) = self.peers_state().cloned() else { return };
+        loop {
+            runtime::sleep(CONFIRM).await;
+            if !self.leads() || peers_state.leading.lock().as_ref().is_some_and(|l| l.handing_over) {
+                continue;
+            }
+            let asked = runtime::now();
+            let confirmed = runtime::timeout(CONFIRM_MAX, self.raft().ensure_linearizable()).await;
+            if !matches!(confirmed, Ok(Ok(_))) && !injected(Bug::LeaseUnconfirmed) {
+                continue;
+            }
+            let applied = self.progress().applied;
+            if let Some(leading) = peers_state.leading.lock().as_mut() {
+                leading.confirmed(asked);
+                // After a restart, a new leader may not yet know that the last entries of its log were
+                // committed and acknowledged. It gets no lease until it has applied all of them.
+                if leading.has_all(applied) {
+                    self.lease().extend(asked + leader_state::LEASE);
+                }
+            }
+            peers_state.lent.notify_waiters();
+        }
+    }
+
+    /// While this process leads: keeps the primary, the away flags and the set of voters up to date.
+    pub(crate) async fn tend_forever(self) {
+        let Some(peers_state) = self.peers_state().cloned() else { return };
+        loop {
+            runtime::sleep(TEND).await;
+            if self.surely_leads() {
+                self.tend(&peers_state).await;
+            }
+        }
+    }
+
+    async fn tend(&self, peers_state: &PeersState) {
+        let (Ok(view), Some(me)) = (self.view(), peers_state.nodes.first()) else { return };
+        let all: Vec<Process> = processes(&view.smap);
+        if view.smap.primary != me.id && view.smap.gateways.contains_key(&me.id) {
+            self.change(Command::SetPrimary { gateway: me.id.clone() }).await;
+        }
+        // The leader sends no keepalives, so it corrects its own entries. It may have been marked away before
+        // it was elected, or its address may have changed.
+        let known = peers_state.nodes.iter().filter(|n| view.smap.node(n.id.as_str()).is_some());
+        for node in known.filter(|n| !is_on(&view, n)) {
+            self.change(Command::Admit(Box::new(node.clone()))).await;
+        }
+        let others: Vec<Process> = all.iter().filter(|p| p.id != me.id).cloned().collect();
+        let silent: Vec<Process> = {
+            let mut leading = peers_state.leading.lock();
+            let Some(leading) = leading.as_mut() else { return };
+            let now = runtime::now();
+            leading.keep_only(&others, now);
+            leading.silent(&others, now).into_iter().cloned().collect()
+        };
+        for process in silent {
+            tracing::warn!("lost contact with {} at {}: marked away", process.id, process.endpoint);
+            for node in process.nodes {
+                let (set, clear) = (NodeFlags::AWAY, NodeFlags::default());
+                self.change(Command::SetFlags { node, set, clear }).await;
+            }
+        }
+        self.end_restarts(&view).await;
+        self.arrange_votes(peers_state, &all);
+        self.tend_moves(&view).await;
+        self.tend_replicas(peers_state, &view, &others).await;
+    }
+
+    /// Makes a change on the leader's own initiative. If the change fails, the next round tries again.
+    pub(super) async fn change(&self, command: Command) {
+        match runtime::timeout(CHANGE_MAX, self.write(command)).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(e)) => tracing::warn!("the map is not changed: {e}"),
+            Err(_) => tracing::warn!("the map is not changed: no majority"),
+        }
+    }
+
+    /// Corrects the set of voters, and removes Raft members that are not on the map. Runs in the background,
+    /// because joint consensus waits for other processes.
+    fn arrange_votes(&self, peers_state: &PeersState, all: &[Process]) {
+        let (now, members) = self.membership();
+        let Ok(view) = self.view() else { return };
+        let wanted = voters(&view.smap, &now, self.raft_id());
+        let stays = |id: RaftId, peer: &Peer| {
+            all.iter().any(|p| p.raft_id() == id)
+                || peers_state.leading.lock().as_ref().is_none_or(|leading| leading.is_joining(&peer.node))
+        };
+        let gone: BTreeSet<RaftId> =
+            members.iter().filter(|(id, peer)| !stays(**id, peer)).map(|(id, _)| *id).collect();
+        // A voter must be a Raft member first.
+        let ready = wanted.iter().all(|id| members.contains_key(id));
+        // A change has two steps, and a timeout or an election may end it after the first. Until the second, every
+        // commit needs a majority of the old voters too, which may be a single gateway.
+        let is_half_done = self.is_joint() && !injected(Bug::JointForEver);
+        let change: ChangeMembers<RaftId, _> = if (wanted != now || is_half_done) && ready {
+            ChangeMembers::ReplaceAllVoters(wanted)
+        } else if let Some(gone) = Some(gone).filter(|g| !g.is_empty() && g.is_disjoint(&now)) {
+            ChangeMembers::RemoveNodes(gone)
+        } else {
+            return;
+        };
+        if peers_state.voting.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let node = self.clone();
+        runtime::spawn(async move {
+            let changed = runtime::timeout(CHANGE_MAX, node.raft().change_membership(change, true)).await;
+            if let Ok(Err(e)) = changed {
+                tracing::warn!("voters are not changed: {e}");
+            }
+            if let Some(peers_state) = node.peers_state() {
+                peers_state.voting.store(false, Ordering::Relaxed);
+            }
+        });
+    }
+
+    /// Whether a change of the voters is half done: the old and the new set both count.
+    pub fn is_joint(&self) -> bool {
+        self.raft().metrics().borrow().membership_config.membership().get_joint_config().len() > 1
+    }
+
+    /// The voters, and all members.
+    pub(super) fn membership(&self) -> (BTreeSet<RaftId>, BTreeMap<RaftId, crate::raft::types::Peer>) {
+        let metrics = self.raft().metrics();
+        let m = metrics.borrow();
+        let membership = m.membership_config.membership();
+        (membership.voter_ids().collect(), membership.nodes().map(|(id, n)| (*id, n.clone())).collect())
+    }
+
+    /// Endpoint and ID of the leader, as far as this process knows. `None` if this process leads.
+    pub fn leader(&self) -> Option<(String, String)> {
+        let leader = self.raft().metrics().borrow().current_leader?;
+        if leader == self.raft_id() {
+            return None;
+        }
+        let mapped = self.view().ok().and_then(|view| {
+            let found = processes(&view.smap).into_iter().find(|p| p.raft_id() == leader);
+            found.map(|p| (p.endpoint, p.id.to_string()))
+        });
+        mapped.or_else(|| {
+            let (_, members) = self.membership();
+            members.get(&leader).map(|peer| (peer.endpoint.clone(), peer.node.clone()))
+        })
+    }
+}

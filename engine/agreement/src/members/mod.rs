@@ -1,0 +1,37 @@
+//! Cluster membership: discovery, keepalives, leases, leadership, and commands that every live node applies.
+//!
+//! | file | its part |
+//! |---|---|
+//! | `peers_state` | state that a process keeps about itself and the others |
+//! | `join` | discovery: a new process asks its seeds for the cluster |
+//! | `own_key` | keeps the key of this process on the map |
+//! | `keepalive_client` | sends keepalives to the leader, and receives leases |
+//! | `leader_loop` | the leader's periodic work: majority, away flags, voters |
+//! | `leader_state` | the leader's table of the other processes, without I/O |
+//! | `keepalive_server` | the leader answers keepalives, and admits new processes |
+//! | `rebalance_trigger` | the leader begins rebalances, and removes decommissioned targets |
+//! | `change` | forwards a command to the leader, and waits until every live node has applied it |
+//! | `primary` | hands the leadership to a chosen gateway |
+//! | `restart` | a process that stops hands over its leadership and its names |
+//! | `process` | groups the nodes of the map into processes, and chooses the voters |
+//!
+//! Times and their reasons: docs/decisions/0021-leases.md.
+
+mod change;
+mod join;
+mod keepalive_client;
+mod keepalive_server;
+mod leader_loop;
+mod leader_state;
+mod own_key;
+mod peers_state;
+mod primary;
+mod process;
+mod rebalance_trigger;
+mod restart;
+
+pub(crate) use join::{any_answers, meet};
+pub(crate) use leader_state::{AWAY_AFTER, LeaderState};
+pub use peers_state::PeersState;
+pub use process::process_count;
+pub(crate) use process::processes;

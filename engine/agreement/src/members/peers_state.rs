@@ -1,0 +1,77 @@
+//! State that a process of a multi-process cluster keeps about itself and the other processes.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use weir_cluster::Node;
+
+use super::LeaderState;
+use crate::peers::Peers;
+use crate::raft::db::Db;
+use crate::runtime;
+
+/// The other processes of the cluster, and this process's own standing among them.
+pub struct PeersState {
+    /// The client for requests to the others.
+    pub peers: Arc<Peers>,
+    /// `host:port` of control listeners to try when the leader is not known.
+    pub(super) seeds: Vec<String>,
+    /// This process's nodes as the map should show them, the gateway first.
+    pub nodes: Vec<Node>,
+    /// Random number of this run of the process. It tells this run from earlier ones.
+    pub(super) run_id: u64,
+    /// Whether this process has never been on the map.
+    pub(super) fresh: AtomicBool,
+    /// The nonce of the leader's last challenge. A new process must echo it.
+    pub(super) nonce: Mutex<Option<u64>>,
+    /// The leader's table of the other processes; `None` unless this process leads.
+    pub(crate) leading: Mutex<Option<LeaderState>>,
+    /// Whether this process is about to stop. It then stands for no election that a leader asks for.
+    pub(super) stopping: AtomicBool,
+    /// Whether the keepalives announce the stop.
+    pub(super) announcing: AtomicBool,
+    /// IDs of processes whose admission is in progress, or that are being marked as restarting.
+    pub(super) admitting: Mutex<HashSet<String>>,
+    /// Held while a process is added to the Raft members: Raft adds one at a time.
+    pub(super) adding: tokio::sync::Mutex<()>,
+    /// Whether a change of the voters is in progress.
+    pub(super) voting: AtomicBool,
+    /// Notified when a lease arrives.
+    pub(crate) lent: Notify,
+    /// Why the cluster refuses this process, if it does.
+    pub refused: Mutex<Option<String>>,
+    /// Set when another process has a newer state than this leader: the message for the operator.
+    pub(crate) outdated: watch::Sender<Option<String>>,
+    pub(crate) db: Db,
+}
+
+impl PeersState {
+    pub(crate) fn new(peers: Arc<Peers>, seeds: Vec<String>, nodes: Vec<Node>, fresh: bool, db: Db) -> Self {
+        Self {
+            peers,
+            seeds,
+            nodes,
+            run_id: u64::from_le_bytes(runtime::random()),
+            fresh: AtomicBool::new(fresh),
+            nonce: Mutex::default(),
+            leading: Mutex::default(),
+            stopping: AtomicBool::new(false),
+            announcing: AtomicBool::new(false),
+            admitting: Mutex::default(),
+            adding: tokio::sync::Mutex::default(),
+            voting: AtomicBool::new(false),
+            lent: Notify::new(),
+            refused: Mutex::default(),
+            outdated: watch::Sender::new(None),
+            db,
+        }
+    }
+
+    /// Whether the cluster has yet to admit this process.
+    pub(crate) fn joins(&self) -> bool {
+        self.fresh.load(Ordering::Relaxed)
+    }
+}

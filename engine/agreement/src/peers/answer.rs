@@ -1,0 +1,42 @@
+//! Answers the requests of Raft and of the leases.
+
+use std::time::Duration;
+
+use weir_types::limits::PEER_CALL_MILLIS_MAX;
+
+use super::{PeerAnswer, PeerCall};
+use crate::ControlError;
+use crate::raft::node::RaftNode;
+
+impl RaftNode {
+    /// Carries out a request for which [`PeerCall::is_agreement`] holds.
+    pub async fn answer(&self, call: PeerCall) -> PeerAnswer {
+        let done = |result: Result<(), ControlError>| match result {
+            Ok(()) => PeerAnswer::Done,
+            Err(error) => PeerAnswer::Failed(error.to_string()),
+        };
+        match call {
+            PeerCall::Who => PeerAnswer::Who(self.identity().cluster.clone()),
+            PeerCall::Append(rpc) => PeerAnswer::Append(self.raft().append_entries(*rpc).await),
+            PeerCall::Vote(rpc) => PeerAnswer::Vote(self.raft().vote(rpc).await),
+            PeerCall::Snapshot(rpc) => PeerAnswer::Snapshot(self.raft().install_snapshot(*rpc).await),
+            PeerCall::Keepalive(hello) => PeerAnswer::Keepalive(self.hear(*hello, false)),
+            PeerCall::Stopping(hello) => PeerAnswer::Keepalive(self.hear(*hello, true)),
+            PeerCall::Propose(command) => PeerAnswer::Proposed(self.propose_leading(*command).await),
+            PeerCall::Applied { index } => done(self.await_applied(index).await),
+            PeerCall::Elect => done(self.run_for_leader().await),
+            PeerCall::Lead { gateway } => done(self.hand_over(&gateway).await),
+            work => {
+                PeerAnswer::Failed(format!("{}: expected a request of Raft or about leases", work.name()))
+            }
+        }
+    }
+
+    /// Waits until this node has applied the log up to `index`.
+    pub async fn await_applied(&self, index: u64) -> Result<(), ControlError> {
+        let within = Duration::from_millis(PEER_CALL_MILLIS_MAX);
+        let wait = self.raft().wait(Some(within));
+        let applied = wait.applied_index_at_least(Some(index), "for a peer").await;
+        applied.map(drop).map_err(|e| ControlError::NoAgreement(e.to_string()))
+    }
+}

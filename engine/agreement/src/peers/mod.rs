@@ -1,0 +1,75 @@
+//! Requests between the processes of a cluster. A [`Network`] carries them: sockets in a node, and a model in the
+//! simulation.
+
+mod answer;
+mod wire;
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use weir_cluster::ClusterUuid;
+
+pub(crate) use wire::{Keepalive, KeepaliveAnswer, Proposed};
+pub use wire::{PeerAnswer, PeerCall, is_peer_message};
+
+use crate::raft::machine::Published;
+use crate::runtime;
+
+/// Stands for the ID of a node that the sender knows only by its address.
+pub const NOT_KNOWN: &str = "-";
+
+/// The way from this process to the others.
+pub trait Network: Sync {
+    /// `host:port` at which this process listens.
+    fn listens_at(&self) -> String;
+
+    /// `host:port` of the processes to ask for the cluster.
+    fn seeds(&self) -> &[String];
+
+    /// Creates a transport for a member of a cluster. Without `member`, the transport can only send [`PeerCall::Who`].
+    fn transport(&self, member: Option<(&ClusterUuid, &Published)>) -> Box<dyn Transport>;
+}
+
+/// Carries requests to other processes.
+pub trait Transport: Send + Sync {
+    /// Sends a request to the node `to` at `endpoint` (`host:port`), and waits for the answer without a time limit.
+    fn exchange<'a>(
+        &'a self,
+        endpoint: &'a str,
+        to: &'a str,
+        call: &'a PeerCall,
+    ) -> BoxFuture<'a, Result<PeerAnswer, PeerError>>;
+}
+
+/// The client for requests to other nodes. It stores no addresses: each call has its own.
+pub struct Peers(pub(crate) Box<dyn Transport>);
+
+impl Peers {
+    /// Sends a request to the node `to` at `endpoint` (`host:port`). `to` is [`NOT_KNOWN`] if the ID is not
+    /// known.
+    pub async fn call(
+        &self,
+        endpoint: &str,
+        to: &str,
+        call: &PeerCall,
+        within: Duration,
+    ) -> Result<PeerAnswer, PeerError> {
+        let whole = self.0.exchange(endpoint, to, call);
+        let late = |_| PeerError::Failed(format!("{} of {endpoint}: no answer in {within:?}", call.name()));
+        runtime::timeout(within, whole).await.map_err(late)?
+    }
+}
+
+/// Why a request to another node failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum PeerError {
+    /// The request was not sent.
+    #[error("{0}")]
+    Unreachable(String),
+    /// It is unknown whether the request was carried out.
+    #[error("{0}")]
+    Failed(String),
+    /// One of the two nodes does not accept the other as a peer. The request was not carried out.
+    #[error("{0}")]
+    Refused(String),
+}

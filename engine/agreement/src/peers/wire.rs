@@ -1,0 +1,352 @@
+//! The messages between nodes. New variants and fields may only be added at the end.
+
+use openraft::error::{InstallSnapshotError, RaftError};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
+    VoteRequest, VoteResponse,
+};
+use serde::{Deserialize, Serialize};
+use weir_cluster::{ClusterUuid, Node, NodeId, Promotable, What};
+use weir_store::{CommitId, Sizes};
+use weir_types::{Bucket, ObjectName};
+use weir_work::peer::{
+    BudgetsReport, BudgetsTotal, Errand, ListingCall, Outcome, Part, Removed, Retry, Step, WireTerms,
+};
+use weir_work::{MountpathChange, MountpathFacts, PromoteCall, Upload};
+
+use crate::raft::command::{Applied, Command, Refused};
+use crate::raft::types::{RaftId, Types};
+
+/// A request from one node to another.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum PeerCall {
+    /// Asks for the cluster's UUID. This is the only request that a node without a cluster may send.
+    Who,
+    /// Raft: log entries, or none as a heartbeat.
+    Append(Box<AppendEntriesRequest<Types>>),
+    /// Raft: a request for a vote.
+    Vote(VoteRequest<RaftId>),
+    /// Raft: a piece of a snapshot.
+    Snapshot(Box<InstallSnapshotRequest<Types>>),
+    /// A keepalive to the leader, which answers with a lease.
+    Keepalive(Box<Keepalive>),
+    /// To the leader: commit a command.
+    Propose(Box<Command>),
+    /// Answer when this node has applied the log up to `index`.
+    Applied {
+        /// The log index.
+        index: u64,
+    },
+    /// To the next leader: stand for election as soon as the others may vote.
+    Elect,
+    /// To the leader: hand the leadership over to a gateway.
+    Lead {
+        /// The gateway's ID.
+        gateway: NodeId,
+    },
+    /// To a target: wait until every change of the bucket that has begun is done.
+    Settle(Bucket),
+    /// To a target: whether it has no objects in the bucket.
+    IsEmpty(Bucket),
+    /// To a target: delete all data of a removed bucket.
+    RemoveData(Bucket),
+    /// To a target: remove its cached copies of a remote bucket that stays in the cluster.
+    DropCopies(Bucket),
+    /// Shut the process down cleanly.
+    Stop,
+    /// Asks for the answer to an AIS client's query about one of the receiver's nodes.
+    About {
+        /// The node's ID.
+        node: NodeId,
+        /// The kind of information.
+        what: What,
+        /// The body of the query.
+        body: Vec<u8>,
+    },
+    /// To a target: one page of its objects in a bucket.
+    List {
+        /// The bucket.
+        bucket: Bucket,
+        /// The part of the bucket to list.
+        part: Part,
+    },
+    /// To a target: count its objects in a bucket, from a given name on.
+    Count {
+        /// The bucket.
+        bucket: Bucket,
+        /// Only names with this prefix.
+        prefix: String,
+        /// Only names after this one.
+        start_after: String,
+    },
+    /// To a target: its open uploads in a bucket, ordered by key and ID.
+    Uploads {
+        /// The bucket.
+        bucket: Bucket,
+        /// Only uploads after this key and ID.
+        after: (String, String),
+    },
+    /// To the owner of these objects: remove them.
+    Remove {
+        /// The bucket.
+        bucket: Bucket,
+        /// Names of the objects, and the terms for each.
+        objects: Vec<(ObjectName, WireTerms)>,
+        /// Log index of the view that makes the receiver their owner.
+        index: u64,
+    },
+    /// To a target: its mountpaths and their space.
+    Space,
+    /// To the owner of an object: take the object over from its holders.
+    Own {
+        /// The object's bucket.
+        bucket: Bucket,
+        /// The object's name.
+        name: ObjectName,
+        /// Log index of the view that makes the receiver its owner.
+        index: u64,
+    },
+    /// To a target: change one of its mountpaths.
+    ChangeMountpath(MountpathChange),
+    /// To the owner of an object: take an open upload of the object over from its holder.
+    OwnUpload {
+        /// The object's bucket.
+        bucket: Bucket,
+        /// The object's name.
+        name: ObjectName,
+        /// The upload's ID.
+        upload: String,
+        /// Log index of the view that makes the receiver its owner.
+        index: u64,
+    },
+    /// To a target: whether its files under a path may be promoted.
+    Promotable {
+        /// The path on the target's host.
+        path: String,
+    },
+    /// To the owner of an object: create it from a file.
+    Promote {
+        /// The object and the file.
+        call: PromoteCall,
+        /// Log index of the view that makes the receiver its owner.
+        index: u64,
+    },
+    /// To a target: which of these objects it has with another commit ID, or not at all.
+    Compare {
+        /// The bucket.
+        bucket: Bucket,
+        /// All names come after this one.
+        after: String,
+        /// The names in order, with the commit IDs of the sender's objects.
+        objects: Vec<(ObjectName, CommitId)>,
+        /// Log index that the receiver must have applied.
+        index: u64,
+    },
+    /// To the owner of an object in a protected bucket: bring its replicas in sync.
+    SyncReplicas {
+        /// The object's bucket.
+        bucket: Bucket,
+        /// The object's name.
+        name: ObjectName,
+        /// The sender, which has a replica that may be out of date or unwanted.
+        at: NodeId,
+        /// Log index of the view that makes the receiver its owner.
+        index: u64,
+    },
+    /// To the leader: the sender's bucket usage and request counts, for quotas and rate limits.
+    Budgets(Box<BudgetsReport>),
+    /// To a target: a request about the listing of a remote bucket. [`PeerAnswer::Page`] has the answer.
+    Listing(Box<ListingCall>),
+    /// To the owner of an object: carry out a step of a job.
+    Step {
+        /// The step.
+        step: Box<Step>,
+        /// Log index of the view that makes the receiver its owner.
+        index: u64,
+    },
+    /// To the owner of these objects: do the same work on each.
+    Batch {
+        /// Their bucket.
+        bucket: Bucket,
+        /// The work.
+        errand: Errand,
+        /// Their names, and their sizes in bytes.
+        objects: Vec<(ObjectName, u64)>,
+        /// Log index of the view that makes the receiver their owner.
+        index: u64,
+    },
+    /// The keepalive of a process that is about to stop. The leader marks it away, and still answers with a lease.
+    Stopping(Box<Keepalive>),
+}
+
+impl PeerCall {
+    /// The request's name in messages.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Who => "who",
+            Self::Append(_) => "append",
+            Self::Vote(_) => "vote",
+            Self::Snapshot(_) => "snapshot",
+            Self::Keepalive(_) => "hello",
+            Self::Propose(_) => "propose",
+            Self::Applied { .. } => "applied",
+            Self::Elect => "elect",
+            Self::Lead { .. } => "lead",
+            Self::Settle(_) => "settle",
+            Self::IsEmpty(_) => "is-empty",
+            Self::RemoveData(_) => "remove-data",
+            Self::DropCopies(_) => "drop-copies",
+            Self::Stop => "stop",
+            Self::About { .. } => "about",
+            Self::List { .. } => "list",
+            Self::Count { .. } => "count",
+            Self::Uploads { .. } => "uploads",
+            Self::Remove { .. } => "remove",
+            Self::Space => "space",
+            Self::Own { .. } => "own",
+            Self::ChangeMountpath(_) => "change-mountpath",
+            Self::OwnUpload { .. } => "own-upload",
+            Self::Promotable { .. } => "promotable",
+            Self::Promote { .. } => "promote",
+            Self::Compare { .. } => "compare",
+            Self::SyncReplicas { .. } => "sync-replicas",
+            Self::Budgets(_) => "budgets",
+            Self::Listing(_) => "listing",
+            Self::Step { .. } => "step",
+            Self::Batch { .. } => "batch",
+            Self::Stopping(_) => "stopping",
+        }
+    }
+}
+
+/// A keepalive: the sender's report about itself.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Keepalive {
+    /// The process's nodes as the map should show them. Their flags count only if the node is new on the map.
+    pub nodes: Vec<Node>,
+    /// Whether the process has never been a member of the cluster. The leader admits only such a process as a new one.
+    pub(crate) fresh: bool,
+    /// The log index that the process has applied.
+    pub applied: u64,
+    /// Random number of this run of the process. Another run may have applied less.
+    pub(crate) run_id: u64,
+    /// The nonce of the leader's last challenge.
+    pub(crate) nonce: Option<u64>,
+}
+
+/// The leader's answer to a keepalive.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum KeepaliveAnswer {
+    /// The leader grants a lease. Its duration counts from the time at which the process sent its keepalive.
+    Lease {
+        /// Duration of the lease in milliseconds.
+        millis: u64,
+    },
+    /// The process is new to the leader, and must repeat its message with this nonce. A replayed message
+    /// cannot do that.
+    Challenge {
+        /// A random number.
+        nonce: u64,
+    },
+    /// No lease yet. The process is being admitted or must catch up, or the leader is not sure of its
+    /// majority.
+    Wait,
+    /// This node does not lead.
+    NotLeader,
+    /// The node was removed from the cluster.
+    Removed,
+}
+
+/// The outcome of a proposed command.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Proposed {
+    /// The command was applied by every live node.
+    Applied(Applied),
+    /// The state does not allow the command.
+    Refused(Refused),
+    /// This node does not lead: nothing was done.
+    NotLeader,
+    /// The outcome is unknown.
+    Unknown(String),
+}
+
+/// The answer to a [`PeerCall`]: the variant with the matching meaning.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum PeerAnswer {
+    /// UUID of the cluster.
+    Who(ClusterUuid),
+    /// Raft's answer.
+    Append(Result<AppendEntriesResponse<RaftId>, RaftError<RaftId>>),
+    /// Raft's answer.
+    Vote(Result<VoteResponse<RaftId>, RaftError<RaftId>>),
+    /// Raft's answer.
+    Snapshot(Result<InstallSnapshotResponse<RaftId>, RaftError<RaftId, InstallSnapshotError>>),
+    /// The leader's answer to a keepalive.
+    Keepalive(KeepaliveAnswer),
+    /// The leader's answer to a command.
+    Proposed(Proposed),
+    /// The request was carried out.
+    Done,
+    /// A yes or no.
+    Is(bool),
+    /// The request failed, for this reason.
+    Failed(String),
+    /// The response for an AIS client.
+    Told {
+        /// HTTP status.
+        status: u16,
+        /// Content type of the body.
+        content_type: String,
+        /// The body.
+        body: Vec<u8>,
+    },
+    /// A page of a listing. A worker has encoded it already.
+    Page(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// The counts, and the name after which to continue.
+    Counted(Sizes, Option<String>),
+    /// Uploads, and whether more follow.
+    Uploads(Vec<Upload>, bool),
+    /// The outcome for each object.
+    Removed(Vec<Removed>),
+    /// The mountpaths and their space.
+    Space(Vec<MountpathFacts>),
+    /// The kind of the path, or why nothing under it may be promoted.
+    Promotable(Result<Promotable, String>),
+    /// The size of the object, if one was created.
+    Promoted(Option<u64>),
+    /// The positions of the objects that differ.
+    Differ(Vec<u32>),
+    /// The sums of all processes.
+    Budgets(Box<BudgetsTotal>),
+    /// The result of a step of a job.
+    Stepped(Result<Outcome, Retry>),
+    /// For each object of a batch, in its order: its bytes, or why it must be tried again.
+    Batch(Vec<Result<u64, String>>),
+}
+
+impl PeerCall {
+    /// Whether the request belongs to Raft or to the leases. The control threads send and answer these requests. All
+    /// others are *work*: the workers send and answer them, on connections of their own.
+    pub fn is_agreement(&self) -> bool {
+        matches!(
+            self,
+            Self::Who
+                | Self::Append(_)
+                | Self::Vote(_)
+                | Self::Snapshot(_)
+                | Self::Keepalive(_)
+                | Self::Stopping(_)
+                | Self::Propose(_)
+                | Self::Applied { .. }
+                | Self::Elect
+                | Self::Lead { .. }
+        )
+    }
+}
+
+/// Whether the bytes are a request or an answer of a node, or a snapshot of the replicated state. For fuzzing.
+pub fn is_peer_message(bytes: &[u8]) -> bool {
+    postcard::from_bytes::<PeerCall>(bytes).is_ok()
+        | postcard::from_bytes::<PeerAnswer>(bytes).is_ok()
+        | crate::raft::state::State::decode(bytes).is_ok()
+}

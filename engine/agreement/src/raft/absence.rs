@@ -1,0 +1,37 @@
+//! Notes how long nodes have been silent, as far as this process knows.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use weir_cluster::{NodeId, Smap};
+
+use crate::members::AWAY_AFTER;
+
+/// The time since when each away node has been silent. The map says that a node is away, but not since when. So
+/// each process notes when it first saw the node marked away. A process that started later knows only an upper
+/// bound: its own start.
+#[derive(Default)]
+pub struct Absences(Mutex<BTreeMap<NodeId, u64>>);
+
+impl Absences {
+    /// Notes the nodes that are away by the map in force at `now_ns`, and forgets those that are back.
+    pub fn note(&self, smap: &Smap, now_ns: u64) {
+        let mut since = self.0.lock();
+        since.retain(|id, _| smap.node(id.as_str()).is_some_and(|node| !node.is_here()));
+        let nodes = smap.gateways.values().chain(smap.targets.values());
+        for node in nodes.filter(|node| !node.is_here()) {
+            if !since.contains_key(&node.id) {
+                // The leader marks a node away after it was silent for this long, unless it announces its stop.
+                let silent = if node.is_restarting() { Duration::ZERO } else { AWAY_AFTER };
+                let silent_ns = u64::try_from(silent.as_nanos()).unwrap_or(u64::MAX);
+                since.insert(node.id.clone(), now_ns.saturating_sub(silent_ns));
+            }
+        }
+    }
+
+    /// The time since when a node has been silent, in nanoseconds since 1970. `None` if it is not away.
+    pub fn since_ns(&self, id: &NodeId) -> Option<u64> {
+        self.0.lock().get(id).copied()
+    }
+}

@@ -1,0 +1,296 @@
+//! The commands that Raft replicates, and the result of applying them.
+//!
+//! A command carries everything that applying it needs (times, identities), so that every node reaches the
+//! same state. The encoding is postcard: new variants and fields may only be added at the end.
+
+use serde::{Deserialize, Serialize};
+use weir_cluster::{
+    BucketInfo, BucketPropsPatch, BudgetsChange, CacheChange, ClusterConfig, ClusterError, ClusterUuid,
+    ConfigPatch, Done, EtlChange, JobId, JobOrder, Node, NodeFlags, NodeId, SortReport, UsersChange,
+};
+use weir_types::Bucket;
+
+use crate::ControlError;
+
+/// A change of the replicated state.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Command {
+    /// Creates the cluster: the first command in its log, refused from then on.
+    Form {
+        /// The cluster's UUID.
+        uuid: ClusterUuid,
+        /// Current time, nanoseconds since 1970.
+        now_ns: u64,
+        /// The gateway that leads.
+        primary: Box<Node>,
+        /// The initial configuration.
+        config: Box<ClusterConfig>,
+    },
+    /// Adds a node, or replaces the node with the same ID and role.
+    PutNode(Box<Node>),
+    /// Creates a bucket with the cluster's defaults and `props` on top.
+    CreateBucket {
+        /// The bucket's name.
+        bucket: Bucket,
+        /// Properties that differ from the defaults.
+        props: BucketPropsPatch,
+        /// Current time, nanoseconds since 1970.
+        now_ns: u64,
+    },
+    /// Adds a bucket that was found at its origin. A bucket that is known already stays as it is.
+    AddRemoteBucket {
+        /// The bucket's name.
+        bucket: Bucket,
+        /// Current time, nanoseconds since 1970.
+        now_ns: u64,
+    },
+    /// Removes a bucket from the metadata.
+    DestroyBucket {
+        /// The bucket's name.
+        bucket: Bucket,
+        /// Only if the bucket still has this ID.
+        bid: Option<u64>,
+    },
+    /// Changes some properties of a bucket.
+    SetBucketProps {
+        /// The bucket's name.
+        bucket: Bucket,
+        /// The properties to change.
+        props: BucketPropsPatch,
+    },
+    /// Resets a bucket's properties to the cluster's defaults.
+    ResetBucketProps {
+        /// The bucket's name.
+        bucket: Bucket,
+    },
+    /// Changes some values of the configuration.
+    SetConfig {
+        /// The values to change.
+        config: ConfigPatch,
+        /// Current time, nanoseconds since 1970.
+        now_ns: u64,
+    },
+    /// Resets the configuration to its defaults.
+    ResetConfig {
+        /// Current time, nanoseconds since 1970.
+        now_ns: u64,
+    },
+    /// Marks a bucket as being removed.
+    BeginRemoval {
+        /// The bucket's name.
+        bucket: Bucket,
+        /// Only if the bucket still has this ID.
+        bid: Option<u64>,
+    },
+    /// Clears the mark that `BeginRemoval` set: either the bucket stays, or its data has been deleted.
+    EndRemoval {
+        /// The bucket's name.
+        bucket: Bucket,
+    },
+    /// Sets and clears flags of a node.
+    SetFlags {
+        /// The node's ID.
+        node: NodeId,
+        /// Flags to set.
+        set: NodeFlags,
+        /// Flags to clear. They are cleared first.
+        clear: NodeFlags,
+    },
+    /// Notes which gateway leads.
+    SetPrimary {
+        /// The gateway's ID.
+        gateway: NodeId,
+    },
+    /// Puts a node on the map as the node describes itself. Clears its away flag, and keeps its other flags.
+    Admit(Box<Node>),
+    /// Removes a bucket that is marked as being removed. A bucket whose mark was cleared meanwhile stays.
+    DestroyMarked {
+        /// The bucket's name.
+        bucket: Bucket,
+        /// Only if the bucket still has this ID.
+        bid: Option<u64>,
+    },
+    /// Removes a node from the map.
+    RemoveNode {
+        /// The node's ID.
+        node: NodeId,
+    },
+    /// Begins a job.
+    StartJob {
+        /// The job's ID.
+        id: JobId,
+        /// The job's work.
+        order: Box<JobOrder>,
+        /// Current time, nanoseconds since 1970.
+        now_ns: u64,
+    },
+    /// Stops a job. A job that has ended stays as it is.
+    StopJob {
+        /// The job's ID.
+        id: JobId,
+        /// The reason, for the user.
+        why: String,
+    },
+    /// Notes that a target has ended its part of a job.
+    EndPart {
+        /// The job's ID.
+        job: JobId,
+        /// The target's ID.
+        target: NodeId,
+        /// The result of the part.
+        done: Done,
+        /// Current time, nanoseconds since 1970.
+        now_ns: u64,
+    },
+    /// Drops the record of a job that has ended.
+    ForgetJob {
+        /// The job's ID.
+        id: JobId,
+    },
+    /// Gives the names that a target owns in protected buckets to the next targets that have the objects. Nothing
+    /// happens if the target is not away, unless it reports the loss itself.
+    LoseReplicas {
+        /// The target's ID.
+        node: NodeId,
+        /// Whether the target reports that it has lost objects.
+        has_lost_data: bool,
+    },
+    /// Notes how far a target is with its part of a sort.
+    ReportSort {
+        /// The job's ID.
+        job: JobId,
+        /// The target's ID.
+        target: NodeId,
+        /// The target's progress.
+        report: Box<SortReport>,
+    },
+    /// Changes the properties of an `ais://` bucket that begins or ceases to stand for a remote bucket.
+    SetBackend {
+        /// The bucket's name.
+        bucket: Bucket,
+        /// The properties to change.
+        props: BucketPropsPatch,
+    },
+    /// Changes the transformers.
+    Etl(Box<EtlChange>),
+    /// Changes the users of the cluster, their keys, or the withdrawn tokens.
+    Users(Box<UsersChange>),
+    /// Changes the quota of a bucket or the rate of a user.
+    Budgets(BudgetsChange),
+    /// Sets the failure domain of a target.
+    SetDomain {
+        /// The target.
+        node: NodeId,
+        /// Its domain; empty for none.
+        domain: String,
+    },
+    /// Ends a part of a job that walks over a protected bucket, unless the owners have changed since the part began.
+    EndWalk {
+        /// The version of the owners at which the part began ([`weir_cluster::Bmd::owners_version`]).
+        owners: u64,
+        /// The job.
+        job: JobId,
+        /// The target.
+        target: NodeId,
+        /// The result.
+        done: Done,
+        /// The time, in nanoseconds since 1970.
+        now_ns: u64,
+    },
+    /// Notes that every process with a lease knows the new owners of protected names. The new owners may then
+    /// change these names.
+    HandedOver {
+        /// The version of these owners ([`weir_cluster::Replicas::changed`]).
+        owners: u64,
+    },
+    /// Records the public key of a node, unless the node has one already. With `None`, removes the node's key.
+    SetKey {
+        /// The node.
+        node: NodeId,
+        /// Its key.
+        key: Option<[u8; 32]>,
+    },
+    /// Changes a rule of the cache.
+    Cache(Box<CacheChange>),
+}
+
+/// The result of applying a log entry. It is public because openraft's types must be; nothing outside the
+/// crate sees it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[allow(unreachable_pub, reason = "a part of openraft's types, which must be public")]
+pub enum Answer {
+    /// The entry was not a command.
+    None,
+    /// The command was applied.
+    Applied(Applied),
+    /// The state does not allow the command. Nothing changed.
+    Refused(Refused),
+}
+
+/// The effect of a command.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Applied {
+    /// The command's log index: a view with at least this index includes the change.
+    pub index: u64,
+    /// The bucket after the change; for a destroyed bucket, as it was before.
+    pub bucket: Option<Box<BucketInfo>>,
+}
+
+/// Why a command was refused: [`ClusterError`] in a form that can be replicated.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
+pub enum Refused {
+    /// The bucket exists already.
+    #[error("bucket \"{0}\" already exists")]
+    BucketExists(Bucket),
+    /// The bucket does not exist.
+    #[error("bucket \"{0}\" does not exist")]
+    BucketNotFound(Bucket),
+    /// The cluster has the maximum number of buckets.
+    #[error("too many buckets: at most {0}")]
+    TooManyBuckets(u64),
+    /// A name, property or value is not valid.
+    #[error("{0}")]
+    Invalid(String),
+    /// Erasure coding needs more targets than the cluster has.
+    #[error("{0}")]
+    NotEnoughTargets(String),
+    /// The cluster exists already.
+    #[error("cluster {0} exists: a node can join it, but cannot create it again")]
+    Formed(ClusterUuid),
+    /// The cluster does not exist yet.
+    #[error("the cluster is not created yet")]
+    NotFormed,
+    /// The bucket is being removed.
+    #[error("bucket \"{0}\" is being removed: try again shortly")]
+    BucketBeingRemoved(Bucket),
+    /// The node is not on the map.
+    #[error("node {0} is not on the map")]
+    NodeNotFound(NodeId),
+    /// The map has the maximum number of nodes.
+    #[error("too many nodes: at most {0}")]
+    TooManyNodes(u64),
+    /// The maximum number of jobs is running.
+    #[error("too many jobs at once: at most {0}; try again when one has ended")]
+    TooManyJobs(u64),
+}
+
+impl From<ClusterError> for Refused {
+    fn from(error: ClusterError) -> Self {
+        match error {
+            ClusterError::BucketExists(bucket) => Self::BucketExists(bucket),
+            ClusterError::BucketBeingRemoved(bucket) => Self::BucketBeingRemoved(bucket),
+            ClusterError::BucketNotFound(bucket) => Self::BucketNotFound(bucket),
+            ClusterError::TooManyBuckets { max } => Self::TooManyBuckets(max as u64),
+            e @ ClusterError::NotEnoughTargets { .. } => Self::NotEnoughTargets(e.to_string()),
+            e => Self::Invalid(e.to_string()),
+        }
+    }
+}
+
+impl Applied {
+    /// The bucket that the command returned.
+    pub fn into_bucket(self) -> Result<BucketInfo, ControlError> {
+        let missing = || ControlError::NoAgreement("the command answered without its bucket".into());
+        self.bucket.map(|bucket| *bucket).ok_or_else(missing)
+    }
+}

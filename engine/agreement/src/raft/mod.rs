@@ -1,0 +1,24 @@
+//! Replicates the cluster state with openraft. The log, the vote and the snapshots are in one redb file.
+//!
+//! A cluster of one process uses the same code: it is the only voter, and has no network.
+
+pub(crate) mod absence;
+pub(crate) mod command;
+mod copies;
+pub(crate) mod db;
+mod etls;
+pub(crate) mod history;
+pub(crate) mod log;
+pub(crate) mod machine;
+pub(crate) mod network;
+pub(crate) mod node;
+mod owners;
+pub(crate) mod recovery;
+mod replicas;
+mod runtime;
+mod slices;
+mod sorts;
+pub(crate) mod state;
+#[cfg(test)]
+mod tests;
+pub(crate) mod types;

@@ -1,0 +1,466 @@
+//! The replicated state. A command changes it by a pure function, so that every node reaches the same state.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use weir_cluster::{
+    Bmd, BucketInfo, BucketProps, BucketPropsPatch, Budgets, CacheRules, ClusterConfig, ClusterView, Etls,
+    JobId, JobOrder, Jobs, Node, NodeFlags, NodeId, PendingMoves, Replicas, Smap, Users,
+};
+use weir_types::Bucket;
+use weir_types::limits::{JOBS_RUNNING_MAX, NODES_MAX};
+
+use super::command::{Applied, Command, Refused};
+use super::{copies, etls, owners, replicas, slices, sorts};
+
+/// The state that all nodes agree on. It is empty until the cluster exists.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct State {
+    view: Option<ClusterView>,
+}
+
+/// The first part of a snapshot.
+#[derive(Serialize, Deserialize)]
+struct Image {
+    index: u64,
+    smap: Smap,
+    bmd: Bmd,
+    config: ClusterConfig,
+    config_version: u64,
+    config_updated_ns: u64,
+}
+
+impl From<ClusterView> for State {
+    fn from(view: ClusterView) -> Self {
+        Self { view: Some(view) }
+    }
+}
+
+impl State {
+    /// The state in the form that the rest of the node uses; `None` before the cluster exists.
+    pub fn view(&self) -> Option<&ClusterView> {
+        self.view.as_ref()
+    }
+
+    /// Encodes the state for [`State::decode`].
+    pub fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
+        let image = self.view.as_ref().map(|v| Image {
+            index: v.index,
+            smap: Smap::clone(&v.smap),
+            bmd: Bmd::clone(&v.bmd),
+            config: ClusterConfig::clone(&v.config),
+            config_version: v.config_version,
+            config_updated_ns: v.config_updated_ns,
+        });
+        let mut bytes = postcard::to_stdvec(&image)?;
+        // More parts follow the image. The empty ones at the end are left out, so that a snapshot without them
+        // keeps the format of older versions.
+        if let Some(view) = &self.view {
+            let (removing, moving, replicas) =
+                (view.bmd.removing(), view.moving.as_deref(), view.bmd.replicas());
+            let domains = (
+                view.smap.domains.clone(),
+                replicas.map(|replicas| replicas.domains.clone()).unwrap_or_default(),
+            );
+            let is_handing_over = view.bmd.is_handing_over();
+            let parts = [
+                (removing.is_empty(), postcard::to_stdvec(removing)?),
+                (view.jobs.is_empty(), postcard::to_stdvec(view.jobs.as_ref())?),
+                (moving.is_none(), postcard::to_stdvec(moving.unwrap_or(&PendingMoves::default()))?),
+                (replicas.is_none(), postcard::to_stdvec(replicas.unwrap_or(&Replicas::default()))?),
+                (view.etls.is_empty(), postcard::to_stdvec(view.etls.as_ref())?),
+                (view.users.is_empty(), postcard::to_stdvec(view.users.as_ref())?),
+                (view.budgets.is_empty(), postcard::to_stdvec(view.budgets.as_ref())?),
+                (domains == Default::default(), postcard::to_stdvec(&domains)?),
+                (!is_handing_over, postcard::to_stdvec(&is_handing_over)?),
+                (view.smap.keys.is_empty(), postcard::to_stdvec(&view.smap.keys)?),
+                (view.cache.is_empty(), postcard::to_stdvec(view.cache.as_ref())?),
+            ];
+            let written = parts.iter().rposition(|(is_empty, _)| !is_empty).map_or(0, |last| last + 1);
+            bytes.extend(parts.into_iter().take(written).flat_map(|(_, part)| part));
+        }
+        Ok(bytes)
+    }
+
+    /// Decodes the state from a snapshot.
+    pub fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
+        let (image, mut rest): (Option<Image>, _) = postcard::take_from_bytes(bytes)?;
+        let removing: BTreeSet<Bucket> = part(&mut rest)?;
+        let jobs: Jobs = part(&mut rest)?;
+        let moving: PendingMoves = part(&mut rest)?;
+        let mut replicas: Replicas = part(&mut rest)?;
+        let etls: Etls = part(&mut rest)?;
+        let users: Users = part(&mut rest)?;
+        let budgets: Budgets = part(&mut rest)?;
+        let domains;
+        (domains, replicas.domains) = part(&mut rest)?;
+        replicas.is_handing_over = part(&mut rest)?;
+        let keys = part(&mut rest)?;
+        let cache: CacheRules = part(&mut rest)?;
+        let replicas = Some(replicas).filter(|replicas| *replicas != Replicas::default());
+        let bmd = |bmd: Bmd| {
+            let mut bmd = bmd.with_removing(removing);
+            bmd.set_replicas(replicas);
+            Arc::new(bmd)
+        };
+        let view = image.map(|i| ClusterView {
+            index: i.index,
+            smap: Arc::new(Smap { domains, keys, ..i.smap }),
+            bmd: bmd(i.bmd),
+            config: Arc::new(i.config),
+            config_version: i.config_version,
+            config_updated_ns: i.config_updated_ns,
+            jobs: Arc::new(jobs),
+            moving: Some(moving).filter(|moving| *moving != PendingMoves::default()).map(Arc::new),
+            etls: Arc::new(etls),
+            users: Arc::new(users),
+            budgets: Arc::new(budgets),
+            cache: Arc::new(cache),
+            ledger: Arc::default(),
+            me: Arc::default(),
+        });
+        Ok(Self { view })
+    }
+
+    /// Notes that the log reached `index` with an entry that is not a command.
+    pub fn advance(&mut self, index: u64) {
+        if let Some(view) = &mut self.view {
+            view.index = index;
+        }
+    }
+
+    /// Applies `command`, which is log entry `index`. A refusal changes nothing but the index.
+    pub fn apply(&mut self, index: u64, command: Command) -> Result<Applied, Refused> {
+        self.advance(index);
+        let before = self.view.as_ref().map(|view| (view.smap.clone(), view.bmd.clone()));
+        let renames = self.view.as_ref().map(copies::renames).unwrap_or_default();
+        let running = self.view.as_ref().map(sorts::running).unwrap_or_default();
+        slices::guard(&command)?;
+        let bucket = self.carry_out(index, command)?;
+        if let Some(view) = self.view.as_mut().filter(|_| !running.is_empty()) {
+            sorts::follow(view, &running);
+        }
+        if let Some(view) = self.view.as_mut().filter(|_| !renames.is_empty()) {
+            copies::follow(view, &renames);
+        }
+        if let (Some((smap, bmd)), Some(view)) = (before, &mut self.view) {
+            owners::settle(view, &smap);
+            replicas::settle(view, &smap, &bmd);
+            if !Arc::ptr_eq(&view.bmd, &bmd) {
+                slices::follow(view);
+            }
+            replicas::restart_walks(view, &bmd);
+            etls::settle(view);
+            if !view.budgets.is_empty() && !Arc::ptr_eq(&view.bmd, &bmd) {
+                Arc::make_mut(&mut view.budgets).follow(&view.bmd);
+            }
+        }
+        Ok(Applied { index, bucket: bucket.map(Box::new) })
+    }
+
+    fn carry_out(&mut self, index: u64, command: Command) -> Result<Option<BucketInfo>, Refused> {
+        Ok(match (&mut self.view, command) {
+            (None, Command::Form { uuid, now_ns, primary, config }) => {
+                config.validate()?;
+                self.view = Some(ClusterView {
+                    index,
+                    smap: Arc::new(Smap::new(uuid.clone(), now_ns, *primary)),
+                    bmd: Arc::new(Bmd::new(uuid)),
+                    config: Arc::new(*config),
+                    config_version: 1,
+                    config_updated_ns: now_ns,
+                    jobs: Arc::default(),
+                    moving: None,
+                    etls: Arc::default(),
+                    users: Arc::default(),
+                    budgets: Arc::default(),
+                    cache: Arc::default(),
+                    ledger: Arc::default(),
+                    me: Arc::default(),
+                });
+                None
+            }
+            (None, _) => return Err(Refused::NotFormed),
+            (Some(view), Command::Form { .. }) => return Err(Refused::Formed(view.smap.uuid.clone())),
+            (Some(view), Command::PutNode(node)) => put_node(view, *node)?,
+            (Some(view), Command::Admit(mut node)) => {
+                let present = view.smap.node(node.id.as_str());
+                node.flags = present.map_or(node.flags, |p| p.flags.without(NodeFlags::AWAY));
+                put_node(view, *node)?
+            }
+            (Some(view), Command::SetFlags { node, set, clear }) => {
+                owners::expect_others(view, &node, set)?;
+                let of_node = |smap: &mut Smap| smap.set_flags(node.as_str(), set, clear);
+                change_map(view, &node, of_node)?
+            }
+            (Some(view), Command::SetDomain { node, domain }) => change_map(view, &node, |smap| {
+                smap.domains.set(&node, domain);
+                true
+            })?,
+            (Some(view), Command::SetKey { node, key }) => change_map(view, &node, |smap| {
+                match key {
+                    Some(key) => _ = smap.keys.entry(node.clone()).or_insert(key),
+                    None => _ = smap.keys.remove(&node),
+                }
+                true
+            })?,
+            (Some(view), Command::SetPrimary { gateway }) => {
+                change_map(view, &gateway, |smap| smap.set_primary(gateway.as_str()))?
+            }
+            (Some(view), Command::RemoveNode { node }) => {
+                let changed = change_map(view, &node, |smap| smap.remove(node.as_str()))?;
+                let has_targets = !view.smap.targets.is_empty();
+                Arc::make_mut(&mut view.jobs)
+                    .leave(&node, |job| has_targets && view.bmd.owners_version(&job.order).is_some());
+                Arc::make_mut(&mut view.smap).domains.set(&node, String::new());
+                changed
+            }
+            (Some(view), Command::StartJob { id, order, now_ns }) => {
+                start_job(view, id, *order, now_ns)?;
+                None
+            }
+            (Some(view), Command::StopJob { id, why }) => {
+                Arc::make_mut(&mut view.jobs).stop(&id, &why);
+                None
+            }
+            (Some(view), Command::ForgetJob { id }) => {
+                Arc::make_mut(&mut view.jobs).remove(&id);
+                None
+            }
+            (Some(view), Command::ReportSort { job, target, report }) => {
+                Arc::make_mut(&mut view.jobs).report_sort(&job, &target, *report);
+                None
+            }
+            (Some(view), Command::EndPart { job, target, done, now_ns }) => {
+                owners::note_end(view, &job, &target, &done);
+                Arc::make_mut(&mut view.jobs).end_part(&job, &target, done, now_ns);
+                replicas::note_end(view, &job);
+                None
+            }
+            (Some(view), Command::EndWalk { owners, job, target, done, now_ns }) => {
+                if view.jobs.get(job.as_str()).and_then(|job| view.bmd.owners_version(&job.order))
+                    == Some(owners)
+                {
+                    Arc::make_mut(&mut view.jobs).end_part(&job, &target, done, now_ns);
+                }
+                None
+            }
+            (Some(view), Command::LoseReplicas { node, has_lost_data }) => {
+                replicas::lose(view, &node, has_lost_data);
+                None
+            }
+            (Some(view), Command::HandedOver { owners }) => {
+                replicas::note_hand_over(view, owners);
+                None
+            }
+            (Some(view), Command::Etl(change)) => {
+                Arc::make_mut(&mut view.etls).apply(*change).map_err(Refused::Invalid)?;
+                None
+            }
+            (Some(view), Command::Users(change)) => {
+                // Change a copy, and keep it only if the change succeeds, because readers share the current users.
+                let mut users = Users::clone(&view.users);
+                users.apply(index, *change)?;
+                view.users = Arc::new(users);
+                None
+            }
+            (Some(view), Command::Budgets(change)) => {
+                let mut budgets = Budgets::clone(&view.budgets);
+                budgets.apply(change, &view.bmd)?;
+                view.budgets = Arc::new(budgets);
+                None
+            }
+            (Some(view), Command::Cache(change)) => {
+                Arc::make_mut(&mut view.cache).apply(&change)?;
+                None
+            }
+            (Some(view), Command::SetConfig { config, now_ns }) => {
+                let config = view.config.patched(&config)?;
+                set_config(view, config, now_ns);
+                None
+            }
+            (Some(view), Command::ResetConfig { now_ns }) => {
+                // A reset keeps the attached clusters. Otherwise their buckets would have no origin.
+                let backend = view.config.backend.clone();
+                let mut config = ClusterConfig { backend, ..ClusterConfig::default() };
+                // Nodes of all versions must get the same result. The sender restores this default by a second command.
+                config.lru.enabled = false;
+                set_config(view, config, now_ns);
+                None
+            }
+            (Some(view), command) => apply_to_bucket(view, command)?,
+        })
+    }
+}
+
+/// Takes the next part of a snapshot. A part that is left out is empty.
+fn part<T: Default + DeserializeOwned>(rest: &mut &[u8]) -> Result<T, postcard::Error> {
+    if rest.is_empty() {
+        return Ok(T::default());
+    }
+    let (part, left) = postcard::take_from_bytes(rest)?;
+    *rest = left;
+    Ok(part)
+}
+
+fn put_node(view: &mut ClusterView, node: Node) -> Result<Option<BucketInfo>, Refused> {
+    let present = view.smap.node(node.id.as_str());
+    if present.is_none() && view.smap.len() >= NODES_MAX {
+        return Err(Refused::TooManyNodes(NODES_MAX as u64));
+    }
+    // Copy the map only if it changes: readers share the old one.
+    if present != Some(&node) {
+        Arc::make_mut(&mut view.smap).put(node);
+    }
+    Ok(None)
+}
+
+/// Changes the map. `node` must be on it.
+fn change_map(
+    view: &mut ClusterView,
+    node: &NodeId,
+    change: impl FnOnce(&mut Smap) -> bool,
+) -> Result<Option<BucketInfo>, Refused> {
+    if view.smap.node(node.as_str()).is_some() && change(Arc::make_mut(&mut view.smap)) {
+        return Ok(None);
+    }
+    Err(Refused::NodeNotFound(node.clone()))
+}
+
+fn set_config(view: &mut ClusterView, config: ClusterConfig, now_ns: u64) {
+    view.config = Arc::new(config);
+    view.config_version += 1;
+    view.config_updated_ns = now_ns;
+}
+
+/// Starts a job. It has a part at every active target. A rebalance has a part at each target that may hold
+/// foreign objects.
+fn start_job(view: &mut ClusterView, id: JobId, mut order: JobOrder, now_ns: u64) -> Result<(), Refused> {
+    if let Some(version) = order.rebalances() {
+        let targets = owners::rebalancing(view, version)?;
+        Arc::make_mut(&mut view.jobs).start(id, order, now_ns, targets);
+        return Ok(());
+    }
+    if let JobOrder::SyncReplicas { plan, map_version } = &mut order {
+        let targets;
+        (targets, *map_version) = replicas::syncing(view, *plan)?;
+        Arc::make_mut(&mut view.jobs).start(id, order, now_ns, targets);
+        return Ok(());
+    }
+    if !view.jobs.has_room() {
+        return Err(Refused::TooManyJobs(JOBS_RUNNING_MAX as u64));
+    }
+    if let Some(bucket) = order.bucket() {
+        view.bmd.expect(bucket)?;
+        if view.smap.active_targets().next().is_none() {
+            // The job would end without any work.
+            return Err(Refused::Invalid("no target is in service".into()));
+        }
+        owners::begin_due(view, now_ns)?;
+    }
+    match &mut order {
+        JobOrder::CopyObjects(copy) => copies::begin(view, copy, now_ns)?,
+        JobOrder::Transform(etl) => copies::begin(view, &mut etl.copy, now_ns)?,
+        _ => {}
+    }
+    if let JobOrder::Sort(sort) = &mut order {
+        sorts::begin(view, sort, now_ns)?;
+    }
+    let targets = match order.target() {
+        Some(target) => view.smap.targets.keys().filter(|id| *id == target).cloned().collect(),
+        None => view.smap.active_targets().map(|target| target.id.clone()).collect(),
+    };
+    Arc::make_mut(&mut view.jobs).start(id, order, now_ns, targets);
+    Ok(())
+}
+
+/// Applies a command about one bucket, and returns the bucket.
+fn apply_to_bucket(view: &mut ClusterView, command: Command) -> Result<Option<BucketInfo>, Refused> {
+    let bucket = match command {
+        Command::CreateBucket { bucket, props, now_ns } => create(view, bucket, &props, now_ns)?,
+        Command::AddRemoteBucket { bucket, now_ns } => match view.bmd.get(&bucket) {
+            Some(_) => bucket,
+            None if bucket.is_remote() => {
+                let nothing = BucketPropsPatch::new([], false)?;
+                create(view, bucket, &nothing, now_ns)?
+            }
+            None => return Err(Refused::Invalid(format!("bucket \"{bucket}\" is not remote"))),
+        },
+        Command::DestroyMarked { bucket, .. } if !view.bmd.removing().contains(&bucket) => {
+            return Err(Refused::Invalid(format!(
+                "bucket \"{bucket}\" is no longer being removed: try again"
+            )));
+        }
+        Command::DestroyBucket { bucket, bid } | Command::DestroyMarked { bucket, bid } => {
+            let present = view.bmd.expect(&bucket)?;
+            if bid.is_some_and(|bid| bid != present.bid) {
+                return Err(Refused::BucketNotFound(bucket));
+            }
+            return Ok(Some(Arc::make_mut(&mut view.bmd).destroy(&bucket)?));
+        }
+        Command::BeginRemoval { bucket, bid } => {
+            let present = view.bmd.expect(&bucket)?;
+            if bid.is_some_and(|bid| bid != present.bid) {
+                return Err(Refused::BucketNotFound(bucket));
+            }
+            Arc::make_mut(&mut view.bmd).begin_removal(&bucket)?;
+            bucket
+        }
+        Command::EndRemoval { bucket } => {
+            Arc::make_mut(&mut view.bmd).end_removal(&bucket);
+            bucket
+        }
+        Command::SetBucketProps { bucket, props } => {
+            let present = view.bmd.expect(&bucket)?;
+            let props = present.props.patched(&props, &bucket, view.smap.active_targets().count())?;
+            replicas::expect_rest(view, &bucket, props.replicas())?;
+            set_props(view, &bucket, props)?;
+            bucket
+        }
+        Command::SetBackend { bucket, props } => {
+            let present = view.bmd.expect(&bucket)?;
+            let props = present.props.patched(&props, &bucket, view.smap.active_targets().count())?;
+            replicas::expect_rest(view, &bucket, props.replicas())?;
+            Arc::make_mut(&mut view.bmd).set_backend(&bucket, props)?;
+            bucket
+        }
+        Command::ResetBucketProps { bucket } => {
+            view.bmd.expect(&bucket)?;
+            let props = BucketProps::inherit(&view.config, &bucket);
+            replicas::expect_rest(view, &bucket, props.replicas())?;
+            set_props(view, &bucket, props)?;
+            bucket
+        }
+        // Commands about anything else are handled by the caller.
+        _ => return Ok(None),
+    };
+    Ok(view.bmd.get(&bucket).cloned())
+}
+
+fn create(
+    view: &mut ClusterView,
+    bucket: Bucket,
+    props: &BucketPropsPatch,
+    now_ns: u64,
+) -> Result<Bucket, Refused> {
+    // Check before `make_mut` copies the bucket metadata.
+    if view.bmd.get(&bucket).is_some() {
+        return Err(Refused::BucketExists(bucket));
+    }
+    if view.bmd.removing().contains(&bucket) {
+        return Err(Refused::BucketBeingRemoved(bucket));
+    }
+    let targets = view.smap.active_targets().count();
+    let props = BucketProps::inherit(&view.config, &bucket).patched(props, &bucket, targets)?;
+    Arc::make_mut(&mut view.bmd).create(bucket.clone(), props, now_ns)?;
+    Ok(bucket)
+}
+
+fn set_props(view: &mut ClusterView, bucket: &Bucket, props: BucketProps) -> Result<(), Refused> {
+    if view.bmd.expect(bucket)?.props != props {
+        Arc::make_mut(&mut view.bmd).set_props(bucket, props)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,291 @@
+//! The state that the jobs and the API of a process share, and the operations on buckets.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use weir_agreement::{Command, ControlError, Identity, MemberConfig, RaftNode, Refused, runtime};
+use weir_cluster::{BucketInfo, BucketPropsPatch, ClusterView, DownloadOrder, Job, Reach};
+use weir_store::ListQuery;
+use weir_types::limits::Sizes;
+use weir_types::{Bucket, BucketName, Provider};
+use weir_work::{Backend, BackendError, RemoteOrigin, RemoteQuery};
+
+use crate::answer::{CoreLink, PeerService};
+use crate::budgets::Reports;
+use crate::kinds::received::Received;
+use crate::listings::Listings;
+use crate::origin_lookups::OriginLookups;
+use crate::removal::Removals;
+use crate::runner::parts::{Parts, Progress};
+
+/// Reads files from web servers.
+pub trait Web: Send + Sync {
+    /// Carries out this target's part of a download.
+    fn download<'a>(
+        &'a self,
+        core: &'a Core,
+        job: &'a Job,
+        order: &'a DownloadOrder,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, ()>;
+
+    /// Reads a file of at most `most` bytes. Only addresses within `reach` are contacted.
+    fn small_file<'a>(
+        &'a self,
+        link: &'a str,
+        reach: Reach,
+        most: u64,
+    ) -> BoxFuture<'a, Result<Vec<u8>, String>>;
+}
+
+/// A process as a worker of its cluster.
+pub struct Core {
+    /// The Raft member.
+    pub raft: RaftNode,
+    /// The node's store and origins.
+    pub backend: Arc<dyn Backend>,
+    pub(crate) web: Arc<dyn Web>,
+    removals: Removals,
+    /// The link through which requests of other nodes reach this core.
+    link: CoreLink,
+    /// The limits that follow the hardware.
+    pub sizes: Sizes,
+    /// The failure domain of this target; empty for none.
+    pub domain: String,
+    /// Lookups of remote buckets that are in progress.
+    origin_lookups: OriginLookups,
+    /// The stored listings of remote buckets.
+    pub(crate) listings: Listings,
+    /// Parts of jobs that run in this process.
+    pub parts: Parts,
+    /// Counts of the objects that rebalances brought here.
+    pub received: Received,
+    /// Lock for evictions: one job at a time frees space.
+    pub(crate) evicting: tokio::sync::Mutex<()>,
+    /// The usage and request counts that all processes report for the budgets, while this process leads.
+    pub(crate) reports: Reports,
+}
+
+impl Core {
+    /// Creates the core and starts its background work. Call this after [`RaftNode::settle`].
+    pub fn begin(hub: PeerService, config: &MemberConfig, sizes: Sizes, web: Arc<dyn Web>) -> Arc<Self> {
+        let PeerService { raft, backend, removals, core: link } = hub;
+        let core = Arc::new(Self {
+            raft,
+            backend,
+            web,
+            removals,
+            link,
+            sizes,
+            domain: config.domain.clone(),
+            origin_lookups: OriginLookups::default(),
+            listings: Listings::new(&config.state_dir),
+            parts: Parts::default(),
+            received: Received::default(),
+            evicting: tokio::sync::Mutex::default(),
+            reports: Reports::default(),
+        });
+        core.link.tie(&core);
+        runtime::spawn(core.clone().work_forever());
+        runtime::spawn(core.clone().keep_etls_forever());
+        runtime::spawn(core.clone().keep_budgets_forever());
+        runtime::spawn(core.clone().count_quotas_forever());
+        runtime::spawn(core.clone().tidy_listings_forever());
+        if core.raft.peers_state().is_some() {
+            runtime::spawn(core.clone().remove_forever());
+        }
+        core
+    }
+
+    /// The current view. There always is one, because the core starts only after the cluster exists.
+    pub fn view(&self) -> Result<Arc<ClusterView>, ControlError> {
+        self.raft.view()
+    }
+
+    /// The IDs of this process and its cluster.
+    pub fn identity(&self) -> &Identity {
+        self.raft.identity()
+    }
+
+    /// Answers requests of other nodes, and this node's requests to itself.
+    pub fn hub(&self) -> PeerService {
+        PeerService {
+            raft: self.raft.clone(),
+            backend: self.backend.clone(),
+            removals: self.removals.clone(),
+            core: self.link.clone(),
+        }
+    }
+
+    /// Creates a bucket.
+    pub async fn create_bucket(
+        &self,
+        bucket: Bucket,
+        props: BucketPropsPatch,
+    ) -> Result<BucketInfo, ControlError> {
+        let now_ns = weir_agreement::runtime::now_ns();
+        self.raft.propose(Command::CreateBucket { bucket, props, now_ns }).await?.into_bucket()
+    }
+
+    /// Removes a bucket from the cluster, then deletes its data. Shards stop serving the bucket when the new
+    /// view is published, so a failed deletion leaves garbage, but never a visible object. The name becomes
+    /// free only after the data is gone. So a new bucket of that name cannot show old objects, and a late
+    /// deletion cannot remove its own.
+    pub async fn destroy_bucket(&self, bucket: Bucket, bid: Option<u64>) -> Result<(), ControlError> {
+        self.raft.propose(Command::BeginRemoval { bucket: bucket.clone(), bid }).await?;
+        self.destroy_marked(bucket, bid).await
+    }
+
+    async fn destroy_marked(&self, bucket: Bucket, bid: Option<u64>) -> Result<(), ControlError> {
+        self.raft.propose(Command::DestroyMarked { bucket: bucket.clone(), bid }).await?;
+        if self.raft.peers_state().is_some() {
+            return self.await_removal(&bucket).await;
+        }
+        self.backend.remove_bucket_data(&bucket).await?;
+        self.raft.propose(Command::EndRemoval { bucket }).await?;
+        Ok(())
+    }
+
+    /// Destroys a bucket if it is empty, or returns `false`. An object that arrives meanwhile is either
+    /// refused or kept; none is acknowledged and then deleted:
+    ///
+    /// | step | an object that arrives |
+    /// |---|---|
+    /// | 1. the bucket looks empty | is kept, and found by step 3 |
+    /// | 2. it is marked, and running changes are awaited | is refused: the committers check the mark |
+    /// | 3. checked again: if it has objects, the mark is cleared | is accepted again after that |
+    /// | 4. if it has none, it is destroyed | is refused: the bucket does not exist |
+    pub async fn destroy_if_empty(&self, bucket: Bucket, bid: u64) -> Result<bool, ControlError> {
+        if !self.is_empty(&bucket).await? {
+            return Ok(false);
+        }
+        self.raft.propose(Command::BeginRemoval { bucket: bucket.clone(), bid: Some(bid) }).await?;
+        let settled = self.settle(&bucket).await;
+        let empty = match settled {
+            Ok(()) => self.is_empty(&bucket).await,
+            Err(error) => Err(error),
+        };
+        if matches!(empty, Ok(true)) {
+            self.destroy_marked(bucket, Some(bid)).await?;
+            return Ok(true);
+        }
+        self.raft.propose(Command::EndRemoval { bucket }).await?;
+        empty
+    }
+
+    /// Completes removals that an earlier run began. Only for a cluster of one process. If a marked bucket
+    /// still exists, its mark is cleared and it stays. If it is gone, its remaining data is deleted. A bucket
+    /// that is being renamed keeps its mark.
+    pub async fn end_removals(&self) -> Result<(), ControlError> {
+        let view = self.view()?;
+        for bucket in view.bmd.removing().iter().filter(|bucket| view.jobs.renaming(bucket).is_none()) {
+            if view.bmd.get(bucket).is_none()
+                && let Err(error) = self.backend.remove_bucket_data(bucket).await
+            {
+                tracing::warn!("cannot delete the data of the removed bucket {bucket} yet: {error}");
+                continue;
+            }
+            self.raft.propose(Command::EndRemoval { bucket: bucket.clone() }).await?;
+        }
+        Ok(())
+    }
+
+    /// The metadata of a bucket. A remote bucket that only its origin knows is added to the cluster, unless
+    /// `dont_add`.
+    pub async fn bucket(&self, bucket: &Bucket, dont_add: bool) -> Result<BucketInfo, ControlError> {
+        if let Some(info) = self.view()?.bmd.get(bucket) {
+            return Ok(info.clone());
+        }
+        if dont_add || !bucket.is_remote() {
+            return Err(Refused::BucketNotFound(bucket.clone()).into());
+        }
+        self.find_remote(bucket).await
+    }
+
+    /// Builds a request to the origin of a remote bucket. If the bucket's properties name an origin, that one
+    /// is used.
+    pub fn remote_query(&self, bucket: &Bucket, list: ListQuery) -> Result<RemoteQuery, ControlError> {
+        let origin = RemoteOrigin::of(&*self.view()?, bucket);
+        Ok(RemoteQuery { origin, list, ..RemoteQuery::default() })
+    }
+
+    /// Fails unless the origin has the bucket.
+    pub async fn look_at_origin(&self, bucket: &Bucket) -> Result<(), ControlError> {
+        let origin = RemoteOrigin::of(&*self.view()?, bucket);
+        if bucket.origin_kind() == Some(weir_types::OriginKind::Cluster) && origin.endpoint.is_none() {
+            return Err(BackendError::NoBucket(bucket.clone()).into());
+        }
+        Ok(self.backend.remote_head(bucket, &origin).await?)
+    }
+
+    /// Looks for an unknown bucket at the origins in the node's settings, and adds it to the cluster.
+    pub(crate) async fn find_remote(&self, bucket: &Bucket) -> Result<BucketInfo, ControlError> {
+        // A namespace on a cloud bucket stands for another account. Only the bucket's properties can name
+        // that account, so an unknown bucket cannot be looked up.
+        if bucket.provider != Provider::Ais && !bucket.namespace.is_global() {
+            return Err(BackendError::NoBucket(bucket.clone()).into());
+        }
+        let find = async {
+            self.look_at_origin(bucket).await?;
+            self.add_remote(bucket).await
+        };
+        self.origin_lookups.join(bucket, find).await
+    }
+
+    /// Adds a remote bucket to the cluster without a request to its origin.
+    pub async fn add_remote(&self, bucket: &Bucket) -> Result<BucketInfo, ControlError> {
+        let now_ns = weir_agreement::runtime::now_ns();
+        self.raft.propose(Command::AddRemoteBucket { bucket: bucket.clone(), now_ns }).await?.into_bucket()
+    }
+
+    /// The only bucket with this name, for the S3 API, which has no providers. A bucket that only an origin
+    /// knows is added.
+    pub async fn bucket_by_name(
+        &self,
+        name: &BucketName,
+    ) -> Result<Option<(Bucket, BucketInfo)>, ControlError> {
+        if let Some((bucket, info)) = self.view()?.bmd.by_name(name)? {
+            return Ok(Some((bucket.clone(), info.clone())));
+        }
+        for provider in self.backend.remote_providers() {
+            let bucket = Bucket::global(provider, name.clone());
+            match self.find_remote(&bucket).await {
+                Ok(info) => return Ok(Some((bucket, info))),
+                Err(e) if is_absence(&e) => {}
+                Err(e) => return Err(e),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Buckets that exist at the origins of `provider` (or at all origins) and not in the cluster, in order.
+    /// If an origin fails, only its own buckets are missing.
+    pub async fn unknown_remote_buckets(&self, provider: Option<Provider>) -> Vec<Bucket> {
+        let mut found = Vec::new();
+        for p in self.backend.remote_providers() {
+            if provider.is_some_and(|only| only != p) {
+                continue;
+            }
+            match self.backend.remote_buckets(p.into()).await {
+                Ok(buckets) => found.extend(buckets),
+                Err(e) => tracing::warn!("buckets of {} are not listed: {e}", p.as_str()),
+            }
+        }
+        if let Ok(view) = self.view() {
+            found.retain(|b| view.bmd.get(b).is_none());
+        }
+        found.sort();
+        found.dedup();
+        found
+    }
+}
+
+/// Whether an error counts as a missing bucket: the origin lacks the bucket, is not configured, or denies access.
+fn is_absence(error: &ControlError) -> bool {
+    matches!(
+        error,
+        ControlError::Backend(
+            BackendError::NoBucket(_) | BackendError::NotConfigured(_) | BackendError::Denied { .. }
+        )
+    )
+}

@@ -1,0 +1,138 @@
+//! Counts the objects of a bucket in the whole cluster. Each target counts its own, a bounded number of names
+//! per request.
+
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use weir_agreement::{ControlError, PeerAnswer, PeerCall};
+use weir_cluster::{ClusterView, Node, Usage};
+use weir_store::{CountQuery, Counted, Row, Sizes, StoreError};
+use weir_types::Bucket;
+use weir_types::limits::{LIST_PAGE_MAX, PEER_COUNT_MAX};
+use weir_work::{Backend, BackendError, CountCall, NameFilter};
+
+use super::{is_protected, on_worker, owners, unexpected};
+use crate::core::Core;
+
+/// A protected bucket is counted again if its owners have changed meanwhile: so often at most.
+const COUNTS_MAX: usize = 4;
+
+impl Core {
+    /// Counts the cluster's objects in a bucket below a prefix. Partial objects do not count.
+    pub async fn count(&self, bucket: &Bucket, prefix: &str) -> Result<Sizes, ControlError> {
+        let mut all = Sizes::default();
+        if self.raft.peers_state().is_none() {
+            all.add(&count_of(&self.view()?, self.backend.as_ref(), bucket, prefix).await?);
+            return Ok(all);
+        }
+        for _ in 0..COUNTS_MAX {
+            let view = self.view()?;
+            let is_protected = is_protected(&view, bucket);
+            let counts = owners(&view, bucket).map(async |target| {
+                if is_protected {
+                    // A target with an older view would leave out the names that it has taken over.
+                    self.at_target(target, PeerCall::Applied { index: view.index }).await?;
+                }
+                self.count_at(target, bucket, prefix).await
+            });
+            let counts = try_join_all(counts).await?;
+            if !is_protected || self.view()?.bmd.replicas() == view.bmd.replicas() {
+                counts.iter().for_each(|one| all.add(one));
+                return Ok(all);
+            }
+        }
+        Err(ControlError::NoAgreement(format!("the owners in {bucket} changed during each count")))
+    }
+
+    /// Counts this target's own objects in a bucket.
+    pub(crate) async fn count_own(&self, bucket: &Bucket) -> Result<Usage, ControlError> {
+        let sums = count_of(&self.view()?, self.backend.as_ref(), bucket, "").await?;
+        let [objects, bytes] = [sums.objects, sums.bytes].map(|n| i64::try_from(n).unwrap_or(i64::MAX));
+        Ok(Usage { objects, bytes })
+    }
+
+    async fn count_at(&self, target: &Node, bucket: &Bucket, prefix: &str) -> Result<Sizes, ControlError> {
+        if self.raft.published().me().is(target) {
+            return count_of(&self.view()?, self.backend.as_ref(), bucket, prefix).await;
+        }
+        let (mut all, mut start_after) = (Sizes::default(), String::new());
+        loop {
+            let call = PeerCall::Count { bucket: bucket.clone(), prefix: prefix.to_owned(), start_after };
+            let PeerAnswer::Counted(sums, next) = self.at_target(target, call).await? else {
+                return Err(unexpected(target));
+            };
+            all.add(&sums);
+            match next {
+                Some(next) => start_after = next,
+                None => return Ok(all),
+            }
+        }
+    }
+}
+
+async fn count_of(
+    view: &Arc<ClusterView>,
+    backend: &dyn Backend,
+    bucket: &Bucket,
+    prefix: &str,
+) -> Result<Sizes, ControlError> {
+    let (mut all, mut start_after) = (Sizes::default(), String::new());
+    loop {
+        let (sums, next) = counted(view, backend, bucket, prefix, start_after).await?;
+        all.add(&sums);
+        match next {
+            Some(next) => start_after = next,
+            None => return Ok(all),
+        }
+    }
+}
+
+/// Counts a bounded number of this target's objects. If more follow, also returns the name after which to
+/// continue. In a protected bucket, replicas of other targets' objects do not count.
+pub(crate) async fn counted(
+    view: &Arc<ClusterView>,
+    backend: &dyn Backend,
+    bucket: &Bucket,
+    prefix: &str,
+    start_after: String,
+) -> Result<Counted, ControlError> {
+    let query = CountQuery { prefix: prefix.to_owned(), start_after, last: None, names_max: PEER_COUNT_MAX };
+    let counts = is_protected(view, bucket).then(|| {
+        let (view, bucket) = (view.clone(), bucket.clone());
+        Arc::new(move |name: &str| view.is_own(&bucket, name)) as NameFilter
+    });
+    Ok(backend.count(CountCall { bucket: bucket.clone(), query, counts }).await?)
+}
+
+/// Counts by listing the objects.
+pub async fn count_by_pages<B: Backend + ?Sized>(
+    backend: &B,
+    CountCall { bucket, query, counts }: CountCall,
+) -> Result<Counted, BackendError> {
+    let (mut sums, mut names) = (Sizes::default(), 0);
+    let mut pages = query.page(LIST_PAGE_MAX);
+    while names < query.names_max {
+        let page = backend.list_page(&bucket, &pages).await?;
+        names += page.rows.len() as u64;
+        let (next, last, counts) = (page.next.clone(), query.last.clone(), counts.clone());
+        let counted = on_worker(move || {
+            let is_wanted = |row: &Row<'_>| {
+                last.as_ref().is_none_or(|last| row.name <= last.as_str())
+                    && counts.as_ref().is_none_or(|counts| counts(row.name))
+            };
+            for row in page.rows.iter().filter(is_wanted) {
+                let object = row.object()?;
+                if object.partial().is_none() {
+                    sums.add_object(object.size, object.copies);
+                }
+            }
+            Ok::<_, StoreError>(sums)
+        });
+        sums = counted.await.map_err(|error| BackendError::Failed(error.to_string()))??;
+        match next.filter(|next| query.last.as_ref().is_none_or(|last| next < last)) {
+            Some(next) => pages.start_after = next,
+            None => return Ok((sums, None)),
+        }
+    }
+    Ok((sums, Some(pages.start_after)))
+}

@@ -1,0 +1,76 @@
+//! Removes objects from the cluster: a list of names, the names of a template, or all names with a prefix.
+//!
+//! A missing object is no error, so a part can be repeated from its beginning.
+
+mod at_origin;
+
+use futures_util::{Stream, StreamExt};
+use weir_cluster::Selection;
+use weir_store::{ListQuery, ListedObject};
+use weir_types::limits::JOB_OBJECTS_OF_DISK;
+use weir_types::{ObjectName, Template};
+use weir_work::peer::{Outcome, What};
+
+use crate::runner::share::Share;
+use crate::runner::walk::{PAGE, bytes_here};
+use crate::runner::window;
+
+pub(crate) use at_origin::delete;
+
+/// Fewest removals at a time while no client suffers: enough to fill a committer's batch.
+const TOGETHER_MIN: usize = 64;
+
+/// Carries out a part.
+pub(crate) async fn objects(share: &Share<'_>, selection: &Selection) {
+    let work = Work { share, is_list: matches!(selection, Selection::Names(_)) };
+    match selection {
+        Selection::Names(names) => work.names(names.iter().cloned()).await,
+        Selection::Template(text) => match Template::parse(text) {
+            Some(template) => work.names(template.names()).await,
+            None => share.progress.fail(format!("{text:?}: no template")),
+        },
+        Selection::Prefix(prefix) => {
+            let query = ListQuery { prefix: prefix.clone(), limit: PAGE, ..ListQuery::default() };
+            let page = |objects: Vec<(ObjectName, ListedObject)>| {
+                objects.into_iter().map(|(name, object)| (name, bytes_here(&object))).collect::<Vec<_>>()
+            };
+            work.all(share.all_stored(query).map(page)).await;
+        }
+    }
+}
+
+struct Work<'w> {
+    share: &'w Share<'w>,
+    /// Whether the user gave each name. A missing object is then a sign of a wrong name.
+    is_list: bool,
+}
+
+impl Work<'_> {
+    async fn names(&self, names: impl Iterator<Item = String> + Send) {
+        let page = |names: Vec<ObjectName>| names.into_iter().map(|name| (name, 0)).collect::<Vec<_>>();
+        self.all(self.share.named(names).map(page)).await;
+    }
+
+    /// Removes the objects of these pages, several at a time.
+    async fn all(&self, pages: impl Stream<Item = Vec<(ObjectName, u64)>> + Send) {
+        let pace = &self.share.core.parts.pace;
+        let width = || pace.width((pace.disks() * JOB_OBJECTS_OF_DISK).max(TOGETHER_MIN));
+        let wanted = pages.take_while(|_| std::future::ready(self.share.goes_on()));
+        window::each(width, 0, wanted, |_| 1, |(name, bytes)| self.remove(name, bytes)).await;
+    }
+
+    async fn remove(&self, name: ObjectName, bytes: u64) {
+        let Share { bucket, progress, .. } = *self.share;
+        match self.share.step(bucket, &name, What::Remove).await {
+            Some(Outcome::Done(_)) => progress.count(bytes),
+            Some(Outcome::Failed(why) | Outcome::NoRoom(why)) => progress.omit(name.as_str(), &why),
+            Some(Outcome::Missing) if self.is_list => {
+                progress.pass_over(
+                    name.as_str(),
+                    "the cluster did not have it, or this job had removed it already",
+                );
+            }
+            _ => {}
+        }
+    }
+}

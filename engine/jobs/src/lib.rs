@@ -1,0 +1,47 @@
+//! Work over many objects or many targets: jobs, listings, counts, budgets, and the removal of buckets.
+//!
+//! | module | its part |
+//! |---|---|
+//! | `core` | the state that all of these share, and the operations on buckets |
+//! | `answer` | answers the requests of other nodes |
+//! | `runner` | runs this target's parts of jobs, at a pace that spares the clients |
+//! | `kinds`, `dsort`, `etl` | the work of each kind of job |
+//! | `gather` | asks all targets, and combines their answers |
+//! | `listings` | the stored listings and the inventories of remote buckets |
+//! | `removal` | deletes the data of removed buckets |
+//! | `budgets` | shares quotas and request rates among the processes |
+//! | `node_actions` | maintenance, decommissioning and shutdown of nodes |
+//!
+//! This crate knows no API and opens no sockets. It uses its node through [`weir_work::Backend`], and web servers through
+//! [`Web`].
+
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+mod answer;
+mod budgets;
+mod core;
+mod dsort;
+mod etl;
+mod gather;
+mod kinds;
+mod listings;
+#[cfg(any(test, feature = "memory"))]
+#[allow(missing_docs, reason = "only tests use it")]
+pub mod memory;
+pub mod node_actions;
+mod origin_lookups;
+mod removal;
+mod runner;
+
+pub use self::core::{Core, Web};
+pub use answer::PeerService;
+pub use dsort::of_sort;
+pub use gather::{Merge, count_by_pages, may_hold, union};
+pub use kinds::{rebalance, resilver};
+pub use listings::{Copies, Description, Held, keeper};
+pub use runner::absent::is_excused;
+pub use runner::away_limit::Absence;
+pub use runner::parts::{Parts, Progress};
+pub use runner::shared_listing::is_question;
+pub use runner::walk::{AGAIN, is_there};
+pub use runner::window;

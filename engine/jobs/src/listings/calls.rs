@@ -1,0 +1,106 @@
+//! The requests about listings that nodes send each other. New variants may only be added at the end.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
+use weir_cluster::Node;
+use weir_types::Bucket;
+use weir_work::BackendError;
+use weir_work::peer::ListingCall;
+
+use super::stored;
+use crate::core::Core;
+
+/// Concurrent evictions: enough to fill a committer's batch.
+const TOGETHER_MAX: usize = 64;
+
+/// An origin's refusal or failure, which the client gets as if its own node had asked the origin.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Refusal {
+    NoBucket,
+    Denied(String),
+    Origin(String),
+    Busy(String),
+}
+
+impl Refusal {
+    /// Returns the error itself if the origin did not cause it.
+    fn of(error: ControlError) -> Result<Self, ControlError> {
+        match error {
+            ControlError::Backend(BackendError::NoBucket(_)) => Ok(Self::NoBucket),
+            ControlError::Backend(BackendError::Denied { what, .. }) => Ok(Self::Denied(what)),
+            ControlError::Backend(BackendError::Origin(why)) => Ok(Self::Origin(why)),
+            ControlError::Backend(BackendError::Busy(why)) => Ok(Self::Busy(why)),
+            other => Err(other),
+        }
+    }
+
+    pub(super) fn error(self, bucket: &Bucket) -> BackendError {
+        match self {
+            Self::NoBucket => BackendError::NoBucket(bucket.clone()),
+            Self::Denied(what) => BackendError::Denied { bucket: bucket.clone(), what },
+            Self::Origin(why) => BackendError::Origin(why),
+            Self::Busy(why) => BackendError::Busy(why),
+        }
+    }
+}
+
+impl Core {
+    /// Sends a request to a target, which may be this process. Gives up when the target is marked away.
+    pub(super) async fn ask_about_listing<T: DeserializeOwned>(
+        &self,
+        target: &Node,
+        call: ListingCall,
+    ) -> Result<T, ControlError> {
+        let asked = self.at_target(target, PeerCall::Listing(Box::new(call)));
+        let answer = match self.unless_away(target, asked).await? {
+            PeerAnswer::Page(bytes) => postcard::from_bytes(&bytes).ok(),
+            _ => None,
+        };
+        answer.ok_or_else(|| crate::gather::unexpected(target))
+    }
+}
+
+/// Carries out a request, and encodes its answer. The future is boxed, because it sends such requests itself.
+pub(crate) fn answer(
+    core: Arc<Core>,
+    call: ListingCall,
+) -> BoxFuture<'static, Result<Vec<u8>, ControlError>> {
+    Box::pin(async move {
+        let inventories = &core.listings.inventories;
+        match call {
+            ListingCall::Page { bucket, part, ttl } => {
+                match stored::page(&core, &bucket, &part.into(), ttl).await {
+                    Ok(page) => encoded(&Ok::<_, Refusal>(page)),
+                    Err(error) => encoded(&Err::<(), _>(Refusal::of(error)?)),
+                }
+            }
+            ListingCall::Writes { bucket, since } => {
+                let random = u64::from_le_bytes(runtime::random());
+                encoded(&core.view()?.ledger.writes.since(&bucket, since, random))
+            }
+            ListingCall::Evict { bucket, names } => {
+                let (backend, bucket) = (&core.backend, &bucket);
+                let evict = |name| async move { backend.evict_object(bucket, &name).await.map(drop) };
+                stream::iter(names).map(Ok).try_for_each_concurrent(TOGETHER_MAX, evict).await?;
+                encoded(&())
+            }
+            ListingCall::Inventories { bid } => encoded(&inventories.described(bid).await?),
+            ListingCall::InventoryPage { bid, name, part } => {
+                encoded(&inventories.page(bid, name, part.into()).await?)
+            }
+            ListingCall::DestroyInventory { bid } => {
+                encoded(&inventories.retain(move |other| other != bid).await?)
+            }
+        }
+    })
+}
+
+fn encoded(answer: &impl Serialize) -> Result<Vec<u8>, ControlError> {
+    postcard::to_stdvec(answer)
+        .map_err(|error| ControlError::Elsewhere(format!("a listing's answer: {error}")))
+}

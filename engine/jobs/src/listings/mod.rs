@@ -1,0 +1,144 @@
+//! The listings of remote buckets that clients get: from the origin, from a stored listing, or from an inventory.
+//!
+//! Jobs do not use this module's stored listings. They ask the origin, because they delete and copy by its answers.
+//! [Decision 59](../../../../docs/decisions/0059-stored-listings.md) has the reasons.
+//!
+//! | file | its part |
+//! |---|---|
+//! | `copies` | finds the cluster's copies of the objects on a page |
+//! | `outdated` | drops the copies that a fresh page shows to be old |
+//! | `stored` | answers from stored listings, and fills them |
+//! | `shelf` | the pages of one bucket, and which of them are current |
+//! | `reader` | builds a client's page out of stored ones |
+//! | `names` | the form of a page in memory, on disk and between nodes |
+//! | `inventory` | listings that a user has saved to a disk |
+//! | `calls` | the requests between nodes |
+
+mod calls;
+mod copies;
+mod inventory;
+mod names;
+mod outdated;
+mod reader;
+mod shelf;
+mod stored;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_agreement::{ControlError, runtime};
+use weir_cluster::{ClusterView, Node, hrw};
+use weir_store::ListQuery;
+use weir_types::Bucket;
+use weir_work::peer::ListingCall;
+use weir_work::{RemotePage, RemoteQuery};
+
+use crate::core::Core;
+
+use calls::Refusal;
+pub(crate) use calls::answer;
+pub use copies::{Copies, Held};
+pub use inventory::Description;
+pub(crate) use inventory::NewInventory;
+use names::Names;
+
+/// Pause between two searches for listings and inventories that no bucket needs.
+const TIDY: Duration = Duration::from_secs(60);
+
+/// The stored listings and the inventories of this process.
+pub(crate) struct Listings {
+    stored: stored::Stored,
+    inventories: inventory::Inventories,
+}
+
+impl Listings {
+    pub(crate) fn new(state_dir: &Path) -> Self {
+        Self { stored: stored::Stored::default(), inventories: inventory::Inventories::new(state_dir) }
+    }
+
+    /// Drops the stored listing of a bucket.
+    pub(crate) fn forget(&self, bucket: &Bucket) {
+        self.stored.retain(|other| other != bucket);
+    }
+}
+
+/// The target that stores the listing of a bucket for all nodes, and gets its next inventory.
+pub fn keeper<'v>(view: &'v ClusterView, bucket: &Bucket) -> Option<&'v Node> {
+    let targets = view.smap.active_targets().filter(|target| target.is_here());
+    hrw::pick(targets.map(|target| (target.id.digest(), target)), hrw::object_digest(bucket, ""))
+}
+
+impl Core {
+    /// A page of a remote bucket for a client: a stored one if the bucket allows that. With a page from the origin
+    /// come the cluster's copies in its span, because they were needed anyway.
+    pub async fn client_page(
+        self: &Arc<Self>,
+        bucket: &Bucket,
+        query: &ListQuery,
+    ) -> Result<(RemotePage, Option<Copies>), ControlError> {
+        let view = self.view()?;
+        let Some(ttl) = view.cache.metadata_ttl(bucket).filter(|_| view.bmd.get(bucket).is_some()) else {
+            return self.fresh_page(bucket, query).await.map(|(page, copies)| (page, Some(copies)));
+        };
+        if let Some(keeper) = keeper(&view, bucket).filter(|keeper| !view.me.is(keeper)) {
+            let call = ListingCall::Page { bucket: bucket.clone(), part: query.clone().into(), ttl };
+            match self.ask_about_listing::<Result<(Names, bool), Refusal>>(keeper, call).await {
+                Ok(Ok((names, more))) => return Ok((names.page(more), None)),
+                Ok(Err(refusal)) => return Err(refusal.error(bucket).into()),
+                Err(error) => tracing::debug!("this node stores the listing of {bucket} itself: {error}"),
+            }
+        }
+        let (names, more) = stored::page(self, bucket, query, ttl).await?;
+        Ok((names.page(more), None))
+    }
+
+    /// A page from the origin, and the current copies in its span. The outdated ones are gone when this returns.
+    async fn fresh_page(
+        &self,
+        bucket: &Bucket,
+        query: &ListQuery,
+    ) -> Result<(RemotePage, Copies), ControlError> {
+        let asked_ns = weir_agreement::runtime::now_ns();
+        let page = self.origin_page(bucket, self.remote_query(bucket, query.clone())?).await?;
+        let mut copies = self.copies_on(bucket, query, &page).await?;
+        outdated::drop_copies(self, bucket, &page, asked_ns, &mut copies).await;
+        Ok((page, copies))
+    }
+
+    /// A page as the origin has it. Names that are invalid here are left out, so a page may be empty although more
+    /// follow. In that case this asks for the next page.
+    pub async fn origin_page(
+        &self,
+        bucket: &Bucket,
+        mut query: RemoteQuery,
+    ) -> Result<RemotePage, ControlError> {
+        loop {
+            let page = self.backend.remote_page(bucket, &query).await?;
+            if page.last().is_some() || !page.more || page.continuation.is_none() {
+                return Ok(page);
+            }
+            query.continuation = page.continuation;
+        }
+    }
+
+    /// Frees the listings of buckets that store none any more, and the inventories of removed buckets.
+    pub(crate) async fn tidy_listings_forever(self: Arc<Self>) {
+        loop {
+            runtime::sleep(TIDY).await;
+            // Without a lease, the view may lack buckets that exist.
+            let has_lease = self.raft.lease().holds(runtime::now());
+            let Some(view) = self.view().ok().filter(|_| has_lease) else { continue };
+            let stores =
+                |bucket: &Bucket| view.bmd.get(bucket).and(view.cache.metadata_ttl(bucket)).is_some();
+            self.listings.stored.retain(stores);
+            let core = self.clone();
+            let exists = move |bid| {
+                core.view().ok().is_none_or(|view| view.bmd.iter().any(|(_, info)| info.bid == bid))
+            };
+            if let Err(error) = self.listings.inventories.retain(exists).await {
+                tracing::warn!("the inventories of removed buckets are not deleted yet: {error}");
+            }
+        }
+    }
+}

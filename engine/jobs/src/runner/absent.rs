@@ -1,0 +1,91 @@
+//! Decides what becomes of the part of a target that is away.
+//!
+//! A part waits for its target as long as that target may have objects of the job. Otherwise a present target *stands
+//! in*, after the parts of all present targets have ended:
+//!
+//! | job | the stand-in |
+//! |---|---|
+//! | any that was stopped | ends the part |
+//! | copy, transform, delete, evict, prefetch, index | works on the part's share of the names |
+//! | archive, sort, download | ends the part, also of a target that has objects: the other parts have waited for it |
+//! | rebalance | ends the part of a target in maintenance that has given all its objects away |
+//! | work on the target's own files and disks | names the target as left out, if it was away when the job began |
+
+use weir_cluster::{ClusterView, Job, JobOrder, NodeFlags, NodeId};
+
+use super::parts::Progress;
+use crate::core::Core;
+use crate::gather::may_hold;
+use crate::kinds::promote;
+
+/// Whether the job can do without a target: it is away, and may have no object of the job's buckets.
+pub fn is_excused(view: &ClusterView, job: &Job, target: &NodeId) -> bool {
+    let Some(target) = view.smap.targets.get(target) else { return true };
+    let to = job.order.copies().map(|copy| &copy.to).or(job.order.from_and_to().map(|(_, to)| to));
+    let mut buckets = job.order.bucket().into_iter().chain(to);
+    !target.is_here()
+        && !buckets.any(|bucket| view.bmd.get(bucket).is_some() && may_hold(view, bucket, target))
+}
+
+/// The target for whose part `own` stands in now. `silent_ns` gives the time since when a target has been silent.
+pub(crate) fn stand_in_for<'j>(
+    view: &ClusterView,
+    job: &'j Job,
+    own: &NodeId,
+    silent_ns: impl Fn(&NodeId) -> Option<u64>,
+) -> Option<&'j NodeId> {
+    let is_here = |id: &NodeId| view.smap.targets.get(id).is_some_and(|target| target.is_here());
+    let mut unfinished = job.parts.iter().filter(|(_, part)| part.ended_ns.is_none()).map(|(id, _)| id);
+    if unfinished.clone().any(is_here) || view.smap.targets.keys().find(|id| is_here(id)) != Some(own) {
+        return None;
+    }
+    unfinished.find(|id| match &job.order {
+        JobOrder::Rebalance { .. } => {
+            view.smap.targets.get(*id).is_some_and(|t| t.flags.any(NodeFlags::MAINTENANCE_REBALANCED))
+        }
+        // The cluster stops a sync that waits for a target, and begins another one.
+        JobOrder::SyncReplicas { .. } => job.stopped.is_some(),
+        // The target begins these by itself, and begins them again.
+        JobOrder::Resilver { .. } | JobOrder::EvenCopies { .. } | JobOrder::MakeRoom { .. } => false,
+        _ if job.stopped.is_some() => true,
+        order if order.target().is_some() => false,
+        // Their present parts have waited for the target, and have done its work or named the gap.
+        JobOrder::Archive(_) | JobOrder::Sort(_) | JobOrder::Download(_) => {
+            job.parts.values().any(|part| part.ended_ns.is_some())
+        }
+        order if is_bound_to_host(order) => {
+            is_excused(view, job, id) && silent_ns(id).is_some_and(|since_ns| since_ns < job.started_ns)
+        }
+        _ => is_excused(view, job, id),
+    })
+}
+
+fn is_bound_to_host(order: &JobOrder) -> bool {
+    matches!(
+        order,
+        JobOrder::Promote(_) | JobOrder::MakeCopies { .. } | JobOrder::CleanUp | JobOrder::EvictCold { .. }
+    )
+}
+
+/// Whether each part of the job has a share of the names, which any target can work on.
+pub(crate) fn has_shares(order: &JobOrder) -> bool {
+    order.copies().is_some()
+        || order.walks().is_some()
+        || matches!(order, JobOrder::Prefetch(_) | JobOrder::DeleteAtOrigin { .. })
+}
+
+/// Notes the work that a stand-in cannot do for `target`, in a job without shares.
+pub(crate) async fn note_gap(core: &Core, job: &Job, target: &NodeId, progress: &Progress) {
+    let (name, why) =
+        (format!("t[{target}]"), "it is away, so the files and disks of its host were not looked at");
+    match &job.order {
+        JobOrder::Download(_) if !core.view().is_ok_and(|view| is_excused(&view, job, target)) => {
+            progress
+                .fail(format!("{name} is away, so its files may be missing: download again when it is back"));
+        }
+        JobOrder::Promote(order) if promote::is_shared(core, &order.source).await => {}
+        JobOrder::MakeCopies { .. } => progress.omit(&name, why),
+        order if is_bound_to_host(order) => progress.pass_over(&name, why),
+        _ => {}
+    }
+}
