@@ -4,7 +4,7 @@ mod archive_rig;
 mod nodes;
 
 use archive_rig::{follow, members, put, whole};
-use nodes::{Cluster, WEIR, content, until};
+use nodes::{Cluster, content, until, weir_command};
 use serde_json::{Value, json};
 
 const OBJECTS: usize = 30;
@@ -85,7 +85,7 @@ fn missing_objects_are_errors_of_a_list_alone() {
     for (flags, code) in [(&[][..], 1), (&["--allow-gaps"], 0)] {
         let endpoint = format!("http://127.0.0.1:{}", cluster.nodes[0].port);
         let words = ["--endpoint", &endpoint, "archive", "ais://b/d/o{29..30}", "ais://to/gap.tar"];
-        let output = std::process::Command::new(WEIR).args(words).args(flags).output().unwrap();
+        let output = weir_command().args(words).args(flags).output().unwrap();
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.code() == Some(code) && said.contains("d/o30"), "{said}");
     }

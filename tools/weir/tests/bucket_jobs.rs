@@ -2,8 +2,6 @@
 
 mod nodes;
 
-use std::process::Command;
-
 use nodes::{Answer, Cluster, content, until};
 use serde_json::{Value, json};
 
@@ -88,9 +86,7 @@ fn a_bucket_is_copied_over_targets_and_again() {
 /// Runs a client command. Returns its exit status, its standard output and its standard error. The test quotes the last
 /// in its failure messages.
 fn weir(cluster: &Cluster, args: &[&str]) -> (i32, String, String) {
-    let url = format!("http://127.0.0.1:{}", cluster.nodes[0].port);
-    let output =
-        Command::new(env!("CARGO_BIN_EXE_weir")).args(args).env("WEIR_ENDPOINT", url).output().unwrap();
+    let output = nodes::weir_at(cluster.nodes[0].port).args(args).output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }

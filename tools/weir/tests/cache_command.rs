@@ -6,11 +6,11 @@ mod origin;
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::{Value, json};
 
-use nodes::{Cluster, Node, WEIR, content, until};
+use nodes::{Cluster, Node, content, until, weir_at};
 use origin::Origin;
 
 const MIB: usize = 1 << 20;
@@ -35,9 +35,11 @@ fn start(dir: &Path, origin: &Origin) -> Cluster {
 
 fn run(cluster: &Cluster, node: usize, token: Option<&str>, line: &str) -> Output {
     let operator = cluster.bearer.as_deref().and_then(|line| line.rsplit(' ').next());
-    let mut command = Command::new(WEIR);
-    command.args(line.split(' ')).env("WEIR_TOKEN", token.or(operator).unwrap());
-    command.env("WEIR_ENDPOINT", format!("http://127.0.0.1:{}", cluster.nodes[node].port)).output().unwrap()
+    weir_at(cluster.nodes[node].port)
+        .args(line.split(' '))
+        .env("WEIR_TOKEN", token.or(operator).unwrap())
+        .output()
+        .unwrap()
 }
 
 /// The output of a command that succeeded, followed by its notes.

@@ -11,9 +11,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, symlink};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::Output;
 
-use nodes::{Cluster, WEIR, content, free_ports, until};
+use nodes::{
+    Cluster, Process, Single, WEIR, command_of, content, free_ports, output_of, until, weir_at, weir_command,
+};
 use serde_json::Value;
 
 /// Larger than the part that the client reads into memory before it sends anything.
@@ -21,7 +23,7 @@ const LARGE: usize = 3 << 20;
 
 /// A node, and a directory in which commands run.
 struct Rig {
-    node: Child,
+    _node: Process,
     url: String,
     dir: tempfile::TempDir,
 }
@@ -37,16 +39,10 @@ impl Rig {
         let dir = tempfile::tempdir().unwrap();
         let (port, work) = (free_ports(1), dir.path().join("work"));
         fs::create_dir_all(&work).unwrap();
-        fs::create_dir_all(dir.path().join("mp")).unwrap();
-        let mut serve = Command::new(WEIR);
-        serve.args(["serve", "--no-pin", "--shards", "1", "--log", "error"]);
-        serve.args(["--listen", &format!("127.0.0.1:{port}")]).arg("--dir").arg(dir.path().join("node"));
-        serve.arg("--mountpath").arg(dir.path().join("mp")).stdin(Stdio::null());
-        let rig = Self { node: serve.spawn().unwrap(), url: format!("http://127.0.0.1:{port}"), dir };
-        until("the node is ready", || {
-            rig.shell("$WEIR create --exists-ok ais://b").output.status.success().then_some(())
-        });
-        rig
+        let mut serve = Single { is_lean: false, ..Single::new(dir.path(), port) }.command();
+        let node = Process::spawn(serve.arg("--no-pin")).ready(port);
+        output_of(weir_at(port).args(["create", "ais://b"]));
+        Self { _node: node, url: format!("http://127.0.0.1:{port}"), dir }
     }
 
     fn work(&self) -> PathBuf {
@@ -55,8 +51,8 @@ impl Rig {
 
     /// Runs a line in bash, as users type it. `$WEIR` is the program.
     fn shell(&self, line: &str) -> Done {
-        let mut bash = Command::new("bash");
-        bash.args(["-c", line]).current_dir(self.work()).stdin(Stdio::null());
+        let mut bash = command_of("bash");
+        bash.args(["-c", line]).current_dir(self.work());
         bash.env("WEIR", WEIR).env("WEIR_ENDPOINT", &self.url);
         Done { output: bash.output().unwrap(), what: line.to_owned() }
     }
@@ -71,13 +67,6 @@ impl Rig {
         let text = self.shell(&format!("$WEIR ls --json {uri}")).ok();
         let list: Vec<Value> = serde_json::from_str(&text).unwrap();
         list.iter().map(|entry| entry["name"].as_str().unwrap().to_owned()).collect()
-    }
-}
-
-impl Drop for Rig {
-    fn drop(&mut self) {
-        drop(self.node.kill());
-        drop(self.node.wait());
     }
 }
 
@@ -314,8 +303,7 @@ fn a_file_that_becomes_shorter_ends_the_upload() {
         socket.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").unwrap();
         drop(socket.read_to_end(&mut Vec::new()));
     });
-    let put =
-        Command::new(WEIR).args(["--endpoint", &url, "put"]).arg(&path).arg("ais://b/o").output().unwrap();
+    let put = weir_command().args(["--endpoint", &url, "put"]).arg(&path).arg("ais://b/o").output().unwrap();
     Done { output: put, what: "put".into() }.says(1, &["log: it became shorter", "nothing was stored"]);
 }
 
@@ -328,15 +316,14 @@ fn an_interrupted_download_leaves_no_file() {
         drop(socket.read_to_end(&mut Vec::new()));
     });
     // If a script has started the tests in the background, its children ignore SIGINT.
-    let mut get = Command::new("env");
+    let mut get = command_of("env");
     get.args(["--default-signal=INT", WEIR]);
-    get.args(["--endpoint", &url, "get", "ais://b/o", "o"]).current_dir(dir.path()).stdin(Stdio::null());
-    let mut get = get.spawn().unwrap();
+    get.args(["--endpoint", &url, "get", "ais://b/o", "o"]).current_dir(dir.path());
+    let mut get = Process::spawn(&mut get);
     let files = || fs::read_dir(dir.path()).unwrap().count();
     until("the download has begun", || (files() == 1).then_some(()));
-    assert!(Command::new("kill").args(["-s", "INT", &get.id().to_string()]).status().unwrap().success());
-    let status = until("the download has ended", || get.try_wait().unwrap());
-    assert_eq!(status.signal(), Some(2), "the shell sees the signal");
+    get.signal("INT");
+    assert_eq!(get.ended().signal(), Some(2), "the shell sees the signal");
     assert_eq!(files(), 0);
 }
 
@@ -347,7 +334,7 @@ fn a_dead_node_is_shown_as_away() {
     let dead = cluster.nodes[2].port;
     let show = |port: u16| {
         let endpoint = format!("http://127.0.0.1:{port}");
-        let output = Command::new(WEIR).args(["--endpoint", &endpoint, "show", "cluster"]).output().unwrap();
+        let output = weir_command().args(["--endpoint", &endpoint, "show", "cluster"]).output().unwrap();
         Done { output, what: "show cluster".into() }.ok()
     };
     let gateway = cluster.nodes[0].port;

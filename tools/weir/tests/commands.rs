@@ -4,9 +4,9 @@ mod nodes;
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use nodes::{Cluster, WEIR, until};
+use nodes::{Cluster, WEIR, command_of};
 use serde_json::Value;
 
 /// A cluster, and a directory in which commands run.
@@ -40,7 +40,7 @@ impl World {
 
     /// Runs a line in bash. `weir` is the program.
     fn run(&self, line: &str) -> Done {
-        let mut bash = Command::new("bash");
+        let mut bash = command_of("bash");
         bash.args(["-c", &format!("weir() {{ \"$WEIR\" \"$@\"; }}; {line}")]).current_dir(self.dir.path());
         bash.env("WEIR", WEIR)
             .env("WEIR_ENDPOINT", format!("http://127.0.0.1:{}", self.cluster.nodes[0].port));
@@ -237,8 +237,7 @@ fn words_are_completed(world: &World) {
 fn all_nodes_stop(mut world: World) {
     assert!(world.ok("weir cluster shutdown").contains("all nodes stop"));
     for node in &mut world.cluster.nodes {
-        let mut child = node.child.take().unwrap();
-        let ended = until("a node has ended", || child.try_wait().unwrap());
+        let ended = node.ended();
         assert!(ended.success(), "{ended}");
     }
     world.run("weir config show").fails(&["no node answers", "weir playground"]);

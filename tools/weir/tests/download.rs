@@ -8,10 +8,9 @@ mod origin;
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
-use std::process::Command;
 
 use cluster::Cluster;
-use nodes::{WEIR, ask, content, until};
+use nodes::{ask, content, until, weir_command};
 use origin::Origin;
 use serde_json::{Value, json};
 
@@ -172,7 +171,7 @@ fn encodings_are_kept_and_failures_are_named_without_secrets() {
     let links: Vec<String> = ["packed"].iter().chain(&failing).map(link).collect();
     for (flags, code) in [(&[][..], 1), (&["--allow-gaps"], 0)] {
         let words = ["--endpoint", &format!("http://127.0.0.1:{port}"), "download", "--allow-private"];
-        let output = Command::new(WEIR).args(words).args(flags).args(&links).arg("ais://b").output().unwrap();
+        let output = weir_command().args(words).args(flags).args(&links).arg("ais://b").output().unwrap();
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.code() == Some(code) && !said.contains("SECRET"), "{said}");
         assert!(failing.iter().all(|name| said.contains(&format!("{name}: "))), "{said}");

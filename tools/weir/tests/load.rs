@@ -2,45 +2,29 @@
 
 #[path = "load/bench.rs"]
 mod bench;
+mod nodes;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Output, Stdio};
 
+use nodes::{Process, Single, free_ports, output_of, until, weir_at, weir_command};
 use serde_json::Value;
-use weir_chaos::ports::free_ports;
-
-const WEIR: &str = env!("CARGO_BIN_EXE_weir");
-/// Longest wait for an event before the test fails.
-const WAIT_MAX: Duration = Duration::from_secs(180);
 
 /// A running node with the bucket `b`. It is killed when dropped.
 struct Node {
-    child: Child,
+    process: Process,
     port: u16,
 }
 
 impl Node {
     fn start(dir: &Path) -> Self {
         let port = free_ports(1);
-        let child = Command::new(WEIR)
-            .args(["serve", "--log", "error", "--shards", "1", "--listen", &format!("127.0.0.1:{port}")])
-            .arg("--dir")
-            .arg(dir.join("node"))
-            .arg("--mountpath")
-            .arg(dir.join("mp1"))
-            .stdin(Stdio::null())
-            .spawn()
-            .unwrap();
-        let node = Self { child, port };
-        let begun = Instant::now();
-        while !node.weir(&["create", "ais://b"]).status.success() {
-            assert!(begun.elapsed() < WAIT_MAX, "the node takes a bucket");
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        node
+        let mut command = Single { is_lean: false, ..Single::new(dir, port) }.command();
+        let process = Process::spawn(&mut command).ready(port);
+        output_of(weir_at(port).args(["create", "ais://b"]));
+        Self { process, port }
     }
 
     fn url(&self) -> String {
@@ -48,7 +32,7 @@ impl Node {
     }
 
     fn weir(&self, args: &[&str]) -> Output {
-        Command::new(WEIR).args(args).env("WEIR_ENDPOINT", self.url()).stdin(Stdio::null()).output().unwrap()
+        weir_at(self.port).args(args).output().unwrap()
     }
 
     /// Runs `weir load` with a JSON report. Returns the exit status and the report.
@@ -57,22 +41,10 @@ impl Node {
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
-}
-
 fn load(url: &str, line: &str) -> (i32, Value) {
     let args = line.split(' ').filter(|a| !a.is_empty());
-    let out = Command::new(WEIR)
-        .arg("load")
-        .args(args)
-        .args(["--endpoint", url, "--json", "-"])
-        .stdin(Stdio::null())
-        .output()
-        .unwrap();
+    let out =
+        weir_command().arg("load").args(args).args(["--endpoint", url, "--json", "-"]).output().unwrap();
     let text = String::from_utf8_lossy(&out.stdout);
     let report = serde_json::from_str(&text)
         .unwrap_or_else(|e| panic!("{line}: {e}: {text}{}", String::from_utf8_lossy(&out.stderr)));
@@ -83,7 +55,7 @@ fn load(url: &str, line: &str) -> (i32, Value) {
 fn a_report_has_the_shape_that_its_readers_know() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
-    let pid = node.child.id().to_string();
+    let pid = node.process.id().to_string();
     let line = format!(
         "put --bucket b --size 4KiB --names 50 --operations 50 --order sequential --server-pid {pid}"
     );
@@ -275,23 +247,19 @@ fn ctrl_c_ends_with_the_report_of_what_ran() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let path = dir.path().join("report.json");
-    let mut child = Command::new(WEIR)
+    let mut command = weir_command();
+    command
         .args(["load", "put", "--bucket", "b", "--size", "4KiB", "--names", "20", "--duration", "1h"])
         .args(["--order", "sequential", "--connections", "16"])
         .args(["--endpoint", &node.url(), "--json", path.to_str().unwrap()])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
+        .stdout(Stdio::null());
+    let load = Process::spawn(&mut command);
     // The report must count at least one answer. There are 16 connections, so the 17th object is sent
     // only after an answer. An earlier object could exist before any answer is counted.
-    let begun = Instant::now();
-    while !node.weir(&["head", "ais://b/load-1/00000016"]).status.success() {
-        assert!(begun.elapsed() < WAIT_MAX, "an object is written");
-    }
-    let kill = format!("kill -INT {}", child.id());
-    assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
-    assert!(child.wait().unwrap().success());
+    until("an object is written", || {
+        node.weir(&["head", "ais://b/load-1/00000016"]).status.success().then_some(())
+    });
+    load.stop("INT");
     let report: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     assert_eq!(report["interrupted"], true, "{report}");
     assert!(
@@ -304,7 +272,7 @@ fn ctrl_c_ends_with_the_report_of_what_ran() {
 fn nobody_there_is_said_before_anything_runs() {
     let port = free_ports(1);
     let url = format!("http://127.0.0.1:{port}");
-    let out = Command::new(WEIR).args(["load", "get", "--bucket", "b", "--endpoint", &url]).output().unwrap();
+    let out = weir_command().args(["load", "get", "--bucket", "b", "--endpoint", &url]).output().unwrap();
     let error = String::from_utf8_lossy(&out.stderr);
     assert!(!out.status.success() && error.contains(&url), "{error}");
 }
@@ -314,7 +282,7 @@ fn the_litmus_profile_compares_two_clusters_in_one_report() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (first, second) = (Node::start(one.path()), Node::start(two.path()));
     let page = one.path().join("report.html");
-    let out = Command::new(WEIR)
+    let out = weir_command()
         .args(["load", "litmus", "--bucket", "b", "--group", &first.url()])
         .args(["--group", &format!("{},{}", first.url(), second.url())])
         .args(["--ram", "1M", "--capacity", "10M", "--scale", "0.1", "--verify", "--connections", "8"])

@@ -5,9 +5,8 @@ mod nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::Command;
 
-use nodes::{Answer, Cluster, WEIR, until};
+use nodes::{Answer, Cluster, until, weir_at};
 use serde_json::Value;
 
 /// Words of the query language.
@@ -121,8 +120,8 @@ fn deploy(name: &str) -> String {
 }
 
 fn weir(cluster: &Cluster, args: &[&str]) -> String {
-    let mut command = Command::new(WEIR);
-    command.args(args).env("WEIR_ENDPOINT", format!("http://127.0.0.1:{}", cluster.nodes[0].port));
+    let mut command = weir_at(cluster.nodes[0].port);
+    command.args(args);
     if let Some(bearer) = &cluster.bearer {
         command.env("WEIR_TOKEN", bearer.rsplit(' ').next().unwrap());
     }

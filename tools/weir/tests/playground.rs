@@ -1,52 +1,39 @@
 //! The program as a new user tries it: a playground, and every client command with it.
 
+mod nodes;
+
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Stdio};
 
+use nodes::{Process, free_ports, output_of, weir_at, weir_command};
 use serde_json::Value;
-use weir_chaos::ports::free_ports;
-
-const WEIR: &str = env!("CARGO_BIN_EXE_weir");
 
 /// A running playground. It is killed when dropped.
 struct Playground {
-    child: Child,
-    url: String,
+    process: Process,
+    port: u16,
     /// Its output until it was ready.
     banner: String,
 }
 
 fn command(dir: &Path, port: u16) -> Command {
-    let mut command = Command::new(WEIR);
+    let mut command = weir_command();
     command.args(["playground", "--dir"]).arg(dir).args(["--port", &port.to_string(), "--shards", "1"]);
-    command.stdin(Stdio::null());
     command
 }
 
 impl Playground {
     fn start(dir: &Path) -> Self {
         let port = free_ports(1);
-        let mut child = command(dir, port).stdout(Stdio::piped()).spawn().unwrap();
-        let mut out = BufReader::new(child.stdout.take().unwrap());
-        let mut banner = String::new();
-        while !banner.contains("Ctrl-C") {
-            assert_ne!(out.read_line(&mut banner).unwrap(), 0, "it ended after:\n{banner}");
-        }
-        Self { child, url: format!("http://127.0.0.1:{port}"), banner }
-    }
-
-    fn weir(&self, args: &[&str]) -> Output {
-        Command::new(WEIR).args(args).env("WEIR_ENDPOINT", &self.url).stdin(Stdio::null()).output().unwrap()
+        let (process, banner) = Process::playground(&mut command(dir, port));
+        Self { process, port, banner }
     }
 
     /// Runs a command that must succeed. Returns its standard output.
     fn ok(&self, args: &[&str]) -> String {
-        let output = self.weir(args);
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "weir {args:?}: {error}");
-        String::from_utf8(output.stdout).unwrap()
+        output_of(weir_at(self.port).args(args))
     }
 
     fn json(&self, args: &[&str]) -> Value {
@@ -56,7 +43,7 @@ impl Playground {
 
     /// Runs a command that must fail with an error that contains these words.
     fn fails(&self, args: &[&str], words: &str) {
-        let output = self.weir(args);
+        let output = weir_at(self.port).args(args).output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && error.contains(words), "weir {args:?}: {error}");
     }
@@ -67,20 +54,8 @@ impl Playground {
     }
 
     /// Presses Ctrl-C and checks the exit status.
-    fn stop(mut self) {
-        let sent =
-            Command::new("sh").args(["-c", &format!("kill -INT {}", self.child.id())]).status().unwrap();
-        assert!(sent.success());
-        let status = self.child.wait().unwrap();
-        assert!(status.success(), "{status}");
-    }
-}
-
-impl Drop for Playground {
-    fn drop(&mut self) {
-        // After a stop, there is no process to kill.
-        drop(self.child.kill());
-        drop(self.child.wait());
+    fn stop(self) {
+        self.process.stop("INT");
     }
 }
 
@@ -94,7 +69,8 @@ fn a_strangers_first_hour() {
     let (home, work) = (dir.path().join("home"), dir.path().join("work"));
     fs::create_dir(&work).unwrap();
     let weir = Playground::start(&home);
-    for words in ["cold, from the origin", "warm, from this node", "A range of 64", "just now", &weir.url] {
+    let url = format!("http://127.0.0.1:{}", weir.port);
+    for words in ["cold, from the origin", "warm, from this node", "A range of 64", "just now", &url] {
         assert!(weir.banner.contains(words), "{words}: {}", weir.banner);
     }
     the_sample(&weir, &work);
@@ -206,14 +182,11 @@ fn directories_and_templates(weir: &Playground, work: &Path) {
 fn names_and_pipes(weir: &Playground) {
     for name in ["a b+c%2F&d=é", "~x?y#z"] {
         let uri = format!("ais://mine/{name}");
-        let mut put = Command::new(WEIR);
-        put.args(["put", "-", &uri])
-            .env("WEIR_ENDPOINT", &weir.url)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null());
-        let mut child = put.spawn().unwrap();
-        child.stdin.take().unwrap().write_all(name.as_bytes()).unwrap();
-        assert!(child.wait().unwrap().success(), "{name}");
+        let mut put = Process::spawn(
+            weir_at(weir.port).args(["put", "-", &uri]).stdin(Stdio::piped()).stdout(Stdio::null()),
+        );
+        put.child.stdin.take().unwrap().write_all(name.as_bytes()).unwrap();
+        assert!(put.ended().success(), "{name}");
         assert_eq!(weir.ok(&["get", &uri, "-"]), name);
         assert!(weir.names("ais://mine", &[]).contains(&name.to_owned()), "{name}");
     }
@@ -226,15 +199,10 @@ fn names_and_pipes(weir: &Playground) {
 fn a_reader_that_has_seen_enough_is_no_error() {
     let dir = tempfile::tempdir().unwrap();
     let weir = Playground::start(dir.path());
-    let mut ls = Command::new(WEIR);
-    ls.args(["ls", "s3://sample"])
-        .env("WEIR_ENDPOINT", &weir.url)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let mut child = ls.spawn().unwrap();
-    drop(child.stdout.take());
-    let mut error = String::new();
-    child.stderr.take().unwrap().read_to_string(&mut error).unwrap();
-    assert!(child.wait().unwrap().success() && error.is_empty(), "{error}");
+    let mut ls = weir_at(weir.port);
+    let mut ls = Process::spawn(ls.args(["ls", "s3://sample"]).stdout(Stdio::piped()).stderr(Stdio::piped()));
+    drop(ls.child.stdout.take());
+    let error = ls.errors();
+    assert!(ls.ended().success() && error.is_empty(), "{error}");
     weir.stop();
 }

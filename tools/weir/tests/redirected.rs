@@ -3,25 +3,9 @@
 
 mod nodes;
 
-use std::io::{Read, Write};
+use std::io::Read;
 
-use nodes::{Answer, Cluster, connect, content};
-
-/// Sends a PUT with its whole body at once, as Go's clients do, and reads the head of the answer. Returns it,
-/// and whether the connection can carry another request.
-fn put(stream: &mut std::net::TcpStream, line: &str, body: &[u8]) -> (Answer, bool) {
-    let head = format!("{line} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n", body.len());
-    stream.write_all(head.as_bytes()).unwrap();
-    stream.write_all(body).unwrap();
-    let (mut got, mut byte) = (Vec::new(), [0u8]);
-    while !got.ends_with(b"\r\n\r\n") {
-        stream.read_exact(&mut byte).unwrap();
-        got.push(byte[0]);
-    }
-    let answer = Answer::parse(&got).unwrap();
-    let goes_on = answer.field("connection") == Some("keep-alive");
-    (answer, goes_on)
-}
+use nodes::{Cluster, Connection, content};
 
 #[test]
 fn a_redirect_is_true_to_its_word_about_the_connection() {
@@ -29,18 +13,20 @@ fn a_redirect_is_true_to_its_word_about_the_connection() {
     let cluster = Cluster::start(dir.path(), 1, 1, false);
     cluster.create(0, "b");
     let port = cluster.nodes[0].port;
-    let mut stream = connect(port).unwrap();
+    let mut connection = Connection::open(port);
     let mut kept = 0;
     // The gateway reads and discards bodies of up to 1 MiB. These sizes are on both sides of that limit.
     for (i, size) in [6 << 20, 100, 700 << 10, 2 << 20, 0, 6 << 20, 5].into_iter().enumerate() {
         let line = format!("PUT /v1/objects/b/o-{i}?provider=ais");
-        let (answer, goes_on) = put(&mut stream, &line, &content(1, size));
+        // The whole body is sent at once, as Go's clients do.
+        let answer = connection.ask(&line, &[], &content(1, size)).unwrap();
+        let goes_on = answer.field("connection") == Some("keep-alive");
         assert_eq!((answer.status, answer.field("content-length")), (307, Some("0")), "{answer:?}");
         assert_eq!(goes_on, size <= 1 << 20, "{size} bytes: {answer:?}");
         kept += u32::from(goes_on);
         if !goes_on {
-            assert_eq!(stream.read(&mut [0]).unwrap(), 0, "the connection ends as it was said");
-            stream = connect(port).unwrap();
+            assert_eq!(connection.stream.read(&mut [0]).unwrap(), 0, "the connection ends as it was said");
+            connection = Connection::open(port);
         }
     }
     assert_eq!(kept, 4);

@@ -105,7 +105,7 @@ fn large_bodies_pass_through_one_pipe() {
     cluster.create(0, "b");
     let pipes = || {
         let open =
-            std::fs::read_dir(format!("/proc/{}/fd", cluster.nodes[GATEWAY].child.as_ref().unwrap().id()));
+            std::fs::read_dir(format!("/proc/{}/fd", cluster.nodes[GATEWAY].process.as_ref().unwrap().id()));
         let files = open.unwrap().filter_map(|fd| std::fs::read_link(fd.ok()?.path()).ok());
         files.filter(|file| file.to_string_lossy().starts_with("pipe:")).count()
     };

@@ -2,38 +2,24 @@
 
 mod nodes;
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
-
-use nodes::{ask, free_ports, until};
+use nodes::{Process, ask, free_ports, output_of, until, weir_at, weir_command};
 use serde_json::{Value, json};
 
-const WEIR: &str = env!("CARGO_BIN_EXE_weir");
-
 struct Playground {
-    child: Child,
+    _process: Process,
     port: u16,
 }
 
 impl Playground {
     fn start(dir: &std::path::Path) -> Self {
         let port = free_ports(1);
-        let mut command = Command::new(WEIR);
+        let mut command = weir_command();
         command.args(["playground", "--shards", "1", "--dir"]).arg(dir).args(["--port", &port.to_string()]);
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut out = BufReader::new(child.stdout.take().unwrap());
-        let mut banner = String::new();
-        while !banner.contains("Ctrl-C") {
-            assert_ne!(out.read_line(&mut banner).unwrap(), 0, "it ended after:\n{banner}");
-        }
-        Self { child, port }
+        Self { _process: Process::playground(&mut command).0, port }
     }
 
     fn weir(&self, args: &[&str]) -> String {
-        let url = format!("http://127.0.0.1:{}", self.port);
-        let output = Command::new(WEIR).args(args).env("WEIR_ENDPOINT", url).output().unwrap();
-        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap()
+        output_of(weir_at(self.port).args(args))
     }
 
     fn act(&self, action: &str, value: &Value) -> String {
@@ -47,13 +33,6 @@ impl Playground {
     fn here(&self) -> usize {
         let list: Value = serde_json::from_str(&self.weir(&["ls", "s3://sample", "--json"])).unwrap();
         list.as_array().unwrap().iter().filter(|entry| entry["cached"] == true).count()
-    }
-}
-
-impl Drop for Playground {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
     }
 }
 

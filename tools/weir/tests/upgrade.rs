@@ -68,7 +68,7 @@ fn load(ports: &[u16], stored: &Mutex<BTreeMap<String, u64>>, next: &AtomicU64, 
 fn replace(cluster: &mut Cluster, node: usize, program: &Path) {
     let running = &mut cluster.nodes[node];
     running.signal("TERM");
-    running.child.take().unwrap().wait().unwrap();
+    running.ended();
     running.program = program.to_owned();
     running.start();
     cluster.agreed(None);

@@ -6,11 +6,11 @@ mod guards;
 mod nodes;
 mod signed;
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::Value;
 
-use nodes::{Answer, Cluster, Node, WEIR, ask, until};
+use nodes::{Answer, Cluster, Node, ask, until, weir_command};
 use signed::Key;
 
 impl Key {
@@ -32,7 +32,7 @@ impl Key {
 fn run(cluster: &Cluster, node: usize, arguments: &str) -> Output {
     let bearer = cluster.bearer.as_deref().and_then(|line| line.rsplit_once(' ')).unwrap().1;
     let endpoint = format!("http://127.0.0.1:{}", cluster.nodes[node].port);
-    let mut command = Command::new(WEIR);
+    let mut command = weir_command();
     command.args(arguments.split(' ')).args(["--json", "--endpoint", &endpoint, "--token", bearer]);
     command.output().unwrap()
 }
@@ -96,7 +96,7 @@ fn a_key_reaches_as_far_as_its_user_and_is_withdrawn_everywhere() {
     // A token for the user has the same rights, until they change.
     let key_file = dir.path().join("n0/node/token.key");
     let issued =
-        Command::new(WEIR).args(["token", "--user", "ann", "--key-file"]).arg(key_file).output().unwrap();
+        weir_command().args(["token", "--user", "ann", "--key-file"]).arg(key_file).output().unwrap();
     let token = String::from_utf8(issued.stdout).unwrap().trim().to_owned();
     let with_token = |cluster: &Cluster, line: &str| -> Vec<u16> {
         let header = format!("Authorization: Bearer {token}");

@@ -14,15 +14,13 @@ mod origin;
 mod remote;
 mod requests;
 mod states;
-mod wire;
 
 use std::collections::HashMap;
 use std::time::Instant;
 
-use nodes::Answer;
+use nodes::{Answer, Connection};
 use oracle::{Expected, Object, expected};
 use requests::{Api, Request};
-use wire::Connection;
 
 /// After this number of differences, the test goes on to the next state. One fault can cause hundreds, and
 /// each may take as long as the timeout of an answer.
@@ -124,6 +122,7 @@ fn answer(
     expected: &Expected,
 ) -> Result<Answer, String> {
     let fields = subject.object.as_ref().map(|object| request.fields(object)).unwrap_or_default();
+    let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
     let mut line = request.line(subject.provider, subject.bucket, &subject.name);
     loop {
         let connection = connections.entry(port).or_insert_with(|| state.connect(port));
@@ -138,7 +137,7 @@ fn answer(
             continue;
         }
         let (second, content) = AFTER;
-        let after = connection.ask(second, &[]).map_err(|e| format!("the second request: {e}"))?;
+        let after = connection.ask(second, &[], b"").map_err(|e| format!("the second request: {e}"))?;
         return match (after.status, after.body == content) {
             (200, true) => Ok(answer),
             _ => Err(format!("the second request: {after:?}")),

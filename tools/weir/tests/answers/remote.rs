@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use super::nodes::{ask, content, until};
+use super::nodes::{Connection, ask, content, until};
 use super::oracle::{Body, Expected, Object};
 use super::origin::{CUT, HELD};
 use super::states::{LARGE_BYTES, World, facts};
-use super::wire::Connection;
 use super::{Row, State, Subject};
 
 /// Several times larger than the socket buffers of a narrow connection.
@@ -160,9 +159,9 @@ impl State for Fetched<'_> {
             return answer.begin(0);
         }
         // Send a second request. Once it is answered, the request under test has joined the download too.
-        let one = ["If-Match: *".into(), "Range: bytes=0-0".into()];
+        let one = ["If-Match: *", "Range: bytes=0-0"];
         let line = format!("GET /s3/remote/{}", self.name());
-        let after = Connection::open(self.world.port).ask(&line, &one);
+        let after = Connection::open(self.world.port).ask(&line, &one, b"");
         self.world.origin.release(&self.name());
         match after.map_err(|e| format!("a reader that came after: {e}"))?.status {
             206 => Ok(()),

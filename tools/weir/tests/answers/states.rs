@@ -2,14 +2,13 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use serde_json::json;
 
-use super::nodes::{Answer, WEIR, ask, content, free_ports, until};
+use super::nodes::{Answer, Process, Single, ask, content, free_ports, until};
 use super::oracle::{MARKS, Object};
 use super::origin::Origin;
 use super::{AFTER, Row, State, Subject, remote};
@@ -46,29 +45,16 @@ pub(crate) struct World {
     dir: PathBuf,
     pub(crate) port: u16,
     pub(crate) origin: Origin,
-    child: Child,
+    _node: Process,
 }
 
 impl World {
     pub(crate) fn start(dir: &Path) -> Self {
         let (port, origin) = (free_ports(1), Origin::start(remote::objects()));
-        let mut command = Command::new(WEIR);
-        command
-            .args(["serve", "--no-pin", "--buffers", "128", "--shards", "1", "--log", "error", "--dir"])
-            .arg(dir.join("node"));
-        command.args(["--listen", &format!("127.0.0.1:{port}")]);
+        let mut command = Single { mountpaths: &MOUNTPATHS, ..Single::new(dir, port) }.command();
         command.args(["--origin", &format!("http://127.0.0.1:{}", origin.port)]);
-        for mountpath in MOUNTPATHS {
-            std::fs::create_dir_all(dir.join(mountpath)).unwrap();
-            command.arg("--mountpath").arg(dir.join(mountpath));
-        }
-        // The node must use the origin without credentials.
-        command.env_remove("AWS_ACCESS_KEY_ID").env("AWS_EC2_METADATA_DISABLED", "true");
-        let child = command.stdin(Stdio::null()).spawn().unwrap();
-        let world = Self { dir: dir.to_owned(), port, origin, child };
-        until("the node is ready", || {
-            ask(port, "GET /v1/health?prr=true", &[], b"").filter(|answer| answer.status == 200)
-        });
+        let world =
+            Self { dir: dir.to_owned(), port, origin, _node: Process::spawn(&mut command).ready(port) };
         let mirrored = r#"{"action":"create-bck","value":{"mirror":{"enabled":true,"copies":2},"durability":"relaxed"}}"#;
         for (bucket, order) in [("local", r#"{"action":"create-bck"}"#), ("mirrored", mirrored)] {
             world.of(&format!("POST /v1/buckets/{bucket}?provider=ais"), order.as_bytes());
@@ -150,13 +136,6 @@ impl World {
     fn file(&self, bucket: &str, name: &str) -> Option<PathBuf> {
         let of = |mountpath| self.dir.join(mountpath).join("@ais").join(bucket).join("%ob").join(name);
         MOUNTPATHS.map(of).into_iter().find(|file| file.exists())
-    }
-}
-
-impl Drop for World {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
     }
 }
 

@@ -18,19 +18,19 @@ mod ranges;
 mod uploads;
 mod web;
 
-use std::process::{Child, Command, Output, Stdio};
+use std::process::Output;
 
 use blobs::Blobs;
 use google::Google;
-use nodes::{Answer, WEIR, ask, content, free_ports, until};
+use nodes::{Answer, Process, ask, content, free_ports, weir_at, weir_command};
 use server::Server;
 use uploads::Upload;
 
 /// One node with these `[[origins]]`.
 struct World {
     port: u16,
+    _node: Process,
     dir: tempfile::TempDir,
-    child: Child,
 }
 
 impl World {
@@ -44,23 +44,11 @@ impl World {
             dir.path().join("node")
         );
         std::fs::write(&config, text).unwrap();
-        let mut command = Command::new(WEIR);
+        let mut command = weir_command();
         command.args(["serve", "--log", "error", "--config"]).arg(config);
         // No credential of this host may count.
-        for name in [
-            "GOOGLE_APPLICATION_CREDENTIALS",
-            "GOOGLE_CLOUD_PROJECT",
-            "AWS_ACCESS_KEY_ID",
-            "AZURE_STORAGE_ACCOUNT",
-        ] {
-            command.env_remove(name);
-        }
-        command.env("AWS_EC2_METADATA_DISABLED", "true").env("HOME", dir.path());
-        let child = command.stdin(Stdio::null()).spawn().unwrap();
-        until("the node is ready", || {
-            (ask(port, "GET /v1/health?prr=true", &[], b"")?.status == 200).then_some(())
-        });
-        Self { port, dir, child }
+        command.env("HOME", dir.path());
+        Self { port, _node: Process::spawn(&mut command).ready(port), dir }
     }
 
     /// A node in front of one cloud, without credentials.
@@ -101,16 +89,7 @@ impl World {
     }
 
     fn run(&self, arguments: &[&str]) -> Output {
-        let mut command = Command::new(WEIR);
-        command.args(arguments).env("WEIR_ENDPOINT", format!("http://127.0.0.1:{}", self.port));
-        command.current_dir(self.dir.path()).output().unwrap()
-    }
-}
-
-impl Drop for World {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        weir_at(self.port).args(arguments).current_dir(self.dir.path()).output().unwrap()
     }
 }
 

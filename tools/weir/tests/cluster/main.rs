@@ -6,16 +6,15 @@ mod nodes;
 mod watch;
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::time::Instant;
 
 use serde_json::Value;
 
-use nodes::{Cluster, Node, WEIR, free_ports, until};
+use nodes::{Cluster, Node, Process, WEIR, command_of, free_ports, output_of, until, weir_at, weir_command};
 use watch::{Watch, ask, leaders, leads, tell, waiting_at};
 
 fn ids(map: &Value) -> Vec<String> {
@@ -99,7 +98,7 @@ fn without_a_majority_reads_say_so_and_changes_are_refused() {
         let (status, head, text) = ask(port, line, body).unwrap();
         assert_eq!(status, 503, "{line}: {head} {text}");
     }
-    cluster.nodes.iter_mut().filter(|n| n.child.is_none()).for_each(Node::start);
+    cluster.nodes.iter_mut().filter(|n| n.process.is_none()).for_each(Node::start);
     cluster.agreed(None);
     cluster.create(3, "c");
 }
@@ -186,34 +185,17 @@ fn strangers_are_refused() {
 }
 
 /// Starts a playground with several nodes and waits until it is ready.
-fn playground(dir: &Path, port: u16, nodes: &[&str]) -> Child {
-    let mut child = Command::new(WEIR)
-        .args(["playground", "--mountpaths", "2", "--dir"])
-        .arg(dir)
-        .args(["--port", &port.to_string()])
-        .args(nodes)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .process_group(0)
-        .spawn()
-        .unwrap();
-    let mut out = BufReader::new(child.stdout.take().unwrap());
-    let mut banner = String::new();
-    while !banner.contains("Ctrl-C") {
-        assert_ne!(out.read_line(&mut banner).unwrap(), 0, "it ended after:\n{banner}");
-    }
-    child
+fn playground(dir: &Path, port: u16, nodes: &[&str]) -> Process {
+    let mut command = weir_command();
+    command.args(["playground", "--mountpaths", "2", "--port", &port.to_string(), "--dir"]).arg(dir);
+    Process::playground(command.args(nodes).stderr(Stdio::piped()).process_group(0)).0
 }
 
 /// Ends a playground as a terminal does: by a signal to its whole process group. Returns its standard error.
-fn interrupt(mut child: Child) -> String {
-    let group = format!("-{}", child.id());
-    assert!(Command::new("kill").args(["-s", "INT", "--", &group]).status().unwrap().success());
-    assert!(child.wait().unwrap().success());
-    let mut said = String::new();
-    child.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-    said
+fn interrupt(mut playground: Process) -> String {
+    playground.interrupt_group();
+    assert!(playground.ended().success());
+    playground.errors()
 }
 
 #[test]
@@ -223,19 +205,11 @@ fn a_playground_that_is_told_to_stop_while_it_starts_stops() {
     // A script starts background commands like this: SIGINT is ignored until the program installs its own
     // handler.
     let script = r#"trap "" INT; exec "$0" playground --gateways 1 --targets 1 --dir "$1" --port "$2""#;
-    let mut child = Command::new("sh")
-        .args(["-c", script, WEIR])
-        .arg(dir.path())
-        .arg(&port)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
+    let mut command = command_of("sh");
+    command.args(["-c", script, WEIR]).arg(dir.path()).arg(&port);
+    let playground = Process::spawn(command.stdout(Stdio::null()).stderr(Stdio::null()));
     until("it begins", || dir.path().join("origin-node").exists().then_some(()));
-    assert!(Command::new("kill").args(["-s", "INT", &child.id().to_string()]).status().unwrap().success());
-    let ended = until("it ends", || child.try_wait().unwrap());
-    assert!(ended.success(), "{ended}");
+    playground.stop("INT");
 }
 
 #[test]
@@ -246,12 +220,7 @@ fn a_playground_of_several_nodes() {
     let nodes = ["--gateways", "3", "--targets", "3"];
     let child = playground(dir.path(), port, &nodes);
     tell("a playground of 3 and 3 is ready", begun);
-    let url = format!("http://127.0.0.1:{port}");
-    let weir = |arguments: &[&str]| {
-        let output = Command::new(WEIR).args(arguments).env("WEIR_ENDPOINT", &url).output().unwrap();
-        assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap()
-    };
+    let weir = |arguments: &[&str]| output_of(weir_at(port).args(arguments));
     let shown = weir(&["show", "cluster"]);
     for i in 0..6 {
         assert!(shown.contains(&(port + i).to_string()), "{shown}");

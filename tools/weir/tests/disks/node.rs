@@ -2,23 +2,21 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
-use super::nodes::{Answer, ask, free_ports, until};
-
-const WEIR: &str = env!("CARGO_BIN_EXE_weir");
+use super::nodes::{Answer, Process, Single, ask, free_ports, until};
 
 /// A single node.
 pub(crate) struct Node {
     pub(crate) dir: PathBuf,
     pub(crate) port: u16,
-    child: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Node {
     /// Starts a node with the bucket `b`.
     pub(crate) fn serving(dir: &Path, mountpaths: &[&str]) -> Self {
-        let mut node = Self { dir: dir.to_owned(), port: free_ports(1), child: None };
+        let mut node = Self { dir: dir.to_owned(), port: free_ports(1), process: None };
         node.start(mountpaths);
         node.create("b");
         node
@@ -26,8 +24,9 @@ impl Node {
 
     /// Like [`Node::serving`], but the node writes its log, from level `info`, to the file `node.log` in `dir`.
     pub(crate) fn logging(dir: &Path, mountpaths: &[&str]) -> Self {
-        let mut node = Self { dir: dir.to_owned(), port: free_ports(1), child: None };
-        node.run(node.command(mountpaths, "info").stderr(fs::File::create(dir.join("node.log")).unwrap()));
+        let mut node = Self { dir: dir.to_owned(), port: free_ports(1), process: None };
+        let process = Process::logged(&mut node.command(mountpaths, "info"), &dir.join("node.log"));
+        node.process = Some(process.ready(node.port));
         node.create("b");
         node
     }
@@ -37,24 +36,12 @@ impl Node {
     }
 
     fn command(&self, mountpaths: &[&str], log: &str) -> Command {
-        let mut command = Command::new(WEIR);
-        command.args(["serve", "--no-pin", "--buffers", "128", "--shards", "2", "--log", log, "--dir"]);
-        command.arg(self.dir.join("node")).args(["--listen", &format!("127.0.0.1:{}", self.port)]);
-        for mountpath in mountpaths {
-            command.args(["--mountpath", &self.path(mountpath)]);
-        }
-        command
-    }
-
-    fn run(&mut self, command: &mut Command) {
-        self.child = Some(command.stdin(Stdio::null()).spawn().unwrap());
-        until("the node is ready", || {
-            self.ask("GET /v1/health?prr=true", b"").filter(|answer| answer.status == 200)
-        });
+        Single { shards: 2, mountpaths, log, ..Single::new(&self.dir, self.port) }.command()
     }
 
     pub(crate) fn start_with_bug(&mut self, mountpaths: &[&str], injected: &str) {
-        self.run(self.command(mountpaths, "error").env("WEIR_INJECTED", injected));
+        let process = Process::spawn(self.command(mountpaths, "error").env("WEIR_INJECTED", injected));
+        self.process = Some(process.ready(self.port));
     }
 
     pub(crate) fn start(&mut self, mountpaths: &[&str]) {
@@ -62,20 +49,15 @@ impl Node {
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.child.as_ref().unwrap().id()
+        self.process.as_ref().unwrap().id()
     }
 
     pub(crate) fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
+        self.process = None;
     }
 
     pub(crate) fn stop(&mut self) {
-        let mut child = self.child.take().unwrap();
-        assert!(Command::new("kill").arg(child.id().to_string()).status().unwrap().success());
-        assert!(child.wait().unwrap().success());
+        self.process.take().unwrap().stop("TERM");
     }
 
     pub(crate) fn ask(&self, line: &str, body: &[u8]) -> Option<Answer> {
@@ -146,12 +128,6 @@ impl Node {
         let mut out = Vec::new();
         walk(&root, &root, &mut out);
         out
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
 

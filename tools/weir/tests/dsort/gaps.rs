@@ -2,18 +2,16 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::{Value, json};
 
 use crate::archive_rig::{Members, follow, members, put, run};
-use crate::nodes::{Cluster, WEIR};
+use crate::nodes::{Cluster, weir_at};
 use crate::{begin, ended, errors, spec};
 
 /// Runs `weir`. Returns its exit status and all its output.
 fn weir(cluster: &Cluster, line: &str) -> (Option<i32>, String) {
-    let endpoint = format!("http://127.0.0.1:{}", cluster.nodes[0].port);
-    let output = Command::new(WEIR).args(line.split(' ')).env("WEIR_ENDPOINT", endpoint).output().unwrap();
+    let output = weir_at(cluster.nodes[0].port).args(line.split(' ')).output().unwrap();
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 

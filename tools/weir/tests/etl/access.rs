@@ -21,10 +21,7 @@ fn administrators_define_and_readers_use() {
         let mut file = fs::File::options().create_new(true).write(true).mode(0o600).open(key(node)).unwrap();
         file.write_all(b"the key of tokens, known to every node").unwrap();
     }
-    let token = |more: &[&str]| {
-        let made = Command::new(nodes::WEIR).args(["token", "--key-file"]).arg(key(0)).args(more).output();
-        format!("Authorization: Bearer {}", String::from_utf8(made.unwrap().stdout).unwrap().trim())
-    };
+    let token = |flags: &[&str]| nodes::issue_bearer(&key(0), flags);
     let reader = token(&["--read-only"]);
     cluster.bearer = Some(token(&[]));
     cluster.nodes.iter_mut().for_each(Node::start);

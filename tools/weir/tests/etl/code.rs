@@ -18,8 +18,7 @@ exec env -i PATH="$PATH" $told sh "$@"
 "#;
 
 fn weir(cluster: &Cluster, args: &[&str]) -> std::process::Output {
-    let url = format!("http://127.0.0.1:{}", cluster.nodes[0].port);
-    Command::new(nodes::WEIR).arg("etl").args(args).env("WEIR_ENDPOINT", &url).output().unwrap()
+    nodes::weir_at(cluster.nodes[0].port).arg("etl").args(args).output().unwrap()
 }
 
 #[test]

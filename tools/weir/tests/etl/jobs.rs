@@ -134,13 +134,7 @@ fn the_command_line_does_it_all() {
     let spec = dir.path().join("spec.yaml");
     fs::write(&spec, "name: etl-upper\nruntime: { image: local/command, command: [tr, a-z, A-Z] }\n")
         .unwrap();
-    let url = format!("http://127.0.0.1:{}", cluster.nodes[0].port);
-    let weir = |args: &[&str]| {
-        let output =
-            Command::new(nodes::WEIR).arg("etl").args(args).env("WEIR_ENDPOINT", &url).output().unwrap();
-        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap()
-    };
+    let weir = |args: &[&str]| nodes::output_of(nodes::weir_at(cluster.nodes[0].port).arg("etl").args(args));
     assert_eq!(weir(&["init", spec.to_str().unwrap()]), "etl etl-upper runs\n");
     assert_eq!(weir(&["get", "etl-upper", "ais://src/a"]), "HELLO");
     // The target counts an object after it has sent the last byte of the result.

@@ -1,6 +1,5 @@
 //! Objects of one cloud, transformed into another one.
 
-use std::io::Read as _;
 use std::process::Stdio;
 
 use super::google::Google;
@@ -29,18 +28,16 @@ fn a_remote_dataset_is_transformed_while_a_target_dies() {
     fs::write(dir.path().join("weir.toml"), format!("{SETTINGS}{}", origins.concat())).unwrap();
     let mut cluster = Cluster::start(dir.path(), 1, 2, false);
     assert_eq!(define(&cluster, "my-transform", "sleep 0.1; tr a-z A-Z").status, 200);
-    let mut command = Command::new(nodes::WEIR);
+    let mut command = nodes::weir_at(cluster.nodes[0].port);
     command.args(["etl", "bucket", "my-transform", "s3://src", "gs://data", "--progress"]);
-    command.env("WEIR_ENDPOINT", format!("http://127.0.0.1:{}", cluster.nodes[0].port));
-    let mut job = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut job = nodes::Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
     let stored = || (0..OBJECTS).filter(|i| google.object("data", &format!("d/{i}")).is_some()).count();
     until("it has begun", || (stored() > 0).then_some(()));
     cluster.nodes[2].kill();
     cluster.nodes[2].start();
-    let (mut out, mut progress) = (String::new(), String::new());
-    job.stdout.take().unwrap().read_to_string(&mut out).unwrap();
-    job.stderr.take().unwrap().read_to_string(&mut progress).unwrap();
-    assert!(job.wait().unwrap().success(), "{progress}");
+    let out = std::io::read_to_string(job.child.stdout.take().unwrap()).unwrap();
+    let progress = job.errors();
+    assert!(job.ended().success(), "{progress}");
     assert!(out.starts_with("transformed ") && progress.contains(" objects "), "{out}{progress}");
     for i in 0..OBJECTS {
         let (_, body) = google.object("data", &format!("d/{i}")).unwrap();

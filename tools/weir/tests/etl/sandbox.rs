@@ -23,7 +23,7 @@ pub(super) fn trial_within(dir: &Path, command: &str, input: &[u8], timeout: &st
     fs::write(&spec, json!({ "name": "etl-test", "obj_timeout": timeout, "runtime": runtime }).to_string())
         .unwrap();
     fs::write(&file, input).unwrap();
-    let mut weir = Command::new(nodes::WEIR);
+    let mut weir = nodes::weir_command();
     weir.args(["etl", "try"]).args([spec, file]);
     weir
 }

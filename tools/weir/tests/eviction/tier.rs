@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
-use super::nodes::{Answer, ask, content, until};
+use super::nodes::{Answer, ask, content, output_of, until, weir_command};
 use super::origin::Origin;
 use super::rig::LoopMount;
 
@@ -120,11 +120,9 @@ impl Tier {
 
     /// Runs the `weir` command, and returns its output.
     pub(crate) fn weir(&self, arguments: &[&str]) -> String {
-        let mut command = std::process::Command::new(super::nodes::WEIR);
+        let mut command = weir_command();
         command.env("AIS_ENDPOINT", format!("http://127.0.0.1:{}", self.cluster.nodes[0].port));
-        let output = command.args(arguments).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        output_of(command.args(arguments))
     }
 
     /// Gives the first target a second disk of 64 MiB.

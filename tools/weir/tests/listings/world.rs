@@ -1,10 +1,8 @@
 //! A gateway and targets in front of the origin's bucket `b`, and the listings that clients get from them.
 
-use std::process::Command;
-
 use serde_json::{Value, json};
 
-use crate::nodes::{Answer, Cluster, WEIR, until};
+use crate::nodes::{Answer, Cluster, output_of, until, weir_at};
 use crate::origin::Origin;
 
 /// Names with their sizes. A common prefix has the size 0.
@@ -155,13 +153,10 @@ impl World {
 
     /// The state and the name in each line of `weir ls`.
     pub(crate) fn ls(&self) -> Vec<String> {
-        let mut command = Command::new(WEIR);
-        command.env("WEIR_ENDPOINT", format!("http://127.0.0.1:{}", self.cluster.nodes[0].port));
-        let done = command.args(["ls", "s3://b"]).output().unwrap();
-        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+        let text = output_of(weir_at(self.cluster.nodes[0].port).args(["ls", "s3://b"]));
         let last_two =
             |line: &str| line.split_whitespace().collect::<Vec<_>>().last_chunk::<2>().unwrap().join(" ");
-        String::from_utf8(done.stdout).unwrap().lines().map(last_two).collect()
+        text.lines().map(last_two).collect()
     }
 }
 

@@ -1,7 +1,6 @@
 //! `weir bench`: its report, its refusals, and that it leaves nothing behind.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -12,7 +11,8 @@ use nix::unistd::{Pid, geteuid};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Node, WEIR};
+use super::Node;
+use super::nodes::{Process, WEIR, command_of, output_of};
 
 /// The user without privileges that runs the benchmark if the tests run as root.
 const NOBODY: u32 = 65_534;
@@ -30,16 +30,14 @@ fn home() -> TempDir {
 }
 
 fn bench(program: &Path, home: &TempDir, line: &str) -> Command {
-    let mut command = Command::new(program);
-    command.arg("bench").args(line.split_whitespace()).current_dir(home).stdin(Stdio::null());
+    let mut command = command_of(program);
+    command.arg("bench").args(line.split_whitespace()).current_dir(home);
     command
 }
 
 /// Runs a benchmark that must succeed, and returns its report.
 fn report(command: &mut Command) -> Value {
-    let out = command.arg("--json").output().unwrap();
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    serde_json::from_slice(&out.stdout).unwrap()
+    serde_json::from_str(&output_of(command.arg("--json"))).unwrap()
 }
 
 /// The number of entries in `a` and `b`.
@@ -118,11 +116,11 @@ fn a_benchmark_that_ends_early_cleans_up() {
     let check = |signal: Signal, is_for_node: bool, words: &str| {
         let home = home();
         let line = "a --duration 300ms --sizes 4KiB --space 8MiB --depth 2";
-        let mut child =
-            bench(WEIR.as_ref(), &home, line).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let pid = child.id();
+        let mut process =
+            Process::spawn(bench(WEIR.as_ref(), &home, line).stdout(Stdio::null()).stderr(Stdio::piped()));
+        let pid = process.id();
         let node = loop {
-            assert!(child.try_wait().unwrap().is_none(), "the benchmark starts a node");
+            assert!(process.child.try_wait().unwrap().is_none(), "the benchmark starts a node");
             let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap();
             match children.trim().parse::<u32>() {
                 Ok(node) if home.path().join("a/weir-bench/objects").read_dir().unwrap().count() > 0 => {
@@ -132,9 +130,8 @@ fn a_benchmark_that_ends_early_cleans_up() {
             }
         };
         kill(Pid::from_raw(if is_for_node { node } else { pid }.cast_signed()), signal).unwrap();
-        let said: Vec<String> =
-            BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap).collect();
-        assert_eq!(child.wait().unwrap().code(), Some(1), "{said:?}");
+        let said: Vec<String> = process.errors().lines().map(str::to_owned).collect();
+        assert_eq!(process.ended().code(), Some(1), "{said:?}");
         assert!(said[0].starts_with("[1/4] ") && said.last().unwrap().contains(words), "{said:?}");
         assert!(page(&home).contains("incomplete: the benchmark ended after"));
         assert_eq!(entries(&home), [0, 0]);

@@ -1,20 +1,24 @@
-//! Real processes of one cluster on loopback, and exact requests to them.
+//! The rig of these tests: real processes on loopback, alone or as a cluster, and exact requests to them.
 
-#![allow(dead_code, reason = "each test uses what it needs")]
+#![allow(dead_code, unused_imports, reason = "each test uses what it needs")]
+
+mod http;
+mod process;
 
 use std::fs;
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use serde_json::Value;
 pub(crate) use weir_chaos::ports::free_ports;
 
-pub(crate) const WEIR: &str = env!("CARGO_BIN_EXE_weir");
+pub(crate) use self::http::*;
+pub(crate) use self::process::*;
+
 /// Longest wait for an event before the test fails.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(180);
 
@@ -30,74 +34,6 @@ pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// An answer, as far as it was received.
-#[derive(Clone, Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) head: String,
-    pub(crate) body: Vec<u8>,
-}
-
-impl Answer {
-    /// Parses all bytes of a connection that has ended. `None` if they have no complete head.
-    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
-        let mut bytes = bytes;
-        loop {
-            let at = bytes.windows(4).position(|w| w == b"\r\n\r\n")?;
-            let head = String::from_utf8_lossy(bytes.get(..at)?).into_owned();
-            let body = bytes.get(at + 4..)?;
-            let status = head.get(9..12)?.parse().ok()?;
-            if status != 100 {
-                return Some(Self { status, head, body: body.to_vec() });
-            }
-            bytes = body;
-        }
-    }
-
-    pub(crate) fn field(&self, name: &str) -> Option<&str> {
-        let lines = self.head.lines().filter_map(|line| line.split_once(": "));
-        lines.into_iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, value)| value)
-    }
-
-    /// Whether the body has the announced length.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.field("content-length").and_then(|n| n.parse().ok()) == Some(self.body.len())
-    }
-
-    pub(crate) fn text(&self) -> String {
-        String::from_utf8_lossy(&self.body).into_owned()
-    }
-}
-
-/// The head of a request. `line` is method and target, and each of `fields` is a complete header line.
-pub(crate) fn head(line: &str, fields: &[&str]) -> String {
-    let host = line.split_once(" http://").and_then(|(_, url)| url.split('/').next()).unwrap_or("localhost");
-    let mut head = format!("{line} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n");
-    fields.iter().for_each(|field| head.extend([field, "\r\n"]));
-    head + "\r\n"
-}
-
-pub(crate) fn connect(port: u16) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(("127.0.0.1", port))?;
-    // A node may try for 50 s to reach an origin, and longer on a loaded machine.
-    stream.set_read_timeout(Some(2 * WAIT_MAX))?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
-}
-
-/// Sends one request on a new connection. `None` if there is no answer.
-pub(crate) fn ask(port: u16, line: &str, fields: &[&str], body: &[u8]) -> Option<Answer> {
-    let length = format!("Content-Length: {}", body.len());
-    let mut stream = connect(port).ok()?;
-    stream.write_all(head(line, &[fields, &[&length]].concat()).as_bytes()).ok()?;
-    // A server that refuses the request may have answered before the end of the body.
-    let _ = stream.write_all(body);
-    let mut bytes = Vec::new();
-    // If the connection breaks, use the bytes received before.
-    let _ = stream.read_to_end(&mut bytes);
-    Answer::parse(&bytes)
-}
-
 /// One node of a cluster.
 pub(crate) struct Node {
     dir: PathBuf,
@@ -107,7 +43,7 @@ pub(crate) struct Node {
     /// The number of its shards, from the next start on.
     pub(crate) shards: usize,
     pub(crate) port: u16,
-    pub(crate) child: Option<Child>,
+    pub(crate) process: Option<Process>,
 }
 
 impl Node {
@@ -138,7 +74,7 @@ impl Node {
         if settings.exists() {
             arguments.extend(["--config".into(), settings.display().to_string()]);
         }
-        Self { dir, arguments, program: WEIR.into(), shards: 1, port: ports[0], child: None }
+        Self { dir, arguments, program: WEIR.into(), shards: 1, port: ports[0], process: None }
     }
 
     /// Makes the node demand a token, and write an audit log. All nodes have the same token key.
@@ -157,10 +93,10 @@ impl Node {
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(&self.program);
-        command.args(["serve", "--no-pin", "--buffers", "128", "--shards", &self.shards.to_string()]);
+        let mut command = command_of(&self.program);
+        command.args(["serve", "--shards", &self.shards.to_string()]).args(LEAN);
         command.args(["--log", "error", "--dir"]);
-        command.arg(self.dir.join("node")).args(&self.arguments).stdin(Stdio::null());
+        command.arg(self.dir.join("node")).args(&self.arguments);
         command
     }
 
@@ -176,44 +112,40 @@ impl Node {
         self.arguments.extend(["--promote-dir".into(), dir.display().to_string()]);
     }
 
+    /// Gives the node the S3 origin at this port, from the next start on.
+    pub(crate) fn caches(&mut self, origin: u16) {
+        self.arguments.extend(["--origin".into(), format!("http://127.0.0.1:{origin}")]);
+    }
+
     pub(crate) fn start(&mut self) {
-        self.child = Some(self.command().spawn().unwrap());
+        self.process = Some(Process::spawn(&mut self.command()));
     }
 
     /// Starts a node that must end by itself. Returns its error output.
     pub(crate) fn refusal(&mut self) -> String {
-        let output = self.command().stderr(Stdio::piped()).output().unwrap();
+        let output = self.command().output().unwrap();
         assert!(!output.status.success());
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
     pub(crate) fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
+        self.process = None;
+    }
+
+    /// Waits until the node ends by itself. From then on it does not count as running.
+    pub(crate) fn ended(&mut self) -> ExitStatus {
+        self.process.take().unwrap().ended()
     }
 
     /// Sends a signal to the node. `STOP` suspends it and `CONT` continues it. The node does not notice the
     /// time in between.
     pub(crate) fn signal(&self, name: &str) {
-        let id = self.child.as_ref().unwrap().id().to_string();
-        assert!(Command::new("kill").args(["-s", name, &id]).status().unwrap().success());
-        if name == "STOP" {
-            // One thread receives the signal and stops the others, so they keep running until that thread is scheduled.
-            until("it stands still", || threads_states(&id).iter().all(|s| *s == 'T').then_some(()));
-        }
+        self.process.as_ref().unwrap().signal(name);
     }
 
     /// The CPU time in nanoseconds of the running threads whose names `counts` accepts.
     pub(crate) fn cpu_ns(&self, counts: impl Fn(&str) -> bool) -> u64 {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.child.as_ref().unwrap().id())).unwrap();
-        let times = threads.flatten().filter_map(|thread| {
-            let read = |file: &str| fs::read_to_string(thread.path().join(file)).ok();
-            read("comm").filter(|name| counts(name.trim_end()))?;
-            read("schedstat")?.split(' ').next()?.parse::<u64>().ok()
-        });
-        times.sum()
+        self.process.as_ref().unwrap().cpu_ns(counts)
     }
 
     /// The lines of the audit log.
@@ -226,20 +158,6 @@ impl Node {
     pub(crate) fn under_way(&self) -> u64 {
         let entries = fs::read_dir(self.dir.join("mp1/%wk")).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.metadata().ok()).filter(|m| m.is_file()).map(|m| m.len()).sum()
-    }
-}
-
-/// The states of all threads of a process, as in proc(5).
-fn threads_states(id: &str) -> Vec<char> {
-    let threads = fs::read_dir(format!("/proc/{id}/task")).unwrap().flatten();
-    let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
-    // The state follows the name, which is in parentheses and may contain anything.
-    stats.filter_map(|stat| stat.rsplit_once(") ")?.1.chars().next()).collect()
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
 
@@ -296,10 +214,7 @@ impl Cluster {
         if guarded {
             cluster.nodes.iter_mut().for_each(Node::guard);
             let key = cluster.nodes[0].dir.join("node/token.key");
-            let token = Command::new(WEIR).args(["token", "--key-file"]).arg(key).output().unwrap();
-            assert!(token.status.success(), "{token:?}");
-            let token = String::from_utf8(token.stdout).unwrap();
-            cluster.bearer = Some(format!("Authorization: Bearer {}", token.trim()));
+            cluster.bearer = Some(issue_bearer(&key, &[]));
         }
         cluster
     }
@@ -317,7 +232,7 @@ impl Cluster {
 
     /// Indexes of the running nodes.
     pub(crate) fn running(&self) -> impl Iterator<Item = usize> {
-        (0..self.nodes.len()).filter(|i| self.nodes[*i].child.is_some())
+        (0..self.nodes.len()).filter(|i| self.nodes[*i].process.is_some())
     }
 
     /// Waits until all running nodes are ready and have the same map, and returns it. The map must have every
@@ -332,7 +247,7 @@ impl Cluster {
                 if node < self.gateways && !figures.text().lines().any(|line| line == voters) {
                     return None;
                 }
-                let ready = self.ask(node, "GET /v1/health?prr=true", &[], b"")?;
+                let ready = self.ask(node, READY, &[], b"")?;
                 let map = self.ask(node, "GET /v1/daemon?what=smap", &[], b"").filter(Answer::is_whole)?;
                 if (ready.status, map.status) != (200, 200) {
                     return None;

@@ -2,43 +2,11 @@
 
 #![allow(dead_code, reason = "each test uses what it needs")]
 
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::nodes::{Answer, WEIR, ask, free_ports, until};
-
-pub(crate) struct Node {
-    arguments: Vec<String>,
-    pub(crate) port: u16,
-    child: Option<Child>,
-}
-
-impl Node {
-    pub(crate) fn start(&mut self) {
-        let mut command = Command::new(WEIR);
-        command
-            .args(["serve", "--no-pin", "--buffers", "128", "--shards", "1", "--log", "error"])
-            .args(&self.arguments);
-        // The node must use the origin without credentials.
-        command.env_remove("AWS_ACCESS_KEY_ID").env("AWS_EC2_METADATA_DISABLED", "true");
-        self.child = Some(command.stdin(Stdio::null()).spawn().unwrap());
-    }
-
-    pub(crate) fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
+use super::nodes::{Answer, Node, ask, until};
 
 /// The first node is the gateway.
 pub(crate) struct Cluster {
@@ -47,29 +15,9 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn start(dir: &Path, targets: u16, origin: u16) -> Self {
-        let all = targets + 1;
-        let first = free_ports(3 * all);
-        std::fs::write(dir.join("secret"), "the secret of this cluster\n").unwrap();
-        let at = |port: u16| format!("127.0.0.1:{port}");
-        let path = |path: PathBuf| path.display().to_string();
-        let node = |i: u16| {
-            let home = dir.join(format!("n{i}"));
-            std::fs::create_dir_all(home.join("mp1")).unwrap();
-            let role = if i == 0 { "gateway" } else { "target" };
-            let mut arguments = vec!["--role".to_owned(), role.into(), "--seed".into(), at(first + all)];
-            let listeners = ["--listen", "--intra-control", "--intra-data"];
-            for (flag, port) in listeners.into_iter().zip([first + i, first + all + i, first + 2 * all + i]) {
-                arguments.extend([flag.to_owned(), at(port)]);
-            }
-            arguments.extend(["--dir".into(), path(home.join("node"))]);
-            arguments.extend(["--join-secret".into(), path(dir.join("secret"))]);
-            arguments.extend(["--origin".into(), format!("http://{}", at(origin))]);
-            if i > 0 {
-                arguments.extend(["--mountpath".into(), path(home.join("mp1"))]);
-            }
-            Node { arguments, port: first + i, child: None }
-        };
-        let mut cluster = Self { nodes: (0..all).map(node).collect() };
+        let mut nodes = super::nodes::Cluster::prepare(dir, 1, targets.into(), false, &[]).nodes;
+        nodes.iter_mut().for_each(|node| node.caches(origin));
+        let mut cluster = Self { nodes };
         cluster.nodes.iter_mut().for_each(Node::start);
         until("all targets are on the map", || {
             (cluster.targets_here() == usize::from(targets)).then_some(())

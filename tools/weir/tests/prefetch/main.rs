@@ -159,9 +159,7 @@ fn a_target_that_is_killed_goes_on_after_its_return() {
 
 /// Runs a client command. Returns its exit status, and its standard output and error as one text.
 fn weir(cluster: &Cluster, args: &[&str]) -> (i32, String) {
-    let url = format!("http://127.0.0.1:{}", cluster.nodes[0].port);
-    let output =
-        std::process::Command::new(nodes::WEIR).args(args).env("WEIR_ENDPOINT", url).output().unwrap();
+    let output = nodes::weir_at(cluster.nodes[0].port).args(args).output().unwrap();
     (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 

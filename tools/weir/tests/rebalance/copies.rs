@@ -73,7 +73,7 @@ fn objects_move_with_their_copies_under_load() {
         let map = world.json("GET /v1/cluster?what=smap", b"")?;
         (!map["tmap"].as_object()?.contains_key(&leaving)).then_some(())
     });
-    until("its process ends", || world.cluster.nodes[3].child.as_mut()?.try_wait().unwrap());
+    world.cluster.nodes[3].process.as_mut().unwrap().ended();
     let versions = clients.end();
     all_there(&world, &versions);
     make_copies(&world.cluster);

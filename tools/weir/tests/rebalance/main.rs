@@ -149,7 +149,7 @@ fn a_target_leaves_under_load_and_rests() {
         let map = world.json("GET /v1/cluster?what=smap", b"")?;
         (!map["tmap"].as_object()?.contains_key(&leaving)).then_some(())
     });
-    until("its process ends", || world.cluster.nodes[4].child.as_mut()?.try_wait().unwrap());
+    world.cluster.nodes[4].process.as_mut().unwrap().ended();
     assert_eq!(world.files(4), 0, "it left with objects");
     let answer = world.act("stop-maintenance", &resting);
     assert_eq!(answer.status, 200, "{answer:?}");

@@ -79,7 +79,7 @@ fn a_rebuilt_index_loses_no_protected_object() {
     let (lost, [node, _]) = ([0, 1, 10, 11, 20, 21], targets(&world, 0));
     // After a crash a sync would begin anyway.
     world.cluster.nodes[node].signal("TERM");
-    assert!(world.cluster.nodes[node].child.take().unwrap().wait().unwrap().success());
+    assert!(world.cluster.nodes[node].ended().success());
     lost.into_iter().for_each(|object| lose(&world, node, object));
     fs::remove_dir_all(world.dir.path().join(format!("n{node}/mp1/.weir/names"))).unwrap();
     world.cluster.nodes[node].start();

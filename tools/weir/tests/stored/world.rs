@@ -3,10 +3,9 @@
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
 
-use crate::nodes::{Answer, ask, free_ports, until};
+use crate::nodes::{Answer, Process, READY, ask, command_of, free_ports, output_of, until};
 use crate::origin::FaultOrigin;
 use crate::signed::Key;
 
@@ -28,7 +27,7 @@ pub(crate) struct World {
     program: PathBuf,
     pub(crate) origin: &'static FaultOrigin,
     ports: [u16; NODES.len()],
-    running: Vec<Child>,
+    running: Vec<Process>,
     bearer: String,
 }
 
@@ -81,20 +80,18 @@ impl World {
 
     fn run(&mut self) {
         for (name, port) in self.nodes.iter().zip(self.ports) {
-            let mut command = Command::new(&self.program);
+            let mut command = command_of(&self.program);
             command.args(["serve", "--config", "weir.toml", "--no-pin", "--shards", "1", "--log", "error"]);
             command.arg(format!("--listen=127.0.0.1:{port}")).current_dir(self.dir.join(name));
-            command.env_remove("AWS_ACCESS_KEY_ID").env("AWS_EC2_METADATA_DISABLED", "true");
-            self.running.push(command.stdin(Stdio::null()).spawn().unwrap());
+            self.running.push(Process::spawn(&mut command));
         }
         let key = self.dir.join(NODES[ALONE]).join("state/token.key");
         until("the node has its key", || key.exists().then_some(()));
-        let token = Command::new(&self.program).args(["token", "--key-file"]).arg(key).output().unwrap();
-        assert!(token.status.success(), "{token:?}");
-        self.bearer = format!("Authorization: Bearer {}", String::from_utf8(token.stdout).unwrap().trim());
+        let token = output_of(command_of(&self.program).args(["token", "--key-file"]).arg(key));
+        self.bearer = format!("Authorization: Bearer {}", token.trim());
         for node in 0..self.nodes.len() {
             until("the node is ready", || {
-                let ready = self.ask(node, "GET /v1/health?prr=true", &[], b"")?;
+                let ready = self.ask(node, READY, &[], b"")?;
                 (ready.status == 200).then_some(())
             });
         }
@@ -102,19 +99,14 @@ impl World {
 
     /// Ends all nodes with this signal.
     pub(crate) fn stop(&mut self, signal: &str) {
-        let ids: Vec<String> = self.running.iter().map(|child| child.id().to_string()).collect();
-        if !ids.is_empty() {
-            assert!(Command::new("kill").args(["-s", signal]).args(ids).status().unwrap().success());
-        }
-        for mut child in self.running.drain(..) {
-            child.wait().unwrap();
+        self.running.iter().for_each(|node| node.signal(signal));
+        for mut node in self.running.drain(..) {
+            node.ended();
         }
     }
 
     pub(crate) fn kill_last(&mut self) {
-        let mut last = self.running.pop().unwrap();
-        last.kill().unwrap();
-        last.wait().unwrap();
+        self.running.pop().unwrap().kill();
     }
 
     pub(crate) fn restart(&mut self) {
@@ -160,10 +152,4 @@ fn lines(fields: &[String]) -> Vec<&str> {
 /// Whether the body has the announced length. An answer to HEAD has none.
 fn is_whole(line: &str, answer: &Answer) -> bool {
     line.starts_with("HEAD") || answer.field("content-length").is_none() || answer.is_whole()
-}
-
-impl Drop for World {
-    fn drop(&mut self) {
-        self.stop("KILL");
-    }
 }

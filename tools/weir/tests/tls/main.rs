@@ -8,16 +8,15 @@ mod world;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::Shutdown;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use nodes::{WEIR, connect, content, free_ports, head, until};
+use nodes::{connect, content, free_ports, head, until, weir_command};
 use rustls::version::{TLS12, TLS13};
 use world::{Authority, Client, Node, ask, kernel_tls};
 
 /// Creates bucket `b`.
 fn make_bucket(client: &mut Client) {
-    let json = "Content-Type: application/json\r\n";
+    let json = &["Content-Type: application/json"];
     let made = client.ask("POST /v1/buckets/b?provider=ais", json, br#"{"action":"create-bck"}"#).unwrap();
     assert_eq!(made.status, 200, "{}", made.text());
 }
@@ -86,25 +85,25 @@ fn objects_of_every_size_pass_both_ways() {
         for size in [0, 1, 4_096, 16_384, 70_000, 300_001, 5_000_003] {
             let line = format!("/v1/objects/b/{name}{size}?provider=ais");
             let bytes = content(size as u64, size);
-            let expects = if size > 1_000_000 { "Expect: 100-continue\r\n" } else { "" };
+            let expects: &[&str] = if size > 1_000_000 { &["Expect: 100-continue"] } else { &[] };
             assert_eq!(client.ask(&format!("PUT {line}"), expects, &bytes).unwrap().status, 200);
             // The first reads come from the file, the later ones from memory or the page cache.
             for _ in 0..4 {
-                let got = client.ask(&format!("GET {line}"), "", b"").unwrap();
+                let got = client.ask(&format!("GET {line}"), &[], b"").unwrap();
                 assert!(got.status == 200 && got.body == bytes, "{version:?}, {size} bytes");
             }
             if size > 4_096 {
-                let got = client.ask(&format!("GET {line}"), "Range: bytes=4000-\r\n", b"").unwrap();
+                let got = client.ask(&format!("GET {line}"), &["Range: bytes=4000-"], b"").unwrap();
                 assert!(got.status == 206 && got.body == bytes[4000..], "{version:?}, {size} bytes");
             }
         }
         // Two requests in one record are answered in order.
         let one = "GET /v1/objects/b/new1?provider=ais HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n";
-        client.0.write_all(one.repeat(2).as_bytes()).unwrap();
+        client.stream.write_all(one.repeat(2).as_bytes()).unwrap();
         let mut both = Vec::new();
         while both.windows(4).filter(|w| w == b"\r\n\r\n").count() < 2 {
             let mut piece = [0; 4096];
-            let n = client.0.read(&mut piece).unwrap();
+            let n = client.stream.read(&mut piece).unwrap();
             both.extend_from_slice(&piece[..n]);
         }
         assert_eq!(String::from_utf8_lossy(&both).matches("HTTP/1.1 200").count(), 2);
@@ -142,17 +141,17 @@ fn a_slow_client_gets_every_byte() {
     make_bucket(&mut client);
     let bytes = content(7, 40 << 20);
     let line = "/v1/objects/b/large?provider=ais";
-    assert_eq!(client.ask(&format!("PUT {line}"), "", &bytes).unwrap().status, 200);
+    assert_eq!(client.ask(&format!("PUT {line}"), &[], &bytes).unwrap().status, 200);
     // The client closes its sending side, and reads only long after the socket's buffers have filled.
-    client.0.write_all(head(&format!("GET {line}"), &[]).as_bytes()).unwrap();
-    client.0.conn.send_close_notify();
-    client.0.flush().unwrap();
-    client.0.sock.shutdown(Shutdown::Write).unwrap();
+    client.stream.write_all(head(&format!("GET {line}"), &[]).as_bytes()).unwrap();
+    client.stream.conn.send_close_notify();
+    client.stream.flush().unwrap();
+    client.stream.sock.shutdown(Shutdown::Write).unwrap();
     let other = ask(node.port, &settings, "GET /v1/health", b"").unwrap();
     assert_eq!(other.status, 200);
     let mut all = Vec::new();
     // This fails if the node closes the stream without a `close_notify`.
-    client.0.read_to_end(&mut all).unwrap();
+    client.stream.read_to_end(&mut all).unwrap();
     assert!(all.ends_with(&bytes[..]) && all.starts_with(b"HTTP/1.1 200"));
 }
 
@@ -189,7 +188,7 @@ fn clients_that_speak_something_else_are_told() {
     assert!(error.contains("NoApplicationProtocol"), "{error}");
     newer.alpn_protocols.push(b"http/1.1".to_vec());
     let client = Client::connect(node.port, &newer.into()).unwrap();
-    assert_eq!(client.0.conn.alpn_protocol(), Some(&b"http/1.1"[..]));
+    assert_eq!(client.stream.conn.alpn_protocol(), Some(&b"http/1.1"[..]));
 }
 
 #[test]
@@ -224,7 +223,7 @@ fn a_certificate_is_replaced_under_load() {
     let node = Node::started(dir.path(), &authority.section("node", ""), &settings);
     let present = || {
         let client = Client::connect(node.port, &settings).unwrap();
-        client.0.conn.peer_certificates().unwrap()[0].to_vec()
+        client.stream.conn.peer_certificates().unwrap()[0].to_vec()
     };
     let first = present();
     let (stop, asked) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -233,7 +232,7 @@ fn a_certificate_is_replaced_under_load() {
         scope.spawn(|| {
             let mut kept = Client::connect(node.port, &settings).unwrap();
             while !stop.load(Ordering::Relaxed) {
-                assert_eq!(kept.ask("GET /v1/health", "", b"").unwrap().status, 200);
+                assert_eq!(kept.ask("GET /v1/health", &[], b"").unwrap().status, 200);
                 assert_eq!(ask(node.port, &settings, "GET /v1/health", b"").unwrap().status, 200);
                 asked.fetch_add(2, Ordering::Relaxed);
                 std::thread::sleep(std::time::Duration::from_millis(5));
@@ -268,7 +267,7 @@ fn clients_may_need_a_certificate() {
     assert!(Client::connect(node.port, &authority.client(&[&TLS12], None)).is_err());
 
     let weir = |variables: &[(&str, String)]| {
-        let mut command = Command::new(WEIR);
+        let mut command = weir_command();
         command.args(["ls", "--endpoint", &format!("https://127.0.0.1:{}", node.port)]);
         for name in ["AIS_CLIENT_CA", "AIS_SKIP_VERIFY_CRT", "AIS_CRT", "AIS_CRT_KEY"] {
             command.env_remove(name);
@@ -319,13 +318,13 @@ fn gateways_redirect_to_https() {
     nodes.iter().for_each(|node| node.answers(&settings));
     let mut client = Client::connect(nodes[0].port, &settings).unwrap();
     until("a bucket is made", || {
-        let json = "Content-Type: application/json\r\n";
+        let json = &["Content-Type: application/json"];
         let line = "POST /v1/buckets/b?provider=ais";
         let made = client.ask(line, json, br#"{"action":"create-bck"}"#).unwrap();
         (made.status == 200).then_some(())
     });
     let answer = until("the target is known", || {
-        let answer = client.ask("GET /v1/objects/b/o?provider=ais", "", b"").unwrap();
+        let answer = client.ask("GET /v1/objects/b/o?provider=ais", &[], b"").unwrap();
         (answer.status == 301).then_some(answer)
     });
     let to = answer.field("location").unwrap();
@@ -340,13 +339,13 @@ fn gateways_redirect_to_https() {
             other => other.to_owned(),
         };
         let endpoint = format!("https://127.0.0.1:{}", nodes[0].port);
-        let mut command = Command::new(WEIR);
+        let mut command = weir_command();
         command.args(arguments.map(place)).args(["--endpoint", &endpoint]);
         let output = command.env("AIS_CLIENT_CA", authority.path("ca.pem")).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
     assert!(fs::read(&file).unwrap() == fs::read(dir.path().join("copy")).unwrap());
-    assert!(client.ask("GET /s3/b/o", "", b"").unwrap().body == content(1, 3_000_000));
+    assert!(client.ask("GET /s3/b/o", &[], b"").unwrap().body == content(1, 3_000_000));
 }
 
 #[test]
@@ -382,11 +381,11 @@ fn a_completed_upload_has_an_https_location() {
     let node = Node::started(dir.path(), &authority.section("node", ""), &authority.any_client());
     let mut client = Client::connect(node.port, &authority.any_client()).unwrap();
     make_bucket(&mut client);
-    let begun = client.ask("POST /b/o?uploads", "", b"").unwrap().text();
+    let begun = client.ask("POST /b/o?uploads", &[], b"").unwrap().text();
     let upload = begun.split("UploadId>").nth(1).unwrap().trim_end_matches("</");
-    let part = client.ask(&format!("PUT /b/o?partNumber=1&uploadId={upload}"), "", b"x").unwrap();
+    let part = client.ask(&format!("PUT /b/o?partNumber=1&uploadId={upload}"), &[], b"x").unwrap();
     let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", part.field("etag").unwrap());
     let parts = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
-    let done = client.ask(&format!("POST /b/o?uploadId={upload}"), "", parts.as_bytes()).unwrap().text();
+    let done = client.ask(&format!("POST /b/o?uploadId={upload}"), &[], parts.as_bytes()).unwrap().text();
     assert!(done.contains("<Location>https://127.0.0.1/b/o<"), "{done}");
 }

@@ -77,8 +77,8 @@ impl World {
         make_bucket(&mut client);
         let (large, owner) = (content(1, BYTES), cluster.owner("b", "a.tar"));
         for put in [
-            client.ask("PUT /b/large", "", &large).unwrap(),
-            client.ask("PUT /b/few", "", &content(1, FEW_BYTES)).unwrap(),
+            client.ask("PUT /b/large", &[], &large).unwrap(),
+            client.ask("PUT /b/few", &[], &content(1, FEW_BYTES)).unwrap(),
             origin.of(1, "PUT /far/large", &[], &large),
             cluster.of(0, "PUT /b/large", &[], &large),
             cluster.of(0, "PUT /b/cached", &[], &large),
@@ -99,7 +99,7 @@ impl World {
         };
         let encrypted = |way, target, bytes| {
             let client = Client::connect(self.encrypted.port, &self.authority.any_client()).unwrap();
-            Download::begin(way, client.0, &get(target), bytes)
+            Download::begin(way, client.stream, &get(target), bytes)
         };
         let owner = |name| self.cluster.owner("b", name);
         let items = r#"{"in":[{"objname":"large"}],"strm":true}"#;
@@ -198,15 +198,15 @@ fn paused_readers_give_way_when_buffers_run_short() {
     let node = Node::started(dir.path(), &section, &config);
     let mut client = Client::connect(node.port, &config).unwrap();
     make_bucket(&mut client);
-    assert_eq!(client.ask("PUT /b/o", "", &content(1, BYTES)).unwrap().status, 200);
+    assert_eq!(client.ask("PUT /b/o", &[], &content(1, BYTES)).unwrap().status, 200);
     // Each paused reader holds a buffer, or waits for one.
     let begin = |_| {
-        let stream = Client::connect(node.port, &config).unwrap().0;
+        let stream = Client::connect(node.port, &config).unwrap().stream;
         Download::begin("paused", stream, &head("GET /b/o", &[]), BYTES)
     };
     let paused = Vec::from_iter((0..9).map(begin));
     until("a reader has given way", || {
-        (connections(&client.ask("GET /metrics", "", b"").unwrap()) < 10).then_some(())
+        (connections(&client.ask("GET /metrics", &[], b"").unwrap()) < 10).then_some(())
     });
     let cut = cut_off(paused, |_| {}).len();
     assert!((1..9).contains(&cut), "{cut} of 9 were cut off");

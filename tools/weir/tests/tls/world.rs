@@ -1,10 +1,10 @@
 //! Certificates, nodes that use them, and a client of TLS.
 
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::Output;
 use std::sync::Arc;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 
-use crate::nodes::{Answer, WEIR, connect, free_ports, head, until};
+use crate::nodes::{Answer, Connection, Process, READY, connect, free_ports, until, weir_command};
 
 /// The kind of kernel, if it is known to have TLS: `new` from Linux 6.14 on, otherwise `stable`.
 pub(crate) fn kernel_tls() -> Option<String> {
@@ -90,7 +90,7 @@ impl Authority {
 }
 
 /// One encrypted connection.
-pub(crate) struct Client(pub(crate) StreamOwned<ClientConnection, TcpStream>);
+pub(crate) type Client = Connection<StreamOwned<ClientConnection, TcpStream>>;
 
 impl Client {
     pub(crate) fn connect(port: u16, config: &Arc<ClientConfig>) -> io::Result<Self> {
@@ -100,44 +100,13 @@ impl Client {
         while tls.is_handshaking() {
             tls.complete_io(&mut stream)?;
         }
-        Ok(Self(StreamOwned::new(tls, stream)))
-    }
-
-    /// Reads one answer whose length its head gives.
-    pub(crate) fn answer(&mut self) -> io::Result<Answer> {
-        let mut bytes = Vec::new();
-        let mut piece = [0; 16 << 10];
-        loop {
-            if let Some(mut answer) = Answer::parse(&bytes) {
-                let (had, length) =
-                    (answer.body.len(), answer.field("content-length").unwrap().parse().unwrap());
-                answer.body.resize(length, 0);
-                return self.0.read_exact(&mut answer.body[had..]).map(|()| answer);
-            }
-            match self.0.read(&mut piece)? {
-                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                n => bytes.extend_from_slice(&piece[..n]),
-            }
-        }
-    }
-
-    /// Sends a request on this connection, which stays open.
-    pub(crate) fn ask(&mut self, line: &str, fields: &str, body: &[u8]) -> io::Result<Answer> {
-        let length = body.len();
-        let head = format!("{line} HTTP/1.1\r\nHost: 127.0.0.1\r\n{fields}Content-Length: {length}\r\n\r\n");
-        self.0.write_all(head.as_bytes())?;
-        self.0.write_all(body)?;
-        self.0.flush()?;
-        self.answer()
+        Ok(Self::over(StreamOwned::new(tls, stream), "127.0.0.1"))
     }
 }
 
 /// One request on a connection of its own.
-pub(crate) fn ask(port: u16, config: &Arc<ClientConfig>, line: &str, body: &[u8]) -> io::Result<Answer> {
-    let mut client = Client::connect(port, config)?;
-    client.0.write_all(head(line, &[&format!("Content-Length: {}", body.len())]).as_bytes())?;
-    client.0.write_all(body)?;
-    client.answer()
+pub(crate) fn ask(port: u16, config: &Arc<ClientConfig>, line: &str, body: &[u8]) -> Result<Answer, String> {
+    Client::connect(port, config).map_err(|e| e.to_string())?.ask(line, &["Connection: close"], body)
 }
 
 /// A process of `weir serve`, with its state below `dir`.
@@ -145,7 +114,7 @@ pub(crate) struct Node {
     pub(crate) port: u16,
     pub(crate) log: PathBuf,
     config: PathBuf,
-    child: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Node {
@@ -158,14 +127,12 @@ impl Node {
         );
         let config = dir.join("weir.toml");
         fs::write(&config, text).unwrap();
-        Self { port, log: dir.join("log"), config, child: None }
+        Self { port, log: dir.join("log"), config, process: None }
     }
 
     pub(crate) fn start(&mut self) {
-        let log = fs::File::create(&self.log).unwrap();
-        let mut command = Command::new(WEIR);
-        command.args(["serve", "--config"]).arg(&self.config).stdin(Stdio::null()).stderr(log);
-        self.child = Some(command.spawn().unwrap());
+        self.process =
+            Some(Process::logged(weir_command().args(["serve", "--config"]).arg(&self.config), &self.log));
     }
 
     /// Starts a single node with one mountpath, and waits until it answers `client`.
@@ -180,25 +147,16 @@ impl Node {
     /// Waits until the node is ready.
     pub(crate) fn answers(&self, client: &Arc<ClientConfig>) {
         until("the node is ready", || {
-            let answer = ask(self.port, client, "GET /v1/health?prr=true", b"").ok()?;
+            let answer = ask(self.port, client, READY, b"").ok()?;
             (answer.status == 200).then_some(())
         });
     }
 
     pub(crate) fn check(&self) -> Output {
-        Command::new(WEIR).args(["serve", "--check", "--config"]).arg(&self.config).output().unwrap()
+        weir_command().args(["serve", "--check", "--config"]).arg(&self.config).output().unwrap()
     }
 
     pub(crate) fn has_logged(&self, words: &str) -> bool {
         fs::read_to_string(&self.log).unwrap_or_default().contains(words)
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }

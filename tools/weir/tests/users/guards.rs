@@ -2,9 +2,8 @@
 
 use std::io::{Read, Write};
 use std::path::Path;
-use std::process::Command;
 
-use crate::nodes::{Answer, Cluster, WEIR, ask, connect, head, until};
+use crate::nodes::{Answer, Cluster, ask, connect, head, issue_bearer, until};
 use crate::{followed, key, weir};
 
 /// A cluster with the buckets `data` and `other`, and the header line with a token of ann, who has these rights.
@@ -12,11 +11,7 @@ fn with_ann(dir: &Path, rights: &str) -> (Cluster, String) {
     let cluster = Cluster::start(dir, 1, 1, true);
     ["data", "other"].iter().for_each(|bucket| cluster.create(0, bucket));
     weir(&cluster, 0, &format!("user add ann {rights}"));
-    let mut issue = Command::new(WEIR);
-    let issued =
-        issue.args(["token", "--user", "ann", "--key-file"]).arg(dir.join("n0/node/token.key")).output();
-    let token = String::from_utf8(issued.unwrap().stdout).unwrap();
-    (cluster, format!("Authorization: Bearer {}", token.trim()))
+    (cluster, issue_bearer(&dir.join("n0/node/token.key"), &["--user", "ann"]))
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Reads that ask the origin whether the cached object is still the latest version.
 
-use crate::nodes::{Answer, WEIR, ask, content};
+use crate::nodes::{Answer, ask, content, output_of, weir_at};
 use crate::world::{Copy, World};
 
 fn latest(world: &World, name: &str, fields: &[&str]) -> Answer {
@@ -142,11 +142,7 @@ fn a_listing_shows_the_differences_from_the_origin() {
     let world = World::start();
     ["a", "changed", "gone", "z"].iter().for_each(|name| world.cached(name, b"old"));
     let differences = || {
-        let mut command = std::process::Command::new(WEIR);
-        command.args(["ls", "--diff", "s3://remote"]);
-        let done = command.env("WEIR_ENDPOINT", format!("http://127.0.0.1:{}", world.port)).output().unwrap();
-        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-        let text = String::from_utf8(done.stdout).unwrap();
+        let text = output_of(weir_at(world.port).args(["ls", "--diff", "s3://remote"]));
         let words = |line: &str| line.split_whitespace().rev().take(2).collect::<Vec<_>>().join(" ");
         text.lines().map(words).collect::<Vec<_>>()
     };

@@ -1,8 +1,6 @@
 //! One node in front of an origin that fails on purpose.
 
-use std::process::{Child, Command, Stdio};
-
-use super::nodes::{WEIR, ask, free_ports, until};
+use super::nodes::{Process, Single, ask, free_ports, until};
 use super::origin::FaultOrigin;
 
 /// The node's copy of an object, compared with the origin's object.
@@ -16,24 +14,21 @@ pub(crate) enum Copy {
 
 pub(crate) struct World {
     pub(crate) port: u16,
+    node: Process,
     pub(crate) origin: FaultOrigin,
     dir: tempfile::TempDir,
-    child: Child,
 }
 
 impl World {
     pub(crate) fn start() -> Self {
         let (dir, port, origin) = (tempfile::tempdir().unwrap(), free_ports(1), FaultOrigin::start());
-        std::fs::create_dir(dir.path().join("mp1")).unwrap();
-        let child = start(&dir, port, &origin);
-        Self { port, origin, dir, child }
+        Self { port, node: start(&dir, port, &origin), origin, dir }
     }
 
     /// Kills the node and starts it again.
     pub(crate) fn restart(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-        self.child = start(&self.dir, self.port, &self.origin);
+        self.node.kill();
+        self.node = start(&self.dir, self.port, &self.origin);
     }
 
     /// Puts an object at the origin, and has the node cache it.
@@ -81,26 +76,7 @@ impl World {
     }
 }
 
-impl Drop for World {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-    }
-}
-
-fn start(dir: &tempfile::TempDir, port: u16, origin: &FaultOrigin) -> Child {
-    let mut command = Command::new(WEIR);
-    command
-        .args(["serve", "--no-pin", "--buffers", "128", "--shards", "2", "--log", "error", "--dir"])
-        .arg(dir.path().join("node"));
-    command.args(["--listen", &format!("127.0.0.1:{port}"), "--origin", &origin.url()]);
-    command.arg("--mountpath").arg(dir.path().join("mp1"));
-    // The node must use the origin without credentials.
-    command.env_remove("AWS_ACCESS_KEY_ID").env("AWS_EC2_METADATA_DISABLED", "true");
-    let child = command.stdin(Stdio::null()).spawn().unwrap();
-    until("the node is ready", || {
-        let ready = ask(port, "GET /v1/health?prr=true", &[], b"")?;
-        (ready.status == 200).then_some(())
-    });
-    child
+fn start(dir: &tempfile::TempDir, port: u16, origin: &FaultOrigin) -> Process {
+    let mut command = Single { shards: 2, ..Single::new(dir.path(), port) }.command();
+    Process::spawn(command.args(["--origin", &origin.url()])).ready(port)
 }
