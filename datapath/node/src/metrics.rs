@@ -2,12 +2,12 @@
 //! disks.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use weir_control::metric_label;
 use weir_disks::{Disk, DiskSet};
+use weir_http::prometheus::Kind::{self, Counter, Gauge, Untyped};
+use weir_http::prometheus::Metrics;
 use weir_origin::OriginsHandle;
 use weir_shard::{Op, ShardMetrics, render_metrics};
 use weir_work::{CacheTraffic, NodeLoad};
@@ -65,66 +65,56 @@ pub(crate) fn cache_traffic(shards: &[Arc<ShardMetrics>], origins: &OriginsHandl
 
 /// The metrics of the shards and of a disk set, in Prometheus's text format.
 pub(crate) fn text(shards: &[Arc<ShardMetrics>], set: &DiskSet) -> String {
-    let mut out = render_metrics(shards);
-    type Figure = (&'static str, &'static str, &'static str, fn(&Disk) -> u64);
+    let mut out = Metrics::default();
+    render_metrics(&mut out, shards);
+    type Figure = (&'static str, Kind, &'static str, fn(&Disk) -> u64);
     let figures: [Figure; 10] = [
-        ("weir_disk_size_bytes", "gauge", "Bytes of the disk, in use and free.", |d| {
+        ("weir_disk_size_bytes", Gauge, "Bytes of the disk, in use and free.", |d| {
             d.mountpath.space().total()
         }),
         // `_total` is the suffix of counters, but the name is already released. Prometheus allows it for
         // untyped metrics.
-        ("weir_disk_bytes_total", "untyped", "Old name of weir_disk_size_bytes.", |d| {
+        ("weir_disk_bytes_total", Untyped, "Old name of weir_disk_size_bytes.", |d| {
             d.mountpath.space().total()
         }),
-        ("weir_disk_bytes_free", "gauge", "Free bytes of the disk.", |d| d.mountpath.space().free),
-        ("weir_disk_commits_total", "counter", "Changes committed.", |d| d.mountpath.stats().commits),
-        ("weir_disk_batches_total", "counter", "Batches they came in.", |d| d.mountpath.stats().batches),
-        ("weir_disk_unfiled", "gauge", "Names whose last change is only in the journal.", |d| {
+        ("weir_disk_bytes_free", Gauge, "Free bytes of the disk.", |d| d.mountpath.space().free),
+        ("weir_disk_commits_total", Counter, "Changes committed.", |d| d.mountpath.stats().commits),
+        ("weir_disk_batches_total", Counter, "Batches they came in.", |d| d.mountpath.stats().batches),
+        ("weir_disk_unfiled", Gauge, "Names whose last change is only in the journal.", |d| {
             d.mountpath.stats().pending_write_back as u64
         }),
-        ("weir_disk_unfiled_bytes", "gauge", "Bytes of objects that are only in the journal.", |d| {
+        ("weir_disk_unfiled_bytes", Gauge, "Bytes of objects that are only in the journal.", |d| {
             d.mountpath.stats().pending_write_back_bytes as u64
         }),
-        ("weir_disk_corrupt_blocks_total", "counter", "Blocks that did not match their checksum.", |d| {
+        ("weir_disk_corrupt_blocks_total", Counter, "Blocks that did not match their checksum.", |d| {
             d.mountpath.stats().corrupt_blocks
         }),
-        ("weir_disk_read_errors_total", "counter", "Reads that the disk failed.", |d| {
+        ("weir_disk_read_errors_total", Counter, "Reads that the disk failed.", |d| {
             d.mountpath.stats().read_errors
         }),
-        ("weir_disk_poisoned", "gauge", "1: the disk takes no more changes.", |d| {
+        ("weir_disk_poisoned", Gauge, "1: the disk takes no more changes.", |d| {
             u64::from(d.mountpath.poisoned().is_some())
         }),
     ];
     for (name, kind, help, value) in figures {
-        // Writing to a String cannot fail.
-        let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
-        for disk in &set.disks {
-            let path = metric_label(&disk.path.display().to_string());
-            let _ = writeln!(out, "{name}{{mountpath={path}}} {}", value(disk));
-        }
+        out.begin(name, kind, help);
+        set.disks.iter().for_each(|disk| out.sample(&[("mountpath", &disk.path.display())], value(disk)));
     }
-    let _ = writeln!(
-        out,
-        "# HELP weir_disk_in_service 0: the disk is out of service.\n# TYPE weir_disk_in_service gauge"
-    );
+    out.begin("weir_disk_in_service", Gauge, "0: the disk is out of service.");
     let disks = set.disks.iter().map(|disk| (&disk.path, 1));
     for (path, value) in disks.chain(set.away.iter().map(|away| (&away.path, 0))) {
-        let path = metric_label(&path.display().to_string());
-        let _ = writeln!(out, "weir_disk_in_service{{mountpath={path}}} {value}");
+        out.sample(&[("mountpath", &path.display())], value);
     }
-    let name = "weir_stall_slept_longest_seconds";
-    let _ = writeln!(out, "# HELP {name} The longest step in which a shard slept.\n# TYPE {name} gauge");
+    out.begin("weir_stall_slept_longest_seconds", Gauge, "The longest step in which a shard slept.");
     for (shard, metrics) in shards.iter().enumerate() {
-        let seconds = metrics.stall_slept_longest.load(Ordering::Relaxed) as f64 / 1e6;
-        let _ = writeln!(out, "{name}{{shard=\"{shard}\"}} {seconds}");
+        out.sample(&[("shard", &shard)], metrics.stall_slept_longest.load(Ordering::Relaxed) as f64 / 1e6);
     }
-    let _ = writeln!(
-        out,
-        "# HELP weir_disks_settled 1: every name is on the disk that it belongs to.\n\
-         # TYPE weir_disks_settled gauge\nweir_disks_settled {}",
-        u8::from(set.settled)
+    out.gauge(
+        "weir_disks_settled",
+        "1: every name is on the disk that it belongs to.",
+        u8::from(set.settled),
     );
-    out
+    out.into_text()
 }
 
 #[cfg(test)]

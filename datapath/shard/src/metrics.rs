@@ -1,11 +1,12 @@
 //! The counters of a shard. Its own thread writes them, and `/metrics` reads them.
 
-use std::fmt::Write as _;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use weir_http::prometheus::Kind::{self, Counter, Gauge};
+use weir_http::prometheus::Metrics;
 use weir_types::{Bucket, CacheCounts, CacheTally};
 
 /// Operations that are counted and timed.
@@ -261,120 +262,87 @@ impl ShardMetrics {
     }
 }
 
-/// The shards' part of `/metrics`, in the Prometheus text format.
-pub fn render(shards: &[std::sync::Arc<ShardMetrics>]) -> String {
-    let mut out = String::with_capacity(8 << 10);
-    let mut family = |name: &str, kind: &str, help: &str, lines: &mut dyn FnMut(&mut String)| {
-        // Writing to a String cannot fail.
-        let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
-        lines(&mut out);
-    };
-    let per_op = |out: &mut String, name: &str, value: &dyn Fn(&OpMetrics) -> u64| {
-        for (i, shard) in shards.iter().enumerate() {
-            for (op, label) in Op::ALL {
-                let v = value(&shard.ops[op as usize]);
-                let _ = writeln!(out, "{name}{{shard=\"{i}\",op=\"{label}\"}} {v}");
-            }
+/// Writes the shards' part of `/metrics`.
+pub fn render(out: &mut Metrics, shards: &[std::sync::Arc<ShardMetrics>]) {
+    let each = shards.iter().enumerate();
+    let ops =
+        each.clone().flat_map(|(i, shard)| Op::ALL.map(|(op, name)| (i, name, &shard.ops[op as usize])));
+    out.begin("weir_requests_total", Counter, "Requests answered.");
+    for (shard, op, m) in ops.clone() {
+        out.sample(&[("shard", &shard), ("op", &op)], m.requests.load(Relaxed));
+    }
+    out.begin("weir_request_errors_total", Counter, "Requests answered with 4xx or 5xx.");
+    for (shard, op, m) in ops.clone() {
+        out.sample(&[("shard", &shard), ("op", &op)], m.errors.load(Relaxed));
+    }
+    out.begin("weir_request_seconds", Kind::Summary, "Time from request head to last byte.");
+    for (shard, op, m) in ops {
+        let Some(h) = m.micros.lock().ok().filter(|h| !h.is_empty()) else { continue };
+        for q in [0.5, 0.99, 0.999] {
+            let seconds = h.value_at_quantile(q) as f64 / 1e6;
+            out.sample(&[("shard", &shard), ("op", &op), ("quantile", &q)], seconds);
         }
-    };
-    family("weir_requests_total", "counter", "Requests answered.", &mut |out| {
-        per_op(out, "weir_requests_total", &|m| m.requests.load(Relaxed));
-    });
-    family("weir_request_errors_total", "counter", "Requests answered with 4xx or 5xx.", &mut |out| {
-        per_op(out, "weir_request_errors_total", &|m| m.errors.load(Relaxed));
-    });
-    family("weir_request_seconds", "summary", "Time from request head to last byte.", &mut |out| {
-        for (i, shard) in shards.iter().enumerate() {
-            for (op, label) in Op::ALL {
-                let m = &shard.ops[op as usize];
-                let Ok(h) = m.micros.lock() else { continue };
-                if h.is_empty() {
-                    continue;
-                }
-                for q in [0.5, 0.99, 0.999] {
-                    let s = h.value_at_quantile(q) as f64 / 1e6;
-                    let _ = writeln!(
-                        out,
-                        "weir_request_seconds{{shard=\"{i}\",op=\"{label}\",quantile=\"{q}\"}} {s}"
-                    );
-                }
-                let sum = h.mean() * h.len() as f64 / 1e6;
-                let _ = writeln!(out, "weir_request_seconds_sum{{shard=\"{i}\",op=\"{label}\"}} {sum}");
-                let _ =
-                    writeln!(out, "weir_request_seconds_count{{shard=\"{i}\",op=\"{label}\"}} {}", h.len());
-            }
+        out.part("_sum", &[("shard", &shard), ("op", &op)], h.mean() * h.len() as f64 / 1e6);
+        out.part("_count", &[("shard", &shard), ("op", &op)], h.len());
+    }
+    let help = "Time from request head to last byte, of all shards.";
+    out.begin("weir_request_duration_seconds", Kind::Histogram, help);
+    for (op, name) in Op::ALL {
+        let sum =
+            |of: &dyn Fn(&OpMetrics) -> u64| shards.iter().map(|s| of(&s.ops[op as usize])).sum::<u64>();
+        let count: Vec<u64> =
+            (0..=BOUNDS_US.len()).map(|class| sum(&|m| m.classes[class].load(Relaxed))).collect();
+        let all = count.iter().sum::<u64>();
+        if all == 0 {
+            continue;
         }
-    });
-    let name = "weir_request_duration_seconds";
-    family(name, "histogram", "Time from request head to last byte, of all shards.", &mut |out| {
-        for (op, label) in Op::ALL {
-            let sum =
-                |of: &dyn Fn(&OpMetrics) -> u64| shards.iter().map(|s| of(&s.ops[op as usize])).sum::<u64>();
-            let count: Vec<u64> =
-                (0..=BOUNDS_US.len()).map(|class| sum(&|m| m.classes[class].load(Relaxed))).collect();
-            let all = count.iter().sum::<u64>();
-            if all == 0 {
-                continue;
-            }
-            let mut within = 0;
-            for (bound, count) in BOUNDS_US.iter().zip(&count) {
-                within += count;
-                let le = *bound as f64 / 1e6;
-                let _ = writeln!(out, "{name}_bucket{{op=\"{label}\",le=\"{le}\"}} {within}");
-            }
-            let _ = writeln!(out, "{name}_bucket{{op=\"{label}\",le=\"+Inf\"}} {all}");
-            let seconds = sum(&|m| m.nanos.load(Relaxed)) as f64 / 1e9;
-            let _ =
-                writeln!(out, "{name}_sum{{op=\"{label}\"}} {seconds}\n{name}_count{{op=\"{label}\"}} {all}");
+        let mut within = 0;
+        for (bound, count) in BOUNDS_US.iter().zip(&count) {
+            within += count;
+            out.part("_bucket", &[("op", &name), ("le", &(*bound as f64 / 1e6))], within);
         }
-    });
-    type Gauge = (&'static str, &'static str, &'static str, fn(&ShardMetrics) -> &AtomicU64);
-    let singles: [Gauge; 16] = [
-        ("weir_connections", "gauge", "Connections open.", |m| &m.connections),
-        ("weir_connections_accepted_total", "counter", "Connections accepted.", |m| &m.accepted),
-        ("weir_tls_connections_total", "counter", "Connections accepted with TLS.", |m| &m.encrypted),
-        ("weir_tls_kernel_connections_total", "counter", "Connections that the kernel encrypts.", |m| {
+        out.part("_bucket", &[("op", &name), ("le", &"+Inf")], all);
+        out.part("_sum", &[("op", &name)], sum(&|m| m.nanos.load(Relaxed)) as f64 / 1e9);
+        out.part("_count", &[("op", &name)], all);
+    }
+    type Single = (&'static str, Kind, &'static str, fn(&ShardMetrics) -> &AtomicU64);
+    let singles: [Single; 16] = [
+        ("weir_connections", Gauge, "Connections open.", |m| &m.connections),
+        ("weir_connections_accepted_total", Counter, "Connections accepted.", |m| &m.accepted),
+        ("weir_tls_connections_total", Counter, "Connections accepted with TLS.", |m| &m.encrypted),
+        ("weir_tls_kernel_connections_total", Counter, "Connections that the kernel encrypts.", |m| {
             &m.offloaded
         }),
-        ("weir_received_bytes_total", "counter", "Bytes of bodies received.", |m| &m.bytes_in),
-        ("weir_sent_bytes_total", "counter", "Bytes of bodies sent.", |m| &m.bytes_out),
-        ("weir_open_objects", "gauge", "Objects whose files are kept open.", |m| &m.open_objects),
-        ("weir_hot_bytes", "gauge", "Bytes of objects kept in memory.", |m| &m.hot_bytes),
-        (
-            "weir_unpacked_bytes_total",
-            "counter",
-            "Compressed bytes that were read to unpack archives.",
-            |m| &m.unpacked,
-        ),
-        ("weir_object_hits_total", "counter", "Reads that found their object open or in memory.", |m| {
+        ("weir_received_bytes_total", Counter, "Bytes of bodies received.", |m| &m.bytes_in),
+        ("weir_sent_bytes_total", Counter, "Bytes of bodies sent.", |m| &m.bytes_out),
+        ("weir_open_objects", Gauge, "Objects whose files are kept open.", |m| &m.open_objects),
+        ("weir_hot_bytes", Gauge, "Bytes of objects kept in memory.", |m| &m.hot_bytes),
+        ("weir_unpacked_bytes_total", Counter, "Compressed bytes that were read to unpack archives.", |m| {
+            &m.unpacked
+        }),
+        ("weir_object_hits_total", Counter, "Reads that found their object open or in memory.", |m| {
             &m.object_hits
         }),
-        ("weir_overloaded_total", "counter", "Requests refused at a limit.", |m| &m.overloaded),
-        ("weir_panics_total", "counter", "Panics caught.", |m| &m.panics),
-        ("weir_stalls_slept_total", "counter", "Steps over 2 ms that waited for a disk.", |m| {
-            &m.stalls_slept
-        }),
-        ("weir_stall_slept_longest_us", "gauge", "The longest of them, in microseconds.", |m| {
+        ("weir_overloaded_total", Counter, "Requests refused at a limit.", |m| &m.overloaded),
+        ("weir_panics_total", Counter, "Panics caught.", |m| &m.panics),
+        ("weir_stalls_slept_total", Counter, "Steps over 2 ms that waited for a disk.", |m| &m.stalls_slept),
+        ("weir_stall_slept_longest_us", Gauge, "The longest of them, in microseconds.", |m| {
             &m.stall_slept_longest
         }),
         (
             "weir_stalls_paged_total",
-            "counter",
+            Counter,
             "Steps over 2 ms that waited for pages of the program: the host is short of memory.",
             |m| &m.stalls_paged,
         ),
-        ("weir_stalls_ran_total", "counter", "Steps over 2 ms without the CPU, or of computing.", |m| {
+        ("weir_stalls_ran_total", Counter, "Steps over 2 ms without the CPU, or of computing.", |m| {
             &m.stalls_ran
         }),
     ];
     for (name, kind, help, field) in singles {
-        family(name, kind, help, &mut |out| {
-            for (i, shard) in shards.iter().enumerate() {
-                let _ = writeln!(out, "{name}{{shard=\"{i}\"}} {}", field(shard).load(Relaxed));
-            }
-        });
+        out.begin(name, kind, help);
+        each.clone().for_each(|(i, shard)| out.sample(&[("shard", &i)], field(shard).load(Relaxed)));
     }
-    out
 }
 
 #[cfg(test)]
@@ -395,7 +363,9 @@ mod tests {
         m.record(Op::Get, 200, Duration::from_micros(100));
         m.record(Op::Get, 404, Duration::from_micros(101));
         m.record(Op::Get, 200, Duration::from_secs(3600));
-        let text = render(&[std::sync::Arc::new(m)]);
+        let mut out = Metrics::default();
+        render(&mut out, &[std::sync::Arc::new(m)]);
+        let text = out.into_text();
         for line in [
             "weir_requests_total{shard=\"0\",op=\"get\"} 3",
             "weir_request_errors_total{shard=\"0\",op=\"get\"} 1",

@@ -21,6 +21,7 @@ mod head;
 mod lines;
 mod method;
 mod parse;
+pub mod prometheus;
 mod reply;
 mod request;
 mod response;
