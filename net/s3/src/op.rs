@@ -1,5 +1,7 @@
 //! Every operation of the S3 API with its typed parameters. The router refuses all other requests.
 
+#![deny(clippy::wildcard_enum_match_arm)]
+
 use weir_types::{Access, BucketName, ObjectName, RangeSpec};
 
 use crate::attrs::{Acl, ObjectAttrs, Overrides};
@@ -354,10 +356,26 @@ impl S3Op {
 
     /// The source of a copy. The credential also needs [`Access::GET`] on the source's bucket.
     pub fn source(&self) -> Option<&CopySource> {
-        match self {
-            Self::Object { op: ObjectOp::Copy(c), .. } => Some(&c.source),
-            Self::Object { op: ObjectOp::UploadPartCopy(c), .. } => Some(&c.source),
-            _ => None,
+        let Self::Object { op, .. } = self else { return None };
+        match op {
+            ObjectOp::Copy(c) => Some(&c.source),
+            ObjectOp::UploadPartCopy(c) => Some(&c.source),
+            ObjectOp::Get(_)
+            | ObjectOp::Head(_)
+            | ObjectOp::Put(_)
+            | ObjectOp::Delete(_)
+            | ObjectOp::GetAttributes(_)
+            | ObjectOp::GetTagging
+            | ObjectOp::PutTagging(_)
+            | ObjectOp::DeleteTagging
+            | ObjectOp::GetAcl
+            | ObjectOp::PutAcl(..)
+            | ObjectOp::CreateUpload(_)
+            | ObjectOp::UploadPart(_)
+            | ObjectOp::CompleteUpload(_)
+            | ObjectOp::AbortUpload { .. }
+            | ObjectOp::ListParts(_)
+            | ObjectOp::Absent(..) => None,
         }
     }
 
@@ -369,7 +387,18 @@ impl S3Op {
                 BucketOp::Create(c) => Some(&c.body),
                 BucketOp::PutVersioning(b) | BucketOp::DeleteObjects(b) | BucketOp::PutTagging(b) => Some(b),
                 BucketOp::PutAcl(_, b) => Some(b),
-                _ => None,
+                BucketOp::Delete
+                | BucketOp::Head
+                | BucketOp::GetLocation
+                | BucketOp::GetVersioning
+                | BucketOp::ListObjects(_)
+                | BucketOp::ListVersions(_)
+                | BucketOp::ListUploads(_)
+                | BucketOp::GetAcl
+                | BucketOp::GetTagging
+                | BucketOp::DeleteTagging
+                | BucketOp::Absent(..)
+                | BucketOp::DeleteAbsent(_) => None,
             },
             Self::Object { op, .. } => op.body(),
         }
@@ -429,7 +458,19 @@ impl ObjectOp {
             Self::UploadPart(p) => Some(&p.body),
             Self::CompleteUpload(c) => Some(&c.body),
             Self::PutTagging(b) | Self::PutAcl(_, b) => Some(b),
-            _ => None,
+            Self::Get(_)
+            | Self::Head(_)
+            | Self::Copy(_)
+            | Self::Delete(_)
+            | Self::GetAttributes(_)
+            | Self::GetTagging
+            | Self::DeleteTagging
+            | Self::GetAcl
+            | Self::CreateUpload(_)
+            | Self::UploadPartCopy(_)
+            | Self::AbortUpload { .. }
+            | Self::ListParts(_)
+            | Self::Absent(..) => None,
         }
     }
 

@@ -57,12 +57,17 @@ pub(crate) async fn serve(
     };
     request.trail.note_action(op.name());
     let s3 = S3 { request, grant };
-    let kind = kind(&op);
+    let (kind, fate) = match &op {
+        S3Op::Object { op, .. } => nature(op),
+        S3Op::ListBuckets(_) | S3Op::Bucket { .. } => (Op::Control, None),
+    };
     let done = match (request.caught_up().await, op) {
         (Err(behind), _) => Err(behind.into()),
         (Ok(()), S3Op::Object { bucket, key, op }) => match s3.locate(&bucket, &key, op.access()).await {
-            Ok(Located::Here(place)) => s3.here(conn, body, &bucket, &place, op, kind).await,
-            Ok(Located::There(there)) if reads(&op) && stand_in::is_allowed(&there.view, &there.bucket) => {
+            Ok(Located::Here(place)) => s3.here(conn, body, &bucket, &place, op, (kind, fate)).await,
+            Ok(Located::There(there))
+                if fate.is_none() && stand_in::is_allowed(&there.view, &there.bucket) =>
+            {
                 Box::pin(s3.read_remote(conn, body, (&bucket, &key), op, &there, kind)).await
             }
             Ok(Located::There(there)) => Box::pin(s3.pass_on(conn, body, &bucket, &op, &there, kind)).await,
@@ -73,25 +78,6 @@ pub(crate) async fn serve(
     match done {
         Ok(handled) => Ok(handled),
         Err(refusal) => refuse(request, conn, kind, refusal).await,
-    }
-}
-
-fn kind(op: &S3Op) -> Op {
-    match op {
-        S3Op::Object { op, .. } => match op {
-            ObjectOp::Get(_) => Op::Get,
-            ObjectOp::Put(_) => Op::Put,
-            ObjectOp::Copy(_) => Op::Copy,
-            ObjectOp::Delete(_) => Op::Delete,
-            ObjectOp::CreateUpload(_)
-            | ObjectOp::UploadPart(_)
-            | ObjectOp::UploadPartCopy(_)
-            | ObjectOp::CompleteUpload(_)
-            | ObjectOp::AbortUpload { .. }
-            | ObjectOp::ListParts(_) => Op::Multipart,
-            _ => Op::Head,
-        },
-        _ => Op::Control,
     }
 }
 
@@ -253,21 +239,20 @@ impl<'h> S3<'_, 'h> {
         bucket: &BucketName,
         place: &Place,
         op: ObjectOp,
-        kind: Op,
+        (kind, fate): (Op, Option<Fate>),
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         self.refuse_guesses(place, &op).await?;
-        let is_read = reads(&op);
         let mut was_here = false;
         if self.request.held().is_none() {
             let host_bucket = self.request.is_virtual_hosted().then_some(bucket.as_str());
             let held = Held { request: self.request, grant: &self.grant, op: kind, host_bucket };
-            match is_read {
-                true => match held.read(conn, body, place).await? {
+            match fate {
+                None => match held.read(conn, body, place).await? {
                     Around::Answered(handled) => return Ok(handled),
                     around => was_here = matches!(around, Around::Here),
                 },
-                false => Box::pin(moves::own_for(shard, place, fate(&op))).await?,
+                Some(fate) => Box::pin(moves::own_for(shard, place, fate)).await?,
             }
         }
         let may_be_elsewhere = || was_here || self.request.may_be_elsewhere(place);
@@ -276,13 +261,27 @@ impl<'h> S3<'_, 'h> {
     }
 
     /// Refuses a change whose outcome would tell a caller without the right to read about the object's content.
+    #[deny(clippy::wildcard_enum_match_arm)]
     async fn refuse_guesses(&self, place: &Place, op: &ObjectOp) -> Result<(), Refusal> {
         let (conditions, upload) = match op {
             ObjectOp::Put(put) => (&put.conditions, None),
             ObjectOp::Copy(copy) => (&copy.conditions, None),
             ObjectOp::Delete(delete) => (&delete.conditions, None),
             ObjectOp::CompleteUpload(complete) => (&complete.conditions, Some(&complete.upload_id)),
-            _ => return Ok(()),
+            ObjectOp::Get(_)
+            | ObjectOp::Head(_)
+            | ObjectOp::GetAttributes(_)
+            | ObjectOp::GetTagging
+            | ObjectOp::PutTagging(_)
+            | ObjectOp::DeleteTagging
+            | ObjectOp::GetAcl
+            | ObjectOp::PutAcl(..)
+            | ObjectOp::CreateUpload(_)
+            | ObjectOp::UploadPart(_)
+            | ObjectOp::UploadPartCopy(_)
+            | ObjectOp::AbortUpload { .. }
+            | ObjectOp::ListParts(_)
+            | ObjectOp::Absent(..) => return Ok(()),
         };
         if self.grant.may_know(&place.bucket, place.name.as_str()) {
             return Ok(());
@@ -391,26 +390,32 @@ impl<'h> S3<'_, 'h> {
     }
 }
 
-/// The effect of the request on the existing object.
-fn fate(op: &ObjectOp) -> Fate {
+/// The counter of an operation in the metrics, and its effect on the existing object. A read has no effect.
+#[deny(clippy::wildcard_enum_match_arm)]
+fn nature(op: &ObjectOp) -> (Op, Option<Fate>) {
+    let is_plain = |conditions: &WriteConditions| *conditions == WriteConditions::default();
     match op {
-        ObjectOp::Put(put) if put.conditions == WriteConditions::default() => Fate::Replaced,
-        ObjectOp::Delete(delete) if delete.conditions == WriteConditions::default() => Fate::Removed,
-        _ => Fate::Counts,
+        ObjectOp::Get(_) => (Op::Get, None),
+        ObjectOp::Head(_)
+        | ObjectOp::GetAttributes(_)
+        | ObjectOp::GetTagging
+        | ObjectOp::GetAcl
+        | ObjectOp::Absent(..) => (Op::Head, None),
+        ObjectOp::Put(put) if is_plain(&put.conditions) => (Op::Put, Some(Fate::Replaced)),
+        ObjectOp::Put(_) => (Op::Put, Some(Fate::Counts)),
+        ObjectOp::Delete(delete) if is_plain(&delete.conditions) => (Op::Delete, Some(Fate::Removed)),
+        ObjectOp::Delete(_) => (Op::Delete, Some(Fate::Counts)),
+        ObjectOp::Copy(_) => (Op::Copy, Some(Fate::Counts)),
+        ObjectOp::PutTagging(_) | ObjectOp::DeleteTagging | ObjectOp::PutAcl(..) => {
+            (Op::Head, Some(Fate::Counts))
+        }
+        ObjectOp::CreateUpload(_)
+        | ObjectOp::UploadPart(_)
+        | ObjectOp::UploadPartCopy(_)
+        | ObjectOp::CompleteUpload(_)
+        | ObjectOp::AbortUpload { .. }
+        | ObjectOp::ListParts(_) => (Op::Multipart, Some(Fate::Counts)),
     }
-}
-
-/// Whether the request changes nothing.
-fn reads(op: &ObjectOp) -> bool {
-    matches!(
-        op,
-        ObjectOp::Get(_)
-            | ObjectOp::Head(_)
-            | ObjectOp::GetAttributes(_)
-            | ObjectOp::GetTagging
-            | ObjectOp::GetAcl
-            | ObjectOp::Absent(..)
-    )
 }
 
 /// Verifies chunk signatures for the decoder of this API.
