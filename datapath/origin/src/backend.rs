@@ -139,6 +139,7 @@ impl<S: Writes> Kind for Arc<Routes<S>> {
 }
 
 /// Creates the shared state for a kind of origin. Returns `None` for S3, which has a client of its own.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn service(kind: OriginKind, origins: &[OriginConfig]) -> Result<Option<Box<dyn Kind>>, OriginError> {
     fn of<S: Writes>(routes: Result<Routes<S>, OriginError>) -> Result<Option<Box<dyn Kind>>, OriginError> {
         Ok(Some(Box::new(Arc::new(routes?))))
@@ -146,7 +147,7 @@ fn service(kind: OriginKind, origins: &[OriginConfig]) -> Result<Option<Box<dyn 
     match kind {
         OriginKind::Cloud(Provider::Gcp) => of(Routes::new(origins, Gcs::new)),
         OriginKind::Cloud(Provider::Azure) => of(Routes::new(origins, Azure::new)),
-        OriginKind::Cloud(_) => Ok(None),
+        OriginKind::Cloud(Provider::Aws | Provider::Oci | Provider::Ais) => Ok(None),
         OriginKind::Cluster => of(Routes::new(origins, Cluster::new)),
         OriginKind::Web => of(Routes::new(origins, WebServer::new)),
         OriginKind::Hub => of(Routes::new(origins, Hub::new)),

@@ -26,7 +26,7 @@ pub enum Provider {
 
 impl Provider {
     /// All providers but AIS.
-    pub const CLOUDS: [Self; 4] = [Self::Aws, Self::Gcp, Self::Azure, Self::Oci];
+    pub const CLOUDS: [Self; 4] = variants!([Self::Aws, Self::Gcp, Self::Azure, Self::Oci], Self::Ais);
 
     /// The normalized name, as it stands in query strings, unames and on disk.
     pub fn as_str(self) -> &'static str {
@@ -52,14 +52,10 @@ impl Provider {
 
     /// Parses a normalized name or a URL scheme. The empty text means `ais`.
     pub fn parse(text: &str) -> Option<Self> {
-        Some(match text {
-            "" | "ais" => Self::Ais,
-            "aws" | "s3" => Self::Aws,
-            "gcp" | "gs" => Self::Gcp,
-            "azure" | "az" => Self::Azure,
-            "oci" | "oc" => Self::Oci,
-            _ => return None,
-        })
+        match text {
+            "" | "ais" => Some(Self::Ais),
+            _ => Self::CLOUDS.into_iter().find(|cloud| cloud.as_str() == text || cloud.scheme() == text),
+        }
     }
 }
 

@@ -2,6 +2,15 @@
 //!
 //! This crate has no sockets, files, clocks, JSON or HTTP.
 
+/// An array of variants. It does not compile unless each variant of the enum is in it or matches `$others`.
+macro_rules! variants {
+    ([$($listed:path),+], $others:pat) => {
+        match [$($listed),+][0] {
+            $($listed)|+ | $others => [$($listed),+],
+        }
+    };
+}
+
 mod access;
 mod blocks;
 mod bucket;

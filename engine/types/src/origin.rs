@@ -3,6 +3,8 @@
 //! AIS's clients fail on providers that they do not know. So web servers, Hugging Face and HDFS appear to them as
 //! attached clusters with fixed aliases: `hf://datasets` is `ais://@hf/datasets`.
 
+#![deny(clippy::wildcard_enum_match_arm)]
+
 use crate::{Bucket, BucketName, Namespace, Provider};
 
 /// The kind of system that has the objects of a remote bucket.
@@ -22,14 +24,15 @@ pub enum OriginKind {
 
 impl OriginKind {
     /// The kinds whose buckets are in a namespace with a fixed alias, which is [`Self::as_str`].
-    pub const ALIASED: [Self; 3] = [Self::Web, Self::Hub, Self::Hdfs];
+    pub const ALIASED: [Self; 3] =
+        variants!([Self::Web, Self::Hub, Self::Hdfs], Self::Cloud(_) | Self::Cluster);
 
     /// The kind of the remote buckets with this provider and namespace.
     pub fn of(provider: Provider, namespace: &Namespace) -> Self {
-        match provider {
-            Provider::Ais => Self::with_alias(&namespace.uuid).unwrap_or(Self::Cluster),
-            cloud => Self::Cloud(cloud),
+        if provider != Provider::Ais {
+            return Self::Cloud(provider);
         }
+        Self::with_alias(&namespace.uuid).unwrap_or(Self::Cluster)
     }
 
     /// The kind with this fixed alias.
@@ -51,6 +54,23 @@ impl OriginKind {
     /// The provider of its buckets.
     pub fn provider(self) -> Provider {
         if let Self::Cloud(provider) = self { provider } else { Provider::Ais }
+    }
+
+    /// Whether a listing of all names answers every other listing. On the hub a prefix chooses a repository, and HDFS
+    /// has empty directories.
+    pub fn has_flat_names(self) -> bool {
+        match self {
+            Self::Cloud(_) | Self::Cluster => true,
+            Self::Web | Self::Hub | Self::Hdfs => false,
+        }
+    }
+
+    /// Whether several servers have the same buckets, so that one can replace another that fails.
+    pub fn has_equal_servers(self) -> bool {
+        match self {
+            Self::Cluster | Self::Hdfs => true,
+            Self::Cloud(_) | Self::Web | Self::Hub => false,
+        }
     }
 }
 
@@ -86,7 +106,7 @@ impl Bucket {
         match self.origin_kind() {
             None | Some(OriginKind::Web) => false,
             Some(OriginKind::Hub) => prefix.split('/').nth(1).is_some_and(|name| !name.is_empty()),
-            Some(_) => true,
+            Some(OriginKind::Cloud(_) | OriginKind::Cluster | OriginKind::Hdfs) => true,
         }
     }
 }

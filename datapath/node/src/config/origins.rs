@@ -57,20 +57,17 @@ pub struct OriginConfig {
 impl OriginConfig {
     /// The origin in the form that its client needs. Values with which no request could succeed are an error.
     pub(crate) fn client(&self) -> Result<weir_origin::OriginConfig, NodeError> {
-        let expected =
-            || bad("provider", format!("{:?}; expected s3, gs, az, oc, ais, ht, hf or hdfs", self.provider));
-        let kind = self.kind().ok_or_else(expected)?;
+        let kind = self.kind().ok_or_else(|| self.unknown_provider())?;
         self.expect_effect(kind)?;
-        let credentials = match kind {
-            OriginKind::Cloud(Provider::Gcp) => self.google_credentials()?,
-            OriginKind::Cloud(Provider::Azure) => self.azure_credentials()?,
-            OriginKind::Cloud(_) => self.aws_credentials()?,
-            _ => self.token_or_user(kind),
+        let (credentials, has_public) = match kind {
+            OriginKind::Cloud(Provider::Gcp) => (self.google_credentials()?, true),
+            OriginKind::Cloud(Provider::Azure) => (self.azure_credentials()?, true),
+            OriginKind::Cloud(Provider::Aws | Provider::Oci | Provider::Ais) => {
+                (self.aws_credentials()?, false)
+            }
+            OriginKind::Web | OriginKind::Hub => (self.token_or_user(kind), true),
+            OriginKind::Cluster | OriginKind::Hdfs => (self.token_or_user(kind), false),
         };
-        let has_public = matches!(
-            kind,
-            OriginKind::Cloud(Provider::Gcp | Provider::Azure) | OriginKind::Web | OriginKind::Hub
-        );
         let is_public = self.endpoint.is_empty() && has_public;
         if !is_public && !self.endpoint.starts_with("http://") && !self.endpoint.starts_with("https://") {
             return Err(bad("endpoint", format!("{:?}; expected http:// or https://", self.endpoint)));
@@ -98,6 +95,15 @@ impl OriginConfig {
     fn kind(&self) -> Option<OriginKind> {
         let provider = Provider::parse(&self.provider).filter(|_| !self.provider.is_empty());
         provider.map(OriginKind::from).or_else(|| OriginKind::with_alias(&self.provider))
+    }
+
+    fn unknown_provider(&self) -> NodeError {
+        let clouds = Provider::CLOUDS.map(Provider::scheme).join(", ");
+        let [aliases @ .., last] = OriginKind::ALIASED.map(OriginKind::as_str);
+        bad(
+            "provider",
+            format!("{:?}; expected {clouds}, ais, {} or {last}", self.provider, aliases.join(", ")),
+        )
     }
 
     /// Refuses settings that this kind of origin would ignore.

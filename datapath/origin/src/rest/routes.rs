@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use weir_types::OriginKind;
 use weir_types::limits::BUCKETS_MAX;
 
 use super::service::Reads;
@@ -83,7 +82,7 @@ impl<O: Reads> Routes<O> {
         answer: Result<T, OriginError>,
     ) -> Result<T, OriginError> {
         let has_failed = matches!(answer, Err(OriginError::Unreachable { .. } | OriginError::Failed { .. }));
-        let has_others = matches!(bucket.kind(), OriginKind::Cluster | OriginKind::Hdfs);
+        let has_others = bucket.kind().has_equal_servers();
         if has_failed && has_others || matches!(answer, Err(OriginError::BucketNotFound { .. })) {
             self.found.lock().remove(bucket);
         }

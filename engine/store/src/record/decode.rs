@@ -5,7 +5,7 @@
 use weir_types::limits::{CHECKSUM_BLOCK_BYTES_MAX, PARTS_MAX};
 use weir_types::{Checksum, CustomMeta, ObjectName, Provider};
 
-use super::encode::{CHECKSUM_CODES, FLAG_BESIDE, FLAG_PARTS_BESIDE, PROVIDER_CODES, slot};
+use super::encode::{CHECKSUM_CODES, FLAG_BESIDE, FLAG_PARTS_BESIDE, provider_code, slot};
 use super::{
     Blocks, BootId, CommitId, ContentHeaders, ENVELOPE_BYTES, Etag, FORMAT_VERSION, RECORD_BYTES_MAX, Record,
     RecordError, RemoteIdentity, Span,
@@ -118,8 +118,9 @@ fn etag(t: &Table<'_>) -> Got<Option<Etag>> {
 
 fn remote(t: &Table<'_>) -> Got<Option<RemoteIdentity>> {
     let Some(code) = t.u8(slot::REMOTE_PROVIDER, "provider")? else { return Ok(None) };
-    let provider: Provider =
-        PROVIDER_CODES.iter().find(|(c, _)| *c == code).map(|(_, p)| *p).ok_or(malformed("provider"))?;
+    let mut providers = Provider::CLOUDS.into_iter().chain([Provider::Ais]);
+    let provider =
+        providers.find(|provider| provider_code(*provider) == code).ok_or(malformed("provider"))?;
     Ok(Some(RemoteIdentity {
         provider,
         etag: t.string(slot::REMOTE_ETAG, "remote etag")?.map(str::to_owned),

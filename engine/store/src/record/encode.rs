@@ -5,7 +5,7 @@ use flatbuffers::{FlatBufferBuilder, WIPOffset};
 
 use super::{Blocks, ENVELOPE_BYTES, Etag, FORMAT_VERSION, Record};
 use crate::blocks::crc32c;
-use weir_types::ChecksumKind;
+use weir_types::{ChecksumKind, Provider};
 
 /// Slots of the table. Common fields come first, because a vtable ends at its last used slot.
 pub(super) mod slot {
@@ -69,14 +69,16 @@ pub(super) const CHECKSUM_CODES: [(u8, ChecksumKind); 9] = [
     (9, ChecksumKind::Sha1),
 ];
 
-/// The numbers of providers on disk. They must never change.
-pub(super) const PROVIDER_CODES: [(u8, weir_types::Provider); 5] = [
-    (1, weir_types::Provider::Ais),
-    (2, weir_types::Provider::Aws),
-    (3, weir_types::Provider::Gcp),
-    (4, weir_types::Provider::Azure),
-    (5, weir_types::Provider::Oci),
-];
+/// The number of a provider on disk. It must never change.
+pub(super) fn provider_code(provider: Provider) -> u8 {
+    match provider {
+        Provider::Ais => 1,
+        Provider::Aws => 2,
+        Provider::Gcp => 3,
+        Provider::Azure => 4,
+        Provider::Oci => 5,
+    }
+}
 
 /// Offsets of the strings and vectors, which a flatbuffer needs before its table.
 #[derive(Default)]
@@ -126,8 +128,7 @@ fn write_scalars(b: &mut FlatBufferBuilder<'_>, r: &Record) {
     b.push_slot(vt(slot::BLOCK_LOG2), r.blocks.block_bytes().trailing_zeros() as u8, 0);
     b.push_slot(vt(slot::COPIES), r.copies, 1);
     if let Some(remote) = &r.remote {
-        let code = PROVIDER_CODES.iter().find(|(_, p)| *p == remote.provider).map_or(0, |(code, _)| *code);
-        b.push_slot(vt(slot::REMOTE_PROVIDER), code, 0);
+        b.push_slot(vt(slot::REMOTE_PROVIDER), provider_code(remote.provider), 0);
         if let Some(ns) = remote.modified_ns {
             b.push_slot_always(vt(slot::REMOTE_MODIFIED), ns);
         }
