@@ -32,9 +32,7 @@ pub(super) struct Level {
 impl Level {
     /// The level of the pages that the origin gives for this query.
     pub(super) fn of(bucket: &Bucket, query: &ListQuery) -> Self {
-        // On the hub a prefix chooses a repository, and HDFS has empty directories. Their listings do not follow
-        // from each other.
-        let is_flat = matches!(bucket.origin_kind(), Some(OriginKind::Cloud(_) | OriginKind::Cluster));
+        let is_flat = bucket.origin_kind().is_some_and(OriginKind::has_flat_names);
         match is_flat && query.delimiter.is_empty() {
             true => Self::default(),
             false => Self { prefix: query.prefix.clone(), delimiter: query.delimiter.clone() },

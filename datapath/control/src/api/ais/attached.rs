@@ -178,7 +178,9 @@ fn alias<'a>(asked: &Asked<'a>) -> Result<&'a str, AisError> {
         || alias.bytes().any(|b| b.is_ascii_uppercase())
         || OriginKind::with_alias(alias).is_some()
     {
-        let expected = "up to 64 small letters, digits, '-' or '_', other than ht, hf and hdfs";
+        let [fixed @ .., last] = OriginKind::ALIASED.map(OriginKind::as_str);
+        let expected =
+            format!("up to 64 small letters, digits, '-' or '_', other than {} and {last}", fixed.join(", "));
         return Err(AisError::Bad(format!("invalid alias {alias:?}: expected {expected}")));
     }
     Ok(alias)

@@ -136,6 +136,7 @@ async fn find(
 }
 
 /// Permits an operation if the caller has its right for all names that it touches.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn permit(op: &BucketOp, bucket: &Bucket, grant: &Grant) -> Result<Permit, Denied> {
     let access = op.access();
     match op {
@@ -146,7 +147,18 @@ fn permit(op: &BucketOp, bucket: &Bucket, grant: &Grant) -> Result<Permit, Denie
         BucketOp::ListUploads(query) => grant.require_below(access, bucket, &query.scope.prefix),
         // Each name is judged by itself later.
         BucketOp::DeleteObjects(_) => grant.require_some(access, bucket),
-        _ => grant.require(access, bucket),
+        BucketOp::Create(_)
+        | BucketOp::Head
+        | BucketOp::GetLocation
+        | BucketOp::GetVersioning
+        | BucketOp::PutVersioning(_)
+        | BucketOp::GetAcl
+        | BucketOp::PutAcl(..)
+        | BucketOp::GetTagging
+        | BucketOp::PutTagging(_)
+        | BucketOp::DeleteTagging
+        | BucketOp::Absent(..)
+        | BucketOp::DeleteAbsent(_) => grant.require(access, bucket),
     }
 }
 
