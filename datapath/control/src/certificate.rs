@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use weir_ais::{NodeStateFlags, rfc3339};
+use weir_http::prometheus::Metrics;
 
 use crate::core::ControlCore;
-use crate::metrics_text::gauge;
 
 /// The node warns about a certificate that ends within this time, in seconds.
 pub const CERTIFICATE_SOON_SECONDS: u64 = 14 * 24 * 3600;
@@ -72,10 +72,10 @@ impl CertificateFacts {
     }
 
     /// Metrics, in Prometheus text.
-    pub(crate) fn figures(&self) -> String {
+    pub(crate) fn figures(&self, out: &mut Metrics) {
         let refused = u64::from(self.refused.is_some());
-        gauge("weir_certificate_end_timestamp_seconds", "End of the certificate in use.", self.ends)
-            + &gauge("weir_certificate_refused", "1: new files are refused, and the old ones stay.", refused)
+        out.gauge("weir_certificate_end_timestamp_seconds", "End of the certificate in use.", self.ends);
+        out.gauge("weir_certificate_refused", "1: new files are refused, and the old ones stay.", refused);
     }
 }
 

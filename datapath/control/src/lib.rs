@@ -30,6 +30,5 @@ pub use certificate::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};
 pub use config::{ControlConfig, PeersConfig};
 pub use handle::ControlHandle;
 pub use log::{LogLine, LogTail};
-pub use metrics_text::metric_label;
 pub use request::{ControlOp, ControlRequest, ControlResponse, Overloaded};
 pub use thread::Control;

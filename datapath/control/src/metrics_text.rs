@@ -1,28 +1,16 @@
 //! The control core's own metrics, in Prometheus text.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use weir_agreement::Progress;
 use weir_ais::DiskStat;
+use weir_http::prometheus::{Kind, Metrics};
 use weir_work::DiskCounters;
 
 use crate::cache::LastCount;
 use crate::page::{History, Latest};
-
-/// Formats a label's value for Prometheus text, with quotes. The format has only three escapes; every other
-/// character stays as it is.
-pub fn metric_label(value: &str) -> String {
-    let escaped = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-    format!("\"{escaped}\"")
-}
-
-/// A gauge without labels, in Prometheus text.
-pub(crate) fn gauge(name: &str, help: &str, value: u64) -> String {
-    format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n")
-}
 
 /// Counters of the control thread's answers, and the earlier readings from which rates are calculated.
 #[derive(Default)]
@@ -62,61 +50,28 @@ impl Figures {
     }
 
     /// Renders the metrics in Prometheus text.
-    pub(crate) fn render(&self, progress: Progress, uptime: Duration, under_way: usize) -> String {
-        let mut out = String::with_capacity(2048);
-        let mut figure = |name: &str, kind: &str, help: &str, value: &dyn std::fmt::Display| {
-            // Writing to a `String` cannot fail.
-            let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
-        };
-        figure(
-            "weir_uptime_seconds",
-            "gauge",
-            "Seconds since the control core was ready.",
-            &uptime.as_secs_f64(),
-        );
-        figure("weir_control_under_way", "gauge", "Control requests and calls not yet answered.", &under_way);
-        figure("weir_raft_term", "gauge", "Raft term.", &progress.term);
-        figure(
+    pub(crate) fn render(&self, out: &mut Metrics, progress: Progress, uptime: Duration, under_way: usize) {
+        out.gauge("weir_uptime_seconds", "Seconds since the control core was ready.", uptime.as_secs_f64());
+        out.gauge("weir_control_under_way", "Control requests and calls not yet answered.", under_way);
+        out.gauge("weir_raft_term", "Raft term.", progress.term);
+        out.gauge(
             "weir_raft_voters",
-            "gauge",
             "Gateways that vote. The cluster takes changes while more than half of them answer.",
-            &progress.voters,
+            progress.voters,
         );
-        figure("weir_raft_leads", "gauge", "Whether this node leads.", &u8::from(progress.leads));
-        figure("weir_raft_last_log_index", "gauge", "Last entry of the log.", &progress.last_log);
-        figure("weir_raft_applied_index", "gauge", "Last entry applied.", &progress.applied);
-        figure("weir_raft_snapshot_index", "gauge", "Last entry in the snapshot.", &progress.snapshot);
+        out.gauge("weir_raft_leads", "Whether this node leads.", u8::from(progress.leads));
+        out.gauge("weir_raft_last_log_index", "Last entry of the log.", progress.last_log);
+        out.gauge("weir_raft_applied_index", "Last entry applied.", progress.applied);
+        out.gauge("weir_raft_snapshot_index", "Last entry in the snapshot.", progress.snapshot);
         let answered = self.answered.lock();
-        series(&mut out, "weir_control_answers_total", "Control requests answered.", &answered, |s| {
-            s.count as f64
-        });
+        let mut series = |name: &str, help: &str, value: fn(&Series) -> f64| {
+            out.begin(name, Kind::Counter, help);
+            for ((dialect, status), series) in answered.iter() {
+                out.sample(&[("api", dialect), ("status", status)], value(series));
+            }
+        };
+        series("weir_control_answers_total", "Control requests answered.", |s| s.count as f64);
         let help = "Seconds spent on control requests, waiting included.";
-        series(&mut out, "weir_control_answer_seconds_total", help, &answered, |s| s.seconds);
-        out
-    }
-}
-
-fn series(
-    out: &mut String,
-    name: &str,
-    help: &str,
-    all: &BTreeMap<(&'static str, u16), Series>,
-    value: impl Fn(&Series) -> f64,
-) {
-    let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} counter\n");
-    for ((dialect, status), series) in all {
-        let _ = writeln!(out, "{name}{{api=\"{dialect}\",status=\"{status}\"}} {}", value(series));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn labels_have_the_escapes_of_the_text_format_alone() {
-        assert_eq!(metric_label("/disks/0"), r#""/disks/0""#);
-        assert_eq!(metric_label("a\\b\"c\nd"), r#""a\\b\"c\nd""#);
-        assert_eq!(metric_label("tab\t'é'\u{7f}"), "\"tab\t'é'\u{7f}\"");
+        series("weir_control_answer_seconds_total", help, |s| s.seconds);
     }
 }

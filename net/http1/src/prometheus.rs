@@ -58,6 +58,11 @@ impl Metrics {
         self.begin(name, Kind::Gauge, help).sample(&[], value);
     }
 
+    /// Adds the text of another page.
+    pub fn append(&mut self, page: &str) {
+        self.text.extend(page.lines().flat_map(|line| [line, "\n"]));
+    }
+
     /// The finished page.
     pub fn into_text(self) -> String {
         self.text

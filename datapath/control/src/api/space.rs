@@ -1,12 +1,9 @@
 //! Reports failed and full disks of this node to operators: as AIS's state flags, as text, and as a metric.
 
-use std::fmt::Write as _;
-
 use weir_ais::NodeStateFlags;
 use weir_cluster::{ClusterConfig, Fill};
+use weir_http::prometheus::{Kind, Metrics};
 use weir_work::{BY_COMMAND, MountpathFacts};
-
-use crate::metric_label;
 
 /// The mountpaths in service, and how full each is.
 fn fills<'f>(
@@ -45,16 +42,11 @@ pub(super) fn words(config: &ClusterConfig, facts: &[MountpathFacts]) -> String 
 }
 
 /// The fill states as metrics for `/metrics`.
-pub(super) fn figures(config: &ClusterConfig, facts: &[MountpathFacts]) -> String {
-    let mut out = String::from(
-        "# HELP weir_disk_fill 0: has room, 1: above space.highwm, 2: above space.out_of_space, writes are refused.\n\
-         # TYPE weir_disk_fill gauge\n",
-    );
-    for (mountpath, fill) in fills(config, facts) {
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(out, "weir_disk_fill{{mountpath={}}} {}", metric_label(&mountpath.path), fill as u8);
-    }
-    out
+pub(super) fn figures(out: &mut Metrics, config: &ClusterConfig, facts: &[MountpathFacts]) {
+    let help = "0: has room, 1: above space.highwm, 2: above space.out_of_space, writes are refused.";
+    out.begin("weir_disk_fill", Kind::Gauge, help);
+    fills(config, facts)
+        .for_each(|(mountpath, fill)| out.sample(&[("mountpath", &mountpath.path)], fill as u8));
 }
 
 #[cfg(test)]
@@ -81,7 +73,9 @@ mod tests {
             let facts = [mountpath("/a", 10), mountpath("/b", used), gone.clone()];
             assert_eq!(flags(&config, &facts), NodeStateFlags(expected), "{used}");
             assert_eq!(words(&config, &facts), text);
-            let figures = figures(&config, &facts);
+            let mut out = Metrics::default();
+            figures(&mut out, &config, &facts);
+            let figures = out.into_text();
             assert!(
                 figures.ends_with(&format!("\"/a\"}} 0\nweir_disk_fill{{mountpath=\"/b\"}} {figure}\n")),
                 "{figures}"

@@ -2,15 +2,16 @@
 //! (AIS: `stats/common.go`, `stats/target_stats.go`, `stats/primary.go`).
 
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
 
 use weir_ais::{DiskStat, NodeStateFlags};
 use weir_cluster::{ClusterView, NodeFlags, NodeId, OnDemand};
+use weir_http::prometheus::Kind::{self, Counter, Gauge};
+use weir_http::prometheus::Metrics;
 use weir_work::MountpathFacts;
 
 use crate::api::space;
 use crate::core::ControlCore;
-use crate::metric_label;
 
 /// The node moves objects to other targets (AIS: `cmn/cos/node_state.go`).
 const REBALANCING: NodeStateFlags = NodeStateFlags(1 << 3);
@@ -42,50 +43,39 @@ const OF_BACKENDS: [(&str, &str, &str); 3] = [
 const OF_GATEWAYS: [(&str, &str); 4] = [("get", "GET"), ("put", "PUT"), ("head", "HEAD"), ("del", "DELETE")];
 
 /// Metrics of one role of this process.
-struct Metrics<'o> {
-    out: &'o mut String,
+struct Role<'o> {
+    out: &'o mut Metrics,
     prefix: &'static str,
-    node: String,
+    id: &'o str,
 }
 
-impl Metrics<'_> {
-    fn add(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
-        self.with(name, kind, help, [(String::new(), value)]);
+impl Role<'_> {
+    fn begin(&mut self, name: &str, kind: Kind, help: &str) -> &mut Metrics {
+        self.out.begin(&format!("{}_{name}", self.prefix), kind, help)
     }
 
-    /// One value for each set of further labels.
-    fn with<V: Display>(
-        &mut self,
-        name: &str,
-        kind: &str,
-        help: &str,
-        values: impl IntoIterator<Item = (String, V)>,
-    ) {
-        let (prefix, node) = (self.prefix, &self.node);
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(self.out, "# HELP {prefix}_{name} {help}\n# TYPE {prefix}_{name} {kind}");
-        for (labels, value) in values {
-            let _ = writeln!(self.out, "{prefix}_{name}{{node_id={node}{labels}}} {value}");
-        }
+    fn add(&mut self, name: &str, kind: Kind, help: &str, value: impl Display) {
+        let id = self.id;
+        self.begin(name, kind, help).sample(&[("node_id", &id)], value);
     }
 }
 
 pub(super) fn figures(
+    out: &mut Metrics,
     core: &ControlCore,
     view: &ClusterView,
     mountpaths: &[MountpathFacts],
     disks: &BTreeMap<String, DiskStat>,
-) -> String {
-    let mut out = String::with_capacity(8 << 10);
+) {
     let (counters, me) = (core.backend.counters(), core.raft.published().me());
     let count = |name: &str| counters.get(name).copied().unwrap_or(0);
     let uptime = core.started.elapsed().as_secs();
     let of_process = core.flags();
     let backends: Vec<_> = core.backend.remote_providers().iter().map(|provider| provider.as_str()).collect();
     if let Some(id) = &me.target {
-        let mut target = Metrics { out: &mut out, prefix: "ais_target", node: metric_label(id.as_str()) };
+        let mut target = Role { out, prefix: "ais_target", id: id.as_str() };
         for (name, suffix, help) in OF_TARGETS {
-            target.add(suffix, "counter", help, count(name));
+            target.add(suffix, Counter, help, count(name));
         }
         let OnDemand { batches, etl_inline: inline, etl_offline: offline, .. } = &view.ledger.on_demand;
         for (suffix, help, count) in [
@@ -103,18 +93,20 @@ pub(super) fn figures(
             ("etl_offline_bytes", "Bytes of their results.", &offline.results.bytes),
             ("etl_offline_ns_total", "Their time, in nanoseconds.", &offline.nanos),
         ] {
-            target.add(suffix, "counter", help, count.load(std::sync::atomic::Ordering::Relaxed));
+            target.add(suffix, Counter, help, count.load(std::sync::atomic::Ordering::Relaxed));
         }
         if !backends.is_empty() {
             // The shards count cold reads over all providers.
-            let backend = format!(",backend={}", metric_label(&backends.join("+")));
+            let backend = backends.join("+");
             for (name, suffix, help) in OF_BACKENDS {
-                target.with(suffix, "counter", help, [(backend.clone(), count(name))]);
+                target
+                    .begin(suffix, Counter, help)
+                    .sample(&[("node_id", id), ("backend", &backend)], count(name));
             }
         }
         let flags = of_process | space::flags(&view.config, mountpaths) | work(view, id);
-        target.add("state_flags", "gauge", "State of the node: a bit for each alert.", flags.0);
-        target.add("uptime", "gauge", "Seconds since the start.", uptime);
+        target.add("state_flags", Gauge, "State of the node: a bit for each alert.", flags.0);
+        target.add("uptime", Gauge, "Seconds since the start.", uptime);
         type Rate = (&'static str, &'static str, fn(&DiskStat) -> i64);
         let rates: [Rate; 5] = [
             ("disk_read_bps", "Bytes read a second.", |disk| disk.read_bps),
@@ -124,16 +116,12 @@ pub(super) fn figures(
             ("disk_util", "Time with an operation in progress, in percent.", |disk| disk.util),
         ];
         for (name, help, of) in rates {
-            target.with(
-                name,
-                "gauge",
-                help,
-                disks.iter().map(|(disk, stat)| (format!(",disk={}", metric_label(disk)), of(stat))),
-            );
+            let out = target.begin(name, Gauge, help);
+            disks.iter().for_each(|(disk, stat)| out.sample(&[("node_id", id), ("disk", disk)], of(stat)));
         }
     }
     if let Some(id) = &me.gateway {
-        let mut gateway = Metrics { out: &mut out, prefix: "ais_proxy", node: metric_label(id.as_str()) };
+        let mut gateway = Role { out, prefix: "ais_proxy", id: id.as_str() };
         for (name, method) in OF_GATEWAYS {
             // A process that is also a target serves requests itself, so they count for the target, not for
             // the gateway.
@@ -141,20 +129,18 @@ pub(super) fn figures(
             let help = format!("{method} requests sent on to targets.");
             gateway.add(
                 &format!("{name}_count"),
-                "counter",
+                Counter,
                 &help,
                 count(&format!("{name}.redir.n")) + passed_on,
             );
         }
-        gateway.add("state_flags", "gauge", "State of the node: a bit for each alert.", of_process.0);
-        gateway.add("uptime", "gauge", "Seconds since the start.", uptime);
+        gateway.add("state_flags", Gauge, "State of the node: a bit for each alert.", of_process.0);
+        gateway.add("uptime", Gauge, "Seconds since the start.", uptime);
     }
     for id in me.ids().take(1) {
-        let mut node = Metrics { out: &mut out, prefix: "ais_node", node: metric_label(id.as_str()) };
-        let primary = format!(",primary_id={}", metric_label(view.smap.primary.as_str()));
-        node.with("primary_info", "gauge", "The leading gateway.", [(primary, 1)]);
+        out.begin("ais_node_primary_info", Gauge, "The leading gateway.");
+        out.sample(&[("node_id", id), ("primary_id", &view.smap.primary)], 1);
     }
-    out
 }
 
 /// The state flags that show whether a target is rebalancing, resilvering or in maintenance.

@@ -1,10 +1,8 @@
 //! Metrics of the cache, by remote bucket.
 
-use std::fmt::Write as _;
+use weir_http::prometheus::{Kind, Metrics};
 
 use crate::cache::{Figures, Report};
-use crate::metric_label;
-use crate::metrics_text::gauge;
 
 /// Name, help text and value of a metric.
 type Metric = (&'static str, &'static str, fn(&Figures) -> u64);
@@ -29,21 +27,17 @@ const GAUGES: [Metric; 3] = [
 
 /// The figures of this process. The gauges are absent until the cached objects are counted.
 pub(super) fn figures(report: &Report) -> String {
-    let labelled =
-        |(bucket, figures): &(weir_types::Bucket, Figures)| (metric_label(&bucket.to_string()), *figures);
-    let buckets = Vec::from_iter(report.buckets.iter().map(labelled));
-    let gauges = GAUGES.iter().filter(|_| report.counted.is_some()).map(|metric| ("gauge", metric));
-    let mut out = String::new();
-    for (kind, (name, help, value)) in COUNTERS.iter().map(|metric| ("counter", metric)).chain(gauges) {
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
-        for (bucket, figures) in &buckets {
-            let _ = writeln!(out, "{name}{{bucket={bucket}}} {}", value(figures));
-        }
+    let buckets =
+        Vec::from_iter(report.buckets.iter().map(|(bucket, figures)| (bucket.to_string(), figures)));
+    let gauges = GAUGES.iter().filter(|_| report.counted.is_some()).map(|metric| (Kind::Gauge, metric));
+    let mut out = Metrics::default();
+    for (kind, (name, help, value)) in COUNTERS.iter().map(|metric| (Kind::Counter, metric)).chain(gauges) {
+        out.begin(name, kind, help);
+        buckets.iter().for_each(|(bucket, figures)| out.sample(&[("bucket", bucket)], value(figures)));
     }
-    let help = "Time since the cached objects were counted.";
-    out.extend(
-        report.counted.map(|counted| gauge("weir_cache_count_age_seconds", help, counted.seconds_ago)),
-    );
-    out
+    if let Some(counted) = report.counted {
+        let help = "Time since the cached objects were counted.";
+        out.gauge("weir_cache_count_age_seconds", help, counted.seconds_ago);
+    }
+    out.into_text()
 }

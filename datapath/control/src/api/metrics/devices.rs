@@ -1,20 +1,19 @@
 //! I/O of the devices below the mountpaths, as the kernel counts it.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use weir_ais::DiskStat;
+use weir_http::prometheus::{Kind, Metrics};
 use weir_work::DiskCounters;
 
-use crate::metric_label;
 use crate::metrics_text::{DiskReading, Figures};
 
 /// Rates are averaged over at least this time, even if several programs read the metrics.
 const WINDOW_MIN: Duration = Duration::from_secs(5);
 
 /// The counters as metrics. The rate of `weir_device_busy_seconds_total` is the utilisation.
-pub(super) fn figures(devices: &BTreeMap<String, DiskCounters>) -> String {
+pub(super) fn figures(out: &mut Metrics, devices: &BTreeMap<String, DiskCounters>) {
     type Figure = (&'static str, &'static str, fn(&DiskCounters) -> f64);
     let figures: [Figure; 5] = [
         ("weir_device_busy_seconds_total", "Time with an operation in progress.", |d| {
@@ -25,15 +24,10 @@ pub(super) fn figures(devices: &BTreeMap<String, DiskCounters>) -> String {
         ("weir_device_reads_total", "Reads completed.", |d| d.reads as f64),
         ("weir_device_writes_total", "Writes completed.", |d| d.writes as f64),
     ];
-    let mut out = String::new();
     for (name, help, value) in figures {
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} counter");
-        for (device, counters) in devices {
-            let _ = writeln!(out, "{name}{{device={}}} {}", metric_label(device), value(counters));
-        }
+        out.begin(name, Kind::Counter, help);
+        devices.iter().for_each(|(device, counters)| out.sample(&[("device", device)], value(counters)));
     }
-    out
 }
 
 /// The I/O rates of each device since an earlier reading. The first call has no earlier reading, and returns none.
@@ -92,6 +86,8 @@ mod tests {
         let (figures, counters) =
             (Figures::default(), BTreeMap::from([("sda".to_owned(), DiskCounters::default())]));
         assert!(rates(&figures, counters.clone()).is_empty());
-        assert!(super::figures(&counters).contains("weir_device_reads_total{device=\"sda\"} 0\n"));
+        let mut out = Metrics::default();
+        super::figures(&mut out, &counters);
+        assert!(out.into_text().contains("weir_device_reads_total{device=\"sda\"} 0\n"));
     }
 }

@@ -2,24 +2,16 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use weir_http::prometheus::{Kind, Metrics};
 use weir_jobs::Parts;
 
-use crate::metrics_text::gauge;
-
 /// How far jobs yield to clients, and the work that this target has taken on in batches.
-pub(super) fn figures(parts: &Parts) -> String {
+pub(super) fn figures(out: &mut Metrics, parts: &Parts) {
     let help =
         "Percent of their full width that jobs may use. It falls while clients wait longer than usual.";
-    let counters = [
-        (
-            "weir_job_batches_total",
-            "Batches of rebalances and syncs that this target received.",
-            &parts.batches.count,
-        ),
-        ("weir_job_batch_objects_total", "Objects in those batches.", &parts.batches.objects),
-    ];
-    let counters = counters.map(|(name, help, count)| {
-        format!("# HELP {name} {help}\n# TYPE {name} counter\n{name} {}\n", count.load(Relaxed))
-    });
-    gauge("weir_job_pace_percent", help, parts.pace.width(100) as u64) + &counters.concat()
+    out.gauge("weir_job_pace_percent", help, parts.pace.width(100));
+    let help = "Batches of rebalances and syncs that this target received.";
+    out.begin("weir_job_batches_total", Kind::Counter, help).sample(&[], parts.batches.count.load(Relaxed));
+    out.begin("weir_job_batch_objects_total", Kind::Counter, "Objects in those batches.");
+    out.sample(&[], parts.batches.objects.load(Relaxed));
 }
