@@ -1,17 +1,18 @@
 //! The simulated target's [`Backend`]: the interface through which jobs and the control core use it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use weir_cluster::{DownloadOrder, Job, NodeId, Reach};
 use weir_jobs::{Core, Progress, Web, count_by_pages};
-use weir_store::{Counted, ListQuery, Page, Record, Terms};
-use weir_types::{Bucket, ObjectName, Provider};
+use weir_store::{Counted, ListQuery, Page, Record, Terms, Watch};
+use weir_types::{Bucket, Error, ObjectName, Provider};
 use weir_work::{
-    Backend, BackendError, BackendFuture, ColdObject, CopyCall, CountCall, DiskCounters, LocalPage,
-    MountpathFacts, Place, RemoteOrigin, RemotePage, RemoteQuery, Upload,
+    Backend, BackendFuture, CacheTraffic, Cleanup, Contents, CopyCall, CountCall, DiskCounters, EtlHost,
+    Files, Host, LocalPage, MountpathFacts, Mountpaths, NodeLoad, Objects, Place, Remote, Repairs, Upload,
+    unsupported,
 };
 
 use crate::shard::{Failed, Shard};
@@ -22,6 +23,32 @@ fn record(object: Object) -> Record {
 }
 
 impl Backend for Shard {
+    fn remote(&self) -> Result<&dyn Remote, Error> {
+        Err(unsupported("a remote bucket"))
+    }
+
+    fn contents(&self) -> Result<&dyn Contents, Error> {
+        Err(unsupported("work on contents"))
+    }
+
+    fn files(&self) -> Result<&dyn Files, Error> {
+        Err(unsupported("promote"))
+    }
+
+    fn mountpath_set(&self) -> Result<&dyn Mountpaths, Error> {
+        Err(unsupported("a change of mountpaths"))
+    }
+
+    fn cleanup(&self) -> Result<&dyn Cleanup, Error> {
+        Err(unsupported("cleanup"))
+    }
+
+    fn etls(&self) -> Option<&dyn EtlHost> {
+        None
+    }
+}
+
+impl Objects for Shard {
     fn list_page<'a>(&'a self, bucket: &'a Bucket, query: &'a ListQuery) -> BackendFuture<'a, LocalPage> {
         let all = self.disks.all().into_iter().filter(|((of, _), _)| of == bucket);
         let after = |name: &ObjectName| {
@@ -59,40 +86,36 @@ impl Backend for Shard {
             match self.remove(&(bucket.clone(), name.clone())).await {
                 Ok(()) => Ok(true),
                 Err(Failed::NotThere) => Ok(false),
-                Err(failed) => Err(BackendError::Busy(failed.into())),
+                Err(failed) => Err(Error::busy(String::from(failed))),
             }
-        })
-    }
-
-    fn own_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<u64>> {
-        Box::pin(async {
-            let (view, key) = (self.view().map_err(BackendError::Busy)?, (bucket.clone(), name.clone()));
-            if !is_own(&view, &key) {
-                return Err(BackendError::Busy("the name belongs to another target".into()));
-            }
-            self.gather(&view, &key).await.map_err(BackendError::Busy)?;
-            Ok(None)
-        })
-    }
-
-    fn sync_replicas<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        at: Option<&'a NodeId>,
-    ) -> BackendFuture<'a, u64> {
-        Box::pin(async move {
-            self.sync(&(bucket.clone(), name.clone()), at).await.map_err(BackendError::Busy)?;
-            Ok(1)
         })
     }
 
     fn copy_object<'a>(&'a self, call: &'a CopyCall) -> BackendFuture<'a, Option<u64>> {
         let (from, to) = ((call.from.clone(), call.name.clone()), (call.to.clone(), call.as_name.clone()));
         Box::pin(async move {
-            let copied = self.copy(&from, &to).await.map_err(BackendError::Busy)?;
+            let copied = self.copy(&from, &to).await.map_err(Error::busy)?;
             Ok(copied.then_some(1))
         })
+    }
+
+    fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool> {
+        self.memory.evict_object(bucket, name)
+    }
+
+    fn own_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<u64>> {
+        Box::pin(async {
+            let (view, key) = (self.view().map_err(Error::busy)?, (bucket.clone(), name.clone()));
+            if !is_own(&view, &key) {
+                return Err(Error::busy("the name belongs to another target"));
+            }
+            self.gather(&view, &key).await.map_err(Error::busy)?;
+            Ok(None)
+        })
+    }
+
+    fn own_upload<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName, _: &'a str) -> BackendFuture<'a, ()> {
+        Box::pin(async { Ok(()) })
     }
 
     fn is_empty<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, bool> {
@@ -117,9 +140,67 @@ impl Backend for Shard {
     fn uploads<'a>(&'a self, _bucket: &'a Bucket) -> BackendFuture<'a, Vec<Upload>> {
         Box::pin(async { Ok(Vec::new()) })
     }
+}
+
+impl Repairs for Shard {
+    fn sync_replicas<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        name: &'a ObjectName,
+        at: Option<&'a NodeId>,
+    ) -> BackendFuture<'a, u64> {
+        Box::pin(async move {
+            self.sync(&(bucket.clone(), name.clone()), at).await.map_err(Error::busy)?;
+            Ok(1)
+        })
+    }
+
+    fn lost_data(&self) -> Option<u64> {
+        None
+    }
+
+    fn loss_is_known(&self, _: u64) {}
+
+    fn repair_copies<'a>(&'a self, _: &'a Bucket, _: bool, _: Arc<dyn Watch>) -> BackendFuture<'a, bool> {
+        Box::pin(async { Ok(true) })
+    }
 
     fn out_of_sync(&self) -> Option<u64> {
         self.replicating.out_of_sync()
+    }
+
+    fn seen_to(&self, _: u64) {}
+
+    fn damage<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName) -> BackendFuture<'a, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+}
+
+impl Host for Shard {
+    fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn remote_providers(&self) -> Vec<Provider> {
+        self.memory.remote_providers()
+    }
+
+    fn load(&self) -> NodeLoad {
+        NodeLoad::default()
+    }
+
+    fn counters(&self) -> BTreeMap<String, i64> {
+        self.memory.counters()
+    }
+
+    fn cache_traffic(&self, _: &mut CacheTraffic) {}
+
+    fn disk_counters(&self) -> BTreeMap<String, DiskCounters> {
+        self.memory.disk_counters()
+    }
+
+    fn metrics_text(&self) -> String {
+        self.memory.metrics_text()
     }
 
     fn request_stop(&self) {
@@ -128,65 +209,6 @@ impl Backend for Shard {
 
     fn is_ready(&self) -> bool {
         self.is_open()
-    }
-
-    // The simulation does not model the following operations.
-
-    fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool> {
-        self.memory.evict_object(bucket, name)
-    }
-
-    fn coldest<'a>(
-        &'a self,
-        mountpath: &'a str,
-        buckets: &'a [Bucket],
-        unread_since_ns: u64,
-    ) -> BackendFuture<'a, Vec<ColdObject>> {
-        self.memory.coldest(mountpath, buckets, unread_since_ns)
-    }
-
-    fn work_files(&self, older: Duration) -> BackendFuture<'_, BTreeMap<String, u64>> {
-        self.memory.work_files(older)
-    }
-
-    fn keep_house(&self) -> BackendFuture<'_, ()> {
-        self.memory.keep_house()
-    }
-
-    fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>> {
-        Box::pin(async { Ok(Vec::new()) })
-    }
-
-    fn remote_page<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        query: &'a RemoteQuery,
-    ) -> BackendFuture<'a, RemotePage> {
-        self.memory.remote_page(bucket, query)
-    }
-
-    fn remote_head<'a>(&'a self, bucket: &'a Bucket, origin: &'a RemoteOrigin) -> BackendFuture<'a, ()> {
-        self.memory.remote_head(bucket, origin)
-    }
-
-    fn remote_buckets(&self, kind: weir_types::OriginKind) -> BackendFuture<'_, Vec<Bucket>> {
-        self.memory.remote_buckets(kind)
-    }
-
-    fn remote_providers(&self) -> Vec<Provider> {
-        self.memory.remote_providers()
-    }
-
-    fn counters(&self) -> BTreeMap<String, i64> {
-        self.memory.counters()
-    }
-
-    fn disk_counters(&self) -> BTreeMap<String, DiskCounters> {
-        self.memory.disk_counters()
-    }
-
-    fn metrics_text(&self) -> String {
-        self.memory.metrics_text()
     }
 }
 

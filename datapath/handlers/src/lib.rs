@@ -28,7 +28,7 @@ use weir_shard::http::body::Body;
 use weir_shard::http::serve::{Handled, Request};
 use weir_shard::{Handlers, Op};
 
-pub use pieces::{MakeTask, OnMissing, ReadPart, ReadTask, make, read};
+pub use pieces::{make, read};
 
 /// Both APIs. The node starts its shards with them.
 pub struct Apis;

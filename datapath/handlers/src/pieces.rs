@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use futures_channel::{mpsc, oneshot};
+use futures_channel::mpsc;
 use futures_util::StreamExt as _;
 use weir_ais::{BatchItem, BatchRequest, ItemRange};
 use weir_archive::{Content, Form, Piece, PieceOf};
@@ -14,107 +14,33 @@ use weir_auth::Grant;
 use weir_shard::object::place::{Place, PlaceError};
 use weir_shard::object::put;
 use weir_shard::peers::moves;
-use weir_shard::{Failure, Shard};
+use weir_shard::{Failure, Shard, Task};
 use weir_store::Watch;
 use weir_types::{Access, Bucket, Class, Classified, Error, ObjectName, Upstream, limits};
+use weir_work::{MakeCall, Missing, ReadCall, ReadWhat};
 
 use crate::ais::batch::{Mode, Sources, Unread};
 use crate::ais::put_member::is_changed;
 use crate::archive::{self, ArchiveFile, Commit, MemberError, Old};
 
-/// An object that a job makes at its owner.
-pub struct MakeTask {
-    /// The object's bucket.
-    pub bucket: Bucket,
-    /// The object's name.
-    pub name: ObjectName,
-    /// The object's form.
-    pub form: Form,
-    /// Whether to add the pieces to an archive that exists.
-    pub append: bool,
-    /// The pieces, in batches. An empty batch ends the object. If the channel closes before that, nothing is stored.
-    pub pieces: mpsc::Receiver<Vec<Piece>>,
-    /// Whether to unpack the objects, which are compressed archives.
-    pub unpack: bool,
-    /// The reaction to a piece that does not exist.
-    pub missing: OnMissing,
-    /// ID of the job, if it must be stored in the object's metadata.
-    pub made_by: Option<String>,
-    /// Receives the progress and the errors for each piece.
-    pub watch: Arc<dyn Watch>,
-    /// Receives the size of the object in bytes.
-    pub done: oneshot::Sender<Result<u64, Error>>,
+/// Makes an object at its owner. The result is its size in bytes.
+pub fn make(call: MakeCall) -> Task<u64> {
+    Task::new(async move |shard, _| Making::run(shard, call).await)
 }
 
-/// The reaction to a piece that does not exist, or that can never be read.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum OnMissing {
-    /// Leave it out, and name it. Only a damaged piece is an error.
-    Skip,
-    /// Leave it out, and report an error.
-    Report,
-    /// Store nothing.
-    Fail,
+/// Reads pieces into memory. The results are in the order of the pieces.
+pub fn read(call: ReadCall) -> Task<Vec<Result<Vec<u8>, Error>>> {
+    Task::new(async move |shard, _| Ok(read_all(shard, &call.pieces, call.what).await))
 }
 
-/// Pieces to read into memory.
-pub struct ReadTask {
-    /// The pieces.
-    pub pieces: Vec<PieceOf>,
-    /// The data of each.
-    pub what: ReadPart,
-    /// Receives the data in the order of the pieces.
-    pub done: oneshot::Sender<Vec<Result<Vec<u8>, Error>>>,
-}
-
-/// The data that a [`ReadTask`] wants of each piece.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReadPart {
-    /// Its bytes.
-    Content,
-    /// Its size, as 8 bytes, little-endian.
-    Size,
-    /// Like `Size`, after comparing a cached copy with its origin.
-    LatestSize,
-    /// The members of an archive: see [`weir_archive::listed`].
-    Members,
-    /// The number of files in the index of an archive, as 8 bytes, little-endian. Empty if it lacks its index.
-    Indexed,
-}
-
-/// Starts to make an object. If there is no room for the task, `done` is dropped, which its receiver notices.
-pub fn make(shard: &Rc<Shard>, task: MakeTask) {
-    let owner = shard.clone();
-    let making = async move {
-        let (made, done) = Making::run(&owner, task).await;
-        // The receiver is gone if the job was aborted.
-        let _ = done.send(made);
-    };
-    if shard.handle.spawn(making).is_err() {
-        tracing::debug!("no room for another archive");
-    }
-}
-
-/// Starts to read pieces. If there is no room for the task, `done` is dropped, which its receiver notices.
-pub fn read(shard: &Rc<Shard>, task: ReadTask) {
-    let owner = shard.clone();
-    let reading = async move {
-        let ReadTask { pieces, what, done } = task;
-        let _ = done.send(read_all(&owner, &pieces, what).await);
-    };
-    if shard.handle.spawn(reading).is_err() {
-        tracing::debug!("no room to read more pieces");
-    }
-}
-
-async fn read_all(shard: &Rc<Shard>, pieces: &[PieceOf], what: ReadPart) -> Vec<Result<Vec<u8>, Error>> {
+async fn read_all(shard: &Rc<Shard>, pieces: &[PieceOf], what: ReadWhat) -> Vec<Result<Vec<u8>, Error>> {
     let mode = match what {
-        ReadPart::Content => Mode::Content,
-        ReadPart::Size | ReadPart::LatestSize => Mode::Sizes,
-        ReadPart::Members => Mode::Entries,
-        ReadPart::Indexed => Mode::Indexed,
+        ReadWhat::Content => Mode::Content,
+        ReadWhat::Size | ReadWhat::LatestSize => Mode::Sizes,
+        ReadWhat::Members => Mode::Entries,
+        ReadWhat::Indexed => Mode::Indexed,
     };
-    let request = Rc::new(request_of(pieces.iter(), what == ReadPart::LatestSize));
+    let request = Rc::new(request_of(pieces.iter(), what == ReadWhat::LatestSize));
     let grant = grant_of(&request);
     let mut sources = Sources::plan(shard, &grant, request, (0..pieces.len()).collect(), mode).await;
     let (mut all, mut bytes) = (Vec::with_capacity(pieces.len()), 0);
@@ -164,60 +90,55 @@ struct Making<'m> {
     /// Whether the object goes to an origin. Then cached pieces must be compared with their origins.
     is_remote: bool,
     mode: Mode,
-    missing: OnMissing,
+    missing: Missing,
     watch: Arc<dyn Watch>,
     members: u64,
 }
 
-type Done = oneshot::Sender<Result<u64, Error>>;
-
 impl Making<'_> {
-    async fn run(shard: &Rc<Shard>, task: MakeTask) -> (Result<u64, Error>, Done) {
-        let MakeTask { bucket, name, form, append, mut pieces, unpack, missing, made_by, watch, done } = task;
-        let made = async {
-            let place = place_of(shard, &bucket, &name).await?;
-            let old = match append {
-                true => match Old::open(shard, &place, "").await {
-                    Ok(old) => Some(old),
-                    Err(MemberError::Failure(failure)) if failure.is_not_found() => None,
-                    Err(error) => return Err(problem(&format!("{bucket}/{name}"), error)),
-                },
-                false => None,
-            };
-            // An earlier run of the job has added the pieces. This run only counts them, and finds the same gaps.
-            let added = old.as_ref().filter(|old| made_by.as_deref().is_some_and(|job| old.is_made_by(job)));
-            put::room(&place, None).await?;
-            let mut file = ArchiveFile::begin(&place, form).await?;
-            if let (Some(old), None) = (&old, added) {
-                file.copy(shard, &place, old)
-                    .await
-                    .map_err(|error| problem(&format!("{bucket}/{name}"), error))?;
-            }
-            let mode = if unpack { Mode::Unpacked } else { Mode::Content };
-            let is_remote = place.bucket.is_remote();
-            let mut making = Making { shard, file, is_remote, mode, missing, watch, members: 0 };
-            making.all(&mut pieces).await?;
-            if let Some(old) = added {
-                return Ok(old.bytes());
-            }
-            if making.members == 0 && form != Form::Plain {
-                return Err(Error::invalid("there is no object to archive"));
-            }
-            let prepared = making.file.finish().await?;
-            let must_be_new = append && old.is_none();
-            let how = Commit { old: old.as_ref(), must_be_new, made_by: made_by.as_deref() };
-            match archive::commit(shard, &place, prepared, how).await {
-                Ok(record) => Ok(record.size),
-                // Another writer changed the archive first. Retry, so that its members are not lost.
-                Err(failure) if append && is_changed(&failure) => Err(Error::unavailable(failure)),
-                // The origin may have stored the longer archive, so the append must not be repeated.
-                Err(failure) if append && failure.class() == Upstream::Down.into() => {
-                    Err(Error::new(Upstream::Failed, failure))
-                }
-                Err(failure) => Err(failure.into()),
-            }
+    async fn run(shard: &Rc<Shard>, call: MakeCall) -> Result<u64, Error> {
+        let MakeCall { bucket, name, form, append, mut pieces, unpack, missing, made_by, watch } = call;
+        let place = place_of(shard, &bucket, &name).await?;
+        let old = match append {
+            true => match Old::open(shard, &place, "").await {
+                Ok(old) => Some(old),
+                Err(MemberError::Failure(failure)) if failure.is_not_found() => None,
+                Err(error) => return Err(problem(&format!("{bucket}/{name}"), error)),
+            },
+            false => None,
         };
-        (made.await, done)
+        // An earlier run of the job has added the pieces. This run only counts them, and finds the same gaps.
+        let added = old.as_ref().filter(|old| made_by.as_deref().is_some_and(|job| old.is_made_by(job)));
+        put::room(&place, None).await?;
+        let mut file = ArchiveFile::begin(&place, form).await?;
+        if let (Some(old), None) = (&old, added) {
+            file.copy(shard, &place, old)
+                .await
+                .map_err(|error| problem(&format!("{bucket}/{name}"), error))?;
+        }
+        let mode = if unpack { Mode::Unpacked } else { Mode::Content };
+        let is_remote = place.bucket.is_remote();
+        let mut making = Making { shard, file, is_remote, mode, missing, watch, members: 0 };
+        making.all(&mut pieces).await?;
+        if let Some(old) = added {
+            return Ok(old.bytes());
+        }
+        if making.members == 0 && form != Form::Plain {
+            return Err(Error::invalid("there is no object to archive"));
+        }
+        let prepared = making.file.finish().await?;
+        let must_be_new = append && old.is_none();
+        let how = Commit { old: old.as_ref(), must_be_new, made_by: made_by.as_deref() };
+        match archive::commit(shard, &place, prepared, how).await {
+            Ok(record) => Ok(record.size),
+            // Another writer changed the archive first. Retry, so that its members are not lost.
+            Err(failure) if append && is_changed(&failure) => Err(Error::unavailable(failure)),
+            // The origin may have stored the longer archive, so the append must not be repeated.
+            Err(failure) if append && failure.class() == Upstream::Down.into() => {
+                Err(Error::new(Upstream::Failed, failure))
+            }
+            Err(failure) => Err(failure.into()),
+        }
     }
 
     async fn all(&mut self, pages: &mut mpsc::Receiver<Vec<Piece>>) -> Result<(), Error> {
@@ -327,15 +248,13 @@ impl Making<'_> {
     /// Handles a piece that cannot be read. A piece is never skipped if a retry may succeed in reading it.
     fn unread(&self, of: &PieceOf, unread: Unread) -> Result<(), Error> {
         let error = Error::from(unread);
-        if error.is_temporary() || self.missing == OnMissing::Fail {
+        if error.is_temporary() || self.missing == Missing::Fail {
             return Err(error.about(format_args!("{}/{}", of.bucket, of.object)));
         }
         match error.is_not_found() {
-            true => self.watch.left_out(
-                of.object.as_str(),
-                "it does not exist",
-                self.missing == OnMissing::Report,
-            ),
+            true => {
+                self.watch.left_out(of.object.as_str(), "it does not exist", self.missing == Missing::Report)
+            }
             false => self.watch.left_out(of.object.as_str(), &error.message, true),
         }
         Ok(())

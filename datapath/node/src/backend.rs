@@ -1,11 +1,8 @@
 //! The node's disks and origins as the control core uses them. Disks are reached through the walkers and the
 //! committers.
 
-mod copies;
 mod count;
-mod fetch;
 mod pages;
-mod pieces;
 mod remote;
 
 use std::collections::BTreeMap;
@@ -14,25 +11,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures_channel::oneshot;
 use weir_cluster::{FileState, NodeId, Promotable, hrw};
 use weir_disks::{CommitError, Disks, HealthBounds, Pass, RingFile, WalkerPort};
 use weir_jobs::union;
 use weir_origin::OriginsHandle;
 use weir_ring::Sender;
-use weir_shard::{ClaimTask, FetchTask, Inbound, PromoteDirs, PromoteError, PromoteTask, ShardMetrics};
+use weir_shard::object::{copies, fetch, promote, transform};
+use weir_shard::peers::moves;
+use weir_shard::{Inbound, PromoteDirs, PromoteError, ShardMetrics, Task};
 use weir_store::{Change, Counted, Durability, ListQuery, Record, Terms, UploadInfo, Watch};
-use weir_types::{Bucket, ObjectName, OriginKind, Provider};
+use weir_types::{Bucket, Error, ObjectName, OriginKind, Provider};
 use weir_work::{
-    Backend, BackendError, BackendFuture, CacheTraffic, ColdObject, CopyCall, CountCall, DiskCounters,
-    EtlHost, FetchReport, LocalPage, MakeCall, MountpathChange, MountpathFacts, PromoteCall, ReadCall,
-    RemoteOrigin, RemotePage, RemoteQuery, TransformCall, Unread, Upload,
+    Backend, BackendFuture, CacheTraffic, Cleanup, ColdObject, Contents, CopyCall, CountCall, DiskCounters,
+    EtlHost, FetchReport, Files, Host, LocalPage, MakeCall, MountpathChange, MountpathFacts, Mountpaths,
+    NodeLoad, Objects, PromoteCall, ReadCall, Remote, RemoteOrigin, RemotePage, RemoteQuery, Repairs,
+    TransformCall, Upload, not_configured,
 };
 
 use remote::remote_bucket;
 
 use crate::disk_thread::{DiskManagerPort, Labels};
-use crate::failures::{commit_error, no_room, outcome};
 use crate::health::HealthChecks;
 use crate::{cleanup, etl, metrics, mounts};
 
@@ -59,12 +57,12 @@ pub(crate) struct NodeBackend {
 impl NodeBackend {
     /// Refuses a change or a listing of a whole bucket while a disk is out of service, because that disk
     /// could not take part. A protected bucket and its slices are exempt, because other targets have the disk's objects.
-    fn refuse_away(&self, bucket: &Bucket) -> Result<(), BackendError> {
+    fn refuse_away(&self, bucket: &Bucket) -> Result<(), Error> {
         if bucket.slices_of().is_some() || self.walker.state().replicas.has_replicas(bucket)? {
             return Ok(());
         }
         match self.disks.load().away.first().filter(|_| !bucket.is_remote() && !bucket.holds_blocks()) {
-            Some(away) => Err(BackendError::Busy(format!(
+            Some(away) => Err(Error::busy(format!(
                 "mountpath {} is out of service: enable it, or detach it to give up its objects",
                 away.path.display()
             ))),
@@ -74,11 +72,11 @@ impl NodeBackend {
 
     /// Sends a change to every disk. If the disk set changed meanwhile, sends the change again to every disk of the new
     /// set.
-    async fn at_all(&self, change: impl Fn() -> Change<RingFile>) -> Result<(), BackendError> {
+    async fn at_all(&self, change: impl Fn() -> Change<RingFile>) -> Result<(), Error> {
         loop {
             let set = self.disks.now();
             let done = set.disks.iter().map(|disk| disk.commits.change(change()));
-            futures_util::future::try_join_all(done).await.map_err(commit_error)?;
+            futures_util::future::try_join_all(done).await?;
             if self.disks.load().version == set.version {
                 return Ok(());
             }
@@ -91,45 +89,68 @@ impl NodeBackend {
         &self,
         path: &str,
         work: impl FnOnce(&PromoteDirs, &str) -> Result<T, PromoteError> + Send + 'static,
-    ) -> Result<T, BackendError> {
+    ) -> Result<T, Error> {
         let set = self.disks.now();
-        let disk = set.disks.first().ok_or_else(|| BackendError::Busy("no disk is in service".into()))?;
+        let disk = set.disks.first().ok_or_else(|| Error::busy("no disk is in service"))?;
         let (dirs, path) = (self.promote.clone(), path.to_owned());
         let done = self.walker.call(disk, move |_| async move { work(&dirs, &path) });
-        done.await.map_err(commit_error)?.map_err(|error| BackendError::Failed(error.to_string()))
+        done.await?.map_err(Error::invalid)
     }
 
-    /// Fetches an object that this node owns, or an upload of that object, from other targets that may hold it. Returns
-    /// the size of the object if one was fetched.
-    async fn own(
+    /// Takes an object that this node owns, or an upload of that object, from other targets that may hold it.
+    fn own(
         &self,
         bucket: &Bucket,
         name: &ObjectName,
         upload: Option<String>,
-    ) -> Result<Option<u64>, BackendError> {
-        let busy = |what: &str| BackendError::Busy(what.into());
+    ) -> BackendFuture<'_, Option<u64>> {
         let digest = hrw::object_digest(bucket, name.as_str());
-        let shard = self.shards.get((digest % self.shards.len().max(1) as u64) as usize);
-        let shard = shard.ok_or_else(|| busy("no shard is in service"))?;
-        let (tell, told) = oneshot::channel();
-        let claim_task = ClaimTask { bucket: bucket.clone(), name: name.clone(), upload, tell };
-        shard.send(Inbound::ClaimTask(claim_task)).map_err(|_| busy("the shard's queue is full"))?;
-        told.await.map_err(|_| busy("the shard's queue is full"))?.map_err(BackendError::Busy)
+        self.give_to(digest as usize, moves::claim(bucket.clone(), name.clone(), upload))
     }
 
     /// Gives a task to the next shard.
-    fn give(&self, work: Inbound) -> Result<(), BackendError> {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.shards.len().max(1);
-        let shard = self.shards.get(turn).ok_or_else(no_room)?;
-        shard.send(work).map_err(|_| no_room())
+    fn give<T: Send + 'static>(&self, task: Task<T>) -> BackendFuture<'_, T> {
+        self.give_to(self.turn.fetch_add(1, Ordering::Relaxed), task)
     }
 
-    fn origin(&self, kind: OriginKind) -> Result<&OriginsHandle, BackendError> {
-        self.origins.serves(kind).then_some(&self.origins).ok_or(BackendError::NotConfigured(kind))
+    /// Gives a task to the shard that `number` selects, modulo the number of shards.
+    fn give_to<T: Send + 'static>(&self, number: usize, task: Task<T>) -> BackendFuture<'_, T> {
+        let shard = self.shards.get(number % self.shards.len().max(1));
+        Box::pin(async move { task.run(shard.ok_or_else(|| Error::busy("no shard is in service"))?).await })
+    }
+
+    fn origin(&self, kind: OriginKind) -> Result<&OriginsHandle, Error> {
+        self.origins.serves(kind).then_some(&self.origins).ok_or_else(|| not_configured(kind))
     }
 }
 
 impl Backend for NodeBackend {
+    fn remote(&self) -> Result<&dyn Remote, Error> {
+        Ok(self)
+    }
+
+    fn contents(&self) -> Result<&dyn Contents, Error> {
+        Ok(self)
+    }
+
+    fn files(&self) -> Result<&dyn Files, Error> {
+        Ok(self)
+    }
+
+    fn mountpath_set(&self) -> Result<&dyn Mountpaths, Error> {
+        Ok(self)
+    }
+
+    fn cleanup(&self) -> Result<&dyn Cleanup, Error> {
+        Ok(self)
+    }
+
+    fn etls(&self) -> Option<&dyn EtlHost> {
+        self.etl.as_ref().map(|host| host as &dyn EtlHost)
+    }
+}
+
+impl Objects for NodeBackend {
     fn list_page<'a>(&'a self, bucket: &'a Bucket, query: &'a ListQuery) -> BackendFuture<'a, LocalPage> {
         Box::pin(async move {
             self.refuse_away(bucket)?;
@@ -158,7 +179,7 @@ impl Backend for NodeBackend {
             match self.walker.head(bucket, name).await {
                 Ok(record) => Ok(Some(Record::clone(&record))),
                 Err(CommitError::Store(error)) if error.is_not_found() => Ok(None),
-                Err(error) => Err(commit_error(error)),
+                Err(error) => Err(error.into()),
             }
         })
     }
@@ -179,113 +200,13 @@ impl Backend for NodeBackend {
             match self.walker.change(change).await {
                 Ok(_) => Ok(true),
                 Err(CommitError::Store(error)) if error.is_not_found() && terms.is_empty() => Ok(false),
-                Err(error) => Err(commit_error(error)),
+                Err(error) => Err(error.into()),
             }
         })
     }
 
-    fn delete_remote<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        origin: &'a RemoteOrigin,
-        objects: Vec<ObjectName>,
-    ) -> BackendFuture<'a, Vec<Result<(), BackendError>>> {
-        Box::pin(remote::delete(self, bucket, remote_bucket(bucket, origin), objects))
-    }
-
     fn copy_object<'a>(&'a self, call: &'a CopyCall) -> BackendFuture<'a, Option<u64>> {
-        Box::pin(copies::copy(self, call))
-    }
-
-    fn make(&self, call: MakeCall) -> BackendFuture<'_, u64> {
-        Box::pin(pieces::make(self, call))
-    }
-
-    fn read(&self, call: ReadCall) -> BackendFuture<'_, Vec<Result<Vec<u8>, Unread>>> {
-        Box::pin(pieces::read(self, call))
-    }
-
-    fn transform_object<'a>(&'a self, call: &'a TransformCall) -> BackendFuture<'a, Option<u64>> {
-        Box::pin(copies::transform(self, call))
-    }
-
-    fn etls(&self) -> Option<&dyn EtlHost> {
-        self.etl.as_ref().map(|host| host as &dyn EtlHost)
-    }
-
-    fn fetch_object<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-    ) -> BackendFuture<'a, Option<u64>> {
-        Box::pin(fetch::one(self, bucket, name))
-    }
-
-    fn fetch_objects<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        names: Vec<ObjectName>,
-    ) -> BackendFuture<'a, FetchReport> {
-        Box::pin(fetch::many(self, bucket, names))
-    }
-
-    fn promotable<'a>(&'a self, path: &'a str) -> BackendFuture<'a, Promotable> {
-        Box::pin(self.in_promote_dirs(path, |dirs, path| dirs.look(path)))
-    }
-
-    fn promotable_dir<'a>(&'a self, path: &'a str) -> BackendFuture<'a, [Vec<String>; 3]> {
-        Box::pin(async move {
-            let found = self.in_promote_dirs(path, |dirs, path| dirs.list(path)).await?;
-            Ok([found.files, found.dirs, found.others])
-        })
-    }
-
-    fn file_state<'a>(&'a self, path: &'a str) -> BackendFuture<'a, FileState> {
-        Box::pin(self.in_promote_dirs(path, |dirs, path| dirs.state(path)))
-    }
-
-    fn remove_promoted<'a>(&'a self, path: &'a str, was: FileState) -> BackendFuture<'a, ()> {
-        Box::pin(self.in_promote_dirs(path, move |dirs, path| dirs.remove(path, was)))
-    }
-
-    fn promote<'a>(&'a self, call: &'a PromoteCall) -> BackendFuture<'a, Option<u64>> {
-        Box::pin(async move {
-            let (done, promoted) = oneshot::channel();
-            let PromoteCall { bucket, name, file, from, overwrite } = call.clone();
-            let task = PromoteTask { bucket, name, file, from, overwrite, done };
-            self.give(Inbound::Promote(task))?;
-            outcome(promoted.await)
-        })
-    }
-
-    fn own_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<u64>> {
-        Box::pin(self.own(bucket, name, None))
-    }
-
-    fn own_upload<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        id: &'a str,
-    ) -> BackendFuture<'a, ()> {
-        Box::pin(async move { self.own(bucket, name, Some(id.to_owned())).await.map(drop) })
-    }
-
-    fn sync_replicas<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        at: Option<&'a NodeId>,
-    ) -> BackendFuture<'a, u64> {
-        Box::pin(async move { self.walker.sync_replicas(bucket, name, at).await.map_err(commit_error) })
-    }
-
-    fn lost_data(&self) -> Option<u64> {
-        self.walker.state().replicas.unreported_loss()
-    }
-
-    fn loss_is_known(&self, mark: u64) {
-        self.walker.state().replicas.loss.seen_to(mark);
+        self.give(copies::task(call.clone()))
     }
 
     fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool> {
@@ -295,44 +216,22 @@ impl Backend for NodeBackend {
             match self.walker.change(change).await {
                 Ok(_) => Ok(true),
                 Err(CommitError::Store(error)) if error.is_not_found() => Ok(false),
-                Err(error) => Err(commit_error(error)),
+                Err(error) => Err(error.into()),
             }
         })
     }
 
-    fn coldest<'a>(
+    fn own_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<u64>> {
+        self.own(bucket, name, None)
+    }
+
+    fn own_upload<'a>(
         &'a self,
-        mountpath: &'a str,
-        buckets: &'a [Bucket],
-        unread_since_ns: u64,
-    ) -> BackendFuture<'a, Vec<ColdObject>> {
-        Box::pin(async move {
-            let set = self.disks.now();
-            let disk = set.find(Path::new(mountpath));
-            let gone = || BackendError::Busy(format!("mountpath {mountpath} is not in service"));
-            cleanup::coldest(&self.walker, disk.ok_or_else(gone)?, buckets, unread_since_ns).await
-        })
-    }
-
-    fn work_files(&self, older: Duration) -> BackendFuture<'_, BTreeMap<String, u64>> {
-        Box::pin(async move { cleanup::work_files(&self.walker, &self.disks.now().disks, older).await })
-    }
-
-    fn keep_house(&self) -> BackendFuture<'_, ()> {
-        Box::pin(async move { cleanup::keep_house(&self.disks.now().disks).await })
-    }
-
-    fn disk_of(&self, bucket: &Bucket, name: &str) -> usize {
-        self.disks.load().placed(hrw::object_digest(bucket, name)).unwrap_or(0)
-    }
-
-    fn load(&self) -> weir_work::NodeLoad {
-        metrics::load(&self.metrics, self.disks.load().disks.len())
-    }
-
-    fn drop_idle_appends<'a>(&'a self, bucket: &'a Bucket, since_ns: u64) -> BackendFuture<'a, Vec<u64>> {
-        let set = self.disks.now();
-        Box::pin(async move { cleanup::drop_idle_appends(&self.walker, &set.disks, bucket, since_ns).await })
+        bucket: &'a Bucket,
+        name: &'a ObjectName,
+        id: &'a str,
+    ) -> BackendFuture<'a, ()> {
+        Box::pin(async move { self.own(bucket, name, Some(id.to_owned())).await.map(drop) })
     }
 
     fn is_empty<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, bool> {
@@ -366,7 +265,7 @@ impl Backend for NodeBackend {
                     .push(self.walker.call(disk, move |volume| async move { volume.uploads(&bucket).await }));
             }
             let mut all = Vec::new();
-            for found in futures_util::future::try_join_all(asked).await.map_err(commit_error)? {
+            for found in futures_util::future::try_join_all(asked).await? {
                 let listed =
                     |u: UploadInfo| Upload { key: u.name, id: u.id, initiated_ns: u.record.created_ns };
                 all.extend(found?.into_iter().map(listed));
@@ -377,39 +276,24 @@ impl Backend for NodeBackend {
             Ok(all)
         })
     }
+}
 
-    fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>> {
-        Box::pin(async move { Ok(mounts::all(&self.disks.now(), &self.labels.lock())) })
+impl Repairs for NodeBackend {
+    fn sync_replicas<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        name: &'a ObjectName,
+        at: Option<&'a NodeId>,
+    ) -> BackendFuture<'a, u64> {
+        Box::pin(async move { self.walker.sync_replicas(bucket, name, at).await.map_err(Error::from) })
     }
 
-    fn change_mountpath<'a>(&'a self, change: &'a MountpathChange) -> BackendFuture<'a, ()> {
-        Box::pin(self.disk_manager.change(change.clone()))
+    fn lost_data(&self) -> Option<u64> {
+        self.walker.state().replicas.unreported_loss()
     }
 
-    fn check_mountpath<'a>(&'a self, path: &'a str, files: usize, errors: usize) -> BackendFuture<'a, ()> {
-        let set = self.disks.now();
-        Box::pin(async move {
-            let not_there = || BackendError::Mountpath(format!("mountpath {path} is not in service"));
-            let disk = set.find(Path::new(path)).ok_or_else(not_there)?;
-            self.health.begin(disk, HealthBounds { files, errors }, self.disk_manager.clone())
-        })
-    }
-
-    fn wants_resilver(&self) -> Option<u64> {
-        let set = self.disks.load();
-        (!set.settled && !set.disks.is_empty()).then_some(set.version)
-    }
-
-    fn resilver(&self, watch: Arc<dyn Watch>) -> BackendFuture<'_, ()> {
-        Box::pin(async move {
-            loop {
-                match self.walker.resilver(watch.clone()).await {
-                    Pass::Settled(version) if self.disk_manager.settled(version).await? => {}
-                    Pass::Changed => {}
-                    Pass::Settled(_) | Pass::Ended => return Ok(()),
-                }
-            }
-        })
+    fn loss_is_known(&self, mark: u64) {
+        self.walker.state().replicas.loss.seen_to(mark);
     }
 
     fn repair_copies<'a>(
@@ -431,11 +315,51 @@ impl Backend for NodeBackend {
 
     fn damage<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<String>> {
         Box::pin(async move {
-            let found = self.walker.damage(bucket, name).await.map_err(commit_error)?;
+            let found = self.walker.damage(bucket, name).await?;
             Ok(found.map(|error| error.to_string()))
         })
     }
+}
 
+impl Host for NodeBackend {
+    fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>> {
+        Box::pin(async move { Ok(mounts::all(&self.disks.now(), &self.labels.lock())) })
+    }
+
+    fn remote_providers(&self) -> Vec<Provider> {
+        Provider::CLOUDS.into_iter().filter(|cloud| self.origins.serves(*cloud)).collect()
+    }
+
+    fn load(&self) -> NodeLoad {
+        metrics::load(&self.metrics, self.disks.load().disks.len())
+    }
+
+    fn counters(&self) -> BTreeMap<String, i64> {
+        metrics::counters(&self.metrics)
+    }
+
+    fn cache_traffic(&self, sums: &mut CacheTraffic) {
+        metrics::cache_traffic(&self.metrics, &self.origins, sums);
+    }
+
+    fn disk_counters(&self) -> BTreeMap<String, DiskCounters> {
+        self.disks.load().disks.iter().filter_map(|disk| mounts::disk(&disk.path)).collect()
+    }
+
+    fn metrics_text(&self) -> String {
+        metrics::text(&self.metrics, &self.disks.now())
+    }
+
+    fn request_stop(&self) {
+        crate::signals::ask_to_stop();
+    }
+
+    fn is_ready(&self) -> bool {
+        self.ready.load(Ordering::Relaxed)
+    }
+}
+
+impl Remote for NodeBackend {
     fn remote_page<'a>(
         &'a self,
         bucket: &'a Bucket,
@@ -461,8 +385,21 @@ impl Backend for NodeBackend {
         Box::pin(remote::buckets(self, kind))
     }
 
-    fn remote_providers(&self) -> Vec<Provider> {
-        Provider::CLOUDS.into_iter().filter(|cloud| self.origins.serves(*cloud)).collect()
+    fn delete_remote<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        origin: &'a RemoteOrigin,
+        objects: Vec<ObjectName>,
+    ) -> BackendFuture<'a, Vec<Result<(), Error>>> {
+        Box::pin(remote::delete(self, bucket, remote_bucket(bucket, origin), objects))
+    }
+
+    fn fetch_objects<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        names: Vec<ObjectName>,
+    ) -> BackendFuture<'a, FetchReport> {
+        self.give(fetch::task(bucket.clone(), names))
     }
 
     fn cluster_map<'a>(&'a self, url: &'a str) -> BackendFuture<'a, Vec<u8>> {
@@ -472,28 +409,108 @@ impl Backend for NodeBackend {
     fn cluster_buckets<'a>(&'a self, url: &'a str) -> BackendFuture<'a, Vec<Bucket>> {
         Box::pin(async move { self.origins.cluster_buckets(url).await.map_err(remote::of_cluster) })
     }
+}
 
-    fn counters(&self) -> BTreeMap<String, i64> {
-        metrics::counters(&self.metrics)
+impl Contents for NodeBackend {
+    fn make(&self, call: MakeCall) -> BackendFuture<'_, u64> {
+        self.give(weir_handlers::make(call))
     }
 
-    fn cache_traffic(&self, sums: &mut CacheTraffic) {
-        metrics::cache_traffic(&self.metrics, &self.origins, sums);
+    fn read(&self, call: ReadCall) -> BackendFuture<'_, Vec<Result<Vec<u8>, Error>>> {
+        self.give(weir_handlers::read(call))
     }
 
-    fn disk_counters(&self) -> BTreeMap<String, DiskCounters> {
-        self.disks.load().disks.iter().filter_map(|disk| mounts::disk(&disk.path)).collect()
+    fn transform_object<'a>(&'a self, call: &'a TransformCall) -> BackendFuture<'a, Option<u64>> {
+        self.give(transform::task(call.clone()))
+    }
+}
+
+impl Files for NodeBackend {
+    fn promotable<'a>(&'a self, path: &'a str) -> BackendFuture<'a, Promotable> {
+        Box::pin(self.in_promote_dirs(path, |dirs, path| dirs.look(path)))
     }
 
-    fn metrics_text(&self) -> String {
-        metrics::text(&self.metrics, &self.disks.now())
+    fn promotable_dir<'a>(&'a self, path: &'a str) -> BackendFuture<'a, [Vec<String>; 3]> {
+        Box::pin(async move {
+            let found = self.in_promote_dirs(path, |dirs, path| dirs.list(path)).await?;
+            Ok([found.files, found.dirs, found.others])
+        })
     }
 
-    fn request_stop(&self) {
-        crate::signals::ask_to_stop();
+    fn promote<'a>(&'a self, call: &'a PromoteCall) -> BackendFuture<'a, Option<u64>> {
+        self.give(promote::task(call.clone()))
     }
 
-    fn is_ready(&self) -> bool {
-        self.ready.load(Ordering::Relaxed)
+    fn file_state<'a>(&'a self, path: &'a str) -> BackendFuture<'a, FileState> {
+        Box::pin(self.in_promote_dirs(path, |dirs, path| dirs.state(path)))
+    }
+
+    fn remove_promoted<'a>(&'a self, path: &'a str, was: FileState) -> BackendFuture<'a, ()> {
+        Box::pin(self.in_promote_dirs(path, move |dirs, path| dirs.remove(path, was)))
+    }
+}
+
+impl Mountpaths for NodeBackend {
+    fn change_mountpath<'a>(&'a self, change: &'a MountpathChange) -> BackendFuture<'a, ()> {
+        Box::pin(self.disk_manager.change(change.clone()))
+    }
+
+    fn check_mountpath<'a>(&'a self, path: &'a str, files: usize, errors: usize) -> BackendFuture<'a, ()> {
+        let set = self.disks.now();
+        Box::pin(async move {
+            let not_there = || Error::invalid(format!("mountpath {path} is not in service"));
+            let disk = set.find(Path::new(path)).ok_or_else(not_there)?;
+            self.health.begin(disk, HealthBounds { files, errors }, self.disk_manager.clone())
+        })
+    }
+
+    fn wants_resilver(&self) -> Option<u64> {
+        let set = self.disks.load();
+        (!set.settled && !set.disks.is_empty()).then_some(set.version)
+    }
+
+    fn resilver(&self, watch: Arc<dyn Watch>) -> BackendFuture<'_, ()> {
+        Box::pin(async move {
+            loop {
+                match self.walker.resilver(watch.clone()).await {
+                    Pass::Settled(version) if self.disk_manager.settled(version).await? => {}
+                    Pass::Changed => {}
+                    Pass::Settled(_) | Pass::Ended => return Ok(()),
+                }
+            }
+        })
+    }
+
+    fn disk_of(&self, bucket: &Bucket, name: &str) -> usize {
+        self.disks.load().placed(hrw::object_digest(bucket, name)).unwrap_or(0)
+    }
+}
+
+impl Cleanup for NodeBackend {
+    fn coldest<'a>(
+        &'a self,
+        mountpath: &'a str,
+        buckets: &'a [Bucket],
+        unread_since_ns: u64,
+    ) -> BackendFuture<'a, Vec<ColdObject>> {
+        Box::pin(async move {
+            let set = self.disks.now();
+            let disk = set.find(Path::new(mountpath));
+            let gone = || Error::busy(format!("mountpath {mountpath} is not in service"));
+            cleanup::coldest(&self.walker, disk.ok_or_else(gone)?, buckets, unread_since_ns).await
+        })
+    }
+
+    fn work_files(&self, older: Duration) -> BackendFuture<'_, BTreeMap<String, u64>> {
+        Box::pin(async move { cleanup::work_files(&self.walker, &self.disks.now().disks, older).await })
+    }
+
+    fn keep_house(&self) -> BackendFuture<'_, ()> {
+        Box::pin(async move { cleanup::keep_house(&self.disks.now().disks).await })
+    }
+
+    fn drop_idle_appends<'a>(&'a self, bucket: &'a Bucket, since_ns: u64) -> BackendFuture<'a, Vec<u64>> {
+        let set = self.disks.now();
+        Box::pin(async move { cleanup::drop_idle_appends(&self.walker, &set.disks, bucket, since_ns).await })
     }
 }

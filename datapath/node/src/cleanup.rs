@@ -11,10 +11,8 @@ use weir_disks::room::Room;
 use weir_disks::{CommitError, Disk, RingDisk, WalkerPort};
 use weir_shard::idle_appends;
 use weir_store::{Change, ListQuery, StoreError, Volume};
-use weir_types::{BlocksId, Bucket, BucketName, ObjectName, Provider, limits};
-use weir_work::{BackendError, ColdObject};
-
-use crate::failures::commit_error;
+use weir_types::{BlocksId, Bucket, BucketName, Error, ObjectName, Provider, limits};
+use weir_work::ColdObject;
 
 /// The directory of work files on each disk.
 const WORK_DIR: &str = "%wk";
@@ -28,18 +26,17 @@ pub(crate) async fn coldest(
     disk: &Disk,
     buckets: &[Bucket],
     unread_since_ns: u64,
-) -> Result<Vec<ColdObject>, BackendError> {
+) -> Result<Vec<ColdObject>, Error> {
     // The greatest entry is the one that was read most recently. It is dropped first.
     let mut kept: BinaryHeap<ColdObject> = BinaryHeap::new();
-    let view =
-        walker.state().views().now().ok_or_else(|| BackendError::Busy("the node is starting".into()))?;
+    let view = walker.state().views().now().ok_or_else(|| Error::busy("the node is starting"))?;
     let blocks = buckets.iter().filter(|bucket| bucket.is_remote()).map(|bucket| (bucket, bucket.blocks()));
     for (bucket, stored) in buckets.iter().map(|bucket| (bucket, bucket.clone())).chain(blocks) {
         let (bucket, view, room) = (bucket.clone(), view.clone(), disk.room.clone());
         let coldest = walker.call(disk, move |volume| async move {
             coldest_of(&volume, &room, &view, (&bucket, &stored), unread_since_ns).await
         });
-        kept.extend(coldest.await.map_err(commit_error)??);
+        kept.extend(coldest.await??);
         while kept.len() > limits::EVICTIONS_MAX {
             kept.pop();
         }
@@ -59,7 +56,7 @@ async fn coldest_of(
     view: &ClusterView,
     (bucket, stored): (&Bucket, &Bucket),
     unread_since_ns: u64,
-) -> Result<BinaryHeap<ColdObject>, BackendError> {
+) -> Result<BinaryHeap<ColdObject>, Error> {
     let mut kept: BinaryHeap<ColdObject> = BinaryHeap::new();
     let mut query = ListQuery { limit: PAGE_NAMES, ..ListQuery::default() };
     loop {
@@ -93,7 +90,7 @@ async fn last_read(
     volume: &Volume<RingDisk>,
     bucket: &Bucket,
     name: ObjectName,
-) -> Result<Option<ColdObject>, BackendError> {
+) -> Result<Option<ColdObject>, Error> {
     let object = match volume.open(bucket, &name).await {
         Ok(object) => object,
         Err(error) if error.is_not_found() || error.is_damage() => return Ok(None),
@@ -116,13 +113,13 @@ pub(crate) async fn drop_idle_appends(
     disks: &[Disk],
     bucket: &Bucket,
     since_ns: u64,
-) -> Result<Vec<u64>, BackendError> {
+) -> Result<Vec<u64>, Error> {
     let on_disk = |disk: Disk| async move {
         let mut dropped = Vec::new();
         let of = bucket.clone();
         let idle =
             walker.call(&disk, move |volume| async move { idle_appends(&volume, &of, since_ns).await });
-        for append in idle.await.map_err(commit_error)?? {
+        for append in idle.await?? {
             tracing::info!(%bucket, name = %append.name, upload = append.upload, "an abandoned append or upload is dropped");
             let change = Change::DropUpload {
                 bucket: bucket.clone(),
@@ -133,7 +130,7 @@ pub(crate) async fn drop_idle_appends(
             match disk.commits.change(change).await {
                 Ok(_) => dropped.push(append.bytes),
                 Err(CommitError::Store(StoreError::NoSuchUpload { .. })) => {}
-                Err(error) => return Err(commit_error(error)),
+                Err(error) => return Err(Error::from(error)),
             }
         }
         Ok(dropped)
@@ -148,12 +145,12 @@ fn usable(disks: &[Disk]) -> Vec<Disk> {
 
 /// Makes every committer start its housekeeping. A committer does housekeeping after any change, so this function sends
 /// a change that has no other effect.
-pub(crate) async fn keep_house(disks: &[Disk]) -> Result<(), BackendError> {
-    let nobodys = BucketName::new("housekeeping").map_err(|e| BackendError::Failed(e.to_string()))?;
+pub(crate) async fn keep_house(disks: &[Disk]) -> Result<(), Error> {
+    let nobodys = BucketName::new("housekeeping").map_err(Error::internal)?;
     let bucket = Bucket::global(Provider::Ais, nobodys);
     let disks = usable(disks);
     let barriers = disks.iter().map(|disk| disk.commits.change(Change::Barrier { bucket: bucket.clone() }));
-    try_join_all(barriers).await.map(drop).map_err(commit_error)
+    try_join_all(barriers).await.map(drop).map_err(Error::from)
 }
 
 /// Work files of all disks that are older than `older`, with their size in bytes.
@@ -161,13 +158,13 @@ pub(crate) async fn work_files(
     walker: &WalkerPort,
     disks: &[Disk],
     older: Duration,
-) -> Result<BTreeMap<String, u64>, BackendError> {
+) -> Result<BTreeMap<String, u64>, Error> {
     let mut asked = Vec::new();
     for disk in disks {
         let dir = disk.path.join(WORK_DIR);
         asked.push(walker.call(disk, move |_| async move { old_files(&dir, older) }));
     }
-    Ok(try_join_all(asked).await.map_err(commit_error)?.into_iter().flatten().collect())
+    Ok(try_join_all(asked).await?.into_iter().flatten().collect())
 }
 
 /// Files in a directory that are older than `older`, with their size in bytes. Files that disappear during

@@ -24,8 +24,8 @@ use weir_disks::{
 };
 use weir_store::{BootId, Change, CommitClock, Mountpath, MountpathOptions};
 use weir_threads::Place;
-use weir_types::{Bucket, BucketName, Provider, limits};
-use weir_work::{BY_COMMAND, BackendError, MountpathAction, MountpathChange};
+use weir_types::{Bucket, BucketName, Error, Provider, limits};
+use weir_work::{BY_COMMAND, MountpathAction, MountpathChange};
 
 mod changes;
 mod identity;
@@ -230,7 +230,7 @@ impl DiskManager {
         self.disks.publish(DiskSet::new(u64::MAX, Vec::new(), Vec::new(), true));
     }
 
-    fn change(&mut self, change: &MountpathChange, walker: &WalkerPort) -> Result<(), BackendError> {
+    fn change(&mut self, change: &MountpathChange, walker: &WalkerPort) -> Result<(), Error> {
         let path = Path::new(&change.path);
         let keeps_all = match change.action {
             MountpathAction::Disable | MountpathAction::Detach => change.resilver,
@@ -258,13 +258,7 @@ impl DiskManager {
     }
 
     /// Removes a disk from the set and waits until nothing uses it.
-    fn close(
-        &mut self,
-        path: &Path,
-        to: Standing,
-        why: &str,
-        walker: &WalkerPort,
-    ) -> Result<(), BackendError> {
+    fn close(&mut self, path: &Path, to: Standing, why: &str, walker: &WalkerPort) -> Result<(), Error> {
         self.note_out(path, to, why);
         self.part(&[path], walker)
     }
@@ -278,7 +272,7 @@ impl DiskManager {
 
     /// Publishes the disk set without the disks at `paths`, and waits until nothing uses those disks. By then,
     /// deletions in their journals have reached their files as well.
-    fn part(&mut self, paths: &[&Path], walker: &WalkerPort) -> Result<(), BackendError> {
+    fn part(&mut self, paths: &[&Path], walker: &WalkerPort) -> Result<(), Error> {
         let now = self.disks.now();
         let (gone, stay): (Vec<_>, Vec<_>) =
             now.disks.iter().cloned().partition(|disk| paths.contains(&disk.path.as_path()));
@@ -320,7 +314,7 @@ impl DiskManager {
 
     /// Handles the report that every name is on the right disk. Removes the leaving disks from the set, and puts the
     /// returning disks into service. Returns whether more objects must move.
-    fn settled(&mut self, version: u64, walker: &WalkerPort) -> Result<bool, BackendError> {
+    fn settled(&mut self, version: u64, walker: &WalkerPort) -> Result<bool, Error> {
         let now = self.disks.now();
         if now.version != version {
             return Ok(true);
@@ -388,7 +382,7 @@ impl DiskManager {
     }
 
     /// Writes the registry, then publishes the new set.
-    fn publish(&mut self, disks: Vec<Disk>) -> Result<(), BackendError> {
+    fn publish(&mut self, disks: Vec<Disk>) -> Result<(), Error> {
         self.write().map_err(failed)?;
         *self.labels.lock() = self.registry.labels();
         let now = self.disks.now();
@@ -474,8 +468,8 @@ fn duty(standing: Standing) -> Duty {
     }
 }
 
-fn failed(error: NodeError) -> BackendError {
-    BackendError::Mountpath(error.to_string())
+fn failed(error: NodeError) -> Error {
+    Error::invalid(error)
 }
 
 /// Waits for a future on this thread; `None` if it takes too long.

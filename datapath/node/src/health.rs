@@ -10,8 +10,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use weir_disks::{Disk, HealthBounds, check_disk};
 use weir_threads::Place;
+use weir_types::Error;
 use weir_types::limits::HEALTH_SECONDS_MAX;
-use weir_work::BackendError;
 
 use crate::disk_thread::DiskManagerPort;
 
@@ -27,7 +27,7 @@ impl HealthChecks {
         disk: &Disk,
         bounds: HealthBounds,
         disk_manager: DiskManagerPort,
-    ) -> Result<(), BackendError> {
+    ) -> Result<(), Error> {
         let (root, uuid) = (disk.path.to_path_buf(), disk.mountpath.identity().mountpath.clone());
         if !self.0.lock().insert(root.clone()) {
             return Ok(());
@@ -44,7 +44,7 @@ impl HealthChecks {
         let begun = weir_threads::spawn("health", Place::Service, work);
         begun.map(drop).map_err(|error| {
             self.0.lock().remove(&root);
-            BackendError::Failed(format!("thread of a health check: {error}"))
+            Error::internal(format!("thread of a health check: {error}"))
         })
     }
 }

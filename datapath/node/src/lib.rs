@@ -15,7 +15,6 @@ mod config_file;
 mod disk_thread;
 mod error;
 mod etl;
-mod failures;
 mod health;
 mod issuers;
 mod kernel_tls;

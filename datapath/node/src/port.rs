@@ -4,11 +4,9 @@ use futures_channel::oneshot;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use weir_agreement::ControlError;
-use weir_cluster::ClusterError;
 use weir_control::{ControlHandle, ControlRequest, ControlResponse};
 use weir_shard::{ControlCall, ControlOp, ControlPort, ControlReply};
-use weir_types::{Bucket, BucketName, Error, Reason, Upstream};
-use weir_work::BackendError;
+use weir_types::{Absent, Bucket, BucketName, Class, Classified, Error, Reason};
 
 /// Passes requests of shards to the control core.
 pub(crate) struct Port(pub(crate) ControlHandle);
@@ -35,37 +33,24 @@ impl ControlPort for Port {
 
     fn adopt_bucket(&self, bucket: Bucket) -> BoxFuture<'static, Result<bool, Error>> {
         let control = self.0.clone();
-        async move {
-            match control.add_remote_bucket(bucket).await {
-                Ok(_) => Ok(true),
-                Err(error) if is_absence(&error) => Ok(false),
-                Err(error @ ControlError::Backend(BackendError::Denied { .. })) => {
-                    Err(Error::new(Reason::Forbidden, error))
-                }
-                Err(error) => Err(Error::new(Upstream::Down, error)),
-            }
-        }
-        .boxed()
+        async move { unless_absent(control.add_remote_bucket(bucket).await.map(|_| true)) }.boxed()
     }
 
     fn find_bucket(&self, name: BucketName) -> BoxFuture<'static, Result<Option<Bucket>, Error>> {
         let control = self.0.clone();
         async move {
-            match control.bucket_by_name(name).await {
-                Ok(found) => Ok(found.map(|(bucket, _)| bucket)),
-                Err(error) if is_absence(&error) => Ok(None),
-                Err(error) => Err(Error::new(Upstream::Down, error)),
-            }
+            unless_absent(control.bucket_by_name(name).await.map(|found| found.map(|(bucket, _)| bucket)))
         }
         .boxed()
     }
 }
 
-/// Whether the error says that the bucket does not exist. Other errors leave open whether it exists.
-fn is_absence(error: &ControlError) -> bool {
-    matches!(
-        error,
-        ControlError::Backend(BackendError::NoBucket(_) | BackendError::NotConfigured(_))
-            | ControlError::Cluster(ClusterError::BucketNotFound(_))
-    )
+/// The result of a lookup, or the default if the bucket does not exist. Other errors leave open whether it exists.
+fn unless_absent<T: Default>(found: Result<T, ControlError>) -> Result<T, Error> {
+    found.or_else(|error| match error.class() {
+        Class::Absent(Absent::Bucket(_)) | Class::Refused(Reason::Unsupported) => Ok(T::default()),
+        // The request for an object is no operation on the bucket, and only has to wait for its removal.
+        Class::Conflict => Err(Error::unavailable(error)),
+        _ => Err(error.into()),
+    })
 }

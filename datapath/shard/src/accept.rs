@@ -11,8 +11,6 @@ use weir_ring::{Fd, Mailbox, sys};
 use weir_types::limits;
 
 use crate::http::serve::{self, Handlers};
-use crate::object::{copies, fetch, promote, transform};
-use crate::peers::moves;
 use crate::shard::{Inbound, Shard, Side};
 
 /// How often a shard that waits for a connection checks whether the node is draining.
@@ -82,16 +80,7 @@ pub(crate) async fn receive<H: Handlers>(shard: Rc<Shard>, mut inbound: Mailbox<
     while let Some(came) = inbound.recv().await {
         match came {
             Inbound::Connection(connection) => start::<H>(&shard, connection),
-            Inbound::Copy(task) => copies::start(&shard, task),
-            Inbound::Promote(task) => promote::start(&shard, task),
-            Inbound::Fetch(task) => fetch::start(&shard, task),
-            Inbound::Transform(task) => transform::start(&shard, task),
             Inbound::Work(work) => work(&shard),
-            Inbound::ClaimTask(claim_task) => {
-                let own = shard.clone();
-                // If there is no room for the task, it is dropped with its result channel. The caller then tries again.
-                let _ = shard.handle.spawn(async move { moves::run(&own, claim_task).await });
-            }
         }
     }
 }

@@ -20,6 +20,7 @@ mod metrics;
 pub mod object;
 pub mod peers;
 mod shard;
+mod task;
 
 pub use accept::NewConnection;
 pub use balance::Loads;
@@ -27,14 +28,12 @@ pub use drain::Drain;
 pub use fail::Failure;
 pub use http::serve::Handlers;
 pub use metrics::{Op, ShardMetrics, render as render_metrics};
-pub use object::copies::CopyTask;
-pub use object::fetch::FetchTask;
 pub use object::idle::{IdleAppend, idle_appends};
-pub use object::promote::{PromotableDir, PromoteDirs, PromoteError, PromoteTask};
-pub use object::transform::{TransformTask, Transforming};
-pub use peers::moves::ClaimTask;
+pub use object::promote::{PromotableDir, PromoteDirs, PromoteError};
+pub use object::transform::Transforming;
 pub use shard::{
     ControlCall, ControlOp, ControlPort, ControlReply, Identity, Inbound, Reading, Shard, ShardConfig,
     Shared, Side, run,
 };
+pub use task::Task;
 pub use weir_conn::{KernelTls, Scarce, TlsSettings};

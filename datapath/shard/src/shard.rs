@@ -31,14 +31,11 @@ use crate::http::audit::AuditQueue;
 use crate::http::routes::Routes;
 use crate::http::serve::Handlers;
 use crate::object::answers::Answers;
-use crate::object::fetch::FetchTask;
 use crate::object::opened::{self, OpenCache};
 use crate::object::partial::Partials;
-use crate::object::promote::{PromoteDirs, PromoteTask};
-use crate::object::transform::TransformTask;
-use crate::peers::moves::ClaimTask;
+use crate::object::promote::PromoteDirs;
 use crate::peers::relay::Links;
-use crate::{CopyTask, Drain, Loads, ShardMetrics};
+use crate::{Drain, Loads, ShardMetrics};
 
 /// A draining shard ends after this long without a request.
 const DRAIN_QUIET: Duration = Duration::from_millis(300);
@@ -107,17 +104,7 @@ pub(crate) type Work = Box<dyn FnOnce(&Rc<Shard>) + Send>;
 pub enum Inbound {
     /// A connection to serve.
     Connection(NewConnection),
-    /// An object to copy.
-    Copy(CopyTask),
-    /// An object to take from the targets that may hold it.
-    ClaimTask(ClaimTask),
-    /// A file that is to become an object.
-    Promote(PromoteTask),
-    /// A remote object to download.
-    Fetch(FetchTask),
-    /// An object to transform.
-    Transform(TransformTask),
-    /// Work from a crate that depends on this one, and so cannot have a variant of its own.
+    /// Work from another thread, such as a [`crate::Task`].
     Work(Work),
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use weir_cluster::{ClusterError, NodeId};
-use weir_work::BackendError;
+use weir_types::{Absent, Class, Classified, Error, Reason};
 
 use crate::raft::command::Refused;
 
@@ -57,11 +57,49 @@ pub enum ControlError {
     Cluster(#[from] ClusterError),
     /// The store or the origin failed.
     #[error(transparent)]
-    Backend(#[from] BackendError),
+    Backend(#[from] Error),
     /// [`weir_types::limits::CONTROL_QUEUE_MAX`] requests are in progress already.
     #[error("control core is overloaded: try again shortly")]
     Overloaded,
     /// The control core has been stopped.
     #[error("control core is stopped")]
     Stopped,
+}
+
+impl Classified for ControlError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::Refused(refused) => refused.class(),
+            Self::Cluster(error) => error.class(),
+            Self::Backend(error) => error.class.clone(),
+            Self::NoAgreement(_) => Class::Unavailable,
+            Self::Overloaded => Class::Busy,
+            Self::Stopped => Class::Blocked,
+            Self::State { .. }
+            | Self::Locked { .. }
+            | Self::Identity { .. }
+            | Self::Peers(_)
+            | Self::NotTaken(_)
+            | Self::Elsewhere(_)
+            | Self::Thread(_) => Class::Internal,
+        }
+    }
+}
+
+impl Classified for Refused {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn class(&self) -> Class {
+        match self {
+            Self::BucketNotFound(bucket) => Absent::Bucket(Some(bucket.clone())).into(),
+            Self::NodeNotFound(node) => Absent::Node(node.to_string()).into(),
+            Self::BucketExists(bucket) => Reason::BucketExists(bucket.clone()).into(),
+            Self::TooManyBuckets(max) => {
+                Reason::TooManyBuckets(usize::try_from(*max).unwrap_or(usize::MAX)).into()
+            }
+            Self::Invalid(_) | Self::NotEnoughTargets(_) | Self::TooManyNodes(_) => Reason::Invalid.into(),
+            Self::BucketBeingRemoved(_) | Self::TooManyJobs(_) => Class::Conflict,
+            Self::Formed(_) | Self::NotFormed => Class::Unavailable,
+        }
+    }
 }

@@ -3,7 +3,8 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use weir_agreement::{ControlError, PeerAnswer, PeerCall, RaftNode};
-use weir_work::{Backend, BackendError};
+use weir_types::Error;
+use weir_work::{Backend, unsupported};
 
 use crate::core::Core;
 use crate::gather;
@@ -45,8 +46,8 @@ impl PeerService {
     }
 
     /// Carries out a request that only targets get; `None` for any other request.
-    pub(crate) async fn of_target(&self, call: &PeerCall) -> Option<Result<PeerAnswer, BackendError>> {
-        let done = |result: Result<(), BackendError>| result.map(|()| PeerAnswer::Done);
+    pub(crate) async fn of_target(&self, call: &PeerCall) -> Option<Result<PeerAnswer, Error>> {
+        let done = |result: Result<(), Error>| result.map(|()| PeerAnswer::Done);
         Some(match call {
             PeerCall::Settle(bucket) => done(self.backend.settle(bucket).await),
             PeerCall::IsEmpty(bucket) => self.backend.is_empty(bucket).await.map(PeerAnswer::Is),
@@ -95,11 +96,11 @@ impl PeerService {
                 PeerAnswer::Done
             }
             PeerCall::Promotable { path } => {
-                PeerAnswer::Promotable(backend.promotable(&path).await.map_err(|e| e.to_string()))
+                PeerAnswer::Promotable(backend.files()?.promotable(&path).await.map_err(|e| e.to_string()))
             }
             PeerCall::Promote { call, index } => {
                 self.raft.await_applied(index).await?;
-                PeerAnswer::Promoted(backend.promote(&call).await?)
+                PeerAnswer::Promoted(backend.files()?.promote(&call).await?)
             }
             PeerCall::Compare { bucket, after, objects, index } => {
                 self.raft.await_applied(index).await?;
@@ -110,7 +111,7 @@ impl PeerService {
                 backend.sync_replicas(&bucket, &name, Some(&at)).await?;
                 PeerAnswer::Done
             }
-            other => return Err(BackendError::Unsupported(other.name().into()).into()),
+            other => return Err(unsupported(other.name()).into()),
         })
     }
 
@@ -132,7 +133,7 @@ impl PeerService {
             | PeerCall::RemoveData(_)
             | PeerCall::DropCopies(_) => {
                 let answer = self.of_target(&call).await;
-                let missing = || Err(BackendError::Unsupported(call.name().into()));
+                let missing = || Err(unsupported(call.name()));
                 answer.unwrap_or_else(missing).unwrap_or_else(|e| PeerAnswer::Failed(e.to_string()))
             }
             PeerCall::Stop => {

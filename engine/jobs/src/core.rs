@@ -7,8 +7,8 @@ use weir_agreement::{Command, ControlError, Identity, MemberConfig, RaftNode, Re
 use weir_cluster::{BucketInfo, BucketPropsPatch, ClusterView, DownloadOrder, Job, Reach};
 use weir_store::ListQuery;
 use weir_types::limits::Sizes;
-use weir_types::{Bucket, BucketName, Provider};
-use weir_work::{Backend, BackendError, RemoteOrigin, RemoteQuery};
+use weir_types::{Absent, Bucket, BucketName, Class, Classified, Provider, Reason};
+use weir_work::{Backend, RemoteOrigin, RemoteQuery, no_remote_bucket};
 
 use crate::answer::{CoreLink, PeerService};
 use crate::budgets::Reports;
@@ -213,9 +213,9 @@ impl Core {
     pub async fn look_at_origin(&self, bucket: &Bucket) -> Result<(), ControlError> {
         let origin = RemoteOrigin::of(&*self.view()?, bucket);
         if bucket.origin_kind() == Some(weir_types::OriginKind::Cluster) && origin.endpoint.is_none() {
-            return Err(BackendError::NoBucket(bucket.clone()).into());
+            return Err(no_remote_bucket(bucket).into());
         }
-        Ok(self.backend.remote_head(bucket, &origin).await?)
+        Ok(self.backend.remote()?.remote_head(bucket, &origin).await?)
     }
 
     /// Looks for an unknown bucket at the origins in the node's settings, and adds it to the cluster.
@@ -223,7 +223,7 @@ impl Core {
         // A namespace on a cloud bucket stands for another account. Only the bucket's properties can name
         // that account, so an unknown bucket cannot be looked up.
         if bucket.provider != Provider::Ais && !bucket.namespace.is_global() {
-            return Err(BackendError::NoBucket(bucket.clone()).into());
+            return Err(no_remote_bucket(bucket).into());
         }
         let find = async {
             self.look_at_origin(bucket).await?;
@@ -266,7 +266,7 @@ impl Core {
             if provider.is_some_and(|only| only != p) {
                 continue;
             }
-            match self.backend.remote_buckets(p.into()).await {
+            match async { self.backend.remote()?.remote_buckets(p.into()).await }.await {
                 Ok(buckets) => found.extend(buckets),
                 Err(e) => tracing::warn!("buckets of {} are not listed: {e}", p.as_str()),
             }
@@ -283,9 +283,7 @@ impl Core {
 /// Whether an error counts as a missing bucket: the origin lacks the bucket, is not configured, or denies access.
 fn is_absence(error: &ControlError) -> bool {
     matches!(
-        error,
-        ControlError::Backend(
-            BackendError::NoBucket(_) | BackendError::NotConfigured(_) | BackendError::Denied { .. }
-        )
+        error.class(),
+        Class::Absent(Absent::Bucket(_)) | Class::Refused(Reason::Unsupported | Reason::Forbidden)
     )
 }

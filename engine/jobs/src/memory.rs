@@ -1,26 +1,31 @@
 //! A backend for tests: a store and an origin in memory.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use weir_cluster::Promotable;
-use weir_store::{Counted, Etag, ListQuery, Page, Record, RemoteIdentity, StoreError, Terms};
-use weir_types::{Bucket, BucketName, Checksum, ChecksumKind, ObjectName, Provider};
+use weir_cluster::{FileState, NodeId, Promotable};
+use weir_store::{Counted, Etag, ListQuery, Page, Record, RemoteIdentity, StoreError, Terms, Watch};
+use weir_types::{
+    Bucket, BucketName, Checksum, ChecksumKind, Error, Fetched, ObjectName, OriginKind, Provider, Upstream,
+};
 use weir_work::{
-    Backend, BackendError, BackendFuture, ColdObject, CopyCall, CountCall, DiskCounters, LocalPage,
-    MountpathFacts, NodeLoad, Place, PromoteCall, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, Upload,
+    Backend, BackendFuture, CacheTraffic, Cleanup, ColdObject, Contents, CopyCall, CountCall, DiskCounters,
+    EtlHost, FetchReport, Files, Host, LocalPage, MountpathFacts, Mountpaths, NodeLoad, Objects, Place,
+    PromoteCall, Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, Repairs, Upload,
+    no_remote_bucket, not_configured, unsupported,
 };
 
 use crate::gather::count_by_pages;
 
-type Objects<T> = Mutex<BTreeMap<Bucket, BTreeMap<String, T>>>;
+type Buckets<T> = Mutex<BTreeMap<Bucket, BTreeMap<String, T>>>;
 
 #[derive(Default)]
 pub struct Memory {
-    objects: Objects<Record>,
-    origin: Objects<RemoteEntry>,
+    objects: Buckets<Record>,
+    origin: Buckets<RemoteEntry>,
     pub uploads: Mutex<Vec<Upload>>,
     /// Whether deletions and copies fail as busy.
     pub busy: AtomicBool,
@@ -115,9 +120,9 @@ impl Memory {
         self.objects.lock().get(bucket).map(|o| o.keys().cloned().collect()).unwrap_or_default()
     }
 
-    fn origin_up(&self) -> Result<(), BackendError> {
+    fn origin_up(&self) -> Result<(), Error> {
         if self.origin_down.load(Ordering::Relaxed) {
-            return Err(BackendError::Origin("http://o: connection refused".into()));
+            return Err(Error::new(Upstream::Down, "http://o: connection refused"));
         }
         Ok(())
     }
@@ -156,11 +161,37 @@ fn list<T: Clone>(objects: Option<&BTreeMap<String, T>>, query: &ListQuery) -> L
     out
 }
 
-fn ready<'a, T: Send + 'a>(result: Result<T, BackendError>) -> BackendFuture<'a, T> {
+fn ready<'a, T: Send + 'a>(result: Result<T, Error>) -> BackendFuture<'a, T> {
     Box::pin(std::future::ready(result))
 }
 
 impl Backend for Memory {
+    fn remote(&self) -> Result<&dyn Remote, Error> {
+        Ok(self)
+    }
+
+    fn contents(&self) -> Result<&dyn Contents, Error> {
+        Err(unsupported("work on contents"))
+    }
+
+    fn files(&self) -> Result<&dyn Files, Error> {
+        Ok(self)
+    }
+
+    fn mountpath_set(&self) -> Result<&dyn Mountpaths, Error> {
+        Err(unsupported("a change of mountpaths"))
+    }
+
+    fn cleanup(&self) -> Result<&dyn Cleanup, Error> {
+        Ok(self)
+    }
+
+    fn etls(&self) -> Option<&dyn EtlHost> {
+        None
+    }
+}
+
+impl Objects for Memory {
     fn list_page<'a>(&'a self, bucket: &'a Bucket, query: &'a ListQuery) -> BackendFuture<'a, LocalPage> {
         self.list_calls.fetch_add(1, Ordering::Relaxed);
         let found = list(self.objects.lock().get(bucket), query);
@@ -188,7 +219,7 @@ impl Backend for Memory {
             panic!("injected");
         }
         if self.busy.load(Ordering::Relaxed) {
-            return ready(Err(BackendError::Busy("injected".into())));
+            return ready(Err(Error::busy("injected")));
         }
         let mut objects = self.objects.lock();
         let objects = objects.entry(bucket.clone()).or_default();
@@ -204,20 +235,9 @@ impl Backend for Memory {
         }
     }
 
-    fn own_object<'a>(
-        &'a self,
-        _bucket: &'a Bucket,
-        _name: &'a ObjectName,
-    ) -> BackendFuture<'a, Option<u64>> {
-        if let Some(happens) = self.while_asked.lock().take() {
-            happens();
-        }
-        ready(Ok(None))
-    }
-
     fn copy_object<'a>(&'a self, call: &'a CopyCall) -> BackendFuture<'a, Option<u64>> {
         if self.busy.load(Ordering::Relaxed) {
-            return ready(Err(BackendError::Busy("injected".into())));
+            return ready(Err(Error::busy("injected")));
         }
         let mut objects = self.objects.lock();
         let Some(record) = objects.get(&call.from).and_then(|o| o.get(call.name.as_str())).cloned() else {
@@ -236,24 +256,228 @@ impl Backend for Memory {
         })
     }
 
+    fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool> {
+        let gone = self.objects.lock().entry(bucket.clone()).or_default().remove(name.as_str()).is_some();
+        ready(Ok(gone))
+    }
+
+    fn own_object<'a>(
+        &'a self,
+        _bucket: &'a Bucket,
+        _name: &'a ObjectName,
+    ) -> BackendFuture<'a, Option<u64>> {
+        if let Some(happens) = self.while_asked.lock().take() {
+            happens();
+        }
+        ready(Ok(None))
+    }
+
+    fn own_upload<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName, _: &'a str) -> BackendFuture<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn is_empty<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, bool> {
+        ready(Ok(self.names(bucket).is_empty()))
+    }
+
+    fn settle<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
+        // Completes a write that was still in progress when `settle` was called.
+        if let Some(name) = self.under_way.lock().take() {
+            self.put(bucket, &name, 1);
+        }
+        ready(Ok(()))
+    }
+
+    fn remove_bucket_data<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
+        if self.stuck.load(Ordering::Relaxed) {
+            return ready(Err(Error::busy("stuck")));
+        }
+        self.objects.lock().remove(bucket);
+        self.removed.lock().push(bucket.clone());
+        ready(Ok(()))
+    }
+
+    fn uploads<'a>(&'a self, _bucket: &'a Bucket) -> BackendFuture<'a, Vec<Upload>> {
+        ready(Ok(self.uploads.lock().clone()))
+    }
+}
+
+impl Repairs for Memory {
+    fn sync_replicas<'a>(
+        &'a self,
+        _: &'a Bucket,
+        _: &'a ObjectName,
+        _: Option<&'a NodeId>,
+    ) -> BackendFuture<'a, u64> {
+        ready(Err(unsupported("a replica")))
+    }
+
+    fn lost_data(&self) -> Option<u64> {
+        None
+    }
+
+    fn loss_is_known(&self, _: u64) {}
+
+    fn repair_copies<'a>(&'a self, _: &'a Bucket, _: bool, _: Arc<dyn Watch>) -> BackendFuture<'a, bool> {
+        Box::pin(async { Ok(true) })
+    }
+
+    fn out_of_sync(&self) -> Option<u64> {
+        None
+    }
+
+    fn seen_to(&self, _: u64) {}
+
+    fn damage<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName) -> BackendFuture<'a, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+}
+
+impl Host for Memory {
+    fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>> {
+        let used = self.used.load(Ordering::Relaxed);
+        let facts = |path: &str, disabled: Option<&str>| MountpathFacts {
+            path: path.into(),
+            disks: vec!["nvme0n1".into()],
+            fs_type: "xfs".into(),
+            used: 250 + used,
+            free: 750 - used,
+            disabled: disabled.map(Into::into),
+            ..MountpathFacts::default()
+        };
+        ready(Ok(vec![facts("/mp1", None), facts("/mp2", Some("EIO"))]))
+    }
+
+    fn remote_providers(&self) -> Vec<Provider> {
+        vec![Provider::Aws]
+    }
+
     fn load(&self) -> NodeLoad {
         NodeLoad { disks: self.disks.load(Ordering::Relaxed), ..NodeLoad::default() }
     }
 
-    fn fetch_object<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-    ) -> BackendFuture<'a, Option<u64>> {
-        let is_cached = self.names(bucket).iter().any(|cached| cached == name.as_str());
-        let entry = self.origin.lock().get(bucket).and_then(|o| o.get(name.as_str()).cloned());
-        let entry = entry.filter(|_| !is_cached);
-        entry.iter().for_each(|entry| self.cache(bucket, name.as_str(), entry));
-        ready(Ok(entry.map(|entry| entry.size)))
+    fn counters(&self) -> BTreeMap<String, i64> {
+        BTreeMap::from([("get.n".into(), 3), ("get.size".into(), 30), ("put.n".into(), 0)])
     }
 
+    fn cache_traffic(&self, _: &mut CacheTraffic) {}
+
+    fn disk_counters(&self) -> BTreeMap<String, DiskCounters> {
+        BTreeMap::from([("nvme0n1".into(), DiskCounters::default())])
+    }
+
+    fn metrics_text(&self) -> String {
+        "weir_shard_connections 1".into()
+    }
+
+    fn request_stop(&self) {
+        self.stop_asked.store(true, Ordering::Relaxed);
+    }
+
+    fn is_ready(&self) -> bool {
+        !self.unready.load(Ordering::Relaxed)
+    }
+}
+
+impl Remote for Memory {
+    fn remote_page<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        query: &'a RemoteQuery,
+    ) -> BackendFuture<'a, RemotePage> {
+        if let Err(e) = self.origin_up() {
+            return ready(Err(e));
+        }
+        let origin = self.origin.lock();
+        // The answer to a look-up does not tell a missing bucket from a missing object.
+        let is_empty = if query.as_read {
+            !origin.contains_key(bucket)
+        } else {
+            self.lists_nothing.load(Ordering::Relaxed)
+        };
+        if is_empty {
+            return ready(Ok(RemotePage::default()));
+        }
+        let Some(objects) = origin.get(bucket) else {
+            return ready(Err(no_remote_bucket(bucket)));
+        };
+        let found = list(Some(objects), &query.list);
+        ready(Ok(RemotePage {
+            entries: found.entries.into_iter().map(|(_, e)| e).collect(),
+            common_prefixes: found.prefixes,
+            more: found.next.is_some(),
+            continuation: None,
+        }))
+    }
+
+    fn remote_head<'a>(&'a self, bucket: &'a Bucket, _origin: &'a RemoteOrigin) -> BackendFuture<'a, ()> {
+        if bucket.provider != Provider::Aws {
+            return ready(Err(not_configured(bucket.provider.into())));
+        }
+        let found = self.origin_up().and_then(|()| match self.origin.lock().contains_key(bucket) {
+            true => Ok(()),
+            false => Err(no_remote_bucket(bucket)),
+        });
+        ready(found)
+    }
+
+    fn remote_setting<'a>(
+        &'a self,
+        _: &'a Bucket,
+        _: &'a RemoteOrigin,
+        name: &'static str,
+    ) -> BackendFuture<'a, Option<Vec<u8>>> {
+        ready(Err(unsupported(name)))
+    }
+
+    fn remote_buckets(&self, kind: OriginKind) -> BackendFuture<'_, Vec<Bucket>> {
+        if kind.provider() == Provider::Ais {
+            return ready(Err(not_configured(kind)));
+        }
+        ready(self.origin_up().map(|()| self.origin.lock().keys().cloned().collect()))
+    }
+
+    fn delete_remote<'a>(
+        &'a self,
+        _: &'a Bucket,
+        _: &'a RemoteOrigin,
+        _: Vec<ObjectName>,
+    ) -> BackendFuture<'a, Vec<Result<(), Error>>> {
+        ready(Err(unsupported("deleting from a remote bucket")))
+    }
+
+    fn fetch_objects<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        names: Vec<ObjectName>,
+    ) -> BackendFuture<'a, FetchReport> {
+        let fetch = |name: &ObjectName| {
+            if self.names(bucket).iter().any(|cached| cached == name.as_str()) {
+                return Ok(Fetched::Cached);
+            }
+            let entry = self.origin.lock().get(bucket).and_then(|o| o.get(name.as_str()).cloned());
+            entry.iter().for_each(|entry| self.cache(bucket, name.as_str(), entry));
+            Ok(entry.map_or(Fetched::Missing, |entry| Fetched::Downloaded(entry.size)))
+        };
+        ready(Ok(FetchReport { results: names.iter().map(fetch).collect(), width: 8 }))
+    }
+
+    fn cluster_map<'a>(&'a self, _: &'a str) -> BackendFuture<'a, Vec<u8>> {
+        ready(Err(not_configured(OriginKind::Cluster)))
+    }
+
+    fn cluster_buckets<'a>(&'a self, _: &'a str) -> BackendFuture<'a, Vec<Bucket>> {
+        ready(Err(not_configured(OriginKind::Cluster)))
+    }
+}
+
+impl Files for Memory {
     fn promotable<'a>(&'a self, _path: &'a str) -> BackendFuture<'a, Promotable> {
         Box::pin(async { Ok(Promotable::File) })
+    }
+
+    fn promotable_dir<'a>(&'a self, _: &'a str) -> BackendFuture<'a, [Vec<String>; 3]> {
+        ready(Err(unsupported("a directory")))
     }
 
     fn promote<'a>(&'a self, call: &'a PromoteCall) -> BackendFuture<'a, Option<u64>> {
@@ -263,11 +487,16 @@ impl Backend for Memory {
         })
     }
 
-    fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool> {
-        let gone = self.objects.lock().entry(bucket.clone()).or_default().remove(name.as_str()).is_some();
-        ready(Ok(gone))
+    fn file_state<'a>(&'a self, _: &'a str) -> BackendFuture<'a, FileState> {
+        ready(Err(unsupported("the state of a file")))
     }
 
+    fn remove_promoted<'a>(&'a self, _: &'a str, _: FileState) -> BackendFuture<'a, ()> {
+        ready(Err(unsupported("removing a file")))
+    }
+}
+
+impl Cleanup for Memory {
     fn coldest<'a>(
         &'a self,
         _mountpath: &'a str,
@@ -299,114 +528,7 @@ impl Backend for Memory {
         ready(Ok(()))
     }
 
-    fn is_empty<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, bool> {
-        ready(Ok(self.names(bucket).is_empty()))
-    }
-
-    fn settle<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
-        // Completes a write that was still in progress when `settle` was called.
-        if let Some(name) = self.under_way.lock().take() {
-            self.put(bucket, &name, 1);
-        }
-        ready(Ok(()))
-    }
-
-    fn remove_bucket_data<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
-        if self.stuck.load(Ordering::Relaxed) {
-            return ready(Err(BackendError::Busy("stuck".into())));
-        }
-        self.objects.lock().remove(bucket);
-        self.removed.lock().push(bucket.clone());
-        ready(Ok(()))
-    }
-
-    fn uploads<'a>(&'a self, _bucket: &'a Bucket) -> BackendFuture<'a, Vec<Upload>> {
-        ready(Ok(self.uploads.lock().clone()))
-    }
-
-    fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>> {
-        let used = self.used.load(Ordering::Relaxed);
-        let facts = |path: &str, disabled: Option<&str>| MountpathFacts {
-            path: path.into(),
-            disks: vec!["nvme0n1".into()],
-            fs_type: "xfs".into(),
-            used: 250 + used,
-            free: 750 - used,
-            disabled: disabled.map(Into::into),
-            ..MountpathFacts::default()
-        };
-        ready(Ok(vec![facts("/mp1", None), facts("/mp2", Some("EIO"))]))
-    }
-
-    fn remote_page<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        query: &'a RemoteQuery,
-    ) -> BackendFuture<'a, RemotePage> {
-        if let Err(e) = self.origin_up() {
-            return ready(Err(e));
-        }
-        let origin = self.origin.lock();
-        // The answer to a look-up does not tell a missing bucket from a missing object.
-        let is_empty = if query.as_read {
-            !origin.contains_key(bucket)
-        } else {
-            self.lists_nothing.load(Ordering::Relaxed)
-        };
-        if is_empty {
-            return ready(Ok(RemotePage::default()));
-        }
-        let Some(objects) = origin.get(bucket) else {
-            return ready(Err(BackendError::NoBucket(bucket.clone())));
-        };
-        let found = list(Some(objects), &query.list);
-        ready(Ok(RemotePage {
-            entries: found.entries.into_iter().map(|(_, e)| e).collect(),
-            common_prefixes: found.prefixes,
-            more: found.next.is_some(),
-            continuation: None,
-        }))
-    }
-
-    fn remote_head<'a>(&'a self, bucket: &'a Bucket, _origin: &'a RemoteOrigin) -> BackendFuture<'a, ()> {
-        if bucket.provider != Provider::Aws {
-            return ready(Err(BackendError::NotConfigured(bucket.provider.into())));
-        }
-        let found = self.origin_up().and_then(|()| match self.origin.lock().contains_key(bucket) {
-            true => Ok(()),
-            false => Err(BackendError::NoBucket(bucket.clone())),
-        });
-        ready(found)
-    }
-
-    fn remote_buckets(&self, kind: weir_types::OriginKind) -> BackendFuture<'_, Vec<Bucket>> {
-        if kind.provider() == Provider::Ais {
-            return ready(Err(BackendError::NotConfigured(kind)));
-        }
-        ready(self.origin_up().map(|()| self.origin.lock().keys().cloned().collect()))
-    }
-
-    fn remote_providers(&self) -> Vec<Provider> {
-        vec![Provider::Aws]
-    }
-
-    fn counters(&self) -> BTreeMap<String, i64> {
-        BTreeMap::from([("get.n".into(), 3), ("get.size".into(), 30), ("put.n".into(), 0)])
-    }
-
-    fn disk_counters(&self) -> BTreeMap<String, DiskCounters> {
-        BTreeMap::from([("nvme0n1".into(), DiskCounters::default())])
-    }
-
-    fn metrics_text(&self) -> String {
-        "weir_shard_connections 1".into()
-    }
-
-    fn request_stop(&self) {
-        self.stop_asked.store(true, Ordering::Relaxed);
-    }
-
-    fn is_ready(&self) -> bool {
-        !self.unready.load(Ordering::Relaxed)
+    fn drop_idle_appends<'a>(&'a self, _: &'a Bucket, _: u64) -> BackendFuture<'a, Vec<u64>> {
+        ready(Ok(Vec::new()))
     }
 }

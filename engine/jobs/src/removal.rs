@@ -19,8 +19,8 @@ use futures_util::future::join_all;
 use tokio::sync::Mutex;
 use weir_agreement::{Command, ControlError, PeerAnswer, PeerCall, RaftNode, runtime};
 use weir_cluster::{ClusterView, Node};
-use weir_types::Bucket;
-use weir_work::{Backend, BackendError};
+use weir_types::{Bucket, Error};
+use weir_work::Backend;
 
 use crate::core::Core;
 use crate::gather::may_hold;
@@ -50,13 +50,13 @@ impl Removals {
         raft: &RaftNode,
         backend: &dyn Backend,
         bucket: &Bucket,
-    ) -> Result<(), BackendError> {
+    ) -> Result<(), Error> {
         let _alone = self.0.lock().await;
         let is_due = raft
             .view()
             .is_ok_and(|view| view.bmd.get(bucket).is_none() && view.bmd.removing().contains(bucket));
         if !is_due {
-            return Err(BackendError::Busy(format!("bucket \"{bucket}\" is not being removed on this node")));
+            return Err(Error::busy(format!("bucket \"{bucket}\" is not being removed on this node")));
         }
         backend.remove_bucket_data(bucket).await
     }

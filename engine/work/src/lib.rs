@@ -5,18 +5,25 @@
 
 mod backend;
 mod calls;
+mod cleanup;
 mod etl;
+mod files;
+mod host;
 mod mountpaths;
+mod objects;
 pub mod peer;
 mod pieces;
 mod remote;
+mod repairs;
 
-pub use backend::{
-    Backend, BackendError, BackendFuture, CacheTraffic, ColdObject, DiskCounters, LocalPage, NodeLoad, Place,
-    PromoteCall, Read, Upload,
-};
+pub use backend::{Backend, BackendFuture, no_remote_bucket, not_configured, unsupported};
 pub use calls::{CopyCall, CountCall, NameFilter, TransformCall};
+pub use cleanup::{Cleanup, ColdObject};
 pub use etl::EtlHost;
-pub use mountpaths::{BY_COMMAND, MountpathAction, MountpathChange, MountpathFacts, percent};
-pub use pieces::{MakeCall, Missing, ReadCall, ReadWhat, Unread};
-pub use remote::{FetchReport, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
+pub use files::{Files, PromoteCall};
+pub use host::{CacheTraffic, DiskCounters, Host, NodeLoad};
+pub use mountpaths::{BY_COMMAND, MountpathAction, MountpathChange, MountpathFacts, Mountpaths, percent};
+pub use objects::{LocalPage, Objects, Place, Read, Upload};
+pub use pieces::{Contents, MakeCall, Missing, ReadCall, ReadWhat};
+pub use remote::{FetchReport, Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
+pub use repairs::Repairs;

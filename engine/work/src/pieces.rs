@@ -5,7 +5,22 @@ use std::sync::Arc;
 use futures_channel::mpsc;
 use weir_archive::{Form, Piece, PieceOf};
 use weir_store::Watch;
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, Error, ObjectName};
+
+use crate::{BackendFuture, TransformCall};
+
+/// Work on the bytes of objects, for jobs.
+pub trait Contents: Send + Sync {
+    /// Writes an object that this node owns out of pieces of other objects. Returns its size.
+    fn make(&self, call: MakeCall) -> BackendFuture<'_, u64>;
+
+    /// Reads pieces of objects into memory, wherever they are, in their order.
+    fn read(&self, call: ReadCall) -> BackendFuture<'_, Vec<Result<Vec<u8>, Error>>>;
+
+    /// Transforms an object that this node owns, and stores the result at the owner of its name. Returns the
+    /// object's size. Returns `None` if the object exists neither here nor at its origin.
+    fn transform_object<'a>(&'a self, call: &'a TransformCall) -> BackendFuture<'a, Option<u64>>;
+}
 
 /// A request to write an object that this target owns.
 pub struct MakeCall {
@@ -63,15 +78,4 @@ pub enum ReadWhat {
     Members,
     /// The number of files in the index of an archive, as 8 bytes, little-endian. Empty if the archive has no index.
     Indexed,
-}
-
-/// Why a piece was not read.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Unread {
-    /// It does not exist.
-    Missing,
-    /// A retry may succeed shortly.
-    Later(String),
-    /// A retry would fail too.
-    Never(String),
 }

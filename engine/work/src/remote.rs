@@ -2,15 +2,70 @@
 
 use weir_cluster::{BucketProps, ClusterView};
 use weir_store::ListQuery;
-use weir_types::{Bucket, Fetched, ObjectName};
+use weir_types::{Bucket, Error, Fetched, ObjectName, OriginKind};
 
-use crate::BackendError;
+use crate::BackendFuture;
+
+/// The origins of remote buckets, and the attached clusters.
+pub trait Remote: Send + Sync {
+    /// One page of the objects that the origin of a remote bucket lists.
+    fn remote_page<'a>(&'a self, bucket: &'a Bucket, query: &'a RemoteQuery)
+    -> BackendFuture<'a, RemotePage>;
+
+    /// Checks that the origin at `origin` has the bucket. Fails with [`crate::no_remote_bucket`] if it does
+    /// not.
+    fn remote_head<'a>(&'a self, bucket: &'a Bucket, origin: &'a RemoteOrigin) -> BackendFuture<'a, ()>;
+
+    /// The origin's S3 document with a setting of the bucket, such as `lifecycle`. `None` if it is not set.
+    fn remote_setting<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        origin: &'a RemoteOrigin,
+        name: &'static str,
+    ) -> BackendFuture<'a, Option<Vec<u8>>>;
+
+    /// All buckets at the origins of `provider` that the node's credentials can see.
+    fn remote_buckets(&self, kind: OriginKind) -> BackendFuture<'_, Vec<Bucket>>;
+
+    /// Deletes remote objects at their origin, with as few requests as possible, and their copies on this node.
+    /// The results are in the order of `objects`. It is no error if an object does not exist.
+    fn delete_remote<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        origin: &'a RemoteOrigin,
+        objects: Vec<ObjectName>,
+    ) -> BackendFuture<'a, Vec<Result<(), Error>>>;
+
+    /// Downloads objects that this node owns, unless they are here.
+    fn fetch_objects<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        names: Vec<ObjectName>,
+    ) -> BackendFuture<'a, FetchReport>;
+
+    /// The cluster map, in JSON, of another cluster.
+    fn cluster_map<'a>(&'a self, url: &'a str) -> BackendFuture<'a, Vec<u8>>;
+
+    /// The `ais://` buckets of another cluster, under their names there.
+    fn cluster_buckets<'a>(&'a self, url: &'a str) -> BackendFuture<'a, Vec<Bucket>>;
+}
+
+impl dyn Remote + '_ {
+    /// Downloads one object that this node owns, unless it is here. Returns its size if it was downloaded.
+    pub async fn fetch_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<u64>, Error> {
+        let result = self.fetch_objects(bucket, vec![name.clone()]).await?.results.pop();
+        Ok(match result.ok_or_else(|| Error::internal("a download has no result"))?? {
+            Fetched::Downloaded(bytes) => Some(bytes),
+            Fetched::Cached | Fetched::Missing => None,
+        })
+    }
+}
 
 /// The result of [`crate::Backend::fetch_objects`].
 #[derive(Debug)]
 pub struct FetchReport {
     /// One for each name, in their order.
-    pub results: Vec<Result<Fetched, BackendError>>,
+    pub results: Vec<Result<Fetched, Error>>,
     /// The number of objects that the node downloads from the bucket at a time. It follows the origin's speed.
     pub width: usize,
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use weir_agreement::{ControlError, runtime};
 use weir_cluster::{CacheChange, CacheRules, ClusterError, ClusterView, PinCount, PinSizes};
 use weir_store::ListQuery;
+use weir_types::Error;
 use weir_types::limits::PIN_LISTING_SECONDS_MAX;
-use weir_work::BackendError;
 
 use super::{Question, of_cluster};
 use crate::core::ControlCore;
@@ -26,8 +26,7 @@ pub(crate) async fn pin_sizes(
             .map_or(Ok(None), |_| Err(refusal("a size is only for a change that pins objects".into())));
     };
     let room = of_cluster(core, &view, Question::Counted).await.pin_room;
-    let room =
-        room.ok_or_else(|| BackendError::Busy("no target has told its room for pins yet: try again".into()))?;
+    let room = room.ok_or_else(|| Error::busy("no target has told its room for pins yet: try again"))?;
     if let Some(bytes) = stated {
         return Ok(Some(count.stated(bytes, room)));
     }
@@ -54,7 +53,7 @@ async fn list(
     let list = ListQuery { prefix: count.prefix().to_owned(), limit: PAGE, ..ListQuery::default() };
     let mut query = core.remote_query(&change.bucket, list)?;
     loop {
-        let page = core.backend.remote_page(&change.bucket, &query).await?;
+        let page = core.backend.remote()?.remote_page(&change.bucket, &query).await?;
         page.entries.iter().for_each(|entry| count.add(entry.name.as_str(), entry.size));
         CacheRules::clone(&view.cache)
             .apply(&CacheChange { sizes: Some(count.sizes(room)), ..change.clone() })?;

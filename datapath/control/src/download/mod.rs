@@ -38,8 +38,7 @@ use weir_cluster::{DownloadOrder, Job, JobId, Links, NodeId, Reach};
 use weir_jobs::{AGAIN, Core, Progress, Web, is_there, window};
 use weir_store::Record;
 use weir_types::limits::{JOB_OBJECTS_OF_DISK, JOB_SLOTS_OF_OBJECT_MAX};
-use weir_types::{Bucket, ObjectName, Template};
-use weir_work::BackendError;
+use weir_types::{Bucket, Error, ObjectName, Template};
 
 use client::{Ask, Client, Problem};
 use owners::Handled;
@@ -313,7 +312,7 @@ impl Work<'_> {
             }))),
         }
         let transfer = self.client.runtime().spawn(transfer);
-        let stored = std::pin::pin!(backend.fetch_object(&self.order.bucket, name));
+        let stored = std::pin::pin!(async { backend.remote()?.fetch_object(&self.order.bucket, name).await });
         let stopped = std::pin::pin!(async {
             while !self.progress.is_over() {
                 runtime::sleep(AGAIN).await;
@@ -366,9 +365,6 @@ pub(crate) fn custom(head: &FileHead) -> Vec<(&'static str, &str)> {
     std::iter::once(SOURCE).chain(stated).collect()
 }
 
-fn problem(error: BackendError) -> Problem {
-    match error {
-        BackendError::Busy(_) | BackendError::Store(_) => Problem::Passing(error.to_string()),
-        error => Problem::Lasting(error.to_string()),
-    }
+fn problem(error: Error) -> Problem {
+    if error.is_temporary() { Problem::Passing(error.message) } else { Problem::Lasting(error.message) }
 }

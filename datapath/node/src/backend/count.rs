@@ -4,14 +4,14 @@ use weir_cluster::hrw;
 use weir_disks::count_all;
 use weir_jobs::count_by_pages;
 use weir_store::{CountQuery, Counted};
-use weir_work::{BackendError, CountCall};
+use weir_types::Error;
+use weir_work::CountCall;
 
 use super::NodeBackend;
-use crate::failures::commit_error;
 
 /// Counts objects. Each disk counts the names whose first copy belongs on that disk. While objects or copies are
 /// misplaced, this function counts the entries of a listing instead, because a listing has every name once.
-pub(super) async fn count(node: &NodeBackend, call: CountCall) -> Result<Counted, BackendError> {
+pub(super) async fn count(node: &NodeBackend, call: CountCall) -> Result<Counted, Error> {
     node.refuse_away(&call.bucket)?;
     loop {
         let set = node.disks.now();
@@ -30,7 +30,7 @@ pub(super) async fn count(node: &NodeBackend, call: CountCall) -> Result<Counted
                     };
                     volume.count(&bucket, &query, is_first).await
                 });
-                Ok::<_, BackendError>(counted.await.map_err(commit_error)??)
+                Ok::<_, Error>(counted.await??)
             }
         };
         let counted = count_all(set.disks.len(), &call.query, at_disk).await?;

@@ -5,17 +5,16 @@ use std::sync::Arc;
 use weir_disks::{Disk, DiskSet};
 use weir_jobs::Merge;
 use weir_store::{ListQuery, Page};
-use weir_types::Bucket;
-use weir_work::{BackendError, LocalPage, Place};
+use weir_types::{Bucket, Error};
+use weir_work::{LocalPage, Place};
 
 use super::NodeBackend;
-use crate::failures::commit_error;
 
 impl NodeBackend {
-    async fn page_of(&self, disk: &Disk, bucket: &Bucket, query: &ListQuery) -> Result<Page, BackendError> {
+    async fn page_of(&self, disk: &Disk, bucket: &Bucket, query: &ListQuery) -> Result<Page, Error> {
         let (bucket, query) = (bucket.clone(), query.clone());
         let page = self.walker.call(disk, move |volume| async move { volume.list(&bucket, &query).await });
-        Ok(page.await.map_err(commit_error)??)
+        Ok(page.await??)
     }
 
     /// One page of a listing, merged from all disks of a set.
@@ -24,7 +23,7 @@ impl NodeBackend {
         set: &DiskSet,
         bucket: &Bucket,
         query: &ListQuery,
-    ) -> Result<LocalPage, BackendError> {
+    ) -> Result<LocalPage, Error> {
         let mut merge = Merge::new(query.clone(), set.disks.len());
         loop {
             let questions = merge.questions();

@@ -6,23 +6,22 @@ use weir_disks::CommitError;
 use weir_origin::{GuardedWrite, ListEntry, ListPage, OriginError, OriginObject, RemoteBucket};
 use weir_store::{Change, Durability, Terms};
 use weir_types::limits::ORIGIN_DELETES_MAX;
-use weir_types::{Bucket, ObjectName, OriginKind, Provider};
-use weir_work::{BackendError, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
+use weir_types::{Bucket, Error, ObjectName, OriginKind, Provider, Reason};
+use weir_work::{RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, no_remote_bucket};
 
 use super::NodeBackend;
-use crate::failures::{commit_error, origin_error};
 
 /// Copies that are deleted at a time: enough to fill a committer's batch.
 const TOGETHER_MAX: usize = 64;
 
-type Deleted = Result<(), BackendError>;
+type Deleted = Result<(), Error>;
 
 /// One page of the objects that the origin of a bucket lists.
 pub(super) async fn page(
     node: &NodeBackend,
     bucket: &Bucket,
     query: &RemoteQuery,
-) -> Result<RemotePage, BackendError> {
+) -> Result<RemotePage, Error> {
     let list = weir_origin::ListQuery {
         prefix: query.list.prefix.clone(),
         start_after: query.list.start_after.clone(),
@@ -64,11 +63,7 @@ fn page_of_one(name: &ObjectName, found: Result<OriginObject, OriginError>) -> R
 }
 
 /// Fails unless the origin has the bucket.
-pub(super) async fn look(
-    node: &NodeBackend,
-    bucket: &Bucket,
-    origin: &RemoteOrigin,
-) -> Result<(), BackendError> {
+pub(super) async fn look(node: &NodeBackend, bucket: &Bucket, origin: &RemoteOrigin) -> Result<(), Error> {
     let remote = remote_bucket(bucket, origin);
     node.origin(remote.kind())?.head_bucket(&remote).await.map(drop).map_err(|e| refusal(bucket, e))
 }
@@ -79,28 +74,27 @@ pub(super) async fn setting(
     bucket: &Bucket,
     origin: &RemoteOrigin,
     name: &'static str,
-) -> Result<Option<Vec<u8>>, BackendError> {
+) -> Result<Option<Vec<u8>>, Error> {
     let remote = remote_bucket(bucket, origin);
     node.origin(remote.kind())?.setting(&remote, None, name).await.map_err(|error| match error {
         OriginError::Denied { status: 405 | 501, place, got, .. } => {
-            BackendError::Unsupported(format!("{place}: {got}"))
+            Error::new(Reason::Unsupported, format_args!("{place}: {got}"))
         }
         error => refusal(bucket, error),
     })
 }
 
 /// Lists the buckets at all origins of one kind. The returned buckets have no namespace.
-pub(super) async fn buckets(node: &NodeBackend, kind: OriginKind) -> Result<Vec<Bucket>, BackendError> {
-    let found =
-        node.origin(kind)?.list_buckets(kind).await.map_err(|e| BackendError::Origin(e.to_string()))?;
+pub(super) async fn buckets(node: &NodeBackend, kind: OriginKind) -> Result<Vec<Bucket>, Error> {
+    let found = node.origin(kind)?.list_buckets(kind).await?;
     Ok(found.into_iter().map(|b| Bucket::global(b.provider, b.name)).collect())
 }
 
 /// Converts the error of a request to another cluster.
-pub(super) fn of_cluster(error: OriginError) -> BackendError {
+pub(super) fn of_cluster(error: OriginError) -> Error {
     match error {
-        OriginError::Denied { .. } | OriginError::Config { .. } => BackendError::Failed(error.to_string()),
-        _ => BackendError::Origin(error.to_string()),
+        OriginError::Denied { .. } | OriginError::Config { .. } => Error::invalid(error),
+        _ => error.into(),
     }
 }
 
@@ -110,7 +104,7 @@ pub(super) async fn delete(
     bucket: &Bucket,
     remote: RemoteBucket,
     objects: Vec<ObjectName>,
-) -> Result<Vec<Deleted>, BackendError> {
+) -> Result<Vec<Deleted>, Error> {
     let mut all = Vec::with_capacity(objects.len());
     for some in objects.chunks(ORIGIN_DELETES_MAX) {
         all.extend(delete_some(node, bucket, &remote, some).await?);
@@ -123,13 +117,13 @@ async fn delete_some(
     bucket: &Bucket,
     remote: &RemoteBucket,
     objects: &[ObjectName],
-) -> Result<Vec<Deleted>, BackendError> {
+) -> Result<Vec<Deleted>, Error> {
     let origins = node.origin(remote.kind())?;
     let begun = objects.iter().map(|name| {
         let write = origins.guard().write(bucket, name);
         async move { delete_copy(node, bucket, name, write).await }
     });
-    let begun: Vec<Result<GuardedWrite, BackendError>> =
+    let begun: Vec<Result<GuardedWrite, Error>> =
         stream::iter(begun.collect::<Vec<_>>()).buffered(TOGETHER_MAX).collect().await;
     let ready = objects.iter().zip(&begun).filter(|(_, write)| write.is_ok());
     let names: Vec<ObjectName> = ready.map(|(name, _)| name.clone()).collect();
@@ -139,7 +133,7 @@ async fn delete_some(
         Err(error) => vec![Err(error); count],
     };
     let mut deleted = deleted.into_iter();
-    let outcome = |write: Result<GuardedWrite, BackendError>| {
+    let outcome = |write: Result<GuardedWrite, Error>| {
         let mut write = write?;
         let outcome = deleted.next().unwrap_or(Err(OriginError::Stopped));
         if !matches!(outcome, Err(OriginError::Unsure(_))) {
@@ -156,7 +150,7 @@ async fn delete_copy(
     bucket: &Bucket,
     name: &ObjectName,
     mut write: GuardedWrite,
-) -> Result<GuardedWrite, BackendError> {
+) -> Result<GuardedWrite, Error> {
     write.no_copy_is_made().await;
     let change = Change::Delete {
         bucket: bucket.clone(),
@@ -167,20 +161,18 @@ async fn delete_copy(
     match node.walker.change(change).await {
         Ok(_) => {}
         Err(CommitError::Store(error)) if error.is_not_found() => {}
-        Err(error) => return Err(commit_error(error)),
+        Err(error) => return Err(error.into()),
     }
     write.sent().await;
     Ok(write)
 }
 
-/// The error for an origin's failure. If the origin refused the request, the error names the endpoint and
-/// gives advice.
-fn refusal(bucket: &Bucket, error: OriginError) -> BackendError {
-    match &error {
-        OriginError::Denied { .. } => {
-            BackendError::Denied { bucket: bucket.clone(), what: error.to_string() }
-        }
-        _ => origin_error(bucket, error),
+/// The error of a request about a bucket. Every refusal by the origin counts as a lack of rights on that bucket.
+fn refusal(bucket: &Bucket, error: OriginError) -> Error {
+    match error {
+        OriginError::BucketNotFound { .. } => no_remote_bucket(bucket),
+        OriginError::Denied { .. } => Error::new(Reason::Forbidden, error),
+        _ => error.into(),
     }
 }
 

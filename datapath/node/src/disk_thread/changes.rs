@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use weir_disks::{Disk, Duty, WalkerPort};
-use weir_types::limits;
-use weir_work::{BY_COMMAND, BackendError};
+use weir_types::{Class, Error, limits};
+use weir_work::BY_COMMAND;
 
 use super::loss::Loss;
 use super::{DiskManager, duty, failed, refusal};
@@ -12,12 +12,7 @@ use crate::mounts;
 use crate::registry::{Standing, holds_objects};
 
 impl DiskManager {
-    pub(super) fn attach(
-        &mut self,
-        path: &Path,
-        label: &str,
-        walker: &WalkerPort,
-    ) -> Result<(), BackendError> {
+    pub(super) fn attach(&mut self, path: &Path, label: &str, walker: &WalkerPort) -> Result<(), Error> {
         check_label(path, label)?;
         match self.registry.standing(path) {
             Some(Standing::Attached | Standing::Returning) => {
@@ -36,7 +31,7 @@ impl DiskManager {
         self.take_in(path, Standing::Attached, Some(label), walker)
     }
 
-    pub(super) fn enable(&mut self, path: &Path, walker: &WalkerPort) -> Result<(), BackendError> {
+    pub(super) fn enable(&mut self, path: &Path, walker: &WalkerPort) -> Result<(), Error> {
         match self.registry.standing(path) {
             Some(Standing::Attached | Standing::Returning) => {
                 tracing::info!("{} is in service already", path.display());
@@ -50,7 +45,7 @@ impl DiskManager {
         }
     }
 
-    fn check_new(&self, path: &Path) -> Result<(), BackendError> {
+    fn check_new(&self, path: &Path) -> Result<(), Error> {
         if !path.is_absolute() {
             return Err(refused(path, "is no absolute path"));
         }
@@ -87,7 +82,7 @@ impl DiskManager {
         standing: Standing,
         label: Option<&str>,
         walker: &WalkerPort,
-    ) -> Result<(), BackendError> {
+    ) -> Result<(), Error> {
         let epoch = self.registry.next_epoch();
         self.write().map_err(failed)?;
         let disk = self
@@ -117,7 +112,7 @@ impl DiskManager {
     }
 
     /// Keeps a disk that was about to leave.
-    fn stay(&mut self, path: &Path) -> Result<(), BackendError> {
+    fn stay(&mut self, path: &Path) -> Result<(), Error> {
         self.registry.set(path, Standing::Attached);
         self.registry.settled = false;
         let as_is = self.disks.now().disks.clone();
@@ -131,7 +126,7 @@ impl DiskManager {
         resilver: bool,
         to: Standing,
         walker: &WalkerPort,
-    ) -> Result<(), BackendError> {
+    ) -> Result<(), Error> {
         match self.registry.standing(path) {
             None | Some(Standing::Detached) => return Err(refused(path, "is not a mountpath of this node")),
             Some(Standing::Disabled) if to == Standing::Detached && resilver => {
@@ -164,10 +159,13 @@ impl DiskManager {
         let shared = stays.clone().any(|disk| mounts::same_file_system(&disk.path, path));
         let used = leaving.mountpath.space().used;
         if used > free && !shared {
-            return Err(BackendError::NoRoom(format!(
-                "mountpath {}: {used} bytes are in use, and the others have {free} free: they cannot take its objects",
-                path.display()
-            )));
+            return Err(Error::new(
+                Class::NoSpace,
+                format!(
+                    "mountpath {}: {used} bytes are in use, and the others have {free} free: they cannot take its objects",
+                    path.display()
+                ),
+            ));
         }
         let leaves = if to == Standing::Detached { Standing::Detaching } else { Standing::Disabling };
         self.registry.set(path, leaves);
@@ -190,7 +188,7 @@ impl DiskManager {
 
     /// Refuses to detach a disk that is out of service if objects would be lost. They cannot be moved away
     /// from such a disk.
-    fn refuse_loss(&mut self, path: &Path) -> Result<(), BackendError> {
+    fn refuse_loss(&mut self, path: &Path) -> Result<(), Error> {
         let lost = match self.loss(path) {
             Loss::Objects(0) => return Ok(()),
             some => some,
@@ -221,7 +219,7 @@ impl DiskManager {
     }
 
     /// Gives up a disk that is out of service, with all objects on it.
-    fn give_up(&mut self, path: &Path) -> Result<(), BackendError> {
+    fn give_up(&mut self, path: &Path) -> Result<(), Error> {
         self.registry.set(path, Standing::Detached);
         tracing::info!("{} is detached: its objects are given up", path.display());
         let as_is = self.disks.now().disks.clone();
@@ -234,7 +232,7 @@ fn with_duty(mut disks: Vec<Disk>, path: &Path, duty: Duty) -> Vec<Disk> {
     disks
 }
 
-fn check_label(path: &Path, label: &str) -> Result<(), BackendError> {
+fn check_label(path: &Path, label: &str) -> Result<(), Error> {
     let max = limits::MOUNTPATH_LABEL_BYTES_MAX;
     match label.len() <= max && !label.chars().any(char::is_control) {
         true => Ok(()),
@@ -244,6 +242,6 @@ fn check_label(path: &Path, label: &str) -> Result<(), BackendError> {
     }
 }
 
-fn refused(path: &Path, why: &str) -> BackendError {
-    BackendError::Mountpath(format!("mountpath {}: {why}", path.display()))
+fn refused(path: &Path, why: &str) -> Error {
+    Error::invalid(format!("mountpath {}: {why}", path.display()))
 }

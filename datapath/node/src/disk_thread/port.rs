@@ -5,15 +5,16 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 use std::thread::JoinHandle;
 
 use futures_channel::oneshot;
-use weir_work::{BackendError, MountpathChange};
+use weir_types::Error;
+use weir_work::MountpathChange;
 
 /// Maximum number of waiting requests.
 pub(super) const ASKS_MAX: usize = 64;
 
 /// A message to the disk thread.
 pub(super) enum Ask {
-    Change(MountpathChange, oneshot::Sender<Result<(), BackendError>>),
-    Settled(u64, oneshot::Sender<Result<bool, BackendError>>),
+    Change(MountpathChange, oneshot::Sender<Result<(), Error>>),
+    Settled(u64, oneshot::Sender<Result<bool, Error>>),
     Failed(PathBuf, String),
     Stop,
 }
@@ -30,7 +31,7 @@ pub(crate) struct DiskThread {
 
 impl DiskManagerPort {
     /// Attaches, enables, disables or detaches a mountpath.
-    pub(crate) async fn change(&self, change: MountpathChange) -> Result<(), BackendError> {
+    pub(crate) async fn change(&self, change: MountpathChange) -> Result<(), Error> {
         let (tell, done) = oneshot::channel();
         self.ask(Ask::Change(change, tell))?;
         done.await.map_err(|_| stopped())?
@@ -38,7 +39,7 @@ impl DiskManagerPort {
 
     /// Reports that every name is on the right disk in this version of the disk set. The disk thread can then remove
     /// leaving disks and put returning disks into service. Returns whether more objects must move.
-    pub(crate) async fn settled(&self, version: u64) -> Result<bool, BackendError> {
+    pub(crate) async fn settled(&self, version: u64) -> Result<bool, Error> {
         let (tell, done) = oneshot::channel();
         self.ask(Ask::Settled(version, tell))?;
         done.await.map_err(|_| stopped())?
@@ -52,16 +53,16 @@ impl DiskManagerPort {
         }
     }
 
-    fn ask(&self, ask: Ask) -> Result<(), BackendError> {
+    fn ask(&self, ask: Ask) -> Result<(), Error> {
         self.0.try_send(ask).map_err(|e| match e {
-            TrySendError::Full(_) => BackendError::Busy("too many changes of mountpaths wait".into()),
+            TrySendError::Full(_) => Error::busy("too many changes of mountpaths wait"),
             TrySendError::Disconnected(_) => stopped(),
         })
     }
 }
 
-fn stopped() -> BackendError {
-    BackendError::Busy("the node is stopping".into())
+fn stopped() -> Error {
+    Error::busy("the node is stopping")
 }
 
 impl DiskThread {

@@ -3,10 +3,10 @@
 
 use std::rc::Rc;
 
-use futures_channel::oneshot;
 use weir_auth::Grant;
 use weir_store::{Attrs, Condition, Record, StoreError, Terms};
-use weir_types::{Access, Bucket, Checksum, ChecksumKind, Error, ObjectName};
+use weir_types::{Access, Checksum, ChecksumKind};
+use weir_work::CopyCall;
 
 use crate::fail::Failure;
 use crate::object::cold;
@@ -17,41 +17,18 @@ use crate::object::source::Source;
 use crate::object::through;
 use crate::peers::relay::have_copied;
 use crate::shard::Shard;
+use crate::task::Task;
 
 /// The value of the `weir-copy` header field that skips the copy if any object has the new name.
 const IF_ABSENT: &str = "absent";
 
-/// An object of this node that a job wants to copy.
-pub struct CopyTask {
-    /// Its bucket.
-    pub from: Bucket,
-    /// Its name.
-    pub name: ObjectName,
-    /// The copy's bucket.
-    pub to: Bucket,
-    /// The copy's name.
-    pub as_name: ObjectName,
-    /// Keep any object that already has the new name. Otherwise keep only one with the same content.
-    pub if_absent: bool,
-    /// Receives the size of the object in bytes, or `None` if there is no such object.
-    pub done: oneshot::Sender<Result<Option<u64>, Error>>,
+/// Copies an object of this node. The result is its size in bytes, or `None` if there is no such object.
+pub fn task(call: CopyCall) -> Task<Option<u64>> {
+    Task::new(async move |shard, _| Ok(copy(shard, &call).await?))
 }
 
-/// Starts a copy. If there is no room for it, `done` is dropped, which its receiver notices.
-pub(crate) fn start(shard: &Rc<Shard>, task: CopyTask) {
-    let owner = shard.clone();
-    let copying = async move {
-        let copied = copy(&owner, &task).await.map_err(Error::from);
-        // The receiver is gone if the job was aborted.
-        let _ = task.done.send(copied);
-    };
-    if shard.handle.spawn(copying).is_err() {
-        tracing::debug!("no room for another copy");
-    }
-}
-
-async fn copy(shard: &Rc<Shard>, task: &CopyTask) -> Result<Option<u64>, Failure> {
-    let CopyTask { from, name, to, as_name, if_absent, .. } = task;
+async fn copy(shard: &Rc<Shard>, call: &CopyCall) -> Result<Option<u64>, Failure> {
+    let CopyCall { from, name, to, as_name, if_absent } = call;
     let needed = Access::GET | Access::PUT;
     let grant = Grant::of_job("job", [(from.clone(), needed), (to.clone(), needed)]);
     let forbidden = |_| Failure::Place(PlaceError::Masked);

@@ -5,12 +5,12 @@ mod download;
 
 use std::rc::Rc;
 
-use futures_channel::oneshot;
 use futures_util::future::join_all;
 use weir_auth::Grant;
 use weir_origin::{Gate, Traffic};
 use weir_store::{FlightError, StoreError};
 use weir_types::{Access, Bucket, Class, Error, Fetched, ObjectName};
+use weir_work::FetchReport;
 
 use crate::fail::Failure;
 use crate::object::fill::Reason;
@@ -18,36 +18,19 @@ use crate::object::place::PlaceError;
 use crate::object::{fill, get, room};
 use crate::peers::moves;
 use crate::shard::Shard;
+use crate::task::Task;
 
-/// The result for each name, and the number of objects that the node downloads from their bucket at a time.
-type FetchReport = (Vec<Result<Fetched, Error>>, usize);
-
-/// Objects that this target owns and that a job wants on its disks.
-pub struct FetchTask {
-    /// Their bucket.
-    pub bucket: Bucket,
-    /// Their names.
-    pub names: Vec<ObjectName>,
-    /// Receives the results in the order of the names, and the width of the bucket's [`Gate`].
-    pub done: oneshot::Sender<FetchReport>,
-}
-
-/// Starts the downloads. If there is no room for them, `done` is dropped, which its receiver notices.
-pub(crate) fn start(shard: &Rc<Shard>, task: FetchTask) {
-    let owner = shard.clone();
-    let fetching = async move {
-        let gate = owner.shared.origins.gate(&task.bucket, Traffic::Prefetch);
-        let one = async |name| match fetch(&owner, &task, name, &gate).await {
+/// Brings objects that this target owns to its disks.
+pub fn task(bucket: Bucket, names: Vec<ObjectName>) -> Task<FetchReport> {
+    Task::new(async move |shard, is_abandoned| {
+        let gate = shard.shared.origins.gate(&bucket, Traffic::Prefetch);
+        let one = async |name| match fetch(shard, &bucket, name, &gate, is_abandoned).await {
             Err(failure) if failure.is_not_found() => Ok(Fetched::Missing),
             fetched => fetched.map_err(failure),
         };
-        let results = join_all(task.names.iter().map(one)).await;
-        // The receiver is gone if the job was aborted.
-        let _ = task.done.send((results, gate.width()));
-    };
-    if shard.handle.spawn(fetching).is_err() {
-        tracing::debug!("no room for another download");
-    }
+        let results = join_all(names.iter().map(one)).await;
+        Ok(FetchReport { results, width: gate.width() })
+    })
 }
 
 /// A client could do without a copy, but a job has nothing else to do.
@@ -63,9 +46,10 @@ fn failure(failure: Failure) -> Error {
 
 async fn fetch(
     shard: &Rc<Shard>,
-    FetchTask { bucket, done, .. }: &FetchTask,
+    bucket: &Bucket,
     name: &ObjectName,
     gate: &Gate,
+    is_abandoned: &dyn Fn() -> bool,
 ) -> Result<Fetched, Failure> {
     if !bucket.is_remote() {
         return Box::pin(download::store(shard, bucket, name)).await.map(Fetched::Downloaded);
@@ -85,7 +69,7 @@ async fn fetch(
     }
     // The turn comes before the flight. So a client that wants the object meanwhile does not wait in the job's queue.
     let turn = gate.turn().await?;
-    if done.is_canceled() {
+    if is_abandoned() {
         return Err(Failure::Overloaded("the job has ended"));
     }
     let brought = fill::bring(shard, &place, Reason::Job).await?;

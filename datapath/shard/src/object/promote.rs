@@ -1,15 +1,12 @@
 //! Turns files of this host into objects. The owner of the name reads the file, from its own host or from the
 //! target that has it, and commits it like a PUT. So the bytes go from shard to shard, as those of copies do.
 
-use std::rc::Rc;
-
-use futures_channel::oneshot;
 use weir_auth::Grant;
-use weir_cluster::NodeId;
 use weir_conn::Conn;
 use weir_disks::RingFile;
 use weir_store::{Attrs, Buffer as _, Condition, Disk as _, Expected, Prepared, Record, StoreError, Terms};
-use weir_types::{Access, Bucket, Error, ObjectName, limits};
+use weir_types::{Access, limits};
+use weir_work::PromoteCall;
 
 use crate::Op;
 use crate::fail::Failure;
@@ -21,40 +18,17 @@ use crate::object::{get, put};
 use crate::peers::moves;
 use crate::peers::relay::Taking;
 use crate::shard::Shard;
+use crate::task::Task;
 
 pub use weir_disks::{PromotableDir, PromoteDirs, PromoteError};
 
-/// A file to turn into an object of this target.
-pub struct PromoteTask {
-    /// The object's bucket.
-    pub bucket: Bucket,
-    /// The object's name.
-    pub name: ObjectName,
-    /// The file.
-    pub file: String,
-    /// The target that has the file. `None` if it is on this host.
-    pub from: Option<NodeId>,
-    /// Whether to replace an existing object.
-    pub overwrite: bool,
-    /// Receives the size of the object in bytes, or `None` if an existing object was kept.
-    pub done: oneshot::Sender<Result<Option<u64>, Error>>,
+/// Turns a file into an object of this target. The result is its size in bytes, or `None` if an existing object stays.
+pub fn task(call: PromoteCall) -> Task<Option<u64>> {
+    Task::new(async move |shard, _| Ok(promote(shard, &call).await?))
 }
 
-/// Starts the task. If there is no room for it, `done` is dropped, which its receiver notices.
-pub(crate) fn start(shard: &Rc<Shard>, task: PromoteTask) {
-    let owner = shard.clone();
-    let promoting = async move {
-        let promoted = promote(&owner, &task).await.map_err(Error::from);
-        // The receiver is gone if the job was aborted.
-        let _ = task.done.send(promoted);
-    };
-    if shard.handle.spawn(promoting).is_err() {
-        tracing::debug!("no room for another file");
-    }
-}
-
-async fn promote(shard: &Shard, task: &PromoteTask) -> Result<Option<u64>, Failure> {
-    let PromoteTask { bucket, name, file, from, overwrite, .. } = task;
+async fn promote(shard: &Shard, call: &PromoteCall) -> Result<Option<u64>, Failure> {
+    let PromoteCall { bucket, name, file, from, overwrite } = call;
     let grant = Grant::of_job("promote", [(bucket.clone(), Access::ALL)]);
     let forbidden = |_| Failure::Place(PlaceError::Masked);
     let place = shard.place(bucket, name, grant.require(Access::PUT, bucket).map_err(forbidden)?).await?;

@@ -14,15 +14,15 @@ use weir_archive::{Content, Form, Format, MADE_BY, Piece, PieceOf, records};
 use weir_cluster::{ClusterView, Node, SortOrder, SortPlan, hrw};
 use weir_dsort::{BlockReader, Planned, Sample, stem};
 use weir_types::limits::{SORT_SHARDS_PER_DISK, SORT_SHARDS_TOGETHER};
-use weir_types::{Bucket, ObjectName};
-use weir_work::{BackendError, CopyCall, MakeCall, Missing};
+use weir_types::{Bucket, Error, ObjectName};
+use weir_work::{CopyCall, MakeCall, Missing};
 
 use super::attempts::Failing;
 use super::files::Counted;
 use super::keys::{content_of, records_of};
 use super::{Stop, Work};
 use crate::kinds::archive_names::object_name;
-use crate::runner::walk::{at_rest, passes};
+use crate::runner::walk::at_rest;
 
 /// Bytes of the plan to read at a time.
 const WINDOW_BYTES: u64 = 1 << 20;
@@ -121,7 +121,9 @@ fn queues(work: &Work<'_>, shards: Vec<Planned>) -> (Vec<Vec<Planned>>, usize) {
     }
     let mut disks = BTreeMap::<usize, Vec<Planned>>::new();
     for shard in shards {
-        disks.entry(work.core.backend.disk_of(&work.order.to, &shard.name)).or_default().push(shard);
+        let disk =
+            work.core.backend.mountpath_set().map_or(0, |set| set.disk_of(&work.order.to, &shard.name));
+        disks.entry(disk).or_default().push(shard);
     }
     let workers = (SORT_SHARDS_TOGETHER / disks.len().max(1)).max(SORT_SHARDS_PER_DISK);
     (disks.into_values().collect(), workers)
@@ -148,7 +150,9 @@ async fn one(work: &Work<'_>, plan: &SortPlan, shard: Planned) -> Result<(), Sto
         };
         match made {
             Ok(()) => break,
-            Err(error) if passes(&error) => work.pause(&mut failing, &format!("{name}: {error}")).await?,
+            Err(error) if error.is_temporary() => {
+                work.pause(&mut failing, &format!("{name}: {error}")).await?
+            }
             Err(_) if work.core.view().is_ok_and(|now| now.smap.version != view.smap.version) => {}
             // The writer also fails if the job or the attempt is over.
             Err(error) => return work.goes_on().and(Err(Stop::Failed(format!("{name}: {error}")))),
@@ -164,7 +168,7 @@ async fn make_once(
     plan: &SortPlan,
     shard: &Planned,
     (bucket, name): (&Bucket, &ObjectName),
-) -> Result<(), BackendError> {
+) -> Result<(), Error> {
     let present = work.core.backend.object(bucket, name).await.ok().flatten();
     if present.is_none_or(|record| record.custom.get(MADE_BY) != Some(maker(work).as_str())) {
         work.progress.count(make(work, plan, shard, (bucket, name)).await?);
@@ -188,12 +192,12 @@ async fn make_for_owner(
     shard: &Planned,
     staged: ObjectName,
     name: &ObjectName,
-) -> Result<(), BackendError> {
+) -> Result<(), Error> {
     let (from, to) = (work.order.work.clone(), work.order.to.clone());
     make_once(work, plan, shard, (&from, &staged)).await?;
     let call = CopyCall { from, name: staged, to, as_name: name.clone(), if_absent: false };
     let copied = work.core.backend.copy_object(&call).await?;
-    copied.map(drop).ok_or_else(|| BackendError::Busy("the shard is moving to another target".into()))
+    copied.map(drop).ok_or_else(|| Error::busy("the shard is moving to another target"))
 }
 
 async fn make(
@@ -201,7 +205,7 @@ async fn make(
     plan: &SortPlan,
     shard: &Planned,
     (bucket, name): (&Bucket, &ObjectName),
-) -> Result<u64, BackendError> {
+) -> Result<u64, Error> {
     let (pages, pieces) = mpsc::channel(0);
     let watch = Arc::new(Counted { progress: work.progress.clone(), bytes: AtomicU64::new(0) });
     let call = MakeCall {
@@ -215,9 +219,9 @@ async fn make(
         made_by: Some(maker(work)),
         watch: watch.clone(),
     };
-    let (fed, made) = join(feed(work, plan, shard, pages), work.core.backend.make(call)).await;
+    let (fed, made) = join(feed(work, plan, shard, pages), work.core.backend.contents()?.make(call)).await;
     if let Err(Stop::Failed(why)) = fed {
-        return Err(BackendError::Failed(why));
+        return Err(Error::internal(why));
     }
     made.map(|_| watch.bytes.load(Ordering::Relaxed))
 }

@@ -8,13 +8,12 @@ use futures_util::SinkExt;
 use futures_util::future::join;
 use weir_archive::{Content, Form, Piece, PieceOf};
 use weir_store::Watch;
-use weir_types::{ByteRange, ObjectName};
-use weir_work::{BackendError, MakeCall, Missing, ReadCall, ReadWhat, Unread};
+use weir_types::{ByteRange, Error, ObjectName};
+use weir_work::{Contents, MakeCall, Missing, ReadCall, ReadWhat};
 
 use super::attempts::Failing;
 use super::{Stop, Work};
 use crate::runner::parts::Progress;
-use crate::runner::walk::passes;
 
 /// Maximum number of names to try in the search for one that this target owns.
 const SALTS: u32 = 100_000;
@@ -28,10 +27,14 @@ pub(super) struct FileOut<'w> {
     pub(super) name: String,
     pub(super) pages: Pages,
     /// Resolves when the file is stored. It must be awaited while the content is sent.
-    pub(super) stored: std::pin::Pin<Box<dyn Future<Output = Result<u64, BackendError>> + Send + 'w>>,
+    pub(super) stored: std::pin::Pin<Box<dyn Future<Output = Result<u64, Error>> + Send + 'w>>,
 }
 
 impl Work<'_> {
+    fn node(&self) -> Result<&dyn Contents, Stop> {
+        self.core.backend.contents().map_err(|error| Stop::Failed(error.message))
+    }
+
     /// Chooses an object name that this target owns, so that the target can write the file itself. The name
     /// is `path` with a numbered directory inserted before the last component.
     pub(super) fn own_name(&self, path: &str) -> Result<ObjectName, Stop> {
@@ -49,7 +52,7 @@ impl Work<'_> {
         let name = self.own_name(path)?;
         let (pages, pieces) = mpsc::channel(0);
         let call = self.call(name.clone(), Form::Plain, pieces);
-        Ok(FileOut { name: name.to_string(), pages, stored: Box::pin(self.core.backend.make(call)) })
+        Ok(FileOut { name: name.to_string(), pages, stored: Box::pin(self.node()?.make(call)) })
     }
 
     fn call(&self, name: ObjectName, form: Form, pieces: mpsc::Receiver<Vec<Piece>>) -> MakeCall {
@@ -80,9 +83,9 @@ impl Work<'_> {
                 // A failed send means that the writer has failed. `make` then returns the error.
                 let _ = pages.send(vec![piece]).await.is_ok() && pages.send(Vec::new()).await.is_ok();
             };
-            match join(send, self.core.backend.make(call)).await.1 {
+            match join(send, self.node()?.make(call)).await.1 {
                 Ok(_) => return Ok(name.to_string()),
-                Err(error) if passes(&error) => self.pause(&mut failing, &error.to_string()).await?,
+                Err(error) if error.is_temporary() => self.pause(&mut failing, &error.to_string()).await?,
                 Err(error) => return Err(Stop::Failed(error.to_string())),
             }
         }
@@ -97,19 +100,18 @@ impl Work<'_> {
         self.goes_on()?;
         let mut failing = Failing::default();
         loop {
-            let read = self.core.backend.read(ReadCall { pieces: pieces.clone(), what }).await;
+            let read = self.node()?.read(ReadCall { pieces: pieces.clone(), what }).await;
             let read = read.and_then(|read| {
                 let found = read.into_iter().zip(&pieces).map(|(read, piece)| match read {
                     Ok(bytes) => Ok(Some(bytes)),
-                    Err(Unread::Missing) => Ok(None),
-                    Err(Unread::Later(why)) => Err(BackendError::Busy(format!("{}: {why}", piece.object))),
-                    Err(Unread::Never(why)) => Err(BackendError::Failed(format!("{}: {why}", piece.object))),
+                    Err(error) if error.is_not_found() => Ok(None),
+                    Err(error) => Err(error.about(&piece.object)),
                 });
                 found.collect::<Result<Vec<_>, _>>()
             });
             match read {
                 Ok(read) => return Ok(read),
-                Err(error) if passes(&error) => self.pause(&mut failing, &error.to_string()).await?,
+                Err(error) if error.is_temporary() => self.pause(&mut failing, &error.to_string()).await?,
                 Err(error) => return Err(Stop::Failed(error.to_string())),
             }
         }

@@ -16,7 +16,6 @@ use super::files::{FileOut, Pages};
 use super::{Stop, Work, key_map, on_worker};
 use crate::gather::Unreached;
 use crate::kinds::archive_names::object_name;
-use crate::runner::walk::passes;
 
 /// Total size of the read buffers of all sorted runs during the merge, in bytes.
 const WINDOWS_BYTES: u64 = 64 << 20;
@@ -80,7 +79,7 @@ pub(super) async fn run(work: &Work<'_>, reports: &[SortReport]) -> Result<SortP
                 return Ok(plan);
             }
             // The next try chooses the names of its files anew.
-            Err(error) if passes(&error) => work.pause(&mut failing, &error.to_string()).await?,
+            Err(error) if error.is_temporary() => work.pause(&mut failing, &error.to_string()).await?,
             Err(error) => return Err(Stop::Failed(error.to_string())),
         }
     }

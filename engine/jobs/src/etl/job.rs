@@ -2,7 +2,8 @@
 
 use weir_agreement::Command;
 use weir_cluster::{ClusterView, EtlOrder, EtlStage, Job, JobOrder, Pipeline};
-use weir_work::{BackendError, CopyCall, TransformCall};
+use weir_types::Error;
+use weir_work::{CopyCall, TransformCall};
 
 use crate::core::Core;
 use crate::runner::parts::Progress;
@@ -32,7 +33,7 @@ impl<'t> Transform<'t> {
     }
 
     /// Transforms one object, and returns its size. The target that tried the object records an error.
-    pub(crate) async fn object(&self, call: CopyCall) -> Result<Option<u64>, BackendError> {
+    pub(crate) async fn object(&self, call: CopyCall) -> Result<Option<u64>, Error> {
         let EtlOrder { copy, stages, args, .. } = self.etl;
         let call = TransformCall {
             from: call.from,
@@ -41,7 +42,7 @@ impl<'t> Transform<'t> {
             pipeline: Pipeline { stages: stages.clone(), args: args.clone() },
             job: self.job.id.to_string(),
         };
-        self.core.backend.transform_object(&call).await
+        self.core.backend.contents()?.transform_object(&call).await
     }
 
     /// Whether the job goes on after an object that cannot be transformed.

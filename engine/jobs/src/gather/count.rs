@@ -7,9 +7,9 @@ use futures_util::future::try_join_all;
 use weir_agreement::{ControlError, PeerAnswer, PeerCall};
 use weir_cluster::{ClusterView, Node, Usage};
 use weir_store::{CountQuery, Counted, Row, Sizes, StoreError};
-use weir_types::Bucket;
 use weir_types::limits::{LIST_PAGE_MAX, PEER_COUNT_MAX};
-use weir_work::{Backend, BackendError, CountCall, NameFilter};
+use weir_types::{Bucket, Error};
+use weir_work::{Backend, CountCall, NameFilter};
 
 use super::{is_protected, on_worker, owners, unexpected};
 use crate::core::Core;
@@ -108,7 +108,7 @@ pub(crate) async fn counted(
 pub async fn count_by_pages<B: Backend + ?Sized>(
     backend: &B,
     CountCall { bucket, query, counts }: CountCall,
-) -> Result<Counted, BackendError> {
+) -> Result<Counted, Error> {
     let (mut sums, mut names) = (Sizes::default(), 0);
     let mut pages = query.page(LIST_PAGE_MAX);
     while names < query.names_max {
@@ -128,7 +128,7 @@ pub async fn count_by_pages<B: Backend + ?Sized>(
             }
             Ok::<_, StoreError>(sums)
         });
-        sums = counted.await.map_err(|error| BackendError::Failed(error.to_string()))??;
+        sums = counted.await.map_err(Error::internal)??;
         match next.filter(|next| query.last.as_ref().is_none_or(|last| next < last)) {
             Some(next) => pages.start_after = next,
             None => return Ok((sums, None)),

@@ -16,10 +16,10 @@ use futures_util::future::try_join_all;
 use weir_agreement::{ControlError, PeerAnswer, PeerCall};
 use weir_cluster::{ClusterView, Node, NodeFlags, NodeId};
 use weir_store::{ListQuery, Row, Rows};
-use weir_types::Bucket;
 use weir_types::limits::PEER_UPLOADS_MAX;
+use weir_types::{Bucket, Error};
 use weir_work::peer::Part;
-use weir_work::{Backend, BackendError, LocalPage, MountpathFacts, Upload};
+use weir_work::{Backend, LocalPage, MountpathFacts, Upload};
 
 use crate::core::Core;
 
@@ -93,7 +93,7 @@ impl Core {
                     .map(|target| self.page_of(&view, target, bucket, share.clone(), unreached));
                 pages.extend(try_join_all(asked).await?);
             }
-            spans.answer(holder, union(&pages, rest.limit).map_err(BackendError::from)?);
+            spans.answer(holder, union(&pages, rest.limit).map_err(Error::from)?);
             asked_before += 1;
         }
         Ok(spans.finish())

@@ -9,9 +9,9 @@ use futures_util::{StreamExt, stream};
 use weir_agreement::{ControlError, PeerAnswer, PeerCall};
 use weir_cluster::{ClusterView, Node};
 use weir_store::{StoreError, Terms};
-use weir_types::{Bucket, ObjectName, WriteOutcome};
+use weir_types::{Absent, Bucket, Class, Classified, Error, ObjectName, Reason, WriteOutcome};
 use weir_work::peer::{Removed, WireTerms};
-use weir_work::{Backend, BackendError, RemoteOrigin};
+use weir_work::{Backend, RemoteOrigin, unsupported};
 
 use crate::core::Core;
 
@@ -116,7 +116,7 @@ pub(crate) async fn own(
     views: &ArcSwap<ClusterView>,
     bucket: &Bucket,
     name: &ObjectName,
-) -> Result<(), BackendError> {
+) -> Result<(), Error> {
     let view = views.load_full();
     let is_own = view.owner(bucket, name.as_str()).is_some_and(|owner| view.me.is(owner));
     let has_copies = bucket.is_remote() && view.moving.is_some();
@@ -162,9 +162,9 @@ async fn at_origin(
     let (mut outcomes, mut places, mut names) = (Vec::new(), Vec::new(), Vec::new());
     for (name, terms) in objects {
         let owned = match views {
-            _ if !terms.is_empty() => Err(BackendError::Unsupported(
-                "a condition in a request that deletes many remote objects".into(),
-            )),
+            _ if !terms.is_empty() => {
+                Err(unsupported("a condition in a request that deletes many remote objects"))
+            }
             Some(views) => own(backend, views, bucket, &name).await,
             None => Ok(()),
         };
@@ -176,7 +176,8 @@ async fn at_origin(
     }
     let count = names.len();
     let mut logged: Vec<_> = names.iter().map(|name| view.ledger.writes.begin(bucket, name)).collect();
-    let deleted = backend.delete_remote(bucket, &RemoteOrigin::of(view, bucket), names).await;
+    let deleted =
+        async { backend.remote()?.delete_remote(bucket, &RemoteOrigin::of(view, bucket), names).await }.await;
     let deleted = deleted.unwrap_or_else(|error| (0..count).map(|_| Err(error.clone())).collect());
     for (logged, _) in logged.iter_mut().zip(&deleted).filter(|(_, deleted)| deleted.is_ok()) {
         logged.outcome = WriteOutcome::Deleted;
@@ -195,30 +196,18 @@ fn removed_of(outcome: Result<bool, ControlError>) -> Removed {
         Err(error) => error,
     };
     let text = error.to_string();
-    match error {
-        ControlError::Backend(BackendError::Store(error)) => match error {
-            error if error.is_not_found() => Removed::NotFound,
-            StoreError::Precondition { .. } => Removed::Precondition(text),
-            StoreError::TooMany { .. }
-            | StoreError::NoLease
-            | StoreError::NotOwner
-            | StoreError::Away { .. }
-            | StoreError::Replicas { .. }
-            | StoreError::Unavailable { .. }
-            | StoreError::Contended { .. }
-            | StoreError::GivenUp { .. }
-            | StoreError::Flight(_)
-            | StoreError::BucketClosed { removing: true, .. }
-            | StoreError::Poisoned(_) => Removed::Later(text),
-            _ => Removed::Failed(text),
-        },
-        ControlError::Backend(BackendError::Busy(_) | BackendError::Origin(_)) => Removed::Later(text),
+    match error.class() {
+        Class::Absent(Absent::Object(_)) => Removed::NotFound,
+        Class::Refused(Reason::Precondition(_)) => Removed::Precondition(text),
+        // The client gets 503 for these classes too, as it would from the owner.
+        Class::Blocked | Class::Origin(_) => Removed::Later(text),
+        class if class.is_temporary() => Removed::Later(text),
         _ => Removed::Failed(text),
     }
 }
 
 fn outcome_of(outcome: Removed, bucket: &Bucket, name: ObjectName) -> Result<bool, ControlError> {
-    let store = |error| Err(BackendError::Store(error).into());
+    let store = |error: StoreError| Err(Error::from(error).into());
     match outcome {
         Removed::Gone(there) => Ok(there),
         Removed::NotFound => store(StoreError::NotFound { bucket: bucket.clone(), name }),
@@ -321,13 +310,13 @@ mod tests {
         let name = ObjectName::new("o").unwrap();
         let precondition = StoreError::Precondition { what: "If-Match", name: name.clone(), got: "e".into() };
         let not_found = StoreError::NotFound { bucket: bucket.clone(), name: name.clone() };
-        let store = |error: &StoreError| Err(ControlError::Backend(BackendError::Store(error.clone())));
+        let store = |error: &StoreError| Err(ControlError::Backend(error.clone().into()));
         let through = |outcome| outcome_of(removed_of(outcome), &bucket, name.clone());
         assert!(matches!(through(Ok(true)), Ok(true)));
         let error = through(store(&not_found)).unwrap_err();
-        assert!(matches!(error, ControlError::Backend(BackendError::Store(e)) if e.is_not_found()));
+        assert!(matches!(error, ControlError::Backend(e) if e.is_not_found()));
         let error = through(store(&precondition)).unwrap_err();
-        assert!(matches!(error, ControlError::Backend(BackendError::Store(StoreError::Precondition { .. }))));
+        assert!(matches!(error.class(), Class::Refused(Reason::Precondition(_))));
         assert!(matches!(through(store(&StoreError::NoLease)), Err(ControlError::NoAgreement(_))));
     }
 }

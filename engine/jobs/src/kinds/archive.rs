@@ -16,13 +16,14 @@ use weir_agreement::runtime;
 use weir_archive::{Content, Form, Format, Piece, PieceOf, contained};
 use weir_cluster::{ArchiveOrder, ClusterView, Gaps, Job, NodeId, Selection};
 use weir_store::Watch;
-use weir_work::{BackendError, MakeCall, Missing};
+use weir_types::Error;
+use weir_work::{MakeCall, Missing};
 
 use super::archive_names::{Names, object_name};
 use crate::core::Core;
 use crate::runner::away_limit::{Absence, is_any_away};
 use crate::runner::parts::Progress;
-use crate::runner::walk::{AGAIN, Patience, is_there, passes};
+use crate::runner::walk::{AGAIN, Patience, is_there};
 
 /// Carries out this target's part.
 pub(crate) async fn objects(
@@ -74,7 +75,7 @@ pub(crate) async fn objects(
             (failed_at, patience, absence) = (objects, Patience::default(), Absence::default());
         }
         let waits = core.view().is_ok_and(|view| is_any_away(&view));
-        if !passes(&error) || absence.is_too_long(waits) || !patience.again(core).await {
+        if !error.is_temporary() || absence.is_too_long(waits) || !patience.again(core).await {
             attempt.report_gaps();
             return fail(error.to_string());
         }
@@ -87,12 +88,7 @@ fn another_ended(view: &ClusterView, job: &Job, own: &NodeId) -> bool {
     job.is_none_or(|job| job.parts.iter().any(|(id, part)| id != own && part.ended_ns.is_some()))
 }
 
-async fn write(
-    core: &Core,
-    job: &Job,
-    order: &ArchiveOrder,
-    attempt: &Arc<Attempt>,
-) -> Result<(), BackendError> {
+async fn write(core: &Core, job: &Job, order: &ArchiveOrder, attempt: &Arc<Attempt>) -> Result<(), Error> {
     let format = Format::of_name(order.name.as_str()).unwrap_or(Format::Tar);
     let (pages, pieces) = mpsc::channel(0);
     let call = MakeCall {
@@ -107,9 +103,10 @@ async fn write(
         made_by: Some(job.id.to_string()),
         watch: attempt.clone(),
     };
-    let (fed, made) = join(feed(core, order, pages, &attempt.progress), core.backend.make(call)).await;
+    let (fed, made) =
+        join(feed(core, order, pages, &attempt.progress), core.backend.contents()?.make(call)).await;
     match fed {
-        Err(why) => Err(BackendError::Failed(why)),
+        Err(why) => Err(Error::internal(why)),
         Ok(()) => made.map(drop),
     }
 }

@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use weir_agreement::ControlError;
 use weir_cluster::Selection;
 use weir_store::ListQuery;
-use weir_types::{Bucket, ObjectName, Template};
-use weir_work::{BackendError, LocalPage};
+use weir_types::{Bucket, Classified, Error, ObjectName, Template};
+use weir_work::LocalPage;
 
 use crate::core::Core;
 use crate::runner::away_limit::{Absence, is_any_away};
 use crate::runner::parts::Progress;
-use crate::runner::walk::{PAGE, Patience, may_recover};
+use crate::runner::walk::{PAGE, Patience};
 
 /// The names of a selection.
 pub(crate) struct Names<'n> {
@@ -64,12 +64,11 @@ impl<'n> Names<'n> {
                 Ok(names) => return Ok(names.unwrap_or_default()),
                 Err(error) => error,
             };
-            let passes = match &error {
-                ControlError::Backend(error) => may_recover(error),
-                _ => true,
-            };
             let waits = !self.bucket.is_remote() && self.core.view().is_ok_and(|view| is_any_away(&view));
-            if progress.is_over() || !passes || absence.is_too_long(waits) || !patience.again(self.core).await
+            if progress.is_over()
+                || !error.is_temporary()
+                || absence.is_too_long(waits)
+                || !patience.again(self.core).await
             {
                 return Err(error.to_string());
             }
@@ -96,7 +95,7 @@ impl<'n> Names<'n> {
         }
         let mut asked = self.core.remote_query(self.bucket, query.clone())?;
         asked.continuation = continuation.take();
-        let page = self.core.backend.remote_page(self.bucket, &asked).await;
+        let page = self.core.backend.remote()?.remote_page(self.bucket, &asked).await;
         if page.is_err() {
             *continuation = asked.continuation;
         }
@@ -111,6 +110,6 @@ impl<'n> Names<'n> {
 }
 
 /// Converts `name` into an object name. Fails if no object can have this name.
-pub(crate) fn object_name(name: String) -> Result<ObjectName, BackendError> {
-    ObjectName::new(name).map_err(|error| BackendError::Failed(error.to_string()))
+pub(crate) fn object_name(name: String) -> Result<ObjectName, Error> {
+    ObjectName::new(name).map_err(Error::invalid)
 }

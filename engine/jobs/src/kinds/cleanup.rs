@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use weir_agreement::runtime::{self, now_ns};
 use weir_cluster::ClusterView;
-use weir_work::BackendError;
+use weir_types::Error;
 
 use crate::core::Core;
 use crate::runner::parts::Progress;
@@ -24,7 +24,7 @@ async fn drop_appends(core: &Core, view: &ClusterView, older: Duration, progress
         if progress.is_over() {
             return;
         }
-        match core.backend.drop_idle_appends(bucket, since_ns).await {
+        match async { core.backend.cleanup()?.drop_idle_appends(bucket, since_ns).await }.await {
             Ok(dropped) => dropped.into_iter().for_each(|bytes| progress.count(bytes)),
             Err(error) => progress.fail(format!("{bucket}: {error}")),
         }
@@ -41,11 +41,12 @@ pub(crate) async fn clean(core: &Core, progress: &Progress) {
     let older = view.config.space.dont_cleanup_time;
     drop_appends(core, &view, older, progress).await;
     let removed = async {
-        let before = core.backend.work_files(older).await?;
-        core.backend.keep_house().await?;
+        let cleanup = core.backend.cleanup()?;
+        let before = cleanup.work_files(older).await?;
+        cleanup.keep_house().await?;
         runtime::sleep(HOUSEKEEPING).await;
-        let after = core.backend.work_files(older).await?;
-        Ok::<_, BackendError>(before.into_iter().filter(move |(name, _)| !after.contains_key(name)))
+        let after = cleanup.work_files(older).await?;
+        Ok::<_, Error>(before.into_iter().filter(move |(name, _)| !after.contains_key(name)))
     };
     match removed.await {
         Ok(removed) => removed.for_each(|(_, bytes)| progress.count(bytes)),

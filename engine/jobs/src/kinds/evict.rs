@@ -9,16 +9,16 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use weir_agreement::runtime::{self, now_ns};
 use weir_cluster::ClusterView;
-use weir_store::{StoreError, Terms};
+use weir_store::Terms;
 use weir_types::limits::EVICTIONS_TOGETHER_MAX;
-use weir_types::{Access, Bucket};
-use weir_work::{BackendError, ColdObject, MountpathFacts};
+use weir_types::{Access, Bucket, Class, Error, Reason};
+use weir_work::{ColdObject, MountpathFacts};
 
 use super::cleanup::nanos;
 use crate::core::Core;
 use crate::gather;
 use crate::runner::parts::Progress;
-use crate::runner::walk::{AGAIN, passes};
+use crate::runner::walk::AGAIN;
 
 /// Evicts copies of remote objects from each mountpath above the high watermark, until it is down to the low
 /// one. `buckets` are the remote buckets to evict from; an empty list stands for all. Objects that were read
@@ -120,10 +120,15 @@ impl Eviction<'_> {
     }
 
     /// Frees `goal` bytes if there are enough objects to evict. Returns the number of bytes freed.
-    async fn free(&self, mountpath: &MountpathFacts, goal: u64) -> Result<u64, BackendError> {
+    async fn free(&self, mountpath: &MountpathFacts, goal: u64) -> Result<u64, Error> {
         let mut freed = 0;
         loop {
-            let cold = self.core.backend.coldest(&mountpath.path, self.buckets, self.unread_since_ns).await?;
+            let cold = self
+                .core
+                .backend
+                .cleanup()?
+                .coldest(&mountpath.path, self.buckets, self.unread_since_ns)
+                .await?;
             let (before, mut cold) = (freed, cold.iter());
             while freed < goal && !self.progress.is_over() && cold.len() > 0 {
                 let (mut planned, mut batch) = (freed, Vec::new());
@@ -148,10 +153,10 @@ impl Eviction<'_> {
     }
 
     /// Evicts one object or block. Returns the number of bytes freed.
-    async fn remove(&self, object: &ColdObject) -> Result<u64, BackendError> {
+    async fn remove(&self, object: &ColdObject) -> Result<u64, Error> {
         loop {
             match evict_one(self.core, object).await {
-                Err(error) if passes(&error) && !self.progress.is_over() => runtime::sleep(AGAIN).await,
+                Err(error) if error.is_temporary() && !self.progress.is_over() => runtime::sleep(AGAIN).await,
                 Err(error) => return Err(error),
                 Ok(false) => return Ok(0),
                 Ok(true) => break,
@@ -167,7 +172,7 @@ impl Eviction<'_> {
     }
 }
 
-async fn evict_one(core: &Core, object: &ColdObject) -> Result<bool, BackendError> {
+async fn evict_one(core: &Core, object: &ColdObject) -> Result<bool, Error> {
     let ColdObject { bucket, name, .. } = object;
     if bucket.is_remote() || bucket.holds_blocks() {
         return core.backend.evict_object(bucket, name).await;
@@ -181,8 +186,8 @@ async fn evict_one(core: &Core, object: &ColdObject) -> Result<bool, BackendErro
     gather::own(core.backend.as_ref(), views, bucket, name).await?;
     let terms = Terms { if_unmodified_since_ns: Some(object.accessed_ns), ..Terms::default() };
     match core.backend.delete_object(bucket, name, &terms).await {
-        Err(BackendError::Store(StoreError::Precondition { .. })) => Ok(false),
-        Err(BackendError::Store(error)) if error.is_not_found() => Ok(false),
+        Err(Error { class: Class::Refused(Reason::Precondition(_)), .. }) => Ok(false),
+        Err(error) if error.is_not_found() => Ok(false),
         removed => removed,
     }
 }

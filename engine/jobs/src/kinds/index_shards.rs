@@ -6,7 +6,7 @@ use futures_util::{StreamExt as _, stream};
 use weir_archive::{Format, PieceOf};
 use weir_store::ListQuery;
 use weir_types::{Bucket, ByteRange, ObjectName, limits};
-use weir_work::{ReadCall, ReadWhat, Unread};
+use weir_work::{ReadCall, ReadWhat};
 
 use crate::core::Core;
 use crate::runner::parts::Progress;
@@ -33,14 +33,14 @@ async fn index(core: &Core, bucket: &Bucket, name: ObjectName, bytes: u64, progr
     let piece = PieceOf { range, ..PieceOf::object(Arc::new(bucket.clone()), name) };
     let mut patience = Patience::default();
     while !progress.is_over() {
-        let read = core.backend.read(ReadCall { pieces: vec![piece.clone()], what: ReadWhat::Members }).await;
-        match read.unwrap_or_else(|error| vec![Err(Unread::Later(error.to_string()))]).pop() {
-            Some(Ok(_)) => return progress.count(bytes),
-            Some(Err(Unread::Missing)) | None => return,
-            Some(Err(Unread::Later(_))) if patience.again(core).await => {}
-            Some(Err(Unread::Later(why) | Unread::Never(why))) => {
-                return progress.omit(piece.object.as_str(), &why);
-            }
+        let call = ReadCall { pieces: vec![piece.clone()], what: ReadWhat::Members };
+        let read = async { core.backend.contents()?.read(call).await?.pop().transpose() };
+        match read.await {
+            Ok(Some(_)) => return progress.count(bytes),
+            Ok(None) => return,
+            Err(error) if error.is_not_found() => return,
+            Err(error) if error.is_temporary() && patience.again(core).await => {}
+            Err(error) => return progress.omit(piece.object.as_str(), &error.message),
         }
     }
 }

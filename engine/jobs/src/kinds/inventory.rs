@@ -4,11 +4,12 @@
 use weir_agreement::ControlError;
 use weir_cluster::{Job, JobOrder};
 use weir_store::ListQuery;
+use weir_types::Classified;
 
 use crate::core::Core;
 use crate::listings::{Description, NewInventory};
 use crate::runner::parts::Progress;
-use crate::runner::walk::{PAGE, Patience, is_there, may_recover};
+use crate::runner::walk::{PAGE, Patience, is_there};
 
 /// Carries out the job's only part.
 pub(crate) async fn create(core: &Core, job: &Job, progress: &Progress) {
@@ -32,7 +33,7 @@ async fn list(core: &Core, job: &Job, progress: &Progress) -> Result<(), Control
     let (mut query, mut patience) = (core.remote_query(bucket, list)?, Patience::default());
     while !progress.is_over() && core.view().is_ok_and(|view| is_there(&view, bucket, *bid, progress)) {
         let page = match core.origin_page(bucket, query.clone()).await {
-            Err(ControlError::Backend(error)) if may_recover(&error) && patience.again(core).await => {
+            Err(error) if error.is_temporary() && patience.again(core).await => {
                 continue;
             }
             page => page?,

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use weir_store::ListQuery;
 use weir_types::limits::JOB_OBJECTS_OF_DISK;
-use weir_types::{Bucket, ObjectName};
-use weir_work::{BackendError, LocalPage};
+use weir_types::{Bucket, Error, ObjectName};
+use weir_work::LocalPage;
 
 use super::sync_replicas;
 use crate::core::Core;
@@ -50,7 +50,7 @@ pub(crate) async fn copies(core: &Core, bucket: &Bucket, bid: u64, thorough: boo
 }
 
 /// Fails the part if this target lists objects that none of its disks has. For a protected object, only its owner does.
-async fn expect_files(core: &Core, bucket: &Bucket, progress: &Progress) -> Result<(), BackendError> {
+async fn expect_files(core: &Core, bucket: &Bucket, progress: &Progress) -> Result<(), Error> {
     let mut query = ListQuery { limit: PAGE, ..ListQuery::default() };
     let (mut lost, mut first) = (0, None);
     let full = JOB_OBJECTS_OF_DISK * core.backend.mountpaths().await?.len().max(1);
@@ -79,7 +79,7 @@ async fn expect_files(core: &Core, bucket: &Bucket, progress: &Progress) -> Resu
 }
 
 /// Whether a name is listed and has no file. The pass over the copies reports files that cannot be read.
-async fn is_lost(core: &Core, bucket: &Bucket, name: &ObjectName) -> Result<bool, BackendError> {
+async fn is_lost(core: &Core, bucket: &Bucket, name: &ObjectName) -> Result<bool, Error> {
     let has_no_file = async || matches!(core.backend.object(bucket, name).await, Ok(None));
     if !has_no_file().await {
         return Ok(false);

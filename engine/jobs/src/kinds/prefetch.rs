@@ -194,7 +194,8 @@ impl Work<'_> {
         let (Ok(view), true) = (core.view(), self.share.goes_on()) else { return Vec::new() };
         let (own, mut left): (Vec<_>, Vec<_>) =
             names.into_iter().partition(|name| view.is_own(bucket, name.as_str()));
-        let Ok(report) = core.backend.fetch_objects(bucket, own.clone()).await else {
+        let fetched = async { core.backend.remote()?.fetch_objects(bucket, own.clone()).await };
+        let Ok(report) = fetched.await else {
             left.extend(own);
             return left;
         };

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use weir_agreement::{PeerAnswer, PeerCall, runtime};
 use weir_cluster::{FileState, Node, Promotable, PromoteOrder};
-use weir_types::ObjectName;
 use weir_types::limits::{MOVE_SECONDS_MAX, PROMOTE_ENTRIES_MAX};
+use weir_types::{Error, ObjectName};
 use weir_work::peer::{Outcome, What};
-use weir_work::{BackendError, PromoteCall};
+use weir_work::{Files, PromoteCall};
 
 use crate::core::Core;
 use crate::runner::parts::Progress;
 use crate::runner::share::Share;
-use crate::runner::walk::{AGAIN, passes};
+use crate::runner::walk::AGAIN;
 
 /// How often a request to the owner of a name is retried before the file counts as failed.
 const TRIES: u32 = 50;
@@ -24,8 +24,12 @@ const TRIES: u32 = 50;
 /// Carries out this target's part. It works on all files of its host, whichever share has their names.
 pub(crate) async fn files(share: &Share<'_>, order: &PromoteOrder) {
     let Share { core, progress, .. } = *share;
-    let work = Work { share, core, order, progress };
-    match core.backend.promotable(&order.source).await {
+    let host = match core.backend.files() {
+        Ok(host) => host,
+        Err(error) => return progress.fail(error.message),
+    };
+    let work = Work { share, core, host, order, progress };
+    match host.promotable(&order.source).await {
         // The source is not on this host: another target has it.
         Ok(Promotable::Nothing) => {}
         Ok(Promotable::File) => work.file(order.source.clone()).await,
@@ -36,9 +40,10 @@ pub(crate) async fn files(share: &Share<'_>, order: &PromoteOrder) {
 
 /// Whether the targets seem to share a directory: there are other present targets, and each has its first file too.
 pub(crate) async fn is_shared(core: &Core, source: &str) -> bool {
+    let Ok(host) = core.backend.files() else { return false };
     let mut path = source.trim_end_matches('/').to_owned();
     loop {
-        let Ok([files, dirs, _]) = core.backend.promotable_dir(&path).await else { return false };
+        let Ok([files, dirs, _]) = host.promotable_dir(&path).await else { return false };
         let Some(first) = files.first().or(dirs.first()) else { return false };
         path = format!("{path}/{first}");
         if !files.is_empty() {
@@ -59,6 +64,7 @@ pub(crate) async fn is_shared(core: &Core, source: &str) -> bool {
 struct Work<'w> {
     share: &'w Share<'w>,
     core: &'w Core,
+    host: &'w dyn Files,
     order: &'w PromoteOrder,
     progress: &'w Progress,
 }
@@ -71,9 +77,9 @@ impl Work<'_> {
                 if !self.share.goes_on() {
                     return;
                 }
-                match self.core.backend.promotable_dir(&dir).await {
+                match self.host.promotable_dir(&dir).await {
                     Ok(found) => break found,
-                    Err(error) if passes(&error) => runtime::sleep(AGAIN).await,
+                    Err(error) if error.is_temporary() => runtime::sleep(AGAIN).await,
                     Err(error) => {
                         self.progress.omit(&dir, &error.to_string());
                         break Default::default();
@@ -110,7 +116,7 @@ impl Work<'_> {
                 Ok((Some(bytes), was)) => return self.done(&file, bytes, was).await,
                 Ok((None, _)) => return self.compare(&file, &name).await,
                 Err(_) if self.was_taken(&file).await => return,
-                Err(error) if passes(&error) && tries < TRIES => {
+                Err(error) if error.is_temporary() && tries < TRIES => {
                     tries += 1;
                     runtime::sleep(AGAIN).await;
                 }
@@ -121,7 +127,7 @@ impl Work<'_> {
 
     /// Notes a gap if the object that stays cannot be this file: it has another size, or is older than the file.
     async fn compare(&self, file: &str, name: &ObjectName) {
-        let Ok(state) = self.core.backend.file_state(file).await else { return };
+        let Ok(state) = self.host.file_state(file).await else { return };
         let found = self.share.step(&self.order.bucket, name, What::LookUp).await;
         if let Some(Outcome::Found { size, modified_ns, .. }) = found
             && (size != state.size || u64::try_from(state.modified_ns).is_ok_and(|ns| ns > modified_ns))
@@ -138,22 +144,17 @@ impl Work<'_> {
 
     /// Lets the owner create the object. Returns the object's size if one was created. If the source file
     /// will be deleted, also returns the file's state from before, to detect a later change.
-    async fn made(
-        &self,
-        file: &str,
-        name: &ObjectName,
-    ) -> Result<(Option<u64>, Option<FileState>), BackendError> {
+    async fn made(&self, file: &str, name: &ObjectName) -> Result<(Option<u64>, Option<FileState>), Error> {
         let was = match self.order.delete_source {
-            true => Some(self.core.backend.file_state(file).await?),
+            true => Some(self.host.file_state(file).await?),
             false => None,
         };
         Ok((self.promoted(file, name).await?, was))
     }
 
-    async fn promoted(&self, file: &str, name: &ObjectName) -> Result<Option<u64>, BackendError> {
-        let busy = |what: String| BackendError::Busy(what);
+    async fn promoted(&self, file: &str, name: &ObjectName) -> Result<Option<u64>, Error> {
         let PromoteOrder { bucket, overwrite, .. } = self.order;
-        let view = self.core.view().map_err(|e| busy(e.to_string()))?;
+        let view = self.core.view()?;
         let is_own = view.is_own(bucket, name.as_str());
         let call = PromoteCall {
             bucket: bucket.clone(),
@@ -163,31 +164,28 @@ impl Work<'_> {
             overwrite: *overwrite,
         };
         if is_own {
-            return self.core.backend.promote(&call).await;
+            return self.host.promote(&call).await;
         }
         let owner =
-            view.owner(bucket, name.as_str()).ok_or_else(|| busy("no target is in service".into()))?;
+            view.owner(bucket, name.as_str()).ok_or_else(|| Error::unavailable("no target is in service"))?;
         // After a timeout the owner continues. The retry then finds the object, or creates it again.
         let within = Duration::from_secs(MOVE_SECONDS_MAX);
         match self.core.ask(owner, PeerCall::Promote { call, index: view.index }, within).await {
             Ok(PeerAnswer::Promoted(made)) => Ok(made),
-            Ok(_) => {
-                Err(BackendError::Failed("the owner sent an answer that does not match the request".into()))
-            }
-            Err(error) => Err(busy(error.to_string())),
+            Ok(_) => Err(Error::internal("the owner sent an answer that does not match the request")),
+            Err(error) => Err(error.into()),
         }
     }
 
     /// Whether the file has been deleted already. Targets that share a directory all work on each of its files.
     async fn was_taken(&self, file: &str) -> bool {
-        self.order.delete_source
-            && matches!(self.core.backend.promotable(file).await, Ok(Promotable::Nothing))
+        self.order.delete_source && matches!(self.host.promotable(file).await, Ok(Promotable::Nothing))
     }
 
     async fn done(&self, file: &str, bytes: u64, was: Option<FileState>) {
         self.progress.count(bytes);
         if let Some(was) = was
-            && let Err(error) = self.core.backend.remove_promoted(file, was).await
+            && let Err(error) = self.host.remove_promoted(file, was).await
             && !self.was_taken(file).await
         {
             self.progress

@@ -19,9 +19,9 @@ use weir_agreement::runtime::{self, Bug, injected};
 use weir_agreement::{Command, ControlError, PeerCall, Refused};
 use weir_cluster::{ClusterView, Job, JobId, JobOrder, hrw};
 use weir_types::limits::{DAMAGED_KNOWN_MAX, JOB_OBJECTS_OF_DISK, MOVE_SECONDS_MAX};
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, Error, ObjectName};
+use weir_work::Upload;
 use weir_work::peer::Errand;
-use weir_work::{BackendError, Upload};
 
 use crate::core::Core;
 use crate::runner::batch::{self, Due, Outcome};
@@ -267,7 +267,7 @@ impl Work<'_> {
     }
 
     /// The objects of a page that can go to another owner. Notes those that cannot.
-    fn foreign(&self, bucket: &Bucket, page: Result<Walked, BackendError>) -> Vec<Due> {
+    fn foreign(&self, bucket: &Bucket, page: Result<Walked, Error>) -> Vec<Due> {
         let mut foreign = Vec::new();
         let (Ok(page), Some(view)) = (page.inspect_err(|error| self.leave(bucket, error)), self.view())
         else {

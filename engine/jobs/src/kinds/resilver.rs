@@ -36,7 +36,7 @@ impl Watch for Progress {
 
 /// Carries out this target's part.
 pub async fn run(core: &Core, progress: &Arc<Progress>) {
-    if let Err(error) = core.backend.resilver(progress.clone()).await {
+    if let Err(error) = async { core.backend.mountpath_set()?.resilver(progress.clone()).await }.await {
         progress.fail(error.to_string());
     }
 }

@@ -27,9 +27,9 @@ use weir_agreement::{PeerAnswer, PeerCall};
 use weir_cluster::{ClusterView, Node, NodeId, hrw};
 use weir_store::{CommitId, ListQuery, ListedObject};
 use weir_types::limits::SLICED_BYTES_MIN;
-use weir_types::{Bucket, ObjectName, SlicesId};
+use weir_types::{Bucket, Error, ObjectName, SlicesId};
 use weir_work::peer::Errand;
-use weir_work::{Backend, BackendError, LocalPage};
+use weir_work::{Backend, LocalPage};
 
 use super::rebalance;
 use crate::core::Core;
@@ -223,7 +223,7 @@ impl Work<'_> {
         bucket: &Bucket,
         me: &NodeId,
         witnesses: Option<usize>,
-        page: Result<Walked, BackendError>,
+        page: Result<Walked, Error>,
     ) -> Vec<Due> {
         let (Ok(page), Some(view)) = (page.inspect_err(|error| self.leave(bucket, error)), self.view())
         else {
@@ -330,7 +330,7 @@ pub(crate) async fn differing(
     bucket: &Bucket,
     after: String,
     objects: &[(ObjectName, CommitId)],
-) -> Result<Vec<u32>, BackendError> {
+) -> Result<Vec<u32>, Error> {
     let mut query = ListQuery { start_after: after, limit: PAGE, ..ListQuery::default() };
     let mut asked = objects.iter().zip(0u32..).peekable();
     let mut differ = Vec::new();

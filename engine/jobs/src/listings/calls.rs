@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
 use weir_cluster::Node;
-use weir_types::Bucket;
-use weir_work::BackendError;
+use weir_types::{Absent, Bucket, Class, Classified, Error, Reason, Upstream};
+use weir_work::no_remote_bucket;
 use weir_work::peer::ListingCall;
 
 use super::stored;
@@ -30,21 +30,21 @@ pub(super) enum Refusal {
 impl Refusal {
     /// Returns the error itself if the origin did not cause it.
     fn of(error: ControlError) -> Result<Self, ControlError> {
-        match error {
-            ControlError::Backend(BackendError::NoBucket(_)) => Ok(Self::NoBucket),
-            ControlError::Backend(BackendError::Denied { what, .. }) => Ok(Self::Denied(what)),
-            ControlError::Backend(BackendError::Origin(why)) => Ok(Self::Origin(why)),
-            ControlError::Backend(BackendError::Busy(why)) => Ok(Self::Busy(why)),
-            other => Err(other),
+        match error.class() {
+            Class::Absent(Absent::Bucket(_)) => Ok(Self::NoBucket),
+            Class::Refused(Reason::Forbidden) => Ok(Self::Denied(error.to_string())),
+            Class::Origin(_) => Ok(Self::Origin(error.to_string())),
+            Class::Busy => Ok(Self::Busy(error.to_string())),
+            _ => Err(error),
         }
     }
 
-    pub(super) fn error(self, bucket: &Bucket) -> BackendError {
+    pub(super) fn error(self, bucket: &Bucket) -> Error {
         match self {
-            Self::NoBucket => BackendError::NoBucket(bucket.clone()),
-            Self::Denied(what) => BackendError::Denied { bucket: bucket.clone(), what },
-            Self::Origin(why) => BackendError::Origin(why),
-            Self::Busy(why) => BackendError::Busy(why),
+            Self::NoBucket => no_remote_bucket(bucket),
+            Self::Denied(what) => Error::new(Reason::Forbidden, what),
+            Self::Origin(why) => Error::new(Upstream::Down, why),
+            Self::Busy(why) => Error::busy(why),
         }
     }
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use weir_agreement::ControlError;
 use weir_store::{ListQuery, ListedObject};
-use weir_types::Bucket;
 use weir_types::limits::{LIST_PAGE_MAX, S3_PAGE_MAX};
-use weir_work::{BackendError, Place, RemotePage};
+use weir_types::{Bucket, Error};
+use weir_work::{Place, RemotePage};
 
 use crate::core::Core;
 use crate::gather::Unreached;
@@ -51,7 +51,7 @@ impl Core {
         for _ in 0..LOCAL_PAGES_MAX {
             let found = self.list_reached(bucket, &query, &copies.unreached).await?;
             for row in found.rows.iter().take_while(|row| until.is_none_or(|until| row.name <= until)) {
-                let object = row.object().map_err(BackendError::from)?;
+                let object = row.object().map_err(Error::from)?;
                 copies.held.insert(row.name.to_owned(), Held { object, place: found.place(&row) });
             }
             match found.next.filter(|next| until.is_none_or(|until| next.as_str() < until)) {

@@ -114,7 +114,7 @@ impl Core {
         mut query: RemoteQuery,
     ) -> Result<RemotePage, ControlError> {
         loop {
-            let page = self.backend.remote_page(bucket, &query).await?;
+            let page = self.backend.remote()?.remote_page(bucket, &query).await?;
             if page.last().is_some() || !page.more || page.continuation.is_none() {
                 return Ok(page);
             }

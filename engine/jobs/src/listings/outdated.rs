@@ -106,7 +106,7 @@ async fn outdated<'c>(core: &Core, bucket: &Bucket, suspects: Vec<Suspect<'c>>) 
 async fn is_current(core: &Core, bucket: &Bucket, suspect: &Suspect<'_>) -> Option<bool> {
     let query = core.remote_query(bucket, ListQuery::default()).ok()?;
     let query = RemoteQuery { only: Some(suspect.name.clone()), as_read: true, ..query };
-    let page = core.backend.remote_page(bucket, &query).await.ok()?;
+    let page = core.backend.remote().ok()?.remote_page(bucket, &query).await.ok()?;
     Some(signs(&suspect.held.object, page.entries.iter().find(|entry| entry.name == suspect.name)) == 0)
 }
 

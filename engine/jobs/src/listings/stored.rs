@@ -20,9 +20,9 @@ use weir_agreement::{ControlError, runtime};
 use weir_cluster::{ClusterView, Node, NodeId};
 use weir_store::ListQuery;
 use weir_types::limits::{LISTING_PATIENCE_SECONDS, S3_PAGE_MAX, STORED_LISTINGS_BYTES_MAX};
-use weir_types::{Bucket, OriginWrites, WritesCursor};
+use weir_types::{Bucket, Class, Error, OriginWrites, Upstream, WritesCursor};
 use weir_work::peer::ListingCall;
-use weir_work::{BackendError, RemoteOrigin, RemotePage};
+use weir_work::{RemoteOrigin, RemotePage};
 
 use super::names::{Names, after_all};
 use super::reader::{Reader, position_after};
@@ -195,7 +195,9 @@ impl Listing {
             return Ok(false);
         }
         let why = match runtime::timeout(PATIENCE, self.fetch(core, query)).await {
-            Ok(Err(ControlError::Backend(BackendError::Origin(why) | BackendError::Busy(why)))) => why,
+            Ok(Err(ControlError::Backend(Error { class: Class::Origin(_) | Class::Busy, message }))) => {
+                message
+            }
             Ok(fetched) => return fetched.map(|()| true),
             Err(_) => format!("no answer in {PATIENCE:?}"),
         };
@@ -232,7 +234,7 @@ impl Listing {
         let (from, until, names) = span(query, &page);
         if until <= from {
             let what = format!("a listing of {} does not advance past {:?}", self.bucket, query.start_after);
-            return Err(BackendError::Origin(what).into());
+            return Err(Error::new(Upstream::Down, what).into());
         }
         *self.paused_until.lock() = None;
         let page = Page { until, names, asked, used: stored.tick() };

@@ -14,8 +14,7 @@ use futures_util::{Stream, StreamExt, stream};
 use weir_agreement::{ControlError, PeerAnswer, PeerCall};
 use weir_cluster::{Node, NodeId};
 use weir_types::limits::{JOB_OBJECTS_OF_DISK, JOB_STEPS_ELSEWHERE_MAX, MOVE_SECONDS_MAX};
-use weir_types::{Bucket, ObjectName};
-use weir_work::BackendError;
+use weir_types::{Bucket, Error, ObjectName};
 use weir_work::peer::Errand;
 
 use super::window::{self, Gate};
@@ -164,7 +163,7 @@ pub(crate) async fn answer(
 async fn carry_out(core: &Core, bucket: &Bucket, errand: &Errand, name: &ObjectName, bytes: u64) -> Outcome {
     let width = || core.parts.pace.slots(JOB_OBJECTS_OF_DISK);
     let _pass = core.parts.batches.gate.enter(window::slots(Some(bytes)), width).await;
-    let done: Result<u64, BackendError> = match errand {
+    let done: Result<u64, Error> = match errand {
         Errand::Own => {
             let taken = core.backend.own_object(bucket, name).await;
             taken.map(|bytes| bytes.inspect(|bytes| core.count_received(*bytes)).unwrap_or(0))

@@ -14,14 +14,13 @@ use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
 use weir_cluster::{ClusterView, JobId, Node, NodeId, What};
 use weir_store::{ListQuery, Record};
 use weir_types::limits::PEER_CALL_MILLIS_MAX;
-use weir_types::{Bucket, ObjectName};
-use weir_work::BackendError;
+use weir_types::{Bucket, Classified, Error, ObjectName};
 use weir_work::peer::Listed;
 
 use super::parts::Progress;
 use super::share::is_in_share;
 use super::shared_listing::{Found, NamesPage, Position, Question};
-use super::walk::{PAGE, Patience, may_recover};
+use super::walk::{PAGE, Patience};
 use crate::core::Core;
 
 /// Pause before a page that is not listed yet is asked for again.
@@ -179,8 +178,7 @@ impl OriginNames<'_> {
         while !self.progress.is_over() {
             match self.at_origin(at).await {
                 Ok(page) => return Some(page),
-                Err(ControlError::Backend(error))
-                    if may_recover(&error) && patience.again(self.core).await => {}
+                Err(error) if error.is_temporary() && patience.again(self.core).await => {}
                 Err(error) => {
                     self.progress.fail(error.to_string());
                     return None;
@@ -200,7 +198,7 @@ impl OriginNames<'_> {
         };
         let mut query = self.core.remote_query(bucket, list)?;
         query.continuation = at.continuation.clone();
-        let page = self.core.backend.remote_page(bucket, &query).await?;
+        let page = self.core.backend.remote()?.remote_page(bucket, &query).await?;
         let last = page.entries.last().map(|entry| entry.name.to_string());
         let last = last.max(page.common_prefixes.last().cloned());
         let next = page.more.then(|| Position {
@@ -218,11 +216,11 @@ pub(crate) async fn looked_up(
     core: &Core,
     bucket: &Bucket,
     name: &ObjectName,
-) -> Result<Option<Listed>, BackendError> {
+) -> Result<Option<Listed>, Error> {
     let list = ListQuery { prefix: name.to_string(), limit: 1, ..ListQuery::default() };
-    let query = core.remote_query(bucket, list).map_err(|error| BackendError::Busy(error.to_string()))?;
+    let query = core.remote_query(bucket, list)?;
     let query = weir_work::RemoteQuery { only: Some(name.clone()), ..query };
-    let page = core.backend.remote_page(bucket, &query).await?;
+    let page = core.backend.remote()?.remote_page(bucket, &query).await?;
     Ok(page.entries.into_iter().find(|entry| entry.name == *name).map(Listed::from))
 }
 

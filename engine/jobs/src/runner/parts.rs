@@ -258,7 +258,8 @@ impl Core {
             comparison.tend(self, view, mark).await;
         }
         // `resilver.enabled` affects only these automatic resilvers, not one that a user begins.
-        if let Some(set) = self.backend.wants_resilver().filter(|_| view.config.resilver.enabled) {
+        let due = self.backend.mountpath_set().ok().and_then(|set| set.wants_resilver());
+        if let Some(set) = due.filter(|_| view.config.resilver.enabled) {
             let order = JobOrder::Resilver { target: own.clone() };
             resilvers.tend(self, view, set, set, order).await;
         }

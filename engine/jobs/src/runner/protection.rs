@@ -10,8 +10,7 @@ use std::time::Duration;
 use weir_agreement::runtime;
 use weir_cluster::{ClusterView, JobId, JobOrder, hrw};
 use weir_store::ListQuery;
-use weir_types::Bucket;
-use weir_work::BackendError;
+use weir_types::{Bucket, Error};
 
 use super::parts::start;
 use crate::core::Core;
@@ -88,7 +87,7 @@ impl Core {
         }
     }
 
-    async fn count_underprotected(&self, view: &ClusterView) -> Result<u64, BackendError> {
+    async fn count_underprotected(&self, view: &ClusterView) -> Result<u64, Error> {
         let mut count = 0;
         for (bucket, _) in view.bmd.iter().filter(|(bucket, _)| view.bmd.is_protected(bucket)) {
             count += self.count_in(view, bucket).await?;
@@ -96,7 +95,7 @@ impl Core {
         Ok(count)
     }
 
-    async fn count_in(&self, view: &ClusterView, bucket: &Bucket) -> Result<u64, BackendError> {
+    async fn count_in(&self, view: &ClusterView, bucket: &Bucket) -> Result<u64, Error> {
         let mut query = ListQuery { limit: PAGE, ..ListQuery::default() };
         let mut count = 0;
         loop {

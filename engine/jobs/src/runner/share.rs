@@ -11,14 +11,14 @@ use futures_util::{Stream, StreamExt, stream};
 use weir_agreement::{Command, ControlError, runtime};
 use weir_cluster::{ClusterView, CopyOrder, Job, JobId, JobOrder, NodeId, hrw};
 use weir_store::{ListQuery, ListedObject};
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, Classified, ObjectName};
 use weir_work::LocalPage;
 use weir_work::peer::{Outcome, Retry, Step, What};
 
 use super::origin_names::{OriginNames, Wanted};
 use super::parts::Progress;
 use super::step;
-use super::walk::{AGAIN, Patience, is_there, passes};
+use super::walk::{AGAIN, Patience, is_there};
 use crate::core::Core;
 use crate::etl::Transform;
 
@@ -151,7 +151,7 @@ impl<'s> Share<'s> {
             }
             let (mut objects, next) = match page.and_then(|page| Ok(page.read()?)) {
                 Ok(page) => page,
-                Err(error) if is_passing(&error) => {
+                Err(error) if error.is_temporary() => {
                     self.progress.leave(1, &format!("a page of the listing: {error}"));
                     runtime::sleep(AGAIN).await;
                     continue;
@@ -226,14 +226,5 @@ impl<'s> Share<'s> {
             }
         }
         None
-    }
-}
-
-/// Whether a retry may succeed shortly.
-fn is_passing(error: &ControlError) -> bool {
-    match error {
-        ControlError::NoAgreement(_) | ControlError::Overloaded => true,
-        ControlError::Backend(error) => passes(error),
-        _ => false,
     }
 }

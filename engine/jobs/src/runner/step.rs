@@ -7,12 +7,11 @@ use weir_agreement::{PeerAnswer, PeerCall};
 use weir_cluster::JobId;
 use weir_store::{ListQuery, Record, Terms};
 use weir_types::limits::JOB_STEPS_ELSEWHERE_MAX;
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, Class, Error, ObjectName, Reason};
 use weir_work::peer::{Listed, Outcome, Retry, Step, What};
-use weir_work::{BackendError, CopyCall, RemoteQuery};
+use weir_work::{CopyCall, RemoteQuery};
 
 use super::origin_names::{is_same, looked_up};
-use super::walk::may_recover;
 use crate::core::Core;
 use crate::etl::Transform;
 use crate::gather;
@@ -61,7 +60,7 @@ pub(crate) async fn here(core: &Core, step: &Step) -> Result<Outcome, Retry> {
 }
 
 /// Decides whether the result of work on this target counts, or the work must be tried again.
-pub(crate) fn judged(outcome: Result<Outcome, BackendError>, map_changed: bool) -> Result<Outcome, Retry> {
+pub(crate) fn judged(outcome: Result<Outcome, Error>, map_changed: bool) -> Result<Outcome, Retry> {
     match outcome {
         Ok(done @ Outcome::Done(_)) => Ok(done),
         // A change of the owners breaks work in many ways, and takes objects away from here.
@@ -69,15 +68,15 @@ pub(crate) fn judged(outcome: Result<Outcome, BackendError>, map_changed: bool) 
             Err(Retry("the cluster map changed".into()))
         }
         Ok(outcome) => Ok(outcome),
-        Err(error) if may_recover(&error) => Err(Retry(error.to_string())),
-        Err(BackendError::NoRoom(why)) => Ok(Outcome::NoRoom(why)),
+        Err(error) if error.is_temporary() => Err(Retry(error.to_string())),
+        Err(Error { class: Class::NoSpace, message: why }) => Ok(Outcome::NoRoom(why)),
         Err(error) => Ok(Outcome::Failed(error.to_string())),
     }
 }
 
-async fn carry_out(core: &Core, Step { job, bucket, name, what }: &Step) -> Result<Outcome, BackendError> {
+async fn carry_out(core: &Core, Step { job, bucket, name, what }: &Step) -> Result<Outcome, Error> {
     let backend = core.backend.as_ref();
-    let views = core.raft.views().map_err(|error| BackendError::Busy(error.to_string()))?;
+    let views = core.raft.views()?;
     if matches!(what, What::LookUp | What::Refresh(_) | What::Copy(_) | What::Remove) {
         // While objects move between targets, take the object over from its holders first.
         gather::own(backend, views, bucket, name).await?;
@@ -88,7 +87,7 @@ async fn carry_out(core: &Core, Step { job, bucket, name, what }: &Step) -> Resu
             Outcome::Found { size: listed.size, modified_ns: listed.modified_ns.unwrap_or(0), is_whole: true }
         }),
         What::Refresh(listed) => refresh(core, bucket, name, listed.clone()).await?,
-        What::Fetch => match backend.fetch_object(bucket, name).await? {
+        What::Fetch => match backend.remote()?.fetch_object(bucket, name).await? {
             Some(bytes) => Outcome::Done(bytes),
             None if backend.object(bucket, name).await?.is_some() => Outcome::Needless,
             None => Outcome::Missing,
@@ -100,7 +99,7 @@ async fn carry_out(core: &Core, Step { job, bucket, name, what }: &Step) -> Resu
                 false => backend.delete_object(bucket, name, &Terms::default()).await,
             };
             match removed {
-                Err(BackendError::Store(error)) if error.is_not_found() => Outcome::Missing,
+                Err(error) if error.is_not_found() => Outcome::Missing,
                 Ok(false) => Outcome::Missing,
                 removed => removed.map(|_| Outcome::Done(0))?,
             }
@@ -121,10 +120,10 @@ async fn copy(
     job: &JobId,
     name: &ObjectName,
     as_name: &ObjectName,
-) -> Result<Option<u64>, BackendError> {
+) -> Result<Option<u64>, Error> {
     let job = core.view().ok().and_then(|view| view.jobs.get(job.as_str()).cloned());
     let Some((job, order)) = job.as_deref().and_then(|job| Some((job, job.order.copies()?))) else {
-        return Err(BackendError::Failed("its owner does not know the job".into()));
+        return Err(Error::internal("its owner does not know the job"));
     };
     let call = CopyCall {
         from: order.from.clone(),
@@ -144,7 +143,7 @@ async fn refresh(
     bucket: &Bucket,
     name: &ObjectName,
     mut listed: Option<Listed>,
-) -> Result<Outcome, BackendError> {
+) -> Result<Outcome, Error> {
     let Some(record) = core.backend.object(bucket, name).await? else { return Ok(Outcome::Needless) };
     if listed.is_none() {
         listed = looked_up(core, bucket, name).await?;
@@ -160,18 +159,18 @@ async fn refresh(
 }
 
 /// Asks the origin for the object itself. A listing is no proof of absence: it may be incomplete or in another order.
-async fn at_origin(core: &Core, bucket: &Bucket, name: &ObjectName) -> Result<Option<Listed>, BackendError> {
+async fn at_origin(core: &Core, bucket: &Bucket, name: &ObjectName) -> Result<Option<Listed>, Error> {
     let list = ListQuery { prefix: name.to_string(), limit: 1, ..ListQuery::default() };
-    let query = core.remote_query(bucket, list).map_err(|error| BackendError::Busy(error.to_string()))?;
+    let query = core.remote_query(bucket, list)?;
     let query = RemoteQuery { only: Some(name.clone()), as_read: true, ..query };
-    let page = core.backend.remote_page(bucket, &query).await?;
+    let page = core.backend.remote()?.remote_page(bucket, &query).await?;
     if let Some(entry) = page.entries.into_iter().find(|entry| entry.name == *name) {
         return Ok(Some(entry.into()));
     }
     // The answer to HEAD is the same for a missing object and a missing bucket.
-    match core.backend.remote_head(bucket, &query.origin).await {
+    match core.backend.remote()?.remote_head(bucket, &query.origin).await {
         // Credentials may allow objects, but no question about their bucket.
-        Ok(()) | Err(BackendError::Denied { .. }) => Ok(None),
+        Ok(()) | Err(Error { class: Class::Refused(Reason::Forbidden), .. }) => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use futures_util::{Stream, stream};
 use weir_agreement::runtime;
 use weir_cluster::ClusterView;
-use weir_store::{ListQuery, ListedObject, StoreError};
+use weir_store::{ListQuery, ListedObject};
 use weir_types::limits::ORIGIN_PATIENCE_SECONDS_MAX;
-use weir_types::{Bucket, ObjectName};
-use weir_work::{BackendError, LocalPage};
+use weir_types::{Bucket, Error, ObjectName};
+use weir_work::LocalPage;
 
 use super::parts::Progress;
 use crate::core::Core;
@@ -38,7 +38,7 @@ pub(crate) struct Walked {
 }
 
 /// The pages of this target's objects in a bucket. An error is the last item.
-pub(crate) fn pages_here(core: &Core, bucket: &Bucket) -> impl Stream<Item = Result<Walked, BackendError>> {
+pub(crate) fn pages_here(core: &Core, bucket: &Bucket) -> impl Stream<Item = Result<Walked, Error>> {
     stream::unfold(Some(String::new()), move |after: Option<String>| async move {
         let query = ListQuery { start_after: after?, limit: PAGE, ..ListQuery::default() };
         Some(match core.backend.list_page(bucket, &query).await.and_then(LocalPage::read) {
@@ -90,21 +90,6 @@ pub(crate) async fn at_rest(core: &Core, goes_on: impl Fn() -> bool) -> u64 {
         }
         runtime::sleep(AGAIN).await;
     }
-}
-
-/// Whether a retry may succeed shortly. This is so if the disks are too busy, or if this target has no lease
-/// or does not own the name at the moment, or if the target of a replica refuses for the same reasons.
-pub(crate) fn passes(error: &BackendError) -> bool {
-    matches!(
-        error,
-        BackendError::Busy(_)
-            | BackendError::Store(StoreError::NoLease | StoreError::NotOwner | StoreError::Replicas(_))
-    )
-}
-
-/// Whether a retry of a request to an origin may succeed. Either this target is too busy, or the origin is.
-pub(crate) fn may_recover(error: &BackendError) -> bool {
-    passes(error) || matches!(error, BackendError::Origin(_))
 }
 
 /// Waits between the tries of a request to an origin, a little longer each time.

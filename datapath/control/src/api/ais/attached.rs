@@ -5,8 +5,7 @@ use serde_json::{Value, json};
 use weir_agreement::Command;
 use weir_ais::{AisError, AisOp, BucketScope};
 use weir_cluster::{ClusterView, ConfigPatch};
-use weir_types::{Bucket, Namespace, OriginKind, Provider};
-use weir_work::BackendError;
+use weir_types::{Bucket, Class, Error, Namespace, OriginKind, Provider, Reason};
 
 use super::{Answer, error};
 use crate::ControlResponse;
@@ -25,7 +24,7 @@ pub(super) async fn attach(core: &ControlCore, asked: &Asked<'_>) -> Answer {
         return bad("expected the URL of a gateway, http://HOST:PORT or https://HOST:PORT".into());
     }
     let map = match map(core, url).await {
-        Err(refused @ BackendError::Failed(_)) => return bad(refused.to_string()),
+        Err(Error { class: Class::Refused(Reason::Invalid), message }) => return bad(message),
         map => map.unwrap_or_default(),
     };
     let view = core.view().map_err(error::of)?;
@@ -116,7 +115,7 @@ pub(super) async fn unknown_buckets(
                 bucket
             })),
             Err(failure) if alias == wanted => return Err(error::of(failure)),
-            Err(BackendError::NotConfigured(_)) => {}
+            Err(Error { class: Class::Refused(Reason::Unsupported), .. }) => {}
             Err(failure) => tracing::warn!("buckets of @{alias} are not listed: {failure}"),
         }
     }
@@ -124,13 +123,13 @@ pub(super) async fn unknown_buckets(
     Ok(all)
 }
 
-async fn buckets(core: &ControlCore, view: &ClusterView, alias: &str) -> Result<Vec<Bucket>, BackendError> {
+async fn buckets(core: &ControlCore, view: &ClusterView, alias: &str) -> Result<Vec<Bucket>, Error> {
     if let Some(kind) = OriginKind::with_alias(alias) {
-        return core.backend.remote_buckets(kind).await;
+        return core.backend.remote()?.remote_buckets(kind).await;
     }
     let mut found = Ok(Vec::new());
     for url in view.config.backend.urls(alias) {
-        found = core.backend.cluster_buckets(url).await;
+        found = core.backend.remote()?.cluster_buckets(url).await;
         if found.is_ok() {
             break;
         }
@@ -154,12 +153,13 @@ pub(super) fn by_alias(core: &ControlCore, mut op: AisOp) -> AisOp {
     op
 }
 
-/// The map of the cluster at a URL. [`BackendError::Failed`] means that the server gave another answer.
-async fn map(core: &ControlCore, url: &str) -> Result<Value, BackendError> {
-    let map: Value = serde_json::from_slice(&core.backend.cluster_map(url).await?).unwrap_or_default();
+/// The map of the cluster at a URL. [`Reason::Invalid`] means that the server gave another answer.
+async fn map(core: &ControlCore, url: &str) -> Result<Value, Error> {
+    let map: Value =
+        serde_json::from_slice(&core.backend.remote()?.cluster_map(url).await?).unwrap_or_default();
     match map["uuid"].as_str().is_some_and(is_name) {
         true => Ok(map),
-        false => Err(BackendError::Failed("expected a cluster map, got another answer".into())),
+        false => Err(Error::invalid("expected a cluster map, got another answer")),
     }
 }
 

@@ -6,8 +6,8 @@ use weir_ais::{
     AisError, BckJson, BucketDelete, BucketPatch, BucketQuery, Presence, Unsupported, bprops_json,
 };
 use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, ClusterError, JobOrder};
-use weir_types::{Access, Bucket, Provider};
-use weir_work::{BackendError, RemoteOrigin};
+use weir_types::{Absent, Access, Bucket, Class, Error, Provider};
+use weir_work::{RemoteOrigin, not_configured};
 
 use super::node::on_worker;
 use super::{
@@ -21,7 +21,7 @@ use crate::core::ControlCore;
 /// provider without an origin and without buckets here. An empty list would suggest that the account at the
 /// origin is empty.
 pub(super) async fn list(core: &ControlCore, query: &BucketQuery, name: String, asked: &Asked<'_>) -> Answer {
-    let _permit = asked.grant.require_listing().map_err(error::denied)?;
+    let _permit = asked.grant.require_listing().map_err(AisError::of)?;
     let view = core.view().map_err(error::of)?;
     let mut unknown = Vec::new();
     if !query.presence.in_cluster_only() && query.scope.provider != Some(Provider::Ais) {
@@ -30,7 +30,7 @@ pub(super) async fn list(core: &ControlCore, query: &BucketQuery, name: String, 
                 || view.bmd.iter().any(|(bucket, _)| bucket.provider == *provider)
         };
         if let Some(provider) = query.scope.provider.filter(|provider| !is_served(provider)) {
-            return Err(error::of(BackendError::NotConfigured(provider.into())));
+            return Err(error::of(not_configured(provider.into())));
         }
         unknown = core.unknown_remote_buckets(query.scope.provider).await;
     }
@@ -109,8 +109,8 @@ pub(super) async fn create(
     if !dont_head {
         let props = BucketProps::default().patched(&props, &bucket, usize::MAX)?;
         let origin = RemoteOrigin::with(&*core.view().map_err(error::of)?, &bucket, &props);
-        match core.backend.remote_head(&bucket, &origin).await {
-            Err(BackendError::NoBucket(_)) => {
+        match core.backend.remote().map_err(error::of)?.remote_head(&bucket, &origin).await {
+            Err(Error { class: Class::Absent(Absent::Bucket(_)), .. }) => {
                 return Err(Unsupported::new("create", format!("{bucket} at its origin")).into());
             }
             found => found.map_err(error::of)?,

@@ -79,7 +79,7 @@ async fn show(core: &ControlCore, bucket: Option<Bucket>, asked: &Asked<'_>) -> 
     let buckets: BTreeSet<Bucket> = match bucket {
         Some(bucket) => [named(core, &view, behind(core, bucket)?, &grant).await?].into(),
         None => {
-            let _permit = grant.require_listing().map_err(error::denied)?;
+            let _permit = grant.require_listing().map_err(AisError::of)?;
             let may_see = |bucket: &&Bucket| grant.require_some(Access::LIST_OBJECTS, bucket).is_ok();
             let remote = view.bmd.iter().map(|(bucket, _)| bucket).filter(|bucket| bucket.is_remote());
             remote.chain(view.cache.buckets()).filter(may_see).cloned().collect()
@@ -109,7 +109,7 @@ async fn named(
     bucket: Bucket,
     grant: &Grant,
 ) -> Result<Bucket, AisError> {
-    let _permit = grant.require_some(Access::LIST_OBJECTS, &bucket).map_err(error::denied)?;
+    let _permit = grant.require_some(Access::LIST_OBJECTS, &bucket).map_err(AisError::of)?;
     if !view.cache.buckets().any(|ruled| *ruled == bucket) {
         super::bucket::seen(core, &bucket, true, false).await?;
     }

@@ -63,7 +63,7 @@ pub(super) async fn create(
 pub(super) async fn show(core: &ControlCore, query: &BucketQuery, name: &str, asked: &Asked<'_>) -> Answer {
     let only = match query.bucket() {
         Some(bucket) => {
-            let _permit = asked.grant.require_some(Access::LIST_OBJECTS, &bucket).map_err(error::denied)?;
+            let _permit = asked.grant.require_some(Access::LIST_OBJECTS, &bucket).map_err(AisError::of)?;
             Some(core.bucket(&bucket, false).await.map_err(error::of)?.bid)
         }
         None => on_cluster(asked, Access::LIST_BUCKETS).map(|()| None)?,

@@ -14,8 +14,8 @@ use weir_ais::{
 use weir_cluster::{ClusterView, JobId};
 use weir_jobs::{Copies, Held};
 use weir_store::{ListQuery, ListedObject, Rows, StoreError};
-use weir_types::{Access, Bucket, CustomMeta, Provider, RESERVED_META_PREFIX};
-use weir_work::{BackendError, LocalPage, RemoteEntry, RemotePage};
+use weir_types::{Access, Bucket, CustomMeta, Error, Provider, RESERVED_META_PREFIX};
+use weir_work::{LocalPage, RemoteEntry, RemotePage};
 
 use super::node::on_worker;
 use super::{Answer, below, bucket, directory, error, on_mask};
@@ -62,7 +62,7 @@ pub(super) async fn objects(
         Ok(encode(&answer, msgpack))
     })
     .await?
-    .map_err(|e: StoreError| error::of(BackendError::from(e)))
+    .map_err(|error: StoreError| AisError::of(error))
 }
 
 /// Whether clients see the versions of a bucket's objects. Remote objects always show the version of their
@@ -178,7 +178,7 @@ async fn compared(core: &ControlCore, bucket: &Bucket, query: &ListQuery) -> Res
     let copies = core.copies_on(bucket, query, &page).await?;
     if let Some(target) = copies.unreached.any() {
         let why = format!("the copies of t[{target}] cannot be compared, because it does not answer");
-        return Err(BackendError::Busy(why).into());
+        return Err(Error::busy(why).into());
     }
     let next = copies.cut.clone().or(page.last().filter(|_| page.more).map(str::to_owned));
     if let Some(cut) = &copies.cut {

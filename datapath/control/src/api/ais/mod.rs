@@ -212,19 +212,19 @@ fn name_of(query: &BucketQuery) -> &str {
 
 /// Fails unless the grant has a right on the whole cluster.
 fn on_cluster(asked: &Asked<'_>, access: Access) -> Result<(), AisError> {
-    let _permit = asked.grant.require_cluster(access).map_err(error::denied)?;
+    let _permit = asked.grant.require_cluster(access).map_err(AisError::of)?;
     Ok(())
 }
 
 /// Fails unless the grant has a right on one bucket.
 fn on_bucket(asked: &Asked<'_>, access: Access, bucket: &Bucket) -> Result<(), AisError> {
-    let _permit = asked.grant.require(access, bucket).map_err(error::denied)?;
+    let _permit = asked.grant.require(access, bucket).map_err(AisError::of)?;
     Ok(())
 }
 
 /// Fails unless the grant has a right for all objects of a bucket whose names begin with `prefix`.
 fn below(asked: &Asked<'_>, access: Access, bucket: &Bucket, prefix: &str) -> Result<(), AisError> {
-    let _permit = asked.grant.require_below(access, bucket, prefix).map_err(error::denied)?;
+    let _permit = asked.grant.require_below(access, bucket, prefix).map_err(AisError::of)?;
     Ok(())
 }
 

@@ -57,9 +57,20 @@ async fn here(core: &ControlCore, change: &MountpathChange) -> Answer {
             let fshc = core.view().map_err(error::of)?.config.fshc.clone();
             let [files, errors] =
                 [fshc.test_files, fshc.error_limit].map(|bound| usize::try_from(bound).unwrap_or(0));
-            core.backend.check_mountpath(&change.path, files, errors).await.map_err(error::of)?;
+            core.backend
+                .mountpath_set()
+                .map_err(error::of)?
+                .check_mountpath(&change.path, files, errors)
+                .await
+                .map_err(error::of)?;
         }
-        _ => core.backend.change_mountpath(change).await.map_err(error::of)?,
+        _ => core
+            .backend
+            .mountpath_set()
+            .map_err(error::of)?
+            .change_mountpath(change)
+            .await
+            .map_err(error::of)?,
     }
     Ok(ControlResponse::new(200))
 }

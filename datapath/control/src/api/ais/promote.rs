@@ -93,7 +93,13 @@ async fn done(core: &ControlCore, started: ControlResponse) -> Answer {
 async fn looked(core: &ControlCore, target: &Node, path: &str) -> Result<Promotable, AisError> {
     let refused = |why: String| AisError::Forbidden(format!("promote: t[{}]: {why}", target.id));
     if core.raft.published().me().is(target) {
-        return core.backend.promotable(path).await.map_err(|e| refused(e.to_string()));
+        return core
+            .backend
+            .files()
+            .map_err(AisError::of)?
+            .promotable(path)
+            .await
+            .map_err(|e| refused(e.to_string()));
     }
     let within = Duration::from_millis(PEER_CALL_MILLIS_MAX);
     match core.ask(target, PeerCall::Promotable { path: path.to_owned() }, within).await.map_err(error::of)? {

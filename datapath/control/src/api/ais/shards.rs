@@ -8,7 +8,7 @@ use weir_archive::{Format, PieceOf};
 use weir_cluster::JobOrder;
 use weir_store::ListQuery;
 use weir_types::{Access, Bucket};
-use weir_work::{BackendError, LocalPage, ReadCall, ReadWhat, Unread};
+use weir_work::{LocalPage, ReadCall, ReadWhat};
 
 use super::{Answer, below, error, jobs, json, on_mask, summary};
 use crate::ControlResponse;
@@ -65,13 +65,13 @@ async fn count(core: Arc<ControlCore>, bucket: Bucket, prefix: String) -> Result
             Format::of_name(name.as_str()) == Some(Format::Tar) && tar.partial().is_none()
         });
         let pieces = tars.iter().map(|(name, _)| PieceOf::object(bucket.clone(), name.clone())).collect();
-        let answers = core.backend.read(ReadCall { pieces, what: ReadWhat::Indexed }).await?;
+        let answers = core.backend.contents()?.read(ReadCall { pieces, what: ReadWhat::Indexed }).await?;
         for ((_, tar), answer) in tars.iter().zip(answers) {
             match answer {
                 Ok(files) => sum.add(tar.size, files.try_into().ok().map(u64::from_le_bytes)),
-                Err(Unread::Never(_)) => sum.add(tar.size, None),
-                Err(Unread::Missing) => {}
-                Err(Unread::Later(why)) => return Err(BackendError::Busy(why).into()),
+                Err(error) if error.is_not_found() => {}
+                Err(error) if error.is_temporary() => return Err(error.into()),
+                Err(_) => sum.add(tar.size, None),
             }
         }
         let Some(next) = next else { return Ok(sum) };

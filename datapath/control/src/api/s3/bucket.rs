@@ -5,16 +5,16 @@ use weir_cluster::{BucketInfo, BucketPropsPatch};
 use weir_s3::uploads::{BucketEntry, ListBuckets};
 use weir_s3::{S3Code, S3Error, Setting, check_new_bucket, documents};
 use weir_types::{Access, Bucket, BucketName, Provider};
-use weir_work::{BackendError, RemoteOrigin};
+use weir_work::RemoteOrigin;
 
-use super::{Answer, Asked, error, rendered};
+use super::{Answer, Asked, rendered};
 use crate::ControlResponse;
 use crate::core::ControlCore;
 
 /// Lists the buckets of the cluster and of its origins that the caller may list.
 pub(super) async fn list_buckets(core: &ControlCore, query: &ListBuckets, asked: &Asked<'_>) -> Answer {
-    let _permit = asked.grant.require_listing().map_err(error::denied)?;
-    let view = core.view().map_err(error::of)?;
+    let _permit = asked.grant.require_listing().map_err(S3Error::of)?;
+    let view = core.view().map_err(S3Error::of)?;
     let unknown = core.unknown_remote_buckets(None).await;
     let (query, grant, s3) = (query.clone(), asked.grant.clone(), core.config.s3.clone());
     rendered(move || {
@@ -42,24 +42,24 @@ pub(super) async fn list_buckets(core: &ControlCore, query: &ListBuckets, asked:
 /// Creates an `ais://` bucket. If it exists already, this succeeds and changes nothing, as S3 does in the
 /// region that Weir reports to clients.
 pub(super) async fn create(core: &ControlCore, name: BucketName, asked: &Asked<'_>) -> Answer {
-    let _permit = asked.grant.require_cluster(Access::CREATE_BUCKET).map_err(error::denied)?;
+    let _permit = asked.grant.require_cluster(Access::CREATE_BUCKET).map_err(S3Error::of)?;
     check_new_bucket(name.as_str())?;
     // There is only one region, so any location constraint is accepted and ignored.
     let _constraint = documents::parse_create_bucket(&asked.body)?;
-    let view = core.view().map_err(error::of)?;
+    let view = core.view().map_err(S3Error::of)?;
     let made = Ok(ControlResponse::new(200).with("Location", format!("/{name}")));
-    match view.bmd.by_name(&name).map_err(error::of)? {
+    match view.bmd.by_name(&name).map_err(S3Error::of)? {
         None => {}
         Some((bucket, _)) if bucket.provider == Provider::Ais => return made,
         Some(_) => {
             return Err(S3Error::from(S3Code::BucketAlreadyOwnedByYou).with("BucketName", name.as_str()));
         }
     }
-    let defaults = BucketPropsPatch::new([], false).map_err(error::of)?;
+    let defaults = BucketPropsPatch::new([], false).map_err(S3Error::of)?;
     match core.create_bucket(Bucket::global(Provider::Ais, name), defaults).await {
         // Another request may have created the bucket meanwhile.
         Ok(_) | Err(ControlError::Refused(Refused::BucketExists(_))) => made,
-        Err(e) => Err(error::of(e)),
+        Err(e) => Err(S3Error::of(e)),
     }
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn delete(core: &ControlCore, bucket: Bucket, info: &BucketInfo
         return Err(S3Error::not_implemented("deleting a bucket of an origin"));
     }
     let name = bucket.name.clone();
-    match core.destroy_if_empty(bucket, info.bid).await.map_err(error::of)? {
+    match core.destroy_if_empty(bucket, info.bid).await.map_err(S3Error::of)? {
         true => Ok(ControlResponse::new(204)),
         false => Err(S3Error::from(S3Code::BucketNotEmpty).with("BucketName", name.as_str())),
     }
@@ -91,9 +91,7 @@ pub(super) async fn setting_at_origin(
     setting: Setting,
 ) -> Result<Option<Vec<u8>>, S3Error> {
     let name = setting.to_read_at_origin()?;
-    let origin = RemoteOrigin::of(&*core.view().map_err(error::of)?, bucket);
-    core.backend.remote_setting(bucket, &origin, name).await.map_err(|failure| match failure {
-        BackendError::Unsupported(why) => S3Error::new(S3Code::NotImplemented, why),
-        failure => error::of(failure),
-    })
+    let origin = RemoteOrigin::of(&*core.view().map_err(S3Error::of)?, bucket);
+    let remote = core.backend.remote().map_err(S3Error::of)?;
+    remote.remote_setting(bucket, &origin, name).await.map_err(S3Error::of)
 }

@@ -6,9 +6,8 @@ use weir_s3::documents::{DeleteTarget, parse_delete};
 use weir_s3::{S3Error, render};
 use weir_store::{Condition, Terms};
 use weir_types::{Access, Bucket, ObjectName};
-use weir_work::BackendError;
 
-use super::{Answer, Asked, document, error};
+use super::{Answer, Asked, document};
 use crate::core::ControlCore;
 
 /// Deletes up to 1000 objects. Each key has its own outcome, in the order of the request.
@@ -16,10 +15,10 @@ pub(super) async fn objects(core: &ControlCore, bucket: &Bucket, caller: &Asked<
     let request = parse_delete(&caller.body)?;
     let permitted = |name: ObjectName, conditions: &WriteConditions| {
         if conditions.names_etag() && !caller.grant.may_know(bucket, name.as_str()) {
-            return Err(error::denied(caller.grant.denial(Access::HEAD_OBJECT)));
+            return Err(S3Error::of(caller.grant.denial(Access::HEAD_OBJECT)));
         }
         let permit = caller.grant.require_object(Access::DELETE_OBJECT, bucket, name.as_str());
-        permit.map(|_| name).map_err(error::denied)
+        permit.map(|_| name).map_err(S3Error::of)
     };
     let mut asked = Vec::new();
     let mut outcomes = Vec::new();
@@ -47,8 +46,8 @@ pub(super) async fn objects(core: &ControlCore, bucket: &Bucket, caller: &Asked<
 fn judged(removed: Result<bool, ControlError>) -> Result<(), S3Error> {
     match removed {
         Ok(_) => Ok(()),
-        Err(ControlError::Backend(BackendError::Store(e))) if e.is_not_found() => Ok(()),
-        Err(e) => Err(error::of(e)),
+        Err(ControlError::Backend(e)) if e.is_not_found() => Ok(()),
+        Err(e) => Err(S3Error::of(e)),
     }
 }
 

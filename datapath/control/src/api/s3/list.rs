@@ -4,14 +4,13 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use weir_agreement::ControlError;
-use weir_s3::STORAGE_CLASS_KEY;
 use weir_s3::listing::{Entry, ListObjects, ListVersions, Page, Scope};
 use weir_s3::uploads::{ListUploads, UploadEntry};
+use weir_s3::{S3Error, STORAGE_CLASS_KEY};
 use weir_store::{ListQuery, Row, StoreError};
-use weir_types::Bucket;
-use weir_work::BackendError;
+use weir_types::{Bucket, Error};
 
-use super::{Answer, Asked, error, rendered};
+use super::{Answer, Asked, rendered};
 use crate::core::ControlCore;
 
 /// One object in an S3 listing.
@@ -38,7 +37,7 @@ pub(super) async fn objects(
     query: &ListObjects,
     asked: &Asked<'_>,
 ) -> Answer {
-    let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(error::of)?;
+    let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(move || query.render(name.as_str(), &found.page(), &owner)).await
 }
@@ -50,7 +49,7 @@ pub(super) async fn versions(
     query: &ListVersions,
     asked: &Asked<'_>,
 ) -> Answer {
-    let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(error::of)?;
+    let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(move || query.render(name.as_str(), &found.page(), &owner)).await
 }
@@ -64,7 +63,7 @@ pub(super) async fn uploads(core: &ControlCore, bucket: &Bucket, query: &ListUpl
         let text = format!("upload-id-marker: expected the ID of an upload, got {id:?}");
         return Err(weir_s3::S3Error::new(weir_s3::S3Code::InvalidArgument, text));
     }
-    let mut uploads = core.uploads(bucket).await.map_err(error::of)?;
+    let mut uploads = core.uploads(bucket).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(move || {
         uploads.sort_by(|a, b| (&a.key, &a.id).cmp(&(&b.key, &b.id)));
@@ -129,8 +128,7 @@ async fn find(
             key: row.name.to_owned(),
         })
     };
-    let entries =
-        page.rows.iter().map(entry).collect::<Result<_, StoreError>>().map_err(BackendError::from)?;
+    let entries = page.rows.iter().map(entry).collect::<Result<_, StoreError>>().map_err(Error::from)?;
     Ok(Found { entries, prefixes: page.common_prefixes, truncated: page.next.is_some() })
 }
 

@@ -2,7 +2,6 @@
 
 mod bucket;
 mod delete;
-mod error;
 mod list;
 
 use std::sync::Arc;
@@ -72,7 +71,7 @@ fn document(xml: Vec<u8>) -> ControlResponse {
 /// Renders an XML document on a thread that runs no tasks, because rendering may take long.
 async fn rendered(render: impl FnOnce() -> Vec<u8> + Send + 'static) -> Answer {
     let xml = weir_agreement::runtime::on_worker(render).await;
-    xml.map(document).map_err(|e| error::of(ControlError::Thread(format!("listing worker: {e}"))))
+    xml.map(document).map_err(|e| S3Error::of(ControlError::Thread(format!("listing worker: {e}"))))
 }
 
 async fn on_bucket(core: &Arc<ControlCore>, name: BucketName, op: BucketOp, asked: &Asked<'_>) -> Answer {
@@ -117,18 +116,18 @@ async fn find(
     asked: &Asked<'_>,
 ) -> Result<(Bucket, BucketInfo), S3Error> {
     let missing = || S3Error::no_such_bucket(name.as_str());
-    let known = core.view().map_err(error::of)?.bmd.by_name(name).map_err(error::of)?.is_some();
+    let known = core.view().map_err(S3Error::of)?.bmd.by_name(name).map_err(S3Error::of)?.is_some();
     if !known {
         // A caller without this right must not trigger a request to an origin, nor learn its answer.
         let here = Bucket::global(weir_types::Provider::Ais, name.clone());
-        let _permit = permit(op, &here, &asked.grant).map_err(error::denied)?;
+        let _permit = permit(op, &here, &asked.grant).map_err(S3Error::of)?;
     }
-    let (mut bucket, mut info) = core.bucket_by_name(name).await.map_err(error::of)?.ok_or_else(missing)?;
-    let behind =
-        Some(core.view().map_err(error::of)?.behind(&bucket).into_owned()).filter(|behind| *behind != bucket);
+    let (mut bucket, mut info) = core.bucket_by_name(name).await.map_err(S3Error::of)?.ok_or_else(missing)?;
+    let behind = Some(core.view().map_err(S3Error::of)?.behind(&bucket).into_owned())
+        .filter(|behind| *behind != bucket);
     // DeleteBucket removes the `ais://` bucket itself, not the remote bucket that it may stand for.
     if let Some(behind) = behind.filter(|_| !matches!(op, BucketOp::Delete)) {
-        info = core.bucket(&behind, false).await.map_err(error::of)?;
+        info = core.bucket(&behind, false).await.map_err(S3Error::of)?;
         bucket = behind;
     }
     permitted(&bucket, &info, op, &asked.grant)?;
@@ -163,7 +162,7 @@ fn permit(op: &BucketOp, bucket: &Bucket, grant: &Grant) -> Result<Permit, Denie
 }
 
 fn permitted(bucket: &Bucket, info: &BucketInfo, op: &BucketOp, grant: &Grant) -> Result<(), S3Error> {
-    let _permit = permit(op, bucket, grant).map_err(error::denied)?;
+    let _permit = permit(op, bucket, grant).map_err(S3Error::of)?;
     if mask_allows(&info.props, op.access(), grant) {
         return Ok(());
     }

@@ -203,7 +203,7 @@ fn remote_buckets_have_their_own_names() {
     error(&node, "PUT /far", "", 409, "BucketAlreadyOwnedByYou");
     // Two providers have a bucket of this name, and this API cannot distinguish them.
     node.ok("POST /v1/buckets/far?provider=ais", &super::action("create-bck", "null"));
-    error(&node, "GET /far", "", 400, "InvalidRequest");
+    error(&node, "GET /far", "", 400, "InvalidBucketName");
     node.memory.origin_down.store(true, std::sync::atomic::Ordering::Relaxed);
     error(&node, "GET /unknown", "", 503, "ServiceUnavailable");
 }

@@ -34,8 +34,7 @@ use crate::shard::Shard;
 pub use answer::answer;
 pub use elsewhere::Elsewhere;
 use results::Results;
-pub(crate) use store::start;
-pub use store::{TransformTask, Transforming, store};
+pub use store::{Transforming, store, task};
 
 /// Pause between two checks of whether a starting transformer is ready.
 const LOOK: Duration = Duration::from_millis(50);

@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use futures_channel::oneshot;
 use weir_ais::Pipeline;
 use weir_auth::Grant;
 use weir_disks::RingFile;
 use weir_store::{Attrs, Buffer as _, Expected, Prepared, Terms};
-use weir_types::{Access, Bucket, Error, ObjectName, limits};
+use weir_types::{Access, Bucket, ObjectName, limits};
+use weir_work::TransformCall;
 
 use super::{Object, Part, note_missing, open, transform};
 use crate::fail::Failure;
@@ -16,20 +16,7 @@ use crate::object::put;
 use crate::object::through;
 use crate::peers::relay::have_transformed;
 use crate::shard::Shard;
-
-/// An object of this node that a job wants to transform.
-pub struct TransformTask {
-    /// Its bucket.
-    pub from: Bucket,
-    /// Its name.
-    pub name: ObjectName,
-    /// Bucket and name of the result. `None` if nobody wants it (a dry run).
-    pub to: Option<(Bucket, ObjectName)>,
-    /// How to transform it.
-    pub how: Transforming,
-    /// Receives the size of the object in bytes, or `None` if there is no such object.
-    pub done: oneshot::Sender<Result<Option<u64>, Error>>,
-}
+use crate::task::Task;
 
 /// A pipeline, and the job that uses it.
 #[derive(Clone, Debug)]
@@ -40,21 +27,14 @@ pub struct Transforming {
     pub job: String,
 }
 
-/// Starts a transform. If there is no room for it, `done` is dropped, which its receiver notices.
-pub(crate) fn start(shard: &Rc<Shard>, task: TransformTask) {
-    let owner = shard.clone();
-    let transforming = async move {
-        let done = run(&owner, &task).await.map_err(Error::from);
-        // The receiver is gone if the job was aborted.
-        let _ = task.done.send(done);
-    };
-    if shard.handle.spawn(transforming).is_err() {
-        tracing::debug!("no room for another transform");
-    }
+/// Transforms an object of this node. The result is its size in bytes, or `None` if there is no such object.
+pub fn task(call: TransformCall) -> Task<Option<u64>> {
+    Task::new(async move |shard, _| Ok(run(shard, &call).await?))
 }
 
-async fn run(shard: &Rc<Shard>, task: &TransformTask) -> Result<Option<u64>, Failure> {
-    let TransformTask { from, name, to, how, .. } = task;
+async fn run(shard: &Rc<Shard>, call: &TransformCall) -> Result<Option<u64>, Failure> {
+    let TransformCall { from, name, to, pipeline, job } = call;
+    let how = &Transforming { pipeline: pipeline.clone(), job: job.clone() };
     let needed = Access::GET | Access::PUT;
     let buckets = std::iter::once(from).chain(to.as_ref().map(|(to, _)| to));
     let grant = Grant::of_job("job", buckets.map(|bucket| (bucket.clone(), needed)).collect::<Vec<_>>());

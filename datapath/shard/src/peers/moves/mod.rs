@@ -4,56 +4,39 @@
 mod serve;
 mod uploads;
 
-use std::rc::Rc;
-
-use futures_channel::oneshot;
 use weir_auth::Grant;
 use weir_cluster::{ClusterView, NodeId};
 use weir_disks::RingFile;
 use weir_replicas::moves::{self, Mover};
 use weir_replicas::{Named, ReplicaState};
 use weir_store::{Change, CommitId, Prepared, Record, StoreError};
-use weir_types::{Access, Bucket, ObjectName};
+use weir_types::{Access, Bucket, Error, ObjectName};
 
 use crate::fail::Failure;
 use crate::object::place::{Place, There};
 use crate::object::source;
 use crate::peers::relay::Taking;
 use crate::shard::Shard;
+use crate::task::Task;
 
 pub(crate) use serve::{send_head_of, serve};
 pub(crate) use uploads::own as own_upload;
 
-/// A request from another thread to a shard: take an object or upload from the targets that may still hold it. This
-/// target must own the name.
-pub struct ClaimTask {
-    /// Its bucket.
-    pub bucket: Bucket,
-    /// Its name.
-    pub name: ObjectName,
-    /// ID of the upload. `None` if the object is meant.
-    pub upload: Option<String>,
-    /// Receives the result once no other target holds the object: its size in bytes, if this target took it.
-    /// An error says why another target may still hold it.
-    pub tell: oneshot::Sender<Result<Option<u64>, String>>,
-}
-
-/// Carries out a [`ClaimTask`].
-pub(crate) async fn run(shard: &Rc<Shard>, claim_task: ClaimTask) {
-    let ClaimTask { bucket, name, upload, tell } = claim_task;
-    let done = async {
+/// Takes an object, or its upload with this ID, from the targets that may still hold it. This target must own the name.
+/// The result is the object's size in bytes, if this target took it.
+pub fn claim(bucket: Bucket, name: ObjectName, upload: Option<String>) -> Task<Option<u64>> {
+    // After any failure another target may still hold the object, so the caller must retry.
+    Task::new(async move |shard, _| {
         let grant = own_grant(&bucket);
-        let permit = grant.require(Access::GET, &bucket).map_err(|denied| denied.to_string())?;
-        let place = shard.own_place(shard.view(), &bucket, &name, permit).map_err(|e| e.to_string())?;
+        let permit = grant.require(Access::GET, &bucket).map_err(Error::busy)?;
+        let place = shard.own_place(shard.view(), &bucket, &name, permit).map_err(Error::busy)?;
         let owned = match &upload {
             None if bucket.is_remote() => drop_copies(shard, &place).await.map(|()| None),
             None => moves::gather(&Moving { shard, place: &place }).await,
             Some(id) => own_upload(shard, &place, id).await.map(|()| None),
         };
-        owned.map_err(|e| e.to_string())
-    };
-    // The thread that sent the task may no longer wait for the result.
-    let _ = tell.send(done.await);
+        owned.map_err(Error::busy)
+    })
 }
 
 /// The rights of this node in requests that it makes for itself.

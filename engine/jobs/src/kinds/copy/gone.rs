@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use futures_util::stream;
 use weir_agreement::ControlError;
 use weir_store::ListQuery;
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, Classified, ObjectName};
 use weir_work::peer::{Outcome, What};
 
 use super::Work;
 use crate::runner::origin_names::Stretch;
-use crate::runner::walk::{Patience, may_recover};
+use crate::runner::walk::Patience;
 use crate::runner::window;
 
 /// A page of names, and the name after which the next one begins.
@@ -98,8 +98,7 @@ impl Work<'_> {
         while self.share.goes_on() {
             match self.page(bucket, &query).await {
                 Ok(page) => return Some(page),
-                Err(ControlError::Backend(error)) if may_recover(&error) && patience.again(core).await => {}
-                Err(ControlError::NoAgreement(_)) if patience.again(core).await => {}
+                Err(error) if error.is_temporary() && patience.again(core).await => {}
                 Err(error) => {
                     self.share.progress.fail(error.to_string());
                     return None;

@@ -5,15 +5,14 @@
 //! beginning.
 
 use futures_util::{Stream, StreamExt, stream};
-use weir_agreement::ControlError;
 use weir_cluster::Selection;
 use weir_store::Terms;
 use weir_types::limits::ORIGIN_DELETES_MAX;
-use weir_types::{ObjectName, Template};
+use weir_types::{Classified, ObjectName, Template};
 use weir_work::peer::Listed;
 
 use crate::runner::share::Share;
-use crate::runner::walk::{Patience, may_recover};
+use crate::runner::walk::Patience;
 
 /// Requests to the origin at a time.
 const TOGETHER_MAX: usize = 4;
@@ -64,7 +63,7 @@ async fn at_once(share: &Share<'_>, mut objects: Vec<Object>) {
         for ((name, bytes), outcome) in std::mem::take(&mut objects).into_iter().zip(outcomes) {
             match outcome {
                 Ok(_) => share.progress.count(bytes),
-                Err(error) if passes(&error) => {
+                Err(error) if error.is_temporary() => {
                     why = error.to_string();
                     objects.push((name, bytes));
                 }
@@ -76,14 +75,5 @@ async fn at_once(share: &Share<'_>, mut objects: Vec<Object>) {
             objects.iter().for_each(|(name, _)| share.progress.omit(name.as_str(), &why));
             return share.give_up(first, &why);
         }
-    }
-}
-
-/// Whether the same request may succeed later.
-fn passes(error: &ControlError) -> bool {
-    match error {
-        ControlError::NoAgreement(_) | ControlError::Overloaded => true,
-        ControlError::Backend(error) => may_recover(error),
-        _ => false,
     }
 }

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use weir_agreement::{ControlError, runtime};
 use weir_cluster::JobId;
 use weir_store::ListQuery;
+use weir_types::Error;
 use weir_types::limits::INVENTORIES_OPEN_MAX;
-use weir_work::BackendError;
 
 use super::Description;
 use super::file::{Inventory, Writer};
@@ -64,7 +64,7 @@ impl Inventories {
     ) -> Result<T, ControlError> {
         let directory = self.0.clone();
         let done = runtime::on_worker(move || work(&directory)).await.map_err(ControlError::Thread)?;
-        done.map_err(|error| BackendError::Failed(format!("{}: {error}", self.0.path.display())).into())
+        done.map_err(|error| Error::internal(format!("{}: {error}", self.0.path.display())).into())
     }
 
     /// The descriptions of the inventory of one bucket, or of all.

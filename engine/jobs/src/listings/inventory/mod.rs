@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use weir_agreement::ControlError;
 use weir_cluster::{JobId, Node};
 use weir_store::ListQuery;
-use weir_types::Bucket;
+use weir_types::{Bucket, Error, Upstream};
+use weir_work::RemotePage;
 use weir_work::peer::ListingCall;
-use weir_work::{BackendError, RemotePage};
 
 use super::keeper;
 use super::names::{Names, after_all};
@@ -115,7 +115,7 @@ impl NewInventory {
         let wanted = page.entries.iter().filter(|entry| entry.name.as_str().starts_with(&query.prefix));
         if until <= from || names.len() < wanted.count() {
             let what = format!("expected the names that follow {:?} in byte order", query.start_after);
-            return Err(BackendError::Origin(what).into());
+            return Err(Error::new(Upstream::Down, what).into());
         }
         let inventories = &core.listings.inventories;
         let writer = inventories.push(self.writer, names).await?;

@@ -1,0 +1,132 @@
+//! The objects of a node, and the pages of their listings.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use weir_store::{Counted, ListQuery, ListedObject, Page, Record, Row, Rows, StoreError, Terms};
+use weir_types::{Bucket, Error, ObjectName};
+
+use crate::{BackendFuture, CopyCall, CountCall};
+
+/// The objects on a node's disks.
+pub trait Objects: Send + Sync {
+    /// One page of this node's objects in `bucket`, over all mountpaths, in the byte order of whole names. An
+    /// empty bucket gives an empty page, not an error.
+    fn list_page<'a>(&'a self, bucket: &'a Bucket, query: &'a ListQuery) -> BackendFuture<'a, LocalPage>;
+
+    /// Counts this node's objects and adds up their sizes. An object with copies on several disks counts once.
+    fn count(&self, call: CountCall) -> BackendFuture<'_, Counted>;
+
+    /// The metadata of one object on this node; `None` if the object is not here.
+    fn object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<Record>>;
+
+    /// Removes one object as a client's DELETE does, if `terms` hold. Returns `false` if there was no object
+    /// and the terms required none.
+    fn delete_object<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        name: &'a ObjectName,
+        terms: &'a Terms,
+    ) -> BackendFuture<'a, bool>;
+
+    /// Copies an object that this node owns to the owner of the copy's name, which may be another target.
+    /// Returns the object's size. An existing copy with the same content stays as it is. Returns `None` if
+    /// the object exists neither here nor at its origin.
+    fn copy_object<'a>(&'a self, call: &'a CopyCall) -> BackendFuture<'a, Option<u64>>;
+
+    /// Removes the cached copy of a remote object. Returns `false` if there was none.
+    fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool>;
+
+    /// Moves the object here if another target still holds it. The current view must make this node its
+    /// owner. Returns the object's size if it was moved.
+    fn own_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<u64>>;
+
+    /// Moves an open upload of the object here if another target still holds it.
+    fn own_upload<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        name: &'a ObjectName,
+        id: &'a str,
+    ) -> BackendFuture<'a, ()>;
+
+    /// Whether the bucket holds no object. Open multipart uploads do not count.
+    fn is_empty<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, bool>;
+
+    /// Resolves when every change of `bucket` that began earlier is done and visible to
+    /// [`Self::is_empty`]. Changes that begin later use the current view, so a bucket that takes no
+    /// objects gets none.
+    fn settle<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()>;
+
+    /// Removes all data of `bucket` on this node. The bucket is no longer in the cluster view, or it is a
+    /// remote bucket that stays there and loses only its cached copies. Resolves when none of the data is
+    /// visible.
+    fn remove_bucket_data<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()>;
+
+    /// Open multipart uploads of `bucket`, ordered by key, then by start time.
+    fn uploads<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, Vec<Upload>>;
+}
+
+/// One page of the objects of a disk, a node or the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LocalPage {
+    /// Objects in byte order. Each row has an index into `places`.
+    pub rows: Rows,
+    /// The places of the objects.
+    pub places: Vec<Place>,
+    /// Common prefixes in byte order, delimiter included.
+    pub common_prefixes: Vec<String>,
+    /// The name after which the next page starts; `None` on the last page.
+    pub next: Option<String>,
+}
+
+/// A page in the form that jobs use: the objects, and the name after which the next page starts.
+pub type Read = (Vec<(ObjectName, ListedObject)>, Option<String>);
+
+/// The place of an object.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Place {
+    /// Path of the mountpath.
+    pub mountpath: Arc<str>,
+    /// ID of the target; empty for this node's.
+    pub target: Arc<str>,
+}
+
+impl LocalPage {
+    /// A page whose objects are all in one place.
+    pub fn at(place: Place, page: Page) -> Self {
+        let Page { rows, common_prefixes, next } = page;
+        Self { rows, places: vec![place], common_prefixes, next }
+    }
+
+    /// Decodes the name and the metadata of each object, and returns them with the start of the next page.
+    pub fn read(self) -> Result<Read, Error> {
+        let objects = self.rows.iter().map(|row| Ok((row.object_name()?, row.object()?)));
+        Ok((objects.collect::<Result<_, StoreError>>()?, self.next))
+    }
+
+    /// The place of a row's object.
+    pub fn place(&self, row: &Row<'_>) -> Place {
+        self.places.get(usize::from(row.place)).cloned().unwrap_or_default()
+    }
+
+    /// The index of `place` in `places`. Adds the place if it is not in the list yet.
+    pub fn place_number(&mut self, place: Place) -> u16 {
+        let known = self.places.iter().position(|p| *p == place);
+        let number = known.unwrap_or(self.places.len());
+        if known.is_none() {
+            self.places.push(place);
+        }
+        u16::try_from(number).unwrap_or(u16::MAX)
+    }
+}
+
+/// An open multipart upload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Upload {
+    /// Name of the object that the upload will create.
+    pub key: ObjectName,
+    /// The upload's ID.
+    pub id: String,
+    /// Start time, nanoseconds since 1970.
+    pub initiated_ns: u64,
+}

@@ -1,0 +1,52 @@
+//! The repair of copies and replicas.
+
+use std::sync::Arc;
+
+use weir_cluster::NodeId;
+use weir_store::Watch;
+use weir_types::{Bucket, ObjectName};
+
+use crate::BackendFuture;
+
+/// Keeps the copies and the replicas of a node's objects in sync.
+pub trait Repairs: Send + Sync {
+    /// Brings the replicas of an object in a protected bucket in sync with this node's, and removes those that are
+    /// not wanted. The current view must make this node its owner. `at` is a target that may have a replica although
+    /// none is wanted there. Returns the number of bytes sent to other targets.
+    fn sync_replicas<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        name: &'a ObjectName,
+        at: Option<&'a NodeId>,
+    ) -> BackendFuture<'a, u64>;
+
+    /// Returns a mark (a number that identifies the loss) if this node has a loss that the cluster does not
+    /// know yet. A loss means that objects are missing, or that outdated objects have returned with a disk.
+    /// Until the cluster knows, the node does not serve its names in protected buckets.
+    fn lost_data(&self) -> Option<u64>;
+
+    /// Notes that the cluster knows of all losses up to `mark`, a value of [`Self::lost_data`].
+    fn loss_is_known(&self, mark: u64);
+
+    /// Creates or removes copies of a bucket's objects, until each has as many as the bucket's properties
+    /// say. If `thorough`, also reads and verifies every byte. Returns whether all repairable objects are in
+    /// sync; an object whose copies are all damaged cannot be repaired.
+    fn repair_copies<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        thorough: bool,
+        watch: Arc<dyn Watch>,
+    ) -> BackendFuture<'a, bool>;
+
+    /// Returns a mark (a number that identifies the pending repairs) if copies may be out of sync. That is so
+    /// if a process died, a disk failed, or copies were not made yet. A pass over all copies that begins after
+    /// this call covers everything up to the mark.
+    fn out_of_sync(&self) -> Option<u64>;
+
+    /// Notes that a pass over all copies has ended. `mark` is the value of [`Self::out_of_sync`] at its start.
+    fn seen_to(&self, mark: u64);
+
+    /// The damage of an object of this node, if none of its copies can be read completely. `None` if the
+    /// object is intact.
+    fn damage<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<String>>;
+}
