@@ -3,7 +3,7 @@
 //! The client has threads of its own, because TLS, the copying of bytes and slow name servers would delay control
 //! requests.
 
-use std::error::Error;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use weir_ais::shown_link;
 use weir_cluster::Reach;
 use weir_threads::Place;
 use weir_trust::Trust;
+use weir_types::{Error, Upstream};
 
 use super::pauses::Pauses;
 use super::url::{host_and_port, of_link, of_redirect};
@@ -35,13 +36,14 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// Time that a server may take for the head of its answer.
 const HEAD_MAX: Duration = Duration::from_secs(60);
 
-/// Why a file was not read. The text has no secret of the link.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Problem {
-    /// Another try may succeed.
-    Passing(String),
-    /// Another try would fail too.
-    Lasting(String),
+/// The error for a file that another try may read. `why` must have no secret of the link.
+pub(super) fn temporary(why: impl Display) -> Error {
+    Error::new(Upstream::Down, why)
+}
+
+/// The error for a file that another try would not read either. `why` must have no secret of the link.
+pub(super) fn permanent(why: impl Display) -> Error {
+    Error::new(Upstream::Failed, why)
 }
 
 /// The version of a file that a range must belong to: a strong ETag or a date, as the server sent it.
@@ -110,8 +112,8 @@ impl Client {
     }
 
     /// Sends a request and follows redirects. Must run on the client's runtime.
-    pub(super) async fn open(&self, ask: &Ask) -> Result<Response<Incoming>, Problem> {
-        let lasting = |what: &str| Problem::Lasting(format!("{}: {what}", ask.shown()));
+    pub(super) async fn open(&self, ask: &Ask) -> Result<Response<Incoming>, Error> {
+        let lasting = |what: &str| permanent(format!("{}: {what}", ask.shown()));
         let first = of_link(&ask.link).ok_or_else(|| lasting("expected a URL with http:// or https://"))?;
         let mut at = first.clone();
         for _ in 0..=REDIRECTS_MAX {
@@ -130,9 +132,9 @@ impl Client {
     }
 
     /// Sends one request. `own` says whether the user's header fields are for this host.
-    async fn send(&self, to: &Uri, ask: &Ask, own: bool) -> Result<Response<Incoming>, Problem> {
+    async fn send(&self, to: &Uri, ask: &Ask, own: bool) -> Result<Response<Incoming>, Error> {
         let shown = shown_link(&to.to_string());
-        let invalid = |error: hyper::http::Error| Problem::Lasting(format!("{shown}: {error}"));
+        let invalid = |error: hyper::http::Error| permanent(format!("{shown}: {error}"));
         let path = to.path_and_query().map_or("/", |path| path.as_str());
         let (host, port) = host_and_port(to);
         let default = if to.scheme_str() == Some("https") { 443 } else { 80 };
@@ -151,17 +153,17 @@ impl Client {
         }
         let request = request.body(Empty::<Bytes>::new()).map_err(invalid)?;
         let mut sender = self.connect(to, ask.reach).await?;
-        let passing = |what: String| Problem::Passing(format!("{shown}: {what}"));
+        let passing = |what: String| temporary(format!("{shown}: {what}"));
         let answer = timeout(HEAD_MAX, sender.send_request(request)).await;
         answer.map_err(|_| passing(format!("no answer in {HEAD_MAX:?}")))?.map_err(|e| passing(reason(&e)))
     }
 
     /// Connects to a host, but only at addresses that `reach` allows. The host name is resolved only once, so
     /// the owner of the name cannot swap the address after the check.
-    async fn connect(&self, to: &Uri, reach: Reach) -> Result<SendRequest<Empty<Bytes>>, Problem> {
+    async fn connect(&self, to: &Uri, reach: Reach) -> Result<SendRequest<Empty<Bytes>>, Error> {
         let shown = shown_link(&to.to_string());
-        let passing = |what: String| Problem::Passing(format!("{shown}: {what}"));
-        let lasting = |what: String| Problem::Lasting(format!("{shown}: {what}"));
+        let passing = |what: String| temporary(format!("{shown}: {what}"));
+        let lasting = |what: String| permanent(format!("{shown}: {what}"));
         let (host, port) = host_and_port(to);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let found = timeout(CONNECT_MAX, lookup_host((host.as_str(), port))).await;
@@ -214,7 +216,7 @@ where
 }
 
 /// The innermost cause, which is the most specific one.
-pub(super) fn reason(error: &dyn Error) -> String {
+pub(super) fn reason(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(inner) = cause.source() {
         cause = inner;

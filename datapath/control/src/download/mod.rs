@@ -40,7 +40,7 @@ use weir_store::Record;
 use weir_types::limits::{JOB_OBJECTS_OF_DISK, JOB_SLOTS_OF_OBJECT_MAX};
 use weir_types::{Bucket, Error, ObjectName, Template};
 
-use client::{Ask, Client, Problem};
+use client::{Ask, Client, permanent, temporary};
 use owners::Handled;
 pub(crate) use owners::PART_QUESTION;
 pub(crate) use tasks::Tasks;
@@ -246,7 +246,7 @@ impl Work<'_> {
         let outcome = loop {
             match self.tried(&name, &link, &task).await {
                 Err(_) if has_moved() => return self.tasks.withdraw(&task),
-                Err(Problem::Passing(_)) if self.goes_on() && task.may_retry() => {
+                Err(error) if error.is_temporary() && self.goes_on() && task.may_retry() => {
                     runtime::sleep(pause).await;
                     pause = pause.mul_f64(PAUSE_FACTOR);
                 }
@@ -259,7 +259,7 @@ impl Work<'_> {
                 bytes.into_iter().for_each(|bytes| self.progress.count(bytes));
                 self.tasks.end(&task, Ok(bytes.is_some()));
             }
-            Err(Problem::Passing(why) | Problem::Lasting(why)) => self.give_up(&task, why),
+            Err(error) => self.give_up(&task, error.message),
         }
     }
 
@@ -270,7 +270,7 @@ impl Work<'_> {
     }
 
     /// Downloads a file once. Returns its size, or `None` if the bucket has the same file.
-    async fn tried(&self, name: &ObjectName, link: &str, task: &Arc<Task>) -> Result<Option<u64>, Problem> {
+    async fn tried(&self, name: &ObjectName, link: &str, task: &Arc<Task>) -> Result<Option<u64>, Error> {
         let backend = &self.core.backend;
         let ask = Ask {
             method: Method::GET,
@@ -279,7 +279,7 @@ impl Work<'_> {
             reach: self.order.reach,
             rest: None,
         };
-        if let Some(record) = backend.object(&self.order.bucket, name).await.map_err(problem)?
+        if let Some(record) = backend.object(&self.order.bucket, name).await?
             && self.has_same(&record, &ask).await
         {
             return Ok(None);
@@ -297,13 +297,13 @@ impl Work<'_> {
             0 => TRY_MAX,
             millis => Duration::from_millis(millis),
         };
-        let late = Problem::Passing(format!("{shown}: not complete after {within:?}"));
+        let late = temporary(format!("{shown}: not complete after {within:?}"));
         let transfer = async move { tokio::time::timeout(within, transfer.run()).await.unwrap_or(Err(late)) };
         let key = (self.order.bucket.clone(), name.clone());
         let open = &self.downloads.open;
         match open.lock().entry(key.clone()) {
             Entry::Occupied(_) => {
-                return Err(Problem::Passing("another job downloads the same object".into()));
+                return Err(temporary("another job downloads the same object"));
             }
             Entry::Vacant(free) => drop(free.insert(Arc::new(Open {
                 ticket: u64::from_le_bytes(runtime::random()),
@@ -322,13 +322,13 @@ impl Work<'_> {
         open.lock().remove(&key);
         let Either::Left((stored, _)) = stored else {
             transfer.abort();
-            return Err(Problem::Lasting("the job was stopped".into()));
+            return Err(permanent("the job was stopped"));
         };
         match (stored, transfer.await) {
             (Ok(Some(bytes)), _) => Ok(Some(bytes)),
             // If the transfer failed, its error explains the failure better than the shard's.
             (_, Ok(Err(why))) if why != not_stored() => Err(why),
-            (Err(error), _) => Err(problem(error)),
+            (Err(error), _) => Err(error),
             (Ok(None), _) => Err(not_stored()),
         }
     }
@@ -363,8 +363,4 @@ pub(crate) fn custom(head: &FileHead) -> Vec<(&'static str, &str)> {
     ];
     let stated = facts.into_iter().filter_map(|(key, value)| Some((key, value?)));
     std::iter::once(SOURCE).chain(stated).collect()
-}
-
-fn problem(error: Error) -> Problem {
-    if error.is_temporary() { Problem::Passing(error.message) } else { Problem::Lasting(error.message) }
 }

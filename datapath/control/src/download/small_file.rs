@@ -7,7 +7,7 @@ use hyper::{Method, StatusCode};
 use weir_cluster::Reach;
 
 use super::Downloads;
-use super::client::{Ask, Problem};
+use super::client::Ask;
 
 impl Downloads {
     /// Reads a file of at most `most` bytes. Only addresses within `reach` are contacted.
@@ -17,9 +17,7 @@ impl Downloads {
             Ask { method: Method::GET, link: link.to_owned(), headers: Arc::from([]), reach, rest: None };
         let runtime = client.runtime().clone();
         let read = runtime.spawn(async move {
-            let response = client.open(&ask).await.map_err(|problem| match problem {
-                Problem::Passing(why) | Problem::Lasting(why) => why,
-            })?;
+            let response = client.open(&ask).await.map_err(|error| error.message)?;
             if response.status() != StatusCode::OK {
                 return Err(format!("{}: the server answers {}", ask.shown(), response.status()));
             }

@@ -9,9 +9,10 @@ use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 use hyper::{HeaderMap, Response};
 use tokio::sync::{Mutex, mpsc};
+use weir_types::Error;
 use weir_types::limits::{DOWNLOAD_PIECE_BYTES, DOWNLOAD_TRIES_MAX};
 
-use super::client::{Ask, Client, Problem, Validator, field, reason};
+use super::client::{Ask, Client, Validator, field, permanent, reason, temporary};
 
 /// Time that a server may send nothing in the middle of a file.
 const STALL_MAX: Duration = Duration::from_secs(60);
@@ -128,7 +129,7 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    pub(super) async fn run(mut self) -> Result<(), Problem> {
+    pub(super) async fn run(mut self) -> Result<(), Error> {
         let response = self.client.open(&self.ask).await?;
         expect_file(&response, &self.ask.shown())?;
         let head = FileHead::of(response.headers());
@@ -142,7 +143,7 @@ impl Transfer {
             let at = self.task.received.load(Ordering::Relaxed);
             let broken = format!("{}: the connection broke after {at} bytes: {why}", self.ask.shown());
             let Some(validator) = validator.clone().filter(|_| at > 0 && self.task.may_retry()) else {
-                return Err(Problem::Passing(broken));
+                return Err(temporary(broken));
             };
             tokio::time::sleep(AGAIN).await;
             self.ask.rest = Some((at, validator));
@@ -155,7 +156,7 @@ impl Transfer {
     }
 
     /// Requests the file from byte `at` on.
-    async fn rest(&self, at: u64, head: &FileHead, broken: &str) -> Result<Incoming, Problem> {
+    async fn rest(&self, at: u64, head: &FileHead, broken: &str) -> Result<Incoming, Error> {
         let response = self.client.open(&self.ask).await?;
         let range = field(response.headers(), "content-range").unwrap_or_default().to_owned();
         let total = range.rsplit_once('/').and_then(|(_, total)| total.parse().ok());
@@ -165,7 +166,7 @@ impl Transfer {
         match response.status().as_u16() {
             206 if fits => Ok(response.into_body()),
             // The file changed, or the server knows no ranges. The next try begins at the first byte.
-            status => Err(Problem::Passing(format!("{broken}; it is not continued there (status {status})"))),
+            status => Err(temporary(format!("{broken}; it is not continued there (status {status})"))),
         }
     }
 
@@ -174,7 +175,7 @@ impl Transfer {
         &self,
         mut body: Incoming,
         gathered: &mut BytesMut,
-    ) -> Result<Result<(), String>, Problem> {
+    ) -> Result<Result<(), String>, Error> {
         loop {
             let frame = match tokio::time::timeout(STALL_MAX, body.frame()).await {
                 Err(_) => return Ok(Err(format!("no byte in {STALL_MAX:?}"))),
@@ -197,33 +198,31 @@ impl Transfer {
         }
     }
 
-    async fn send(&self, piece: Piece) -> Result<(), Problem> {
+    async fn send(&self, piece: Piece) -> Result<(), Error> {
         // The receiver is gone if the shard failed. The job then reports the shard's error instead.
         self.pieces.send(piece).await.map_err(|_| not_stored())
     }
 }
 
-pub(super) fn not_stored() -> Problem {
-    Problem::Passing("the file was not stored".into())
+pub(super) fn not_stored() -> Error {
+    temporary("the file was not stored")
 }
 
 /// Fails unless the answer is a whole file whose end can be recognised.
-fn expect_file(response: &Response<Incoming>, link: &str) -> Result<(), Problem> {
+fn expect_file(response: &Response<Incoming>, link: &str) -> Result<(), Error> {
     match response.status().as_u16() {
         200 => {}
         status @ (401..=407 | 410) => {
-            return Err(Problem::Lasting(format!("{link}: the server answers {status}")));
+            return Err(permanent(format!("{link}: the server answers {status}")));
         }
-        status => return Err(Problem::Passing(format!("{link}: the server answers {status}"))),
+        status => return Err(temporary(format!("{link}: the server answers {status}"))),
     }
     let coding = field(response.headers(), "transfer-encoding");
     if let Some(other) = coding.filter(|coding| !coding.eq_ignore_ascii_case("chunked")) {
-        return Err(Problem::Lasting(format!(
-            "{link}: the transfer encoding is {other:?}: expected chunked"
-        )));
+        return Err(permanent(format!("{link}: the transfer encoding is {other:?}: expected chunked")));
     }
     match coding.is_some() || response.body().size_hint().exact().is_some() {
         true => Ok(()),
-        false => Err(Problem::Lasting(format!("{link}: the server does not say where the file ends"))),
+        false => Err(permanent(format!("{link}: the server does not say where the file ends"))),
     }
 }
