@@ -89,6 +89,8 @@ pub enum OriginError {
         status: u16,
         /// The origin's code and message.
         got: String,
+        /// The origin's code, such as `SlowDown`. Empty if it sent none.
+        code: String,
     },
     /// The origin's answer does not follow the S3 protocol.
     #[error("{place}: expected {expected}, the origin sent {got}")]

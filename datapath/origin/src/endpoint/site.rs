@@ -168,6 +168,7 @@ impl Site {
             place: format!("bucket {bucket} at {}", self.url),
             status: 503,
             got: format!("SlowDown: {:.0} s until the next request may leave", wait.as_secs_f64()),
+            code: "SlowDown".into(),
         })
     }
 
@@ -188,10 +189,10 @@ impl Site {
         after: Option<Duration>,
     ) -> Option<Duration> {
         match error {
-            OriginError::Failed { status, got, .. }
+            OriginError::Failed { status, code, .. }
                 if *status == 429
                     || after.is_some()
-                    || SLOW_DOWN.iter().any(|code| got.starts_with(code)) =>
+                    || SLOW_DOWN.iter().any(|known| code.starts_with(known)) =>
             {
                 match changed {
                     None => Some(self.paces.refused(bucket, after)),

@@ -102,7 +102,7 @@ impl Reads for Gcs {
             }
         }
         let got = format!("with another generation in each of {OPENS_MAX} tries: read it when it is at rest");
-        Err(OriginError::Failed { place: about.place(), status: 200, got })
+        Err(OriginError::Failed { place: about.place(), status: 200, got, code: String::new() })
     }
 }
 

@@ -142,7 +142,7 @@ impl Refusal {
         let status = said.status.unwrap_or(status.as_u16());
         let temporary = Temporary::of(status, &said.code, head, SystemTime::now());
         let error = match temporary {
-            Some(_) => OriginError::Failed { place: about.place(), status, got },
+            Some(_) => OriginError::Failed { place: about.place(), status, got, code: said.code },
             // Readers get a 404, but nothing may be deleted because of it.
             None if status == 404 && said.is_inconclusive && !about.object.is_empty() => {
                 OriginError::Denied { place: about.place(), status, code: "NoSuchKey".into(), got }
@@ -163,7 +163,7 @@ fn meaning(about: About<'_>, status: u16, code: String, got: String, size: Optio
         (_, 412) => about.changed(),
         (_, 416) => OriginError::Range { place, size: size.unwrap_or(0) },
         (_, 300..=499 | 501) => OriginError::Denied { place, status, code, got },
-        _ => OriginError::Failed { place, status, got },
+        _ => OriginError::Failed { place, status, got, code },
     }
 }
 

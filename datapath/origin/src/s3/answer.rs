@@ -61,7 +61,7 @@ impl Refusal {
             _ => got,
         };
         let error = match temporary {
-            Some(_) => OriginError::Failed { place: about.place(), status, got },
+            Some(_) => OriginError::Failed { place: about.place(), status, got, code: code.to_owned() },
             None => meaning(about, status, code, got, size),
         };
         Self { error, temporary }
@@ -85,7 +85,7 @@ fn meaning(about: About<'_>, status: u16, code: &str, got: String, size: Option<
         (_, 412) => OriginError::Changed { place, expected: about.if_match.unwrap_or_default().into() },
         (_, 416) => OriginError::Range { place, size: size.unwrap_or(0) },
         (_, 300..=499 | 501) => OriginError::Denied { place, status, code: code.to_owned(), got },
-        _ => OriginError::Failed { place, status, got },
+        _ => OriginError::Failed { place, status, got, code: code.to_owned() },
     }
 }
 
