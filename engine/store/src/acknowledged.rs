@@ -79,6 +79,11 @@ impl Acknowledged {
         self.len() == 0
     }
 
+    /// The buckets of the waiting names.
+    pub(crate) fn buckets(&self) -> Vec<Bucket> {
+        self.buckets.read().keys().cloned().collect()
+    }
+
     /// All waiting names of a bucket, sorted by their bytes.
     pub fn of_bucket(&self, bucket: &Bucket) -> Vec<(ObjectName, PendingWriteBack)> {
         if self.count.load(Ordering::Acquire) == 0 {

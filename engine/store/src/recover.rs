@@ -20,7 +20,7 @@ pub struct Recovered {
     pub uploads_removed: usize,
     /// Uploads in progress.
     pub uploads: usize,
-    /// Buckets that have a directory on this mountpath.
+    /// Buckets that have a directory on this mountpath, or names that wait for write-back.
     pub buckets: usize,
     /// Names whose last acknowledged change recovery found in the journal. Their files may not have been durable.
     pub refiled: usize,
@@ -29,7 +29,8 @@ pub struct Recovered {
 impl<D: Disk> Volume<D> {
     /// The buckets that have a directory on this mountpath.
     pub async fn buckets(&self) -> Result<Vec<Bucket>, StoreError> {
-        let mut out = Vec::new();
+        // Read these before the directories. Then a bucket whose first write-back happens in between is found.
+        let mut out = self.mountpath.acknowledged().buckets();
         for (name, provider) in dirs_in(&self.disk, &DiskPath::root()).await?.into_iter().filter_map(|name| {
             let provider = layout::provider_of_dir(&name)?;
             Some((name, provider))
@@ -55,6 +56,8 @@ impl<D: Disk> Volume<D> {
                 }
             }
         }
+        out.sort();
+        out.dedup();
         Ok(out)
     }
 }

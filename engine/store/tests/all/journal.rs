@@ -32,6 +32,20 @@ fn a_change_is_seen_before_it_is_filed_and_after() {
 }
 
 #[test]
+fn a_bucket_whose_objects_are_only_in_the_journal_is_found() {
+    let mut n = Node::fresh_journaled();
+    n.put("b", "x", b"one").unwrap();
+    let mut restarted = n.restart(Crash::Dropped, 2);
+    for n in [&mut n, &mut restarted] {
+        assert_eq!(block_on(n.volume().buckets()).unwrap(), [bucket("b")]);
+        n.put("b", "y", b"two").unwrap();
+        n.settle();
+        n.put("b", "z", b"three").unwrap();
+        assert_eq!(block_on(n.volume().buckets()).unwrap(), [bucket("b")]);
+    }
+}
+
+#[test]
 fn terms_and_versions_see_what_is_not_filed() {
     let mut n = Node::fresh_journaled();
     let etag = n.put("b", "x", b"1").unwrap().record.etag_text();
