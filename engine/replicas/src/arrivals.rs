@@ -1,9 +1,9 @@
 //! Keeps the changes that this target receives from the owners of protected names in order.
 //!
-//! The owner numbers the changes of a name. If the owner gets no answer, it goes on with a later change. The
-//! earlier change may then still be in progress here, because its body may arrive slowly. So this target
-//! remembers the last number of each name with a change in progress, and refuses earlier ones. This keeps a
-//! deleted object from coming back.
+//! The owner numbers the changes of a name. If the owner gets no answer, it repeats the message and then goes on with a
+//! later change. The first message may still be on its way, or its body may arrive slowly. So this target remembers the
+//! last number of each name that has changed lately, and refuses earlier ones. This keeps a deleted object from coming
+//! back, and a late removal from taking a newer replica.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,16 +16,25 @@ use weir_store::{
 use crate::injected::{Bug, injected};
 use crate::{Named, ReplicaState, Verdict, Views};
 
-/// The changes in progress, by the digest of their name. Clones share them.
-#[derive(Clone, Default)]
-pub(crate) struct Arrivals(Arc<Mutex<HashMap<u64, InProgress>>>);
+/// The fewest names whose last change a target remembers; at most twice as many, and those with a change in progress.
+/// That takes 5 MiB, and lasts for 5 s at 10,000 changes a second.
+const REMEMBERED: usize = 56 << 10;
 
+/// The names that have changed lately, by their digests. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct Arrivals(Arc<Mutex<Generations>>);
+
+/// When `young` is full, it replaces `old`.
 #[derive(Default)]
-struct InProgress {
-    count: usize,
-    /// The number of the latest change that was carried out.
-    last: Option<CommitId>,
+struct Generations {
+    young: HashMap<u64, Name>,
+    old: HashMap<u64, Name>,
+    /// The number of changes in progress of each name. These names are never forgotten.
+    arriving: HashMap<u64, usize>,
 }
+
+/// The replica plan and the number of the latest change of a name that was carried out.
+type Name = (u64, CommitId);
 
 /// A change that the owner of a name has sent to this target, from its arrival to its answer.
 pub struct Arrival {
@@ -49,7 +58,7 @@ impl Arrival {
     /// Registers a change when its message begins to arrive. `turn` is the number of the change. `plan` is the number
     /// of the replica plan under which the owner chose this target.
     pub fn new(state: &ReplicaState, digest: u64, plan: u64, turn: CommitId) -> Self {
-        state.arrivals.0.lock().entry(digest).or_default().count += 1;
+        *state.arrivals.0.lock().arriving.entry(digest).or_default() += 1;
         Self { all: state.arrivals.clone(), digest, plan, turn }
     }
 
@@ -102,26 +111,35 @@ impl Arrival {
         }
     }
 
-    /// Whether no later change of the name was made while this one was in progress. If so, records this
-    /// change as the latest.
+    /// Whether no later change of the name was made under this replica plan. If so, records this change as the latest.
     fn is_in_order(&self) -> bool {
-        let mut all = self.all.0.lock();
-        let name = all.entry(self.digest).or_default();
-        let is_last = name.last <= Some(self.turn);
-        if is_last {
-            name.last = Some(self.turn);
+        let Generations { young, old, arriving } = &mut *self.all.0.lock();
+        let last = young.get(&self.digest).or_else(|| old.get(&self.digest));
+        if last.is_some_and(|(plan, turn)| *plan == self.plan && *turn > self.turn) {
+            return false;
         }
-        is_last
+        if young.len() >= REMEMBERED && !young.contains_key(&self.digest) {
+            std::mem::swap(young, old);
+            let kept = arriving.keys().filter(|digest| !old.contains_key(digest));
+            let kept: Vec<_> = kept.filter_map(|digest| Some((*digest, *young.get(digest)?))).collect();
+            young.clear();
+            young.extend(kept);
+        }
+        young.insert(self.digest, (self.plan, self.turn));
+        true
     }
 }
 
 impl Drop for Arrival {
     fn drop(&mut self) {
-        let mut all = self.all.0.lock();
-        let Some(name) = all.get_mut(&self.digest) else { return };
-        name.count -= 1;
-        if name.count == 0 {
-            all.remove(&self.digest);
+        let all = &mut *self.all.0.lock();
+        let Some(count) = all.arriving.get_mut(&self.digest) else { return };
+        *count -= 1;
+        if *count == 0 {
+            all.arriving.remove(&self.digest);
+            if injected(Bug::TurnForgotten) {
+                all.young.remove(&self.digest);
+            }
         }
     }
 }
@@ -131,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_overtaken_change_is_refused_and_nothing_is_kept_after_the_last() {
+    fn an_overtaken_change_is_refused_and_the_memory_is_bounded() {
         let state = ReplicaState::default();
         let note = |name, sequence| Arrival::new(&state, name, 1, CommitId { map_version: 2, sequence });
         let (slow, other) = (note(7, 1), note(8, 1));
@@ -139,7 +157,19 @@ mod tests {
         assert!(!slow.is_in_order() && other.is_in_order());
         // The owner sends a change again if it missed the answer.
         assert!(note(7, 2).is_in_order());
-        drop((slow, other));
-        assert!(state.arrivals.0.lock().is_empty());
+        drop(other);
+        assert!(
+            note(8, 3).is_in_order() && !note(8, 2).is_in_order(),
+            "it began to arrive after the later one"
+        );
+        assert!(
+            Arrival::new(&state, 8, 2, CommitId::default()).is_in_order(),
+            "another plan has other numbers"
+        );
+        assert!((10..10 + 3 * REMEMBERED as u64).all(|name| note(name, 1).is_in_order()));
+        assert!(!slow.is_in_order(), "a change in progress keeps its name");
+        drop(slow);
+        let all = state.arrivals.0.lock();
+        assert!(all.arriving.is_empty() && all.young.len() + all.old.len() <= 2 * REMEMBERED);
     }
 }

@@ -14,6 +14,8 @@ pub enum Bug {
     ConfirmedUnsynced,
     /// A target accepts changes from a former owner, and changes that a later one has overtaken.
     FormerOwnerObeyed,
+    /// A target forgets the number of a change as soon as the change has ended.
+    TurnForgotten,
     /// An owner shows an object before it has completed the interrupted change of a former owner.
     LeftStateShown,
     /// A new owner changes a name while the former owner may still answer reads.
