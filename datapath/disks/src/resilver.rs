@@ -6,7 +6,6 @@
 //! find it. It is retried when the others are done.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use weir_cluster::hrw;
 use weir_store::{StoreError, Watch};
@@ -17,11 +16,6 @@ use crate::backoff::Backoff;
 use crate::committer::CommitError;
 use crate::relocate::{Moved, What};
 use crate::set::Duty;
-
-/// Pause before a retry of a name for which the disks were too busy.
-pub const AGAIN: Duration = Duration::from_millis(50);
-/// Attempts for one object in a pass. Each attempt but the first follows a pause.
-pub const TRIES: u32 = 100;
 
 /// How a pass over the disks ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,21 +90,12 @@ impl Resilver {
     }
 
     async fn one(&self, bucket: &Bucket, name: &ObjectName, what: What<'_>) {
-        let mut tries = 0;
-        while self.0.walk.goes_on() {
-            match self.try_one(bucket, name, what).await {
-                // Clients' requests have priority, so wait and retry. Also retry in a bucket that is being removed: the
-                // removal may still be refused, and then its objects stay.
-                Err(
-                    CommitError::Overloaded
-                    | CommitError::Store(StoreError::NoLease | StoreError::BucketClosed { removing: true, .. }),
-                ) if tries < TRIES => {
-                    tries += 1;
-                    self.0.walker.volumes.handle().sleep(AGAIN).await;
-                }
-                Err(error) => return self.0.walk.left.note(format!("{bucket}/{name}"), &error),
-                Ok(()) => return,
-            }
+        let Part { walk, walker, .. } = &self.0;
+        if walk.goes_on()
+            && let Err(error) =
+                walker.patiently(|| walk.goes_on(), async || self.try_one(bucket, name, what).await).await
+        {
+            walk.left.note(format!("{bucket}/{name}"), &error);
         }
     }
 

@@ -3,10 +3,10 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use weir_cluster::{ClusterView, NodeId};
+use weir_cluster::{ClusterView, NodeId, Replicas};
 use weir_replicas::{Answer, Arrival, Changing, Message, Named, ReplicaState, Site, Target, Undelivered};
 use weir_store::{Change, CommitId, Outcome, StoreError};
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, Error, ObjectName};
 
 use crate::Rare;
 use crate::background::{To, Walker};
@@ -15,7 +15,6 @@ use crate::handles::Volumes;
 use crate::mirror::delayed::QueueSlot;
 use crate::mirror::{self, site};
 use crate::relocate::{End, What};
-use crate::resilver::{AGAIN, TRIES};
 use crate::set::DiskSet;
 use crate::state::DiskState;
 use crate::uring::{RingDisk, RingFile};
@@ -106,9 +105,9 @@ impl Target for ThisTarget<'_> {
     }
 
     async fn send(&self, message: Message<RingFile>) -> Result<Answer<RingFile>, Undelivered> {
-        let later = |why: &str| Undelivered::Later(why.to_owned());
-        let port = self.state.port.get().ok_or_else(|| later("this node is starting"))?;
-        port.send(message).await.map_err(|_| later("too many messages to other targets are in flight"))?
+        let busy = |why: &str| Undelivered::Failed(Error::busy(why));
+        let port = self.state.port.get().ok_or_else(|| busy("this node is starting"))?;
+        port.send(message).await.map_err(|_| busy("too many messages to other targets are in flight"))?
     }
 
     async fn site(&self, named: Named<'_>) -> Result<Site<End>, CommitError> {
@@ -143,23 +142,15 @@ async fn make_copies(
 ) {
     let Walker { volumes, state, delayed, .. } = &*walker;
     let _place = delayed.take(1).await;
-    let mut tries = 0;
-    loop {
-        let copied = async {
-            mirror::mend(volumes, state, (&bucket, &name), false).await?;
-            ThisTarget { volumes, state }.sync(Named::new(&bucket, &name), None).await
-        };
-        match copied.await {
-            Err(CommitError::Overloaded | CommitError::Store(StoreError::NoLease)) if tries < TRIES => {
-                tries += 1;
-                volumes.handle().sleep(AGAIN).await;
-            }
-            Ok(_) | Err(CommitError::Store(StoreError::BucketClosed { removing: false, .. })) => {
-                return changing.whole();
-            }
-            Err(error) => {
-                return tracing::warn!(%bucket, %name, "its copies are not made yet: {error}");
-            }
-        }
+    let copy = async || {
+        mirror::mend(volumes, state, (&bucket, &name), false).await?;
+        ThisTarget { volumes, state }.sync(Named::new(&bucket, &name), None).await
+    };
+    // While a sync is due, that sync makes the replicas.
+    let is_settled =
+        || state.views().load().is_some_and(|view| view.bmd.replicas().is_none_or(Replicas::is_settled));
+    match walker.patiently(is_settled, copy).await {
+        Ok(_) | Err(CommitError::Store(StoreError::BucketClosed { removing: false, .. })) => changing.whole(),
+        Err(error) => tracing::warn!(%bucket, %name, "its copies are not made yet: {error}"),
     }
 }

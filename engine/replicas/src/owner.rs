@@ -47,7 +47,7 @@ pub(crate) async fn locked<T: Target, R: Default>(
         if target.disk_set() != site.set {
             continue;
         }
-        let Some(view) = target.state().views.now() else { return Ok(R::default()) };
+        let view = target.state().views.now().ok_or(StoreError::Unavailable("the node is starting"))?;
         let Some(peers) = Peers::of_owner(target, view, named)? else { return Ok(R::default()) };
         if !peers.wait_for_hand_over().await? {
             return Box::pin(work(&Owner::new(peers, &site)?)).await;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use weir_cluster::{ClusterView, NodeId, Protected};
 use weir_store::{CommitId, Prepared, Record, SlicedRange, StoreError};
-use weir_types::limits;
+use weir_types::{Class, Error, limits};
 
 use crate::injected::{Bug, injected};
 use crate::state::plan_of;
@@ -151,14 +151,14 @@ impl<'p, T: Target> Peers<'p, T> {
         loop {
             let why = match self.send(to, turn, order.clone()).await {
                 Ok(answer) => return Ok(Some(answer)),
-                Err(Undelivered::Later(why)) => why,
+                Err(Undelivered::Failed(why)) if why.is_temporary() => why,
                 Err(why) => return Err(undelivered(to, why)),
             };
             if self.target.state().views.plan() != Some(self.plan) {
                 return Ok(None);
             }
             if self.target.now() >= give_up {
-                return Err(failed(to, &why));
+                return Err(failed(to, &why.message));
             }
             self.target.sleep(AGAIN).await;
         }
@@ -183,9 +183,10 @@ impl<'p, T: Target> Peers<'p, T> {
         };
         match select(pin!(target.send(message)), pin!(cut_off)).await {
             Either::Left((answer, _)) => answer,
-            Either::Right(_) => {
-                Err(Undelivered::Never("this target has lost contact with the cluster".into()))
-            }
+            Either::Right(_) => Err(Undelivered::Failed(Error::new(
+                Class::Blocked,
+                "this target has lost contact with the cluster",
+            ))),
         }
     }
 }
@@ -200,7 +201,7 @@ pub(crate) fn all_told(told: Vec<Result<bool, StoreError>>) -> Result<bool, Stor
 
 fn undelivered(to: &NodeId, why: Undelivered) -> StoreError {
     match why {
-        Undelivered::Later(why) | Undelivered::Never(why) => failed(to, &why),
+        Undelivered::Failed(why) => failed(to, &why.message),
         Undelivered::Damaged(error) => error,
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use weir_cluster::{ClusterView, NodeId};
 use weir_store::{CommitId, Content, Prepared, Record, SlicedRange, StoreError};
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, Error, ObjectName};
 
 /// A message about a protected name.
 pub struct Message<F> {
@@ -86,10 +86,14 @@ pub enum Verdict {
 /// Why a message had no effect, as far as is known.
 #[derive(Debug)]
 pub enum Undelivered {
-    /// Another try may succeed.
-    Later(String),
-    /// Another try would fail too.
-    Never(String),
+    /// The message failed. It is sent again if the error is temporary.
+    Failed(Error),
     /// The sender's own object is damaged.
     Damaged(StoreError),
+}
+
+impl From<StoreError> for Undelivered {
+    fn from(error: StoreError) -> Self {
+        if error.is_damage() { Self::Damaged(error) } else { Self::Failed(error.into()) }
+    }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use weir_ring::{Mailbox, Reactor, ReactorConfig};
 use weir_store::Volume;
 use weir_threads::Place;
+use weir_types::Classified as _;
 use weir_types::limits;
 
 use super::crew::Work;
@@ -83,7 +84,31 @@ pub(super) fn start(
     Ok(thread)
 }
 
+/// Pause before a walker repeats a change.
+const AGAIN: Duration = Duration::from_millis(50);
+/// How long a walker repeats a change. After that the name is left to a later pass.
+const PATIENCE: Duration = Duration::from_secs(5);
+
 impl Walker {
+    /// Repeats work while its error is temporary and `goes_on` is true. Clients' requests have priority, so a full queue
+    /// is such an error.
+    pub(crate) async fn patiently<T>(
+        &self,
+        goes_on: impl Fn() -> bool,
+        work: impl AsyncFn() -> Result<T, CommitError>,
+    ) -> Result<T, CommitError> {
+        let handle = self.volumes.handle();
+        let give_up = handle.now() + PATIENCE;
+        loop {
+            match work().await {
+                Err(error) if error.is_temporary() && goes_on() && handle.now() < give_up => {
+                    handle.sleep(AGAIN).await
+                }
+                done => return done,
+            }
+        }
+    }
+
     /// The walker's disk. Fails with `Stopped` if it has left the set or cannot be opened.
     pub(crate) fn own(&self) -> Result<Volume<RingDisk>, CommitError> {
         let set = self.volumes.disks().load();

@@ -10,7 +10,6 @@ use crate::background::{Crew, Part, Walk, Walker};
 use crate::backoff::Backoff;
 use crate::committer::CommitError;
 use crate::mirror;
-use crate::resilver::{AGAIN, TRIES};
 
 /// Runs the pass in rounds. Each round retries the objects that failed in the one before. If the disk set
 /// changes, the pass starts again. Returns whether all copies are in sync, except for objects that are
@@ -69,23 +68,20 @@ impl Repair {
     }
 
     async fn one(&self, name: &ObjectName) {
-        let (walk, Walker { volumes, state, .. }) = (&self.part.walk, &*self.part.walker);
-        let mut tries = 0;
-        while walk.goes_on() {
-            match mirror::mend(volumes, state, (&self.bucket, name), self.thorough).await {
-                Err(CommitError::Overloaded | CommitError::Store(StoreError::NoLease)) if tries < TRIES => {
-                    tries += 1;
-                    volumes.handle().sleep(AGAIN).await;
+        let (walk, walker @ Walker { volumes, state, .. }) = (&self.part.walk, &*self.part.walker);
+        if !walk.goes_on() {
+            return;
+        }
+        let mend = async || mirror::mend(volumes, state, (&self.bucket, name), self.thorough).await;
+        match walker.patiently(|| walk.goes_on(), mend).await {
+            Err(CommitError::Store(StoreError::BucketClosed { removing: false, .. })) => {}
+            Err(error) => walk.left.note(format!("{}/{name}", self.bucket), &error),
+            Ok(Repaired { copied: 0, removed: 0, .. }) => {}
+            Ok(done) => {
+                if done.damaged > 0 {
+                    tracing::warn!(bucket = %self.bucket, %name, "{} damaged copies", done.damaged);
                 }
-                Err(CommitError::Store(StoreError::BucketClosed { removing: false, .. })) => return,
-                Err(error) => return walk.left.note(format!("{}/{name}", self.bucket), &error),
-                Ok(Repaired { copied: 0, removed: 0, .. }) => return,
-                Ok(done) => {
-                    if done.damaged > 0 {
-                        tracing::warn!(bucket = %self.bucket, %name, "{} damaged copies", done.damaged);
-                    }
-                    return walk.watch.moved(done.copied + done.removed, done.bytes);
-                }
+                walk.watch.moved(done.copied + done.removed, done.bytes);
             }
         }
     }

@@ -59,9 +59,8 @@ impl TargetPort for ReplicaPort {
 
 fn undelivered(failure: Failure) -> Undelivered {
     match failure {
-        Failure::Full(why) => Undelivered::Never(why),
-        Failure::Store(error) if error.is_damage() => Undelivered::Damaged(error),
-        other => Undelivered::Later(other.to_string()),
+        Failure::Store(error) => error.into(),
+        other => Undelivered::Failed(other.into()),
     }
 }
 
