@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
+use weir_agreement::runtime;
 use weir_cluster::{DownloadOrder, Job, NodeId, Reach};
 use weir_jobs::{Core, Progress, Web, count_by_pages};
-use weir_store::{Counted, ListQuery, Page, Record, Terms, Watch};
+use weir_replicas::{Named, moves};
+use weir_store::{Change, Counted, ListQuery, ListedObject, Page, Record, Rows, StoreError, Terms, Watch};
 use weir_types::{Bucket, Error, ObjectName, Provider};
 use weir_work::{
     Backend, BackendFuture, CacheTraffic, Cleanup, Contents, CopyCall, CountCall, DiskCounters, EtlHost,
@@ -15,14 +18,32 @@ use weir_work::{
     unsupported,
 };
 
-use crate::shard::{Failed, Shard};
-use crate::store::{Object, is_own};
+use crate::content::SCALE;
+use crate::shard::{Op, Shard, found};
+use crate::store::File;
+use crate::target::ThisTarget;
+use crate::world::World;
 
-fn record(object: Object) -> Record {
-    Record { size: object.size(), commit: object.commit, modified_ns: object.written_ns, ..Record::default() }
+/// A simulated process, as its jobs use it.
+pub(super) struct Node(pub(super) Arc<Shard>);
+
+impl Node {
+    /// Runs work in a task of its own, as a node gives it to a shard or a walker. The work outlives its caller.
+    fn run<T: Send + 'static>(
+        &self,
+        work: impl AsyncFnOnce(&Shard) -> Result<T, StoreError> + 'static,
+    ) -> BackendFuture<'static, T> {
+        let (shard, (tell, told)) = (self.0.clone(), oneshot::channel());
+        World::spawn_here(async move { drop(tell.send(work(&shard).await)) });
+        Box::pin(async { Ok(told.await.unwrap_or(Err(StoreError::Unavailable("the process has ended")))?) })
+    }
+
+    fn commit(&self, change: Change<File>) -> BackendFuture<'static, ()> {
+        self.run(async |shard| shard.store.commit(change, None, runtime::now_ns()).await.map(drop))
+    }
 }
 
-impl Backend for Shard {
+impl Backend for Node {
     fn remote(&self) -> Result<&dyn Remote, Error> {
         Err(unsupported("a remote bucket"))
     }
@@ -48,23 +69,23 @@ impl Backend for Shard {
     }
 }
 
-impl Objects for Shard {
+impl Objects for Node {
     fn list_page<'a>(&'a self, bucket: &'a Bucket, query: &'a ListQuery) -> BackendFuture<'a, LocalPage> {
-        let all = self.disks.all().into_iter().filter(|((of, _), _)| of == bucket);
-        let after = |name: &ObjectName| {
-            name.as_str().starts_with(&query.prefix) && name.as_str() > query.start_after.as_str()
-        };
-        let mut page = LocalPage::at(Place::default(), Page::default());
-        let mut more = false;
-        for ((_, name), object) in all.filter(|((_, name), _)| after(name)) {
-            more = page.rows.len() == query.limit;
-            if more {
-                break;
+        let (bucket, query) = (bucket.clone(), query.clone());
+        self.run(async move |shard| {
+            shard.state.has_replicas(&bucket)?;
+            let (page, mut rows) = (shard.store.volume.list(&bucket, &query).await?, Rows::default());
+            for row in page.rows.iter() {
+                // A sync reads from the size whether an object may have slices.
+                let ListedObject { size, commit, modified_ns, .. } = row.object()?;
+                rows.push_record(
+                    row.name,
+                    0,
+                    &Record { size: size * SCALE, commit, modified_ns, ..Record::default() },
+                );
             }
-            page.rows.push_record(name.as_str(), 0, &record(object));
-        }
-        page.next = page.rows.last().filter(|_| more).map(|row| row.name.to_owned());
-        Box::pin(async { Ok(page) })
+            Ok(LocalPage::at(Place::default(), Page { rows, ..page }))
+        })
     }
 
     fn count(&self, call: CountCall) -> BackendFuture<'_, Counted> {
@@ -72,8 +93,10 @@ impl Objects for Shard {
     }
 
     fn object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<Record>> {
-        let found = self.disks.object(&(bucket.clone(), name.clone()));
-        Box::pin(async move { Ok(found.map(record)) })
+        let (bucket, name) = (bucket.clone(), name.clone());
+        self.run(async move |shard| {
+            found(shard.store.volume.head(&bucket, &name).await.map(Arc::unwrap_or_clone))
+        })
     }
 
     fn delete_object<'a>(
@@ -82,36 +105,22 @@ impl Objects for Shard {
         name: &'a ObjectName,
         _terms: &'a Terms,
     ) -> BackendFuture<'a, bool> {
-        Box::pin(async {
-            match self.remove(&(bucket.clone(), name.clone())).await {
-                Ok(()) => Ok(true),
-                Err(Failed::NotThere) => Ok(false),
-                Err(failed) => Err(Error::busy(String::from(failed))),
-            }
-        })
+        let key = (bucket.clone(), name.clone());
+        self.run(async move |shard| Ok(found(shard.place(&key)?.write(Op::Delete).await)?.is_some()))
     }
 
     fn copy_object<'a>(&'a self, call: &'a CopyCall) -> BackendFuture<'a, Option<u64>> {
         let (from, to) = ((call.from.clone(), call.name.clone()), (call.to.clone(), call.as_name.clone()));
-        Box::pin(async move {
-            let copied = self.copy(&from, &to).await.map_err(Error::busy)?;
-            Ok(copied.then_some(1))
-        })
+        self.run(async move |shard| Ok(shard.copy(&from, &to).await?.then_some(1)))
     }
 
-    fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool> {
-        self.memory.evict_object(bucket, name)
+    fn evict_object<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName) -> BackendFuture<'a, bool> {
+        Box::pin(async { Err(Error::internal("remote buckets are not simulated")) })
     }
 
     fn own_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<u64>> {
-        Box::pin(async {
-            let (view, key) = (self.view().map_err(Error::busy)?, (bucket.clone(), name.clone()));
-            if !is_own(&view, &key) {
-                return Err(Error::busy("the name belongs to another target"));
-            }
-            self.gather(&view, &key).await.map_err(Error::busy)?;
-            Ok(None)
-        })
+        let key = (bucket.clone(), name.clone());
+        self.run(async move |shard| moves::gather(&shard.own_place(&key)?).await)
     }
 
     fn own_upload<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName, _: &'a str) -> BackendFuture<'a, ()> {
@@ -119,22 +128,16 @@ impl Objects for Shard {
     }
 
     fn is_empty<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, bool> {
-        let is_empty = !self.disks.all().iter().any(|((of, _), _)| of == bucket);
-        Box::pin(async move { Ok(is_empty) })
+        let one = ListQuery { limit: 1, ..ListQuery::default() };
+        Box::pin(async move { Ok(self.list_page(bucket, &one).await?.rows.is_empty()) })
     }
 
-    fn settle<'a>(&'a self, _bucket: &'a Bucket) -> BackendFuture<'a, ()> {
-        Box::pin(async {
-            Shard::settle(self).await;
-            Ok(())
-        })
+    fn settle<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
+        self.commit(Change::Barrier { bucket: bucket.clone() })
     }
 
     fn remove_bucket_data<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
-        Box::pin(async {
-            self.disks.remove_bucket(bucket);
-            Ok(())
-        })
+        self.commit(Change::DestroyBucket { bucket: bucket.clone() })
     }
 
     fn uploads<'a>(&'a self, _bucket: &'a Bucket) -> BackendFuture<'a, Vec<Upload>> {
@@ -142,47 +145,52 @@ impl Objects for Shard {
     }
 }
 
-impl Repairs for Shard {
+impl Repairs for Node {
     fn sync_replicas<'a>(
         &'a self,
         bucket: &'a Bucket,
         name: &'a ObjectName,
         at: Option<&'a NodeId>,
     ) -> BackendFuture<'a, u64> {
-        Box::pin(async move {
-            self.sync(&(bucket.clone(), name.clone()), at).await.map_err(Error::busy)?;
-            Ok(1)
+        let (bucket, name, at) = (bucket.clone(), name.clone(), at.cloned());
+        self.run(async move |shard| {
+            weir_replicas::sync(&ThisTarget::of(shard), Named::new(&bucket, &name), at.as_ref()).await
         })
     }
 
     fn lost_data(&self) -> Option<u64> {
-        None
+        self.0.state.unreported_loss()
     }
 
-    fn loss_is_known(&self, _: u64) {}
+    fn loss_is_known(&self, mark: u64) {
+        self.0.state.loss.seen_to(mark);
+        self.0.disks.note_known();
+    }
 
     fn repair_copies<'a>(&'a self, _: &'a Bucket, _: bool, _: Arc<dyn Watch>) -> BackendFuture<'a, bool> {
         Box::pin(async { Ok(true) })
     }
 
     fn out_of_sync(&self) -> Option<u64> {
-        self.replicating.out_of_sync()
+        self.0.state.out_of_sync.due()
     }
 
-    fn seen_to(&self, _: u64) {}
+    fn seen_to(&self, mark: u64) {
+        self.0.state.out_of_sync.seen_to(mark);
+    }
 
     fn damage<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName) -> BackendFuture<'a, Option<String>> {
         Box::pin(async { Ok(None) })
     }
 }
 
-impl Host for Shard {
+impl Host for Node {
     fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
     fn remote_providers(&self) -> Vec<Provider> {
-        self.memory.remote_providers()
+        Vec::new()
     }
 
     fn load(&self) -> NodeLoad {
@@ -190,25 +198,25 @@ impl Host for Shard {
     }
 
     fn counters(&self) -> BTreeMap<String, i64> {
-        self.memory.counters()
+        BTreeMap::new()
     }
 
     fn cache_traffic(&self, _: &mut CacheTraffic) {}
 
     fn disk_counters(&self) -> BTreeMap<String, DiskCounters> {
-        self.memory.disk_counters()
+        BTreeMap::new()
     }
 
     fn metrics_text(&self) -> String {
-        self.memory.metrics_text()
+        String::new()
     }
 
     fn request_stop(&self) {
-        self.stop_asked.store(true, Ordering::Relaxed);
+        self.0.stop_asked.store(true, Ordering::Relaxed);
     }
 
     fn is_ready(&self) -> bool {
-        self.is_open()
+        self.0.is_open()
     }
 }
 

@@ -7,8 +7,8 @@ use weir_agreement::runtime::Simulation as _;
 use weir_cluster::{ClusterView, JobId, NodeId};
 
 use crate::cluster::Cluster;
-use crate::slices::Slices;
-use crate::store::{Disks, Form, Key, digest, owner};
+use crate::content::{self, Form, write_of};
+use crate::store::{Disks, Key, digest, owner};
 use crate::trace;
 
 /// The checks' memory of earlier steps.
@@ -91,8 +91,9 @@ impl Seen {
                 return Err(format!("{id} left in order and holds objects"));
             }
             if !holding.is_empty() {
-                let has =
-                    |disks: &Disks, key: &Key, write| disks.object(key).is_some_and(|o| o.write == write);
+                let has = |disks: &Disks, key: &Key, write| {
+                    disks.object(key).is_some_and(|o| write_of(&o) == write)
+                };
                 let mapped: Vec<_> = mapped(cluster, &view).collect();
                 cluster.history.lost(|key, write| mapped.iter().any(|(_, disks)| has(disks, key, write)));
             }
@@ -191,7 +192,8 @@ fn unrest_of_replicas(cluster: &Cluster, view: &ClusterView) -> Option<Wrong> {
     let mut slices = BTreeMap::<Key, BTreeMap<&NodeId, Form>>::new();
     for (id, disks) in mapped(cluster, view) {
         for (key, slice) in disks.all().into_iter().filter(|(key, _)| key.0.slices_of().is_some()) {
-            slices.entry(key).or_default().insert(id, slice.form);
+            let form = Form::of(&key, &slice);
+            slices.entry(key).or_default().insert(id, form);
         }
     }
     for key in cluster.ledger.names() {
@@ -206,18 +208,23 @@ fn unrest_of_replicas(cluster: &Cluster, view: &ClusterView) -> Option<Wrong> {
         }
         let replica = |id: &NodeId| cluster.disks(id)?.object(&key);
         let Some(object) = name.owner().and_then(replica) else { continue };
-        let sliced = Slices::wanted(view, &key, object);
-        let form = |id| sliced.as_ref().map_or(Form::Whole, |sliced| sliced.form_at(id));
-        if let Some(id) = wanted.iter().find(|id| replica(id).is_some_and(|had| had.form != form(id))) {
-            return Some(format!("{id} has {:?} of {}, not {:?}", replica(id), key.1, form(id)));
+        let scheme = view.bmd.get(&key.0).and_then(|info| content::scheme(&info.props, object.size));
+        let sliced = scheme.and_then(|scheme| Some((scheme, name.slice_holders(scheme)?)));
+        for id in &wanted {
+            let is_stub = |_: &_| name.owner() != Some(id);
+            let form = sliced.as_ref().filter(is_stub).map_or(Form::Whole, |(scheme, _)| Form::Stub(*scheme));
+            let had = replica(id).map(|had| Form::of(&key, &had));
+            if had != Some(form) {
+                return Some(format!("{id} has {had:?} of {}, not {form:?}", key.1));
+            }
         }
-        let Some(sliced) = sliced else { continue };
-        let found = slices.remove(&sliced.key).unwrap_or_default();
+        let Some((_, holders)) = sliced else { continue };
+        let stub = wanted.iter().find_map(|id| replica(id)?.slices());
+        let slice = stub.and_then(|id| Some((view.bmd.slices(&key.0)?.clone(), id.name(&key.1)?)));
+        let found = slice.and_then(|slice| slices.remove(&slice)).unwrap_or_default();
         let numbers: BTreeSet<_> = found.values().collect();
-        if numbers.len() != sliced.holders.len()
-            || !found.keys().copied().eq(BTreeSet::from_iter(&sliced.holders))
-        {
-            return Some(format!("{} has the slices {found:?}, not one each at {:?}", key.1, sliced.holders));
+        if numbers.len() != holders.len() || !found.keys().eq(BTreeSet::from_iter(&holders)) {
+            return Some(format!("{} has the slices {found:?}, not one each at {holders:?}", key.1));
         }
     }
     (!slices.is_empty()).then(|| format!("no object needs the slices {slices:?}"))
@@ -246,7 +253,8 @@ fn unrest_of_objects(cluster: &Cluster, view: &ClusterView) -> Option<Wrong> {
         return Some(format!("{bucket} is gone, and its name is not free"));
     }
     for (key, write) in cluster.history.names() {
-        let copies = mapped(cluster, view).filter_map(|(id, disks)| Some((id, disks.object(&key)?.write)));
+        let copies =
+            mapped(cluster, view).filter_map(|(id, disks)| Some((id, write_of(&*disks.object(&key)?))));
         let copies: Vec<_> = copies.collect();
         let owner = view.smap.owner(digest(&key)).map(|owner| &owner.id);
         let wanted: Vec<_> = owner.zip(write).into_iter().collect();

@@ -11,7 +11,7 @@ use weir_agreement::{ControlError, Db, MemberConfig, RaftNode, identity, runtime
 use weir_cluster::{NetInfo, NodeId, Roles};
 use weir_jobs::{Core, PeerService};
 
-use crate::backend::NoWeb;
+use crate::backend::{NoWeb, Node};
 use crate::checks::{Answered, Seen, Wrong, unrest};
 use crate::disk::{Disk, Open};
 use crate::history::History;
@@ -41,7 +41,7 @@ pub(super) struct Process {
 /// One run of a process.
 #[derive(Default)]
 pub(super) struct Life {
-    raft: Option<RaftNode>,
+    raft: Option<Arc<RaftNode>>,
     pub(super) shard: Option<Arc<Shard>>,
     pub(super) core: Option<Arc<Core>>,
     /// Why the run ended by itself.
@@ -179,7 +179,7 @@ impl Cluster {
     }
 
     /// The processes whose Raft member runs.
-    pub(super) fn rafts(&self) -> Vec<(Place, RaftNode)> {
+    pub(super) fn rafts(&self) -> Vec<(Place, Arc<RaftNode>)> {
         let raft = |p: &Process| p.life.as_ref().and_then(|life| life.lock().raft.clone());
         self.processes.iter().enumerate().filter_map(|(place, p)| Some((place, raft(p)?))).collect()
     }
@@ -240,7 +240,7 @@ impl Cluster {
                 self.step()?;
             }
         }
-        Ok(())
+        self.processes.iter().try_for_each(|process| process.disks.verify())
     }
 
     pub(super) fn pass(&mut self, time: Duration) -> Result<(), Wrong> {
@@ -287,6 +287,7 @@ impl Cluster {
         trace(format_args!("process {place} is killed"));
         // Cut off the disk first: otherwise dropping the process's state below would close its file cleanly.
         self.processes[place].disk.died(power);
+        self.processes[place].disks.died(&self.world, power);
         self.world.net.gone(place);
         let ended = std::mem::take(&mut *life.lock());
         drop(ended);
@@ -395,7 +396,7 @@ impl Life {
     fn end(&self) -> (bool, bool) {
         let refused =
             |raft: &RaftNode| raft.peers_state().and_then(|peers_state| peers_state.refused.lock().clone());
-        let why = self.ended.clone().or_else(|| self.raft.as_ref().and_then(refused));
+        let why = self.ended.clone().or_else(|| self.raft.as_deref().and_then(refused));
         let is_off = why.as_ref().is_some_and(|why| why.contains("taken off the map"));
         let is_asked = self.shard.as_ref().is_some_and(|shard| shard.stop_asked.load(Ordering::Relaxed));
         (is_off || is_asked || self.ended.is_some(), is_off)
@@ -415,17 +416,16 @@ async fn begin(
     let identity = identity(&db, &config, Some(&link)).await?;
     let raft = RaftNode::begin(db, identity, &config, Some(&link), None).await?;
     let shard = Arc::new(Shard::new(raft.clone(), disks, happened));
-    let hub = PeerService::new(raft.clone(), shard.clone());
+    let hub = PeerService::new(raft.clone(), Arc::new(Node(shard.clone())));
     if let Some(world) = World::here() {
         let listener = Listener { place, hub: hub.clone(), shard: shard.clone() };
         world.net.listen(&config.intra_control.authority(), listener);
     }
     raft.take_turns();
-    life.lock().raft = Some(raft.clone());
+    life.lock().raft = Some(Arc::new(raft.clone()));
     raft.settle(&config, runtime::now_ns()).await?;
-    let core = Core::begin(hub, &config, Default::default(), Arc::new(NoWeb));
-    shard.report_loss().await;
     shard.open();
+    let core = Core::begin(hub, &config, Default::default(), Arc::new(NoWeb));
     let mut life = life.lock();
     (life.shard, life.core) = (Some(shard), Some(core));
     Ok(())

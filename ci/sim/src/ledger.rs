@@ -56,7 +56,7 @@ impl Name {
     fn judge(&self, op: Op, begun: u64, found: Option<u64>) -> Result<Option<CommitId>, Wrong> {
         let least = self.shown_before(begun);
         let write = match (op, found) {
-            (Op::Put(write), _) | (Op::Get, Some(write)) => Some(write),
+            (Op::Put(write), _) | (Op::Get | Op::Tag, Some(write)) => Some(write),
             _ => None,
         };
         if let Some(write) = write {

@@ -1,27 +1,28 @@
 //! Deterministic simulation of a cluster.
 //!
-//! Several processes run in one thread, with the real code of `weir-agreement` and `weir-jobs`,
-//! including openraft and redb. They use a model of the datapath that stores objects.
+//! Several processes run in one thread, with the real code of `weir-agreement`, `weir-jobs`, `weir-replicas` and
+//! `weir-store`, including openraft and redb. Their disks and their network are simulated.
 //!
 //! One seed decides everything: message delays and losses, network partitions, pauses and deaths of
 //! processes, power losses, and the order of tasks. Nothing else has an influence, so the same seed gives the
 //! same trace. Calls to other processes, to the state file and to the clock reach the simulation through
-//! `Network`, `Db`, `Simulation` and `Backend`. Sockets and the authentication of peers are not simulated.
+//! `Network`, `Db`, `Simulation`, `Backend` and `Target`. HTTP, sockets and the authentication of peers
+//! are not simulated.
 //!
 //! | file | its part |
 //! |---|---|
 //! | `world` | time, tasks, random numbers |
 //! | `net` | messages between processes |
 //! | `disk` | a process's state file |
-//! | `shard` | serves objects: a model of the datapath |
-//! | `store` | a target's objects |
+//! | `store` | a target's disk, and its committer |
+//! | `content` | the bytes of objects |
+//! | `shard` | serves the requests of clients |
+//! | `wire` | requests about objects between processes |
+//! | `target` | the target's interface for `weir-replicas` |
 //! | `backend` | the target's interface for jobs |
 //! | `cluster` | the processes and their faults |
 //! | `clients` | requests of clients and operators |
 //! | `history` | changes of objects, and the answers that clients got |
-//! | `replicas` | serves the objects of protected buckets |
-//! | `repair` | brings their replicas in sync |
-//! | `slices` | places, joins and removes their slices |
 //! | `ledger` | changes of protected objects, and the answers that clients got |
 //! | `losses` | a protected bucket whose targets are killed, emptied and brought back |
 //! | `scenarios` | scenarios with a fixed order of events |
@@ -35,25 +36,28 @@ mod backend;
 mod checks;
 mod clients;
 mod cluster;
+mod content;
 mod disk;
 mod history;
 mod ledger;
 mod losses;
 mod net;
-mod repair;
-mod replicas;
 mod scenarios;
 mod schemes;
 mod shard;
-mod slices;
 mod store;
+mod target;
 mod tests;
+mod wire;
 mod world;
 
 use std::sync::LazyLock;
 
 use checks::Wrong;
 use world::World;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Prints an event with its time and its process, if `WEIR_SIMULATE_TRACE` is set. This is for the study of one seed.
 #[expect(clippy::print_stdout, reason = "the trace is for a person")]

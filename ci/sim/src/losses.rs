@@ -42,6 +42,21 @@ pub(super) fn run_last_replica(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 3), Cluster::last_replica)
 }
 
+/// Scenario: one target after the other restarts at once with a new disk, too quickly to be marked away.
+pub(super) fn run_new_disks(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 1, 3), Cluster::new_disks)
+}
+
+/// Scenario: an owner is paused in the middle of a PUT. It goes on after the next owner has deleted the object.
+pub(super) fn run_paused_owner(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 1, 5), Cluster::paused_owner)
+}
+
+/// Scenario: no target is lost, but connections break and their requests arrive late, after the retries.
+pub(super) fn run_late_messages(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 1, 3), Cluster::late_messages)
+}
+
 /// Scenario: a target goes into maintenance, and does not hear that the sync has ended. Clients still reach it.
 pub(super) fn run_hand_over(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 4), Cluster::hand_over)
@@ -107,7 +122,8 @@ impl Cluster {
             .ok_or_else(|| "a name cannot be read at the end".into())
     }
 
-    fn half_a_change(&mut self) -> Result<(), Wrong> {
+    /// Begins a PUT that cannot reach the last of the name's three targets. Returns the targets, the owner first.
+    fn interrupt_a_change(&mut self) -> Result<[Place; 3], Wrong> {
         self.start_all();
         self.create_protected(3, None)?;
         self.request_at(self.gateways, 0, Op::Put);
@@ -123,6 +139,55 @@ impl Cluster {
         self.world.net.cut(first, third);
         self.request_at(first, 0, Op::Put);
         self.pass(Duration::from_secs(1))?;
+        Ok([first, second, third])
+    }
+
+    fn paused_owner(&mut self) -> Result<(), Wrong> {
+        let [first, second, _] = self.interrupt_a_change()?;
+        self.world.stand(first, true);
+        self.world.net.heal();
+        // The owner must not hear that it has lost its names.
+        self.world.net.cut(0, first);
+        self.pass(LOST_AFTER)?;
+        self.request_at(second, 0, |_| Op::Delete);
+        self.pass(Duration::from_secs(1))?;
+        self.world.stand(first, false);
+        self.pass(Duration::from_secs(1))?;
+        self.request_at(second, 0, |_| Op::Get);
+        self.pass(Duration::from_secs(1))?;
+        self.make_peace();
+        self.pass(LOST_AFTER)?;
+        self.rest()
+    }
+
+    fn new_disks(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.create_protected(2, None)?;
+        (0..NAMES).for_each(|name| self.request_at(0, name, Op::Put));
+        for place in [1, 2] {
+            self.pass(Duration::from_secs(4))?;
+            self.kill(place, true);
+            self.processes[place].disks = Default::default();
+            self.start(place);
+        }
+        self.pass(Duration::from_secs(4))?;
+        self.read_all()?;
+        self.rest()
+    }
+
+    fn late_messages(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.create_protected(2, None)?;
+        self.world.net.weather(0, 100);
+        self.use_names(Duration::from_secs(15))?;
+        self.make_peace();
+        self.pass(LOST_AFTER)?;
+        self.rest()?;
+        self.read_all()
+    }
+
+    fn half_a_change(&mut self) -> Result<(), Wrong> {
+        let [first, second, third] = self.interrupt_a_change()?;
         self.kill(first, true);
         self.world.net.heal();
         // Without this cut, the sync would complete the change before any client reads it.
@@ -255,9 +320,10 @@ impl Cluster {
         if shards.is_empty() {
             return;
         }
-        let any = match self.world.below(10) {
+        let any = match self.world.below(11) {
             0..5 => |_| Op::Get,
             5..8 => Op::Put,
+            8 => |_| Op::Tag,
             _ => |_| Op::Delete,
         };
         let (place, _) = shards[self.any(shards.len())];

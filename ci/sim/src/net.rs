@@ -97,7 +97,7 @@ impl Net {
 
     /// The run of the process that listens at an endpoint.
     pub(super) fn run_at(&self, endpoint: &str) -> Option<u64> {
-        self.listener(endpoint).map(|there| there.shard.life)
+        self.listener(endpoint).map(|there| there.shard.store.life)
     }
 
     fn listener(&self, endpoint: &str) -> Option<Listener> {
@@ -106,6 +106,11 @@ impl Net {
 }
 
 impl World {
+    /// Whether a connection breaks right after its request has left. The request may still arrive, even after a retry.
+    pub(super) fn breaks_early(&self) -> bool {
+        self.chance(*self.net.late.borrow() * 4)
+    }
+
     /// The delay of a message; `None` if it is lost.
     fn fate(&self, from: Place, to: Place) -> Option<Duration> {
         *self.net.sent.borrow_mut() += 1;
@@ -175,7 +180,7 @@ pub(super) fn carry<A, F, Q>(
 ) -> Option<impl Future<Output = Result<A, Lost>> + Send + use<A, F, Q>>
 where
     A: Send + 'static,
-    F: Future<Output = A> + Send + 'static,
+    F: Future<Output = A> + 'static,
     Q: FnOnce(Listener) -> F + Send + 'static,
 {
     let world = World::here()?;
@@ -226,7 +231,7 @@ async fn sleep(time: Duration) {
 fn arrive<A, F, Q>(from: Place, endpoint: &str, question: Q, asker: Asker<A>)
 where
     A: Send + 'static,
-    F: Future<Output = A> + Send + 'static,
+    F: Future<Output = A> + 'static,
     Q: FnOnce(Listener) -> F + Send + 'static,
 {
     let Some(world) = World::here() else { return };

@@ -168,7 +168,7 @@ impl Cluster {
     }
 
     /// The current leader.
-    fn leader(&self) -> Result<(Place, RaftNode), Wrong> {
+    fn leader(&self) -> Result<(Place, Arc<RaftNode>), Wrong> {
         let now = self.world.now();
         let found = self.rafts().into_iter().find(|(_, raft)| raft.would_lead(now));
         found.ok_or_else(|| "nobody leads".into())
@@ -181,7 +181,8 @@ impl Cluster {
         let votes = |raft: &RaftNode| raft.raft().metrics().borrow().vote;
         let stands = |raft: &RaftNode| raft.raft().metrics().borrow().state == ServerState::Candidate;
         let (winner, standing) = gateways().find(|(_, raft)| stands(raft))?;
-        let voted = |(place, raft): &&(Place, RaftNode)| place != winner && votes(raft) == votes(standing);
+        let voted =
+            |(place, raft): &&(Place, Arc<RaftNode>)| place != winner && votes(raft) == votes(standing);
         gateways().find(voted).map(|(voter, _)| (*winner, *voter))
     }
 }

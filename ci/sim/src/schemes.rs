@@ -1,16 +1,18 @@
 //! Scenarios for buckets with slices: changes of the scheme and of the members, and an overwrite that is cut short.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use weir_cluster::NodeActionKind;
+use weir_store::Record;
 
 use crate::checks::{Wrong, unrest};
 use crate::cluster::{Cluster, Outcome, story};
+use crate::content::{self, Form};
 use crate::losses::{LOST_AFTER, NAMES, key};
 use crate::shard::Op;
-use crate::slices::{Slices, id_of};
-use crate::store::{Form, Key, Object, owner};
+use crate::store::{Key, digest, owner};
 use crate::world::Place;
 
 /// The number of targets that may be lost.
@@ -66,16 +68,13 @@ impl Cluster {
         let place = |id| (0..self.len()).find(|at| self.target(*at) == Some(id));
         let sliced = |name: usize| {
             let first = place(&owner(&view, &key(name))?.id)?;
-            Some((
-                name,
-                first,
-                Slices::wanted(&view, &key(name), self.processes[first].disks.object(&key(name))?)?,
-            ))
+            let (key, info) = (key(name), view.bmd.get(&key(name).0)?);
+            let scheme = content::scheme(&info.props, self.processes[first].disks.object(&key)?.size)?;
+            Some((name, first, view.bmd.protected(&key.0, digest(&key))?.slice_holders(scheme)?))
         };
-        let (name, first, slices) = (0..NAMES).find_map(sliced).ok_or("no object has slices")?;
-        let unreached: Vec<_> = (0..self.len())
-            .filter(|at| slices.holders[2..].iter().any(|id| self.target(*at) == Some(id)))
-            .collect();
+        let (name, first, holders) = (0..NAMES).find_map(sliced).ok_or("no object has slices")?;
+        let unreached: Vec<_> =
+            (0..self.len()).filter(|at| holders[2..].iter().any(|id| self.target(*at) == Some(id))).collect();
         unreached.into_iter().for_each(|holder| self.world.net.cut(first, holder));
         self.request_at(first, name, Op::Put);
         self.pass(Duration::from_secs(1))?;
@@ -98,13 +97,10 @@ impl Cluster {
 
     /// Every slice with its target and its number.
     fn slices(&self) -> BTreeSet<(Key, Place, Form)> {
-        let all = self.files().into_iter().filter(|(_, _, object)| matches!(object.form, Form::Slice(_)));
-        all.map(|(place, key, slice)| (key, place, slice.form)).collect()
-    }
-
-    fn files(&self) -> Vec<(Place, Key, Object)> {
         let of = |place: Place| {
-            self.processes[place].disks.all().into_iter().map(move |(key, object)| (place, key, object))
+            let slices =
+                self.processes[place].disks.all().into_iter().filter(|(key, _)| key.0.slices_of().is_some());
+            slices.map(move |(key, slice)| (key, place, Form::Slice(slice.slice_number())))
         };
         (0..self.len()).flat_map(of).collect()
     }
@@ -140,14 +136,11 @@ impl Cluster {
             .and_then(|view| view.bmd.slices(&key(0).0))
             .ok_or("the bucket has no slices")?;
         for key in (0..NAMES).map(key) {
-            let has_bytes = |replica: Object| match replica.form {
-                Form::Stub(scheme) => {
-                    let slice = (slices.clone(), id_of(replica, scheme).name(&key.1).unwrap());
-                    let numbers: BTreeSet<_> =
-                        left().filter_map(|disks| Some(disks.object(&slice)?.form)).collect();
-                    numbers.len() >= scheme.data.into()
-                }
-                _ => true,
+            let has_bytes = |replica: Arc<Record>| {
+                let Some(id) = replica.slices() else { return true };
+                let slice = (slices.clone(), id.name(&key.1).unwrap());
+                let numbers = left().filter_map(|disks| Some(disks.object(&slice)?.slice_number()));
+                BTreeSet::from_iter(numbers).len() >= id.scheme.data.into()
             };
             if !left().filter_map(|disks| disks.object(&key)).any(has_bytes) {
                 return Err(format!("{} would not outlive the loss of {lost:?}", key.1));

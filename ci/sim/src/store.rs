@@ -1,70 +1,217 @@
-//! A simulated target's objects. They survive the death of its process, because each change is durable at
-//! once.
+//! A simulated target's disk, with the real store and its committer on it.
+//!
+//! The checks must see every disk at every step, also that of a dead process. So [`Disks`] keeps an inventory beside the
+//! disk. The committer's answers update it, and it is read from the disk again at each start and at the end.
 
 use std::collections::BTreeMap;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
+use futures_channel::{mpsc, oneshot};
+use futures_util::StreamExt;
 use parking_lot::Mutex;
+use weir_agreement::runtime;
 use weir_cluster::{ClusterView, Node, hrw};
-use weir_store::CommitId;
-use weir_types::limits::SLICED_BYTES_MIN;
-use weir_types::{Bucket, ObjectName, Scheme};
+use weir_replicas::Views;
+use weir_replicas::admission::{Refusal, admit, is_clients, judge};
+use weir_store::sim::{Crash, SimDisk};
+use weir_store::{
+    Attach, BootId, Change, CombinedChange, Committer, Mountpath, MountpathOptions, Outcome, Record, Request,
+    StoreError, Volume,
+};
+use weir_types::{Bucket, ObjectName};
 
+use crate::checks::Wrong;
+use crate::content::{self, Form};
+use crate::history::History;
 use crate::trace;
+use crate::world::{World, by_chance};
+
+/// Usual time limit for a call to the disk.
+pub(super) const SYNC_MAX: Duration = Duration::from_millis(3);
+/// Size of each segment of the journal. It is small, so that segments are emptied and used again.
+const JOURNAL_BYTES: u64 = 64 << 10;
 
 /// An object name with its bucket.
 pub(super) type Key = (Bucket, ObjectName);
+/// An open file of a [`SimDisk`].
+pub(super) type File = u64;
 
-/// A stored object.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Object {
-    pub(super) commit: CommitId,
-    pub(super) write: u64,
-    pub(super) written_ns: u64,
-    pub(super) form: Form,
-}
-
-/// How much of an object's bytes a file has.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Form {
-    Whole,
-    /// None: they are in slices of this scheme.
-    Stub(Scheme),
-    /// The slice with this number.
-    Slice(usize),
-}
-
-impl Object {
-    pub(super) fn new(commit: CommitId, write: u64) -> Self {
-        Self { commit, write, written_ns: weir_agreement::runtime::now_ns(), form: Form::Whole }
-    }
-
-    /// Three of four objects are large enough for slices.
-    pub(super) fn size(self) -> u64 {
-        if self.write.is_multiple_of(4) { 1 } else { SLICED_BYTES_MIN }
-    }
-}
-
-/// A target's disks. They outlive its processes.
+/// A target's disk. It outlives its processes.
 #[derive(Clone, Default)]
 pub(super) struct Disks(Arc<Mutex<OnDisk>>);
 
 #[derive(Default)]
 struct OnDisk {
-    objects: BTreeMap<Key, Object>,
+    disk: SimDisk,
+    inventory: BTreeMap<Key, Arc<Record>>,
     lives: u64,
+    boots: u8,
     are_known: bool,
     changes: u64,
+    /// The store of the running process.
+    volume: Option<Volume<SimDisk>>,
+}
+
+/// The store of one run of a process.
+#[derive(Clone)]
+pub(super) struct Store {
+    pub(super) volume: Volume<SimDisk>,
+    /// The number of this run, from 1.
+    pub(super) life: u64,
+    queue: mpsc::UnboundedSender<Request<File>>,
 }
 
 impl Disks {
-    pub(super) fn begin_life(&self) -> u64 {
-        let mut disk = self.0.lock();
-        disk.lives += 1;
-        disk.lives
+    /// Attaches and recovers the disk, and starts its committer as a task of the calling process.
+    pub(super) fn start(&self, views: Views, history: History) -> Store {
+        let (disk, boot) = {
+            let on_disk = self.0.lock();
+            (on_disk.disk.clone(), BootId([on_disk.boots; 16]))
+        };
+        let (cluster, node) = ("cluster".into(), "node".into());
+        let attach = Attach { cluster, node, mountpath: Some("disk".into()), epoch_min: 0, create: true };
+        let options = MountpathOptions {
+            ready_files: 2,
+            journal_bytes: JOURNAL_BYTES,
+            keeps_names: false,
+            ..MountpathOptions::new(boot)
+        };
+        let mountpath = at_once(Mountpath::attach(&disk, &attach, options)).expect("the disk is attached");
+        let mut committer = Committer::new(disk, mountpath);
+        at_once(committer.recover()).expect("the disk is recovered");
+        let (volume, (queue, requests)) = (committer.volume().clone(), mpsc::unbounded());
+        World::spawn_here(self.clone().commit_forever(committer, requests, views, history));
+        let on_disk = &mut *self.0.lock();
+        on_disk.inventory = at_once(inventory(&volume));
+        (on_disk.lives, on_disk.volume) = (on_disk.lives + 1, Some(volume.clone()));
+        Store { volume, life: on_disk.lives, queue }
     }
 
-    /// Whether the cluster has not been told yet that these disks are new.
+    /// Notes the death of the process. A loss of power keeps any part of the writes that were not synced.
+    pub(super) fn died(&self, world: &World, power: bool) {
+        let on_disk = &mut *self.0.lock();
+        on_disk.volume = None;
+        if power {
+            let crash =
+                [Crash::Dropped, Crash::Dropped, Crash::Torn, Crash::Reordered][world.below(4) as usize];
+            on_disk.disk = on_disk.disk.crash(crash, world.draw());
+            on_disk.boots += 1;
+        }
+    }
+
+    /// Carries out batches of changes, with the same admission as a node's committer.
+    async fn commit_forever(
+        self,
+        mut committer: Committer<SimDisk>,
+        requests: mpsc::UnboundedReceiver<Request<File>>,
+        views: Views,
+        history: History,
+    ) {
+        let mut batches = requests.ready_chunks(16);
+        while let Some(batch) = batches.next().await {
+            let (view, has_lease) = (views.now(), views.has_lease(runtime::now()));
+            let batch = admit(batch, |request| match &view {
+                Some(view) => judge(view, has_lease, request),
+                None => is_clients(&request.change).then_some(Refusal::Error(StoreError::NoLease)),
+            });
+            view.inspect(|view| committer.mountpath().set_map_version(view.smap.version));
+            // The history of unprotected objects needs the moment of each change, so the disk is slow before such a
+            // batch begins. In other batches it is slow at a random call, where the process may die.
+            let world = World::here().expect("a simulation runs");
+            let is_protected = batch.iter().all(|request| request.combined.is_some());
+            let calls = if is_protected { world.below(12) } else { 0 };
+            {
+                let batch = batch.into_iter().map(|request| self.watched(request, &history)).collect();
+                let mut executed = pin!(committer.execute(batch));
+                if poll(executed.as_mut(), calls).is_none() {
+                    runtime::sleep(by_chance(SYNC_MAX)).await;
+                    at_once(executed);
+                }
+            }
+            if world.chance(250) {
+                at_once(committer.write_back_some(1 + world.below(8) as usize));
+                at_once(committer.tick());
+                at_once(committer.do_housekeeping(|| true));
+            }
+            assert_eq!(committer.mountpath().poisoned(), None);
+        }
+    }
+
+    /// Makes the answer to a request update the inventory and the history.
+    fn watched(&self, request: Request<File>, history: &History) -> Request<File> {
+        let Request { change, combined, now_ns, reply } = request;
+        let (bucket, name) = change.key();
+        let (disks, bucket, name) = (self.clone(), bucket.clone(), name.cloned());
+        let is_move = match &change {
+            Change::Put(put) => put.attrs.moved.is_some(),
+            other => matches!(other, Change::Release { .. }),
+        };
+        let history = combined.is_none().then(|| history.clone());
+        let reply = move |done: Result<Outcome<File>, StoreError>| {
+            let changed = match (&done, name) {
+                (Ok(Outcome::Committed(new)), Some(name)) => Some(((bucket, name), Some(new.record.clone()))),
+                (Ok(Outcome::Deleted(_)), Some(name)) => Some(((bucket, name), None)),
+                (Ok(Outcome::Destroyed), _) => {
+                    disks.0.lock().inventory.retain(|(of, _), _| *of != bucket);
+                    None
+                }
+                _ => None,
+            };
+            if let Some((key, record)) = changed {
+                let write = record.as_ref().map(|record| (content::write_of(record), record.commit));
+                match history {
+                    Some(history) if is_move => history.moved(&key, write),
+                    Some(history) => history.committed(&key, write),
+                    None => {}
+                }
+                disks.note(key, record);
+            }
+            reply(done);
+        };
+        Request { change, combined, now_ns, reply: Box::new(reply) }
+    }
+
+    fn note(&self, key: Key, record: Option<Arc<Record>>) {
+        let on_disk = &mut *self.0.lock();
+        on_disk.changes += 1;
+        match record {
+            Some(record) => {
+                let (write, form) = (content::write_of(&record), Form::of(&key, &record));
+                trace(format_args!("stores {}: write {write}, {form:?}, commit {}", key.1, record.commit));
+                on_disk.inventory.insert(key, record);
+            }
+            None => {
+                trace(format_args!("removes {}", key.1));
+                on_disk.inventory.remove(&key);
+            }
+        }
+    }
+
+    /// Checks that the disk has every object of the inventory and no other, with the right bytes.
+    pub(super) fn verify(&self) -> Result<(), Wrong> {
+        let on_disk = self.0.lock();
+        let Some(volume) = &on_disk.volume else { return Ok(()) };
+        let commits = |all: &BTreeMap<Key, Arc<Record>>| {
+            Vec::from_iter(all.iter().map(|(key, r)| (key.1.clone(), r.commit)))
+        };
+        let (found, expected) = (commits(&at_once(inventory(volume))), commits(&on_disk.inventory));
+        if found != expected {
+            return Err(format!("a disk has {found:?}, not {expected:?}"));
+        }
+        for (key, record) in on_disk.inventory.iter().filter(|(_, record)| !record.is_stub()) {
+            let bytes = at_once(async { content::read_all(&volume.open(&key.0, &key.1).await?).await });
+            let bytes = bytes.map_err(|error| error.to_string())?;
+            if Form::of(key, record) == Form::Whole && bytes != content::bytes_of(content::write_of(record)) {
+                return Err(format!("{} has the bytes of another write", key.1));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the cluster has not been told yet that this disk is new.
     pub(super) fn are_new(&self) -> bool {
         !self.0.lock().are_known
     }
@@ -73,40 +220,62 @@ impl Disks {
         self.0.lock().are_known = true;
     }
 
-    pub(super) fn object(&self, key: &Key) -> Option<Object> {
-        self.0.lock().objects.get(key).copied()
+    pub(super) fn object(&self, key: &Key) -> Option<Arc<Record>> {
+        self.0.lock().inventory.get(key).cloned()
     }
 
     /// All objects, in order.
-    pub(super) fn all(&self) -> Vec<(Key, Object)> {
-        self.0.lock().objects.iter().map(|(key, object)| (key.clone(), *object)).collect()
-    }
-
-    pub(super) fn remove_bucket(&self, bucket: &Bucket) {
-        self.0.lock().objects.retain(|(of, _), _| of != bucket);
-    }
-
-    pub(super) fn put(&self, key: &Key, object: Object) {
-        trace(format_args!(
-            "stores {}: write {}, {:?}, commit {}",
-            key.1, object.write, object.form, object.commit
-        ));
-        let mut disk = self.0.lock();
-        disk.objects.insert(key.clone(), object);
-        disk.changes += 1;
-    }
-
-    pub(super) fn remove(&self, key: &Key) {
-        trace(format_args!("removes {}", key.1));
-        let mut disk = self.0.lock();
-        disk.objects.remove(key);
-        disk.changes += 1;
+    pub(super) fn all(&self) -> Vec<(Key, Arc<Record>)> {
+        self.0.lock().inventory.clone().into_iter().collect()
     }
 
     /// Number of objects that were stored or removed so far.
     pub(super) fn changes(&self) -> u64 {
         self.0.lock().changes
     }
+}
+
+impl Store {
+    /// Sends a change to the committer, and waits for its outcome.
+    pub(super) async fn commit(
+        &self,
+        change: Change<File>,
+        combined: Option<CombinedChange>,
+        now_ns: u64,
+    ) -> Result<Outcome<File>, StoreError> {
+        let (tell, told) = oneshot::channel();
+        let reply = Box::new(move |result| drop(tell.send(result)));
+        // If the committer has ended, the request is dropped, and `tell` with it.
+        let _ = self.queue.unbounded_send(Request { change, combined, now_ns, reply });
+        told.await.map_err(|_| StoreError::Unavailable("the committer has ended"))?
+    }
+}
+
+/// The record of every object on a disk that can be opened.
+async fn inventory(volume: &Volume<SimDisk>) -> BTreeMap<Key, Arc<Record>> {
+    let mut all = BTreeMap::new();
+    for bucket in volume.buckets().await.expect("the buckets are listed") {
+        let mut names = volume.names(&bucket).await.expect("the names are listed");
+        while let Some(name) = names.next().await.expect("the names are listed") {
+            if let Ok(record) = volume.head(&bucket, &name).await {
+                all.insert((bucket.clone(), name), record);
+            }
+        }
+    }
+    all
+}
+
+/// Runs work on a disk to its end, without a turn of any other task.
+fn at_once<T>(work: impl Future<Output = T>) -> T {
+    poll(pin!(work), 1 << 24).expect("work on a disk waits for nothing else")
+}
+
+/// Lets work make at most this many calls to its disk.
+fn poll<T>(mut work: Pin<&mut impl Future<Output = T>>, calls: u64) -> Option<T> {
+    (0..calls).find_map(|_| match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(done) => Some(done),
+        Poll::Pending => None,
+    })
 }
 
 pub(super) fn digest((bucket, name): &Key) -> u64 {
@@ -116,8 +285,4 @@ pub(super) fn digest((bucket, name): &Key) -> u64 {
 /// The target that owns the name.
 pub(super) fn owner<'v>(view: &'v ClusterView, key: &Key) -> Option<&'v Node> {
     view.owner_of(&key.0, digest(key))
-}
-
-pub(super) fn is_own(view: &ClusterView, (bucket, name): &Key) -> bool {
-    view.is_own(bucket, name.as_str())
 }

@@ -5,11 +5,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use parking_lot::Mutex;
-use weir_agreement::runtime::{Bug, inject};
+use weir_agreement::runtime::{self, Bug as OfAgreement};
+use weir_replicas::Bug as OfObjects;
 
 use crate::Wrong;
 use crate::cluster::{Outcome, run};
-use crate::losses::{run_half_a_change, run_hand_over, run_last_replica, run_losses, run_restarts};
+use crate::losses::{
+    run_half_a_change, run_hand_over, run_last_replica, run_late_messages, run_losses, run_new_disks,
+    run_paused_owner, run_restarts,
+};
 use crate::scenarios::{
     run_back_while_marked_away, run_cut_while_voters_change, run_forgotten_vote, run_mute_then_leading,
     run_pass_on,
@@ -24,17 +28,34 @@ const STORY_SEEDS: u64 = 20;
 /// Number of seeds within which an injected bug must be found.
 const BUG_SEEDS: u64 = 1000;
 
+/// A bug that can be injected into the calling thread.
+trait Bug: Copy + std::fmt::Debug + Sync {
+    fn inject(self);
+}
+
+impl Bug for OfAgreement {
+    fn inject(self) {
+        runtime::inject(Some(self));
+    }
+}
+
+impl Bug for OfObjects {
+    fn inject(self) {
+        weir_replicas::inject(Some(self));
+    }
+}
+
 fn number(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(otherwise)
 }
 
 /// Runs seeds on all cores until one fails. Returns the sum of the results, or the failure with the smallest
 /// seed.
-fn run_all(story: Story, from: u64, count: u64, bug: Option<Bug>) -> Result<Outcome, (u64, Wrong)> {
+fn run_all(story: Story, from: u64, count: u64, inject: impl Fn() + Sync) -> Result<Outcome, (u64, Wrong)> {
     let (next, sum) = (AtomicU64::new(from), Mutex::new(Outcome::default()));
     let wrong: Mutex<Option<(u64, Wrong)>> = Mutex::default();
     let work = || {
-        inject(bug);
+        inject();
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= from + count || wrong.lock().is_some() {
@@ -60,7 +81,7 @@ fn run_all(story: Story, from: u64, count: u64, bug: Option<Bug>) -> Result<Outc
 #[expect(clippy::print_stdout, reason = "what a long run came to is told")]
 fn nothing_answered_is_lost_and_nobody_leads_beside_another() {
     let (from, count) = (number("WEIR_SIMULATE_FROM", 1), number("WEIR_SIMULATE_SEEDS", SEEDS));
-    let sum = run_all(run, from, count, None).unwrap_or_else(|(_, wrong)| panic!("{wrong}"));
+    let sum = run_all(run, from, count, || {}).unwrap_or_else(|(_, wrong)| panic!("{wrong}"));
     println!("{count} seeds: {sum:?}");
     // A run proves little if hardly any request was answered. A small number of seeds may be unlucky.
     if count >= SEEDS {
@@ -80,8 +101,8 @@ fn holds(story: Story, seeds: u64) {
 }
 
 #[expect(clippy::print_stdout, reason = "by which seed, and how, is told")]
-fn finds_by(story: Story, bug: Bug) {
-    inject(Some(bug));
+fn finds_by(story: Story, bug: impl Bug) {
+    bug.inject();
     let wrong = (1..=STORY_SEEDS).find_map(|seed| story(seed).err());
     println!("{bug:?}: {}", wrong.expect("the injected bug is not found"));
 }
@@ -99,7 +120,7 @@ fn leadership_passes_by_command_over_a_slow_network() {
 #[test]
 fn a_change_of_the_voters_that_timed_out_is_completed() {
     holds(run_cut_while_voters_change, STORY_SEEDS);
-    finds_by(run_cut_while_voters_change, Bug::JointForEver);
+    finds_by(run_cut_while_voters_change, OfAgreement::JointForEver);
 }
 
 #[test]
@@ -110,7 +131,7 @@ fn a_vote_is_kept_over_a_loss_of_power() {
 /// Random runs did not find this bug within hundreds of seeds: it needs this order of failures.
 #[test]
 fn finds_a_vote_that_is_not_synced() {
-    finds_by(run_forgotten_vote, Bug::VoteNotSynced);
+    finds_by(run_forgotten_vote, OfAgreement::VoteNotSynced);
 }
 
 #[test]
@@ -121,49 +142,54 @@ fn nodes_back_while_marked_away_are_waited_for() {
 /// Random runs need thousands of seeds to find this bug.
 #[test]
 fn finds_that_who_is_away_may_hold_a_lease() {
-    finds_by(run_back_while_marked_away, Bug::AwayHasNoLease);
+    finds_by(run_back_while_marked_away, OfAgreement::AwayHasNoLease);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let [first, second] = [1, 2].map(run);
-    assert_ne!(first, second);
-    assert_eq!([first, second], [1, 2].map(run));
+    for story in [run, run_losses] {
+        let outcomes = || [1, 2].map(|seed| story(seed).unwrap());
+        let [first, second] = outcomes();
+        assert_ne!(first, second);
+        assert_eq!([first, second], outcomes());
+    }
 }
 
 #[expect(clippy::print_stdout, reason = "by which seed, and how, is told")]
-fn finds(story: Story, bug: Bug) {
-    let (_, wrong) = run_all(story, 1, BUG_SEEDS, Some(bug)).expect_err("the injected bug is not found");
+fn finds(story: Story, bug: impl Bug) {
+    let (_, wrong) =
+        run_all(story, 1, BUG_SEEDS, || bug.inject()).expect_err("the injected bug is not found");
     println!("{bug:?}: {wrong}");
 }
 
 /// Defines one test for each bug, so that the tests run in parallel. Each searches through many seeds, so
 /// they run only at night. In normal test runs, the bugs that have a scenario prove that the checks can fail.
 macro_rules! injected {
-    ($story:ident: $($test:ident $bug:ident,)*) => {$(
+    ($story:ident: $($test:ident $bug:path,)*) => {$(
         #[test]
         #[ignore = "slow: cargo xtask night"]
         fn $test() {
-            finds($story, Bug::$bug);
+            finds($story, $bug);
         }
     )*};
 }
 
 injected! {
     run:
-    finds_leases_of_the_old_leader_forgotten OldLeasesForgotten,
-    finds_a_lease_for_who_is_behind LeaseBehind,
-    finds_a_lease_counted_from_the_answer LeaseFromAnswer,
-    finds_a_lease_without_a_majority LeaseUnconfirmed,
-    finds_a_claim_that_never_ends ClaimForEver,
-    finds_an_answer_before_everybody_has_it AnsweredWhenAgreed,
-    finds_a_target_that_has_not_looked_for_what_it_holds NothingLookedFor,
-    finds_that_who_is_away_may_hold_objects AwayHoldsNothing,
-    finds_a_return_with_old_objects RemovedIsTakenIn,
-    finds_a_copy_that_is_left_at_its_holder MovedIsKept,
-    finds_a_move_over_a_newer_object MovesAnything,
-    finds_a_miss_that_is_not_passed_on MissKept,
-    finds_a_change_while_a_holder_is_away AwayIsEmpty,
+    finds_leases_of_the_old_leader_forgotten OfAgreement::OldLeasesForgotten,
+    finds_a_lease_for_who_is_behind OfAgreement::LeaseBehind,
+    finds_a_lease_counted_from_the_answer OfAgreement::LeaseFromAnswer,
+    finds_a_lease_without_a_majority OfAgreement::LeaseUnconfirmed,
+    finds_a_claim_that_never_ends OfAgreement::ClaimForEver,
+    finds_an_answer_before_everybody_has_it OfAgreement::AnsweredWhenAgreed,
+    finds_a_target_that_has_not_looked_for_what_it_holds OfAgreement::NothingLookedFor,
+    finds_that_who_is_away_may_hold_objects OfAgreement::AwayHoldsNothing,
+    finds_a_return_with_old_objects OfAgreement::RemovedIsTakenIn,
+    finds_a_copy_that_is_left_at_its_holder OfObjects::MovedIsKept,
+    finds_a_change_without_the_holders OfObjects::ChangeUnasked,
+    finds_a_move_over_a_newer_object OfObjects::MovesAnything,
+    finds_a_miss_that_is_not_passed_on OfObjects::MissKept,
+    finds_a_change_while_a_holder_is_away OfObjects::AwayIsEmpty,
 }
 
 /// Number of seeds of the simulation with a protected bucket in a normal test run.
@@ -173,7 +199,7 @@ const LOSS_SEEDS: u64 = 4;
 #[expect(clippy::print_stdout, reason = "what a long run came to is told")]
 fn losing_targets_loses_nothing_of_a_protected_bucket() {
     let (from, count) = (number("WEIR_SIMULATE_FROM", 1), number("WEIR_SIMULATE_SEEDS", LOSS_SEEDS));
-    let sum = run_all(run_losses, from, count, None).unwrap_or_else(|(_, wrong)| panic!("{wrong}"));
+    let sum = run_all(run_losses, from, count, || {}).unwrap_or_else(|(_, wrong)| panic!("{wrong}"));
     println!("{count} seeds: {sum:?}");
     if count >= LOSS_SEEDS {
         assert!(sum.served * 3 > sum.requests, "{sum:?}");
@@ -182,30 +208,46 @@ fn losing_targets_loses_nothing_of_a_protected_bucket() {
 
 injected! {
     run_losses:
-    finds_an_answer_before_other_targets_have_the_object AnsweredAlone,
-    finds_a_replica_that_is_passed_over ReplicaPassedOver,
-    finds_a_deleted_object_that_returns RemovalForgotten,
-    finds_a_replica_that_is_not_synced ConfirmedUnsynced,
-    finds_a_replica_of_a_former_owner FormerOwnerObeyed,
-    finds_an_emptied_target_that_goes_on LossUnreported,
+    finds_an_answer_before_other_targets_have_the_object OfObjects::AnsweredAlone,
+    finds_a_replica_that_is_passed_over OfAgreement::ReplicaPassedOver,
+    finds_a_deleted_object_that_returns OfObjects::RemovalForgotten,
+    finds_a_replica_that_is_not_synced OfObjects::ConfirmedUnsynced,
 }
 
 #[test]
 fn a_change_that_half_of_the_targets_have_is_completed_before_it_is_read() {
     holds(run_half_a_change, 3);
-    finds_by(run_half_a_change, Bug::LeftStateShown);
+    finds_by(run_half_a_change, OfObjects::LeftStateShown);
 }
 
 #[test]
 fn the_last_replica_is_kept_although_an_emptied_target_was_lost_later() {
     holds(run_last_replica, 3);
-    finds_by(run_last_replica, Bug::EmptiedOwnerTrusted);
+    finds_by(run_last_replica, OfAgreement::EmptiedOwnerTrusted);
+}
+
+#[test]
+fn a_target_with_a_new_disk_gets_its_replicas_back() {
+    holds(run_new_disks, 3);
+    finds_by(run_new_disks, OfObjects::LossUnreported);
+}
+
+#[test]
+fn a_former_owner_changes_no_replica() {
+    holds(run_paused_owner, 3);
+    finds_by(run_paused_owner, OfObjects::FormerOwnerObeyed);
+}
+
+#[test]
+fn a_message_that_arrives_after_a_later_change_has_ended_changes_nothing() {
+    holds(run_late_messages, STORY_SEEDS);
+    finds_by(run_late_messages, OfObjects::TurnForgotten);
 }
 
 #[test]
 fn a_new_owner_changes_nothing_while_the_former_one_may_answer_reads() {
     holds(run_hand_over, STORY_SEEDS);
-    finds_by(run_hand_over, Bug::HandOverSkipped);
+    finds_by(run_hand_over, OfObjects::HandOverSkipped);
 }
 
 #[test]
@@ -216,7 +258,7 @@ fn a_target_that_announces_its_stop_hands_over_its_names_and_loses_nothing() {
 #[test]
 fn slices_of_a_change_that_was_cut_short_are_not_read_and_not_kept() {
     holds(run_half_the_slices, 1);
-    finds_by(run_half_the_slices, Bug::SlicesMixed);
+    finds_by(run_half_the_slices, OfObjects::SlicesMixed);
 }
 
 #[test]
@@ -227,16 +269,16 @@ fn a_sync_never_lowers_the_protection_and_moves_one_slice_for_a_new_target() {
 #[test]
 fn no_rack_holds_more_than_may_be_lost() {
     holds(run_racks, 1);
-    finds_by(run_racks, Bug::DomainsIgnored);
+    finds_by(run_racks, OfAgreement::DomainsIgnored);
 }
 
 injected! {
     run_half_the_slices:
-    finds_slices_of_a_failed_change_that_stay StraySliceKept,
+    finds_slices_of_a_failed_change_that_stay OfObjects::StraySliceKept,
 }
 
 injected! {
     run_reshaping:
-    finds_slices_that_are_removed_before_others_replace_them LastCopyRemoved,
-    finds_a_join_that_moves_more_than_its_share SlicesInOrder,
+    finds_slices_that_are_removed_before_others_replace_them OfObjects::LastCopyRemoved,
+    finds_a_join_that_moves_more_than_its_share OfObjects::SlicesInOrder,
 }

@@ -57,7 +57,7 @@ pub(crate) struct World {
 
 struct Task {
     place: Place,
-    future: Pin<Box<dyn Future<Output = ()> + Send>>,
+    future: Pin<Box<dyn Future<Output = ()>>>,
     waker: Waker,
 }
 
@@ -173,7 +173,13 @@ impl World {
         self.place.get()
     }
 
-    pub(super) fn spawn_at(&self, place: Place, task: impl Future<Output = ()> + Send + 'static) {
+    /// Starts a task of the process that is running.
+    pub(super) fn spawn_here(task: impl Future<Output = ()> + 'static) {
+        let world = Self::here().expect("a simulation runs on this thread");
+        world.spawn_at(world.place(), task);
+    }
+
+    pub(super) fn spawn_at(&self, place: Place, task: impl Future<Output = ()> + 'static) {
         let number = self.number();
         let waker = Waker::from(Arc::new(Wakes { task: number, ready: self.ready.clone() }));
         let task = Task { place, future: Box::pin(task), waker };
@@ -269,6 +275,14 @@ impl World {
         // Drop the tasks only when nothing of the world is borrowed, because they may wake others.
         drop(dead);
     }
+}
+
+/// A random time up to `max`, and occasionally up to 30 times as long.
+pub(super) fn by_chance(max: Duration) -> Duration {
+    World::here().map_or(Duration::ZERO, |world| {
+        let max = if world.chance(30) { max * 30 } else { max };
+        Duration::from_nanos(world.below(u64::try_from(max.as_nanos()).unwrap_or(1)))
+    })
 }
 
 /// Waits until a point in simulated time. Dropping it removes its timer, so that nobody is woken in vain.

@@ -191,38 +191,6 @@ pub enum Bug {
     EmptiedOwnerTrusted,
     /// Placement ignores failure domains.
     DomainsIgnored,
-    /// A simulated owner acknowledges changes of protected objects before other targets have them.
-    AnsweredAlone,
-    /// A simulated sync skips stray replicas, so a deleted object can reappear.
-    RemovalForgotten,
-    /// A simulated target confirms a replica before it is synced.
-    ConfirmedUnsynced,
-    /// A simulated target accepts replicas from a former owner, and replicas that a newer change has overtaken.
-    FormerOwnerObeyed,
-    /// A simulated owner serves an object without first completing a former owner's interrupted change. Other
-    /// targets may then have an older version.
-    LeftStateShown,
-    /// A simulated new owner changes a name before the former owner is sure to know that the ownership has moved.
-    HandOverSkipped,
-    /// A simulated target that lost its disks goes on as an owner.
-    LossUnreported,
-    /// A simulated owner removes an object's obsolete slices before their replacements exist.
-    LastCopyRemoved,
-    /// A simulated owner gives the slices of all versions of an object the same name.
-    SlicesMixed,
-    /// A simulated owner leaves the slices of failed changes in place.
-    StraySliceKept,
-    /// A simulated owner numbers slices by the order of their holders, so that one new holder makes many slices move.
-    SlicesInOrder,
-    /// A simulated owner takes an object over and leaves the holder's copy in place.
-    MovedIsKept,
-    /// A simulated owner changes names without asking their holders, and accepts a moved object even over a
-    /// newer one.
-    MovesAnything,
-    /// A simulated owner does not ask the holders when a read misses.
-    MissKept,
-    /// A simulated owner assumes that a holder that is away holds no objects.
-    AwayIsEmpty,
 }
 
 /// Injects a bug into everything that runs on the calling thread. Panics in a build without debug assertions.
