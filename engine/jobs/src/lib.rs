@@ -4,8 +4,9 @@
 //! |---|---|
 //! | `core` | the state that all of these share, and the operations on buckets |
 //! | `answer` | answers the requests of other nodes |
-//! | `runner` | runs this target's parts of jobs, at a pace that spares the clients |
+//! | `scheduler` | starts and ends this target's parts of jobs |
 //! | `kinds`, `dsort`, `etl` | the work of each kind of job |
+//! | `runner` | the means that all kinds share: progress, names, steps on objects, and pace |
 //! | `gather` | asks all targets, and combines their answers |
 //! | `listings` | the stored listings and the inventories of remote buckets |
 //! | `removal` | deletes the data of removed buckets |
@@ -32,6 +33,7 @@ pub mod node_actions;
 mod origin_lookups;
 mod removal;
 mod runner;
+mod scheduler;
 
 pub use self::core::{Core, Web};
 pub use answer::PeerService;
@@ -39,8 +41,7 @@ pub use dsort::of_sort;
 pub use gather::{Merge, count_by_pages, may_hold, union};
 pub use kinds::{rebalance, resilver};
 pub use listings::{Copies, Description, Held, keeper};
-pub use runner::absent::is_excused;
-pub use runner::away_limit::Absence;
+pub use runner::away_limit::{Absence, is_excused};
 pub use runner::parts::{Parts, Progress};
 pub use runner::shared_listing::is_question;
 pub use runner::walk::{AGAIN, is_there};

@@ -17,7 +17,7 @@ use weir_cluster::{ClusterView, Job, Node, NodeId, SortAttempt, SortOrder};
 use weir_types::limits::ORIGIN_PATIENCE_SECONDS_MAX;
 
 use super::{AGAIN, Stop, Work, of_sort};
-use crate::runner::absent::is_excused;
+use crate::runner::away_limit::is_excused;
 
 /// The shortest and the longest wait for a target: enough for a restart of its process, and for one of its host.
 const PATIENCE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(600));

@@ -18,18 +18,63 @@
 //! | `resilver` | moves objects between mountpaths |
 //! | `sync_replicas` | brings the replicas of protected buckets where they belong |
 
-pub(crate) mod archive;
+mod archive;
 pub(crate) mod archive_names;
-pub(crate) mod cleanup;
-pub(crate) mod copy;
+mod cleanup;
+mod copy;
 pub(crate) mod evict;
-pub(crate) mod index_shards;
-pub(crate) mod inventory;
-pub(crate) mod mirror;
-pub(crate) mod prefetch;
+mod index_shards;
+mod inventory;
+mod mirror;
+mod prefetch;
 pub(crate) mod promote;
 pub mod rebalance;
 pub(crate) mod received;
-pub(crate) mod remove;
+mod remove;
 pub mod resilver;
 pub(crate) mod sync_replicas;
+
+use std::sync::Arc;
+
+use weir_cluster::{Job, JobOrder, NodeId};
+
+use crate::core::Core;
+use crate::dsort;
+use crate::runner::parts::Progress;
+use crate::runner::share::Share;
+
+/// Carries out the part of `target`. That is another target if this process stands in for it.
+pub(crate) async fn run(core: &Core, job: &Job, target: &NodeId, progress: &Arc<Progress>) {
+    let share = |bucket, bid| Share::new(core, job, target, progress, (bucket, bid));
+    match &job.order {
+        JobOrder::RemoveObjects { bucket, bid, selection } => {
+            remove::objects(&share(bucket, *bid), selection).await;
+        }
+        JobOrder::DeleteAtOrigin { bucket, bid, selection } => {
+            remove::delete(&share(bucket, *bid), selection).await;
+        }
+        JobOrder::CopyObjects(order) => copy::objects(&share(&order.from, order.from_bid), order).await,
+        JobOrder::Download(order) => core.web.download(core, job, order, progress).await,
+        JobOrder::Transform(etl) => {
+            copy::objects(&share(&etl.copy.from, etl.copy.from_bid), &etl.copy).await;
+        }
+        JobOrder::Archive(order) => archive::objects(core, job, order, target, progress).await,
+        JobOrder::Sort(order) => dsort::run(core, job, order, target, progress).await,
+        JobOrder::Prefetch(order) => prefetch::objects(&share(&order.bucket, order.bid), order).await,
+        JobOrder::Rebalance { version } => rebalance::run(core, job, *version, progress).await,
+        JobOrder::EvictCold { buckets } => evict::copies(core, buckets, progress).await,
+        JobOrder::MakeRoom { .. } => evict::make_room(core, progress).await,
+        JobOrder::IndexShards { bucket, bid, prefix } => {
+            index_shards::run(&share(bucket, *bid), prefix).await
+        }
+        JobOrder::CreateInventory { .. } => inventory::create(core, job, progress).await,
+        JobOrder::CleanUp => cleanup::clean(core, progress).await,
+        JobOrder::Resilver { .. } => resilver::run(core, progress).await,
+        JobOrder::Promote(order) => promote::files(&share(&order.bucket, order.bid), order).await,
+        JobOrder::MakeCopies { bucket, bid, thorough } => {
+            mirror::copies(core, bucket, *bid, *thorough, progress).await;
+        }
+        JobOrder::EvenCopies { .. } => mirror::even(core, progress).await,
+        JobOrder::SyncReplicas { plan, .. } => sync_replicas::run(core, *plan, progress).await,
+    }
+}

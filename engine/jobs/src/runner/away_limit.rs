@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use weir_agreement::runtime;
-use weir_cluster::ClusterView;
+use weir_cluster::{ClusterView, Job, NodeId};
+
+use crate::gather::may_hold;
 
 /// Long enough for a restart of the target's process. Afterwards the job ends, and says what is missing.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -23,4 +25,13 @@ impl Absence {
 /// Whether a target that is in service is away.
 pub(crate) fn is_any_away(view: &ClusterView) -> bool {
     view.smap.active_targets().any(|target| !target.is_here())
+}
+
+/// Whether the job can do without a target: it is away, and may have no object of the job's buckets.
+pub fn is_excused(view: &ClusterView, job: &Job, target: &NodeId) -> bool {
+    let Some(target) = view.smap.targets.get(target) else { return true };
+    let to = job.order.copies().map(|copy| &copy.to).or(job.order.from_and_to().map(|(_, to)| to));
+    let mut buckets = job.order.bucket().into_iter().chain(to);
+    !target.is_here()
+        && !buckets.any(|bucket| view.bmd.get(bucket).is_some() && may_hold(view, bucket, target))
 }

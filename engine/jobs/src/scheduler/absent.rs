@@ -13,22 +13,13 @@
 
 use weir_cluster::{ClusterView, Job, JobOrder, NodeFlags, NodeId};
 
-use super::parts::Progress;
 use crate::core::Core;
-use crate::gather::may_hold;
 use crate::kinds::promote;
-
-/// Whether the job can do without a target: it is away, and may have no object of the job's buckets.
-pub fn is_excused(view: &ClusterView, job: &Job, target: &NodeId) -> bool {
-    let Some(target) = view.smap.targets.get(target) else { return true };
-    let to = job.order.copies().map(|copy| &copy.to).or(job.order.from_and_to().map(|(_, to)| to));
-    let mut buckets = job.order.bucket().into_iter().chain(to);
-    !target.is_here()
-        && !buckets.any(|bucket| view.bmd.get(bucket).is_some() && may_hold(view, bucket, target))
-}
+use crate::runner::away_limit::is_excused;
+use crate::runner::parts::Progress;
 
 /// The target for whose part `own` stands in now. `silent_ns` gives the time since when a target has been silent.
-pub(crate) fn stand_in_for<'j>(
+pub(super) fn stand_in_for<'j>(
     view: &ClusterView,
     job: &'j Job,
     own: &NodeId,
@@ -68,14 +59,14 @@ fn is_bound_to_host(order: &JobOrder) -> bool {
 }
 
 /// Whether each part of the job has a share of the names, which any target can work on.
-pub(crate) fn has_shares(order: &JobOrder) -> bool {
+pub(super) fn has_shares(order: &JobOrder) -> bool {
     order.copies().is_some()
         || order.walks().is_some()
         || matches!(order, JobOrder::Prefetch(_) | JobOrder::DeleteAtOrigin { .. })
 }
 
 /// Notes the work that a stand-in cannot do for `target`, in a job without shares.
-pub(crate) async fn note_gap(core: &Core, job: &Job, target: &NodeId, progress: &Progress) {
+pub(super) async fn note_gap(core: &Core, job: &Job, target: &NodeId, progress: &Progress) {
     let (name, why) =
         (format!("t[{target}]"), "it is away, so the files and disks of its host were not looked at");
     match &job.order {

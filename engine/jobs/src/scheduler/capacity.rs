@@ -18,7 +18,7 @@ const LOOK_MIN: Duration = Duration::from_secs(CAPACITY_LOOK_SECONDS_MIN);
 
 /// A target's knowledge of its disks' space.
 #[derive(Default)]
-pub(crate) struct Capacity {
+pub(super) struct Capacity {
     looked: Option<Instant>,
     /// Disks above a watermark, by their paths.
     full: BTreeMap<String, Fill>,
@@ -30,7 +30,7 @@ pub(crate) struct Capacity {
 impl Capacity {
     /// Checks the disks if a check is due. Begins an eviction if a disk is too full and an `ais://` bucket
     /// allows it.
-    pub(crate) async fn tend(&mut self, core: &Core, view: &ClusterView, own: &NodeId) {
+    pub(super) async fn tend(&mut self, core: &Core, view: &ClusterView, own: &NodeId) {
         let rest = rest(&view.config);
         if self.looked.is_some_and(|at| runtime::since(at) < rest) {
             return;

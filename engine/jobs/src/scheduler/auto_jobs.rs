@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use weir_agreement::runtime;
 use weir_cluster::{ClusterView, JobId, JobOrder, Jobs};
 
-use super::parts::start_as;
 use crate::core::Core;
+use crate::runner::parts::start_as;
 
 /// Backoff before a job that could not do everything is begun again: it doubles each time, from the first
 /// value up to the second.
@@ -16,7 +16,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(5);
 
 /// State of a job that a target begins by itself, and begins again while work remains.
 #[derive(Default)]
-pub(crate) struct AutoJob {
+pub(super) struct AutoJob {
     /// The cause of the last job, such as the disk set that it was for.
     of: Option<u64>,
     /// The last mark (a number that identifies pending work) that the job covered. If a user stops the job, a
@@ -35,7 +35,7 @@ pub(crate) struct AutoJob {
 
 impl AutoJob {
     /// Begins a job if none of its kind runs, no user stopped the last one, and the backoff is over.
-    pub(crate) async fn tend(
+    pub(super) async fn tend(
         &mut self,
         core: &Core,
         view: &ClusterView,
