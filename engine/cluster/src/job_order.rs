@@ -112,40 +112,126 @@ pub enum JobOrder {
     },
 }
 
+/// How a job's work is divided among the targets. It decides what becomes of the part of a target that is away.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Division<'o> {
+    /// Each part has a share of the names, and any target can work on it.
+    Shares,
+    /// Like `Shares`. In a protected bucket the job also begins again when the owners change.
+    Walk,
+    /// The parts wait for each other. They do the work of a missing target, or name the gap.
+    Together,
+    /// Each target works on the files and disks of its host.
+    Hosts,
+    /// Only this target has a part.
+    One(&'o NodeId),
+    /// Like `One`, for a job that the target begins by itself, and begins again.
+    Own(&'o NodeId),
+    /// Each target that may hold objects of other owners has a part.
+    Rebalance,
+    /// Each target that may hold replicas has a part.
+    Sync,
+}
+
+/// The facts about a job that the cluster needs, whatever its kind.
+struct Facts<'o> {
+    kind: &'static str,
+    bucket: Option<&'o Bucket>,
+    division: Division<'o>,
+}
+
 impl JobOrder {
+    fn facts(&self) -> Facts<'_> {
+        use Division::{Hosts, One, Own, Shares, Together, Walk};
+        let copying = |copy: &CopyOrder| if copy.is_rename() { Shares } else { Walk };
+        let (kind, bucket, division) = match self {
+            Self::RemoveObjects { bucket, .. } if bucket.is_remote() => {
+                ("evict-listrange", Some(bucket), Walk)
+            }
+            Self::RemoveObjects { bucket, .. } => ("delete-listrange", Some(bucket), Walk),
+            Self::DeleteAtOrigin { bucket, .. } => ("delete-listrange", Some(bucket), Shares),
+            Self::CopyObjects(order) => (order.kind(), Some(&order.from), copying(order)),
+            Self::Transform(order) => (order.kind(), Some(&order.copy.from), copying(&order.copy)),
+            Self::Prefetch(order) => (order.kind(), Some(&order.bucket), Shares),
+            Self::IndexShards { bucket, .. } => ("index-shard", Some(bucket), Walk),
+            Self::Download(order) => ("download", Some(&order.bucket), Together),
+            Self::Archive(order) => ("archive", Some(&order.from), Together),
+            Self::Sort(order) => ("dsort", Some(&order.from), Together),
+            Self::Promote(order) => {
+                ("promote", Some(&order.bucket), order.target.as_ref().map_or(Hosts, One))
+            }
+            Self::MakeCopies { bucket, thorough: false, .. } => ("make-n-copies", Some(bucket), Hosts),
+            Self::MakeCopies { bucket, thorough: true, .. } => ("scrub", Some(bucket), Hosts),
+            Self::EvictCold { .. } => ("lru", None, Hosts),
+            Self::CleanUp => ("cleanup-store", None, Hosts),
+            Self::CreateInventory { bucket, target, .. } => ("create-inventory", Some(bucket), One(target)),
+            Self::MakeRoom { target } => ("lru", None, Own(target)),
+            Self::Resilver { target } => ("resilver", None, Own(target)),
+            Self::EvenCopies { target } => ("put-copies", None, Own(target)),
+            Self::Rebalance { .. } => ("rebalance", None, Division::Rebalance),
+            Self::SyncReplicas { .. } => ("ec-encode", None, Division::Sync),
+        };
+        Facts { kind, bucket, division }
+    }
+
     /// AIS's name for this kind of job.
     pub fn kind(&self) -> &'static str {
+        self.facts().kind
+    }
+
+    /// The bucket that the job works on, if it is a single one.
+    pub fn bucket(&self) -> Option<&Bucket> {
+        self.facts().bucket
+    }
+
+    /// How the work is divided among the targets.
+    pub fn division(&self) -> Division<'_> {
+        self.facts().division
+    }
+
+    /// The job's bucket, if its division is [`Division::Walk`].
+    pub fn walks(&self) -> Option<&Bucket> {
+        self.bucket().filter(|_| self.division() == Division::Walk)
+    }
+
+    /// The only target that takes part; `None` if all do.
+    pub fn target(&self) -> Option<&NodeId> {
+        let (Division::One(target) | Division::Own(target)) = self.division() else { return None };
+        Some(target)
+    }
+
+    /// The bucket that the job reads and the one that it writes, if AIS's clients see both.
+    pub fn from_and_to(&self) -> Option<(&Bucket, &Bucket)> {
         match self {
-            Self::RemoveObjects { bucket, .. } if bucket.is_remote() => "evict-listrange",
-            Self::RemoveObjects { .. } | Self::DeleteAtOrigin { .. } => "delete-listrange",
-            Self::CopyObjects(order) => order.kind(),
-            Self::Rebalance { .. } => "rebalance",
-            Self::EvictCold { .. } | Self::MakeRoom { .. } => "lru",
-            Self::CleanUp => "cleanup-store",
-            Self::Resilver { .. } => "resilver",
-            Self::Promote(_) => "promote",
-            Self::MakeCopies { thorough: false, .. } => "make-n-copies",
-            Self::MakeCopies { thorough: true, .. } => "scrub",
-            Self::EvenCopies { .. } => "put-copies",
-            Self::Prefetch(order) => order.kind(),
-            Self::Download(_) => "download",
-            Self::Transform(order) => order.kind(),
-            Self::SyncReplicas { .. } => "ec-encode",
-            Self::Archive(_) => "archive",
-            Self::Sort(_) => "dsort",
-            Self::IndexShards { .. } => "index-shard",
-            Self::CreateInventory { .. } => "create-inventory",
+            Self::CopyObjects(order) => Some((&order.from, &order.to)),
+            Self::Archive(order) => Some((&order.from, &order.to)),
+            Self::Sort(order) => Some((&order.from, &order.to)),
+            Self::Transform(_)
+            | Self::RemoveObjects { .. }
+            | Self::DeleteAtOrigin { .. }
+            | Self::Prefetch(_)
+            | Self::Download(_)
+            | Self::IndexShards { .. }
+            | Self::Promote(_)
+            | Self::MakeCopies { .. }
+            | Self::EvictCold { .. }
+            | Self::CleanUp
+            | Self::CreateInventory { .. }
+            | Self::MakeRoom { .. }
+            | Self::Resilver { .. }
+            | Self::EvenCopies { .. }
+            | Self::Rebalance { .. }
+            | Self::SyncReplicas { .. } => None,
         }
     }
 
     /// The number of the plan that the job carries out, if the job syncs replicas.
     pub fn syncs(&self) -> Option<u64> {
-        match self {
-            Self::SyncReplicas { plan, .. } => Some(*plan),
-            _ => None,
-        }
+        let Self::SyncReplicas { plan, .. } = self else { return None };
+        Some(*plan)
     }
 
+    /// Drops the lists of names, which the record of a finished job does not need.
     pub(crate) fn forget_names(&mut self) {
         let selection = match self {
             Self::RemoveObjects { selection, .. } | Self::DeleteAtOrigin { selection, .. } => selection,
@@ -155,7 +241,17 @@ impl JobOrder {
             Self::Transform(order) => &mut order.copy.selection,
             Self::Archive(order) => &mut order.selection,
             Self::Sort(order) => return order.forget(),
-            _ => return,
+            Self::IndexShards { .. }
+            | Self::Promote(_)
+            | Self::MakeCopies { .. }
+            | Self::EvictCold { .. }
+            | Self::CleanUp
+            | Self::CreateInventory { .. }
+            | Self::MakeRoom { .. }
+            | Self::Resilver { .. }
+            | Self::EvenCopies { .. }
+            | Self::Rebalance { .. }
+            | Self::SyncReplicas { .. } => return,
         };
         if let Selection::Names(names) = selection {
             *names = Vec::new();
@@ -164,10 +260,8 @@ impl JobOrder {
 
     /// The map version, if the job is a rebalance.
     pub fn rebalances(&self) -> Option<u64> {
-        match self {
-            Self::Rebalance { version } => Some(*version),
-            _ => None,
-        }
+        let Self::Rebalance { version } = self else { return None };
+        Some(*version)
     }
 
     /// The details, if the job copies or transforms objects.
@@ -175,56 +269,6 @@ impl JobOrder {
         match self {
             Self::CopyObjects(order) => Some(order),
             Self::Transform(order) => Some(&order.copy),
-            _ => None,
-        }
-    }
-
-    /// The bucket that the job reads and the one that it writes, if it has both.
-    pub fn from_and_to(&self) -> Option<(&Bucket, &Bucket)> {
-        match self {
-            Self::CopyObjects(order) => Some((&order.from, &order.to)),
-            Self::Archive(order) => Some((&order.from, &order.to)),
-            Self::Sort(order) => Some((&order.from, &order.to)),
-            _ => None,
-        }
-    }
-
-    /// The bucket that the job works on, if it is a single one.
-    pub fn bucket(&self) -> Option<&Bucket> {
-        match self {
-            Self::RemoveObjects { bucket, .. }
-            | Self::DeleteAtOrigin { bucket, .. }
-            | Self::IndexShards { bucket, .. }
-            | Self::CreateInventory { bucket, .. }
-            | Self::MakeCopies { bucket, .. } => Some(bucket),
-            Self::CopyObjects(order) => Some(&order.from),
-            Self::Promote(order) => Some(&order.bucket),
-            Self::Prefetch(order) => Some(&order.bucket),
-            Self::Download(order) => Some(&order.bucket),
-            Self::Transform(order) => Some(&order.copy.from),
-            Self::Archive(order) => Some(&order.from),
-            Self::Sort(order) => Some(&order.from),
-            _ => None,
-        }
-    }
-
-    /// The bucket that the job walks over, if each target works on the names that it owns and any other
-    /// target could repeat that work. `None` for all other jobs.
-    pub fn walks(&self) -> Option<&Bucket> {
-        match self {
-            Self::RemoveObjects { bucket, .. } | Self::IndexShards { bucket, .. } => Some(bucket),
-            _ => self.copies().filter(|copy| !copy.is_rename()).map(|copy| &copy.from),
-        }
-    }
-
-    /// The only target that takes part; `None` if all do.
-    pub fn target(&self) -> Option<&NodeId> {
-        match self {
-            Self::Resilver { target }
-            | Self::EvenCopies { target }
-            | Self::MakeRoom { target }
-            | Self::CreateInventory { target, .. } => Some(target),
-            Self::Promote(order) => order.target.as_ref(),
             _ => None,
         }
     }

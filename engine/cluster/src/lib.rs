@@ -63,7 +63,7 @@ pub use fill::Fill;
 pub use gaps::{Gap, Gaps};
 pub use ids::{ClusterUuid, JobId, NodeId};
 pub use job::{Done, Job, Jobs, Part};
-pub use job_order::{JobOrder, Selection};
+pub use job_order::{Division, JobOrder, Selection};
 pub use lease::Lease;
 pub use ledger::{Ledger, Usage};
 pub use me::{Me, Roles};

@@ -11,7 +11,7 @@
 //! | rebalance | ends the part of a target in maintenance that has given all its objects away |
 //! | work on the target's own files and disks | names the target as left out, if it was away when the job began |
 
-use weir_cluster::{ClusterView, Job, JobOrder, NodeFlags, NodeId};
+use weir_cluster::{ClusterView, Division, Job, JobOrder, NodeFlags, NodeId};
 
 use crate::core::Core;
 use crate::kinds::promote;
@@ -30,39 +30,25 @@ pub(super) fn stand_in_for<'j>(
     if unfinished.clone().any(is_here) || view.smap.targets.keys().find(|id| is_here(id)) != Some(own) {
         return None;
     }
-    unfinished.find(|id| match &job.order {
-        JobOrder::Rebalance { .. } => {
+    let is_stopped = job.stopped.is_some();
+    unfinished.find(|id| match job.order.division() {
+        Division::Rebalance => {
             view.smap.targets.get(*id).is_some_and(|t| t.flags.any(NodeFlags::MAINTENANCE_REBALANCED))
         }
+        Division::Own(_) => false,
         // The cluster stops a sync that waits for a target, and begins another one.
-        JobOrder::SyncReplicas { .. } => job.stopped.is_some(),
-        // The target begins these by itself, and begins them again.
-        JobOrder::Resilver { .. } | JobOrder::EvenCopies { .. } | JobOrder::MakeRoom { .. } => false,
-        _ if job.stopped.is_some() => true,
-        order if order.target().is_some() => false,
-        // Their present parts have waited for the target, and have done its work or named the gap.
-        JobOrder::Archive(_) | JobOrder::Sort(_) | JobOrder::Download(_) => {
-            job.parts.values().any(|part| part.ended_ns.is_some())
+        Division::Sync | Division::One(_) => is_stopped,
+        Division::Together => is_stopped || job.parts.values().any(|part| part.ended_ns.is_some()),
+        Division::Hosts => {
+            is_stopped || is_excused(view, job, id) && silent_ns(id).is_some_and(|ns| ns < job.started_ns)
         }
-        order if is_bound_to_host(order) => {
-            is_excused(view, job, id) && silent_ns(id).is_some_and(|since_ns| since_ns < job.started_ns)
-        }
-        _ => is_excused(view, job, id),
+        Division::Shares | Division::Walk => is_stopped || is_excused(view, job, id),
     })
-}
-
-fn is_bound_to_host(order: &JobOrder) -> bool {
-    matches!(
-        order,
-        JobOrder::Promote(_) | JobOrder::MakeCopies { .. } | JobOrder::CleanUp | JobOrder::EvictCold { .. }
-    )
 }
 
 /// Whether each part of the job has a share of the names, which any target can work on.
 pub(super) fn has_shares(order: &JobOrder) -> bool {
-    order.copies().is_some()
-        || order.walks().is_some()
-        || matches!(order, JobOrder::Prefetch(_) | JobOrder::DeleteAtOrigin { .. })
+    matches!(order.division(), Division::Shares | Division::Walk)
 }
 
 /// Notes the work that a stand-in cannot do for `target`, in a job without shares.
@@ -76,7 +62,7 @@ pub(super) async fn note_gap(core: &Core, job: &Job, target: &NodeId, progress: 
         }
         JobOrder::Promote(order) if promote::is_shared(core, &order.source).await => {}
         JobOrder::MakeCopies { .. } => progress.omit(&name, why),
-        order if is_bound_to_host(order) => progress.pass_over(&name, why),
+        order if order.division() == Division::Hosts => progress.pass_over(&name, why),
         _ => {}
     }
 }

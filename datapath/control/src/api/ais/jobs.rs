@@ -20,7 +20,8 @@ use crate::ControlResponse;
 use crate::api::Asked;
 use crate::core::ControlCore;
 
-/// All kinds of jobs and their alternative names in AIS. A query about any other kind is an error.
+/// All kinds of jobs and their alternative names in AIS. A query about another kind is an error, unless such a
+/// job exists.
 const JOB_KINDS: [&str; 54] = [
     "election",
     "elect-primary",
@@ -306,7 +307,9 @@ fn idles(job: &Job) -> bool {
 /// Reads a query. An unknown kind or bucket is an error, because no job can ever match it.
 fn known(view: &ClusterView, body: &[u8]) -> Result<JobQuery, AisError> {
     let query = JobQuery::read(body)?;
-    if !query.kind.is_empty() && !JOB_KINDS.contains(&query.kind.as_str()) {
+    let is_known =
+        |kind: &str| JOB_KINDS.contains(&kind) || view.jobs.iter().any(|job| job.order.kind() == kind);
+    if !query.kind.is_empty() && !is_known(&query.kind) {
         return Err(query.not_found());
     }
     match query.buckets.first() {
