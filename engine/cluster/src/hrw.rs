@@ -4,6 +4,8 @@
 use weir_types::Bucket;
 use xxhash_rust::xxh64::{Xxh64, xxh64};
 
+use crate::NodeId;
+
 /// The seed of every placement hash (AIS `MLCG32`).
 pub const SEED: u64 = 1_103_515_245;
 
@@ -47,6 +49,11 @@ pub fn weight(holder: u64, object: u64) -> u64 {
 pub fn pick<T>(candidates: impl IntoIterator<Item = (u64, T)>, object: u64) -> Option<T> {
     let claim = |(holder, item)| ((weight(holder, object), holder), item);
     candidates.into_iter().map(claim).max_by_key(|(claim, _)| *claim).map(|(_, item)| item)
+}
+
+/// Like [`pick`], among nodes.
+pub fn pick_node<'n>(nodes: impl IntoIterator<Item = &'n NodeId>, object: u64) -> Option<&'n NodeId> {
+    pick(nodes.into_iter().map(|id| (id.digest(), id)), object)
 }
 
 /// The `count` candidates with the greatest weights, in descending order.

@@ -72,7 +72,7 @@ impl PendingMoves {
         }
         let mut found = Vec::new();
         for set in self.before.iter().rev() {
-            let of_set = hrw::pick(set.iter().map(|id| (id.digest(), id)), object_digest);
+            let of_set = hrw::pick_node(set.iter(), object_digest);
             if let Some(id) = of_set.filter(may).filter(|id| !found.contains(id)) {
                 found.push(id);
             }
@@ -90,7 +90,7 @@ mod tests {
     }
 
     fn owner(of: &BTreeSet<NodeId>, digest: u64) -> &NodeId {
-        hrw::pick(of.iter().map(|id| (id.digest(), id)), digest).unwrap()
+        hrw::pick_node(of.iter(), digest).unwrap()
     }
 
     /// Changes the owners while moves may stop at any point. Every object must be at its owner, or at a

@@ -300,7 +300,7 @@ impl<'r> Protected<'r> {
     /// only that target is certain to have the last change. `None` if no target is in service.
     pub fn owner(&self) -> Option<&'r NodeId> {
         if self.replicas.lost.is_empty() {
-            return hrw::pick(self.replicas.members.iter().map(|id| (id.digest(), id)), self.digest);
+            return hrw::pick_node(self.replicas.members.iter(), self.digest);
         }
         match self.witnesses().first() {
             Some(first) => Some(first),

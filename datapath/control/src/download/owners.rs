@@ -118,9 +118,9 @@ impl Work<'_> {
                 ),
                 (_, None) => "no target is in service".to_owned(),
             };
-            let others = self.job.parts.keys().filter(works).map(|id| (id.digest(), id));
+            let others = self.job.parts.keys().filter(works);
             let first_owner = first.owner_of(bucket, digest).map(|owner| &owner.id).filter(works);
-            if first_owner.or_else(|| hrw::pick(others, digest)) == Some(self.own) {
+            if first_owner.or_else(|| hrw::pick_node(others, digest)) == Some(self.own) {
                 let task = Arc::new(Task { name, ..Task::default() });
                 self.tasks.begin(task.clone());
                 self.give_up(&task, why);

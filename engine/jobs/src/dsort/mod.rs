@@ -145,7 +145,7 @@ impl Work<'_> {
 
     /// Whether this target is the one among `targets` that gets the work with this digest.
     fn is_picked<'t>(&self, targets: impl Iterator<Item = &'t NodeId>, digest: u64) -> bool {
-        hrw::pick(targets.map(|id| (hrw::digest(id.as_str().as_bytes()), id)), digest) == Some(self.own)
+        hrw::pick_node(targets, digest) == Some(self.own)
     }
 
     fn begin(&self, phase: fn(&mut SortReport) -> &mut SortPhase) {

@@ -17,7 +17,7 @@ use futures_util::StreamExt;
 use parking_lot::Mutex;
 use weir_agreement::runtime::{self, Bug, injected};
 use weir_agreement::{Command, ControlError, PeerCall, Refused};
-use weir_cluster::{ClusterView, Job, JobId, JobOrder, hrw};
+use weir_cluster::{ClusterView, Job, JobId, JobOrder};
 use weir_types::limits::{DAMAGED_KNOWN_MAX, JOB_OBJECTS_OF_DISK, MOVE_SECONDS_MAX};
 use weir_types::{Bucket, Error, ObjectName};
 use weir_work::Upload;
@@ -274,7 +274,7 @@ impl Work<'_> {
             return foreign;
         };
         for (name, object) in page.objects {
-            match view.smap.owner(hrw::object_digest(bucket, name.as_str())) {
+            match view.owner(bucket, name.as_str()) {
                 Some(owner) if view.me.is(owner) => {}
                 _ if self.is_damaged(bucket, &name) => {
                     self.leave_damaged(bucket, &name, "it cannot be read whole")

@@ -36,7 +36,7 @@ pub(crate) fn is_in_share(
     let digest = hrw::object_digest(bucket, name);
     match view.bmd.protected(bucket, digest) {
         Some(name) => name.owner() == Some(target),
-        None => hrw::pick(job.parts.keys().map(|id| (id.digest(), id)), digest) == Some(target),
+        None => hrw::pick_node(job.parts.keys(), digest) == Some(target),
     }
 }
 
