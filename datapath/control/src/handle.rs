@@ -147,26 +147,6 @@ impl ControlHandle {
         self.propose(Command::DestroyBucket { bucket, bid: None }).await?.into_bucket()
     }
 
-    /// Changes some properties of a bucket, and returns the bucket after the change.
-    pub async fn set_bucket_props(
-        &self,
-        bucket: Bucket,
-        props: BucketPropsPatch,
-    ) -> Result<BucketInfo, ControlError> {
-        self.propose(Command::SetBucketProps { bucket, props }).await?.into_bucket()
-    }
-
-    /// Changes some values of the cluster's configuration.
-    pub async fn set_config(&self, config: ConfigPatch) -> Result<(), ControlError> {
-        let now_ns = weir_agreement::runtime::now_ns();
-        self.propose(Command::SetConfig { config, now_ns }).await.map(|_| ())
-    }
-
-    /// Adds a node to the map, or replaces the node with the same ID and role.
-    pub async fn put_node(&self, node: Node) -> Result<(), ControlError> {
-        self.propose(Command::PutNode(Box::new(node))).await.map(|_| ())
-    }
-
     /// Makes a gateway the leader. Resolves when it leads.
     pub fn set_primary(
         &self,

@@ -216,12 +216,8 @@ where
 }
 
 /// The innermost cause, which is the most specific one.
-pub(super) fn reason(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    cause.to_string()
+pub(super) fn reason(error: &(dyn std::error::Error + 'static)) -> String {
+    crate::peers::reason(error).to_string()
 }
 
 /// The value of a header field, if it is text.

@@ -14,7 +14,7 @@ use weir_cluster::{ClusterUuid, Me, NodeId};
 use weir_types::limits::PEER_BODY_BYTES_MAX;
 
 use super::connector::Connector;
-use super::{PATH, now_ms};
+use super::{PATH, now_ms, reason};
 use crate::PeersConfig;
 
 /// Number of idle connections kept to each node for Raft and leases.
@@ -121,13 +121,4 @@ impl Peers {
         }
         postcard::from_bytes(&body).map_err(|e| PeerError::Failed(at(&e)))
     }
-}
-
-/// The innermost cause, which is the most specific one.
-fn reason<'e>(error: &'e (dyn std::error::Error + 'static)) -> &'e (dyn std::error::Error + 'static) {
-    let mut cause = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    cause
 }

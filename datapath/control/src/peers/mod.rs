@@ -21,3 +21,14 @@ const PATH: &str = "/weir/peer";
 fn now_ms() -> u64 {
     weir_agreement::runtime::now_ns() / 1_000_000
 }
+
+/// The innermost cause, which is the most specific one.
+pub(crate) fn reason<'e>(
+    error: &'e (dyn std::error::Error + 'static),
+) -> &'e (dyn std::error::Error + 'static) {
+    let mut cause = error;
+    while let Some(inner) = cause.source() {
+        cause = inner;
+    }
+    cause
+}

@@ -239,7 +239,7 @@ impl Db {
     }
 }
 
-async fn on_worker<T: Send + 'static>(
+pub(super) async fn on_worker<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, DbError> + Send + 'static,
 ) -> Result<T, DbError> {
     runtime::on_worker(work).await.map_err(DbError::Worker)?

@@ -19,7 +19,7 @@ use weir_cluster::{ClusterView, Ledger, Me, Users};
 
 use super::absence::Absences;
 use super::command::Answer;
-use super::db::{self, Db, DbError, LOG, META, key};
+use super::db::{self, Db, DbError, LOG, META, key, on_worker};
 use super::state::State;
 use super::types::{Entry, LogId, SnapshotMeta, StorageError, StoredMembership, Types};
 use crate::runtime;
@@ -193,12 +193,6 @@ async fn store(db: &Db, meta: SnapshotMeta, bytes: Vec<u8>) -> Result<(), DbErro
         Ok(())
     })
     .await
-}
-
-async fn on_worker<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, DbError> + Send + 'static,
-) -> Result<T, DbError> {
-    runtime::on_worker(work).await.map_err(DbError::Worker)?
 }
 
 impl RaftStateMachine<Types> for Machine {

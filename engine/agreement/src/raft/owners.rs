@@ -108,7 +108,7 @@ fn forget(view: &mut ClusterView, target: &NodeId) {
         view.moving.take().and_then(|m| PendingMoves::clone(&m).without(target.as_str())).map(Arc::new);
 }
 
-fn owners(smap: &Smap) -> BTreeSet<NodeId> {
+pub(super) fn owners(smap: &Smap) -> BTreeSet<NodeId> {
     smap.active_targets().map(|t| t.id.clone()).collect()
 }
 

@@ -7,6 +7,7 @@ use weir_cluster::{Bmd, BucketInfo, ClusterView, Job, JobId, JobOrder, NodeId, R
 use weir_types::Bucket;
 
 use super::command::Refused;
+use super::owners::owners;
 use crate::runtime::{Bug, injected};
 
 /// Call this after each command, with the map and the buckets as they were before it.
@@ -202,10 +203,6 @@ pub(super) fn note_hand_over(view: &mut ClusterView, owners: u64) {
     let Some(mut replicas) = present.clone().filter(|replicas| replicas.changed() == owners) else { return };
     replicas.is_handing_over = false;
     put(view, Some(replicas), present);
-}
-
-fn owners(smap: &Smap) -> BTreeSet<NodeId> {
-    smap.active_targets().map(|target| target.id.clone()).collect()
 }
 
 #[cfg(test)]
