@@ -12,6 +12,7 @@ use weir_work::{Backend, RemoteOrigin, RemoteQuery, no_remote_bucket};
 
 use crate::answer::{CoreLink, PeerService};
 use crate::budgets::Reports;
+use crate::dsort::Sorts;
 use crate::kinds::received::Received;
 use crate::listings::Listings;
 use crate::origin_lookups::OriginLookups;
@@ -58,6 +59,8 @@ pub struct Core {
     pub(crate) listings: Listings,
     /// Parts of jobs that run in this process.
     pub parts: Parts,
+    /// The sorts in which this target has a part.
+    pub sorts: Sorts,
     /// Counts of the objects that rebalances brought here.
     pub received: Received,
     /// Lock for evictions: one job at a time frees space.
@@ -81,6 +84,7 @@ impl Core {
             origin_lookups: OriginLookups::default(),
             listings: Listings::new(&config.state_dir),
             parts: Parts::default(),
+            sorts: Sorts::default(),
             received: Received::default(),
             evicting: tokio::sync::Mutex::default(),
             reports: Reports::default(),

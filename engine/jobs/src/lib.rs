@@ -5,10 +5,11 @@
 //! | `core` | the state that all of these share, and the operations on buckets |
 //! | `answer` | answers the requests of other nodes |
 //! | `scheduler` | starts and ends this target's parts of jobs |
-//! | `kinds`, `dsort`, `etl` | the work of each kind of job |
+//! | `kinds`, `dsort` | the work of each kind of job |
 //! | `runner` | the means that all kinds share: progress, names, steps on objects, and pace |
 //! | `gather` | asks all targets, and combines their answers |
 //! | `listings` | the stored listings and the inventories of remote buckets |
+//! | `etl` | starts and stops this target's transformers |
 //! | `removal` | deletes the data of removed buckets |
 //! | `budgets` | shares quotas and request rates among the processes |
 //! | `node_actions` | maintenance, decommissioning and shutdown of nodes |
@@ -39,10 +40,11 @@ pub use self::core::{Core, Web};
 pub use answer::PeerService;
 pub use dsort::of_sort;
 pub use gather::{Merge, count_by_pages, may_hold, union};
-pub use kinds::{rebalance, resilver};
+pub use kinds::resilver;
 pub use listings::{Copies, Description, Held, keeper};
 pub use runner::away_limit::{Absence, is_excused};
 pub use runner::parts::{Parts, Progress};
+pub use runner::rebalances::begin_rebalance;
 pub use runner::shared_listing::is_question;
 pub use runner::walk::{AGAIN, is_there};
 pub use runner::window;

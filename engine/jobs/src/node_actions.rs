@@ -11,7 +11,7 @@ use weir_agreement::{Command, ControlError, PeerCall, Refused, runtime};
 use weir_cluster::{JobId, Node, NodeAction, NodeActionKind, NodeFlags, NodeId, Role};
 
 use crate::core::Core;
-use crate::kinds::rebalance;
+use crate::runner::rebalances::begin_rebalance;
 
 /// How long the response waits for the rebalance to begin, so that it can include its ID.
 const BEGIN_MAX: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ pub async fn act(core: &Arc<Core>, action: &NodeAction) -> Result<Option<JobId>,
         }
         _ if core.view()?.config.rebalance.enabled => begun(core).await,
         // A decommissioned node must hand its objects over, even if automatic rebalances are disabled.
-        _ if action.kind == NodeActionKind::Decommission => rebalance::begin(core).await?,
+        _ if action.kind == NodeActionKind::Decommission => begin_rebalance(core).await?,
         _ => None,
     };
     Ok(id)

@@ -67,7 +67,7 @@ struct Work<'w> {
 
 /// Carries out this target's part.
 pub(crate) async fn run(core: &Core, job: &Job, order: &SortOrder, own: &NodeId, progress: &Arc<Progress>) {
-    let live = core.parts.sorts.open(&job.id, order.reports.get(own));
+    let live = core.sorts.open(&job.id, order.reports.get(own));
     let attempt = live.get().notes.attempt;
     let mut work = Work { core, job, order, own, progress, live, attempt };
     if let Err(stop) = work.attempts().await {
@@ -77,7 +77,7 @@ pub(crate) async fn run(core: &Core, job: &Job, order: &SortOrder, own: &NodeId,
         // The report only tells users how far the sort came, so one try is enough.
         let _ = core.raft.propose(work.report_command()).await;
     }
-    core.parts.sorts.close(&job.id);
+    core.sorts.close(&job.id);
 }
 
 impl Work<'_> {

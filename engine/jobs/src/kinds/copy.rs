@@ -16,9 +16,9 @@ use weir_types::limits::{JOB_OBJECTS_OF_DISK, JOB_SLOTS_OF_OBJECT_MAX};
 use weir_types::{ObjectName, Template};
 use weir_work::peer::{Listed, Outcome, What};
 
-use crate::etl::Transform;
 use crate::runner::origin_names::Stretch;
 use crate::runner::share::Share;
+use crate::runner::transform::Transform;
 use crate::runner::walk::PAGE;
 use crate::runner::window;
 

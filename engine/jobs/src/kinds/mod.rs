@@ -28,7 +28,7 @@ mod inventory;
 mod mirror;
 mod prefetch;
 pub(crate) mod promote;
-pub mod rebalance;
+mod rebalance;
 pub(crate) mod received;
 mod remove;
 pub mod resilver;

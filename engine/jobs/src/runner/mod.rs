@@ -8,6 +8,8 @@
 //! | `origin_names` | lists a remote bucket once for all targets |
 //! | `pace` | how many objects jobs work on at a time |
 //! | `protection` | counts objects that lack replicas |
+//! | `rebalances` | begins a rebalance |
+//! | `transform` | the step that transforms an object |
 //! | `share` | the names that a part works on |
 //! | `shared_listing` | keeps the pages of such a listing |
 //! | `step` | the work on one object, at its owner |
@@ -20,8 +22,10 @@ pub(crate) mod origin_names;
 pub(crate) mod pace;
 pub(crate) mod parts;
 pub(crate) mod protection;
+pub(crate) mod rebalances;
 pub(crate) mod share;
 pub(crate) mod shared_listing;
 pub(crate) mod step;
+pub(crate) mod transform;
 pub(crate) mod walk;
 pub mod window;

@@ -14,7 +14,6 @@ use super::protection::Underprotected;
 use super::shared_listing::Listings;
 use super::step::Elsewhere;
 use crate::core::Core;
-use crate::dsort::Sorts;
 
 /// The parts that run in this process.
 #[derive(Default)]
@@ -24,8 +23,6 @@ pub struct Parts {
     ended: Mutex<VecDeque<(JobId, String)>>,
     /// The listings that this target makes for others.
     pub listings: Listings,
-    /// The sorts in which this target has a part.
-    pub sorts: Sorts,
     /// The number of this target's objects that lack replicas.
     pub underprotected: Underprotected,
     /// The steps that other targets carry out for these parts.

@@ -18,9 +18,9 @@ use weir_work::peer::{Outcome, Retry, Step, What};
 use super::origin_names::{OriginNames, Wanted};
 use super::parts::Progress;
 use super::step;
+use super::transform::Transform;
 use super::walk::{AGAIN, Patience, is_there};
 use crate::core::Core;
-use crate::etl::Transform;
 
 /// Number of names to process before the task yields the thread to others.
 const TURN: usize = 256;

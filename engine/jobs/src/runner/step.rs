@@ -12,8 +12,8 @@ use weir_work::peer::{Listed, Outcome, Retry, Step, What};
 use weir_work::{CopyCall, RemoteQuery};
 
 use super::origin_names::{is_same, looked_up};
+use super::transform::Transform;
 use crate::core::Core;
-use crate::etl::Transform;
 use crate::gather;
 
 /// How long another target may take for a step. A step may move a whole object, so this is long. The wait also ends

@@ -11,8 +11,8 @@ use weir_types::{Bucket, Error, ObjectName};
 use weir_work::LocalPage;
 
 use super::parts::Progress;
+use super::rebalances::begin_rebalance;
 use crate::core::Core;
-use crate::kinds::rebalance;
 
 /// Number of objects on one page of a listing.
 pub(crate) const PAGE: usize = 1000;
@@ -83,7 +83,7 @@ pub(crate) async fn at_rest(core: &Core, goes_on: impl Fn() -> bool) -> u64 {
         }
         if !has_asked && view.is_ok_and(|view| is_left(&view)) {
             has_asked = true;
-            if let Err(error) = rebalance::begin(core).await {
+            if let Err(error) = begin_rebalance(core).await {
                 tracing::debug!("objects are not moved to their owners yet: {error}");
                 has_asked = false;
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use weir_agreement::runtime;
 use weir_ais::AisError;
 use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, ClusterView, CopyOrder, JobOrder};
-use weir_jobs::rebalance;
+use weir_jobs::begin_rebalance;
 use weir_types::{Access, Bucket};
 
 use super::{Answer, error, jobs, on_bucket, on_cluster, on_mask};
@@ -88,7 +88,7 @@ pub(super) async fn allow(core: &ControlCore, order: &CopyOrder, asked: &Asked<'
 /// none runs: after a maintenance with `skip_rebalance`, for example, no other process would.
 async fn at_owners(core: &ControlCore) -> Result<(), AisError> {
     let asked = runtime::now();
-    while let Some(id) = rebalance::begin(core).await.map_err(error::of)? {
+    while let Some(id) = begin_rebalance(core).await.map_err(error::of)? {
         if runtime::since(asked) > OWNERS_MAX {
             let what = format!(
                 "objects are moved to their owners first: rename the bucket when rebalance {id} has ended"

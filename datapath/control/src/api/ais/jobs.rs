@@ -9,7 +9,7 @@ use weir_ais::{
     running_name,
 };
 use weir_cluster::{ClusterView, Done, Job, JobId, JobOrder, Jobs, NodeId, Part, Role, Selection, Smap};
-use weir_jobs::{rebalance, resilver};
+use weir_jobs::{begin_rebalance, resilver};
 use weir_types::Template;
 use weir_types::limits::{COMMAND_BYTES_MAX, TEMPLATE_NAMES_MAX};
 
@@ -141,7 +141,7 @@ async fn answer_with(core: &ControlCore, id: JobId, order: JobOrder) -> Answer {
 /// Starts a rebalance if objects may be away from their owners and none runs. Returns the ID of the rebalance
 /// that runs, or an empty body if nothing has to move.
 async fn start_rebalance(core: &ControlCore) -> Answer {
-    let id = rebalance::begin(core).await.map_err(error::of)?;
+    let id = begin_rebalance(core).await.map_err(error::of)?;
     let id = id.map(|id| id.to_string()).unwrap_or_default();
     Ok(ControlResponse::new(200).body("text/plain; charset=utf-8", id))
 }

@@ -288,7 +288,7 @@ async fn live_report(
 /// Answers another node's request for this target's progress in a sort. `None` if the body is not such a request.
 pub(super) fn part(core: &ControlCore, body: &[u8]) -> Option<Answer> {
     let id = std::str::from_utf8(body.strip_prefix(MARK)?).ok()?;
-    let report = JobId::new(id).ok().and_then(|id| core.parts.sorts.of(&id));
+    let report = JobId::new(id).ok().and_then(|id| core.sorts.of(&id));
     Some(report.map(|report| json(&report)).ok_or_else(|| not_found(id)))
 }
 

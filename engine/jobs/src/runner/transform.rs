@@ -5,8 +5,8 @@ use weir_cluster::{ClusterView, EtlOrder, EtlStage, Job, JobOrder, Pipeline};
 use weir_types::Error;
 use weir_work::{CopyCall, TransformCall};
 
+use super::parts::Progress;
 use crate::core::Core;
-use crate::runner::parts::Progress;
 
 /// The transformers of a job.
 pub(crate) struct Transform<'t> {

@@ -9,8 +9,6 @@
 //!
 //! So a target that joins, or returns after a crash, starts its transformers by itself.
 
-mod job;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +16,6 @@ use weir_agreement::{Command, runtime};
 use weir_cluster::{ClusterView, EtlChange, EtlFacts, EtlStage, EtlState, Etls, JobId, NodeId};
 
 use crate::core::Core;
-pub(crate) use job::Transform;
 
 /// Pause between two checks of the transformers' processes.
 const LOOK: Duration = Duration::from_millis(50);
