@@ -1,16 +1,18 @@
-//! Answers the requests of other nodes.
+//! Sends requests to other nodes, and answers theirs.
 
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use weir_agreement::{ControlError, PeerAnswer, PeerCall, RaftNode};
+use weir_cluster::Node;
 use weir_types::Error;
 use weir_work::{Backend, unsupported};
 
 use crate::core::Core;
-use crate::gather;
 use crate::kinds::sync_replicas;
 use crate::removal::Removals;
 use crate::runner::{batch, step};
+use crate::{gather, listings};
 
 /// The parts of this process that answer other nodes.
 #[derive(Clone)]
@@ -45,27 +47,43 @@ impl PeerService {
         Self { raft, backend, removals: Removals::default(), core: CoreLink::default() }
     }
 
-    /// Carries out a request that only targets get; `None` for any other request.
-    pub(crate) async fn of_target(&self, call: &PeerCall) -> Option<Result<PeerAnswer, Error>> {
-        let done = |result: Result<(), Error>| result.map(|()| PeerAnswer::Done);
-        Some(match call {
-            PeerCall::Settle(bucket) => done(self.backend.settle(bucket).await),
-            PeerCall::IsEmpty(bucket) => self.backend.is_empty(bucket).await.map(PeerAnswer::Is),
-            PeerCall::RemoveData(bucket) => {
-                done(self.removals.remove(&self.raft, self.backend.as_ref(), bucket).await)
-            }
-            PeerCall::DropCopies(bucket) => {
-                self.core.core().inspect(|core| core.listings.forget(bucket));
-                done(self.backend.remove_bucket_data(bucket).await)
-            }
-            _ => return None,
-        })
+    /// Answers a request of an authenticated peer.
+    pub async fn answer(&self, call: PeerCall) -> PeerAnswer {
+        self.carry_out(call).await.unwrap_or_else(|error| PeerAnswer::Failed(error.to_string()))
     }
 
-    /// Answers a request about this node's objects, or one that changes them.
-    async fn of_holder(&self, call: PeerCall) -> Result<PeerAnswer, ControlError> {
+    async fn carry_out(&self, call: PeerCall) -> Result<PeerAnswer, ControlError> {
         let backend = self.backend.as_ref();
+        let starting = || ControlError::Elsewhere("it is starting".into());
+        let core = || self.core.core().ok_or_else(starting);
         Ok(match call {
+            PeerCall::Who
+            | PeerCall::Append(_)
+            | PeerCall::Vote(_)
+            | PeerCall::Snapshot(_)
+            | PeerCall::Keepalive(_)
+            | PeerCall::Stopping(_)
+            | PeerCall::Propose(_)
+            | PeerCall::Applied { .. }
+            | PeerCall::Elect
+            | PeerCall::Lead { .. } => self.raft.answer(call).await,
+            // The owner of the API answers these requests before they come here, once it has started.
+            PeerCall::About { .. } | PeerCall::ChangeMountpath(_) => return Err(starting()),
+            PeerCall::Stop => {
+                backend.request_stop();
+                PeerAnswer::Done
+            }
+            PeerCall::Settle(bucket) => backend.settle(&bucket).await.map(|()| PeerAnswer::Done)?,
+            PeerCall::IsEmpty(bucket) => PeerAnswer::Is(backend.is_empty(&bucket).await?),
+            PeerCall::RemoveData(bucket) => {
+                self.removals.remove(&self.raft, backend, &bucket).await?;
+                PeerAnswer::Done
+            }
+            PeerCall::DropCopies(bucket) => {
+                self.core.core().inspect(|core| core.listings.forget(&bucket));
+                backend.remove_bucket_data(&bucket).await?;
+                PeerAnswer::Done
+            }
             PeerCall::List { bucket, part } => PeerAnswer::Page(gather::page(backend, &bucket, part).await?),
             PeerCall::Count { bucket, prefix, start_after } => {
                 let (sums, next) =
@@ -111,77 +129,59 @@ impl PeerService {
                 backend.sync_replicas(&bucket, &name, Some(&at)).await?;
                 PeerAnswer::Done
             }
-            other => return Err(unsupported(other.name()).into()),
+            PeerCall::Budgets(report) => {
+                PeerAnswer::Budgets(Box::new(core()?.reports.hear(&*self.raft.view()?, *report)))
+            }
+            PeerCall::Listing(call) => PeerAnswer::Page(listings::answer(core()?, *call).await?),
+            PeerCall::Step { step, index } => {
+                PeerAnswer::Stepped(step::here(&*self.caught_up(index).await?, &step).await)
+            }
+            PeerCall::Batch { bucket, errand, objects, index } => {
+                let core = self.caught_up(index).await?;
+                PeerAnswer::Batch(batch::answer(&core, &bucket, &errand, &objects).await)
+            }
         })
     }
 
-    /// Carries out a request of an authenticated peer.
-    pub async fn answer(&self, call: PeerCall) -> PeerAnswer {
-        match call {
-            PeerCall::Who
-            | PeerCall::Append(_)
-            | PeerCall::Vote(_)
-            | PeerCall::Snapshot(_)
-            | PeerCall::Keepalive(_)
-            | PeerCall::Stopping(_)
-            | PeerCall::Propose(_)
-            | PeerCall::Applied { .. }
-            | PeerCall::Elect
-            | PeerCall::Lead { .. } => self.raft.answer(call).await,
-            PeerCall::Settle(_)
-            | PeerCall::IsEmpty(_)
-            | PeerCall::RemoveData(_)
-            | PeerCall::DropCopies(_) => {
-                let answer = self.of_target(&call).await;
-                let missing = || Err(unsupported(call.name()));
-                answer.unwrap_or_else(missing).unwrap_or_else(|e| PeerAnswer::Failed(e.to_string()))
+    /// The core, once this process has applied the log up to `index`.
+    async fn caught_up(&self, index: u64) -> Result<Arc<Core>, ControlError> {
+        let core = self.raft.await_applied(index).await.ok().and_then(|()| self.core.core());
+        core.ok_or_else(|| ControlError::Elsewhere("it has not caught up with the cluster yet".into()))
+    }
+}
+
+impl Core {
+    /// Sends a request to one node, which may be this process.
+    pub async fn ask(
+        &self,
+        target: &Node,
+        call: PeerCall,
+        within: Duration,
+    ) -> Result<PeerAnswer, ControlError> {
+        let name = call.name();
+        let answer = match self.raft.peers_state() {
+            Some(peers_state) if !self.raft.published().me().is(target) => {
+                let endpoint = target.intra_control.authority();
+                let answer = peers_state.peers.call(&endpoint, target.id.as_str(), &call, within).await;
+                answer
+                    .map_err(|e| ControlError::NoAgreement(format!("the request to {target} failed: {e}")))?
             }
-            PeerCall::Stop => {
-                self.backend.request_stop();
-                PeerAnswer::Done
+            // The failure of a request about a whole bucket keeps its class.
+            _ if matches!(
+                call,
+                PeerCall::Settle(_)
+                    | PeerCall::IsEmpty(_)
+                    | PeerCall::RemoveData(_)
+                    | PeerCall::DropCopies(_)
+            ) =>
+            {
+                self.hub().carry_out(call).await?
             }
-            // The owner of the API answers these requests before they come here, once it has started.
-            PeerCall::About { .. } | PeerCall::ChangeMountpath(_) => {
-                PeerAnswer::Failed("it is starting".into())
-            }
-            PeerCall::Budgets(report) => match (self.core.core(), self.raft.view()) {
-                (Some(core), Ok(view)) => PeerAnswer::Budgets(Box::new(core.reports.hear(&view, *report))),
-                _ => PeerAnswer::Failed("it is starting".into()),
-            },
-            PeerCall::Listing(call) => match self.core.core() {
-                Some(core) => match crate::listings::answer(core, *call).await {
-                    Ok(bytes) => PeerAnswer::Page(bytes),
-                    Err(e) => PeerAnswer::Failed(e.to_string()),
-                },
-                None => PeerAnswer::Failed("it is starting".into()),
-            },
-            PeerCall::Step { step, index } => {
-                match (self.raft.await_applied(index).await, self.core.core()) {
-                    (Ok(()), Some(core)) => PeerAnswer::Stepped(step::here(&core, &step).await),
-                    _ => PeerAnswer::Failed("it has not caught up with the cluster yet".into()),
-                }
-            }
-            PeerCall::Batch { bucket, errand, objects, index } => {
-                match (self.raft.await_applied(index).await, self.core.core()) {
-                    (Ok(()), Some(core)) => {
-                        PeerAnswer::Batch(batch::answer(&core, &bucket, &errand, &objects).await)
-                    }
-                    _ => PeerAnswer::Failed("it has not caught up with the cluster yet".into()),
-                }
-            }
-            PeerCall::List { .. }
-            | PeerCall::Count { .. }
-            | PeerCall::Uploads { .. }
-            | PeerCall::Remove { .. }
-            | PeerCall::Own { .. }
-            | PeerCall::OwnUpload { .. }
-            | PeerCall::Promotable { .. }
-            | PeerCall::Promote { .. }
-            | PeerCall::Compare { .. }
-            | PeerCall::SyncReplicas { .. }
-            | PeerCall::Space => {
-                self.of_holder(call).await.unwrap_or_else(|e| PeerAnswer::Failed(e.to_string()))
-            }
+            _ => self.hub().answer(call).await,
+        };
+        match answer {
+            PeerAnswer::Failed(why) => Err(ControlError::NoAgreement(format!("{name} at {target}: {why}"))),
+            answer => Ok(answer),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! | module | its part |
 //! |---|---|
 //! | `core` | the state that all of these share, and the operations on buckets |
-//! | `answer` | answers the requests of other nodes |
+//! | `answer` | sends requests to other nodes, and answers theirs |
 //! | `scheduler` | starts and ends this target's parts of jobs |
 //! | `kinds`, `dsort` | the work of each kind of job |
 //! | `runner` | the means that all kinds share: progress, names, steps on objects, and pace |

@@ -198,30 +198,4 @@ impl Core {
     pub async fn at_target(&self, target: &Node, call: PeerCall) -> Result<PeerAnswer, ControlError> {
         self.ask(target, call, TARGET_MAX).await
     }
-
-    /// Sends a request to one node, which may be this process.
-    pub async fn ask(
-        &self,
-        target: &Node,
-        call: PeerCall,
-        within: Duration,
-    ) -> Result<PeerAnswer, ControlError> {
-        let name = call.name();
-        let answer = match self.raft.peers_state() {
-            Some(peers_state) if !self.raft.published().me().is(target) => {
-                let endpoint = target.intra_control.authority();
-                let answer = peers_state.peers.call(&endpoint, target.id.as_str(), &call, within).await;
-                answer
-                    .map_err(|e| ControlError::NoAgreement(format!("the request to {target} failed: {e}")))?
-            }
-            _ => match self.hub().of_target(&call).await {
-                Some(answer) => answer?,
-                None => self.hub().answer(call).await,
-            },
-        };
-        match answer {
-            PeerAnswer::Failed(why) => Err(ControlError::NoAgreement(format!("{name} at {target}: {why}"))),
-            answer => Ok(answer),
-        }
-    }
 }
