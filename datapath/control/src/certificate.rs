@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
+use weir_agreement::runtime;
 use weir_ais::{NodeStateFlags, rfc3339};
 use weir_http::prometheus::Metrics;
 
@@ -84,10 +85,7 @@ impl ControlCore {
     pub(crate) fn flags(&self) -> NodeStateFlags {
         let started =
             if self.backend.is_ready() { NodeStateFlags::OK } else { NodeStateFlags::CLUSTER_STARTED };
-        self.config
-            .certificate
-            .as_ref()
-            .map_or(started, |one| started | one.facts().flags(weir_agreement::runtime::now_ns()))
+        self.config.certificate.as_ref().map_or(started, |one| started | one.facts().flags(runtime::now_ns()))
     }
 }
 

@@ -9,8 +9,8 @@ use arc_swap::ArcSwap;
 use futures_channel::oneshot;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, mpsc};
-use weir_agreement::{Applied, Command, ControlError, Identity};
-use weir_cluster::{BucketInfo, BucketPropsPatch, ClusterView, ConfigPatch, Lease, Node, NodeId};
+use weir_agreement::{Applied, Command, ControlError, Identity, runtime};
+use weir_cluster::{BucketInfo, BucketPropsPatch, ClusterView, Lease, NodeId};
 use weir_types::{Bucket, BucketName};
 
 use crate::core::ControlCore;
@@ -116,7 +116,7 @@ impl ControlHandle {
         bucket: Bucket,
         props: BucketPropsPatch,
     ) -> Result<BucketInfo, ControlError> {
-        let now_ns = weir_agreement::runtime::now_ns();
+        let now_ns = runtime::now_ns();
         self.propose(Command::CreateBucket { bucket, props, now_ns }).await?.into_bucket()
     }
 

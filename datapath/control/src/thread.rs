@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
-use weir_agreement::{ControlError, Db, Identity, RaftNode, begin_term, identity};
+use weir_agreement::{ControlError, Db, Identity, RaftNode, begin_term, identity, runtime};
 use weir_auth::{IntraTls, PeerVerifier};
 use weir_jobs::PeerService;
 use weir_threads::Place;
@@ -131,7 +131,7 @@ async fn prepare(
     let raft = RaftNode::begin(db, identity, member, network, Some(follow)).await?;
     let (hub, link) = (PeerService::new(raft.clone(), backend.clone()), Link::default());
     let settled = match begin_company(&hub, &config, backend, &link, workers).await {
-        Ok(()) => raft.settle(member, weir_agreement::runtime::now_ns()).await,
+        Ok(()) => raft.settle(member, runtime::now_ns()).await,
         failed => failed,
     };
     if let Err(error) = settled {

@@ -139,15 +139,18 @@ impl ControlThread {
 }
 
 /// Runs long or blocking work on a thread that runs no tasks. An error means that the work panicked.
-pub async fn on_worker<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+pub async fn on_worker<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ControlError> {
     if simulation().is_some() {
         return Ok(work());
     }
     let (done, result) = tokio::sync::oneshot::channel();
     // Without the box, tokio's task is compiled again for each caller.
     let work: Box<dyn FnOnce() + Send> = Box::new(move || drop(done.send(work())));
-    tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string())?;
-    result.await.map_err(|e| e.to_string())
+    let failed = |why: &dyn std::fmt::Display| ControlError::Thread(format!("control worker: {why}"));
+    tokio::task::spawn_blocking(work).await.map_err(|e| failed(&e))?;
+    result.await.map_err(|e| failed(&e))
 }
 
 /// Random bytes, for IDs.

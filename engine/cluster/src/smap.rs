@@ -295,11 +295,6 @@ impl Smap {
     pub fn owners(&self, object_digest: u64, count: usize) -> Vec<&Node> {
         hrw::pick_many(self.claims(), object_digest, count)
     }
-
-    /// The target that runs the task with this UUID.
-    pub fn task_target(&self, uuid: &str) -> Option<&Node> {
-        hrw::pick(self.claims(), hrw::digest(uuid.as_bytes()))
-    }
 }
 
 #[cfg(test)]

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use weir_agreement::{ControlError, PeerAnswer, PeerCall, RaftNode};
 use weir_cluster::Node;
-use weir_types::Error;
-use weir_work::{Backend, unsupported};
+use weir_work::Backend;
 
 use crate::core::Core;
 use crate::kinds::sync_replicas;

@@ -127,7 +127,7 @@ impl Core {
         bucket: Bucket,
         props: BucketPropsPatch,
     ) -> Result<BucketInfo, ControlError> {
-        let now_ns = weir_agreement::runtime::now_ns();
+        let now_ns = runtime::now_ns();
         self.raft.propose(Command::CreateBucket { bucket, props, now_ns }).await?.into_bucket()
     }
 
@@ -238,7 +238,7 @@ impl Core {
 
     /// Adds a remote bucket to the cluster without a request to its origin.
     pub async fn add_remote(&self, bucket: &Bucket) -> Result<BucketInfo, ControlError> {
-        let now_ns = weir_agreement::runtime::now_ns();
+        let now_ns = runtime::now_ns();
         self.raft.propose(Command::AddRemoteBucket { bucket: bucket.clone(), now_ns }).await?.into_bucket()
     }
 

@@ -123,7 +123,7 @@ async fn partial_objects(backend: &dyn Backend, blocks: &Bucket) -> Result<Cache
             }
             Ok::<_, ControlError>((cached, last, next))
         };
-        (cached, last, next) = runtime::on_worker(count).await.map_err(ControlError::Thread)??;
+        (cached, last, next) = runtime::on_worker(count).await??;
     }
     Ok(cached)
 }

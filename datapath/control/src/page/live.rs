@@ -7,7 +7,7 @@ use futures_util::future::{join, join_all, join4};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use weir_agreement::{PeerAnswer, PeerCall};
+use weir_agreement::{PeerAnswer, PeerCall, runtime};
 use weir_ais::{CapacityWithDisks, NodeStateFlags, NodeStatus, Snap, What, rfc3339};
 use weir_cluster::{ClusterView, Fill, Job, Node, NodeFlags, Role};
 
@@ -141,7 +141,7 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
     let cluster = ClusterRow {
         uuid: view.smap.uuid.to_string(),
         version: env!("CARGO_PKG_VERSION"),
-        time: rfc3339(weir_agreement::runtime::now_ns()),
+        time: rfc3339(runtime::now_ns()),
         buckets: view.bmd.iter().filter(|(bucket, _)| bucket.slices_of().is_none()).count(),
         rebuild_percent_max: view.bmd.replicas().map(|_| view.config.space.highwm),
         has_leader: core.raft.lease().holds(Instant::now()),

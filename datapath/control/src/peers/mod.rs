@@ -12,6 +12,8 @@ mod socket;
 #[cfg(test)]
 mod tests;
 
+use weir_agreement::runtime;
+
 pub(crate) use server::{listen, serve};
 
 /// The URL path of all requests between nodes.
@@ -19,7 +21,7 @@ const PATH: &str = "/weir/peer";
 
 /// Milliseconds since 1970, for the proofs.
 fn now_ms() -> u64 {
-    weir_agreement::runtime::now_ns() / 1_000_000
+    runtime::now_ns() / 1_000_000
 }
 
 /// The innermost cause, which is the most specific one.

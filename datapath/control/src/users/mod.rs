@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::Value;
-use weir_agreement::{Command, ControlError, runtime};
+use weir_agreement::runtime::{self, on_worker};
+use weir_agreement::{Command, ControlError};
 use weir_ais::{KeyJson, KeyOrder, NewKeyJson, UserJson, UsersOrder, rfc3339, rights};
 use weir_auth::{AuthError, Secret, SecretsKey, generate_access_key, token_digest, token_expiry};
 use weir_cluster::{ClusterError, Seal, UserKey, Users, UsersChange};
@@ -27,7 +28,7 @@ const DAY_SECONDS: u64 = 24 * 3600;
 /// checked that.
 pub(crate) async fn carry_out(core: &ControlCore, order: UsersOrder) -> Result<Option<Value>, ControlError> {
     let view = core.view()?;
-    let (users, now_ns) = (&view.users, weir_agreement::runtime::now_ns());
+    let (users, now_ns) = (&view.users, runtime::now_ns());
     let now = now_ns / 1_000_000_000;
     let change = match order {
         UsersOrder::List => {
@@ -95,10 +96,6 @@ pub(crate) async fn share_seals(core: Arc<ControlCore>) {
             }
         }
     }
-}
-
-async fn on_worker<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ControlError> {
-    runtime::on_worker(work).await.map_err(ControlError::Thread)
 }
 
 async fn propose(core: &ControlCore, change: UsersChange) -> Result<(), ControlError> {

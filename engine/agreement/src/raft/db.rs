@@ -242,7 +242,7 @@ impl Db {
 pub(super) async fn on_worker<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, DbError> + Send + 'static,
 ) -> Result<T, DbError> {
-    runtime::on_worker(work).await.map_err(DbError::Worker)?
+    runtime::on_worker(work).await.map_err(|error| DbError::Worker(error.to_string()))?
 }
 
 /// Reads a single value of [`META`].

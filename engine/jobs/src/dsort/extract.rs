@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt;
+use weir_agreement::runtime;
 use weir_archive::{Content, Format, PieceOf, listed};
 use weir_cluster::{Gaps, SortAlgorithm, SortGap, hrw};
 use weir_dsort::{
@@ -27,7 +28,7 @@ const MANY: usize = 128 << 10;
 /// Carries out the phase.
 pub(super) async fn run(work: &Work<'_>) -> Result<(), Stop> {
     // The runs get a random prefix, so that they do not mix with those from before a restart.
-    let runs = format!("runs/{}-{:016x}/", work.own, u64::from_le_bytes(weir_agreement::runtime::random()));
+    let runs = format!("runs/{}-{:016x}/", work.own, u64::from_le_bytes(runtime::random()));
     work.live.change(|report| {
         (report.shards, report.bytes, report.samples, report.selected) = (0, 0, 0, 0);
         (report.unpacked, report.unpacked_bytes) = (0, 0);

@@ -103,7 +103,7 @@ impl Work<'_> {
         if self.live.get().extraction.ended_ns.is_none() {
             self.begin(|report| &mut report.extraction);
             extract::run(self).await?;
-            self.live.change(|report| report.extraction.ended_ns = Some(weir_agreement::runtime::now_ns()));
+            self.live.change(|report| report.extraction.ended_ns = Some(runtime::now_ns()));
         }
         self.report().await?;
         let extracted =
@@ -149,12 +149,12 @@ impl Work<'_> {
     }
 
     fn begin(&self, phase: fn(&mut SortReport) -> &mut SortPhase) {
-        self.live.change(|report| phase(report).started_ns = Some(weir_agreement::runtime::now_ns()));
+        self.live.change(|report| phase(report).started_ns = Some(runtime::now_ns()));
     }
 
     /// Reports the end of a phase to all.
     async fn end(&self, phase: fn(&mut SortReport) -> &mut SortPhase) -> Result<(), Stop> {
-        self.live.change(|report| phase(report).ended_ns = Some(weir_agreement::runtime::now_ns()));
+        self.live.change(|report| phase(report).ended_ns = Some(runtime::now_ns()));
         self.report().await
     }
 
@@ -252,5 +252,5 @@ pub fn of_sort(job: &Job) -> Option<&SortOrder> {
 
 /// Runs a computation away from the control thread.
 async fn on_worker<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Stop> {
-    runtime::on_worker(work).await.map_err(Stop::Failed)
+    runtime::on_worker(work).await.map_err(|error| Stop::Failed(error.to_string()))
 }

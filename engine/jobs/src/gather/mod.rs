@@ -13,6 +13,7 @@ mod wire;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
+use weir_agreement::runtime::on_worker;
 use weir_agreement::{ControlError, PeerAnswer, PeerCall};
 use weir_cluster::{ClusterView, Node, NodeFlags, NodeId};
 use weir_store::{ListQuery, Row, Rows};
@@ -303,11 +304,6 @@ pub(crate) async fn uploads_after(
     let more = uploads.len() > PEER_UPLOADS_MAX;
     uploads.truncate(PEER_UPLOADS_MAX);
     Ok((uploads, more))
-}
-
-async fn on_worker<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ControlError> {
-    let done = weir_agreement::runtime::on_worker(work).await;
-    done.map_err(|e| ControlError::Thread(format!("control worker: {e}")))
 }
 
 pub(crate) fn unexpected(target: &Node) -> ControlError {

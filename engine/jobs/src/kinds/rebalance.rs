@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use parking_lot::Mutex;
+use weir_agreement::PeerCall;
 use weir_agreement::runtime::{self, Bug, injected};
-use weir_agreement::{Command, ControlError, PeerCall, Refused};
-use weir_cluster::{ClusterView, Job, JobId, JobOrder};
+use weir_cluster::{ClusterView, Job};
 use weir_types::limits::{DAMAGED_KNOWN_MAX, JOB_OBJECTS_OF_DISK, MOVE_SECONDS_MAX};
 use weir_types::{Bucket, Error, ObjectName};
 use weir_work::Upload;
@@ -89,7 +89,7 @@ async fn objects(core: &Core, version: u64, progress: &Progress) {
 
 /// Moves this target's open uploads to the owners of their names, while `view` returns a view. They do not count as
 /// objects. Calls `leave` with each upload that stays here, and the reason.
-pub async fn uploads(
+pub(super) async fn uploads(
     core: &Core,
     bucket: &Bucket,
     view: impl Fn() -> Option<Arc<ClusterView>>,

@@ -99,7 +99,7 @@ impl Core {
         bucket: &Bucket,
         query: &ListQuery,
     ) -> Result<(RemotePage, Copies), ControlError> {
-        let asked_ns = weir_agreement::runtime::now_ns();
+        let asked_ns = runtime::now_ns();
         let page = self.origin_page(bucket, self.remote_query(bucket, query.clone())?).await?;
         let mut copies = self.copies_on(bucket, query, &page).await?;
         outdated::drop_copies(self, bucket, &page, asked_ns, &mut copies).await;

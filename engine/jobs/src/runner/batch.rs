@@ -35,9 +35,9 @@ pub struct Batches {
 
 /// An object for its owner to work on.
 pub(crate) struct Due {
-    pub owner: NodeId,
-    pub name: ObjectName,
-    pub bytes: u64,
+    pub(crate) owner: NodeId,
+    pub(crate) name: ObjectName,
+    pub(crate) bytes: u64,
 }
 
 /// Objects of one owner.

@@ -32,30 +32,30 @@ const ASK_MAX: Duration = Duration::from_millis(PEER_CALL_MILLIS_MAX);
 #[derive(Clone, Copy)]
 pub(crate) struct Wanted<'w> {
     /// The bucket.
-    pub bucket: &'w Bucket,
+    pub(crate) bucket: &'w Bucket,
     /// Only names with this prefix.
-    pub prefix: &'w str,
+    pub(crate) prefix: &'w str,
     /// Only names without a further slash.
     pub(crate) flat: bool,
 }
 
 /// A range of names in the listing, with one part's share of the objects in that range.
 pub(crate) struct Stretch {
-    pub names: Vec<Listed>,
+    pub(crate) names: Vec<Listed>,
     /// The range begins after this name.
-    pub after: String,
+    pub(crate) after: String,
     /// The last name; `None` at the end of the listing.
-    pub until: Option<String>,
+    pub(crate) until: Option<String>,
 }
 
 /// One target's access to the names.
 pub(crate) struct OriginNames<'n> {
-    pub core: &'n Core,
-    pub job: &'n JobId,
+    pub(crate) core: &'n Core,
+    pub(crate) job: &'n JobId,
     /// The target whose part it is.
-    pub own: &'n NodeId,
-    pub wanted: Wanted<'n>,
-    pub progress: &'n Progress,
+    pub(crate) own: &'n NodeId,
+    pub(crate) wanted: Wanted<'n>,
+    pub(crate) progress: &'n Progress,
 }
 
 impl OriginNames<'_> {

@@ -175,10 +175,7 @@ pub(crate) async fn start(core: &Core, order: JobOrder) -> Result<JobId, Control
 /// Starts a job under an ID that may have been requested before. The job begins only once.
 pub(crate) async fn start_as(core: &Core, id: JobId, order: JobOrder) -> Result<(), ControlError> {
     let order = Box::new(order);
-    core.raft
-        .propose(Command::StartJob { id, order, now_ns: weir_agreement::runtime::now_ns() })
-        .await
-        .map(drop)
+    core.raft.propose(Command::StartJob { id, order, now_ns: runtime::now_ns() }).await.map(drop)
 }
 
 #[cfg(test)]

@@ -42,13 +42,13 @@ pub(crate) fn is_in_share(
 
 /// A part of a job at work on its names.
 pub(crate) struct Share<'s> {
-    pub core: &'s Core,
-    pub job: &'s Job,
+    pub(crate) core: &'s Core,
+    pub(crate) job: &'s Job,
     /// The target whose part it is. That is another one if this process stands in for it.
-    pub of: &'s NodeId,
-    pub progress: &'s Progress,
+    pub(crate) of: &'s NodeId,
+    pub(crate) progress: &'s Progress,
     /// The bucket of the names.
-    pub bucket: &'s Bucket,
+    pub(crate) bucket: &'s Bucket,
     bid: u64,
     has_given_up: AtomicBool,
 }

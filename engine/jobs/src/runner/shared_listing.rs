@@ -22,20 +22,20 @@ const LISTED_BYTES: usize = 80;
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Position {
     /// Number of pages before it.
-    pub number: u64,
+    pub(crate) number: u64,
     /// The last name or common prefix before it.
-    pub after: String,
+    pub(crate) after: String,
     /// The origin's token for the page that follows.
-    pub continuation: Option<String>,
+    pub(crate) continuation: Option<String>,
 }
 
 /// One page.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct NamesPage {
     /// The objects: all of them, or the share of one part.
-    pub names: Vec<Listed>,
+    pub(crate) names: Vec<Listed>,
     /// The place after the page; `None` at the end of the listing.
-    pub next: Option<Position>,
+    pub(crate) next: Option<Position>,
 }
 
 /// The answer to a question for a page.
@@ -52,9 +52,9 @@ pub(crate) enum Found {
 /// A question to the target that lists for all.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Question {
-    pub job: JobId,
+    pub(crate) job: JobId,
     pub(crate) who: NodeId,
-    pub at: Position,
+    pub(crate) at: Position,
 }
 
 impl Question {

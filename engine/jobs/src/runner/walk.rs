@@ -33,8 +33,8 @@ pub(crate) fn bytes_here(object: &ListedObject) -> u64 {
 /// The objects on a page of this target's listing.
 pub(crate) struct Walked {
     /// All names of the page come after this one.
-    pub after: String,
-    pub objects: Vec<(ObjectName, ListedObject)>,
+    pub(crate) after: String,
+    pub(crate) objects: Vec<(ObjectName, ListedObject)>,
 }
 
 /// The pages of this target's objects in a bucket. An error is the last item.

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use weir_agreement::Command;
+use weir_agreement::{Command, runtime};
 use weir_ais::{AisError, AisOp, BucketScope};
 use weir_cluster::{ClusterView, ConfigPatch};
 use weir_types::{Bucket, Class, Error, Namespace, OriginKind, Provider, Reason};
@@ -165,10 +165,7 @@ async fn map(core: &ControlCore, url: &str) -> Result<Value, Error> {
 
 async fn set(core: &ControlCore, alias: &str, urls: String) -> Answer {
     let config = ConfigPatch::new([(format!("backend.ais.{alias}"), urls)], false)?;
-    core.raft
-        .propose(Command::SetConfig { config, now_ns: weir_agreement::runtime::now_ns() })
-        .await
-        .map_err(error::of)?;
+    core.raft.propose(Command::SetConfig { config, now_ns: runtime::now_ns() }).await.map_err(error::of)?;
     Ok(ControlResponse::new(200))
 }
 

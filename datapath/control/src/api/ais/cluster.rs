@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use weir_agreement::Command;
+use weir_agreement::{Command, runtime};
 use weir_ais::headers::names;
 use weir_ais::{AisError, ClusterPut, HealthQuery, NodeStateInfo, Unsupported, What};
 use weir_cluster::Role;
@@ -69,7 +69,7 @@ pub(super) async fn change(
     transient: bool,
     asked: &Asked<'_>,
 ) -> Answer {
-    let now_ns = weir_agreement::runtime::now_ns();
+    let now_ns = runtime::now_ns();
     let command = match ClusterPut::read(assignments, &asked.body)? {
         ClusterPut::SetConfig(_) if transient => {
             return Err(Unsupported::new("set", "configuration that does not survive a restart").into());

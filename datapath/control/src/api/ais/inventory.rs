@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use weir_agreement::{ControlError, Refused};
+use weir_agreement::{ControlError, Refused, runtime};
 use weir_ais::{AisError, BucketQuery, INVENTORY_HEADER, INVENTORY_NAME_HEADER, InventoryInfo, InventoryMsg};
 use weir_cluster::{JobId, JobOrder};
 use weir_jobs::{Description, keeper};
@@ -51,7 +51,7 @@ pub(super) async fn create(
     core.destroy_inventory(bid).await.map_err(error::of)?;
     let no_target = || error::of(ControlError::from(Refused::Invalid("no target is in service".into())));
     let target = keeper(&view, &bucket).ok_or_else(no_target)?.id.clone();
-    let id = JobId::new(format!("inv-{}", JobId::generate(weir_agreement::runtime::random())))?;
+    let id = JobId::new(format!("inv-{}", JobId::generate(runtime::random())))?;
     let name = if msg.name.is_empty() { id.to_string() } else { msg.name };
     let order = JobOrder::CreateInventory { bucket, bid, name, prefix: msg.prefix, target };
     jobs::start_as(core, id.clone(), order).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use weir_agreement::{Command, ControlError, Refused};
+use weir_agreement::{Command, ControlError, Refused, runtime};
 use weir_ais::{
     AisError, BckJson, JobBuckets, JobMsg, JobQuery, JobStatus, LeftOut, Snap, StartMsg, Unsupported, What,
     running_name,
@@ -100,11 +100,7 @@ pub(super) fn bounded(selection: &Selection) -> Result<(), AisError> {
 /// Starts a job under an ID from [`own_jobs::new_id`].
 pub(super) async fn start_as(core: &ControlCore, id: JobId, order: JobOrder) -> Result<(), AisError> {
     let destination = copy::writable_destination(&*core.view().map_err(error::of)?, &order)?;
-    let start = Command::StartJob {
-        id: id.clone(),
-        order: Box::new(order),
-        now_ns: weir_agreement::runtime::now_ns(),
-    };
+    let start = Command::StartJob { id: id.clone(), order: Box::new(order), now_ns: runtime::now_ns() };
     let bytes = postcard::to_stdvec(&start).map_or(usize::MAX, |bytes| bytes.len());
     if bytes > COMMAND_BYTES_MAX {
         return Err(AisError::Bad(format!(
@@ -125,7 +121,7 @@ pub(super) async fn start_as(core: &ControlCore, id: JobId, order: JobOrder) -> 
 
 /// Starts a job of an administrator or of the cluster, and returns its ID.
 pub(super) async fn start(core: &ControlCore, order: JobOrder) -> Answer {
-    answer_with(core, JobId::generate(weir_agreement::runtime::random()), order).await
+    answer_with(core, JobId::generate(runtime::random()), order).await
 }
 
 /// Starts a job that belongs to the caller, and returns its ID.
@@ -299,9 +295,7 @@ fn of_records(view: &ClusterView, what: &What, query: &JobQuery) -> Answer {
 /// end.
 fn idles(job: &Job) -> bool {
     matches!(job.order.kind(), "copy-listrange" | "etl-listrange" | "archive")
-        && job
-            .ended_ns
-            .is_some_and(|ended_ns| weir_agreement::runtime::now_ns().saturating_sub(ended_ns) < IDLE_NS)
+        && job.ended_ns.is_some_and(|ended_ns| runtime::now_ns().saturating_sub(ended_ns) < IDLE_NS)
 }
 
 /// Reads a query. An unknown kind or bucket is an error, because no job can ever match it.

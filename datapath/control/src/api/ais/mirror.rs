@@ -2,7 +2,7 @@
 //! copies.
 
 use serde_json::Value;
-use weir_agreement::Command;
+use weir_agreement::{Command, runtime};
 use weir_ais::{AisError, Unsupported, What};
 use weir_cluster::{BucketProps, BucketPropsPatch, JobOrder, Role};
 use weir_types::{Access, Bucket};
@@ -122,7 +122,7 @@ async fn encode(core: &ControlCore, bucket: &Bucket) -> Answer {
     for _ in 1..ENCODE_TRIES {
         match try_encode(core, bucket).await {
             Err(AisError::Bad(_)) if core.view().is_ok_and(|view| view.bmd.is_protected(bucket)) => {
-                weir_agreement::runtime::sleep(ENCODE_PAUSE).await;
+                runtime::sleep(ENCODE_PAUSE).await;
             }
             done => return done,
         }

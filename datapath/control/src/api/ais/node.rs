@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use weir_agreement::ControlError;
+use weir_agreement::runtime;
 use weir_ais::{
     AIS_VERSION, AisError, Capacity, CapacityMountpath, CapacityWithDisks, DaemonPut, LocalConfig,
     NodeStateFlags, NodeStateInfo, NodeStats, NodeStatus, SnodeJson, TargetSysInfo, Unsupported, What,
@@ -57,9 +57,7 @@ pub(super) async fn about(core: &ControlCore, id: &NodeId, what: What, body: &[u
         }
         What::TargetIps => text(target_hosts(&view)),
         What::SoftwareVersion => text(AIS_VERSION),
-        What::TlsCertificate => {
-            json(&certificate(core, "show")?.facts().shown(weir_agreement::runtime::now_ns()))
-        }
+        What::TlsCertificate => json(&certificate(core, "show")?.facts().shown(runtime::now_ns())),
         What::Log { severity, offset, all } => log(severity != 'i', offset, all).await?,
         What::JobStatus | What::JobStatusAll | What::JobSnaps | What::JobsRunning => {
             return jobs::of_node(core, &what, body);
@@ -127,8 +125,7 @@ fn text(text: impl Into<Bytes>) -> ControlResponse {
 pub(super) async fn on_worker<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, AisError> {
-    let done = weir_agreement::runtime::on_worker(work).await;
-    done.map_err(|e| error::of(ControlError::Thread(format!("control worker: {e}"))))
+    runtime::on_worker(work).await.map_err(error::of)
 }
 
 /// Host names of the targets' three listeners. AIS lists them for firewall rules.

@@ -5,6 +5,7 @@
 //! record stays readable for nodes of earlier versions.
 
 use tokio::sync::MutexGuard;
+use weir_agreement::runtime;
 use weir_ais::{AisError, ClusterPut, JobQuery, What};
 use weir_cluster::{JobId, hrw};
 use weir_types::Access;
@@ -29,7 +30,7 @@ fn digest_in(id: &str) -> Option<&str> {
 
 /// The ID for a new job of the caller. `kind` is the beginning that AIS gives the IDs of some jobs.
 pub(super) fn new_id(kind: &str, asked: &Asked<'_>) -> Result<JobId, AisError> {
-    let id = JobId::generate(weir_agreement::runtime::random());
+    let id = JobId::generate(runtime::random());
     Ok(JobId::new(match on_cluster(asked, Access::ADMIN) {
         Ok(()) => format!("{kind}{id}"),
         Err(_) => format!("{kind}{id}{MARK}{}", digest(asked)),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use weir_agreement::Command;
-use weir_agreement::runtime::now_ns;
+use weir_agreement::runtime::{self, now_ns};
 use weir_ais::{AisError, SortEnd, SortInfo, SortOp, SortSpec, What};
 use weir_archive::{Format, Pattern};
 use weir_cluster::{
@@ -125,7 +125,7 @@ async fn checked(
     }
     let mut algorithm = spec.algorithm;
     if let (SortKey::Random { seed }, false) = (&mut algorithm.key, spec.has_seed) {
-        *seed = u64::from_le_bytes(weir_agreement::runtime::random());
+        *seed = u64::from_le_bytes(runtime::random());
     }
     let namespace = Namespace { uuid: String::new(), name: WORK_NAMESPACE.into() };
     let work = Bucket { provider: Provider::Ais, namespace, name: BucketName::new(id.as_str())? };

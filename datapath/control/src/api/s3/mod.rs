@@ -6,7 +6,7 @@ mod list;
 
 use std::sync::Arc;
 
-use weir_agreement::ControlError;
+use weir_agreement::runtime;
 use weir_auth::{Denied, Grant, Permit};
 use weir_cluster::BucketInfo;
 use weir_s3::render::CONTENT_TYPE;
@@ -70,8 +70,8 @@ fn document(xml: Vec<u8>) -> ControlResponse {
 
 /// Renders an XML document on a thread that runs no tasks, because rendering may take long.
 async fn rendered(render: impl FnOnce() -> Vec<u8> + Send + 'static) -> Answer {
-    let xml = weir_agreement::runtime::on_worker(render).await;
-    xml.map(document).map_err(|e| S3Error::of(ControlError::Thread(format!("listing worker: {e}"))))
+    let xml = runtime::on_worker(render).await;
+    xml.map(document).map_err(S3Error::of)
 }
 
 async fn on_bucket(core: &Arc<ControlCore>, name: BucketName, op: BucketOp, asked: &Asked<'_>) -> Answer {

@@ -154,6 +154,6 @@ impl RaftNode {
                 Saved { cluster, made_ns: crate::runtime::now_ns(), state: Some(state), ..Saved::default() };
             saved.encode().map_err(|e| e.to_string())
         };
-        runtime::on_worker(encode).await.and_then(|bytes| bytes).map_err(ControlError::Thread)
+        runtime::on_worker(encode).await?.map_err(ControlError::Thread)
     }
 }

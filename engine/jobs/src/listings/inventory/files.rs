@@ -63,7 +63,7 @@ impl Inventories {
         work: impl FnOnce(&Directory) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ControlError> {
         let directory = self.0.clone();
-        let done = runtime::on_worker(move || work(&directory)).await.map_err(ControlError::Thread)?;
+        let done = runtime::on_worker(move || work(&directory)).await?;
         done.map_err(|error| Error::internal(format!("{}: {error}", self.0.path.display())).into())
     }
 
@@ -130,7 +130,7 @@ impl Inventories {
     }
 
     pub(super) async fn finish(&self, writer: Writer, bid: u64) -> Result<(), ControlError> {
-        let now_ns = weir_agreement::runtime::now_ns();
+        let now_ns = runtime::now_ns();
         self.on_worker(move |directory| {
             let finished = writer.finish(&directory.path.join(bid.to_string()), now_ns);
             directory.open.lock().remove(&bid);
