@@ -99,7 +99,7 @@ impl Core {
         self.at_targets(is_asked, bucket, PeerCall::DropCopies).await.map(drop)
     }
 
-    /// Waits until the data of a removed bucket is deleted, at most [`WAIT_MAX`]. The data is invisible
+    /// Waits until the data of a removed bucket is deleted, at most `WAIT_MAX`. The data is invisible
     /// already.
     pub(crate) async fn await_removal(&self, bucket: &Bucket) -> Result<(), ControlError> {
         let begin = runtime::now();

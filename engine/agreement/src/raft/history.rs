@@ -110,7 +110,7 @@ impl RaftNode {
         is_other.then(|| format!("has changes up to entry {} that the gateway lacks", applied.index))
     }
 
-    /// Lets a salvaged process stand for election again after [`RESTORE_WAIT`].
+    /// Lets a salvaged process stand for election again after `RESTORE_WAIT`.
     pub async fn await_restored_leader(self) {
         let Some(peers_state) = self.peers_state().filter(|_| self.is_salvaged) else { return };
         runtime::sleep(RESTORE_WAIT).await;

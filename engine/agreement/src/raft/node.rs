@@ -160,7 +160,7 @@ impl RaftNode {
 
     /// Creates the cluster if this process must do so. Resolves when this process has a lease, and so has
     /// applied every acknowledged change. If no majority answers, a process with earlier state continues
-    /// without a lease: see [`Self::meet`].
+    /// without a lease: see `meet`.
     pub async fn settle(&self, config: &MemberConfig, now_ns: u64) -> Result<(), ControlError> {
         let is_new = !self.raft.is_initialized().await.map_err(agreement)?;
         let alone = if is_new { !self.joins } else { self.votes_alone() && !self.is_salvaged };

@@ -20,7 +20,7 @@ const LOOK: Duration = Duration::from_millis(200);
 /// Names per page of the listing.
 const PAGE: usize = 1000;
 
-/// Ensures that a sync of replicas begins whenever [`weir_work::Backend::out_of_sync`] returns a new mark.
+/// Ensures that a sync of replicas begins whenever [`weir_work::Repairs::out_of_sync`] returns a new mark.
 #[derive(Default)]
 pub(crate) struct Comparison {
     /// The last mark for which a sync has begun, or is left to the leader.
