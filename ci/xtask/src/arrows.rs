@@ -117,6 +117,10 @@ pub(crate) const ABSENT: &[(&[&str], &[&str])] = &[
         &["engine/types", "engine/cluster", "engine/store"],
         &["tokio", "io-uring", "nix", "libc", "axum", "hyper", "http", "serde_json", "tracing"],
     ),
+    (
+        &["engine/work", "engine/agreement", "engine/jobs"],
+        &["io-uring", "hyper", "hyper-util", "http", "rustls"],
+    ),
     (&["net/http1", "net/ais", "net/s3", "net/auth"], &["tokio", "io-uring", "nix", "libc", "axum", "hyper"]),
 ];
 
