@@ -121,8 +121,9 @@ fn is_download<F>(change: &Change<F>) -> bool {
 /// target must not change it, even for a request that arrived earlier.
 fn is_owners<F>(view: &ClusterView, change: &Change<F>) -> bool {
     let (bucket, name) = change.key();
-    // A cluster with one target needs no hash. A block has no owner, because its bytes are never outdated.
-    view.smap.targets.len() <= 1
+    // The only target of a cluster needs no hash. A block has no owner, because its bytes are never outdated.
+    let targets = &view.smap.targets;
+    targets.len() == 1 && targets.keys().next() == view.me.target.as_ref()
         || bucket.holds_blocks()
         || name.is_none_or(|name| view.is_own(bucket, name.as_str()))
 }
@@ -206,6 +207,21 @@ mod tests {
             cache: Arc::default(),
             ledger: Arc::default(),
             me: Arc::new(Me { gateway: None, target: Some(id("target02")) }),
+        }
+    }
+
+    #[test]
+    fn a_target_that_has_left_a_cluster_of_two_owns_nothing() {
+        let (bucket, name) =
+            (Bucket::global(Provider::Ais, BucketName::new("b").unwrap()), ObjectName::new("o").unwrap());
+        let change =
+            Change::<()>::Delete { bucket, name, terms: Default::default(), durability: Default::default() };
+        for (left, owns) in
+            [(&["target01"][..], true), (&["target02"], false), (&["target01", "target02"], false)]
+        {
+            let mut view = view(None);
+            Arc::make_mut(&mut view.smap).targets.retain(|id, _| !left.contains(&id.as_str()));
+            assert_eq!(is_owners(&view, &change), owns, "{left:?}");
         }
     }
 
