@@ -123,8 +123,9 @@ impl Shard {
 
     /// Carries out a client's request for a name that this target must own.
     pub(super) async fn serve(&self, key: &Key, op: Op) -> Told {
+        let began = runtime::now();
         let found = async { Box::pin(self.own_place(key)?.serve(op)).await }.await;
-        Told { found, stale: !self.raft.lease().holds(runtime::now()) }
+        Told { found, stale: self.raft.lease().stale_since(began, runtime::now()).is_some() }
     }
 
     /// Copies an object of this target to the owner of the new name. Returns whether the object existed.

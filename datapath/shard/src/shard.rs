@@ -19,14 +19,13 @@ use weir_conn::{Handshakes, KernelTls, PeerConns, Scarce, TlsSettings};
 use weir_disks::ThisTarget;
 use weir_disks::{Disks, Role, StartError, WalkerPort, committer::now_ns, handles::Volumes};
 use weir_etl::Transformers;
-use weir_http::{DateText, OwnedHead, ResponseHead};
+use weir_http::{DateText, OwnedHead};
 use weir_origin::OriginsHandle;
 use weir_ring::{Fd, Handle, Mailbox, Reactor, ReactorConfig, Sender, StallCause};
 use weir_s3::{S3Config, S3Op};
 use weir_types::{Bucket, BucketName, Error, limits};
 
 use crate::accept::{NewConnection, accept, receive};
-use crate::http::answer::add_field;
 use crate::http::audit::AuditQueue;
 use crate::http::routes::Routes;
 use crate::http::serve::Handlers;
@@ -117,7 +116,8 @@ pub enum Side {
     Peers,
 }
 
-/// Header field of an answer that may be stale: for how many milliseconds the node has had no lease.
+/// Header field of an answer that may be stale: for how many milliseconds the node has had no lease. 0 if the
+/// lease returned during the request.
 pub(crate) const STALE_HEADER: &str = "Weir-Stale";
 
 /// The state that all shards of a node share.
@@ -266,19 +266,6 @@ impl Shard {
     /// Like [`Shard::date`], but passes the date to `use_it` instead of copying it.
     pub fn with_date<T>(&self, use_it: impl FnOnce(&str) -> T) -> T {
         use_it(self.date.borrow_mut().at(now_ns() / 1_000_000_000))
-    }
-
-    /// How many milliseconds the node has been without a lease. Its reads may be that much out of date.
-    /// `None` while it has one.
-    pub(crate) fn stale_millis(&self) -> Option<u128> {
-        self.shared.lease.stale_for(Instant::now()).map(|over| over.as_millis())
-    }
-
-    /// Adds [`STALE_HEADER`] to an answer if the node has no lease.
-    pub fn add_staleness(&self, head: &mut ResponseHead<'_>) {
-        if let Some(millis) = self.stale_millis() {
-            add_field(head, STALE_HEADER, millis);
-        }
     }
 
     /// A number that no other request has during this run of the node.

@@ -16,6 +16,8 @@ struct Shared {
     begin: Instant,
     /// End of the lease in nanoseconds after `begin`; 0 if it was never granted.
     until: AtomicU64,
+    /// When the lease was last granted after a time without one, in nanoseconds after `begin`.
+    resumed: AtomicU64,
 }
 
 /// A lease without an end, for a cluster of one process.
@@ -24,7 +26,7 @@ const FOREVER: u64 = u64::MAX;
 impl Lease {
     /// A lease that was not granted yet. No later call may ask about a time before `begin`.
     pub fn none(begin: Instant) -> Self {
-        Self(Arc::new(Shared { begin, until: AtomicU64::new(0) }))
+        Self(Arc::new(Shared { begin, until: AtomicU64::new(0), resumed: AtomicU64::new(0) }))
     }
 
     /// A lease that never expires.
@@ -54,8 +56,18 @@ impl Lease {
         (!self.holds(now)).then(|| self.over_for(now).unwrap_or_else(since_begin))
     }
 
-    /// Extends the lease to `until`, unless it lasts longer already.
-    pub fn extend(&self, until: Instant) {
+    /// Like [`Lease::stale_for`], for the answer to a request that came at `began`. That answer may also be stale if the
+    /// lease has returned since: the request may have chosen this node by an outdated view.
+    pub fn stale_since(&self, began: Instant, now: Instant) -> Option<Duration> {
+        let has_returned = || self.nanos(began) < self.0.resumed.load(Ordering::Acquire);
+        self.stale_for(now).or_else(|| has_returned().then_some(Duration::ZERO))
+    }
+
+    /// Extends the lease to `until` at the time `now`, unless it lasts longer already.
+    pub fn extend(&self, now: Instant, until: Instant) {
+        if !self.holds(now) {
+            self.0.resumed.store(self.nanos(now), Ordering::Release);
+        }
         self.0.until.fetch_max(self.nanos(until), Ordering::AcqRel);
     }
 
@@ -69,21 +81,35 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_answer_is_stale_if_the_lease_returned_during_its_request() {
+        let begin = Instant::now();
+        let at = |ms| begin + Duration::from_millis(ms);
+        let lease = Lease::none(begin);
+        lease.extend(at(1), at(10));
+        lease.extend(at(5), at(20));
+        assert_eq!(lease.stale_since(at(2), at(15)), None, "it was renewed in time");
+        assert_eq!(lease.stale_since(at(2), at(23)), Some(Duration::from_millis(3)));
+        lease.extend(at(30), at(40));
+        assert_eq!(lease.stale_since(at(25), at(31)), Some(Duration::ZERO));
+        assert_eq!(lease.stale_since(at(30), at(31)), None);
+    }
+
+    #[test]
     fn it_holds_until_its_end_and_is_never_shortened() {
         let begin = Instant::now();
         let at = |ms| begin + Duration::from_millis(ms);
         let lease = Lease::none(begin);
         assert!(!lease.holds(begin) && lease.over_for(at(9)).is_none());
         assert_eq!(lease.stale_for(at(9)), Some(Duration::from_millis(9)));
-        lease.extend(at(10));
+        lease.extend(begin, at(10));
         let other = lease.clone();
-        other.extend(at(5));
+        other.extend(begin, at(5));
         assert!(lease.holds(at(9)) && !lease.holds(at(10)));
         assert_eq!(lease.over_for(at(9)), Some(Duration::ZERO));
         assert_eq!(lease.over_for(at(13)), Some(Duration::from_millis(3)));
         assert_eq!((lease.stale_for(at(9)), lease.stale_for(at(13))), (None, lease.over_for(at(13))));
         let forever = Lease::forever(begin);
-        forever.extend(at(1));
+        forever.extend(begin, at(1));
         assert!(forever.holds(at(u64::from(u32::MAX))));
         assert_eq!(forever.over_for(at(5)), Some(Duration::ZERO));
     }

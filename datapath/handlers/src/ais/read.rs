@@ -93,7 +93,7 @@ impl Ais<'_, '_> {
         };
         let mut out = Vec::with_capacity(512);
         let mut head = shard.with_date(|date| start_head(&mut out, status, date));
-        shard.add_staleness(&mut head);
+        self.request.add_staleness(&mut head);
         match readable.opened() {
             Some(opened) => head.lines(opened.lines(Dialect::Ais, fields)),
             None => head.lines(&fields()),

@@ -184,7 +184,7 @@ impl S3<'_, '_> {
         let status = if selection.partial { 206 } else { 200 };
         let mut head = self.request.shard.with_date(|date| start_head(&mut out, status, date));
         head.lines(lines);
-        self.request.shard.add_staleness(&mut head);
+        self.request.add_staleness(&mut head);
         add_field(&mut head, REQUEST_ID, self.request.id_display());
         head.finish(BodyLength::Length(selection.range.len), self.request.keep);
         out

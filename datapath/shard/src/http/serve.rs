@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use weir_auth::{Arrival, Denied, Grant, INDEX_HEADER, Shares};
 use weir_conn::{Conn, ConnError, Pauses, Scarce, full};
 use weir_disks::committer::now_ns;
-use weir_http::{Head, HeaderSlots, HttpError, Parsed, parse};
+use weir_http::{Head, HeaderSlots, HttpError, Parsed, ResponseHead, parse};
 use weir_ring::{Buf, Fd};
 use weir_types::limits;
 
 use crate::Op;
 use crate::fail::Failure;
-use crate::http::answer::Answer;
+use crate::http::answer::{Answer, add_field};
 use crate::http::audit::Trail;
 use crate::http::body::{Body, NextRequest};
 use crate::http::{hot, ids, secure};
@@ -42,6 +42,8 @@ pub struct Request<'r> {
     pub side: Side,
     /// Its number, which no other request of this run has.
     pub id: u64,
+    /// When its head had arrived.
+    pub began: Instant,
     /// Whether the connection stays open after this request.
     pub keep: Keep<'r>,
     /// Facts for the audit log.
@@ -169,6 +171,18 @@ impl Request<'_> {
         }
     }
 
+    /// The value of [`STALE_HEADER`]. `None` if the node has had its lease during the whole request.
+    fn stale_millis(&self) -> Option<u128> {
+        self.shard.shared.lease.stale_since(self.began, Instant::now()).map(|over| over.as_millis())
+    }
+
+    /// Adds [`STALE_HEADER`] to an answer that may be stale.
+    pub fn add_staleness(&self, head: &mut ResponseHead<'_>) {
+        if let Some(millis) = self.stale_millis() {
+            add_field(head, STALE_HEADER, millis);
+        }
+    }
+
     /// Ends the connection after the answer to this request.
     pub(crate) fn close_after_answer(&self) {
         self.keep.next.set_reachable(false);
@@ -177,7 +191,7 @@ impl Request<'_> {
     /// Sends an answer that is in memory. Its head says whether the connection closes. It stays open if the
     /// unread rest of the request body is short enough to be read and dropped.
     pub async fn answer(&self, conn: &Conn, op: Op, mut answer: Answer) -> Result<Handled, ConnError> {
-        if let Some(millis) = self.shard.stale_millis() {
+        if let Some(millis) = self.stale_millis() {
             answer.headers.push((STALE_HEADER.to_owned(), millis.to_string()));
         }
         if answer.close {
@@ -254,19 +268,18 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
         conn.holds(Scarce::Disks);
         next.set_reachable(true);
         let keep = Keep { shard, allowed: parsed.keep_alive() && !conn.is_worn_out(), next: &next };
-        let request =
-            Request { shard, head: parsed, peer, side, id: shard.next_request(), keep, trail: &trail };
+        let (id, began) = (shard.next_request(), Instant::now());
+        let request = Request { shard, head: parsed, peer, side, id, began, keep, trail: &trail };
         let busy = shard.busy();
-        let began = Instant::now();
         // The fast path cannot mark an answer as stale, so it runs only while the node has a lease.
         let hot = match shard.shared.lease.holds(began) {
             true => hot::serve(&request, &conn).await,
             false => None,
         };
         let more = match hot {
-            Some(handled) => record(&request, began, &handled) && (keep.into() || conn.end().await),
+            Some(handled) => record(&request, &handled) && (keep.into() || conn.end().await),
             // Boxed: otherwise each of ten thousand idle connections would hold the state of a request.
-            None => Box::pin(one::<H>(&request, &mut conn, began)).await,
+            None => Box::pin(one::<H>(&request, &mut conn)).await,
         };
         // A slow client's socket may not have accepted all TLS records yet.
         let more = more && (!conn.is_encrypted() || conn.flush().await.is_ok());
@@ -294,7 +307,7 @@ fn pauses(shard: &Shard, side: Side, head: &Head<'_>) -> Pauses {
 }
 
 /// Serves one request. Returns whether another may follow.
-async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn, began: Instant) -> bool {
+async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn) -> bool {
     #[cfg(debug_assertions)]
     crate::injected::panic(&request.head);
     let head = &request.head;
@@ -308,7 +321,7 @@ async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn, began: Instant
         Some(held) if held != HELD_READ => Box::pin(moves::serve(request, conn, held)).await,
         _ => H::answer(request, conn, &mut body).await,
     };
-    let whole = record(request, began, &handled);
+    let whole = record(request, &handled);
     // Do what the answer's `Connection` field said.
     if whole && request.keep.into() {
         return body.discard(conn).await.is_ok();
@@ -320,9 +333,9 @@ async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn, began: Instant
 }
 
 /// Counts an answered request. Returns whether the client can tell where the next answer begins.
-fn record(request: &Request<'_>, began: Instant, handled: &Result<Handled, ConnError>) -> bool {
+fn record(request: &Request<'_>, handled: &Result<Handled, ConnError>) -> bool {
     let Ok(handled) = handled else { return false };
-    let took = began.elapsed();
+    let took = request.began.elapsed();
     // Peers relay the S3 requests of clients. Their AIS requests are for jobs and batches.
     if handled.status < 300 && (request.side == Side::Public || !weir_ais::claims(request.head.path)) {
         let received = if let weir_http::Framing::Length(bytes) = request.head.framing() { bytes } else { 0 };
@@ -336,7 +349,7 @@ fn record(request: &Request<'_>, began: Instant, handled: &Result<Handled, ConnE
         request = request.id_text(),
         peer = %request.peer,
         status = handled.status,
-        micros = began.elapsed().as_micros() as u64,
+        micros = request.began.elapsed().as_micros() as u64,
         "{} {}", request.head.method, request.head.path
     );
     !handled.broken

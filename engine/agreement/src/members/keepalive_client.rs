@@ -75,7 +75,7 @@ impl RaftNode {
                     return;
                 }
                 let from = if injected(Bug::LeaseFromAnswer) { runtime::now() } else { asked };
-                self.lease().extend(from + Duration::from_millis(millis));
+                self.lease().extend(runtime::now(), from + Duration::from_millis(millis));
                 *peers_state.refused.lock() = None;
                 peers_state.lent.notify_waiters();
             }

@@ -86,7 +86,7 @@ impl RaftNode {
                 // After a restart, a new leader may not yet know that the last entries of its log were
                 // committed and acknowledged. It gets no lease until it has applied all of them.
                 if leading.has_all(applied) {
-                    self.lease().extend(asked + leader_state::LEASE);
+                    self.lease().extend(runtime::now(), asked + leader_state::LEASE);
                 }
             }
             peers_state.lent.notify_waiters();
