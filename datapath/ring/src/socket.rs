@@ -132,30 +132,15 @@ impl Handle {
 
     /// Sends all of `range`, usually in one operation, because the kernel itself continues after a short
     /// send. The count is the range's length unless the connection failed.
-    pub async fn send_all(&self, socket: &Fd, buf: Buf, range: Range<usize>) -> (io::Result<usize>, Buf) {
-        self.send_whole(socket, buf, range, 0).await
-    }
-
-    /// Like [`Handle::send_all`], but tells the kernel that more data follows at once.
-    pub async fn send_all_more(
-        &self,
-        socket: &Fd,
-        buf: Buf,
-        range: Range<usize>,
-    ) -> (io::Result<usize>, Buf) {
-        self.send_whole(socket, buf, range, libc::MSG_MORE).await
-    }
-
-    async fn send_whole(
+    pub async fn send_all(
         &self,
         socket: &Fd,
         mut buf: Buf,
         mut range: Range<usize>,
-        flags: i32,
     ) -> (io::Result<usize>, Buf) {
         let whole = range.len();
         while !range.is_empty() {
-            let (sent, back) = self.send_with(socket, buf, range.clone(), flags | libc::MSG_WAITALL).await;
+            let (sent, back) = self.send_with(socket, buf, range.clone(), libc::MSG_WAITALL).await;
             buf = back;
             match sent {
                 Ok(0) => return (Err(io::ErrorKind::WriteZero.into()), buf),

@@ -42,4 +42,4 @@ pub use request::RequestHead;
 pub use response::{BodyLength, CHUNK_END, CONTINUE, FieldLines, LAST_CHUNK, ResponseHead, write_chunk_head};
 pub use status::reason;
 pub use trailer::Trailers;
-pub use uri::{Escapes, Plus, QueryPairs, percent_decode, percent_decode_bytes, query_pairs, query_value};
+pub use uri::{Escapes, Plus, QueryPairs, percent_decode, percent_decode_bytes, query_pairs};

@@ -125,14 +125,3 @@ impl<'q> Iterator for QueryPairs<'q> {
         Some(decode_text(name, plus).and_then(|name| Ok((name, decode_text(value, plus)?))))
     }
 }
-
-/// The decoded value of the first pair with this name. It is an error if any pair up to it is malformed.
-pub fn query_value<'q>(query: &'q str, name: &str) -> Result<Option<Cow<'q, str>>, HttpError> {
-    for pair in query_pairs(query) {
-        let (n, value) = pair?;
-        if n == name {
-            return Ok(Some(value));
-        }
-    }
-    Ok(None)
-}

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use proptest::prelude::*;
 use weir_http::{
     BodyLength, FieldLines, HeaderSlots, HttpError, OwnedHead, Plus, QueryPairs, ResponseHead, parse_head,
-    percent_decode, percent_decode_bytes, query_pairs, query_value, reason,
+    percent_decode, percent_decode_bytes, query_pairs, reason,
 };
 
 #[test]
@@ -201,9 +201,6 @@ fn queries() {
     check("a;b=c", &[("a;b", "c")]);
     check("%61=%26%3d", &[("a", "&=")]);
     assert_eq!(QueryPairs::with_plus("a=b+c", Plus::Literal).next().unwrap().unwrap().1, "b+c");
-    assert_eq!(query_value("a=1&b=2&b=3", "b").unwrap().as_deref(), Some("2"));
-    assert_eq!(query_value("a=1", "b"), Ok(None));
-    assert_eq!(query_value("a=%&b=1", "b"), Err(HttpError::Escape { at: 0 }));
     assert_eq!(query_pairs("a=%ff").next(), Some(Err(HttpError::NotUtf8)));
 }
 

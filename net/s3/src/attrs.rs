@@ -11,7 +11,6 @@ use crate::error::{Result, S3Code, S3Error};
 use crate::flexible::StoredChecksum;
 use crate::mime::header_value;
 use crate::op::GetObject;
-use crate::render::quoted;
 use crate::request::{Query, RequestHead};
 use crate::storage::{self, StorageClass};
 use crate::tags::Tags;
@@ -347,13 +346,6 @@ pub fn checksum_headers(
     {
         out.push((Cow::Borrowed("x-amz-checksum-type"), t.as_str().into()));
     }
-    out
-}
-
-/// The headers of the answer to PutObject and UploadPart.
-pub fn put_headers(etag: &str, checksum: Option<&StoredChecksum>) -> Vec<Header> {
-    let mut out = vec![(Cow::Borrowed("etag"), quoted(etag))];
-    out.extend(checksum_headers(checksum.map(std::slice::from_ref).unwrap_or_default(), None));
     out
 }
 

@@ -98,9 +98,6 @@ fn heads() {
         part: Some(1),
         ..GetObject::default()
     };
-    let text = |headers: Vec<Header>| {
-        headers.iter().map(|(n, v)| format!("{n}: {v}")).collect::<Vec<_>>().join("\n")
-    };
     let expected = "etag: \"e-2\"\nlast-modified: Thu, 01 Jan 1970 00:00:00 GMT\naccept-ranges: bytes\n\
         content-type: foo/bar\ncache-control: no-store\nexpires: 123\nx-amz-storage-class: STANDARD_IA\nx-amz-tagging-count: 2\nx-amz-mp-parts-count: 2\n\
         x-amz-checksum-crc32: AAAAAA==-2\nx-amz-checksum-type: COMPOSITE\nx-amz-meta-k: =?UTF-8?Q?gr=C3=B6=C3=9Fe?=\n\
@@ -116,8 +113,5 @@ fn heads() {
     assert!(!of_object(&get, false).contains("checksum"));
     let part = checksum_headers(&sums, Some(ChecksumType::FullObject));
     assert_eq!(part[1].1, "FULL_OBJECT");
-    assert_eq!(text(put_headers("e", None)), "etag: \"e\"");
-    let put = "etag: \"e\"\nx-amz-checksum-crc32: AAAAAA==-2\nx-amz-checksum-type: COMPOSITE";
-    assert_eq!(text(put_headers("e", sums.first())), put);
     assert!(Overrides::parse(&Query::parse("response-expires=a%0d%0ab").unwrap()).is_err());
 }
