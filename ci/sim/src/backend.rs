@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use async_trait::async_trait;
 use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
 use weir_agreement::runtime;
@@ -13,9 +14,8 @@ use weir_replicas::{Named, moves};
 use weir_store::{Change, Counted, ListQuery, ListedObject, Page, Record, Rows, StoreError, Terms, Watch};
 use weir_types::{Bucket, Error, ObjectName, Provider};
 use weir_work::{
-    Backend, BackendFuture, CacheTraffic, Cleanup, Contents, CopyCall, CountCall, DiskCounters, EtlHost,
-    Files, Host, LocalPage, MountpathFacts, Mountpaths, NodeLoad, Objects, Place, Remote, Repairs, Upload,
-    unsupported,
+    Backend, CacheTraffic, Cleanup, Contents, CopyCall, CountCall, DiskCounters, EtlHost, Files, Host,
+    LocalPage, MountpathFacts, Mountpaths, NodeLoad, Objects, Place, Remote, Repairs, Upload, unsupported,
 };
 
 use crate::content::SCALE;
@@ -32,13 +32,13 @@ impl Node {
     fn run<T: Send + 'static>(
         &self,
         work: impl AsyncFnOnce(&Shard) -> Result<T, StoreError> + 'static,
-    ) -> BackendFuture<'static, T> {
+    ) -> BoxFuture<'static, Result<T, Error>> {
         let (shard, (tell, told)) = (self.0.clone(), oneshot::channel());
         World::spawn_here(async move { drop(tell.send(work(&shard).await)) });
         Box::pin(async { Ok(told.await.unwrap_or(Err(StoreError::Unavailable("the process has ended")))?) })
     }
 
-    fn commit(&self, change: Change<File>) -> BackendFuture<'static, ()> {
+    fn commit(&self, change: Change<File>) -> BoxFuture<'static, Result<(), Error>> {
         self.run(async |shard| shard.store.commit(change, None, runtime::now_ns()).await.map(drop))
     }
 }
@@ -69,8 +69,9 @@ impl Backend for Node {
     }
 }
 
+#[async_trait]
 impl Objects for Node {
-    fn list_page<'a>(&'a self, bucket: &'a Bucket, query: &'a ListQuery) -> BackendFuture<'a, LocalPage> {
+    async fn list_page(&self, bucket: &Bucket, query: &ListQuery) -> Result<LocalPage, Error> {
         let (bucket, query) = (bucket.clone(), query.clone());
         self.run(async move |shard| {
             shard.state.has_replicas(&bucket)?;
@@ -86,76 +87,75 @@ impl Objects for Node {
             }
             Ok(LocalPage::at(Place::default(), Page { rows, ..page }))
         })
+        .await
     }
 
-    fn count(&self, call: CountCall) -> BackendFuture<'_, Counted> {
-        Box::pin(count_by_pages(self, call))
+    async fn count(&self, call: CountCall) -> Result<Counted, Error> {
+        count_by_pages(self, call).await
     }
 
-    fn object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<Record>> {
+    async fn object(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<Record>, Error> {
         let (bucket, name) = (bucket.clone(), name.clone());
         self.run(async move |shard| {
             found(shard.store.volume.head(&bucket, &name).await.map(Arc::unwrap_or_clone))
         })
+        .await
     }
 
-    fn delete_object<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        _terms: &'a Terms,
-    ) -> BackendFuture<'a, bool> {
+    async fn delete_object(&self, bucket: &Bucket, name: &ObjectName, _terms: &Terms) -> Result<bool, Error> {
         let key = (bucket.clone(), name.clone());
-        self.run(async move |shard| Ok(found(shard.place(&key)?.write(Op::Delete).await)?.is_some()))
+        self.run(async move |shard| Ok(found(shard.place(&key)?.write(Op::Delete).await)?.is_some())).await
     }
 
-    fn copy_object<'a>(&'a self, call: &'a CopyCall) -> BackendFuture<'a, Option<u64>> {
+    async fn copy_object(&self, call: &CopyCall) -> Result<Option<u64>, Error> {
         let (from, to) = ((call.from.clone(), call.name.clone()), (call.to.clone(), call.as_name.clone()));
-        self.run(async move |shard| Ok(shard.copy(&from, &to).await?.then_some(1)))
+        self.run(async move |shard| Ok(shard.copy(&from, &to).await?.then_some(1))).await
     }
 
-    fn evict_object<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName) -> BackendFuture<'a, bool> {
-        Box::pin(async { Err(Error::internal("remote buckets are not simulated")) })
+    async fn evict_object(&self, _: &Bucket, _: &ObjectName) -> Result<bool, Error> {
+        Err(Error::internal("remote buckets are not simulated"))
     }
 
-    fn own_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<u64>> {
+    async fn own_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<u64>, Error> {
         let key = (bucket.clone(), name.clone());
-        self.run(async move |shard| moves::gather(&shard.own_place(&key)?).await)
+        self.run(async move |shard| moves::gather(&shard.own_place(&key)?).await).await
     }
 
-    fn own_upload<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName, _: &'a str) -> BackendFuture<'a, ()> {
-        Box::pin(async { Ok(()) })
+    async fn own_upload(&self, _: &Bucket, _: &ObjectName, _: &str) -> Result<(), Error> {
+        Ok(())
     }
 
-    fn is_empty<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, bool> {
+    async fn is_empty(&self, bucket: &Bucket) -> Result<bool, Error> {
         let one = ListQuery { limit: 1, ..ListQuery::default() };
-        Box::pin(async move { Ok(self.list_page(bucket, &one).await?.rows.is_empty()) })
+        Ok(self.list_page(bucket, &one).await?.rows.is_empty())
     }
 
-    fn settle<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
-        self.commit(Change::Barrier { bucket: bucket.clone() })
+    async fn settle(&self, bucket: &Bucket) -> Result<(), Error> {
+        self.commit(Change::Barrier { bucket: bucket.clone() }).await
     }
 
-    fn remove_bucket_data<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
-        self.commit(Change::DestroyBucket { bucket: bucket.clone() })
+    async fn remove_bucket_data(&self, bucket: &Bucket) -> Result<(), Error> {
+        self.commit(Change::DestroyBucket { bucket: bucket.clone() }).await
     }
 
-    fn uploads<'a>(&'a self, _bucket: &'a Bucket) -> BackendFuture<'a, Vec<Upload>> {
-        Box::pin(async { Ok(Vec::new()) })
+    async fn uploads(&self, _bucket: &Bucket) -> Result<Vec<Upload>, Error> {
+        Ok(Vec::new())
     }
 }
 
+#[async_trait]
 impl Repairs for Node {
-    fn sync_replicas<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        at: Option<&'a NodeId>,
-    ) -> BackendFuture<'a, u64> {
+    async fn sync_replicas(
+        &self,
+        bucket: &Bucket,
+        name: &ObjectName,
+        at: Option<&NodeId>,
+    ) -> Result<u64, Error> {
         let (bucket, name, at) = (bucket.clone(), name.clone(), at.cloned());
         self.run(async move |shard| {
             weir_replicas::sync(&ThisTarget::of(shard), Named::new(&bucket, &name), at.as_ref()).await
         })
+        .await
     }
 
     fn lost_data(&self) -> Option<u64> {
@@ -167,8 +167,8 @@ impl Repairs for Node {
         self.0.disks.note_known();
     }
 
-    fn repair_copies<'a>(&'a self, _: &'a Bucket, _: bool, _: Arc<dyn Watch>) -> BackendFuture<'a, bool> {
-        Box::pin(async { Ok(true) })
+    async fn repair_copies(&self, _: &Bucket, _: bool, _: Arc<dyn Watch>) -> Result<bool, Error> {
+        Ok(true)
     }
 
     fn out_of_sync(&self) -> Option<u64> {
@@ -179,14 +179,15 @@ impl Repairs for Node {
         self.0.state.out_of_sync.seen_to(mark);
     }
 
-    fn damage<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName) -> BackendFuture<'a, Option<String>> {
-        Box::pin(async { Ok(None) })
+    async fn damage(&self, _: &Bucket, _: &ObjectName) -> Result<Option<String>, Error> {
+        Ok(None)
     }
 }
 
+#[async_trait]
 impl Host for Node {
-    fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>> {
-        Box::pin(async { Ok(Vec::new()) })
+    async fn mountpaths(&self) -> Result<Vec<MountpathFacts>, Error> {
+        Ok(Vec::new())
     }
 
     fn remote_providers(&self) -> Vec<Provider> {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use weir_cluster::{FileState, NodeId, Promotable, hrw};
 use weir_disks::{CommitError, Disks, HealthBounds, Pass, RingFile, WalkerPort};
 use weir_jobs::union;
@@ -22,10 +23,10 @@ use weir_shard::{Inbound, PromoteDirs, PromoteError, ShardMetrics, Task};
 use weir_store::{Change, Counted, Durability, ListQuery, Record, Terms, UploadInfo, Watch};
 use weir_types::{Bucket, Error, ObjectName, OriginKind, Provider};
 use weir_work::{
-    Backend, BackendFuture, CacheTraffic, Cleanup, ColdObject, Contents, CopyCall, CountCall, DiskCounters,
-    EtlHost, FetchReport, Files, Host, LocalPage, MakeCall, MountpathChange, MountpathFacts, Mountpaths,
-    NodeLoad, Objects, PromoteCall, ReadCall, Remote, RemoteOrigin, RemotePage, RemoteQuery, Repairs,
-    TransformCall, Upload, not_configured,
+    Backend, CacheTraffic, Cleanup, ColdObject, Contents, CopyCall, CountCall, DiskCounters, EtlHost,
+    FetchReport, Files, Host, LocalPage, MakeCall, MountpathChange, MountpathFacts, Mountpaths, NodeLoad,
+    Objects, PromoteCall, ReadCall, Remote, RemoteOrigin, RemotePage, RemoteQuery, Repairs, TransformCall,
+    Upload, not_configured,
 };
 
 use remote::remote_bucket;
@@ -98,25 +99,25 @@ impl NodeBackend {
     }
 
     /// Takes an object that this node owns, or an upload of that object, from other targets that may hold it.
-    fn own(
+    async fn own(
         &self,
         bucket: &Bucket,
         name: &ObjectName,
         upload: Option<String>,
-    ) -> BackendFuture<'_, Option<u64>> {
+    ) -> Result<Option<u64>, Error> {
         let digest = hrw::object_digest(bucket, name.as_str());
-        self.give_to(digest as usize, moves::claim(bucket.clone(), name.clone(), upload))
+        self.give_to(digest as usize, moves::claim(bucket.clone(), name.clone(), upload)).await
     }
 
     /// Gives a task to the next shard.
-    fn give<T: Send + 'static>(&self, task: Task<T>) -> BackendFuture<'_, T> {
-        self.give_to(self.turn.fetch_add(1, Ordering::Relaxed), task)
+    async fn give<T: Send + 'static>(&self, task: Task<T>) -> Result<T, Error> {
+        self.give_to(self.turn.fetch_add(1, Ordering::Relaxed), task).await
     }
 
     /// Gives a task to the shard that `number` selects, modulo the number of shards.
-    fn give_to<T: Send + 'static>(&self, number: usize, task: Task<T>) -> BackendFuture<'_, T> {
+    async fn give_to<T: Send + 'static>(&self, number: usize, task: Task<T>) -> Result<T, Error> {
         let shard = self.shards.get(number % self.shards.len().max(1));
-        Box::pin(async move { task.run(shard.ok_or_else(|| Error::busy("no shard is in service"))?).await })
+        task.run(shard.ok_or_else(|| Error::busy("no shard is in service"))?).await
     }
 
     fn origin(&self, kind: OriginKind) -> Result<&OriginsHandle, Error> {
@@ -150,142 +151,118 @@ impl Backend for NodeBackend {
     }
 }
 
+#[async_trait]
 impl Objects for NodeBackend {
-    fn list_page<'a>(&'a self, bucket: &'a Bucket, query: &'a ListQuery) -> BackendFuture<'a, LocalPage> {
-        Box::pin(async move {
-            self.refuse_away(bucket)?;
-            loop {
-                let set = self.disks.now();
-                let mut page = self.page(&set, bucket, query).await;
-                if !set.settled && page.is_ok() {
-                    // During a resilver, a name may move from a disk that is not listed yet to a disk that is already
-                    // listed. The second pass finds such a name.
-                    let again = self.page(&set, bucket, query).await;
-                    page = page.and_then(|page| Ok(union(&[page, again?], query.limit)?));
-                }
-                if self.disks.load().version == set.version {
-                    return page;
-                }
+    async fn list_page(&self, bucket: &Bucket, query: &ListQuery) -> Result<LocalPage, Error> {
+        self.refuse_away(bucket)?;
+        loop {
+            let set = self.disks.now();
+            let mut page = self.page(&set, bucket, query).await;
+            if !set.settled && page.is_ok() {
+                // During a resilver, a name may move from a disk that is not listed yet to a disk that is already
+                // listed. The second pass finds such a name.
+                let again = self.page(&set, bucket, query).await;
+                page = page.and_then(|page| Ok(union(&[page, again?], query.limit)?));
             }
-        })
-    }
-
-    fn count(&self, call: CountCall) -> BackendFuture<'_, Counted> {
-        Box::pin(count::count(self, call))
-    }
-
-    fn object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<Record>> {
-        Box::pin(async move {
-            match self.walker.head(bucket, name).await {
-                Ok(record) => Ok(Some(Record::clone(&record))),
-                Err(CommitError::Store(error)) if error.is_not_found() => Ok(None),
-                Err(error) => Err(error.into()),
+            if self.disks.load().version == set.version {
+                return page;
             }
-        })
+        }
     }
 
-    fn delete_object<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        terms: &'a Terms,
-    ) -> BackendFuture<'a, bool> {
-        Box::pin(async move {
-            let change = Change::Delete {
-                bucket: bucket.clone(),
-                name: name.clone(),
-                terms: terms.clone(),
-                durability: Durability::Durable,
-            };
-            match self.walker.change(change).await {
-                Ok(_) => Ok(true),
-                Err(CommitError::Store(error)) if error.is_not_found() && terms.is_empty() => Ok(false),
-                Err(error) => Err(error.into()),
-            }
-        })
+    async fn count(&self, call: CountCall) -> Result<Counted, Error> {
+        count::count(self, call).await
     }
 
-    fn copy_object<'a>(&'a self, call: &'a CopyCall) -> BackendFuture<'a, Option<u64>> {
-        self.give(copies::task(call.clone()))
+    async fn object(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<Record>, Error> {
+        match self.walker.head(bucket, name).await {
+            Ok(record) => Ok(Some(Record::clone(&record))),
+            Err(CommitError::Store(error)) if error.is_not_found() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
-    fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool> {
-        Box::pin(async move {
-            self.origins.guard().note_change(bucket, name);
-            let change = Change::Evict { bucket: bucket.clone(), name: name.clone() };
-            match self.walker.change(change).await {
-                Ok(_) => Ok(true),
-                Err(CommitError::Store(error)) if error.is_not_found() => Ok(false),
-                Err(error) => Err(error.into()),
-            }
-        })
+    async fn delete_object(&self, bucket: &Bucket, name: &ObjectName, terms: &Terms) -> Result<bool, Error> {
+        let change = Change::Delete {
+            bucket: bucket.clone(),
+            name: name.clone(),
+            terms: terms.clone(),
+            durability: Durability::Durable,
+        };
+        match self.walker.change(change).await {
+            Ok(_) => Ok(true),
+            Err(CommitError::Store(error)) if error.is_not_found() && terms.is_empty() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 
-    fn own_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<u64>> {
-        self.own(bucket, name, None)
+    async fn copy_object(&self, call: &CopyCall) -> Result<Option<u64>, Error> {
+        self.give(copies::task(call.clone())).await
     }
 
-    fn own_upload<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        id: &'a str,
-    ) -> BackendFuture<'a, ()> {
-        Box::pin(async move { self.own(bucket, name, Some(id.to_owned())).await.map(drop) })
+    async fn evict_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<bool, Error> {
+        self.origins.guard().note_change(bucket, name);
+        let change = Change::Evict { bucket: bucket.clone(), name: name.clone() };
+        match self.walker.change(change).await {
+            Ok(_) => Ok(true),
+            Err(CommitError::Store(error)) if error.is_not_found() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 
-    fn is_empty<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, bool> {
-        Box::pin(async move {
-            let one = ListQuery { limit: 1, ..ListQuery::default() };
-            Ok(self.list_page(bucket, &one).await?.rows.is_empty())
-        })
+    async fn own_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<u64>, Error> {
+        self.own(bucket, name, None).await
     }
 
-    fn settle<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
-        Box::pin(async move { self.at_all(|| Change::Barrier { bucket: bucket.clone() }).await })
+    async fn own_upload(&self, bucket: &Bucket, name: &ObjectName, id: &str) -> Result<(), Error> {
+        self.own(bucket, name, Some(id.to_owned())).await.map(drop)
     }
 
-    fn remove_bucket_data<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
-        Box::pin(async move {
-            self.refuse_away(bucket)?;
-            self.at_all(|| Change::DestroyBucket { bucket: bucket.clone() }).await?;
-            if bucket.is_remote() {
-                self.at_all(|| Change::DestroyBucket { bucket: bucket.blocks() }).await?;
-            }
-            Ok(())
-        })
+    async fn is_empty(&self, bucket: &Bucket) -> Result<bool, Error> {
+        let one = ListQuery { limit: 1, ..ListQuery::default() };
+        Ok(self.list_page(bucket, &one).await?.rows.is_empty())
     }
 
-    fn uploads<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, Vec<Upload>> {
-        Box::pin(async move {
-            let (set, mut asked) = (self.disks.now(), Vec::new());
-            for disk in &set.disks {
-                let bucket = bucket.clone();
-                asked
-                    .push(self.walker.call(disk, move |volume| async move { volume.uploads(&bucket).await }));
-            }
-            let mut all = Vec::new();
-            for found in futures_util::future::try_join_all(asked).await? {
-                let listed =
-                    |u: UploadInfo| Upload { key: u.name, id: u.id, initiated_ns: u.record.created_ns };
-                all.extend(found?.into_iter().map(listed));
-            }
-            all.sort_by(|a, b| (&a.key, a.initiated_ns, &a.id).cmp(&(&b.key, b.initiated_ns, &b.id)));
-            // An upload that is moving between disks may be on both.
-            all.dedup_by(|a, b| a.id == b.id);
-            Ok(all)
-        })
+    async fn settle(&self, bucket: &Bucket) -> Result<(), Error> {
+        self.at_all(|| Change::Barrier { bucket: bucket.clone() }).await
+    }
+
+    async fn remove_bucket_data(&self, bucket: &Bucket) -> Result<(), Error> {
+        self.refuse_away(bucket)?;
+        self.at_all(|| Change::DestroyBucket { bucket: bucket.clone() }).await?;
+        if bucket.is_remote() {
+            self.at_all(|| Change::DestroyBucket { bucket: bucket.blocks() }).await?;
+        }
+        Ok(())
+    }
+
+    async fn uploads(&self, bucket: &Bucket) -> Result<Vec<Upload>, Error> {
+        let (set, mut asked) = (self.disks.now(), Vec::new());
+        for disk in &set.disks {
+            let bucket = bucket.clone();
+            asked.push(self.walker.call(disk, move |volume| async move { volume.uploads(&bucket).await }));
+        }
+        let mut all = Vec::new();
+        for found in futures_util::future::try_join_all(asked).await? {
+            let listed = |u: UploadInfo| Upload { key: u.name, id: u.id, initiated_ns: u.record.created_ns };
+            all.extend(found?.into_iter().map(listed));
+        }
+        all.sort_by(|a, b| (&a.key, a.initiated_ns, &a.id).cmp(&(&b.key, b.initiated_ns, &b.id)));
+        // An upload that is moving between disks may be on both.
+        all.dedup_by(|a, b| a.id == b.id);
+        Ok(all)
     }
 }
 
+#[async_trait]
 impl Repairs for NodeBackend {
-    fn sync_replicas<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        at: Option<&'a NodeId>,
-    ) -> BackendFuture<'a, u64> {
-        Box::pin(async move { self.walker.sync_replicas(bucket, name, at).await.map_err(Error::from) })
+    async fn sync_replicas(
+        &self,
+        bucket: &Bucket,
+        name: &ObjectName,
+        at: Option<&NodeId>,
+    ) -> Result<u64, Error> {
+        self.walker.sync_replicas(bucket, name, at).await.map_err(Error::from)
     }
 
     fn lost_data(&self) -> Option<u64> {
@@ -296,13 +273,13 @@ impl Repairs for NodeBackend {
         self.walker.state().replicas.loss.seen_to(mark);
     }
 
-    fn repair_copies<'a>(
-        &'a self,
-        bucket: &'a Bucket,
+    async fn repair_copies(
+        &self,
+        bucket: &Bucket,
         thorough: bool,
         watch: Arc<dyn Watch>,
-    ) -> BackendFuture<'a, bool> {
-        Box::pin(async move { Ok(self.walker.repair_copies(bucket, thorough, watch).await) })
+    ) -> Result<bool, Error> {
+        Ok(self.walker.repair_copies(bucket, thorough, watch).await)
     }
 
     fn out_of_sync(&self) -> Option<u64> {
@@ -313,17 +290,16 @@ impl Repairs for NodeBackend {
         self.walker.state().replicas.out_of_sync.seen_to(mark);
     }
 
-    fn damage<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<String>> {
-        Box::pin(async move {
-            let found = self.walker.damage(bucket, name).await?;
-            Ok(found.map(|error| error.to_string()))
-        })
+    async fn damage(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<String>, Error> {
+        let found = self.walker.damage(bucket, name).await?;
+        Ok(found.map(|error| error.to_string()))
     }
 }
 
+#[async_trait]
 impl Host for NodeBackend {
-    fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>> {
-        Box::pin(async move { Ok(mounts::all(&self.disks.now(), &self.labels.lock())) })
+    async fn mountpaths(&self) -> Result<Vec<MountpathFacts>, Error> {
+        Ok(mounts::all(&self.disks.now(), &self.labels.lock()))
     }
 
     fn remote_providers(&self) -> Vec<Provider> {
@@ -359,109 +335,102 @@ impl Host for NodeBackend {
     }
 }
 
+#[async_trait]
 impl Remote for NodeBackend {
-    fn remote_page<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        query: &'a RemoteQuery,
-    ) -> BackendFuture<'a, RemotePage> {
-        Box::pin(remote::page(self, bucket, query))
+    async fn remote_page(&self, bucket: &Bucket, query: &RemoteQuery) -> Result<RemotePage, Error> {
+        remote::page(self, bucket, query).await
     }
 
-    fn remote_head<'a>(&'a self, bucket: &'a Bucket, origin: &'a RemoteOrigin) -> BackendFuture<'a, ()> {
-        Box::pin(remote::look(self, bucket, origin))
+    async fn remote_head(&self, bucket: &Bucket, origin: &RemoteOrigin) -> Result<(), Error> {
+        remote::look(self, bucket, origin).await
     }
 
-    fn remote_setting<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        origin: &'a RemoteOrigin,
+    async fn remote_setting(
+        &self,
+        bucket: &Bucket,
+        origin: &RemoteOrigin,
         name: &'static str,
-    ) -> BackendFuture<'a, Option<Vec<u8>>> {
-        Box::pin(remote::setting(self, bucket, origin, name))
+    ) -> Result<Option<Vec<u8>>, Error> {
+        remote::setting(self, bucket, origin, name).await
     }
 
-    fn remote_buckets(&self, kind: OriginKind) -> BackendFuture<'_, Vec<Bucket>> {
-        Box::pin(remote::buckets(self, kind))
+    async fn remote_buckets(&self, kind: OriginKind) -> Result<Vec<Bucket>, Error> {
+        remote::buckets(self, kind).await
     }
 
-    fn delete_remote<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        origin: &'a RemoteOrigin,
+    async fn delete_remote(
+        &self,
+        bucket: &Bucket,
+        origin: &RemoteOrigin,
         objects: Vec<ObjectName>,
-    ) -> BackendFuture<'a, Vec<Result<(), Error>>> {
-        Box::pin(remote::delete(self, bucket, remote_bucket(bucket, origin), objects))
+    ) -> Result<Vec<Result<(), Error>>, Error> {
+        remote::delete(self, bucket, remote_bucket(bucket, origin), objects).await
     }
 
-    fn fetch_objects<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        names: Vec<ObjectName>,
-    ) -> BackendFuture<'a, FetchReport> {
-        self.give(fetch::task(bucket.clone(), names))
+    async fn fetch_objects(&self, bucket: &Bucket, names: Vec<ObjectName>) -> Result<FetchReport, Error> {
+        self.give(fetch::task(bucket.clone(), names)).await
     }
 
-    fn cluster_map<'a>(&'a self, url: &'a str) -> BackendFuture<'a, Vec<u8>> {
-        Box::pin(async move { self.origins.cluster_map(url).await.map_err(remote::of_cluster) })
+    async fn cluster_map(&self, url: &str) -> Result<Vec<u8>, Error> {
+        self.origins.cluster_map(url).await.map_err(remote::of_cluster)
     }
 
-    fn cluster_buckets<'a>(&'a self, url: &'a str) -> BackendFuture<'a, Vec<Bucket>> {
-        Box::pin(async move { self.origins.cluster_buckets(url).await.map_err(remote::of_cluster) })
+    async fn cluster_buckets(&self, url: &str) -> Result<Vec<Bucket>, Error> {
+        self.origins.cluster_buckets(url).await.map_err(remote::of_cluster)
     }
 }
 
+#[async_trait]
 impl Contents for NodeBackend {
-    fn make(&self, call: MakeCall) -> BackendFuture<'_, u64> {
-        self.give(weir_handlers::make(call))
+    async fn make(&self, call: MakeCall) -> Result<u64, Error> {
+        self.give(weir_handlers::make(call)).await
     }
 
-    fn read(&self, call: ReadCall) -> BackendFuture<'_, Vec<Result<Vec<u8>, Error>>> {
-        self.give(weir_handlers::read(call))
+    async fn read(&self, call: ReadCall) -> Result<Vec<Result<Vec<u8>, Error>>, Error> {
+        self.give(weir_handlers::read(call)).await
     }
 
-    fn transform_object<'a>(&'a self, call: &'a TransformCall) -> BackendFuture<'a, Option<u64>> {
-        self.give(transform::task(call.clone()))
+    async fn transform_object(&self, call: &TransformCall) -> Result<Option<u64>, Error> {
+        self.give(transform::task(call.clone())).await
     }
 }
 
+#[async_trait]
 impl Files for NodeBackend {
-    fn promotable<'a>(&'a self, path: &'a str) -> BackendFuture<'a, Promotable> {
-        Box::pin(self.in_promote_dirs(path, |dirs, path| dirs.look(path)))
+    async fn promotable(&self, path: &str) -> Result<Promotable, Error> {
+        self.in_promote_dirs(path, |dirs, path| dirs.look(path)).await
     }
 
-    fn promotable_dir<'a>(&'a self, path: &'a str) -> BackendFuture<'a, [Vec<String>; 3]> {
-        Box::pin(async move {
-            let found = self.in_promote_dirs(path, |dirs, path| dirs.list(path)).await?;
-            Ok([found.files, found.dirs, found.others])
-        })
+    async fn promotable_dir(&self, path: &str) -> Result<[Vec<String>; 3], Error> {
+        let found = self.in_promote_dirs(path, |dirs, path| dirs.list(path)).await?;
+        Ok([found.files, found.dirs, found.others])
     }
 
-    fn promote<'a>(&'a self, call: &'a PromoteCall) -> BackendFuture<'a, Option<u64>> {
-        self.give(promote::task(call.clone()))
+    async fn promote(&self, call: &PromoteCall) -> Result<Option<u64>, Error> {
+        self.give(promote::task(call.clone())).await
     }
 
-    fn file_state<'a>(&'a self, path: &'a str) -> BackendFuture<'a, FileState> {
-        Box::pin(self.in_promote_dirs(path, |dirs, path| dirs.state(path)))
+    async fn file_state(&self, path: &str) -> Result<FileState, Error> {
+        self.in_promote_dirs(path, |dirs, path| dirs.state(path)).await
     }
 
-    fn remove_promoted<'a>(&'a self, path: &'a str, was: FileState) -> BackendFuture<'a, ()> {
-        Box::pin(self.in_promote_dirs(path, move |dirs, path| dirs.remove(path, was)))
+    async fn remove_promoted(&self, path: &str, was: FileState) -> Result<(), Error> {
+        self.in_promote_dirs(path, move |dirs, path| dirs.remove(path, was)).await
     }
 }
 
+#[async_trait]
 impl Mountpaths for NodeBackend {
-    fn change_mountpath<'a>(&'a self, change: &'a MountpathChange) -> BackendFuture<'a, ()> {
-        Box::pin(self.disk_manager.change(change.clone()))
+    async fn change_mountpath(&self, change: &MountpathChange) -> Result<(), Error> {
+        self.disk_manager.change(change.clone()).await
     }
 
-    fn check_mountpath<'a>(&'a self, path: &'a str, files: usize, errors: usize) -> BackendFuture<'a, ()> {
+    async fn check_mountpath(&self, path: &str, files: usize, errors: usize) -> Result<(), Error> {
         let set = self.disks.now();
-        Box::pin(async move {
-            let not_there = || Error::invalid(format!("mountpath {path} is not in service"));
-            let disk = set.find(Path::new(path)).ok_or_else(not_there)?;
-            self.health.begin(disk, HealthBounds { files, errors }, self.disk_manager.clone())
-        })
+
+        let not_there = || Error::invalid(format!("mountpath {path} is not in service"));
+        let disk = set.find(Path::new(path)).ok_or_else(not_there)?;
+        self.health.begin(disk, HealthBounds { files, errors }, self.disk_manager.clone())
     }
 
     fn wants_resilver(&self) -> Option<u64> {
@@ -469,16 +438,14 @@ impl Mountpaths for NodeBackend {
         (!set.settled && !set.disks.is_empty()).then_some(set.version)
     }
 
-    fn resilver(&self, watch: Arc<dyn Watch>) -> BackendFuture<'_, ()> {
-        Box::pin(async move {
-            loop {
-                match self.walker.resilver(watch.clone()).await {
-                    Pass::Settled(version) if self.disk_manager.settled(version).await? => {}
-                    Pass::Changed => {}
-                    Pass::Settled(_) | Pass::Ended => return Ok(()),
-                }
+    async fn resilver(&self, watch: Arc<dyn Watch>) -> Result<(), Error> {
+        loop {
+            match self.walker.resilver(watch.clone()).await {
+                Pass::Settled(version) if self.disk_manager.settled(version).await? => {}
+                Pass::Changed => {}
+                Pass::Settled(_) | Pass::Ended => return Ok(()),
             }
-        })
+        }
     }
 
     fn disk_of(&self, bucket: &Bucket, name: &str) -> usize {
@@ -486,31 +453,30 @@ impl Mountpaths for NodeBackend {
     }
 }
 
+#[async_trait]
 impl Cleanup for NodeBackend {
-    fn coldest<'a>(
-        &'a self,
-        mountpath: &'a str,
-        buckets: &'a [Bucket],
+    async fn coldest(
+        &self,
+        mountpath: &str,
+        buckets: &[Bucket],
         unread_since_ns: u64,
-    ) -> BackendFuture<'a, Vec<ColdObject>> {
-        Box::pin(async move {
-            let set = self.disks.now();
-            let disk = set.find(Path::new(mountpath));
-            let gone = || Error::busy(format!("mountpath {mountpath} is not in service"));
-            cleanup::coldest(&self.walker, disk.ok_or_else(gone)?, buckets, unread_since_ns).await
-        })
-    }
-
-    fn work_files(&self, older: Duration) -> BackendFuture<'_, BTreeMap<String, u64>> {
-        Box::pin(async move { cleanup::work_files(&self.walker, &self.disks.now().disks, older).await })
-    }
-
-    fn keep_house(&self) -> BackendFuture<'_, ()> {
-        Box::pin(async move { cleanup::keep_house(&self.disks.now().disks).await })
-    }
-
-    fn drop_idle_appends<'a>(&'a self, bucket: &'a Bucket, since_ns: u64) -> BackendFuture<'a, Vec<u64>> {
+    ) -> Result<Vec<ColdObject>, Error> {
         let set = self.disks.now();
-        Box::pin(async move { cleanup::drop_idle_appends(&self.walker, &set.disks, bucket, since_ns).await })
+        let disk = set.find(Path::new(mountpath));
+        let gone = || Error::busy(format!("mountpath {mountpath} is not in service"));
+        cleanup::coldest(&self.walker, disk.ok_or_else(gone)?, buckets, unread_since_ns).await
+    }
+
+    async fn work_files(&self, older: Duration) -> Result<BTreeMap<String, u64>, Error> {
+        cleanup::work_files(&self.walker, &self.disks.now().disks, older).await
+    }
+
+    async fn keep_house(&self) -> Result<(), Error> {
+        cleanup::keep_house(&self.disks.now().disks).await
+    }
+
+    async fn drop_idle_appends(&self, bucket: &Bucket, since_ns: u64) -> Result<Vec<u64>, Error> {
+        let set = self.disks.now();
+        cleanup::drop_idle_appends(&self.walker, &set.disks, bucket, since_ns).await
     }
 }

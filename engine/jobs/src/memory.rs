@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use parking_lot::Mutex;
 use weir_cluster::{FileState, NodeId, Promotable};
 use weir_store::{Counted, Etag, ListQuery, Page, Record, RemoteIdentity, StoreError, Terms, Watch};
@@ -12,10 +13,10 @@ use weir_types::{
     Bucket, BucketName, Checksum, ChecksumKind, Error, Fetched, ObjectName, OriginKind, Provider, Upstream,
 };
 use weir_work::{
-    Backend, BackendFuture, CacheTraffic, Cleanup, ColdObject, Contents, CopyCall, CountCall, DiskCounters,
-    EtlHost, FetchReport, Files, Host, LocalPage, MountpathFacts, Mountpaths, NodeLoad, Objects, Place,
-    PromoteCall, Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, Repairs, Upload,
-    no_remote_bucket, not_configured, unsupported,
+    Backend, CacheTraffic, Cleanup, ColdObject, Contents, CopyCall, CountCall, DiskCounters, EtlHost,
+    FetchReport, Files, Host, LocalPage, MountpathFacts, Mountpaths, NodeLoad, Objects, Place, PromoteCall,
+    Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, Repairs, Upload, no_remote_bucket,
+    not_configured, unsupported,
 };
 
 use crate::gather::count_by_pages;
@@ -161,10 +162,6 @@ fn list<T: Clone>(objects: Option<&BTreeMap<String, T>>, query: &ListQuery) -> L
     out
 }
 
-fn ready<'a, T: Send + 'a>(result: Result<T, Error>) -> BackendFuture<'a, T> {
-    Box::pin(std::future::ready(result))
-}
-
 impl Backend for Memory {
     fn remote(&self) -> Result<&dyn Remote, Error> {
         Ok(self)
@@ -191,125 +188,116 @@ impl Backend for Memory {
     }
 }
 
+#[async_trait]
 impl Objects for Memory {
-    fn list_page<'a>(&'a self, bucket: &'a Bucket, query: &'a ListQuery) -> BackendFuture<'a, LocalPage> {
+    async fn list_page(&self, bucket: &Bucket, query: &ListQuery) -> Result<LocalPage, Error> {
         self.list_calls.fetch_add(1, Ordering::Relaxed);
         let found = list(self.objects.lock().get(bucket), query);
         let mut page = Page { common_prefixes: found.prefixes, next: found.next, ..Page::default() };
         found.entries.iter().for_each(|(name, record)| page.rows.push_record(name, 0, record));
         let place = Place { mountpath: "/mp1".into(), target: "".into() };
-        ready(Ok(LocalPage::at(place, page)))
+        Ok(LocalPage::at(place, page))
     }
 
-    fn count(&self, call: CountCall) -> BackendFuture<'_, Counted> {
-        Box::pin(count_by_pages(self, call))
+    async fn count(&self, call: CountCall) -> Result<Counted, Error> {
+        count_by_pages(self, call).await
     }
 
-    fn object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<Record>> {
-        ready(Ok(self.objects.lock().get(bucket).and_then(|o| o.get(name.as_str()).cloned())))
+    async fn object(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<Record>, Error> {
+        Ok(self.objects.lock().get(bucket).and_then(|o| o.get(name.as_str()).cloned()))
     }
 
-    fn delete_object<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        terms: &'a Terms,
-    ) -> BackendFuture<'a, bool> {
+    async fn delete_object(&self, bucket: &Bucket, name: &ObjectName, terms: &Terms) -> Result<bool, Error> {
         if name.as_str() == "panic" {
             panic!("injected");
         }
         if self.busy.load(Ordering::Relaxed) {
-            return ready(Err(Error::busy("injected")));
+            return Err(Error::busy("injected"));
         }
         let mut objects = self.objects.lock();
         let objects = objects.entry(bucket.clone()).or_default();
         if let Err(e) = terms.check(bucket, name, objects.get(name.as_str())) {
-            return ready(Err(e.into()));
+            return Err(e.into());
         }
         match objects.remove(name.as_str()) {
-            Some(_) => ready(Ok(true)),
+            Some(_) => Ok(true),
             None => {
                 let missing = StoreError::NotFound { bucket: bucket.clone(), name: name.clone() };
-                ready(Err(missing.into()))
+                Err(missing.into())
             }
         }
     }
 
-    fn copy_object<'a>(&'a self, call: &'a CopyCall) -> BackendFuture<'a, Option<u64>> {
+    async fn copy_object(&self, call: &CopyCall) -> Result<Option<u64>, Error> {
         if self.busy.load(Ordering::Relaxed) {
-            return ready(Err(Error::busy("injected")));
+            return Err(Error::busy("injected"));
         }
-        let mut objects = self.objects.lock();
-        let Some(record) = objects.get(&call.from).and_then(|o| o.get(call.name.as_str())).cloned() else {
-            return ready(Ok(None));
+        let size = {
+            let mut objects = self.objects.lock();
+            let Some(record) = objects.get(&call.from).and_then(|o| o.get(call.name.as_str())).cloned()
+            else {
+                return Ok(None);
+            };
+            let size = record.size;
+            let to = objects.entry(call.to.clone()).or_default().entry(call.as_name.to_string());
+            match call.if_absent {
+                true => drop(to.or_insert(record)),
+                false => drop(to.insert_entry(record)),
+            }
+            size
         };
-        let size = record.size;
-        let to = objects.entry(call.to.clone()).or_default().entry(call.as_name.to_string());
-        match call.if_absent {
-            true => drop(to.or_insert(record)),
-            false => drop(to.insert_entry(record)),
-        }
         self.copies.fetch_add(1, Ordering::Relaxed);
-        Box::pin(async move {
-            drop(self.hold.read().await);
-            Ok(Some(size))
-        })
+
+        drop(self.hold.read().await);
+        Ok(Some(size))
     }
 
-    fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool> {
+    async fn evict_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<bool, Error> {
         let gone = self.objects.lock().entry(bucket.clone()).or_default().remove(name.as_str()).is_some();
-        ready(Ok(gone))
+        Ok(gone)
     }
 
-    fn own_object<'a>(
-        &'a self,
-        _bucket: &'a Bucket,
-        _name: &'a ObjectName,
-    ) -> BackendFuture<'a, Option<u64>> {
+    async fn own_object(&self, _bucket: &Bucket, _name: &ObjectName) -> Result<Option<u64>, Error> {
         if let Some(happens) = self.while_asked.lock().take() {
             happens();
         }
-        ready(Ok(None))
+        Ok(None)
     }
 
-    fn own_upload<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName, _: &'a str) -> BackendFuture<'a, ()> {
-        Box::pin(async { Ok(()) })
+    async fn own_upload(&self, _: &Bucket, _: &ObjectName, _: &str) -> Result<(), Error> {
+        Ok(())
     }
 
-    fn is_empty<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, bool> {
-        ready(Ok(self.names(bucket).is_empty()))
+    async fn is_empty(&self, bucket: &Bucket) -> Result<bool, Error> {
+        Ok(self.names(bucket).is_empty())
     }
 
-    fn settle<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
+    async fn settle(&self, bucket: &Bucket) -> Result<(), Error> {
         // Completes a write that was still in progress when `settle` was called.
         if let Some(name) = self.under_way.lock().take() {
             self.put(bucket, &name, 1);
         }
-        ready(Ok(()))
+        Ok(())
     }
 
-    fn remove_bucket_data<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()> {
+    async fn remove_bucket_data(&self, bucket: &Bucket) -> Result<(), Error> {
         if self.stuck.load(Ordering::Relaxed) {
-            return ready(Err(Error::busy("stuck")));
+            return Err(Error::busy("stuck"));
         }
         self.objects.lock().remove(bucket);
         self.removed.lock().push(bucket.clone());
-        ready(Ok(()))
+        Ok(())
     }
 
-    fn uploads<'a>(&'a self, _bucket: &'a Bucket) -> BackendFuture<'a, Vec<Upload>> {
-        ready(Ok(self.uploads.lock().clone()))
+    async fn uploads(&self, _bucket: &Bucket) -> Result<Vec<Upload>, Error> {
+        Ok(self.uploads.lock().clone())
     }
 }
 
+#[async_trait]
 impl Repairs for Memory {
-    fn sync_replicas<'a>(
-        &'a self,
-        _: &'a Bucket,
-        _: &'a ObjectName,
-        _: Option<&'a NodeId>,
-    ) -> BackendFuture<'a, u64> {
-        ready(Err(unsupported("a replica")))
+    async fn sync_replicas(&self, _: &Bucket, _: &ObjectName, _: Option<&NodeId>) -> Result<u64, Error> {
+        Err(unsupported("a replica"))
     }
 
     fn lost_data(&self) -> Option<u64> {
@@ -318,8 +306,8 @@ impl Repairs for Memory {
 
     fn loss_is_known(&self, _: u64) {}
 
-    fn repair_copies<'a>(&'a self, _: &'a Bucket, _: bool, _: Arc<dyn Watch>) -> BackendFuture<'a, bool> {
-        Box::pin(async { Ok(true) })
+    async fn repair_copies(&self, _: &Bucket, _: bool, _: Arc<dyn Watch>) -> Result<bool, Error> {
+        Ok(true)
     }
 
     fn out_of_sync(&self) -> Option<u64> {
@@ -328,13 +316,14 @@ impl Repairs for Memory {
 
     fn seen_to(&self, _: u64) {}
 
-    fn damage<'a>(&'a self, _: &'a Bucket, _: &'a ObjectName) -> BackendFuture<'a, Option<String>> {
-        Box::pin(async { Ok(None) })
+    async fn damage(&self, _: &Bucket, _: &ObjectName) -> Result<Option<String>, Error> {
+        Ok(None)
     }
 }
 
+#[async_trait]
 impl Host for Memory {
-    fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>> {
+    async fn mountpaths(&self) -> Result<Vec<MountpathFacts>, Error> {
         let used = self.used.load(Ordering::Relaxed);
         let facts = |path: &str, disabled: Option<&str>| MountpathFacts {
             path: path.into(),
@@ -345,7 +334,7 @@ impl Host for Memory {
             disabled: disabled.map(Into::into),
             ..MountpathFacts::default()
         };
-        ready(Ok(vec![facts("/mp1", None), facts("/mp2", Some("EIO"))]))
+        Ok(vec![facts("/mp1", None), facts("/mp2", Some("EIO"))])
     }
 
     fn remote_providers(&self) -> Vec<Provider> {
@@ -379,15 +368,10 @@ impl Host for Memory {
     }
 }
 
+#[async_trait]
 impl Remote for Memory {
-    fn remote_page<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        query: &'a RemoteQuery,
-    ) -> BackendFuture<'a, RemotePage> {
-        if let Err(e) = self.origin_up() {
-            return ready(Err(e));
-        }
+    async fn remote_page(&self, bucket: &Bucket, query: &RemoteQuery) -> Result<RemotePage, Error> {
+        self.origin_up()?;
         let origin = self.origin.lock();
         // The answer to a look-up does not tell a missing bucket from a missing object.
         let is_empty = if query.as_read {
@@ -396,61 +380,56 @@ impl Remote for Memory {
             self.lists_nothing.load(Ordering::Relaxed)
         };
         if is_empty {
-            return ready(Ok(RemotePage::default()));
+            return Ok(RemotePage::default());
         }
         let Some(objects) = origin.get(bucket) else {
-            return ready(Err(no_remote_bucket(bucket)));
+            return Err(no_remote_bucket(bucket));
         };
         let found = list(Some(objects), &query.list);
-        ready(Ok(RemotePage {
+        Ok(RemotePage {
             entries: found.entries.into_iter().map(|(_, e)| e).collect(),
             common_prefixes: found.prefixes,
             more: found.next.is_some(),
             continuation: None,
-        }))
+        })
     }
 
-    fn remote_head<'a>(&'a self, bucket: &'a Bucket, _origin: &'a RemoteOrigin) -> BackendFuture<'a, ()> {
+    async fn remote_head(&self, bucket: &Bucket, _origin: &RemoteOrigin) -> Result<(), Error> {
         if bucket.provider != Provider::Aws {
-            return ready(Err(not_configured(bucket.provider.into())));
+            return Err(not_configured(bucket.provider.into()));
         }
-        let found = self.origin_up().and_then(|()| match self.origin.lock().contains_key(bucket) {
+        self.origin_up().and_then(|()| match self.origin.lock().contains_key(bucket) {
             true => Ok(()),
             false => Err(no_remote_bucket(bucket)),
-        });
-        ready(found)
+        })
     }
 
-    fn remote_setting<'a>(
-        &'a self,
-        _: &'a Bucket,
-        _: &'a RemoteOrigin,
+    async fn remote_setting(
+        &self,
+        _: &Bucket,
+        _: &RemoteOrigin,
         name: &'static str,
-    ) -> BackendFuture<'a, Option<Vec<u8>>> {
-        ready(Err(unsupported(name)))
+    ) -> Result<Option<Vec<u8>>, Error> {
+        Err(unsupported(name))
     }
 
-    fn remote_buckets(&self, kind: OriginKind) -> BackendFuture<'_, Vec<Bucket>> {
+    async fn remote_buckets(&self, kind: OriginKind) -> Result<Vec<Bucket>, Error> {
         if kind.provider() == Provider::Ais {
-            return ready(Err(not_configured(kind)));
+            return Err(not_configured(kind));
         }
-        ready(self.origin_up().map(|()| self.origin.lock().keys().cloned().collect()))
+        self.origin_up().map(|()| self.origin.lock().keys().cloned().collect())
     }
 
-    fn delete_remote<'a>(
-        &'a self,
-        _: &'a Bucket,
-        _: &'a RemoteOrigin,
+    async fn delete_remote(
+        &self,
+        _: &Bucket,
+        _: &RemoteOrigin,
         _: Vec<ObjectName>,
-    ) -> BackendFuture<'a, Vec<Result<(), Error>>> {
-        ready(Err(unsupported("deleting from a remote bucket")))
+    ) -> Result<Vec<Result<(), Error>>, Error> {
+        Err(unsupported("deleting from a remote bucket"))
     }
 
-    fn fetch_objects<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        names: Vec<ObjectName>,
-    ) -> BackendFuture<'a, FetchReport> {
+    async fn fetch_objects(&self, bucket: &Bucket, names: Vec<ObjectName>) -> Result<FetchReport, Error> {
         let fetch = |name: &ObjectName| {
             if self.names(bucket).iter().any(|cached| cached == name.as_str()) {
                 return Ok(Fetched::Cached);
@@ -459,50 +438,50 @@ impl Remote for Memory {
             entry.iter().for_each(|entry| self.cache(bucket, name.as_str(), entry));
             Ok(entry.map_or(Fetched::Missing, |entry| Fetched::Downloaded(entry.size)))
         };
-        ready(Ok(FetchReport { results: names.iter().map(fetch).collect(), width: 8 }))
+        Ok(FetchReport { results: names.iter().map(fetch).collect(), width: 8 })
     }
 
-    fn cluster_map<'a>(&'a self, _: &'a str) -> BackendFuture<'a, Vec<u8>> {
-        ready(Err(not_configured(OriginKind::Cluster)))
+    async fn cluster_map(&self, _: &str) -> Result<Vec<u8>, Error> {
+        Err(not_configured(OriginKind::Cluster))
     }
 
-    fn cluster_buckets<'a>(&'a self, _: &'a str) -> BackendFuture<'a, Vec<Bucket>> {
-        ready(Err(not_configured(OriginKind::Cluster)))
+    async fn cluster_buckets(&self, _: &str) -> Result<Vec<Bucket>, Error> {
+        Err(not_configured(OriginKind::Cluster))
     }
 }
 
+#[async_trait]
 impl Files for Memory {
-    fn promotable<'a>(&'a self, _path: &'a str) -> BackendFuture<'a, Promotable> {
-        Box::pin(async { Ok(Promotable::File) })
+    async fn promotable(&self, _path: &str) -> Result<Promotable, Error> {
+        Ok(Promotable::File)
     }
 
-    fn promotable_dir<'a>(&'a self, _: &'a str) -> BackendFuture<'a, [Vec<String>; 3]> {
-        ready(Err(unsupported("a directory")))
+    async fn promotable_dir(&self, _: &str) -> Result<[Vec<String>; 3], Error> {
+        Err(unsupported("a directory"))
     }
 
-    fn promote<'a>(&'a self, call: &'a PromoteCall) -> BackendFuture<'a, Option<u64>> {
-        Box::pin(async {
-            self.put(&call.bucket, call.name.as_str(), 1);
-            Ok(Some(1))
-        })
+    async fn promote(&self, call: &PromoteCall) -> Result<Option<u64>, Error> {
+        self.put(&call.bucket, call.name.as_str(), 1);
+        Ok(Some(1))
     }
 
-    fn file_state<'a>(&'a self, _: &'a str) -> BackendFuture<'a, FileState> {
-        ready(Err(unsupported("the state of a file")))
+    async fn file_state(&self, _: &str) -> Result<FileState, Error> {
+        Err(unsupported("the state of a file"))
     }
 
-    fn remove_promoted<'a>(&'a self, _: &'a str, _: FileState) -> BackendFuture<'a, ()> {
-        ready(Err(unsupported("removing a file")))
+    async fn remove_promoted(&self, _: &str, _: FileState) -> Result<(), Error> {
+        Err(unsupported("removing a file"))
     }
 }
 
+#[async_trait]
 impl Cleanup for Memory {
-    fn coldest<'a>(
-        &'a self,
-        _mountpath: &'a str,
-        buckets: &'a [Bucket],
+    async fn coldest(
+        &self,
+        _mountpath: &str,
+        buckets: &[Bucket],
         unread_since_ns: u64,
-    ) -> BackendFuture<'a, Vec<ColdObject>> {
+    ) -> Result<Vec<ColdObject>, Error> {
         let objects = self.objects.lock();
         let of = |bucket: &Bucket| {
             let cold = |(name, record): (&String, &Record)| ColdObject {
@@ -516,19 +495,19 @@ impl Cleanup for Memory {
         let mut all: Vec<ColdObject> = buckets.iter().flat_map(of).collect();
         all.retain(|object| object.accessed_ns < unread_since_ns);
         all.sort();
-        ready(Ok(all))
+        Ok(all)
     }
 
-    fn work_files(&self, _older: Duration) -> BackendFuture<'_, BTreeMap<String, u64>> {
-        ready(Ok(self.work_files.lock().clone()))
+    async fn work_files(&self, _older: Duration) -> Result<BTreeMap<String, u64>, Error> {
+        Ok(self.work_files.lock().clone())
     }
 
-    fn keep_house(&self) -> BackendFuture<'_, ()> {
+    async fn keep_house(&self) -> Result<(), Error> {
         self.work_files.lock().retain(|name, _| name.contains("in use"));
-        ready(Ok(()))
+        Ok(())
     }
 
-    fn drop_idle_appends<'a>(&'a self, _: &'a Bucket, _: u64) -> BackendFuture<'a, Vec<u64>> {
-        ready(Ok(Vec::new()))
+    async fn drop_idle_appends(&self, _: &Bucket, _: u64) -> Result<Vec<u64>, Error> {
+        Ok(Vec::new())
     }
 }

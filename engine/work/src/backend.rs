@@ -4,15 +4,10 @@
 //! `Send`, so that the work itself may run on any thread: the control thread only awaits it.
 
 use std::fmt::Display;
-use std::future::Future;
-use std::pin::Pin;
 
 use weir_types::{Absent, Bucket, Error, OriginKind, Reason};
 
 use crate::{Cleanup, Contents, EtlHost, Files, Host, Mountpaths, Objects, Remote, Repairs};
-
-/// The return type of the requests to a node.
-pub type BackendFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 /// The node, as the control core uses it. A node that lacks an optional subject returns [`unsupported`] for it.
 pub trait Backend: Objects + Repairs + Host + 'static {

@@ -3,30 +3,30 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use weir_types::{Bucket, ObjectName};
-
-use crate::BackendFuture;
+use async_trait::async_trait;
+use weir_types::{Bucket, Error, ObjectName};
 
 /// Finds and removes data that nobody needs.
+#[async_trait]
 pub trait Cleanup: Send + Sync {
     /// Objects of these buckets on one mountpath that were not read since `unread_since_ns`, the least
     /// recently read first. The number is bounded.
-    fn coldest<'a>(
-        &'a self,
-        mountpath: &'a str,
-        buckets: &'a [Bucket],
+    async fn coldest(
+        &self,
+        mountpath: &str,
+        buckets: &[Bucket],
         unread_since_ns: u64,
-    ) -> BackendFuture<'a, Vec<ColdObject>>;
+    ) -> Result<Vec<ColdObject>, Error>;
 
     /// Work files that have not changed for longer than `older`, with their sizes.
-    fn work_files(&self, older: Duration) -> BackendFuture<'_, BTreeMap<String, u64>>;
+    async fn work_files(&self, older: Duration) -> Result<BTreeMap<String, u64>, Error>;
 
     /// Starts the housekeeping of every disk, which removes unused work files.
-    fn keep_house(&self) -> BackendFuture<'_, ()>;
+    async fn keep_house(&self) -> Result<(), Error>;
 
     /// Drops appended data that was never flushed, in objects of this bucket that have not been appended to
     /// since `since_ns`. Returns the size of each.
-    fn drop_idle_appends<'a>(&'a self, bucket: &'a Bucket, since_ns: u64) -> BackendFuture<'a, Vec<u64>>;
+    async fn drop_idle_appends(&self, bucket: &Bucket, since_ns: u64) -> Result<Vec<u64>, Error>;
 }
 
 /// An object that may be evicted, ordered by its last access.

@@ -1,27 +1,27 @@
 //! The promotion of files to objects.
 
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use weir_cluster::{FileState, NodeId, Promotable};
-use weir_types::{Bucket, ObjectName};
-
-use crate::BackendFuture;
+use weir_types::{Bucket, Error, ObjectName};
 
 /// The files of a node's host, which may be promoted to objects.
+#[async_trait]
 pub trait Files: Send + Sync {
     /// The kind of a path on this target's host, if its files may be promoted. Fails if they may not.
-    fn promotable<'a>(&'a self, path: &'a str) -> BackendFuture<'a, Promotable>;
+    async fn promotable(&self, path: &str) -> Result<Promotable, Error>;
 
     /// The content of a directory to promote: names of files, of directories and of other entries, each in order.
-    fn promotable_dir<'a>(&'a self, path: &'a str) -> BackendFuture<'a, [Vec<String>; 3]>;
+    async fn promotable_dir(&self, path: &str) -> Result<[Vec<String>; 3], Error>;
 
     /// Creates an object on this node from a file. Returns its size, or `None` if an existing object stays.
-    fn promote<'a>(&'a self, call: &'a PromoteCall) -> BackendFuture<'a, Option<u64>>;
+    async fn promote(&self, call: &PromoteCall) -> Result<Option<u64>, Error>;
 
     /// Identifies the file at a path, and its current state.
-    fn file_state<'a>(&'a self, path: &'a str) -> BackendFuture<'a, FileState>;
+    async fn file_state(&self, path: &str) -> Result<FileState, Error>;
 
     /// Removes a promoted file, if it has not changed since `was`.
-    fn remove_promoted<'a>(&'a self, path: &'a str, was: FileState) -> BackendFuture<'a, ()>;
+    async fn remove_promoted(&self, path: &str, was: FileState) -> Result<(), Error>;
 }
 
 /// A request to create an object from a file. It goes to the owner of the object's name.

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use weir_types::{Bucket, CacheCounts, Provider};
+use async_trait::async_trait;
+use weir_types::{Bucket, CacheCounts, Error, Provider};
 
-use crate::{BackendFuture, MountpathFacts};
+use crate::MountpathFacts;
 
 /// The process of a node: its configuration, its state and its statistics.
+#[async_trait]
 pub trait Host: Send + Sync {
     /// State and space of every mountpath.
-    fn mountpaths(&self) -> BackendFuture<'_, Vec<MountpathFacts>>;
+    async fn mountpaths(&self) -> Result<Vec<MountpathFacts>, Error>;
 
     /// Providers that have an origin configured.
     fn remote_providers(&self) -> Vec<Provider>;

@@ -16,7 +16,7 @@ mod pieces;
 mod remote;
 mod repairs;
 
-pub use backend::{Backend, BackendFuture, no_remote_bucket, not_configured, unsupported};
+pub use backend::{Backend, no_remote_bucket, not_configured, unsupported};
 pub use calls::{CopyCall, CountCall, NameFilter, TransformCall};
 pub use cleanup::{Cleanup, ColdObject};
 pub use etl::EtlHost;

@@ -2,27 +2,27 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use weir_store::Watch;
-use weir_types::Bucket;
-
-use crate::BackendFuture;
+use weir_types::{Bucket, Error};
 
 /// Changes a node's set of disks, and places objects on them.
+#[async_trait]
 pub trait Mountpaths: Send + Sync {
     /// Adds or removes a disk. Resolves once the change is in force. A resilver then moves the objects.
-    fn change_mountpath<'a>(&'a self, change: &'a MountpathChange) -> BackendFuture<'a, ()>;
+    async fn change_mountpath(&self, change: &MountpathChange) -> Result<(), Error>;
 
     /// Begins a health check of a mountpath in service, which reads and writes `files` files. A mountpath
     /// with `errors` errors has failed, and is taken out of service.
-    fn check_mountpath<'a>(&'a self, path: &'a str, files: usize, errors: usize) -> BackendFuture<'a, ()>;
+    async fn check_mountpath(&self, path: &str, files: usize, errors: usize) -> Result<(), Error>;
 
     /// The number of the current disk set, if objects still have to move because of it.
     fn wants_resilver(&self) -> Option<u64>;
 
     /// Moves every object to the mountpath where it belongs. Then completes the removal or the return of
     /// mountpaths.
-    fn resilver(&self, watch: Arc<dyn Watch>) -> BackendFuture<'_, ()>;
+    async fn resilver(&self, watch: Arc<dyn Watch>) -> Result<(), Error>;
 
     /// The number of the disk that a new object would go to. Jobs use it to keep all disks busy.
     fn disk_of(&self, bucket: &Bucket, name: &str) -> usize;

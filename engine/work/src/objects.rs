@@ -2,68 +2,60 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use weir_store::{Counted, ListQuery, ListedObject, Page, Record, Row, Rows, StoreError, Terms};
 use weir_types::{Bucket, Error, ObjectName};
 
-use crate::{BackendFuture, CopyCall, CountCall};
+use crate::{CopyCall, CountCall};
 
 /// The objects on a node's disks.
+#[async_trait]
 pub trait Objects: Send + Sync {
     /// One page of this node's objects in `bucket`, over all mountpaths, in the byte order of whole names. An
     /// empty bucket gives an empty page, not an error.
-    fn list_page<'a>(&'a self, bucket: &'a Bucket, query: &'a ListQuery) -> BackendFuture<'a, LocalPage>;
+    async fn list_page(&self, bucket: &Bucket, query: &ListQuery) -> Result<LocalPage, Error>;
 
     /// Counts this node's objects and adds up their sizes. An object with copies on several disks counts once.
-    fn count(&self, call: CountCall) -> BackendFuture<'_, Counted>;
+    async fn count(&self, call: CountCall) -> Result<Counted, Error>;
 
     /// The metadata of one object on this node; `None` if the object is not here.
-    fn object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<Record>>;
+    async fn object(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<Record>, Error>;
 
     /// Removes one object as a client's DELETE does, if `terms` hold. Returns `false` if there was no object
     /// and the terms required none.
-    fn delete_object<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        terms: &'a Terms,
-    ) -> BackendFuture<'a, bool>;
+    async fn delete_object(&self, bucket: &Bucket, name: &ObjectName, terms: &Terms) -> Result<bool, Error>;
 
     /// Copies an object that this node owns to the owner of the copy's name, which may be another target.
     /// Returns the object's size. An existing copy with the same content stays as it is. Returns `None` if
     /// the object exists neither here nor at its origin.
-    fn copy_object<'a>(&'a self, call: &'a CopyCall) -> BackendFuture<'a, Option<u64>>;
+    async fn copy_object(&self, call: &CopyCall) -> Result<Option<u64>, Error>;
 
     /// Removes the cached copy of a remote object. Returns `false` if there was none.
-    fn evict_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, bool>;
+    async fn evict_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<bool, Error>;
 
     /// Moves the object here if another target still holds it. The current view must make this node its
     /// owner. Returns the object's size if it was moved.
-    fn own_object<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<u64>>;
+    async fn own_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<u64>, Error>;
 
     /// Moves an open upload of the object here if another target still holds it.
-    fn own_upload<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        id: &'a str,
-    ) -> BackendFuture<'a, ()>;
+    async fn own_upload(&self, bucket: &Bucket, name: &ObjectName, id: &str) -> Result<(), Error>;
 
     /// Whether the bucket holds no object. Open multipart uploads do not count.
-    fn is_empty<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, bool>;
+    async fn is_empty(&self, bucket: &Bucket) -> Result<bool, Error>;
 
     /// Resolves when every change of `bucket` that began earlier is done and visible to
     /// [`Self::is_empty`]. Changes that begin later use the current view, so a bucket that takes no
     /// objects gets none.
-    fn settle<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()>;
+    async fn settle(&self, bucket: &Bucket) -> Result<(), Error>;
 
     /// Removes all data of `bucket` on this node. The bucket is no longer in the cluster view, or it is a
     /// remote bucket that stays there and loses only its cached copies. Resolves when none of the data is
     /// visible.
-    fn remove_bucket_data<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, ()>;
+    async fn remove_bucket_data(&self, bucket: &Bucket) -> Result<(), Error>;
 
     /// Open multipart uploads of `bucket`, ordered by key, then by start time.
-    fn uploads<'a>(&'a self, bucket: &'a Bucket) -> BackendFuture<'a, Vec<Upload>>;
+    async fn uploads(&self, bucket: &Bucket) -> Result<Vec<Upload>, Error>;
 }
 
 /// One page of the objects of a disk, a node or the cluster.

@@ -2,24 +2,26 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use futures_channel::mpsc;
 use weir_archive::{Form, Piece, PieceOf};
 use weir_store::Watch;
 use weir_types::{Bucket, Error, ObjectName};
 
-use crate::{BackendFuture, TransformCall};
+use crate::TransformCall;
 
 /// Work on the bytes of objects, for jobs.
+#[async_trait]
 pub trait Contents: Send + Sync {
     /// Writes an object that this node owns out of pieces of other objects. Returns its size.
-    fn make(&self, call: MakeCall) -> BackendFuture<'_, u64>;
+    async fn make(&self, call: MakeCall) -> Result<u64, Error>;
 
     /// Reads pieces of objects into memory, wherever they are, in their order.
-    fn read(&self, call: ReadCall) -> BackendFuture<'_, Vec<Result<Vec<u8>, Error>>>;
+    async fn read(&self, call: ReadCall) -> Result<Vec<Result<Vec<u8>, Error>>, Error>;
 
     /// Transforms an object that this node owns, and stores the result at the owner of its name. Returns the
     /// object's size. Returns `None` if the object exists neither here nor at its origin.
-    fn transform_object<'a>(&'a self, call: &'a TransformCall) -> BackendFuture<'a, Option<u64>>;
+    async fn transform_object(&self, call: &TransformCall) -> Result<Option<u64>, Error>;
 }
 
 /// A request to write an object that this target owns.

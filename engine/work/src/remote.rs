@@ -1,53 +1,48 @@
 //! The origins of remote buckets, and their listings.
 
+use async_trait::async_trait;
 use weir_cluster::{BucketProps, ClusterView};
 use weir_store::ListQuery;
 use weir_types::{Bucket, Error, Fetched, ObjectName, OriginKind};
 
-use crate::BackendFuture;
-
 /// The origins of remote buckets, and the attached clusters.
+#[async_trait]
 pub trait Remote: Send + Sync {
     /// One page of the objects that the origin of a remote bucket lists.
-    fn remote_page<'a>(&'a self, bucket: &'a Bucket, query: &'a RemoteQuery)
-    -> BackendFuture<'a, RemotePage>;
+    async fn remote_page(&self, bucket: &Bucket, query: &RemoteQuery) -> Result<RemotePage, Error>;
 
     /// Checks that the origin at `origin` has the bucket. Fails with [`crate::no_remote_bucket`] if it does
     /// not.
-    fn remote_head<'a>(&'a self, bucket: &'a Bucket, origin: &'a RemoteOrigin) -> BackendFuture<'a, ()>;
+    async fn remote_head(&self, bucket: &Bucket, origin: &RemoteOrigin) -> Result<(), Error>;
 
     /// The origin's S3 document with a setting of the bucket, such as `lifecycle`. `None` if it is not set.
-    fn remote_setting<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        origin: &'a RemoteOrigin,
+    async fn remote_setting(
+        &self,
+        bucket: &Bucket,
+        origin: &RemoteOrigin,
         name: &'static str,
-    ) -> BackendFuture<'a, Option<Vec<u8>>>;
+    ) -> Result<Option<Vec<u8>>, Error>;
 
     /// All buckets at the origins of `provider` that the node's credentials can see.
-    fn remote_buckets(&self, kind: OriginKind) -> BackendFuture<'_, Vec<Bucket>>;
+    async fn remote_buckets(&self, kind: OriginKind) -> Result<Vec<Bucket>, Error>;
 
     /// Deletes remote objects at their origin, with as few requests as possible, and their copies on this node.
     /// The results are in the order of `objects`. It is no error if an object does not exist.
-    fn delete_remote<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        origin: &'a RemoteOrigin,
+    async fn delete_remote(
+        &self,
+        bucket: &Bucket,
+        origin: &RemoteOrigin,
         objects: Vec<ObjectName>,
-    ) -> BackendFuture<'a, Vec<Result<(), Error>>>;
+    ) -> Result<Vec<Result<(), Error>>, Error>;
 
     /// Downloads objects that this node owns, unless they are here.
-    fn fetch_objects<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        names: Vec<ObjectName>,
-    ) -> BackendFuture<'a, FetchReport>;
+    async fn fetch_objects(&self, bucket: &Bucket, names: Vec<ObjectName>) -> Result<FetchReport, Error>;
 
     /// The cluster map, in JSON, of another cluster.
-    fn cluster_map<'a>(&'a self, url: &'a str) -> BackendFuture<'a, Vec<u8>>;
+    async fn cluster_map(&self, url: &str) -> Result<Vec<u8>, Error>;
 
     /// The `ais://` buckets of another cluster, under their names there.
-    fn cluster_buckets<'a>(&'a self, url: &'a str) -> BackendFuture<'a, Vec<Bucket>>;
+    async fn cluster_buckets(&self, url: &str) -> Result<Vec<Bucket>, Error>;
 }
 
 impl dyn Remote + '_ {

@@ -2,23 +2,23 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use weir_cluster::NodeId;
 use weir_store::Watch;
-use weir_types::{Bucket, ObjectName};
-
-use crate::BackendFuture;
+use weir_types::{Bucket, Error, ObjectName};
 
 /// Keeps the copies and the replicas of a node's objects in sync.
+#[async_trait]
 pub trait Repairs: Send + Sync {
     /// Brings the replicas of an object in a protected bucket in sync with this node's, and removes those that are
     /// not wanted. The current view must make this node its owner. `at` is a target that may have a replica although
     /// none is wanted there. Returns the number of bytes sent to other targets.
-    fn sync_replicas<'a>(
-        &'a self,
-        bucket: &'a Bucket,
-        name: &'a ObjectName,
-        at: Option<&'a NodeId>,
-    ) -> BackendFuture<'a, u64>;
+    async fn sync_replicas(
+        &self,
+        bucket: &Bucket,
+        name: &ObjectName,
+        at: Option<&NodeId>,
+    ) -> Result<u64, Error>;
 
     /// Returns a mark (a number that identifies the loss) if this node has a loss that the cluster does not
     /// know yet. A loss means that objects are missing, or that outdated objects have returned with a disk.
@@ -31,12 +31,12 @@ pub trait Repairs: Send + Sync {
     /// Creates or removes copies of a bucket's objects, until each has as many as the bucket's properties
     /// say. If `thorough`, also reads and verifies every byte. Returns whether all repairable objects are in
     /// sync; an object whose copies are all damaged cannot be repaired.
-    fn repair_copies<'a>(
-        &'a self,
-        bucket: &'a Bucket,
+    async fn repair_copies(
+        &self,
+        bucket: &Bucket,
         thorough: bool,
         watch: Arc<dyn Watch>,
-    ) -> BackendFuture<'a, bool>;
+    ) -> Result<bool, Error>;
 
     /// Returns a mark (a number that identifies the pending repairs) if copies may be out of sync. That is so
     /// if a process died, a disk failed, or copies were not made yet. A pass over all copies that begins after
@@ -48,5 +48,5 @@ pub trait Repairs: Send + Sync {
 
     /// The damage of an object of this node, if none of its copies can be read completely. `None` if the
     /// object is intact.
-    fn damage<'a>(&'a self, bucket: &'a Bucket, name: &'a ObjectName) -> BackendFuture<'a, Option<String>>;
+    async fn damage(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<String>, Error>;
 }
