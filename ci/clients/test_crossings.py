@@ -148,5 +148,5 @@ def test_a_cell_is_complete_or_says_what_is_missing(tmp_path, kind, event, when)
 
 def test_every_kind_of_job_has_a_row():
     sources = "".join(path.read_text() for path in (ROOT / "engine/cluster/src").glob("*_order.rs"))
-    functions = re.findall(r"fn kind\(&self\) -> &'static str \{(.*?)\n    \}", sources, re.S)
+    functions = re.findall(r"fn (?:kind|facts)\(&self\) -> [^{]*\{(.*?)\n    \}", sources, re.S)
     assert set(re.findall(r'"([a-z-]+)"', "".join(functions))) == {row.job for row in ROWS if row.job} | WITHOUT_ROW
