@@ -31,11 +31,11 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    /// Starts a sync for `mark` if one is needed. If no sync can begin, the next call tries again.
-    pub(crate) async fn tend(&mut self, core: &Core, view: &ClusterView, mark: u64) {
-        if self.done == Some(mark) {
-            return;
-        }
+    /// Starts a sync for `mark` if one is needed. If no sync can begin, the next call tries again. It does so also
+    /// without a mark, because a pass over the copies on this target's disks clears the mark and compares no replicas.
+    pub(crate) async fn tend(&mut self, core: &Core, view: &ClusterView, mark: Option<u64>) {
+        let newest = mark.or(self.seen.as_ref().map(|(seen, _)| *seen));
+        let Some(mark) = newest.filter(|mark| self.done != Some(*mark)) else { return };
         // A sync that was stopped still runs until its last part has ended, but it compares nothing any more.
         let running =
             view.jobs.iter().find(|job| job.runs() && job.stopped.is_none() && job.order.syncs().is_some());

@@ -109,7 +109,8 @@ impl Core {
                 .await;
         }
         let mark = self.backend.out_of_sync();
-        if let Some(mark) = mark.filter(|_| self.raft.lease().holds(runtime::now())) {
+        let has_lease = self.raft.lease().holds(runtime::now());
+        if has_lease {
             comparison.tend(self, view, mark).await;
         }
         // `resilver.enabled` affects only these automatic resilvers, not one that a user begins.
@@ -118,7 +119,7 @@ impl Core {
             let order = JobOrder::Resilver { target: own.clone() };
             resilvers.tend(self, view, set, set, order).await;
         }
-        if let Some(mark) = mark.filter(|_| self.raft.lease().holds(runtime::now())) {
+        if let Some(mark) = mark.filter(|_| has_lease) {
             match view.bmd.iter().any(|(_, info)| info.props.copies() > 1) {
                 true => {
                     evenings.tend(self, view, 0, mark, JobOrder::EvenCopies { target: own.clone() }).await
