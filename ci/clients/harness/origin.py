@@ -367,8 +367,9 @@ async def send_body(state, writer, o, start, end):
 class Origin:
     """The server as a process."""
 
-    def __init__(self, port=0, **limits):
-        command = [sys.executable, __file__, "--port", str(port)]
+    def __init__(self, port=0, also=None, **limits):
+        """`also` is an address at which it listens besides loopback."""
+        command = [sys.executable, __file__, "--port", str(port), *(["--also", also] if also else [])]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         self.port = int(self.process.stdout.readline())
         self.set(**limits)
@@ -404,10 +405,13 @@ class Origin:
 async def main():
     arguments = argparse.ArgumentParser()
     arguments.add_argument("--port", type=int, default=0)
+    arguments.add_argument("--also")
     state = State()
     server = await asyncio.start_server(
         lambda r, w: serve_connection(state, r, w), "127.0.0.1", arguments.parse_args().port, limit=1 << 20, backlog=512
     )
+    if also := arguments.parse_args().also:
+        await asyncio.start_server(lambda r, w: serve_connection(state, r, w), also, server.sockets[0].getsockname()[1])
     print(server.sockets[0].getsockname()[1], flush=True)
     await server.serve_forever()
 

@@ -27,6 +27,11 @@ pub(crate) fn word(bytes: &[u8]) -> bool {
         | AppendHandle::parse(text).is_ok()
         | HeadProps::parse(text).is_ok()
         | Tags::parse_header(text).is_ok()
+        | weir_replicas::spread::Want::parse(text).is_some()
+        | weir_types::hub::Document::parse(text).is_some()
+        | weir_types::hub::Head::parse(text).is_some()
+        | weir_handlers::hub::route(weir_http::Method::Get, text).is_ok()
+        | (weir_handlers::hub::Tree(bytes).within("a", "a/b", false).count() > 0)
 }
 
 pub(crate) fn words() -> Vec<Vec<u8>> {
@@ -39,6 +44,10 @@ pub(crate) fn words() -> Vec<Vec<u8>> {
         "ab-3-2",
         "t1t1t1t1|0a|2|00000000000000ff",
         "a=b&c=%41",
+        "0123456789abcdef0123456789abcdef 10 2 8 target01 target02",
+        "models/a/b@refs%2Fpr%2F1/access.ab",
+        "api/datasets/a/b/tree/main/x%2Fy",
+        "a {}\na/b {}\na/b/c {}\n",
     ])
 }
 

@@ -129,6 +129,11 @@ impl History {
         }
     }
 
+    /// Notes a wrong answer.
+    pub(super) fn note_wrong(&self, text: Wrong) {
+        self.0.lock().wrong.get_or_insert(text);
+    }
+
     /// Notes a change of a name.
     pub(super) fn committed(&self, key: &Key, write: Option<(u64, CommitId)>) {
         let happened = &mut *self.0.lock();

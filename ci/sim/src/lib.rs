@@ -18,6 +18,7 @@
 //! | `content` | the bytes of objects |
 //! | `shard` | serves the requests of clients |
 //! | `wire` | requests about objects between processes |
+//! | `spread` | hot objects |
 //! | `target` | the target's interface for `weir-replicas` |
 //! | `backend` | the target's interface for jobs |
 //! | `cluster` | the processes and their faults |
@@ -45,6 +46,7 @@ mod net;
 mod scenarios;
 mod schemes;
 mod shard;
+mod spread;
 mod store;
 mod target;
 mod tests;

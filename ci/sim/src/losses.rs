@@ -68,6 +68,11 @@ pub(super) fn run_restarts(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 4), Cluster::restarts)
 }
 
+/// Scenario: a change fails at one target while a sync runs, which may have passed the name already.
+pub(super) fn run_failure_during_sync(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 1, 3), Cluster::failure_during_sync)
+}
+
 pub(super) fn key(number: usize) -> Key {
     let bucket = Bucket::global(Provider::Ais, BucketName::new("protected").unwrap());
     (bucket, ObjectName::new(format!("o{number}")).unwrap())
@@ -276,6 +281,32 @@ impl Cluster {
         self.pass(LOST_AFTER)?;
         self.rest()?;
         self.read_all()
+    }
+
+    fn failure_during_sync(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.create_protected(2, None)?;
+        self.use_names(Duration::from_secs(1))?;
+        self.rest()?;
+        self.pass(Duration::from_secs(5))?;
+        let shards = self.shards();
+        let (first, second) = (shards[1].1.clone(), shards[2].1.clone());
+        let syncs = || {
+            second.view().map_or(0, |view| view.jobs.iter().filter(|job| job.order.syncs().is_some()).count())
+        };
+        let before = syncs();
+        first.state.out_of_sync.mark();
+        while syncs() == before {
+            self.step()?;
+        }
+        // The sync cannot end without the third target.
+        self.world.stand(3, true);
+        second.state.out_of_sync.mark();
+        self.pass(Duration::from_millis(1500))?;
+        self.world.stand(3, false);
+        self.pass(Duration::from_secs(20))?;
+        self.rest()?;
+        (syncs() > before + 1).then_some(()).ok_or_else(|| "no sync has begun after the failure".into())
     }
 
     /// Lets time pass while clients read and change the names.

@@ -9,6 +9,7 @@ use weir_agreement::RaftNode;
 use weir_agreement::runtime;
 use weir_cluster::{ClusterView, NodeId};
 use weir_replicas::moves::{self, Around, Passed};
+use weir_replicas::spread::Heat;
 use weir_replicas::{Arrival, Named, ReplicaState, Target as _};
 use weir_store::sim::SimDisk;
 use weir_store::{Change, CustomChange, Durability, Object, Outcome, Put, StoreError, Terms};
@@ -53,6 +54,8 @@ pub(super) struct Shard {
     pub(super) store: Store,
     pub(super) state: ReplicaState,
     pub(super) ledger: Ledger,
+    pub(super) heat: Heat,
+    has_kept: AtomicBool,
     open: AtomicBool,
     pub(super) stop_asked: AtomicBool,
     pub(super) history: History,
@@ -76,8 +79,8 @@ impl Shard {
             // The previous run of the process may have died during a change.
             state.out_of_sync.mark();
         }
-        let (open, stop_asked) = Default::default();
-        Self { raft, disks, store, state, ledger, open, stop_asked, history }
+        let (heat, has_kept, open, stop_asked) = Default::default();
+        Self { raft, disks, store, state, ledger, heat, has_kept, open, stop_asked, history }
     }
 
     /// Accepts requests from now on.
@@ -89,6 +92,15 @@ impl Shard {
 
     pub(super) fn is_open(&self) -> bool {
         self.open.load(Ordering::Relaxed)
+    }
+
+    /// Whether this run has stored an extra copy.
+    pub(super) fn has_kept(&self) -> bool {
+        self.has_kept.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_kept(&self) {
+        self.has_kept.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn view(&self) -> Result<Arc<ClusterView>, StoreError> {
@@ -112,6 +124,9 @@ impl Shard {
             let owner = owner(&place.view, key).ok_or(StoreError::Unavailable("no target is in service"))?;
             if place.view.me.is(owner) {
                 return Ok(self.serve(key, op).await);
+            }
+            if let Some(keeper) = place.view.me.target.as_ref().filter(|_| op == Op::Get) {
+                return Box::pin(place.read_as_keeper(&owner.id, keeper)).await;
             }
             match place.ask(&owner.id, What::Request(op)).await? {
                 Reply::Told(told) => Ok(told),

@@ -142,6 +142,9 @@ impl Disks {
 
     /// Makes the answer to a request update the inventory and the history.
     fn watched(&self, request: Request<File>, history: &History) -> Request<File> {
+        if request.change.key().0.holds_blocks() {
+            return request;
+        }
         let Request { change, combined, now_ns, reply } = request;
         let (bucket, name) = change.key();
         let (disks, bucket, name) = (self.clone(), bucket.clone(), name.cloned());
@@ -251,10 +254,13 @@ impl Store {
     }
 }
 
-/// The record of every object on a disk that can be opened.
+/// The record of every object on a disk that can be opened. Extra copies protect nothing, so they are left out.
 async fn inventory(volume: &Volume<SimDisk>) -> BTreeMap<Key, Arc<Record>> {
     let mut all = BTreeMap::new();
     for bucket in volume.buckets().await.expect("the buckets are listed") {
+        if bucket.holds_blocks() {
+            continue;
+        }
         let mut names = volume.names(&bucket).await.expect("the names are listed");
         while let Some(name) = names.next().await.expect("the names are listed") {
             if let Ok(record) = volume.head(&bucket, &name).await {

@@ -11,14 +11,15 @@ use weir_replicas::Bug as OfObjects;
 use crate::Wrong;
 use crate::cluster::{Outcome, run};
 use crate::losses::{
-    run_half_a_change, run_hand_over, run_last_replica, run_late_messages, run_losses, run_new_disks,
-    run_paused_owner, run_restarts,
+    run_failure_during_sync, run_half_a_change, run_hand_over, run_last_replica, run_late_messages,
+    run_losses, run_new_disks, run_paused_owner, run_restarts,
 };
 use crate::scenarios::{
     run_back_while_marked_away, run_cut_while_voters_change, run_forgotten_vote, run_mute_then_leading,
     run_pass_on,
 };
 use crate::schemes::{run_half_the_slices, run_racks, run_reshaping};
+use crate::spread::run_hot_object;
 
 /// Number of seeds in a normal test run. `cargo xtask night` and `cargo xtask simulate` run more: they set
 /// `WEIR_SIMULATE_SEEDS` and `WEIR_SIMULATE_FROM`.
@@ -264,6 +265,18 @@ fn slices_of_a_change_that_was_cut_short_are_not_read_and_not_kept() {
 #[test]
 fn a_sync_never_lowers_the_protection_and_moves_one_slice_for_a_new_target() {
     holds(run_reshaping, 1);
+}
+
+#[test]
+fn a_change_that_fails_during_a_sync_gets_another_one() {
+    holds(run_failure_during_sync, 2);
+}
+
+#[test]
+fn an_extra_copy_has_the_version_that_its_owner_offered() {
+    holds(run_hot_object, number("WEIR_SIMULATE_SEEDS", 2));
+    finds_by(run_hot_object, OfObjects::VersionsMixed);
+    finds_by(run_hot_object, OfObjects::VersionUnchecked);
 }
 
 #[test]

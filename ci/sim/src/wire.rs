@@ -7,6 +7,7 @@ use std::time::Duration;
 use weir_agreement::runtime;
 use weir_cluster::NodeId;
 use weir_replicas::moves::Mover;
+use weir_replicas::spread::{Part, Supply, Want};
 use weir_replicas::{Arrival, Received, Verdict};
 use weir_store::{Change, CommitId, Durability, Prepared, Record, SlicedRange, StoreError};
 use weir_types::SlicesId;
@@ -38,6 +39,10 @@ struct Question {
 pub(super) enum What {
     /// A client's request, relayed to the owner.
     Request(Op),
+    /// A client's read, relayed by this keeper.
+    ReadFor(NodeId),
+    /// A keeper asks for the bytes of a hot object.
+    Want(Want),
     /// A client's read, sent to a target that may hold the object.
     Read,
     /// Asks for the record of an object.
@@ -59,6 +64,8 @@ pub(super) enum Carried {
 
 pub(super) enum Reply {
     Told(Told),
+    Offered(Told, Option<Part>),
+    Supplied(Supply<Vec<u8>>),
     Read(Option<u64>),
     Object(Option<Box<(Record, Vec<u8>)>>),
     Changed(Verdict),
@@ -157,6 +164,8 @@ impl Shard {
         }
         let reply = match what {
             What::Request(op) => return Ok(Reply::Told(self.serve(&key, op).await)),
+            What::ReadFor(keeper) => return Ok(Box::pin(place.offer(&keeper)).await),
+            What::Want(want) => return Box::pin(place.supply(want)).await.map(Reply::Supplied),
             What::Change { plan, turn, carried } => {
                 return Box::pin(place.replicate(plan, turn, *carried)).await.map(Reply::Changed);
             }

@@ -26,6 +26,7 @@ VALUES = {
         **KEYS,
         "imagePullSecrets": [{"name": "registry"}],
         "stateStorageClass": "fast",
+        "cacheSpec": {"enabled": True, "nodeSelector": {"gpu": "true"}, "volume": {"hostPath": {"path": "/nvme"}}},
         "proxySpec": {"size": 5, "resources": {"limits": {"memory": "4Gi"}}, "nodeSelector": {"disk": "none"}},
         "targetSpec": {
             "size": 4,
@@ -87,7 +88,8 @@ def test_deb(tmp_path):
 @pytest.mark.parametrize("values", VALUES.values(), ids=VALUES.keys())
 def test_chart_fits_the_schema_of_kubernetes(values):
     documents = render(HELM, CHART, values)
-    assert {"Service", "StatefulSet", "Secret", "PodDisruptionBudget"} == {one["kind"] for one in documents}
+    kinds = {"Service", "StatefulSet", "Secret", "PodDisruptionBudget", *(["DaemonSet"] if "cacheSpec" in values else [])}
+    assert kinds == {one["kind"] for one in documents}
     for document in documents:
         for one in VERSIONS:
             kubernetes_validate.validate(document, one, strict=True)

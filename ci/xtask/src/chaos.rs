@@ -13,6 +13,7 @@ const PLANTED: &[(&str, &[&str])] = &[
     ("MissKept", &["--kinds", "join"]),
     ("stale-map", &["--kinds", "join,leave"]),
     ("ClaimForEver", &["--kinds", "cut"]),
+    ("VersionsMixed", &["--kinds", "target", "--hot"]),
 ];
 /// Rounds of each kind within which an injected bug must be found.
 const PLANTED_ROUNDS: &str = "4";

@@ -13,13 +13,15 @@ enum Environment {
     Older,
     /// PyTorch, TensorFlow, and the readers of datasets.
     Training,
+    /// The clients of the Hugging Face hub.
+    Hub,
     /// Microsoft's SDK, for the tests against the emulators of clouds.
     Emulators,
 }
 
 impl Environment {
     /// The environments with tests that are not marked `big`.
-    const USUAL: [Self; 3] = [Self::Newer, Self::Older, Self::Training];
+    const USUAL: [Self; 4] = [Self::Newer, Self::Older, Self::Training, Self::Hub];
 
     /// The environments in which a suite runs.
     fn of(suite: &str) -> &'static [Self] {
@@ -27,6 +29,7 @@ impl Environment {
             "test_aistore.py" | "test_aistore_remote.py" => &[Self::Newer, Self::Older],
             "test_etl.py" | "test_etl_guide.py" | "test_etl_long.py" => &[Self::Older],
             "test_training_guide.py" | "test_range_readers.py" => &[Self::Training],
+            "test_hub.py" | "test_serving_guide.py" => &[Self::Hub],
             "test_cloud_emulators.py" => &[Self::Emulators],
             _ => &[Self::Newer],
         }
@@ -38,6 +41,12 @@ impl Environment {
         match self {
             Self::Older => python::pytest(steps, "1.26.0", "ci/clients/requirements-1.26.txt"),
             Self::Emulators => python::pytest(steps, "emulators", "ci/clients/requirements-emulators.txt"),
+            Self::Hub => python::pytest_on(
+                steps,
+                torch.exists().then_some(&torch),
+                "hub",
+                "ci/clients/requirements-hub.txt",
+            ),
             Self::Training if torch.exists() => {
                 python::pytest_on(steps, Some(&torch), "training", "ci/clients/requirements-training.txt")
             }
@@ -90,7 +99,7 @@ pub(crate) fn run(steps: &mut Steps, shards: &str, arguments: &[String]) {
 
 /// Runs the tests that take minutes or gigabytes.
 pub(crate) fn big(steps: &mut Steps) {
-    for environment in [Environment::Newer, Environment::Older, Environment::Emulators] {
+    for environment in [Environment::Newer, Environment::Older, Environment::Hub, Environment::Emulators] {
         environment.run(steps, "1", &environment.suites(), &["-m".into(), "big".into()]);
     }
 }

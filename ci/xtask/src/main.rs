@@ -179,6 +179,7 @@ fn night(steps: &mut Steps) {
     crash::store(steps, 200, 1);
     chaos::short(steps);
     chaos::run(steps, &["--shards".into(), "8".into()], 1, 0);
+    chaos::run(steps, &["--hot".into()], 1, 0);
     for scheme in ["replicas", "slices"] {
         chaos::run(steps, &["--protection".into(), scheme.into()], 1, 0);
     }

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `ais` | the AIS API, with batches of objects in one archive |
 //! | `s3` | the S3 API, and the proxy for web servers |
+//! | `hub` | the routes of the Hugging Face hub |
 //! | `archive` | nothing itself: it reads and writes archives, for the AIS API and for jobs |
 //! | `pieces` | jobs that make objects out of pieces of others |
 //!
@@ -17,6 +18,7 @@
 mod ais;
 mod archive;
 mod custom;
+pub mod hub;
 mod message;
 mod pieces;
 mod refusal;
@@ -37,6 +39,9 @@ impl Handlers for Apis {
     async fn answer(request: &Request<'_>, conn: &mut Conn, body: &mut Body) -> Result<Handled, ConnError> {
         if s3::proxy::claims(request) {
             return Box::pin(s3::proxy::serve(request, conn, body)).await;
+        }
+        if hub::claims(request) {
+            return Box::pin(hub::serve(request, conn, body)).await;
         }
         match is_ais(request) {
             true if let Some(answer) = ais::announced::redirect(request, conn) => {

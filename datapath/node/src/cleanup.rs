@@ -21,6 +21,7 @@ const PAGE_NAMES: usize = 10_000;
 
 /// The objects and blocks on a disk that were not read since `unread_since_ns`, starting with the one unread for
 /// longest. At most EVICTIONS_MAX are returned. Pinned names and the headers of partial objects are left out.
+/// Extra copies of hot objects come first, whenever they were read.
 pub(crate) async fn coldest(
     walker: &WalkerPort,
     disk: &Disk,
@@ -30,6 +31,12 @@ pub(crate) async fn coldest(
     // The greatest entry is the one that was read most recently. It is dropped first.
     let mut kept: BinaryHeap<ColdObject> = BinaryHeap::new();
     let view = walker.state().views().now().ok_or_else(|| Error::busy("the node is starting"))?;
+    let (room, of_extra) = (disk.room.clone(), view.clone());
+    let extra = walker.call(disk, move |volume| async move {
+        let extra = Bucket::of_extra_copies();
+        coldest_of(&volume, &room, &of_extra, (&extra, &extra), u64::MAX).await
+    });
+    kept.extend(extra.await??.into_iter().map(|block| ColdObject { accessed_ns: 0, ..block }));
     let blocks = buckets.iter().filter(|bucket| bucket.is_remote()).map(|bucket| (bucket, bucket.blocks()));
     for (bucket, stored) in buckets.iter().map(|bucket| (bucket, bucket.clone())).chain(blocks) {
         let (bucket, view, room) = (bucket.clone(), view.clone(), disk.room.clone());

@@ -28,7 +28,7 @@ pub struct NodeConfig {
     pub dir: PathBuf,
     /// Public address. An address other than loopback needs a credential.
     pub listen: SocketAddr,
-    /// The role of this process: `gateway`, `target` or `both`.
+    /// The role of this process: `gateway`, `target`, `both` or `cache`.
     pub role: Roles,
     /// Address for requests from other nodes about the cluster. Without it, this process is a cluster by
     /// itself.
@@ -179,11 +179,11 @@ impl NodeConfig {
         if self.dir.as_os_str().is_empty() {
             return bad("dir", "nothing; expected a directory for the node's state".into());
         }
-        if self.mountpaths.is_empty() == self.role.has_target() {
+        if self.mountpaths.is_empty() == self.role.has_disks() {
             let got = format!("{} directories for role {}", self.mountpaths.len(), self.role.as_str());
             return bad(
                 "mountpaths",
-                format!("{got}; expected at least one for a target, none for a gateway"),
+                format!("{got}; expected at least one for a target or a cache node, none for a gateway"),
             );
         }
         self.check_cluster()?;
@@ -258,7 +258,7 @@ impl NodeConfig {
                 "nothing; expected the file of the secret that all nodes share".into(),
             );
         }
-        if self.role == Roles::Target && self.seeds.is_empty() {
+        if !self.role.may_vote() && self.seeds.is_empty() {
             return bad("seeds", "an empty list; expected intra_control addresses of gateways".into());
         }
         if let Some(seed) = self.seeds.iter().find(|s| !s.contains(':') || s.contains('/')) {

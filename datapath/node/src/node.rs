@@ -179,6 +179,8 @@ impl Node {
             origins: origins.handle(),
             answers: Default::default(),
             partials: Default::default(),
+            heat: Default::default(),
+            repeats: Default::default(),
             disks,
             walker: walker.port.clone(),
             loads: Loads::new(metrics.len()),

@@ -44,8 +44,8 @@ pub use guard::{CacheGuard, GuardedDownload, GuardedWrite, KeepPermit};
 pub use handle::{Call, Origins, OriginsHandle};
 pub use latest::NewVersion;
 pub use model::{
-    ContentHeaders, ListEntry, ListPage, ListQuery, OriginBucket, OriginObject, OriginPart, OriginStats,
-    RemoteBucket, RemoteBucketName,
+    ContentHeaders, LentToken, ListEntry, ListPage, ListQuery, OriginBucket, OriginObject, OriginPart,
+    OriginStats, RemoteBucket, RemoteBucketName,
 };
 pub use stream::{Chunks, OriginStream};
 pub use threads::bind_thread;

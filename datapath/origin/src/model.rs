@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use sha2::{Digest as _, Sha256};
 use weir_types::{Bucket, BucketName, Checksum, ChecksumKind, Namespace, ObjectName, OriginKind, Provider};
 
 use crate::endpoint::Site;
@@ -27,6 +28,35 @@ pub struct RemoteBucket {
     pub endpoint: Option<Arc<str>>,
     /// The bucket's own region (a bucket property). `None` means the region of the endpoint.
     pub region: Option<Arc<str>>,
+    /// A client's token for the hub. Requests then carry it in place of the origin's own.
+    pub token: Option<LentToken>,
+}
+
+/// A client's token for the hub. It stays in memory, and only as long as the client's request and its downloads.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct LentToken(Arc<str>);
+
+impl LentToken {
+    /// Wraps a token.
+    pub fn new(token: &str) -> Self {
+        Self(token.into())
+    }
+
+    /// The token itself.
+    pub fn reveal(&self) -> &str {
+        &self.0
+    }
+
+    /// Its SHA-256 in hex.
+    pub fn digest(&self) -> String {
+        hex::encode(Sha256::digest(self.reveal()))
+    }
+}
+
+impl std::fmt::Debug for LentToken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("LentToken(..)")
+    }
 }
 
 impl RemoteBucket {
@@ -36,7 +66,7 @@ impl RemoteBucket {
         let namespace = namespace.cloned().unwrap_or_default();
         let (provider, local_namespace, name) =
             (bucket.provider, bucket.namespace.clone(), bucket.name.clone());
-        Self { provider, namespace, local_namespace, name, endpoint: None, region: None }
+        Self { provider, namespace, local_namespace, name, endpoint: None, region: None, token: None }
     }
 
     /// The same bucket at one endpoint. An empty text means any endpoint.

@@ -8,7 +8,9 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_channel::{mpsc, oneshot};
 use futures_util::{Stream, StreamExt};
-use weir_types::ByteRange;
+use sha2::{Digest as _, Sha256};
+use weir_types::limits::ORIGIN_CHUNK_BYTES_MAX;
+use weir_types::{ByteRange, RangeSpec};
 
 use crate::{OriginError, OriginObject};
 
@@ -23,6 +25,28 @@ pub struct OriginStream {
     pub ignores_ranges: bool,
     /// The bytes, in order.
     pub chunks: Chunks,
+}
+
+impl OriginStream {
+    /// A range of an object that is in memory. Its hash is its ETag. Fails with its size if the range lies outside.
+    pub(crate) fn of_content(content: Bytes, range: Option<RangeSpec>) -> Result<Self, u64> {
+        let size = content.len() as u64;
+        let range = range
+            .map_or(Ok(ByteRange { start: 0, len: size }), |range| range.resolve(size))
+            .map_err(|_| size)?;
+        let chunks = content[range.start as usize..][..range.len as usize].chunks(ORIGIN_CHUNK_BYTES_MAX);
+        let (mut sender, receiver) = mpsc::channel(chunks.len());
+        for chunk in chunks {
+            sender.try_send(Ok(content.slice_ref(chunk))).expect("the channel has room for all chunks");
+        }
+        let facts = OriginObject {
+            size,
+            etag: Some(hex::encode(Sha256::digest(&content))),
+            ..OriginObject::default()
+        };
+        let chunks = Chunks { receiver, left: range.len, demand: Arc::default(), alive: None };
+        Ok(Self { facts, range, ignores_ranges: false, chunks })
+    }
 }
 
 /// The body: chunks of 1 to `ORIGIN_CHUNK_BYTES_MAX` bytes, at most `chunks_max` of them buffered.

@@ -124,6 +124,10 @@ pub struct ShardMetrics {
     object_hits: AtomicU64,
     /// Compressed bytes that were read to unpack archives.
     pub unpacked: AtomicU64,
+    /// Bytes that were stored as extra copies of hot objects.
+    pub extra_stored: AtomicU64,
+    /// Bytes that clients got from extra copies.
+    pub extra_sent: AtomicU64,
     /// Requests refused because a limit was reached.
     pub overloaded: AtomicU64,
     /// Caught panics. Each one closed the connection of its request.
@@ -173,6 +177,8 @@ impl Default for ShardMetrics {
             hot_bytes: AtomicU64::new(0),
             object_hits: AtomicU64::new(0),
             unpacked: AtomicU64::new(0),
+            extra_stored: AtomicU64::new(0),
+            extra_sent: AtomicU64::new(0),
             overloaded: AtomicU64::new(0),
             panics: AtomicU64::new(0),
             stalls_slept: AtomicU64::new(0),
@@ -306,7 +312,7 @@ pub fn render(out: &mut Metrics, shards: &[std::sync::Arc<ShardMetrics>]) {
         out.part("_count", &[("op", &name)], all);
     }
     type Single = (&'static str, Kind, &'static str, fn(&ShardMetrics) -> &AtomicU64);
-    let singles: [Single; 16] = [
+    let singles: [Single; 18] = [
         ("weir_connections", Gauge, "Connections open.", |m| &m.connections),
         ("weir_connections_accepted_total", Counter, "Connections accepted.", |m| &m.accepted),
         ("weir_tls_connections_total", Counter, "Connections accepted with TLS.", |m| &m.encrypted),
@@ -322,6 +328,12 @@ pub fn render(out: &mut Metrics, shards: &[std::sync::Arc<ShardMetrics>]) {
         }),
         ("weir_object_hits_total", Counter, "Reads that found their object open or in memory.", |m| {
             &m.object_hits
+        }),
+        ("weir_extra_stored_bytes_total", Counter, "Bytes stored as extra copies of hot objects.", |m| {
+            &m.extra_stored
+        }),
+        ("weir_extra_sent_bytes_total", Counter, "Bytes that clients got from extra copies.", |m| {
+            &m.extra_sent
         }),
         ("weir_overloaded_total", Counter, "Requests refused at a limit.", |m| &m.overloaded),
         ("weir_panics_total", Counter, "Panics caught.", |m| &m.panics),

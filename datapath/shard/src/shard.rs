@@ -21,6 +21,7 @@ use weir_disks::{Disks, Role, StartError, WalkerPort, committer::now_ns, handles
 use weir_etl::Transformers;
 use weir_http::{DateText, OwnedHead};
 use weir_origin::OriginsHandle;
+use weir_replicas::spread::Heat;
 use weir_ring::{Fd, Handle, Mailbox, Reactor, ReactorConfig, Sender, StallCause};
 use weir_s3::{S3Config, S3Op};
 use weir_types::{Bucket, BucketName, Error, limits};
@@ -34,6 +35,7 @@ use crate::object::opened::{self, OpenCache};
 use crate::object::partial::Partials;
 use crate::object::promote::PromoteDirs;
 use crate::peers::relay::Links;
+use crate::peers::spread::Repeats;
 use crate::{Drain, Loads, ShardMetrics};
 
 /// A draining shard ends after this long without a request.
@@ -148,6 +150,10 @@ pub struct Shared {
     pub answers: Answers,
     /// How far the readers of partial objects have come.
     pub partials: Partials,
+    /// The recent reads that other nodes have brought to this owner.
+    pub heat: Heat,
+    /// The names that this gateway has redirected.
+    pub repeats: Repeats,
     /// The node's disks.
     pub disks: Disks,
     /// Sends work to the walker, which reads directories.

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use weir_types::Bucket;
+use weir_types::limits::HUB_AGE_SECONDS;
+use weir_types::{Bucket, hub};
 
 pub use change::{CacheChange, Edit};
 pub use pins::{PinCount, PinSizes};
@@ -44,6 +45,9 @@ pub struct CacheRule {
     pub pinned_bytes: u64,
 }
 
+/// The times of the hub's documents, unless a rule states others.
+const HUB_AGE: Duration = Duration::from_secs(HUB_AGE_SECONDS);
+
 /// The rules of all buckets.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct CacheRules(BTreeMap<Bucket, BucketRules>);
@@ -61,7 +65,13 @@ impl CacheRules {
 
     /// The policy for an object. Each setting comes from the longest prefix that states it.
     pub fn of(&self, bucket: &Bucket, name: &str) -> Policy {
-        self.0.get(bucket).map_or_else(Policy::default, |rules| rules.policy(rules.longest(name)))
+        let mut policy =
+            self.0.get(bucket).map_or_else(Policy::default, |rules| rules.policy(rules.longest(name)));
+        if bucket.is_of_hub(hub::API) {
+            let may_change = hub::Document::parse(name).is_none_or(|document| document.may_change());
+            policy.max_age = may_change.then(|| policy.max_age.unwrap_or(HUB_AGE));
+        }
+        policy
     }
 
     /// The rules of a bucket, in the order of their prefixes.
@@ -71,7 +81,8 @@ impl CacheRules {
 
     /// How long listings, HEADs and absent names of a bucket are cached. It is never zero.
     pub fn metadata_ttl(&self, bucket: &Bucket) -> Option<Duration> {
-        self.0.get(bucket)?.metadata_ttl
+        let stated = self.0.get(bucket).and_then(|rules| rules.metadata_ttl);
+        stated.or_else(|| bucket.is_of_hub(hub::API).then_some(HUB_AGE))
     }
 }
 

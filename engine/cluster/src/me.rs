@@ -15,6 +15,8 @@ pub enum Roles {
     /// Both roles in one process, with two node IDs.
     #[default]
     Both,
+    /// A gateway that never votes, with disks for extra copies of the objects that its clients read. It owns no names.
+    Cache,
 }
 
 impl Roles {
@@ -25,21 +27,32 @@ impl Roles {
 
     /// Whether the process is a target.
     pub fn has_target(self) -> bool {
+        matches!(self, Self::Target | Self::Both)
+    }
+
+    /// Whether the process has disks.
+    pub fn has_disks(self) -> bool {
         self != Self::Gateway
     }
 
-    /// The text form: `gateway`, `target` or `both`.
+    /// Whether the process may vote, and so create or restore a cluster.
+    pub fn may_vote(self) -> bool {
+        matches!(self, Self::Gateway | Self::Both)
+    }
+
+    /// The text form: `gateway`, `target`, `both` or `cache`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Gateway => "gateway",
             Self::Target => "target",
             Self::Both => "both",
+            Self::Cache => "cache",
         }
     }
 
     /// Parses the text form.
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::Gateway, Self::Target, Self::Both].into_iter().find(|r| r.as_str() == text)
+        [Self::Gateway, Self::Target, Self::Both, Self::Cache].into_iter().find(|r| r.as_str() == text)
     }
 }
 
@@ -86,7 +99,7 @@ mod tests {
 
     #[test]
     fn roles_are_read_as_they_are_written() {
-        for roles in [Roles::Gateway, Roles::Target, Roles::Both] {
+        for roles in [Roles::Gateway, Roles::Target, Roles::Both, Roles::Cache] {
             assert_eq!(Roles::parse(roles.as_str()), Some(roles));
             assert!(roles.has_gateway() || roles.has_target());
         }

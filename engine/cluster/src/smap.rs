@@ -84,6 +84,8 @@ impl NodeFlags {
     /// Together with [`Self::AWAY`]: the target announced its stop a moment ago, and is expected back. Requests that
     /// need it wait. This flag is Weir's own too. Earlier releases keep it and ignore it.
     pub const RESTARTING: Self = Self(1 << 33);
+    /// The gateway is a cache node: it has disks for extra copies, and never votes. This flag is Weir's own too.
+    pub const CACHE: Self = Self(1 << 34);
 
     /// The bits that AIS clients know.
     pub fn of_ais(self) -> u64 {
@@ -152,6 +154,11 @@ impl Node {
         !self.is_here() && self.flags.any(NodeFlags::RESTARTING)
     }
 
+    /// Whether the node is a cache node.
+    pub fn is_cache(&self) -> bool {
+        self.flags.any(NodeFlags::CACHE)
+    }
+
     /// Whether the node may own names.
     pub fn is_active(&self) -> bool {
         const AWAY: NodeFlags = NodeFlags(NodeFlags::MAINTENANCE.0 | NodeFlags::DECOMMISSION.0);
@@ -170,7 +177,8 @@ impl fmt::Display for Node {
 /// The cluster map.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Smap {
-    /// Number of changes, starting with 1.
+    /// Number of changes, starting with 1. Those of cache nodes do not count. They change no owner, and a new version
+    /// would cancel the downloads in progress.
     pub version: u64,
     /// The cluster's UUID. It never changes.
     pub uuid: ClusterUuid,
@@ -212,8 +220,8 @@ impl Smap {
     pub fn put(&mut self, node: Node) {
         let map = if node.role == Role::Target { &mut self.targets } else { &mut self.gateways };
         if map.get(&node.id) != Some(&node) {
+            self.version += u64::from(!node.is_cache());
             map.insert(node.id.clone(), node);
-            self.version += 1;
         }
     }
 
@@ -224,7 +232,7 @@ impl Smap {
         let flags = node.flags.without(clear).with(set);
         if flags != node.flags {
             node.flags = flags;
-            self.version += 1;
+            self.version += u64::from(!node.is_cache());
         }
         true
     }
@@ -242,14 +250,13 @@ impl Smap {
 
     /// Removes a node, unless it is the leader. Returns whether a node was removed.
     pub fn remove(&mut self, id: &str) -> bool {
-        let is_primary = self.primary.as_str() == id;
-        let removed =
-            !is_primary && (self.targets.remove(id).is_some() || self.gateways.remove(id).is_some());
-        if removed {
-            self.keys.remove(id);
-            self.version += 1;
+        if self.primary.as_str() == id {
+            return false;
         }
-        removed
+        let Some(node) = self.targets.remove(id).or_else(|| self.gateways.remove(id)) else { return false };
+        self.keys.remove(id);
+        self.version += u64::from(!node.is_cache());
+        true
     }
 
     /// Number of nodes.

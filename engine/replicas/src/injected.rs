@@ -40,6 +40,10 @@ pub enum Bug {
     MissKept,
     /// An owner assumes that a holder that is away holds no objects.
     AwayIsEmpty,
+    /// The extra copies of all versions of an object with one size have the same name.
+    VersionsMixed,
+    /// An owner gives a keeper the blocks of the version that it has now.
+    VersionUnchecked,
 }
 
 thread_local! {

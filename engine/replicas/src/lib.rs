@@ -17,6 +17,7 @@
 //! | `slices` | places, joins and removes the slices of large objects |
 //! | `port`, `peers` | the messages between targets, and their retries |
 //! | `moves` | takes an unprotected object over from its former owner |
+//! | `spread` | lets other nodes keep the blocks of hot objects |
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![allow(async_fn_in_trait, reason = "a disk belongs to one thread: its futures need not be Send")]
@@ -35,6 +36,7 @@ mod port;
 mod read;
 mod restore;
 mod slices;
+pub mod spread;
 mod state;
 mod sync;
 mod target;

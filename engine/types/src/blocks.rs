@@ -54,6 +54,11 @@ impl BlocksId {
             .expect("the stem leaves room for the rest")
     }
 
+    /// The name of a block in [`Bucket::of_extra_copies`].
+    pub fn extra_name(&self, number: u64) -> ObjectName {
+        ObjectName::new(format!("{self}/{number}")).expect("digits and a slash are a name")
+    }
+
     /// Splits the name of a block into the object's name, the ID and the number. Of a name of more than 960 bytes,
     /// the result has only the beginning.
     pub fn of_name(block: &str) -> Option<(&str, Self, u64)> {
@@ -84,7 +89,16 @@ impl Bucket {
     /// The internal bucket that holds the blocks of this remote bucket. It exists on the disks only, and is not in
     /// the cluster's list of buckets.
     pub fn blocks(&self) -> Self {
-        let name = format!("{:032x}", digest(&[&self.to_string()]));
+        Self::of_blocks(digest(&[&self.to_string()]))
+    }
+
+    /// The internal bucket with the blocks that a node keeps of other nodes' hot objects, of all buckets.
+    pub fn of_extra_copies() -> Self {
+        Self::of_blocks(0)
+    }
+
+    fn of_blocks(number: u128) -> Self {
+        let name = format!("{number:032x}");
         Self {
             provider: Provider::Ais,
             namespace: Namespace { uuid: String::new(), name: NAMESPACE.into() },
@@ -92,7 +106,7 @@ impl Bucket {
         }
     }
 
-    /// Whether this is a bucket that [`Bucket::blocks`] returns.
+    /// Whether this is a bucket that [`Bucket::blocks`] or [`Bucket::of_extra_copies`] returns.
     pub fn holds_blocks(&self) -> bool {
         self.namespace.name == NAMESPACE && !self.is_remote() && BlocksId::parse(self.name.as_str()).is_some()
     }

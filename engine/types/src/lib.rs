@@ -20,6 +20,7 @@ mod class;
 mod combine;
 mod custom;
 mod expression;
+pub mod hub;
 pub mod limits;
 pub mod md5;
 mod object;

@@ -105,6 +105,7 @@ impl Bucket {
     pub fn is_listed_by_origin(&self, prefix: &str) -> bool {
         match self.origin_kind() {
             None | Some(OriginKind::Web) => false,
+            Some(OriginKind::Hub) if self.is_guarded() => false,
             Some(OriginKind::Hub) => prefix.split('/').nth(1).is_some_and(|name| !name.is_empty()),
             Some(OriginKind::Cloud(_) | OriginKind::Cluster | OriginKind::Hdfs) => true,
         }

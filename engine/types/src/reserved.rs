@@ -26,6 +26,9 @@ pub const APPENDED: &str = "weir.appended";
 pub const BLOCKS: &str = "weir.blocks";
 /// When the origin last confirmed a cached copy, in nanoseconds since 1970. Without it, the copy's arrival counts.
 pub const CONFIRMED: &str = "weir.confirmed";
+/// When the download of a large cached copy began, in nanoseconds since 1970. It names the version for other nodes' extra
+/// copies, before the commit and after it.
+pub const DOWNLOAD: &str = "weir.download";
 
 /// The value of a reserved key.
 pub fn value<'c>(custom: &'c CustomMeta, key: &str) -> Option<&'c str> {
@@ -54,7 +57,7 @@ pub fn carry_over(from: &CustomMeta, to: &mut CustomMeta) -> Result<(), crate::C
 /// The metadata that stays valid when an object's content changes.
 pub fn without_content(custom: &CustomMeta) -> CustomMeta {
     let mut out = custom.clone();
-    [CHECKSUM, PART_CHECKSUMS, APPENDED].into_iter().for_each(|key| out.remove(key));
+    [CHECKSUM, PART_CHECKSUMS, APPENDED, DOWNLOAD].into_iter().for_each(|key| out.remove(key));
     out
 }
 

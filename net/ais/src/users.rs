@@ -317,6 +317,9 @@ pub(crate) fn place(text: &str) -> Result<Option<(Bucket, String)>, AisError> {
     let bad =
         || AisError::Bad(format!("{text:?}: expected a bucket as in ais://data or ais://data/train/, or *"));
     let (scheme, rest) = text.split_once("://").ok_or_else(bad)?;
+    if weir_types::OriginKind::with_alias(scheme).is_some() {
+        return place(&format!("ais://@{scheme}/{rest}"));
+    }
     let provider = Provider::parse(scheme).filter(|_| !scheme.is_empty()).ok_or_else(bad)?;
     let (namespace, rest) = match rest.starts_with(['@', '#']) {
         true => {

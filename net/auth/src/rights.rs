@@ -18,6 +18,15 @@ pub(crate) enum Touched<'a> {
     Some(&'a Bucket),
 }
 
+impl<'a> Touched<'a> {
+    fn bucket(self) -> Option<&'a Bucket> {
+        match self {
+            Self::Cluster => None,
+            Self::Object(bucket, _) | Self::Names(bucket, _) | Self::Some(bucket) => Some(bucket),
+        }
+    }
+}
+
 /// The rights of a caller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Rights {
@@ -111,6 +120,7 @@ fn evaluate(rules: &[Rule], touched: Touched<'_>) -> Access {
         let is_everywhere = rule.scope == Scope::Cluster && !matches!(touched, Touched::Cluster);
         match rule.allows {
             true if is_everywhere && rule.access.allows(Access::ADMIN) => return Access::ALL,
+            true if is_everywhere && touched.bucket().is_some_and(Bucket::is_guarded) => {}
             true => allowed = allowed | rule.access,
             false => denied = denied | rule.access,
         }

@@ -135,6 +135,12 @@ impl<'b> Head<'b> {
         OwnedHead { text: self.text.into(), spans: self.spans.into(), line: self.line, meaning: self.meaning }
     }
 
+    /// A copy without the header lines of this name.
+    pub fn without_field(&self, name: &str) -> OwnedHead {
+        let stays = |span: &&Span| !slice(self.text, span.name).eq_ignore_ascii_case(name);
+        OwnedHead { spans: self.spans.iter().filter(stays).copied().collect(), ..self.to_owned() }
+    }
+
     /// A copy with one more header line at its end. The line cannot change framing or connection, because
     /// both were decided when the head was parsed.
     pub fn with_field(&self, name: &str, value: &str) -> Result<OwnedHead, HttpError> {

@@ -53,6 +53,20 @@ pub fn all(scene: &Scene<'_>, ledger: &mut Ledger) -> Result<(), ChaosError> {
     Ok(())
 }
 
+/// Fails unless clients got bytes from extra copies. Otherwise a round with hot objects would prove nothing.
+pub fn expect_extra_copies(scene: &Scene<'_>) -> Result<(), ChaosError> {
+    let has_sent = |line: &str| line.starts_with("weir_extra_sent_bytes_total") && !line.ends_with(" 0");
+    let metrics = scene
+        .cluster
+        .members()
+        .into_iter()
+        .filter_map(|node| scene.cluster.ask(node, "GET", "/metrics", b""));
+    match metrics.into_iter().any(|answer| String::from_utf8_lossy(&answer.body).lines().any(has_sent)) {
+        true => Ok(()),
+        false => Err(ChaosError::Usage("no client got bytes from an extra copy: raise --phase".into())),
+    }
+}
+
 /// Removes the contended names of a round.
 pub fn remove(scene: &Scene<'_>, keys: &[Key]) -> Result<(), ChaosError> {
     each(scene, keys, |client, way, key| status(scene, client, way, "DELETE", key).map(drop))

@@ -6,6 +6,10 @@ use xxhash_rust::xxh64::xxh64;
 /// Body sizes on both sides of each limit that changes how an object is stored: in memory, in the journal, as
 /// a file, read in pieces.
 const SIZES: [usize; 10] = [24, 24, 100, 1000, 4096, 4096, 20_000, 20_000, 70_000, 300_000];
+/// The first letter of a hot object's name.
+pub const HOT: char = 'h';
+/// Size of every body of a hot object. It is large enough to spread, and does not tell the versions apart.
+const HOT_BYTES: usize = 140_000;
 /// Bytes at the start of a body that hold the number.
 const NUMBER_BYTES: usize = 8;
 
@@ -14,7 +18,11 @@ pub type Wrong = String;
 
 /// The body of write `number` of `name`.
 pub fn body(seed: u64, name: &str, number: u64) -> Vec<u8> {
-    let size = SIZES[(mix(number ^ seed) % SIZES.len() as u64) as usize];
+    let size = if name.starts_with(HOT) {
+        HOT_BYTES
+    } else {
+        SIZES[(mix(number ^ seed) % SIZES.len() as u64) as usize]
+    };
     let mut out = Vec::with_capacity(size + NUMBER_BYTES);
     out.extend_from_slice(&number.to_le_bytes());
     let mut state = name.bytes().fold(mix(seed ^ number), |state, byte| mix(state ^ u64::from(byte))) | 1;

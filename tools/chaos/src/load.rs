@@ -9,7 +9,7 @@ use weir_faultdisk::rng::Rng;
 
 use crate::asking::{Object, Outcome, Way, ask};
 use crate::cluster::{BUCKETS, GATEWAYS};
-use crate::content::{body, checksum, identify};
+use crate::content::{HOT, body, checksum, identify};
 use crate::findings::Finding;
 use crate::http::{Answer, Client};
 use crate::register::{Record, Told};
@@ -31,8 +31,12 @@ pub type Records = Vec<(usize, Record)>;
 
 impl Names {
     /// `count` names for a round.
-    pub fn new(round: u64, count: usize) -> Self {
-        Self { names: (0..count).map(|i| format!("r{round}-{i}")).collect(), checksums: Mutex::default() }
+    pub fn new(round: u64, count: usize, are_hot: bool) -> Self {
+        let letter = if are_hot { HOT } else { 'r' };
+        Self {
+            names: (0..count).map(|i| format!("{letter}{round}-{i}")).collect(),
+            checksums: Mutex::default(),
+        }
     }
 
     /// All names with their indexes.
@@ -93,7 +97,9 @@ impl Register<'_> {
     /// Runs one operation. Returns the node that got the request, and the answer. `None` if a read failed, or
     /// the operation did not happen.
     fn one(&mut self, at: usize) -> (usize, Option<Told>) {
-        let roll = self.dice.below(20);
+        let is_hot = self.names.object(at).name.starts_with(HOT);
+        // Nine of ten operations on a hot object are GETs.
+        let roll = if is_hot && self.dice.below(6) > 0 { 0 } else { self.dice.below(20) };
         let way = match roll {
             // These rolls send a HEAD. It uses the AIS API, because S3's HEAD does not return a checksum for every
             // object.

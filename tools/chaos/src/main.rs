@@ -45,6 +45,9 @@ struct Args {
     /// Also change the targets and mountpaths during each event
     #[arg(long)]
     overlap: bool,
+    /// Make the contended names hot objects: large, and mostly read
+    #[arg(long)]
+    hot: bool,
     /// Protect both buckets against the loss of targets. The kind `erase` needs this
     #[arg(long, value_enum)]
     protection: Option<Protection>,
@@ -150,6 +153,7 @@ impl Run<'_> {
             phase: args.phase,
             operations: args.operations.div_ceil(schedule.len().max(1) as u64),
             overlap: args.overlap,
+            hot: args.hot,
         };
         let mut world: Option<(World, PathBuf)> = None;
         for (done, kind) in (0u64..).zip(schedule.iter().cycle()) {
@@ -219,8 +223,9 @@ impl Run<'_> {
         outcome.told.iter().for_each(|what| say(&format!("  {what}")));
         if !outcome.is_good() {
             let overlap = if self.args.overlap { " --overlap" } else { "" };
+            let hot = if self.args.hot { " --hot" } else { "" };
             say(&format!(
-                "  again: cargo xtask chaos --rounds 1 --kinds {} --seed {seed}{overlap}",
+                "  again: cargo xtask chaos --rounds 1 --kinds {} --seed {seed}{overlap}{hot}",
                 kind.name()
             ));
         }

@@ -36,6 +36,8 @@ pub struct Manner {
     pub operations: u64,
     /// Whether targets and mountpaths also change during the event.
     pub overlap: bool,
+    /// Whether the contended names are hot objects.
+    pub hot: bool,
 }
 
 /// The result of a round.
@@ -150,7 +152,7 @@ impl Round<'_, '_> {
         if ledger.there.is_empty() {
             self.fill(ledger)?;
         }
-        let names = Names::new(scene.round, self.manner.names);
+        let names = Names::new(scene.round, self.manner.names, self.manner.hot);
         let (happened, records) = self.clients(&names, ledger);
         self.watch.judge(scene);
         let settled = self.judge(&names, records);
@@ -158,6 +160,9 @@ impl Round<'_, '_> {
         happened?;
         scene.cluster.whole()?;
         scene.cluster.at_rest()?;
+        if self.manner.hot {
+            checks::expect_extra_copies(scene)?;
+        }
         checks::all(scene, ledger)?;
         let keys: Vec<Key> = (0..self.manner.names).map(|at| names.key(at)).collect();
         checks::remove(scene, &keys)?;

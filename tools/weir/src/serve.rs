@@ -46,7 +46,7 @@ pub(crate) struct ConfigArgs {
     /// Public address
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_address)]
     listen: Option<SocketAddr>,
-    /// Role of this process: gateway, target or both
+    /// Role of this process: gateway, target, both or cache
     #[arg(long, value_name = "ROLE")]
     role: Option<String>,
     /// Address for control requests from other nodes
@@ -150,8 +150,9 @@ pub(crate) fn config(args: ConfigArgs) -> Result<NodeConfig, ToolError> {
         config.listen = listen;
     }
     if let Some(role) = &args.role {
-        config.role = Roles::parse(role)
-            .ok_or_else(|| ToolError::Usage(format!("--role {role:?}: expected gateway, target or both")))?;
+        config.role = Roles::parse(role).ok_or_else(|| {
+            ToolError::Usage(format!("--role {role:?}: expected gateway, target, both or cache"))
+        })?;
     }
     config.intra_control = args.intra_control.or(config.intra_control);
     config.intra_data = args.intra_data.or(config.intra_data);

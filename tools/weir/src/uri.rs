@@ -9,7 +9,7 @@ use weir_types::{Bucket, BucketName, Namespace, ObjectName, OriginKind, Provider
 
 pub(crate) const PATH: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
-const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+pub(crate) const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A bucket, and the name or prefix after it, which may be empty.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use super::budget::{Budget, Counted};
 use super::queue::{Ask, Need, Queue, Refusal};
 use super::round::{Freed, Goal, Round};
 use super::survey::{Opened, Part};
-use super::{PARTS, Room, marks, space_now};
+use super::{PARTS, Room, extra, marks, space_now};
 use crate::background::Walker;
 use crate::set::Disk;
 use crate::state::DiskState;
@@ -59,7 +59,9 @@ struct Evictor(Rc<Walker>);
 /// Runs as long as its walker does.
 pub(crate) async fn run(walker: Rc<Walker>, budgets: Budgets) {
     let (evictor, Walker { volumes, is_retired, .. }) = (Evictor(walker.clone()), &*walker);
+    let mut expired = Instant::now();
     while volumes.disks().closes_by().is_none() && !is_retired.get() {
+        evictor.expire_extra_copies(&mut expired);
         match evictor.begin_rounds(&budgets) {
             // After the timeout the evictor looks too.
             Some(room) => volumes.handle().timeout(LOOK, woken(&room)).await.unwrap_or(()),
@@ -77,6 +79,20 @@ async fn woken(room: &Room) {
 }
 
 impl Evictor {
+    /// Begins a pass over the extra copies of the walker's disk, four times within the time that they may be idle.
+    fn expire_extra_copies(&self, last: &mut Instant) {
+        let idle = self.0.state.views().now().and_then(|view| extra::idle_max(&view));
+        let Some(idle) = idle.filter(|idle| last.elapsed() >= *idle / 4) else { return };
+        *last = Instant::now();
+        let (crew, set) = (self.0.state.crew.clone(), self.0.volumes.disks().now());
+        let Some(disk) = set.disks.iter().find(|disk| disk.id == self.0.disk).cloned() else { return };
+        self.0.spawn(async move {
+            if let Err(error) = Opened::on_walker(&crew, disk, move |disk| extra::expire(disk, idle)).await {
+                tracing::debug!("idle extra copies are not removed: {error}");
+            }
+        });
+    }
+
     /// Begins the rounds that are due. Returns the state of the walker's disk, if that is in the set.
     fn begin_rounds(&self, budgets: &Budgets) -> Option<Arc<Room>> {
         let set = self.0.volumes.disks().now();
@@ -135,8 +151,11 @@ impl Evictor {
         }
         let remote = view.bmd.iter().filter(|(bucket, _)| bucket.is_remote());
         let chosen = remote.filter(|(_, info)| info.props.lru.enabled || goal.need() > Need::Fill);
-        let parts =
-            chosen.flat_map(|(bucket, info)| Part::both(bucket, "", !info.props.lru.enabled)).collect();
+        // Without the hub's few documents, no cached repository loads while the hub is down.
+        let parts = chosen.flat_map(|(bucket, info)| {
+            Part::both(bucket, "", !info.props.lru.enabled || bucket.is_of_hub(weir_types::hub::API))
+        });
+        let parts = parts.chain([Part::extra()]).collect();
         let mut stretches =
             Vec::from_iter(disks.iter().map(|disk| std::mem::take(&mut *disk.room.stretches.lock())));
         let round = round(view, disks, parts, None, goal);

@@ -15,9 +15,11 @@
 //! | `survey` | finds the copies that go first |
 //! | `stretches` | bounds the work of a survey |
 //! | `partial` | finds blocks without a header, and headers without blocks |
+//! | `extra` | removes the extra copies of objects that are no longer hot |
 
 mod budget;
 pub(crate) mod evictor;
+mod extra;
 mod history;
 pub(crate) mod partial;
 mod policy;
@@ -135,6 +137,26 @@ impl Room {
         }
         let space = self.wait(|| space_now(volume), (&view.config.space, view.index), ask).await;
         let fits = view.config.space.fill(space.used, space.total()) < Fill::Out && bytes <= space.free;
+        if fits {
+            self.note_fill(named, bytes, space.total());
+        }
+        fits
+    }
+
+    /// Whether a block of an extra copy may be stored. It never waits, and never takes the disk above `space.highwm`.
+    pub async fn for_extra(
+        &self,
+        volume: &Volume<RingDisk>,
+        view: &ClusterView,
+        named: Named<'_>,
+        bytes: u64,
+    ) -> bool {
+        let space = space_now(volume).await;
+        let [_, high, _] = view.config.space.marks(space.total());
+        if space.used.saturating_add(bytes) > marks(&view.config.space, space.total()).begin {
+            self.wake();
+        }
+        let fits = self.queue.take(Ask { need: Need::Fill, bytes }, high.checked_sub(space.used));
         if fits {
             self.note_fill(named, bytes, space.total());
         }

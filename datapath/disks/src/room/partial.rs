@@ -9,7 +9,7 @@ use weir_types::{BlocksId, Bucket, ObjectName, limits};
 use super::history::{Past, State};
 use super::policy::Rank;
 use super::round::Round;
-use super::survey::{Candidate, Opened, Partial};
+use super::survey::{Candidate, Opened, Partial, Tier};
 use crate::background::Walker;
 use crate::change::change_by_name;
 use crate::committer::CommitError;
@@ -42,7 +42,7 @@ impl Round {
             }
             let add = |name: &str, listed: &ListedObject| {
                 let (rank, past) =
-                    ((false, Rank::Garbage), Past { read_ms: 0, reads: 0, state: State::Cached });
+                    ((Tier::Usual, Rank::Garbage), Past { read_ms: 0, reads: 0, state: State::Cached });
                 let (name, bytes) = (name.to_owned(), listed.size);
                 candidates.push(Candidate { rank, disk: at, part: partial.part, name, bytes, past });
                 if candidates.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

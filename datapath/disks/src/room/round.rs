@@ -15,7 +15,7 @@ use super::partial::drop_if_empty;
 use super::policy::Rank;
 use super::queue::{Ask, Need};
 use super::stretches::Stretches;
-use super::survey::{Candidate, Opened, Part, Partial, Survey, on_disk};
+use super::survey::{Candidate, Opened, Part, Partial, Survey, Tier, on_disk};
 use super::{fetching_since_ms, now_ms};
 use crate::background::{Crew, Walker};
 use crate::change::change_by_name;
@@ -93,8 +93,10 @@ impl Round {
             let mut planned = freed.bytes;
             let goes = |candidate: &Candidate| {
                 let is_stale = candidate.past.read_ms <= stale_ms || candidate.rank.1 <= Rank::Unwanted;
-                let is_needed = planned < needed(bytes_max) && (is_stale || left > goal.kept);
-                let is_useless = is_stale && !candidate.rank.0 && candidate.rank.1 <= Rank::Idle(u64::MAX);
+                let may_go = is_stale || left > goal.kept || candidate.rank.0 == Tier::Extra;
+                let is_needed = planned < needed(bytes_max) && may_go;
+                let is_useless =
+                    is_stale && candidate.rank.0 != Tier::Last && candidate.rank.1 <= Rank::Idle(u64::MAX);
                 let goes = is_needed || (is_useless && planned < goal.used.saturating_sub(goal.low));
                 if goes {
                     planned += self.weight(candidate.bytes);
@@ -203,7 +205,9 @@ impl Round {
                     partials.insert(Partial { part: candidate.part, object: object.to_owned(), id });
                 }
             }
-            for (part, (objects, bytes)) in counts {
+            for (part, (objects, bytes)) in
+                counts.into_iter().filter(|(at, _)| self.parts[*at].tier != Tier::Extra)
+            {
                 self.view.ledger.evicted(&self.parts[part].remote, objects, bytes);
             }
         }

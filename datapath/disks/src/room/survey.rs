@@ -25,21 +25,35 @@ const PAGE_NAMES: usize = 2000;
 const PAIRED_MILLIS: u64 = 10_000;
 const CLOSED: StoreError = StoreError::Unavailable("the disk is being closed");
 
-/// The copies or the blocks of a remote bucket's objects with one prefix.
+/// A class of copies. All copies of one class go before any of the next.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tier {
+    /// Blocks of other nodes' hot objects.
+    Extra,
+    Usual,
+    Last,
+}
+
+/// The copies or the blocks of a remote bucket's objects with one prefix, or all extra copies.
 #[derive(Clone)]
 pub(super) struct Part {
     pub(super) remote: Bucket,
     /// The bucket that has the files: `remote`, or the bucket of its blocks.
     pub(super) stored: Bucket,
     pub(super) prefix: String,
-    /// Whether these copies go only after all others.
-    is_last: bool,
+    pub(super) tier: Tier,
 }
 
 impl Part {
     pub(super) fn both(remote: &Bucket, prefix: &str, is_last: bool) -> [Self; 2] {
-        let part = |stored| Self { remote: remote.clone(), stored, prefix: prefix.to_owned(), is_last };
+        let tier = if is_last { Tier::Last } else { Tier::Usual };
+        let part = |stored| Self { remote: remote.clone(), stored, prefix: prefix.to_owned(), tier };
         [part(remote.clone()), part(remote.blocks())]
+    }
+
+    pub(super) fn extra() -> Self {
+        let stored = Bucket::of_extra_copies();
+        Self { remote: stored.clone(), stored, prefix: String::new(), tier: Tier::Extra }
     }
 
     pub(super) fn has_blocks(&self) -> bool {
@@ -55,7 +69,7 @@ impl Part {
 
 /// A copy or block that may be evicted. Candidates are ordered as they go.
 pub(super) struct Candidate {
-    pub(super) rank: (bool, Rank),
+    pub(super) rank: (Tier, Rank),
     pub(super) disk: usize,
     pub(super) part: usize,
     pub(super) name: String,
@@ -237,7 +251,7 @@ impl Survey<'_> {
         part: &Part,
         name: &str,
         listed: &ListedObject,
-    ) -> Option<((bool, Rank), Past)> {
+    ) -> Option<((Tier, Rank), Past)> {
         let rules = self.view.cache.of(&part.remote, part.object_of(name)?);
         let arrived_ms = listed.modified_ns / 1_000_000;
         let known = disk.room.history.past(hrw::object_digest(&part.stored, name));
@@ -247,9 +261,9 @@ impl Survey<'_> {
         }
         let past = Past { read_ms: past.read_ms.max(arrived_ms), ..past };
         let rank = if rules.no_cache {
-            (false, Rank::Unwanted)
+            (Tier::Usual, Rank::Unwanted)
         } else {
-            (part.is_last, order.rank(arrived_ms, past))
+            (part.tier, order.rank(arrived_ms, past))
         };
         Some((rank, past))
     }

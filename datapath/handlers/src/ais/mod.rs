@@ -15,6 +15,7 @@ pub(crate) mod put_member;
 mod read;
 mod redirect;
 mod replays;
+mod spread;
 mod stand_in;
 mod transform;
 mod write;
@@ -145,7 +146,13 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         self.admit_as_target(asked)?;
         self.caught_up(asked).await?;
-        let place = match self.locate(asked.bucket, asked.name, access(&op)).await? {
+        let located = self.locate(asked.bucket, asked.name, access(&op)).await?;
+        if matches!(op, ObjectOp::Get(_))
+            && let Some(handled) = self.spread(conn, body, asked, &located).await?
+        {
+            return Ok(handled);
+        }
+        let place = match located {
             Located::Here(place) => place,
             Located::There(there) => return Box::pin(self.of_other(conn, body, asked, op, &there)).await,
         };

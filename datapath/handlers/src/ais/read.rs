@@ -54,8 +54,7 @@ impl Ais<'_, '_> {
                 return Err(AisError::Range { object, error, size }.into());
             }
         };
-        let (op, status) =
-            (if readable.is_warm() { Op::Get } else { Op::ColdGet }, if asked.is_some() { 206 } else { 200 });
+        let status = if asked.is_some() { 206 } else { 200 };
         // Every large object is downloaded in parallel ranges anyway. But a client that asks for a blob
         // download also expects to find a job for it.
         let is_blob = !readable.is_local() && self.request.head.header("ais-blob-download") == Some("true");
@@ -71,9 +70,8 @@ impl Ais<'_, '_> {
         if status == 200 && !args.latest {
             hot::note(self.request, Dialect::Ais, place, &readable);
         }
-        readable.count(shard, place, selected.len);
-        match get::send(shard, conn, place, readable, selected, head).await {
-            Ok(()) => Ok(Handled { op, status, broken: false }),
+        match get::answer(self.request, conn, place, readable, selected, head).await {
+            Ok(op) => Ok(Handled { op, status, broken: false }),
             Err(failed) if failed.head_left => {
                 failed.error.log_cut(&self.request.id_text());
                 Err(Refusal::Broken { status })

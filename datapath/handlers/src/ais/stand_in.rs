@@ -93,7 +93,7 @@ impl Ais<'_, '_> {
         self.copy_of_other(conn, asked, op, owner).await
     }
 
-    async fn pass_to(
+    pub(super) async fn pass_to(
         &self,
         conn: &mut Conn,
         body: &mut Body,

@@ -52,7 +52,6 @@ impl S3<'_, '_> {
             RangeSpec::From(part.range.start, Some(part.range.start + part.range.len - 1))
         };
         let readable = get::open(shard, place, part.as_deref().map(of_part).or(get.range)).await?;
-        let op = if readable.is_warm() { Op::Get } else { Op::ColdGet };
         let mut facts = Facts::of(&readable.record);
         facts.part_at_origin = part.map(|part| *part);
         if let Some(opened) = readable.opened().filter(|_| get.part.is_some()) {
@@ -70,9 +69,8 @@ impl S3<'_, '_> {
             None => self.object_head(get, &facts, &readable.record, &selection),
         };
         let status = if selection.partial { 206 } else { 200 };
-        readable.count(shard, place, selection.range.len);
-        match get::send(shard, conn, place, readable, selection.range, head).await {
-            Ok(()) => Ok(Handled { op, status, broken: false }),
+        match get::answer(self.request, conn, place, readable, selection.range, head).await {
+            Ok(op) => Ok(Handled { op, status, broken: false }),
             Err(failed) if failed.head_left => {
                 failed.error.log_cut(&self.request.id_text());
                 Err(Refusal::Broken { status })

@@ -87,10 +87,20 @@ impl Web {
         asked: Asked<'_>,
         build: impl Fn() -> Built + Send + Sync,
     ) -> Result<Response<Vec<u8>>, OriginError> {
+        self.large_document(asked, ORIGIN_XML_BYTES_MAX, build).await
+    }
+
+    /// Like [`Self::document`], for a body of at most `most` bytes.
+    pub(crate) async fn large_document(
+        &self,
+        asked: Asked<'_>,
+        most: usize,
+        build: impl Fn() -> Built + Send + Sync,
+    ) -> Result<Response<Vec<u8>>, OriginError> {
         let mut retries = Retries::of_read(self.shared.config.throttled_max);
         loop {
             let answer = match self.follow(asked, &build).await {
-                Ok(response) => self.whole(asked.about, response).await,
+                Ok(response) => self.whole(asked.about, response, most).await,
                 Err(refusal) => Err(refusal),
             };
             match answer {
@@ -124,7 +134,10 @@ impl Web {
                     Ok(()) => continue,
                     Err(error) => Err(Refusal::lasting(error)),
                 },
-                Ok(response) => self.whole(asked.about, response).await.and_then(|answer| read(&answer)),
+                Ok(response) => self
+                    .whole(asked.about, response, ORIGIN_XML_BYTES_MAX)
+                    .await
+                    .and_then(|answer| read(&answer)),
                 Err(refusal) => Err(refusal),
             };
             let mut refusal = match answer {
@@ -253,13 +266,14 @@ impl Web {
         }
         let (head, body) = response.into_parts();
         // The body only adds detail to the error. If it cannot be read, the status alone must do.
-        let body = self.read(body).await.unwrap_or_default();
+        let body = self.read(body, ORIGIN_XML_BYTES_MAX).await.unwrap_or_default();
         let mut refusal = Refusal::of(about, head.status, &head.headers, said(&head.headers, &body), &body);
         let bucket = about.bucket.map(|bucket| &bucket.name);
         if let (Some(bucket), Some(temporary)) = (bucket, &mut refusal.temporary) {
             temporary.after = site.slow_down(bucket, changed, &refusal.error, temporary.after);
         }
-        if head.status == StatusCode::UNAUTHORIZED {
+        if head.status == StatusCode::UNAUTHORIZED && about.bucket.is_none_or(|bucket| bucket.token.is_none())
+        {
             if site.replace_credentials().await {
                 refusal.temporary = Some(Temporary::default());
             }
@@ -272,9 +286,10 @@ impl Web {
         &self,
         about: About<'_>,
         response: Response<Incoming>,
+        most: usize,
     ) -> Result<Response<Vec<u8>>, Refusal> {
         let (head, body) = response.into_parts();
-        let body = self.read(body).await.map_err(|got| Refusal {
+        let body = self.read(body, most).await.map_err(|got| Refusal {
             error: about.protocol("a whole answer", got),
             temporary: Some(Temporary::default()),
         })?;
@@ -283,8 +298,8 @@ impl Web {
 
     /// Reads a whole body of limited size. The stall limit holds between two pieces. The error says why it
     /// failed.
-    async fn read(&self, body: Incoming) -> Result<Vec<u8>, String> {
-        let mut body = Limited::new(body, ORIGIN_XML_BYTES_MAX);
+    async fn read(&self, body: Incoming, most: usize) -> Result<Vec<u8>, String> {
+        let mut body = Limited::new(body, most);
         let mut bytes = Vec::new();
         loop {
             match tokio::time::timeout(self.shared.config.stall_max, body.frame()).await {

@@ -36,6 +36,23 @@ impl<S: Writes> Client<S> {
         Ok(origin)
     }
 
+    /// The object as a stream, if this node makes it by itself.
+    async fn made(
+        &self,
+        object: Object<'_>,
+        range: Option<RangeSpec>,
+        accepts: &Accepts,
+    ) -> Result<Option<OriginStream>, OriginError> {
+        let origin = self.origins.find(&self.web, object.0).await?;
+        let Some(content) = origin.made(&self.web, object) else { return Ok(None) };
+        let about =
+            About { if_match: accepts.only(), ..About::object(origin.site(), object.0, object.1.as_str()) };
+        let stream = OriginStream::of_content(content.await?.into(), range);
+        let stream = stream.map_err(|size| OriginError::Range { place: about.place(), size })?;
+        accepts.check(about, stream.facts.etag.as_deref())?;
+        Ok(Some(stream))
+    }
+
     /// The buckets of all origins. One that does not allow the listing counts as empty.
     async fn buckets(&self) -> Result<Vec<OriginBucket>, OriginError> {
         let (mut buckets, mut failure, mut answers) = (Vec::<OriginBucket>::new(), None, 0);
@@ -147,6 +164,9 @@ impl<S: Writes> Backend for Client<S> {
 
     fn head<'a>(&'a self, object: Object<'a>) -> Answer<'a, OriginObject> {
         Box::pin(async move {
+            if let Some(stream) = self.made(object, None, &Accepts::All).await? {
+                return Ok(stream.facts);
+            }
             let origin = self.route(object.0).await?;
             self.origins.note(object.0, origin.head(&self.web, object).await)
         })
@@ -159,6 +179,9 @@ impl<S: Writes> Backend for Client<S> {
         accepts: Accepts,
     ) -> Answer<'a, OriginStream> {
         Box::pin(async move {
+            if let Some(stream) = self.made(object, range, &accepts).await? {
+                return Ok(stream);
+            }
             // Wait for the bucket's rate limit before taking one of the limited stream permits, so that other buckets
             // are not held up.
             let origin = self.route(object.0).await?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures_channel::mpsc;
 use weir_types::RangeSpec;
 
-use super::{Opened, Web};
+use super::{Answer, Opened, Web};
 use crate::backend::{Accepts, Object};
 use crate::endpoint::{Address, Site};
 use crate::write::BodySink;
@@ -50,6 +50,12 @@ pub(crate) trait Reads: Debug + Send + Sync + Sized + 'static {
         query: &ListQuery,
         token: Option<&str>,
     ) -> impl Future<Output = Done<ListPage>> + Send;
+
+    /// The whole content of an object that this node makes out of the origin's answers. `None` for an object that the
+    /// origin has itself.
+    fn made<'a>(&'a self, _: &'a Web, _: Object<'a>) -> Option<Answer<'a, Vec<u8>>> {
+        None
+    }
 
     /// The metadata of an object.
     fn head(&self, web: &Web, object: Object<'_>) -> impl Future<Output = Done<OriginObject>> + Send;

@@ -9,6 +9,7 @@ use weir_conn::{Conn, ConnError};
 use weir_disks::RingFile;
 use weir_http::{BodyLength, Framing, Head, Method, ResponseHead};
 use weir_types::Access;
+use weir_types::limits::SPREAD_BYTES_MIN;
 
 use crate::Op;
 use crate::http::ids::REQUEST_ID;
@@ -17,6 +18,8 @@ use crate::http::serve::{Handled, Request};
 use crate::object::opened::{self, Dialect, Opened};
 use crate::object::place::Place;
 use crate::object::{counts, get, latest, room};
+use crate::peers::fields::KEEPER_HEADER;
+use crate::peers::spread;
 use crate::shard::Side;
 
 /// Request fields that do not affect the answer to an admitted GET, or only choose its [`Dialect`].
@@ -42,8 +45,8 @@ const PLAIN_FIELDS: [&str; 19] = [
     "amz-sdk-request",
 ];
 
-/// Fields that a peer adds to a relayed request. The gate reads them.
-const PEERS_FIELDS: [&str; 3] = [PEER_HEADER, GRANT_HEADER, INDEX_HEADER];
+/// Fields that a peer adds to a relayed request. The gate reads the first three.
+const PEERS_FIELDS: [&str; 4] = [PEER_HEADER, GRANT_HEADER, INDEX_HEADER, KEEPER_HEADER];
 
 /// Serves a request if it qualifies. Returns `None` if it does not; then nothing was sent.
 pub(crate) async fn serve(request: &Request<'_>, conn: &Conn) -> Option<Result<Handled, ConnError>> {
@@ -86,6 +89,12 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     };
     let opened = opened::find(shard, &route.place)?;
     opened.lines_written(dialect)?;
+    // Other nodes may have to take the readers of a large object.
+    if opened.object.size() >= SPREAD_BYTES_MIN
+        && (request.head.header(KEEPER_HEADER).is_some() || index == 0 && spread::may_send_on(request))
+    {
+        return None;
+    }
     let file = match opened.object.content() {
         Some(_) => None,
         None => Some(get::sendable_file(&opened)?.clone()),

@@ -20,13 +20,15 @@ use crate::http::audit::Trail;
 use crate::http::body::{Body, NextRequest};
 use crate::http::{hot, ids, secure};
 use crate::object::place::Place;
-use crate::peers::fields::{HELD_HEADER, HELD_READ, HELD_REPLICA, MAP_HEADER};
-use crate::peers::{moves, replicas};
+use crate::peers::fields::{HELD_BLOCKS, HELD_HEADER, HELD_READ, HELD_REPLICA, MAP_HEADER};
+use crate::peers::{moves, replicas, spread};
 use crate::shard::{ControlCall, ControlOp, ControlReply, STALE_HEADER, Shard, Side};
 
 /// Size of an idle connection's buffer for heads, in bytes. It grows if a head is larger.
 const HEAD_BYTES_REST: usize = 4 << 10;
 
+/// The beginning of the routes that stand in for the Hugging Face hub. No bucket can have the name `v1`.
+pub const HUB_PATH: &str = "/v1/hf/";
 /// The places in the control core's queue.
 static CONTROL_QUEUE: Shares = Shares::new(limits::CONTROL_QUEUE_MAX);
 
@@ -294,13 +296,18 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
     Box::pin(conn.linger()).await;
 }
 
+/// Whether a peer's request is that of a client. The AIS requests of peers are for jobs and batches.
+fn is_relayed(head: &Head<'_>) -> bool {
+    !weir_ais::claims(head.path) || head.path.starts_with(HUB_PATH)
+}
+
 /// How long the reader of an answer may take no bytes.
 fn pauses(shard: &Shard, side: Side, head: &Head<'_>) -> Pauses {
     let in_shortage = Duration::from_secs(limits::SHORT_PAUSE_SECONDS_MAX);
     match side {
         Side::Public => Pauses { most: shard.shared.pause_max, in_shortage },
         // A node reads at the pace of its client. Only that node sees the client's progress, so it sets the limit.
-        Side::Peers if !weir_ais::claims(head.path) => Pauses { most: Duration::MAX, in_shortage },
+        Side::Peers if is_relayed(head) => Pauses { most: Duration::MAX, in_shortage },
         // Jobs and batches read from several nodes in turn, so their streams wait even if all goes well.
         Side::Peers => Pauses { most: Duration::MAX, ..Pauses::default() },
     }
@@ -318,6 +325,7 @@ async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn) -> bool {
     }
     let handled = match request.held() {
         Some(HELD_REPLICA) => Box::pin(replicas::serve(request, conn, &mut body)).await,
+        Some(HELD_BLOCKS) => Box::pin(spread::serve(request, conn)).await,
         Some(held) if held != HELD_READ => Box::pin(moves::serve(request, conn, held)).await,
         _ => H::answer(request, conn, &mut body).await,
     };
@@ -336,8 +344,7 @@ async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn) -> bool {
 fn record(request: &Request<'_>, handled: &Result<Handled, ConnError>) -> bool {
     let Ok(handled) = handled else { return false };
     let took = request.began.elapsed();
-    // Peers relay the S3 requests of clients. Their AIS requests are for jobs and batches.
-    if handled.status < 300 && (request.side == Side::Public || !weir_ais::claims(request.head.path)) {
+    if handled.status < 300 && (request.side == Side::Public || is_relayed(&request.head)) {
         let received = if let weir_http::Framing::Length(bytes) = request.head.framing() { bytes } else { 0 };
         request.shard.metrics.record_client(handled.op, took, received);
     }

@@ -4,13 +4,14 @@ use std::sync::Once;
 use std::time::SystemTime;
 
 use weir_cluster::Features;
+use weir_disks::committer::now_ns;
 use weir_origin::{OriginObject, OriginStream, OriginsHandle, RemoteBucket};
 use weir_s3::flexible::{FlexibleKind, StoredChecksum};
 use weir_s3::tags::Tags;
 use weir_store::{Attrs, ContentHeaders, Etag, FlightHead, Record, RemoteIdentity, VersionRule};
 use weir_types::{
     Bucket, BucketName, CustomMeta, ObjectName, OriginKind, Provider, RESERVED_META_PREFIX, RangeSpec,
-    reserved,
+    limits, reserved,
 };
 
 use crate::fail::Failure;
@@ -52,7 +53,7 @@ pub(crate) fn origins<'s>(shard: &'s Shard, place: &Place) -> Result<&'s Origins
 pub(crate) fn remote_bucket(place: &Place) -> RemoteBucket {
     let props = &place.info().props;
     let bucket = RemoteBucket::of(&place.bucket).at(&place.view.origin_address(&place.bucket, props));
-    bucket.in_region(props.origin().region.unwrap_or_default())
+    RemoteBucket { token: place.token.clone(), ..bucket.in_region(props.origin().region.unwrap_or_default()) }
 }
 
 /// Finds the remote bucket for an S3 bucket name that the cluster does not know. An access key that may only read
@@ -162,6 +163,20 @@ pub(crate) fn head_of(place: &Place, facts: &OriginObject) -> FlightHead {
         moved: None,
     };
     FlightHead { size: Some(facts.size), attrs }
+}
+
+/// Like [`head_of`], with the ID of the download if other nodes may keep blocks of it. An object that is made of the
+/// blocks of `header` keeps their ID.
+pub(crate) fn head_of_download(place: &Place, facts: &OriginObject, header: Option<&Record>) -> FlightHead {
+    let mut head = head_of(place, facts);
+    // Without an ETag, a read that breaks off cannot continue at the origin.
+    if facts.size >= limits::SPREAD_BYTES_MIN && facts.etag.is_some() {
+        let earlier = header.and_then(|header| header.custom.get(reserved::DOWNLOAD));
+        let id = earlier.map_or_else(|| now_ns().to_string(), str::to_owned);
+        // If the pair does not fit into the record, the object spreads only after its commit.
+        let _ = head.attrs.custom.set(reserved::DOWNLOAD, id);
+    }
+    head
 }
 
 /// The origin's user metadata, and the reserved pairs that this node derives from the origin's headers.

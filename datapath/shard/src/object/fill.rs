@@ -201,7 +201,8 @@ async fn fill(
             Err(failure) => return lead.fail(flight_error(&failure)),
         },
     };
-    let (head, size) = (cold::head_of(place, source.facts()), source.facts().size);
+    let header = if let Source::Blocks(_, remote) = &source { Some(&*remote.record) } else { None };
+    let (head, size) = (cold::head_of_download(place, source.facts(), header), source.facts().size);
     // After a write that overlapped with the download, these may be the bytes of an older version. The readers get
     // them, because their requests overlapped with the write too.
     let permit = || {

@@ -15,6 +15,7 @@ use weir_disks::{
     change::{self, Home},
     relocate::What,
 };
+use weir_origin::LentToken;
 use weir_replicas::{Arrival, Named, moves};
 use weir_store::{Change, Durability, Outcome, Slot, StoreError, Volume};
 use weir_types::{Access, Bucket, BucketName, ObjectName, limits};
@@ -46,6 +47,8 @@ pub struct Place {
     access: Access,
     home: Home,
     role: Role,
+    /// The token with which the hub is asked for the object.
+    pub(crate) token: Option<LentToken>,
 }
 
 /// The reason why this node has a place for a name.
@@ -55,7 +58,7 @@ enum Role {
     Holder,
     /// The owner of a remote object is away, and this node reads from the origin for it.
     StandIn,
-    /// The name is that of a block of this remote object.
+    /// The name is that of a block of this object.
     Block(Rc<Place>),
 }
 
@@ -72,6 +75,12 @@ impl Place {
             Role::Block(object) => (&object.bucket, &object.name),
             Role::Holder | Role::StandIn => (&self.bucket, &self.name),
         }
+    }
+
+    /// The same place, with a client's token for the hub.
+    #[must_use]
+    pub fn lent(self, token: Option<LentToken>) -> Self {
+        Self { token, ..self }
     }
 
     /// The error for an object that does not exist.
@@ -116,6 +125,7 @@ impl Place {
             access: self.access,
             home,
             role: Role::Block(self.clone()),
+            token: None,
         })
     }
 
@@ -234,6 +244,11 @@ impl Place {
     /// The name on another target.
     pub(crate) fn at(&self, target: &NodeId) -> There {
         There { view: self.view.clone(), bucket: self.bucket.clone(), owner: target.clone() }
+    }
+
+    /// The name on this target, as other nodes address it.
+    pub fn as_there(&self) -> Option<There> {
+        Some(self.at(self.view.me.target.as_ref()?))
     }
 
     /// The target that owns the name now, if it is another one.
@@ -410,7 +425,19 @@ impl Shard {
         let (bid, access) = (info.bid, info.props.access);
         let home = Home::under(&self.volumes, self.disk_set(), digest).ok_or(PlaceError::NoDisk)?;
         let (slot, bucket, name) = (Slot::of(bucket, name), bucket.clone(), name.clone());
-        Ok(Place { _permit: permit, view, bucket, name, digest, bid, slot, access, home, role: Role::Holder })
+        Ok(Place {
+            _permit: permit,
+            view,
+            bucket,
+            name,
+            digest,
+            bid,
+            slot,
+            access,
+            home,
+            role: Role::Holder,
+            token: None,
+        })
     }
 
     /// Makes the place of a remote object whose owner is away. Reads of it go to the origin, and keep nothing.

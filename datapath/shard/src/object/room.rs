@@ -13,6 +13,16 @@ pub(crate) async fn for_copy(_shard: &Shard, place: &Place, bytes: u64) -> bool 
     place.keeps_copies() && place.disk().room.for_copy(place.volume(), &place.view, named(place), bytes).await
 }
 
+/// Whether to keep a block of an extra copy.
+pub(crate) async fn for_extra(place: &Place, bytes: u64) -> bool {
+    place.disk().room.for_extra(place.volume(), &place.view, named(place), bytes).await
+}
+
+/// Notes a read of such a block.
+pub(crate) fn note_extra_read(place: &Place) {
+    place.disk().room.note_read(named(place));
+}
+
 /// Has cached copies evicted until a user's write fits. Fails if it does not fit without them either.
 pub(crate) async fn for_write(place: &Place, bytes: u64) -> Result<(), Failure> {
     let space = place.disk().room.for_write(place.volume(), &place.view, named(place), bytes).await;

@@ -12,6 +12,18 @@ pub(crate) const HELD_CHECK: &str = "check";
 pub(crate) const HELD_FORGET: &str = "forget";
 /// [`HELD_HEADER`] when the owner of a protected object has this target make a change.
 pub(crate) const HELD_REPLICA: &str = "replica";
+/// [`HELD_HEADER`] in the requests about hot objects.
+pub(crate) const HELD_BLOCKS: &str = "blocks";
+/// With [`HELD_BLOCKS`]: the blocks that a keeper asks for.
+pub(crate) const WANT_HEADER: &str = "weir-want";
+/// In an answer to [`HELD_BLOCKS`]: the node that has the blocks, or that should serve a client.
+pub(crate) const NODE_HEADER: &str = "weir-node";
+/// In a relayed GET: the ID of the relaying node, if it can keep blocks.
+pub(crate) const KEEPER_HEADER: &str = "weir-keeper";
+/// In the answer to such a GET: the bytes that the owner leaves to that node, and the object's name in hex.
+pub(crate) const OFFER_HEADER: &str = "weir-offer";
+/// In a request for an object of the hub: the client's token for the hub.
+pub const LENT_HEADER: &str = "weir-lent-token";
 /// With [`HELD_REPLICA`]: the number of the replica plan under which the owner sent the change, and the
 /// change's number.
 pub(crate) const TURN_HEADER: &str = "weir-turn";

@@ -4,4 +4,5 @@ pub mod fields;
 pub mod moves;
 pub mod relay;
 pub mod replicas;
+pub mod spread;
 pub mod stand_in;

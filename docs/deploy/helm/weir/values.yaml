@@ -42,6 +42,21 @@ targetSpec:
   pdb:
     enabled: true     # one target at a time may be evicted from its host
 
+# A cache node on each host that nodeSelector chooses. It owns no names, so hosts may come and go. Pods on such a host
+# read through it at the service RELEASE-cache.
+cacheSpec:
+  enabled: false
+  portPublic: 51080
+  portIntraControl: 51082
+  portIntraData: 51083
+  # The node fills the file system of this volume up to space.highwm. An emptyDir is on the disk of the kubelet, which
+  # evicts pods when that is 85 % full. A volume of its own is better: { ephemeral: { volumeClaimTemplate: ... } }.
+  volume: {}          # default: an emptyDir
+  resources: {}
+  nodeSelector: {}    # such as nvidia.com/gpu.present: "true"
+  tolerations: []
+  affinity: {}
+
 # Credentials. Every client needs one, because the nodes listen beyond loopback.
 auth:
   # For S3: a list of { id, secret }.

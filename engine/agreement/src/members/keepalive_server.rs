@@ -1,7 +1,7 @@
 //! Answers keepalives on the leader: a lease for a process that is on the map and up to date, admission for a
 //! new one.
 
-use weir_cluster::{ClusterView, Node};
+use weir_cluster::{ClusterView, Node, NodeFlags};
 
 use super::{LeaderState, PeersState};
 use crate::ControlError;
@@ -23,7 +23,7 @@ impl RaftNode {
         }
         let Some(main) = hello.nodes.first() else { return KeepaliveAnswer::Removed };
         let known = |n: &Node| view.smap.node(n.id.as_str()).is_some();
-        let is_new = hello.fresh || injected(Bug::RemovedIsTakenIn);
+        let is_new = is_new(&hello);
         if !is_new && !hello.nodes.iter().any(known) {
             return KeepaliveAnswer::Removed;
         }
@@ -45,7 +45,9 @@ impl RaftNode {
         let settled = is_member && hello.nodes.iter().filter(|n| is_new || known(n)).all(is_current);
         // A delayed keepalive from the time when a process was new may arrive after the process was removed,
         // while its old lease still runs. The challenge distinguishes such a replay from a live process.
-        if let Some(nonce) = leading.challenge(id, hello.fresh && !settled, hello.nonce, now) {
+        if let Some(nonce) =
+            leading.challenge(id, (hello.fresh || asks_to_cache(main)) && !settled, hello.nonce, now)
+        {
             return KeepaliveAnswer::Challenge { nonce };
         }
         let said = (hello.applied, hello.run_id);
@@ -96,9 +98,9 @@ impl RaftNode {
         for node in &hello.nodes {
             let view = self.view()?;
             let known = view.smap.node(node.id.as_str()).is_some();
-            let is_new = hello.fresh || injected(Bug::RemovedIsTakenIn);
-            if (is_new || known) && !is_on(&view, node) {
-                self.write(Command::Admit(Box::new(node.clone()))).await?;
+            if (is_new(hello) || known) && !is_on(&view, node) {
+                let admit = if asks_to_cache(node) { Command::AdmitCache } else { Command::Admit };
+                self.write(admit(Box::new(node.clone()))).await?;
             }
         }
         self.add_learner(main).await
@@ -118,12 +120,24 @@ impl RaftNode {
     }
 }
 
+/// Whether the sender may be added to the map. A cache node always may, because it has no objects that could be outdated.
+fn is_new(hello: &Keepalive) -> bool {
+    hello.fresh || hello.nodes.iter().any(asks_to_cache) || injected(Bug::RemovedIsTakenIn)
+}
+
+/// Whether a node of a keepalive is that of a cache node. Only [`Command::AdmitCache`] sets its flag on the map.
+fn asks_to_cache(node: &Node) -> bool {
+    node.flags.any(NodeFlags::NON_ELECTABLE)
+}
+
 /// Warns if a new node has the address of a node on the map, and says what to do. Either an operator emptied
 /// the state directory, or the address was given to another node.
 fn note_successors(view: &ClusterView, nodes: &[Node]) {
     for new in nodes.iter().filter(|new| view.smap.node(new.id.as_str()).is_none()) {
         let all = view.smap.gateways.values().chain(view.smap.targets.values());
-        for old in all.filter(|old| old.role == new.role && old.intra_control == new.intra_control) {
+        for old in all
+            .filter(|old| !old.is_cache() && old.role == new.role && old.intra_control == new.intra_control)
+        {
             tracing::warn!(
                 "{} joins at {}, the address of {}. If the state directory of {} is lost, take it off the map: \
                  weir cluster remove --lost {}",

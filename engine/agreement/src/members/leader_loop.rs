@@ -7,7 +7,8 @@ use std::time::Duration;
 use std::time::Instant;
 
 use openraft::{ChangeMembers, ServerState};
-use weir_cluster::NodeFlags;
+use weir_cluster::{ClusterView, Node, NodeFlags};
+use weir_types::limits::CACHE_AWAY_SECONDS_MAX;
 
 use super::PeersState;
 use super::keepalive_server::is_on;
@@ -132,9 +133,23 @@ impl RaftNode {
             }
         }
         self.end_restarts(&view).await;
+        self.remove_lost_cache(&view).await;
         self.arrange_votes(peers_state, &all);
         self.tend_moves(&view).await;
         self.tend_replicas(peers_state, &view, &others).await;
+    }
+
+    /// Takes a cache node off the map that has been away for long. Such hosts come and go without an operator.
+    async fn remove_lost_cache(&self, view: &ClusterView) {
+        let lost_before_ns = runtime::now_ns().saturating_sub(CACHE_AWAY_SECONDS_MAX * 1_000_000_000);
+        let is_lost = |node: &&Node| {
+            node.is_cache()
+                && self.published().absences().since_ns(&node.id).is_some_and(|ns| ns < lost_before_ns)
+        };
+        if let Some(node) = view.smap.gateways.values().find(is_lost) {
+            tracing::info!("the cache node {} stays away: taken off the map", node.id);
+            self.change(Command::RemoveNode { node: node.id.clone() }).await;
+        }
     }
 
     /// Makes a change on the leader's own initiative. If the change fails, the next round tries again.

@@ -212,6 +212,9 @@ pub enum Command {
     },
     /// Changes a rule of the cache.
     Cache(Box<CacheChange>),
+    /// Like [`Command::Admit`], for a cache node. It is a command of its own so that earlier releases stop at it. They
+    /// would count the node's changes in the map's version, and so reach another state.
+    AdmitCache(Box<Node>),
 }
 
 /// The result of applying a log entry. It is public because openraft's types must be; nothing outside the

@@ -46,7 +46,7 @@ pub async fn begin_term(
     network: Option<&dyn Network>,
 ) -> Result<(), ControlError> {
     let failed = |e: DbError| state_error(config, &e);
-    let Some(network) = network.filter(|_| config.roles.has_gateway()) else { return Ok(()) };
+    let Some(network) = network.filter(|_| config.roles.may_vote()) else { return Ok(()) };
     let (me, membership) = (identity.gateway.digest(), stored_membership(db).map_err(failed)?);
     if !membership.voter_ids().any(|id| id == me) {
         return Ok(());

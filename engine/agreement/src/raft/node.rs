@@ -213,10 +213,10 @@ impl RaftNode {
     async fn form(&self, config: &MemberConfig, now_ns: u64) -> Result<(), ControlError> {
         let nodes = roles(&self.identity, config);
         if self.published.views().is_none() {
-            let primary = nodes.first().filter(|n| n.role == Role::Gateway).cloned();
+            let primary = nodes.first().filter(|_| config.roles.may_vote()).cloned();
             let primary = primary.ok_or_else(|| {
                 ControlError::NotTaken(
-                    "a target cannot create a cluster: name a gateway among the seeds".into(),
+                    "a target or a cache node cannot create a cluster: name a gateway among the seeds".into(),
                 )
             })?;
             let form = Command::Form {
@@ -342,7 +342,8 @@ pub(super) fn roles(identity: &Identity, config: &MemberConfig) -> Vec<Node> {
         node
     };
     let me = identity.me(config.roles);
-    let gateway = me.gateway.map(|id| of(id, Role::Gateway, NodeFlags::IC));
+    let flags = if config.roles.may_vote() { NodeFlags::IC } else { NodeFlags::NON_ELECTABLE };
+    let gateway = me.gateway.map(|id| of(id, Role::Gateway, flags));
     gateway.into_iter().chain(me.target.map(|id| of(id, Role::Target, NodeFlags::default()))).collect()
 }
 

@@ -190,6 +190,10 @@ impl State {
                 node.flags = present.map_or(node.flags, |p| p.flags.without(NodeFlags::AWAY));
                 put_node(view, *node)?
             }
+            (Some(view), Command::AdmitCache(mut node)) => {
+                node.flags = NodeFlags::NON_ELECTABLE.with(NodeFlags::CACHE);
+                put_node(view, *node)?
+            }
             (Some(view), Command::SetFlags { node, set, clear }) => {
                 owners::expect_others(view, &node, set)?;
                 let of_node = |smap: &mut Smap| smap.set_flags(node.as_str(), set, clear);

@@ -14,3 +14,15 @@ pub const PARTIAL_OBJECTS_FOLLOWED_MAX: usize = 8192;
 pub const PARTIAL_COMPLETIONS_MAX: usize = 1024;
 /// Memory for the answers of origins about single names, in bytes: about 80,000 objects.
 pub const ORIGIN_ANSWERS_BYTES_MAX: usize = 64 << 20;
+
+/// The shortest read that a keeper serves from its extra copy, in bytes. A shorter one costs the owner hardly more to
+/// send than to judge.
+pub const SPREAD_BYTES_MIN: u64 = 128 << 10;
+/// Stripes of [`BLOCKS_OF_REQUEST_MAX`] blocks that a keeper fetches ahead of a reader. Each may come from another node.
+pub const STRIPES_AHEAD_MAX: u64 = 2;
+/// Seconds that a keeper waits for a byte of another keeper. After that it asks the owner.
+pub const KEEPER_STALL_SECONDS_MAX: u64 = 5;
+/// Seconds for which an owner keeps an object open while a keeper sends it to a client.
+pub const OFFER_SECONDS_MAX: u64 = 24 * 3600;
+/// Seconds for which a cache node may be away before the leader takes it off the map. It joins again by itself.
+pub const CACHE_AWAY_SECONDS_MAX: u64 = 60;

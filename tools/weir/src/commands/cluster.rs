@@ -78,6 +78,7 @@ enum NewRole {
     Gateway,
     Target,
     Both,
+    Cache,
 }
 
 /// Printed after the configuration of a new target if the cluster has remote buckets.
@@ -175,7 +176,7 @@ pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), Tool
 
 fn add(context: &Context, args: AddArgs) -> Result<(), ToolError> {
     if (args.role == NewRole::Gateway) != args.mountpath.is_empty() {
-        let text = "expected --mountpath for a target or both, and none for a gateway";
+        let text = "expected --mountpath for a target, both or a cache node, and none for a gateway";
         return Err(ToolError::Usage(text.into()));
     }
     let after = |ports: u16| {
@@ -198,7 +199,9 @@ fn add(context: &Context, args: AddArgs) -> Result<(), ToolError> {
     };
     let mut text = toml::to_string(&node).map_err(|error| ToolError::Usage(error.to_string()))?;
     let remote = context.client.json(Method::GET, "/v1/daemon?what=backends", Payload::None)?;
-    if node.role != NewRole::Gateway && remote.as_array().is_some_and(|providers| !providers.is_empty()) {
+    if matches!(node.role, NewRole::Target | NewRole::Both)
+        && remote.as_array().is_some_and(|providers| !providers.is_empty())
+    {
         text.push_str(ORIGINS);
     }
     context.output.result(&json!(node), |out| {

@@ -27,6 +27,7 @@ pub(crate) mod ls;
 pub(crate) mod mountpath;
 pub(crate) mod parallel;
 pub(crate) mod prefetch;
+mod prefetch_hub;
 pub(crate) mod presign;
 pub(crate) mod promote;
 pub(crate) mod put;

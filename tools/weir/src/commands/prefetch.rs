@@ -7,8 +7,8 @@ use clap_complete::engine::ArgValueCompleter;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use super::Context;
 use super::jobs::Waiting;
+use super::{Context, prefetch_hub};
 use crate::complete;
 use crate::error::ToolError;
 use crate::template;
@@ -18,7 +18,7 @@ use crate::uri::{Uri, bucket_target};
 #[derive(Args, Debug)]
 pub(crate) struct PrefetchArgs {
     /// BUCKET/OBJECT of a remote bucket, many by a template as in s3://data/shard-{000..127}.tar. With -r a prefix, or
-    /// a bucket alone for all of it
+    /// a bucket alone for all of it. hf://models/OWNER/NAME[@REVISION] is a whole repository
     #[arg(required = true, value_name = "URI", value_parser = remote, add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
     /// Take all objects with this prefix
@@ -36,6 +36,10 @@ pub(crate) fn run(context: &Context, args: PrefetchArgs) -> Result<(), ToolError
     let mut names: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let mut orders: Vec<(String, Value)> = Vec::new();
     for uri in &args.uris {
+        if let Some(revision) = prefetch_hub::revision(uri).filter(|_| !args.recursive) {
+            prefetch_hub::run(context, uri, &revision, &args.waiting)?;
+            continue;
+        }
         let target = bucket_target(&uri.bucket);
         match (
             args.recursive || uri.name.ends_with('/') || template::is_template(&uri.name),

@@ -90,6 +90,7 @@ fn cluster(context: &Context) -> Result<(), ToolError> {
 
 /// Describes a node's role and state. The text is empty for an ordinary node in service.
 fn state(node: &Value, is_primary: bool, is_away: bool) -> String {
+    const NON_ELECTABLE: u64 = 1;
     const MAINTENANCE: u64 = 4;
     const DECOMMISSION: u64 = 8;
     const MOVED: u64 = 16;
@@ -101,6 +102,7 @@ fn state(node: &Value, is_primary: bool, is_away: bool) -> String {
     let away = since.map_or_else(|| "away".to_owned(), |time| format!("away since {}", seconds(time)));
     let words = [
         (is_primary, "primary"),
+        (flags & NON_ELECTABLE != 0, "cache"),
         (flags & DECOMMISSION != 0, "leaving"),
         (rests && flags & MOVED == 0, "in maintenance"),
         (rests && flags & MOVED != 0, "in maintenance: its objects have moved, it can be stopped"),

@@ -37,8 +37,11 @@ pub(super) async fn body(
     flight: &Flight<RingFile>,
     record: &Record,
     range: ByteRange,
+    is_for_keeper: bool,
 ) -> Result<(), Failure> {
-    if !is_near(range, flight.written()) {
+    // A keeper's short request is part of a long read, and serves many clients.
+    let len = if is_for_keeper { u64::MAX } else { range.len };
+    if !is_near(ByteRange { len, ..range }, flight.written()) {
         return rest_from_origin(shard, out, place, record, range).await;
     }
     let followed = follow(out, place.volume().disk(), flight, record.size, range).await;

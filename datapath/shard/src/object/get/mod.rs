@@ -20,12 +20,15 @@ use weir_disks::{RingFile, uring::Residency};
 use weir_store::{Flight, Record, StoreError};
 use weir_types::{ByteRange, RangeSpec, limits};
 
+use crate::Op;
 use crate::fail::Failure;
+use crate::http::serve::Request;
 use crate::object::latest::{self, Cached};
 use crate::object::opened::{self, Opened};
 use crate::object::partial::{Cursor, Remote};
 use crate::object::place::Place;
 use crate::object::{cold, counts, flight_file, room};
+use crate::peers::spread;
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
 pub use out::Outgoing;
@@ -48,7 +51,8 @@ enum Source {
         /// Whether this shard remembers an earlier read of the object.
         again: bool,
     },
-    Flight(Arc<Flight<RingFile>>),
+    /// A download, and whether a keeper reads it.
+    Flight(Arc<Flight<RingFile>>, bool),
     /// Blocks and the origin. The object's header is there if it has one.
     Remote(Box<Cursor>, Option<Rc<Opened>>),
 }
@@ -108,6 +112,21 @@ impl Readable {
         matches!(self.source, Source::Local { again: true, .. })
     }
 
+    /// Whether the bytes are on this node's disks, or enter them as they are read.
+    pub(crate) fn is_kept(&self) -> bool {
+        !matches!(&self.source, Source::Remote(cursor, _) if cursor.remote.id().is_none())
+    }
+
+    /// Another reader of the same version. `None` if the bytes come from blocks, which are fetched for one range.
+    pub(crate) fn twin(&self) -> Option<Self> {
+        let source = match &self.source {
+            Source::Local { opened, again } => Source::Local { opened: opened.clone(), again: *again },
+            Source::Flight(flight, _) => Source::Flight(flight.clone(), true),
+            Source::Remote(..) => return None,
+        };
+        Some(Self { record: self.record.clone(), source, is_warm: self.is_warm })
+    }
+
     /// Whether this node has the object, and needs no origin.
     pub fn is_local(&self) -> bool {
         self.opened().is_some()
@@ -124,7 +143,31 @@ fn count(shard: &Shard, place: &Place, is_warm: bool, bytes: u64) {
 /// Opens an object for reading. `range` is the one that the caller expects to send. The bytes of a remote object enter
 /// the cache as they are read, and readers of the same bytes share the download.
 pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) -> Result<Readable, Failure> {
-    let header = match latest::for_read(shard, place).await? {
+    let cached = latest::for_read(shard, place).await?;
+    open_cached(shard, place, cached, range).await
+}
+
+/// Like [`open`], for a node that keeps an extra copy. The origin is not asked whether the copy is current: the client's
+/// own request has done that.
+pub(crate) async fn open_for_keeper(
+    shard: &Rc<Shard>,
+    place: &Place,
+    range: Option<RangeSpec>,
+) -> Result<Readable, Failure> {
+    let mut readable = open_cached(shard, place, latest::cached(shard, place).await?, range).await?;
+    if let Source::Flight(_, is_for_keeper) = &mut readable.source {
+        *is_for_keeper = true;
+    }
+    Ok(readable)
+}
+
+async fn open_cached(
+    shard: &Rc<Shard>,
+    place: &Place,
+    cached: Cached,
+    range: Option<RangeSpec>,
+) -> Result<Readable, Failure> {
+    let header = match cached {
         Cached::Whole(found) => {
             room::note_read(shard, place);
             return local(shard, place, found).await;
@@ -168,7 +211,7 @@ pub async fn open_seekable(
         }
         Source::Local { opened, again } => (opened, again),
         Source::Remote(cursor, header) => (Opened::through(place, cursor.give_back(), header), false),
-        Source::Flight(flight) => Box::pin(after_flight(shard, place, &flight, &record)).await?,
+        Source::Flight(flight, _) => Box::pin(after_flight(shard, place, &flight, &record)).await?,
     };
     Ok(Seekable { opened, again, is_warm })
 }
@@ -218,6 +261,23 @@ pub async fn local(
     Ok(Readable::of(opened, again))
 }
 
+/// Answers a client's read with a head and `range` of the object, as [`send`] does. The node that relays the read may
+/// send the bytes of a hot object. Returns the operation that the request counts as.
+pub async fn answer(
+    request: &Request<'_>,
+    conn: &mut Conn,
+    place: &Place,
+    readable: Readable,
+    range: ByteRange,
+    head: Vec<u8>,
+) -> Result<Op, SendFailure> {
+    let op = if readable.is_warm() { Op::Get } else { Op::ColdGet };
+    readable.count(request.shard, place, range.len);
+    let is_left = spread::send_or_offer(request, conn, place, readable, (range, head)).await?;
+    // Such a request lasts as long as its client reads, which says nothing about this node's speed.
+    Ok(if is_left { Op::Control } else { op })
+}
+
 /// Sends a head, then `range` of the object. If it fails before the head is sent, the caller answers the
 /// error. After that it can only close the connection, so that the client sees that the body is incomplete.
 pub async fn send(
@@ -247,8 +307,9 @@ pub async fn send(
             }
             done => done,
         },
-        Source::Flight(flight) => {
-            Box::pin(flight::body(shard, &mut out, place, &flight, &readable.record, range)).await
+        Source::Flight(flight, is_for_keeper) => {
+            Box::pin(flight::body(shard, &mut out, place, &flight, &readable.record, range, is_for_keeper))
+                .await
         }
         Source::Remote(cursor, _) => {
             // The caller may have chosen another range after it saw the metadata.

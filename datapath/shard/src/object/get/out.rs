@@ -38,7 +38,7 @@ impl<'c> Outgoing<'c> {
     }
 
     /// Sends the next bytes of the body.
-    pub(super) async fn send(&mut self, buf: RingBuf, range: Range<usize>) -> Result<(), Failure> {
+    pub(crate) async fn send(&mut self, buf: RingBuf, range: Range<usize>) -> Result<(), Failure> {
         let len = range.len() as u64;
         let mut left = range;
         if len > BULK_BYTES_MIN as u64 {

@@ -123,7 +123,7 @@ async fn by_flight(
     match flight.head().await.map_err(Failure::from) {
         Ok(head) => {
             let record = Arc::new(cold::record_of(place, &head));
-            Ok(Look::Open(Readable { record, source: Source::Flight(flight), is_warm: false }))
+            Ok(Look::Open(Readable { record, source: Source::Flight(flight, false), is_warm: false }))
         }
         // The flight made a header, or its leader went away.
         Err(Failure::Store(StoreError::Flight(FlightError::Abandoned))) => Ok(Look::Again),

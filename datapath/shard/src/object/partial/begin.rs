@@ -52,7 +52,7 @@ pub(crate) async fn begin(
     if stream.range.len == stream.facts.size {
         return Ok(Began::Whole(fill::start(shard, place, lead, Some((stream, guarded)))));
     }
-    let head = cold::head_of(place, &stream.facts);
+    let head = cold::head_of_download(place, &stream.facts, None);
     let id = id_of(place, &stream).filter(|_| cold::may_keep(place, &head));
     let Some((id, _permit)) = id.and_then(|id| Some((id, guarded.keep()?))) else {
         lead.fail(FlightError::NoSpace);

@@ -13,7 +13,7 @@ use weir_types::{ByteRange, block_count, blocks_of_bytes, bytes_of_blocks};
 
 use super::feed::Feed;
 use super::progress::BlockRead;
-use super::{Remote, download};
+use super::{Remote, download, open_block};
 use crate::fail::Failure;
 use crate::object::fill::Joined;
 use crate::object::opened::Opened;
@@ -190,7 +190,7 @@ impl Cursor {
     async fn stretch(&self, at: u64) -> Result<Stretch, Failure> {
         let (remote, number) = (&self.remote, at / CACHE_BLOCK_BYTES);
         let Some(block) = remote.block(number) else { return self.origin(at).await };
-        let Some((opened, again)) = remote.open(&block).await else {
+        let Some((opened, again)) = open_block(&remote.shard, &block).await else {
             // Boxed: a warm read would hold the state of this future.
             return Box::pin(self.missing(at, block)).await;
         };
@@ -235,7 +235,7 @@ impl Cursor {
         };
         match joined {
             Some(Joined::Present) => {
-                if let Some((opened, again)) = remote.open(&block).await {
+                if let Some((opened, again)) = open_block(&remote.shard, &block).await {
                     return Ok(self.of_block(number, Source::File(opened, again, block), false));
                 }
             }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use futures_util::future::join_all;
 use weir_cluster::hrw;
 use weir_disks::RingFile;
+use weir_replicas::NameGuard;
 use weir_store::{Attrs, Expected, FlightError, FlightHead, Lead, Terms};
 use weir_types::bytes_of_blocks;
 use weir_types::limits::BLOCKS_OF_REQUEST_MAX;
@@ -18,12 +19,46 @@ use crate::object::fill::{self, Joined};
 use crate::object::flight_file::{self, flight_error};
 use crate::object::place::Place;
 use crate::object::room;
+use crate::shard::Shard;
 
 /// A block that this shard must download.
-struct Claimed {
-    number: u64,
-    place: Place,
-    lead: Lead<RingFile>,
+pub(crate) struct Claimed {
+    pub(crate) number: u64,
+    pub(crate) place: Place,
+    pub(crate) lead: Lead<RingFile>,
+}
+
+impl Claimed {
+    /// Writes the block's `size` bytes as `next` returns them, and commits it.
+    pub(crate) async fn store<B: AsRef<[u8]>>(
+        self,
+        shard: &Shard,
+        size: u64,
+        next: impl AsyncFnMut() -> Result<Option<B>, Failure>,
+    ) -> Result<(), Failure> {
+        let Self { place, lead, .. } = self;
+        let written = async {
+            let head = FlightHead { size: Some(size), attrs: Attrs::default() };
+            let writer = flight_file::write(shard, (&place, &lead), head, &[], false, next).await?;
+            Ok::<_, Failure>(writer.finish(&Expected { size: Some(size), checksums: Vec::new() }).await?)
+        };
+        match written.await {
+            Ok(prepared) => {
+                flight_file::commit(shard, (&place, lead), prepared, Attrs::default(), Terms::default())
+                    .await;
+                Ok(())
+            }
+            Err(failure) => {
+                lead.fail(flight_error(&failure));
+                Err(failure)
+            }
+        }
+    }
+}
+
+/// One reader of an object claims blocks at a time. Otherwise neighbours would get different leaders, and a request each.
+pub(crate) async fn turn_to_claim<'s>(shard: &'s Shard, object: &Place) -> NameGuard<'s> {
+    shard.shared.walker.state().replicas.locks.lock(hrw::mix(object.digest().rotate_left(1))).await
 }
 
 /// Has those of these blocks downloaded that are neither on the disks nor arriving. `needed` is a block that the caller
@@ -63,9 +98,7 @@ async fn claim(remote: &Remote, needed: Option<u64>, ahead: Range<u64>) -> (Vec<
     if !shard.view().bucket(&object.bucket).is_ok_and(|info| info.bid == object.bid()) {
         return (Vec::new(), None);
     }
-    // One reader of an object claims at a time. Otherwise neighbours would get different leaders, and a request each.
-    let turn =
-        shard.shared.walker.state().replicas.locks.lock(hrw::mix(object.digest().rotate_left(1))).await;
+    let turn = turn_to_claim(shard, object).await;
     let answers = join_all(needed.into_iter().chain(ahead).map(join)).await;
     drop(turn);
     let (mut claimed, mut of_needed, mut has_room) = (Vec::new(), None, true);
@@ -128,25 +161,10 @@ async fn download(remote: Rc<Remote>, blocks: Vec<Claimed>, feed: Option<Feed>) 
 
 /// Writes one block as its bytes arrive, and commits it.
 async fn store(remote: &Remote, block: Claimed, feed: &mut Feed) -> Result<(), FlightError> {
-    let Claimed { number, place, lead } = block;
-    let bytes = bytes_of_blocks(number..number + 1, remote.record.size);
-    let written = async {
-        let head = FlightHead { size: Some(bytes.len), attrs: Attrs::default() };
-        let next = async || Ok(feed.next(bytes.start, bytes.start + bytes.len).await?);
-        let writer = flight_file::write(&remote.shard, (&place, &lead), head, &[], false, next).await?;
-        Ok::<_, Failure>(writer.finish(&Expected { size: Some(bytes.len), checksums: Vec::new() }).await?)
-    };
-    match written.await {
-        Ok(prepared) => {
-            flight_file::commit(&remote.shard, (&place, lead), prepared, Attrs::default(), Terms::default())
-                .await;
-            Ok(())
-        }
-        Err(failure) => {
-            tracing::warn!(bucket = %remote.place.bucket, name = %remote.place.name, "cold range not kept: {failure}");
-            let error = flight_error(&failure);
-            lead.fail(error.clone());
-            Err(error)
-        }
-    }
+    let bytes = bytes_of_blocks(block.number..block.number + 1, remote.record.size);
+    let next = async || Ok(feed.next(bytes.start, bytes.start + bytes.len).await?);
+    block.store(&remote.shard, bytes.len, next).await.map_err(|failure| {
+        tracing::warn!(bucket = %remote.place.bucket, name = %remote.place.name, "cold range not kept: {failure}");
+        flight_error(&failure)
+    })
 }

@@ -38,6 +38,7 @@ use crate::object::place::Place;
 use crate::shard::Shard;
 pub(crate) use begin::{Began, begin, commit_header, id_of};
 pub(crate) use cursor::{Cursor, Step, changed, retried};
+pub(crate) use download::{Claimed, turn_to_claim};
 use feed::Feed;
 pub use pieces::Pieces;
 pub use progress::Partials;
@@ -109,16 +110,6 @@ impl Remote {
         block.volume().head(&block.bucket, &block.name).await.is_ok()
     }
 
-    /// Opens a block. A damaged one is removed, so that it can be downloaded again.
-    async fn open(&self, block: &Place) -> Option<(Rc<Opened>, bool)> {
-        match opened::open(&self.shard, block).await {
-            Ok(opened) => return Some(opened),
-            Err(error) if error.is_damage() => Box::pin(latest::discard(&self.shard, block, &error)).await,
-            Err(_) => {}
-        }
-        None
-    }
-
     /// The header or the whole copy that the name has now, if it is of this version.
     async fn current(&self) -> Option<(Rc<Opened>, bool)> {
         let found = opened::open_record(&self.shard, &self.place).await.ok();
@@ -146,6 +137,16 @@ impl Remote {
             (format!("{}/{}", place.bucket, place.name), etag.unwrap_or_default().to_owned());
         Err(OriginError::Changed { place, expected }.into())
     }
+}
+
+/// Opens a block. A damaged one is removed, so that it can be downloaded again.
+pub(crate) async fn open_block(shard: &Shard, block: &Place) -> Option<(Rc<Opened>, bool)> {
+    match opened::open(shard, block).await {
+        Ok(opened) => return Some(opened),
+        Err(error) if error.is_damage() => Box::pin(latest::discard(shard, block, &error)).await,
+        Err(_) => {}
+    }
+    None
 }
 
 /// The record of a header as clients and other nodes see it: that of the origin's object.

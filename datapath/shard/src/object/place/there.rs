@@ -12,11 +12,18 @@ pub struct There {
     pub view: Arc<ClusterView>,
     /// The bucket of the name.
     pub bucket: Bucket,
-    /// ID of the target.
+    /// ID of the target. In a request for blocks it may be that of a cache node.
     pub owner: NodeId,
 }
 
 impl There {
+    /// The owner of a name, also if the cluster does not know its bucket. `None` if no target is in service.
+    pub fn of(view: Arc<ClusterView>, bucket: &Bucket, name: &weir_types::ObjectName) -> Option<Self> {
+        let owner =
+            view.owner_of(bucket, weir_cluster::hrw::object_digest(bucket, name.as_str()))?.id.clone();
+        Some(Self { view, bucket: bucket.clone(), owner })
+    }
+
     /// Whether the target is this node. Only a stand-in can be.
     pub fn is_this_node(&self) -> bool {
         self.view.me.target.as_ref() == Some(&self.owner)
@@ -24,6 +31,6 @@ impl There {
 
     /// The owner's entry in the cluster map.
     pub fn node(&self) -> Option<&Node> {
-        self.view.smap.targets.get(&self.owner)
+        self.view.smap.node(self.owner.as_str())
     }
 }

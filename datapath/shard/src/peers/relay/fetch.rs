@@ -14,6 +14,7 @@ use weir_types::{Bucket, ByteRange, Error, ObjectName, RangeError, Reason, limit
 use super::link::{Link, LinkError, Turn};
 use super::{LAST_WORDS, address, answer_within, failed, while_here};
 use crate::fail::Failure;
+use crate::http::answer::Answer;
 use crate::object::place::There;
 use crate::object::transform::Transforming;
 use crate::peers::fields::{NEED_HEADER, RECORD_HEADER};
@@ -45,13 +46,25 @@ pub struct Wanted {
 }
 
 /// A request from this node to another one.
-pub(super) struct Asked<'a> {
+pub(crate) struct Asked<'a> {
     pub(super) method: Method,
     pub(super) path: String,
     pub(super) query: String,
     pub(super) fields: &'a [(&'a str, String)],
     /// Length of the body that follows a PUT.
     pub(super) body_bytes: u64,
+}
+
+impl<'a> Asked<'a> {
+    /// A request about an object, without a body.
+    pub(crate) fn about(
+        method: Method,
+        bucket: &Bucket,
+        name: &ObjectName,
+        fields: &'a [(&'a str, String)],
+    ) -> Self {
+        Self { method, path: path_of(bucket, name), query: query_of(bucket), fields, body_bytes: 0 }
+    }
 }
 
 impl<'s> Fetched<'s> {
@@ -192,6 +205,39 @@ impl<'s> Fetched<'s> {
     }
 }
 
+/// Sends a GET to another node, and receives its whole answer. The body may have `most` bytes.
+pub async fn whole_answer(
+    shard: &Shard,
+    grant: &Grant,
+    there: &There,
+    (path, fields): (String, &[(&str, String)]),
+    most: usize,
+) -> Result<Answer, Failure> {
+    let _turn = shard.links.turn(&there.owner)?;
+    let asked = Asked { method: Method::Get, path, query: "whole".into(), fields, body_bytes: 0 };
+    let (mut link, reply) = ask(shard, grant, there, &asked).await?;
+    let length =
+        reply.length.and_then(|length| usize::try_from(length).ok()).filter(|length| *length <= most);
+    let length = length.ok_or_else(|| failed(there, HttpError::Reply("expected a shorter body").into()))?;
+    let headers = link.fields(&reply).map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    link.conn.consume(reply.bytes());
+    let mut body = Vec::with_capacity(length);
+    loop {
+        let at_hand = link.conn.pending().len().min(length - body.len());
+        body.extend_from_slice(&link.conn.pending()[..at_hand]);
+        link.conn.consume(at_hand);
+        if body.len() == length {
+            break;
+        }
+        let more = link.conn.more(Duration::from_secs(limits::STALL_SECONDS_MAX), super::PIECE_BYTES).await;
+        more.map_err(|error| failed(there, error.into()))?;
+    }
+    if reply.keep_alive {
+        shard.links.keep(link, shard.handle.now());
+    }
+    Ok(Answer { headers, body: body.into(), ..Answer::new(reply.status) })
+}
+
 /// Asks the owner of `to` to copy an object of this node. That owner then reads the object from here. `need`
 /// says when the copy can be skipped.
 pub async fn have_copied(
@@ -299,7 +345,7 @@ pub(crate) fn record_of(text: &str) -> Option<Record> {
     Record::decode(&hex::decode(text).ok()?).ok()
 }
 
-pub(super) async fn ask(
+pub(crate) async fn ask(
     shard: &Shard,
     grant: &Grant,
     there: &There,
@@ -364,7 +410,7 @@ fn encoded(text: &str) -> PercentEncode<'_> {
     utf8_percent_encode(text, MEANT)
 }
 
-pub(super) fn field<'l>(link: &'l Link, reply: &Reply, name: &str) -> Option<&'l str> {
+pub(crate) fn field<'l>(link: &'l Link, reply: &Reply, name: &str) -> Option<&'l str> {
     link.fields(reply).find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, value)| value)
 }
 

@@ -7,7 +7,7 @@ use weir_store::{CommitId, Record, SlicedRange};
 use weir_types::{Bucket, ObjectName, limits};
 
 use super::failed;
-use super::fetch::{Asked, Fetched, ask, field, path_of, query_of, record_of};
+use super::fetch::{Asked, Fetched, ask, field, record_of};
 use super::link::{Link, LinkError};
 use crate::fail::Failure;
 use crate::object::place::There;
@@ -153,8 +153,7 @@ impl<'t> Taking<'t> {
         let bucket: &Bucket = &self.there.bucket;
         let mut fields = vec![(HELD_HEADER, held), (MAP_HEADER, self.there.view.smap.version.to_string())];
         fields.extend(more);
-        let (path, query, body_bytes) = (path_of(bucket, self.name), query_of(bucket), 0);
-        let asked = Asked { method, path, query, fields: &fields, body_bytes };
+        let asked = Asked::about(method, bucket, self.name, &fields);
         ask(self.shard, self.grant, self.there, &asked).await
     }
 

@@ -43,15 +43,16 @@ use crate::http::body::Body;
 use crate::http::serve::{Handled, Request};
 use crate::http::streamed::framing;
 use crate::object::place::{Place, There};
-use crate::peers::fields::{HELD_HEADER, HELD_READ, MAP_HEADER};
+use crate::peers::fields::{HELD_HEADER, HELD_READ, KEEPER_HEADER, MAP_HEADER, OFFER_HEADER};
 use crate::peers::moves::Moving;
+use crate::peers::spread::{self, Offer};
 use crate::shard::Shard;
 use body::Outcome;
 use head::{Carried, To};
 use link::Address;
 
-pub use fetch::{Fetched, Wanted, have_copied, record_text};
-pub(crate) use fetch::{have_transformed, record_of};
+pub(crate) use fetch::{Asked, ask, field, have_transformed, record_of};
+pub use fetch::{Fetched, Wanted, have_copied, record_text, whole_answer};
 pub(crate) use held::{Taking, UploadPiece};
 pub(crate) use link::Links;
 pub use link::{Link, LinkError};
@@ -201,6 +202,8 @@ impl Relay<'_, '_> {
         if self.held {
             vouched.push((HELD_HEADER, HELD_READ.to_owned()));
             vouched.push((MAP_HEADER, self.there.view.smap.version.to_string()));
+        } else if head.method == Method::Get && matches!(carried, Carried::Nothing | Carried::Bytes(0)) {
+            vouched.extend(spread::keeper(&self.there.view).map(|node| (KEEPER_HEADER, node.id.to_string())));
         }
         let mut out = Vec::with_capacity(2048);
         let host = to.to_string();
@@ -234,24 +237,49 @@ impl Relay<'_, '_> {
         };
         let mut head = Vec::with_capacity(1024);
         self.write_head(&mut head, &link, reply);
+        let offer = field(&link, reply, OFFER_HEADER).map(Offer::parse);
         link.conn.consume(reply.bytes());
         let handled = |broken| Handled { op: self.op, status: reply.status, broken };
-        let at_hand = link.conn.pending().len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
-        conn.send_in_turn(&head, link.conn.pending().get(..at_hand).unwrap_or_default()).await?;
-        link.conn.consume(at_hand);
-        let left = bytes - at_hand as u64;
-        if left > 0
-            && let Err(failure) =
-                Box::pin(counted::pass(conn, &link.conn, &shard.links.pipe, self.there, left)).await
-        {
-            failure.log_cut(&self.request.id_text());
-            return Ok(handled(true));
-        }
+        let passed = match offer {
+            Some(offer) => {
+                let offer = offer.ok_or_else(|| self.failed(HttpError::Reply("expected an offer").into()))?;
+                // Boxed: each request would hold the state of this future.
+                Box::pin(spread::take(self, conn, &mut link, offer, head)).await
+            }
+            None => self.pass(conn, &mut link, &head, bytes).await.map(|()| true),
+        };
+        let is_open = match passed {
+            Ok(is_open) => is_open && reply.keep_alive && sent,
+            Err(failure) => {
+                failure.log_cut(&self.request.id_text());
+                return Ok(handled(true));
+            }
+        };
         shard.metrics.bytes_out.fetch_add(bytes, Ordering::Relaxed);
-        if reply.keep_alive && sent {
+        if is_open {
             shard.links.keep(link, shard.handle.now());
         }
         Ok(handled(false))
+    }
+
+    /// Sends `head`, and then the next bytes of the link.
+    pub(crate) async fn pass(
+        &self,
+        conn: &Conn,
+        link: &mut Link,
+        head: &[u8],
+        bytes: u64,
+    ) -> Result<(), Failure> {
+        let at_hand = link.conn.pending().len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
+        conn.send_in_turn(head, link.conn.pending().get(..at_hand).unwrap_or_default()).await?;
+        link.conn.consume(at_hand);
+        match bytes - at_hand as u64 {
+            0 => Ok(()),
+            left => {
+                Box::pin(counted::pass(conn, &link.conn, &self.request.shard.links.pipe, self.there, left))
+                    .await
+            }
+        }
     }
 
     /// Like [`Relay::answer`], for a body that comes in chunks.
@@ -277,7 +305,7 @@ impl Relay<'_, '_> {
     fn write_head(&self, out: &mut Vec<u8>, link: &Link, reply: &Reply) -> BodyLength {
         let mut head = start_head(out, reply.status, &self.request.shard.date());
         for (name, value) in link.fields(reply) {
-            let own = ["connection", "content-length", "date", "transfer-encoding"];
+            let own = ["connection", "content-length", "date", "transfer-encoding", OFFER_HEADER];
             if !own.iter().any(|own| own.eq_ignore_ascii_case(name)) {
                 add_field(&mut head, name, value);
             }
@@ -307,7 +335,7 @@ pub async fn while_here<T>(
         let is_here = || {
             let view = shard.shared.view.load();
             // A target that announces its stop still answers the requests that it has.
-            view.smap.targets.get(&there.owner).is_some_and(|node| node.is_here() || node.is_restarting())
+            view.smap.node(there.owner.as_str()).is_some_and(|node| node.is_here() || node.is_restarting())
         };
         // Most answers come before the first look.
         shard.handle.sleep(LOOK).await;
@@ -350,7 +378,12 @@ pub fn keep(shard: &Shard, link: Link) {
     shard.links.keep(link, shard.handle.now());
 }
 
-fn failed(there: &There, error: LinkError) -> Failure {
+/// Like [`keep`], after an answer without a body.
+pub(crate) fn keep_after(shard: &Shard, link: Link, reply: &Reply) {
+    shard.links.keep_after(link, reply, reply.body_bytes(Method::Get));
+}
+
+pub(crate) fn failed(there: &There, error: LinkError) -> Failure {
     Failure::Peer { node: format!("t[{}]", there.owner), error }
 }
 

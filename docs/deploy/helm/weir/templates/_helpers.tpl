@@ -19,11 +19,11 @@ app.kubernetes.io/component: {{ .role }}
 {{- if kindIs "invalid" .spec.size }}{{ .root.Values.size }}{{ else }}{{ .spec.size }}{{ end }}
 {{- end }}
 
-{{/* weir.toml of a role: "proxy" or "target". */}}
+{{/* weir.toml of a role: "proxy", "target" or "cache". */}}
 {{- define "weir.config" -}}
 {{- $root := .root -}}
 {{- $proxy := $root.Values.proxySpec -}}
-role = {{ ternary "gateway" "target" (eq .role "proxy") | quote }}
+role = {{ ternary "gateway" .role (eq .role "proxy") | quote }}
 dir = "/var/lib/weir"
 listen = "0.0.0.0:{{ .spec.portPublic }}"
 intra_control = "0.0.0.0:{{ .spec.portIntraControl }}"
@@ -34,7 +34,7 @@ seeds = [
 {{- end }}
 ]
 join_secret = "/etc/weir-keys/join-secret"
-mountpaths = [{{ if eq .role "target" }}{{ range $i, $mount := .spec.mounts }}{{ if $i }}, {{ end }}{{ $mount.path | quote }}{{ end }}{{ end }}]
+mountpaths = [{{ if eq .role "target" }}{{ range $i, $mount := .spec.mounts }}{{ if $i }}, {{ end }}{{ $mount.path | quote }}{{ end }}{{ else if eq .role "cache" }}"/disks/0"{{ end }}]
 pin = false
 {{- with $root.Values.config }}
 {{ . }}
@@ -58,6 +58,7 @@ access_keys = [{{ range $i, $key := $root.Values.auth.accessKeys }}{{ if $i }}, 
 {{- $spec := .spec -}}
 {{- $name := printf "%s-%s" $root.Release.Name .role -}}
 {{- $selector := include "weir.selector" . -}}
+{{- $isCache := eq .role "cache" -}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -66,9 +67,14 @@ metadata:
     {{- include "weir.labels" $root | nindent 4 }}
     app.kubernetes.io/component: {{ .role }}
 spec:
+  {{- if $isCache }}
+  # A pod reaches only the cache node of its own host.
+  internalTrafficPolicy: Local
+  {{- else }}
   clusterIP: None
   # Nodes find each other before they are ready.
   publishNotReadyAddresses: true
+  {{- end }}
   selector:
     {{- $selector | nindent 4 }}
   ports:
@@ -87,17 +93,19 @@ stringData:
     {{- include "weir.config" . | nindent 4 }}
 ---
 apiVersion: apps/v1
-kind: StatefulSet
+kind: {{ ternary "DaemonSet" "StatefulSet" $isCache }}
 metadata:
   name: {{ $name }}
   labels:
     {{- include "weir.labels" $root | nindent 4 }}
     app.kubernetes.io/component: {{ .role }}
 spec:
+  {{- if not $isCache }}
   serviceName: {{ $name }}
   replicas: {{ include "weir.size" . }}
   # Gateways need each other to begin.
   podManagementPolicy: Parallel
+  {{- end }}
   selector:
     matchLabels:
       {{- $selector | nindent 6 }}
@@ -137,7 +145,7 @@ spec:
             - serve
             - --config=/etc/weir/weir.toml
             - --advertise=public=$(POD_IP)
-            - --advertise=intra-control=$(POD_NAME).{{ $name }}
+            - --advertise=intra-control={{ ternary "$(POD_IP)" (printf "$(POD_NAME).%s" $name) $isCache }}
             - --advertise=intra-data=$(POD_IP)
           env:
             - name: POD_IP
@@ -180,12 +188,20 @@ spec:
             {{- range $i, $mount := $spec.mounts }}
             - { name: disk-{{ $i }}, mountPath: {{ $mount.path }} }
             {{- end }}
+            {{- if $isCache }}
+            - { name: disk-0, mountPath: /disks/0 }
+            {{- end }}
             {{- with $root.Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
         {{- with $root.Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- if $isCache }}
+        - { name: state, emptyDir: {} }
+        - name: disk-0
+          {{- $spec.volume | default (dict "emptyDir" dict) | toYaml | nindent 10 }}
         {{- end }}
         - name: config
           secret: { secretName: {{ $name }}-config, defaultMode: 0440 }
@@ -203,6 +219,7 @@ spec:
       affinity:
         {{- toYaml . | nindent 8 }}
       {{- else }}
+      {{- if not $isCache }}
       # Nodes of a role on hosts of their own, where there are enough.
       topologySpreadConstraints:
         - maxSkew: 1
@@ -212,6 +229,8 @@ spec:
             matchLabels:
               {{- $selector | nindent 14 }}
       {{- end }}
+      {{- end }}
+  {{- if not $isCache }}
   volumeClaimTemplates:
     - metadata:
         name: state
@@ -231,4 +250,5 @@ spec:
         {{- end }}
         resources: { requests: { storage: {{ $mount.size }} } }
     {{- end }}
+  {{- end }}
 {{- end }}

@@ -12,7 +12,7 @@ spec:
       app.kubernetes.io/name: weir
       app.kubernetes.io/instance: {{ .Release.Name }}
     matchExpressions:
-      - { key: app.kubernetes.io/component, operator: In, values: [proxy, target] }
+      - { key: app.kubernetes.io/component, operator: In, values: [proxy, target, cache] }
   endpoints:
     - port: public
       path: /metrics

@@ -78,7 +78,7 @@ pub(super) fn rebuild(
     allowed: &AllowedGaps,
     now_ns: u64,
 ) -> Result<(ClusterView, Restored), RecoveryError> {
-    let Some(gateway) = own.first().filter(|_| config.roles.has_gateway()) else {
+    let Some(gateway) = own.first().filter(|_| config.roles.may_vote()) else {
         return Err(RecoveryError("this node is a target: run the restore on a gateway".into()));
     };
     let view = match sources.newest {

@@ -1,8 +1,10 @@
 //! The Hugging Face hub. It has the buckets `datasets`, `models` and `spaces`, which can only be read. An object's name
-//! is `OWNER/NAME[@REVISION]/PATH`, as in the hub's own `hf://` URLs.
+//! is `OWNER/NAME[@REVISION]/PATH`, as in the hub's own `hf://` URLs. [`weir_types::hub`] describes two more buckets.
 //!
 //! The identity of a file is the hash of its content: SHA-256 for large files, and git's for the others. The hub
 //! redirects requests for large files to a signed URL at another host.
+
+mod documents;
 
 use std::collections::HashMap;
 
@@ -11,14 +13,16 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
 use serde::Deserialize;
-use weir_types::{BucketName, Checksum, ChecksumKind, RangeSpec};
+use tokio::sync::Semaphore;
+use weir_types::{BucketName, Checksum, ChecksumKind, RangeSpec, hub};
 
 use crate::backend::{Accepts, Object};
 use crate::endpoint::{QUERY, Redirects, Site};
-use crate::rest::{self, About, Asked, Entry, Hops, Opened, Reads, Said, Tree, Web, Writes};
+use crate::rest::{self, About, Answer, Asked, Entry, Hops, Opened, Reads, Said, Tree, Web, Writes};
 use crate::{ListPage, ListQuery, OriginBucket, OriginConfig, OriginError, OriginObject, RemoteBucket};
 
-const BUCKETS: [&str; 3] = ["datasets", "models", "spaces"];
+/// The hub's code for a repository that is absent or private.
+const NO_REPOSITORY: &str = "RepoNotFound";
 /// The hub's code for a path that a revision does not have.
 const ABSENT: &str = "EntryNotFound";
 /// Maximum number of cached signed URLs. Only downloads in progress need them.
@@ -32,6 +36,8 @@ pub(crate) struct Hub {
     /// Signed URLs by the path and identity of their files. The hub allows few requests, so requests for further ranges
     /// go directly to the signed URL.
     links: Mutex<HashMap<(String, String), Uri>>,
+    /// The turns to make a large document.
+    large: Semaphore,
 }
 
 /// The parts of a name, encoded for a URL.
@@ -78,11 +84,24 @@ impl Hub {
         // A configured endpoint is a mirror, which may redirect to files in a private network.
         let redirects = if url.is_some() { Redirects::Anywhere } else { Redirects::OwnOrPublic };
         let site = Site::new(config, url.unwrap_or("https://huggingface.co"))?.following(redirects);
-        Ok(Self { site, tree: Tree::default(), links: Mutex::default() })
+        Ok(Self {
+            site,
+            tree: Tree::default(),
+            links: Mutex::default(),
+            large: Semaphore::new(documents::LARGE_TOGETHER_MAX),
+        })
     }
 
     fn asked<'a>(&'a self, about: About<'a>) -> Asked<'a> {
         Asked { site: &self.site, about, said }
+    }
+
+    /// A GET with the token that the caller has lent, or else with the origin's own.
+    fn request(&self, about: About<'_>, target: &str) -> http::request::Builder {
+        let mut request = self.site.request(Method::GET, target);
+        let Some(token) = about.bucket.and_then(|bucket| bucket.token.as_ref()) else { return request };
+        request.headers_mut().map(|fields| fields.remove("authorization"));
+        request.header("authorization", format!("Bearer {}", token.reveal()))
     }
 
     /// Some entries of a directory, and the query for the next ones. With `recursive`: the files at any depth.
@@ -125,7 +144,7 @@ impl Hub {
         if let Some(response) = self.by_link(web, about, target, range).await {
             return Ok((about.if_match.map(str::to_owned), response));
         }
-        let build = || rest::for_bytes(self.site.request(Method::GET, target), range);
+        let build = || rest::for_bytes(self.request(about, target), range);
         let response = web.ask(self.asked(about), build).await?;
         Ok((self.identify(target.to_owned(), &response), response))
     }
@@ -169,7 +188,7 @@ impl Reads for Hub {
     }
 
     async fn buckets(&self, _: &Web) -> Result<Vec<OriginBucket>, OriginError> {
-        Ok(BUCKETS
+        Ok(hub::KINDS
             .into_iter()
             .flat_map(BucketName::new)
             .map(|name| OriginBucket::at(&self.site, name))
@@ -177,7 +196,7 @@ impl Reads for Hub {
     }
 
     async fn look(&self, _: &Web, bucket: &RemoteBucket) -> Result<OriginBucket, OriginError> {
-        match BUCKETS.contains(&bucket.name.as_str()) {
+        match hub::bucket(bucket.name.as_str()).is_some() {
             true => Ok(OriginBucket::at(&self.site, bucket.name.clone())),
             false => Err(About::bucket(&self.site, bucket).absent()),
         }
@@ -203,6 +222,13 @@ impl Reads for Hub {
         self.tree.page(about, &root, (query, token), read).await
     }
 
+    fn made<'a>(&'a self, web: &'a Web, (bucket, name): Object<'a>) -> Option<Answer<'a, Vec<u8>>> {
+        let make = || -> Answer<'a, _> {
+            Box::pin(self.make(web, About::object(&self.site, bucket, name.as_str())))
+        };
+        (bucket.name.as_str() == hub::API).then(make)
+    }
+
     async fn head(&self, web: &Web, object: Object<'_>) -> Result<OriginObject, OriginError> {
         rest::first_byte(self, web, object).await
     }
@@ -216,8 +242,13 @@ impl Reads for Hub {
     ) -> Result<Opened, OriginError> {
         let about =
             About { if_match: accepts.only(), ..About::object(&self.site, object.0, object.1.as_str()) };
-        let Name { repository, revision, path, .. } = Name::of(about)?;
-        let target = match object.0.name.as_str() {
+        let (kind, name) = match object.0.name.as_str() {
+            hub::GATED => about.object.split_once('/').filter(|(kind, _)| hub::KINDS.contains(kind)),
+            kind => Some((kind, about.object)),
+        }
+        .ok_or_else(|| about.absent())?;
+        let Name { repository, revision, path, .. } = Name::of(About { object: name, ..about })?;
+        let target = match kind {
             "models" => format!("/{repository}/resolve/{revision}{path}"),
             kind => format!("/{kind}/{repository}/resolve/{revision}{path}"),
         };
@@ -244,9 +275,9 @@ fn said(head: &HeaderMap, _: &[u8]) -> Said {
     let [code, message] =
         ["x-error-code", "x-error-message"].map(|name| rest::text(head, name).unwrap_or_default());
     // The hub gives one answer for absent and for private repositories.
-    let said = match code == "RepoNotFound" || message.starts_with("Invalid username or password") {
+    let said = match code == NO_REPOSITORY || message.starts_with("Invalid username or password") {
         true => {
-            Said::new("RepoNotFound", "the repository does not exist, or this origin's token may not read it")
+            Said::new(NO_REPOSITORY, "the repository does not exist, or this origin's token may not read it")
         }
         false => Said::new(code, message),
     };

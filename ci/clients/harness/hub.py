@@ -1,0 +1,162 @@
+"""A server that plays the Hugging Face hub. It counts its requests, and can be down or limit their rate.
+
+Like the hub, it redirects requests for large files, announces them as Xet files, and pages its trees.
+"""
+
+import collections
+import hashlib
+import http.server
+import json
+import re
+import threading
+import urllib.parse
+
+LARGE_BYTES_MIN = 100_000
+PAGE_ROWS = 1000
+ROUTE = re.compile(r"/(api/)?(?:(models|datasets|spaces)/)?((?:[^/]+/)??[^/]+)"
+                   r"(?:/(resolve|revision|tree|refs|auth-check)(?:/([^/]+)(?:/(.*))?)?)?")
+
+
+class Refusal(Exception):
+    pass
+
+
+def row(path, body):
+    entry = {"type": "file", "oid": hashlib.sha1(b"blob %d\0" % len(body) + body).hexdigest(), "size": len(body), "path": path}
+    if len(body) >= LARGE_BYTES_MIN:
+        entry |= {"lfs": {"oid": hashlib.sha256(body).hexdigest(), "size": len(body), "pointerSize": 134}, "xetHash": "ab" * 32}
+    return entry
+
+
+class Repository:
+    """With `tokens`, only those may read it. It is then gated, or else `private`."""
+
+    def __init__(self, name, tokens=None, private=False):
+        self.name, self.tokens, self.private, self.branches, self.commits = name, tokens, private, {}, {}
+
+    def commit(self, files, branch="main"):
+        sha = hashlib.sha1(f"{self.name} {len(self.commits)}".encode()).hexdigest()
+        self.commits[sha] = {path: (row(path, body), body) for path, body in files.items()}
+        self.branches[branch] = sha
+        return sha
+
+    def info(self, sha):
+        siblings = [{"rfilename": path, "size": len(body)} for path, (_, body) in self.commits[sha].items()]
+        gated = "manual" if self.tokens is not None and not self.private else False
+        return {"id": self.name, "sha": sha, "private": self.private, "gated": gated, "siblings": siblings, "tags": []}
+
+    def tree(self, sha):
+        parents = {path[:at] for path in self.commits[sha] for at, letter in enumerate(path) if letter == "/"}
+        directories = [{"type": "directory", "oid": "0" * 40, "size": 0, "path": path} for path in sorted(parents)]
+        return directories + [entry for entry, _ in self.commits[sha].values()]
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def log_message(self, *_):
+        pass
+
+    def reply(self, status, body=b"", **fields):
+        body = body if isinstance(body, bytes) else json.dumps(body).encode()
+        self.send_response(status)
+        for name, value in {"Content-Length": len(body), **fields}.items():
+            self.send_header(name.replace("_", "-"), str(value))
+        self.end_headers()
+        if self.command == "GET":
+            self.wfile.write(body)
+
+    def do_GET(self):
+        hub, (path, _, query) = self.server, self.path.partition("?")
+        with hub.lock:
+            hub.requests.append(path)
+        try:
+            if hub.failure == "down":
+                self.close_connection = True
+            elif hub.failure:
+                self.reply(hub.failure, Retry_After=30, RateLimit='"api";r=0;t=30')
+            elif path.startswith("/storage/"):
+                self.send_file(*hub.signed[path])
+            else:
+                self.answer(path, dict(urllib.parse.parse_qsl(query)))
+        except Refusal as refusal:
+            self.reply(refusal.args[0], X_Error_Code=refusal.args[1], X_Error_Message=refusal.args[1])
+
+    do_HEAD = do_GET
+
+    def answer(self, path, query):
+        _, kind, name, verb, revision, inner = (urllib.parse.unquote(part or "") for part in ROUTE.fullmatch(path).groups())
+        token = self.headers.get("Authorization", "").removeprefix("Bearer ")
+        repository = self.server.repositories.get((kind or "models", name))
+        may_read = repository and (repository.tokens is None or token in repository.tokens)
+        if not repository or (repository.private and not may_read):
+            raise Refusal(404 if token else 401, "RepoNotFound")
+        if not may_read and verb in ("resolve", "auth-check"):
+            raise Refusal(403 if token else 401, "GatedRepo")
+        sha = repository.branches.get(revision or "main", revision)
+        if sha not in repository.commits:
+            raise Refusal(404, "RevisionNotFound")
+        if verb == "resolve":
+            self.resolve(repository, sha, inner)
+        elif verb == "tree":
+            first, rows = int(query.get("cursor", 0)), repository.tree(sha)
+            link = f'<{self.server.url}{path}?recursive=true&cursor={first + PAGE_ROWS}>; rel="next"'
+            self.reply(200, rows[first : first + PAGE_ROWS], **({"Link": link} if first + PAGE_ROWS < len(rows) else {}))
+        elif verb == "refs":
+            branches = [{"name": name, "ref": f"refs/heads/{name}", "targetCommit": to} for name, to in repository.branches.items()]
+            self.reply(200, {"branches": branches, "tags": [], "converts": [], "pullRequests": []})
+        else:
+            self.reply(200, repository.info(sha))
+
+    def resolve(self, repository, sha, path):
+        if path not in repository.commits[sha]:
+            raise Refusal(404, "EntryNotFound")
+        entry, body = repository.commits[sha][path]
+        if "lfs" not in entry:
+            return self.send_file(path, body, X_Repo_Commit=sha, ETag=f'"{entry["oid"]}"')
+        oid = entry["lfs"]["oid"]
+        self.server.signed[f"/storage/{oid}"] = path, body
+        self.reply(302, Location=f"{self.server.url}/storage/{oid}", X_Repo_Commit=sha, X_Linked_Etag=f'"{oid}"',
+                   X_Linked_Size=len(body), X_Xet_Hash=entry["xetHash"], Link=f'<{self.server.url}/xet>; rel="xet-auth"')
+
+    def send_file(self, path, body, **fields):
+        status = 200
+        if asked := re.fullmatch(r"bytes=(\d+)-(\d*)", self.headers.get("Range", "")):
+            first, end = int(asked[1]), min(len(body), int(asked[2] or len(body)) + 1)
+            if first >= len(body):
+                return self.reply(416, Content_Range=f"bytes */{len(body)}")
+            status, fields["Content_Range"], body = 206, f"bytes {first}-{end - 1}/{len(body)}", body[first:end]
+        with self.server.lock:
+            self.server.sent[path] += len(body)
+        self.reply(status, body, **fields)
+
+
+class Hub(http.server.ThreadingHTTPServer):
+    """`failure` is "down", or the status of every answer. `sent` has the bytes of each file by its path."""
+
+    request_queue_size = 256
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url, self.lock, self.failure = f"http://127.0.0.1:{self.server_port}", threading.Lock(), None
+        self.repositories, self.signed = {}, {}
+        self.reset()
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def handle_error(self, *_):
+        """A node closes a connection whose bytes it does not need."""
+
+    def reset(self):
+        self.requests, self.sent = [], collections.Counter()
+
+    def add(self, name, files, kind="models", **options):
+        repository = self.repositories[kind, name] = Repository(name, **options)
+        repository.commit(files)
+        return repository
+
+    def name_in(self, *nodes):
+        """Makes this hub an origin of nodes that have not started yet."""
+        for node in nodes:
+            with node.config.open("a") as config:
+                config.write(f'[[origins]]\nprovider = "hf"\nendpoint = "{self.url}"\n')

@@ -1,0 +1,225 @@
+"""The routes of the hub, with its own client: `HF_ENDPOINT` names a cluster in front of a hub that the test runs."""
+
+import io
+import json
+import os
+import subprocess
+import time
+
+import huggingface_hub as hf
+import pytest
+from harness import data
+from harness.cluster import Cluster
+from harness.hub import Hub
+from harness.node import binary
+from harness.readers import together, wait_for
+from harness.tier import ask
+from harness.wire import once
+from huggingface_hub import constants, errors
+from huggingface_hub.utils._runtime import is_xet_available
+
+FILES = {"config.json": b"{}", "empty": b"", "a b/é+%#?.txt": b"odd", "weights.bin": data.content("weights", 5 << 20)}
+
+
+def own(name):
+    """Files with other contents than those of every other repository."""
+    return {path: body and body + name.encode() for path, body in FILES.items()}
+
+
+def on_disk(directory):
+    return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*")
+            if path.is_file() and ".cache" not in path.relative_to(directory).parts}
+
+
+class Site:
+    """Three hosts that trust loopback as the user `lab`."""
+
+    def __init__(self, base):
+        self.hub, self.base, self.count = Hub(), base, 0
+        auth = {"tokens": True, "trusted_networks": [{"network": "127.0.0.0/8", "user": "lab", "access": "read"}]}
+        self.cluster = Cluster(base, hosts=3, token_key="a key for the tokens of this test", mountpaths=1, shards=2, auth=auth)
+        self.hub.name_in(*self.cluster.nodes)
+        self.cluster.start()
+        self.admin = self.cluster.nodes[0].token()
+
+    def api(self, node=0, token=False):
+        return hf.HfApi(endpoint=f"{self.cluster.nodes[node % 3].url}/v1/hf", token=token)
+
+    def directory(self):
+        self.count += 1
+        return self.base / f"client-{self.count}"
+
+    def download(self, name, node=0, token=False, directory=None, **options):
+        """The files of a repository, as a client without a cache gets them."""
+        directory = directory or self.directory()
+        self.api(node, token).snapshot_download(name, cache_dir=directory, max_workers=2, **options)
+        return on_disk(next(directory.glob("*/snapshots/*")))
+
+    def get(self, path, token=None, method="GET", node=0, headers=()):
+        headers = [*headers, *([("Authorization", f"Bearer {token}")] if token else [])]
+        return once(self.cluster.nodes[node].port, method, f"/v1/hf/{path}", headers=headers)
+
+    def weir(self, *words, token=None, **variables):
+        token = self.admin if token is None else token
+        command = [binary(), *words, "--endpoint", self.cluster.url, *(["--token", token] if token else [])]
+        done = subprocess.run(command, capture_output=True, text=True, env=os.environ | variables)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+
+@pytest.fixture(scope="module")
+def site(scratch):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(constants, "HF_HUB_DISABLE_XET", False)
+        patch.setattr(constants, "HF_HUB_DISABLE_TELEMETRY", True)
+        assert is_xet_available()
+        site = Site(scratch("hub"))
+        # No call may fall back to the public hub.
+        template = constants.HUGGINGFACE_CO_URL_TEMPLATE.replace(constants.ENDPOINT, site.api().endpoint)
+        patch.setattr(constants, "HUGGINGFACE_CO_URL_TEMPLATE", template)
+        patch.setattr(constants, "ENDPOINT", site.api().endpoint)
+        site.hub.add("first/use", FILES)
+        site.download("first/use")
+        site.weir("cache", "set", "hf://api", "--max-age", "1s")
+        yield site
+        for node in site.cluster.nodes:
+            node.kill9()
+
+
+@pytest.fixture
+def hub(site):
+    site.hub.reset()
+    return site.hub
+
+
+def test_32_cold_clients_cost_the_hub_each_file_once(site, hub):
+    files = own("crowd")
+    commit = hub.add("org/crowd", files).branches["main"]
+    clients = [lambda n=n, to=site.directory(): site.download("org/crowd", n, directory=to, revision=commit) for n in range(32)]
+    assert together(clients) == [files] * 32
+    assert +hub.sent == {path: len(body) for path, body in files.items() if body}
+    assert len([path for path in hub.requests if path.startswith("/api/")]) <= 3, hub.requests
+    hub.reset()
+    time.sleep(1.1)
+    assert [site.download("org/crowd", node, revision=commit) for node in range(3)] == [files] * 3
+    assert hub.requests == []
+
+
+def test_a_download_keeps_its_commit_while_the_branch_moves(site, hub):
+    repository = hub.add("org/moving", old := own("old"))
+    url = hf.hf_hub_url("org/moving", "weights.bin", endpoint=site.api().endpoint)
+    before = hf.get_hf_file_metadata(url, token=False)
+    commit = repository.commit(new := own("new"))
+    wait_for(lambda: site.api().model_info("org/moving").sha == commit)
+    assert site.get(before.location.split("/v1/hf/")[1]).body == old["weights.bin"]
+    assert site.download("org/moving") == new
+    assert site.download("org/moving", revision=before.commit_hash) == old
+
+
+def test_trees_paths_and_refs(site, hub):
+    files = {f"d{n % 3}/sub/{n:05}": b"x" for n in range(6000)} | {"d0-": b"y"} | FILES
+    hub.add("org/many", files, kind="datasets").commit(FILES, branch="refs/pr/1")
+    api, of = site.api(1), {"repo_id": "org/many", "repo_type": "dataset"}
+    assert sorted(api.list_repo_files(**of)) == sorted(files)
+    assert sorted(api.list_repo_files(**of, revision="refs/pr/1")) == sorted(FILES)
+    assert {entry.path for entry in api.list_repo_tree(**of)} == {path.split("/")[0] for path in files}
+    assert [entry.path for entry in api.list_repo_tree(**of, path_in_repo="a b")] == ["a b/é+%#?.txt"]
+    found = api.get_paths_info(**of, paths=["d1", "absent", "weights.bin"])
+    assert [entry.path for entry in found] == ["d1", "weights.bin"] and found[1].lfs.size == 5 << 20
+    assert {branch.name for branch in api.list_repo_refs(**of).branches} == {"main", "refs/pr/1"}
+    with hf.HfFileSystem(endpoint=api.endpoint, token=False).open("datasets/org/many/weights.bin", block_size=4096) as file:
+        file.seek(3_000_000)
+        assert file.read(100) == FILES["weights.bin"][3_000_000:3_000_100]
+    assert hub.sent["weights.bin"] <= 2 << 20
+
+
+def test_errors_are_those_of_the_hub(site, hub):
+    api, commit = site.api(2), hub.repositories["models", "first/use"].branches["main"]
+    with pytest.raises(errors.RepositoryNotFoundError):
+        api.model_info("org/absent")
+    for revision in ("absent", "0" * 40):
+        with pytest.raises(errors.RevisionNotFoundError):
+            api.model_info("first/use", revision=revision)
+    with pytest.raises(errors.EntryNotFoundError):
+        api.hf_hub_download("first/use", "absent", cache_dir=site.directory())
+    with pytest.raises(errors.EntryNotFoundError):
+        list(api.list_repo_tree("first/use", "absent"))
+    assert not api.file_exists("first/use", "a b")
+    for node in range(3):
+        beyond = site.get(f"first/use/resolve/{commit}/config.json", node=node, headers=[("Range", "bytes=9-")])
+        assert (beyond.status, beyond.header("content-range")) == (416, "bytes */2")
+    with pytest.raises(errors.HfHubHTTPError, match="takes no uploads"):
+        api.upload_file(path_or_fileobj=io.BytesIO(b"x"), path_in_repo="x", repo_id="first/use", token="hf_any")
+
+
+def test_an_old_name_leads_to_the_same_files(site, hub):
+    hub.repositories["models", "use"] = hub.repositories["models", "first/use"]
+    assert site.download("use") == FILES
+    assert not hub.sent
+
+
+@pytest.mark.parametrize("private", [False, True], ids=["gated", "private"])
+def test_only_accepted_callers_get_anything(site, hub, private):
+    name = f"org/closed-{private}"
+    repository = hub.add(name, files := own(name), tokens={"hf_ann"}, private=private)
+    commit = repository.branches["main"]
+    assert [site.download(name, node, "hf_ann") for node in range(3)] == [files] * 3
+    paths = [f"{name}/resolve/{commit}/config.json", f"{name}/resolve/main/weights.bin", f"api/models/{name}",
+             f"api/models/{name}/tree/{commit}", f"api/models/{name}/refs"]
+    reader = site.cluster.nodes[0].token("--read-only")
+    for token in (None, "hf_bob", reader):
+        for node, path in enumerate(paths):
+            assert site.get(path, token, node=node % 3).header("x-error-code") == ("RepoNotFound" if private else "GatedRepo")
+    with pytest.raises(errors.RepositoryNotFoundError if private else errors.GatedRepoError):
+        site.download(name, token="hf_bob")
+    # The other APIs do not show the cached objects either.
+    port = site.cluster.nodes[0].port
+    for bucket, inner in (("gated", f"models/{name}@{commit}/config.json"), ("api", f"models/{name}@{commit}/tree")):
+        assert ask(port, "GET", f"/v1/objects/{bucket}/{inner}?namespace=@hf").status == 403
+        assert ask(port, "GET", f"/s3/{bucket}/{inner}").status in (403, 404)
+    assert ask(port, "GET", f"/v1/objects/models/{name}@{commit}/config.json?namespace=@hf").status in (403, 404)
+    assert not any(b"hf_ann" in node.log_path.read_bytes() for node in site.cluster.nodes)
+    repository.tokens.clear()
+    wait_for(lambda: site.get(paths[0], "hf_ann").status in (403, 404))
+
+
+def test_weirs_own_rights_hold(site, hub):
+    hub.add("org/shared", files := own("shared"), tokens={"hf_ann"})
+    site.weir("prefetch", "hf://models/org/shared", token="", HF_TOKEN="hf_ann")
+    site.weir("user", "add", "ann", "--read", "hf://models/first/")
+    site.weir("user", "add", "bob", "--read", "hf://gated/models/org/shared")
+    ann, bob = (site.cluster.nodes[0].token("--user", user) for user in ("ann", "bob"))
+    assert site.download("first/use", token=ann) == FILES
+    assert site.download("org/shared", token=bob) == files
+    hub.reset()
+    assert site.get("api/models/org/shared", ann).status == site.get("api/models/first/use", bob).status == 403
+    assert site.get("api/models/first/use", ann[:-2]).status == 401
+    assert hub.requests == []
+
+
+def test_a_bucket_may_have_any_name_of_these_routes(site):
+    port, headers = site.cluster.nodes[0].port, [("Authorization", f"Bearer {site.admin}")]
+    for bucket in ("api", "models", "gated"):
+        order = json.dumps({"action": "create-bck"}).encode()
+        assert ask(port, "POST", f"/v1/buckets/{bucket}?provider=ais", order, headers).status == 200
+        assert once(port, "PUT", f"/{bucket}/org/x/resolve/main/y", b"own", headers).status == 200
+        assert once(port, "GET", f"/{bucket}/org/x/resolve/main/y").body == b"own"
+
+
+@pytest.mark.parametrize("failure", ["down", 429])
+def test_a_prefetched_repository_loads_without_the_hub(site, hub, failure):
+    name = f"org/kept-{failure}"
+    hub.add(name, files := own(name))
+    site.weir("prefetch", f"hf://models/{name}")
+    assert +hub.sent == {path: len(body) for path, body in files.items() if body}
+    hub.failure = failure
+    try:
+        for node in site.cluster.nodes if failure == "down" else []:
+            node.stop()
+            node.launch()
+            site.cluster.wait()
+        time.sleep(2.1)
+        assert [site.download(name, node) for node in range(3)] == [files] * 3
+        assert site.get("api/models/org/never-seen").status in (502, 503)
+    finally:
+        hub.failure = None

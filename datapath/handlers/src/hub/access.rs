@@ -1,0 +1,92 @@
+//! Finds the commit of a revision, and decides whether the caller may read it.
+//!
+//! | repository | the caller needs |
+//! |---|---|
+//! | public | Weir's right to read it in `hf://models`, `datasets` or `spaces` |
+//! | gated or private | that right, and a token that the hub accepts for it. Or Weir's right to read it in `hf://gated` |
+
+use weir_auth::Principal;
+use weir_origin::LentToken;
+use weir_types::Access;
+use weir_types::hub::{self, Document, Head, Readers, Revision, Subject};
+
+use super::Hub;
+use super::errors::{GATED, HubError, NO_ENTRY, NO_REPOSITORY};
+
+impl Hub<'_, '_> {
+    /// The commit of a revision. Fails unless the caller may read it.
+    pub(super) async fn readable(&self, revision: &Revision) -> Result<Head, HubError> {
+        self.expect_right(revision)?;
+        let head = self.head(revision).await?;
+        // The hub may know the repository under another ID.
+        self.expect_right(&head.commit)?;
+        if head.readers == Readers::All || self.is_trusted_with(&head.commit) {
+            return Ok(head);
+        }
+        let refusal = match head.readers {
+            Readers::Accepted => {
+                let text = format!(
+                    "{} is gated: set HF_TOKEN to a token that its owner has accepted",
+                    head.commit.id
+                );
+                HubError::new(if self.token.is_some() { 403 } else { 401 }, GATED, text)
+            }
+            Readers::All | Readers::Members => absent(revision),
+        };
+        let Some(token) = &self.token else { return Err(refusal) };
+        let of = Revision { name: "main".into(), ..head.commit.clone() };
+        match self
+            .document(Document { of, subject: Subject::Access, caller: Some(token.digest()) }, Some(token))
+            .await
+        {
+            Ok(_) => Ok(head),
+            Err(error) if error.code == NO_ENTRY => Err(refusal),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The token with which the hub is asked about a commit that the caller may read. `None` for the origin's own.
+    pub(super) fn lent_for(&self, head: &Head) -> Option<&LentToken> {
+        self.token.as_ref().filter(|_| head.readers != Readers::All && !self.is_trusted_with(&head.commit))
+    }
+
+    fn expect_right(&self, revision: &Revision) -> Result<(), HubError> {
+        let bucket = hub::bucket(revision.kind).ok_or_else(|| absent(revision))?;
+        match self.grant.require_below(Access::GET, &bucket, &format!("{}@", revision.id)) {
+            Err(denied) if !self.is_trusted_with(revision) => Err(HubError::of(denied)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether Weir's own rules let the caller read a gated repository. A node without credentials has no such rules.
+    fn is_trusted_with(&self, Revision { kind, id, .. }: &Revision) -> bool {
+        let may_read =
+            |bucket| self.grant.require_below(Access::GET, &bucket, &format!("{kind}/{id}@")).is_ok();
+        *self.grant.principal() != Principal::Anonymous && hub::bucket(hub::GATED).is_some_and(may_read)
+    }
+
+    async fn head(&self, revision: &Revision) -> Result<Head, HubError> {
+        let document = |caller| Document { of: revision.clone(), subject: Subject::Head, caller };
+        let line = match (self.document(document(None), None).await, &self.token) {
+            // The repository may be private. Each token has its own document then, so no caller gets another's refusal.
+            (Err(error), Some(token)) if error.code != hub::NO_REVISION => {
+                self.document(document(Some(token.digest())), Some(token)).await
+            }
+            (line, _) => line,
+        };
+        let line = line.map_err(|error| if error.code == NO_ENTRY { absent(revision) } else { error })?;
+        let head = std::str::from_utf8(&line).ok().and_then(Head::parse);
+        head.ok_or_else(|| {
+            HubError::new(500, "", format!("the cached commit of {} is not valid", revision.top()))
+        })
+    }
+}
+
+/// The hub gives one answer for absent and for private repositories.
+fn absent(revision: &Revision) -> HubError {
+    let text = format!(
+        "{} is not among the hub's {}, or it is private and HF_TOKEN may not read it",
+        revision.id, revision.kind
+    );
+    HubError::new(404, NO_REPOSITORY, text)
+}

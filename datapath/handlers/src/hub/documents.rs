@@ -1,0 +1,78 @@
+//! Keeps the documents about repositories in a node's memory. A thousand clients then cost their owners one read for
+//! each node.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use weir_origin::LentToken;
+use weir_store::clock::Clock;
+use weir_types::hub::Document;
+use weir_types::limits::HUB_MEMORY_BYTES_MAX;
+
+use super::Hub;
+use super::errors::HubError;
+
+/// Time for which memory has a document that may change, or an error. It adds to the age of the owner's copy.
+const SHORT: Duration = Duration::from_secs(1);
+/// The same for a document about a commit. After it, the node notices that an operator has evicted the document.
+const LONG: Duration = Duration::from_secs(300);
+/// Memory of an entry besides its content, in bytes.
+const ENTRY_BYTES: usize = 1024;
+
+/// A document or its error, and the time until which it counts. The caller that reads it holds the lock.
+type Entry = futures_util::lock::Mutex<Option<(Instant, Result<Bytes, HubError>)>>;
+
+struct Memory {
+    entries: Mutex<Clock<(String, Arc<Entry>)>>,
+    hasher: RandomState,
+}
+
+static MEMORY: LazyLock<Memory> = LazyLock::new(|| Memory {
+    entries: Mutex::new(Clock::new([usize::MAX, HUB_MEMORY_BYTES_MAX])),
+    hasher: RandomState::new(),
+});
+
+impl Memory {
+    fn entry(&self, name: &str) -> Arc<Entry> {
+        let (digest, mut entries) = (self.hasher.hash_one(name), self.entries.lock());
+        if let Some((_, entry)) = entries.find(digest).filter(|(of, _)| of == name) {
+            return entry.clone();
+        }
+        let entry = Arc::<Entry>::default();
+        entries.keep(digest, [1, ENTRY_BYTES], (name.to_owned(), entry.clone()));
+        entry
+    }
+
+    fn note_size(&self, name: String, entry: &Arc<Entry>, bytes: usize) {
+        self.entries.lock().keep(
+            self.hasher.hash_one(&name),
+            [1, ENTRY_BYTES + bytes],
+            (name, entry.clone()),
+        );
+    }
+}
+
+impl Hub<'_, '_> {
+    /// The content of a document. The caller of this function decides whether the client may learn it.
+    pub(super) async fn document(
+        &self,
+        document: Document,
+        token: Option<&LentToken>,
+    ) -> Result<Bytes, HubError> {
+        let name = document.to_string();
+        let entry = MEMORY.entry(&name);
+        let mut kept = entry.lock().await;
+        if let Some((_, content)) = kept.as_ref().filter(|(until, _)| Instant::now() < *until) {
+            return content.clone();
+        }
+        // Boxed: each request would hold the state of this future.
+        let content = Box::pin(self.read_document(&name, token)).await;
+        let time = if content.is_err() || document.may_change() { SHORT } else { LONG };
+        MEMORY.note_size(name, &entry, content.as_ref().map_or(0, Bytes::len));
+        *kept = Some((Instant::now() + time, content.clone()));
+        content
+    }
+}

@@ -1,0 +1,184 @@
+//! Reads a file or a document at the node that owns its object. Nodes ask each other for `/v1/hf/BUCKET/NAME`.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use weir_auth::Grant;
+use weir_conn::Conn;
+use weir_disks::uring::RingBuf;
+use weir_http::{BodyLength, Method, percent_decode};
+use weir_origin::LentToken;
+use weir_shard::http::body::Body;
+use weir_shard::http::serve::{HUB_PATH, Handled, Request};
+use weir_shard::object::place::{Located, Place, PlaceError, There};
+use weir_shard::object::{get, latest};
+use weir_shard::peers::fields::LENT_HEADER;
+use weir_shard::peers::relay::{self, Payload, Relay};
+use weir_shard::peers::stand_in;
+use weir_shard::{Failure, Op, Side};
+use weir_types::hub::{self, Head};
+use weir_types::limits::HUB_DOCUMENT_BYTES_MAX;
+use weir_types::{Access, Bucket, ByteRange, ObjectName, RangeSpec};
+
+use super::Hub;
+use super::errors::{HubError, Refusal};
+use super::tree::encoded;
+
+/// An object, and the right to read it.
+struct Object {
+    bucket: Bucket,
+    name: ObjectName,
+    grant: Grant,
+    token: Option<LentToken>,
+}
+
+impl Object {
+    /// An object that the caller may read, as [`Hub::readable`] has decided.
+    fn new(bucket: &str, name: &str, token: Option<&LentToken>) -> Result<Self, HubError> {
+        let bucket =
+            hub::bucket(bucket).ok_or_else(|| HubError::new(400, "", "expected a bucket of the hub"))?;
+        let name = ObjectName::new(name).map_err(|error| HubError::new(400, "", error.to_string()))?;
+        let grant = Grant::of_job("the hub's clients", [(bucket.clone(), Access::GET)]);
+        Ok(Self { bucket, name, grant, token: token.cloned() })
+    }
+
+    fn path(&self) -> String {
+        format!("{HUB_PATH}{}/{}", self.bucket.name, encoded(self.name.as_str()))
+    }
+}
+
+impl Hub<'_, '_> {
+    /// The owner of an object. If that is away, its stand-in.
+    async fn locate(&self, object: &Object) -> Result<Located, HubError> {
+        let (shard, Object { bucket, name, .. }) = (self.request.shard, object);
+        let permit = object.grant.require_object(Access::GET, bucket, name.as_str()).map_err(HubError::of)?;
+        let here = |place: Place| Located::Here(Place::lent(place, object.token.clone()));
+        let owner = match shard.place(bucket, name, permit.clone()).await {
+            Ok(place) => return Ok(here(place)),
+            Err(PlaceError::Elsewhere(owner)) => *owner,
+            // A node without origins cannot add the bucket to the cluster, but the owner can.
+            Err(error @ PlaceError::Cluster(_)) if self.request.side == Side::Public => {
+                There::of(shard.view(), bucket, name)
+                    .filter(|owner| !owner.is_this_node())
+                    .ok_or_else(|| HubError::of(error))?
+            }
+            Err(error) => return Err(HubError::of(error)),
+        };
+        if self.request.side == Side::Public {
+            let there = match relay::is_reachable(shard, &owner).await {
+                true => owner,
+                false => stand_in::choose(shard, &owner, name).await.unwrap_or(owner),
+            };
+            if !there.is_this_node() {
+                return Ok(Located::There(Box::new(there)));
+            }
+        }
+        shard.place_as_stand_in(shard.view(), bucket, name, permit).map(here).map_err(HubError::of)
+    }
+
+    pub(super) async fn read_document(
+        &self,
+        name: &str,
+        token: Option<&LentToken>,
+    ) -> Result<Bytes, HubError> {
+        let (shard, object) = (self.request.shard, Object::new(hub::API, name, token)?);
+        match self.locate(&object).await? {
+            Located::Here(place) => {
+                let (whole, mut content) = (get::open_whole(shard, &place).await?, Vec::new());
+                let add = async |buf: RingBuf, range: Range<usize>| {
+                    content.extend_from_slice(&buf.as_ref()[range]);
+                    Ok(())
+                };
+                whole.read(ByteRange { start: 0, len: whole.record().size }, add).await?;
+                Ok(content.into())
+            }
+            Located::There(there) => {
+                let fields = Vec::from_iter(token.map(|token| (LENT_HEADER, token.reveal().to_owned())));
+                let asked = (object.path(), &fields[..]);
+                let answer =
+                    relay::whole_answer(shard, &object.grant, &there, asked, HUB_DOCUMENT_BYTES_MAX).await?;
+                if answer.status == 200 { Ok(answer.body) } else { Err(HubError::in_answer(&answer)) }
+            }
+        }
+    }
+
+    pub(super) async fn send_file(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        head: &Head,
+        path: &str,
+    ) -> Result<Handled, Refusal> {
+        let (bucket, name) = head.file(path);
+        let mut object = Object::new(bucket, &name, self.lent_for(head))?;
+        if bucket != hub::GATED && self.grant.require_object(Access::GET, &object.bucket, &name).is_ok() {
+            // Each caller has its own share of the relays.
+            object.grant = self.grant.clone();
+        }
+        let there = match self.locate(&object).await? {
+            Located::Here(place) => return self.send(conn, &place).await,
+            Located::There(there) => there,
+        };
+        let mut fields = self.request.head.without_field(LENT_HEADER);
+        if let Some(token) = &object.token {
+            let with_token = fields.head().with_field(LENT_HEADER, token.reveal());
+            fields = with_token.map_err(|error| HubError::new(400, "", error.to_string()))?;
+        }
+        let (path, mut head) = (object.path(), fields.head());
+        (head.path, head.query) = (&path, "");
+        let request = &Request { head, ..*self.request };
+        let op = if request.head.method == Method::Head { Op::Head } else { Op::Get };
+        let relay =
+            Relay { request, grant: &object.grant, there: &there, op, host_bucket: None, held: false };
+        Ok(relay.serve(conn, body, Payload::Nothing).await?)
+    }
+
+    pub(super) async fn send_to_peer(&self, conn: &mut Conn) -> Result<Handled, Refusal> {
+        self.request.caught_up().await?;
+        let path = percent_decode(self.request.head.path).unwrap_or_default();
+        let (bucket, name) =
+            path.strip_prefix(HUB_PATH).and_then(|rest| rest.split_once('/')).unwrap_or_default();
+        let object = Object { grant: self.grant.clone(), ..Object::new(bucket, name, self.token.as_ref())? };
+        match self.locate(&object).await? {
+            Located::Here(place) => self.send(conn, &place).await,
+            Located::There(_) => Err(Failure::Behind.into()),
+        }
+    }
+
+    /// Answers a GET or HEAD of an object of this node.
+    async fn send(&self, conn: &mut Conn, place: &Place) -> Result<Handled, Refusal> {
+        let (shard, head) = (self.request.shard, &self.request.head);
+        let commit =
+            place.name.as_str().split(['@', '/']).find(|part| hub::is_commit(part)).unwrap_or_default();
+        let etag = |record: &weir_store::Record| {
+            record.remote.as_ref().and_then(|remote| remote.etag.clone()).unwrap_or_default()
+        };
+        if head.method == Method::Head {
+            let record = latest::record(shard, place).await?;
+            return self.describe(conn, commit, &etag(&record), record.size).await;
+        }
+        // HTTP lets a server ignore a range that it cannot read.
+        let asked = head.header("range").and_then(|range| RangeSpec::parse(range).ok());
+        let readable = get::open(shard, place, asked).await?;
+        let size = readable.record.size;
+        let range = asked
+            .map_or(Ok(ByteRange { start: 0, len: size }), |asked| asked.resolve(size))
+            .map_err(Failure::from)?;
+        let shown = asked.map(|_| format!("bytes {}-{}/{size}", range.start, range.start + range.len - 1));
+        let status = if asked.is_some() { 206 } else { 200 };
+        let head = self.file_head(
+            status,
+            (commit, &etag(&readable.record)),
+            shown.as_deref(),
+            BodyLength::Length(range.len),
+        );
+        match get::answer(self.request, conn, place, readable, range, head).await {
+            Ok(op) => Ok(Handled { op, status, broken: false }),
+            Err(failed) if failed.head_left => {
+                failed.error.log_cut(&self.request.id_text());
+                Err(Refusal::Broken { status })
+            }
+            Err(failed) => Err(failed.error.into()),
+        }
+    }
+}

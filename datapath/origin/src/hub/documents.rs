@@ -1,0 +1,133 @@
+//! Makes the objects of the bucket `hf://api` from the answers of the hub's API.
+
+use std::time::Duration;
+
+use http::HeaderMap;
+use percent_encoding::utf8_percent_encode;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use weir_types::hub::{Document, Head, NO_REVISION, Readers, Revision, Subject, TREE_TOO_LARGE, is_commit};
+use weir_types::limits::{HUB_DOCUMENT_BYTES_MAX, HUB_PATIENCE_SECONDS};
+
+use super::{Hub, NO_REPOSITORY, next_query, said};
+use crate::endpoint::{PATH, QUERY};
+use crate::rest::{self, About, Asked, Said, Web};
+use crate::{LentToken, OriginError};
+
+/// Large documents that are made at the same time. Each is in memory until it is complete.
+pub(super) const LARGE_TOGETHER_MAX: usize = 8;
+
+/// The part of a repository's information that makes its [`Head`].
+#[derive(Deserialize)]
+struct Info {
+    id: String,
+    sha: String,
+    /// `false`, or the way in which the owner accepts callers.
+    #[serde(default)]
+    gated: Value,
+    #[serde(default)]
+    private: bool,
+}
+
+impl Hub {
+    /// The content of the document that `about` names.
+    pub(super) async fn make(&self, web: &Web, about: About<'_>) -> Result<Vec<u8>, OriginError> {
+        let document = Document::parse(about.object).ok_or_else(|| about.absent())?;
+        let lent = about.bucket.and_then(|bucket| bucket.token.as_ref());
+        let needs_token = document.caller.is_some() || document.subject == Subject::Access;
+        if needs_token && (lent.is_none() || document.caller != lent.map(LentToken::digest)) {
+            return Err(about.forbidden("this document needs the token that its name stands for"));
+        }
+        let Revision { kind, id, name } = &document.of;
+        let (repository, revision) = (format!("/api/{kind}/{id}"), utf8_percent_encode(name, QUERY));
+        let small = async |target: String| {
+            let patience = Duration::from_secs(HUB_PATIENCE_SECONDS);
+            let answer = tokio::time::timeout(patience, self.api(web, about, &target)).await;
+            let got = format!("no answer within {patience:?}, or it limits the rate of requests");
+            Ok(answer.map_err(|_| OriginError::Unreachable { endpoint: self.site.url.clone(), got })??.1)
+        };
+        match document.subject {
+            Subject::Head => {
+                let gated = if *kind == "spaces" { "" } else { "&expand=gated" };
+                let answer =
+                    small(format!("{repository}/revision/{revision}?expand=sha&expand=private{gated}"))
+                        .await?;
+                head(about, kind, &answer)
+            }
+            Subject::Refs => small(format!("{repository}/refs?include_prs=1")).await,
+            Subject::Access => match small(format!("{repository}/auth-check")).await {
+                // An earlier permission is then dropped.
+                Err(OriginError::Denied { status: 401 | 403, .. }) => Err(about.absent()),
+                answer => answer.map(|_| b"yes".to_vec()),
+            },
+            Subject::Info => {
+                let _turn = self.large.acquire().await;
+                Ok(self.api(web, about, &format!("{repository}/revision/{revision}?blobs=true")).await?.1)
+            }
+            Subject::Tree => self.whole_tree(web, about, &format!("{repository}/tree/{revision}")).await,
+        }
+    }
+
+    async fn api(
+        &self,
+        web: &Web,
+        about: About<'_>,
+        target: &str,
+    ) -> Result<(HeaderMap, Vec<u8>), OriginError> {
+        web.ready(&self.site, about).await?;
+        let build = || rest::for_bytes(self.request(about, target), None);
+        let answer = web.large_document(
+            Asked { said: said_of_api, ..self.asked(about) },
+            HUB_DOCUMENT_BYTES_MAX,
+            build,
+        );
+        let (head, body) = answer.await?.into_parts();
+        Ok((head.headers, body))
+    }
+
+    async fn whole_tree(&self, web: &Web, about: About<'_>, target: &str) -> Result<Vec<u8>, OriginError> {
+        let _turn = self.large.acquire().await;
+        let (mut lines, mut bytes, mut next) = (Vec::new(), 0, Some("recursive=true".to_owned()));
+        while let Some(query) = next {
+            let (head, body) = self.api(web, about, &format!("{target}?{query}")).await?;
+            let rows: Vec<Map<String, Value>> = about.json(&body)?;
+            next = next_query(&head).filter(|_| !rows.is_empty());
+            for mut row in rows {
+                // With this field, clients would fetch the file from the hub's own storage.
+                row.remove("xetHash");
+                let path = row.get("path").and_then(Value::as_str);
+                let path = path.ok_or_else(|| about.protocol("a path in each row of a tree", "none"))?;
+                let path = utf8_percent_encode(path, PATH).to_string();
+                let line = format!("{path} {}\n", Value::Object(row));
+                bytes += line.len();
+                lines.push(line);
+            }
+            if bytes > HUB_DOCUMENT_BYTES_MAX {
+                // The mark is cached too, so the hub is not asked for all pages again.
+                return Ok(TREE_TOO_LARGE.to_vec());
+            }
+        }
+        // The space after a path sorts before each of its characters.
+        lines.sort_unstable();
+        Ok(lines.concat().into_bytes())
+    }
+}
+
+fn head(about: About<'_>, kind: &str, answer: &[u8]) -> Result<Vec<u8>, OriginError> {
+    let Info { id, sha, gated, private } = about.json(answer)?;
+    let readers = match gated {
+        _ if private => Readers::Members,
+        Value::Null | Value::Bool(false) => Readers::All,
+        _ => Readers::Accepted,
+    };
+    let commit = Revision::new(kind, &id, &sha).filter(|_| is_commit(&sha));
+    let commit = commit.ok_or_else(|| about.protocol("an ID and a commit", format!("{id:?} and {sha:?}")))?;
+    Ok(Head { commit, readers }.to_string().into_bytes())
+}
+
+/// A repository that is absent or hidden has no documents. Another status than 404 keeps the code for a revision.
+fn said_of_api(head: &HeaderMap, body: &[u8]) -> Said {
+    let said = said(head, body);
+    let status = [(NO_REPOSITORY, 404), (NO_REVISION, 422)].into_iter().find(|(code, _)| *code == said.code);
+    Said { status: status.map(|(_, status)| status), is_inconclusive: false, ..said }
+}

@@ -1,0 +1,225 @@
+//! The names under which Weir caches the Hugging Face hub (docs/decisions/0083-hub-endpoint.md).
+//!
+//! | bucket | names | has |
+//! |---|---|---|
+//! | `hf://models`, `datasets`, `spaces` | `ID[@REVISION]/PATH` | files |
+//! | `hf://gated` | `KIND/ID@COMMIT/PATH` | files of gated and private repositories |
+//! | `hf://api` | `KIND/ID@REVISION/SUBJECT[.CALLER]` | [`Document`]s about repositories |
+
+use std::fmt;
+
+use crate::{Bucket, BucketName, OriginKind};
+
+/// The kinds of repositories. Each is the name of a bucket.
+pub const KINDS: [&str; 3] = ["datasets", "models", "spaces"];
+/// The bucket with the files that not everybody may read.
+pub const GATED: &str = "gated";
+/// The bucket with the documents.
+pub const API: &str = "api";
+/// The content of a tree that is past the limit for documents.
+pub const TREE_TOO_LARGE: &[u8] = b"too large";
+/// The hub's code for a revision that a repository does not have.
+pub const NO_REVISION: &str = "RevisionNotFound";
+/// Longest ID or revision, in bytes. The hub allows 96 for each half of an ID.
+const WORD_BYTES_MAX: usize = 200;
+
+/// The bucket of the hub with this name. `None` if it has none.
+pub fn bucket(name: &str) -> Option<Bucket> {
+    let is_known = KINDS.contains(&name) || name == GATED || name == API;
+    Some(Bucket::aliased(OriginKind::Hub.as_str(), BucketName::new(name).ok().filter(|_| is_known)?))
+}
+
+impl Bucket {
+    /// Whether this is the hub's bucket with this name.
+    pub fn is_of_hub(&self, name: &str) -> bool {
+        self.name.as_str() == name && self.origin_kind() == Some(OriginKind::Hub)
+    }
+
+    /// Whether only administrators, and rules that name this bucket, give rights to it. Its objects were fetched with
+    /// the tokens of single callers.
+    pub fn is_guarded(&self) -> bool {
+        self.is_of_hub(GATED) || self.is_of_hub(API)
+    }
+}
+
+/// Whether a revision is a commit, whose files never change.
+pub fn is_commit(revision: &str) -> bool {
+    revision.len() == 40 && revision.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// A repository at a revision.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Revision {
+    /// One of [`KINDS`].
+    pub kind: &'static str,
+    /// `OWNER/NAME`, or an old ID without an owner.
+    pub id: String,
+    /// A branch, a tag or a commit.
+    pub name: String,
+}
+
+impl Revision {
+    /// `None` if the hub can have no such repository or revision.
+    pub fn new(kind: &str, id: &str, name: &str) -> Option<Self> {
+        let is_word =
+            |word: &str| (1..=WORD_BYTES_MAX).contains(&word.len()) && word != "." && !word.contains("..");
+        let is_part = |part: &str| {
+            is_word(part) && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        };
+        let is_valid = id.splitn(2, '/').all(is_part)
+            && is_word(name)
+            && !name.contains(|c: char| c.is_control() || c == '%');
+        let kind = KINDS.into_iter().find(|known| *known == kind && is_valid)?;
+        Some(Self { kind, id: id.to_owned(), name: name.to_owned() })
+    }
+
+    /// `ID@REVISION`, as the names of objects have it.
+    pub fn top(&self) -> String {
+        format!("{}@{}", self.id, self.name.replace('/', "%2F"))
+    }
+}
+
+/// The subject of a document.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Subject {
+    /// A [`Head`].
+    Head,
+    /// The hub's information about the repository, in JSON.
+    Info,
+    /// All files and directories. Each has a line: its percent-encoded path, a space, and the hub's row in JSON. The
+    /// lines are in the order of their paths.
+    Tree,
+    /// The branches and tags, in JSON.
+    Refs,
+    /// It exists if the caller's token may read the repository.
+    Access,
+}
+
+impl Subject {
+    const ALL: [Self; 5] = [Self::Head, Self::Info, Self::Tree, Self::Refs, Self::Access];
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Head => "head",
+            Self::Info => "info",
+            Self::Tree => "tree",
+            Self::Refs => "refs",
+            Self::Access => "access",
+        }
+    }
+}
+
+/// An object of the bucket [`API`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Document {
+    /// The revision that it describes.
+    pub of: Revision,
+    /// Its subject.
+    pub subject: Subject,
+    /// The SHA-256 of a token in hex, if the document is the hub's answer to that token alone.
+    pub caller: Option<String>,
+}
+
+impl Document {
+    /// Reads the name that `Display` writes.
+    pub fn parse(name: &str) -> Option<Self> {
+        let (kind, rest) = name.split_once('/')?;
+        let (id, rest) = rest.split_once('@')?;
+        let (revision, rest) = rest.split_once('/')?;
+        let (subject, caller) =
+            rest.split_once('.').map_or((rest, None), |(subject, caller)| (subject, Some(caller)));
+        Some(Self {
+            of: Revision::new(kind, id, &revision.replace("%2F", "/"))?,
+            subject: Subject::ALL.into_iter().find(|known| known.as_str() == subject)?,
+            caller: caller.map(str::to_owned),
+        })
+    }
+
+    /// Whether the hub's answer may change.
+    pub fn may_change(&self) -> bool {
+        matches!(self.subject, Subject::Refs | Subject::Access) || !is_commit(&self.of.name)
+    }
+}
+
+impl fmt::Display for Document {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}/{}", self.of.kind, self.of.top(), self.subject.as_str())?;
+        self.caller.iter().try_for_each(|caller| write!(f, ".{caller}"))
+    }
+}
+
+/// The callers that may read a repository.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Readers {
+    /// Everybody.
+    All,
+    /// Those that its owner has accepted. Others can see that it exists.
+    Accepted,
+    /// The members of its owner.
+    Members,
+}
+
+/// The commit that a revision stands for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Head {
+    /// The commit, under the repository's present ID.
+    pub commit: Revision,
+    /// The callers that may read it.
+    pub readers: Readers,
+}
+
+impl Head {
+    const READERS: [(Readers, &str); 3] =
+        [(Readers::All, "public"), (Readers::Accepted, "gated"), (Readers::Members, "private")];
+
+    /// Reads the line that `Display` writes.
+    pub fn parse(line: &str) -> Option<Self> {
+        let [kind, id, commit, readers] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
+        let (readers, _) = Self::READERS.into_iter().find(|(_, word)| *word == readers)?;
+        Some(Self { commit: Revision::new(kind, id, commit).filter(|_| is_commit(commit))?, readers })
+    }
+
+    /// The name of a file's bucket, and its name there.
+    pub fn file(&self, path: &str) -> (&'static str, String) {
+        match self.readers {
+            Readers::All => (self.commit.kind, format!("{}/{path}", self.commit.top())),
+            Readers::Accepted | Readers::Members => {
+                (GATED, format!("{}/{}/{path}", self.commit.kind, self.commit.top()))
+            }
+        }
+    }
+}
+
+impl fmt::Display for Head {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Revision { kind, id, name } = &self.commit;
+        let readers = Self::READERS.into_iter().find(|(readers, _)| *readers == self.readers);
+        write!(f, "{kind} {id} {name} {}", readers.map_or("", |(_, word)| word))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_document_is_read_as_it_was_written() {
+        for (id, revision) in [("gpt2", "main"), ("a/b.c", "refs/pr/1"), ("a/b", "v1.0@é")] {
+            for (subject, caller) in [(Subject::Tree, None), (Subject::Access, Some("ab".to_owned()))] {
+                let document =
+                    Document { of: Revision::new("models", id, revision).unwrap(), subject, caller };
+                assert_eq!(Document::parse(&document.to_string()), Some(document));
+            }
+        }
+    }
+
+    #[test]
+    fn no_id_or_revision_leads_to_another_repository() {
+        for id in ["", "a/", "/b", "a/b/c", "../b", "a/.", "a@x/b", "a/b?c", "a b"] {
+            assert_eq!(Revision::new("models", id, "main"), None, "{id}");
+        }
+        for revision in ["", ".", "../x", "a%2Fb", "a\nb"] {
+            assert_eq!(Revision::new("models", "a/b", revision), None, "{revision}");
+        }
+    }
+}
