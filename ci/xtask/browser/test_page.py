@@ -3,19 +3,16 @@
 import json
 import os
 import pathlib
-import shutil
 import signal
 import subprocess
 import urllib.request
 
 import pytest
 from harness.ports import free_port
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import expect
 
 WEIR = os.environ["WEIR_BIN"]
 SHOTS = pathlib.Path(os.environ["WEIR_SHOTS"])
-# The browser shall speak to the node alone.
-QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic", "--no-first-run"]
 PHONE, DESKTOP = {"width": 360, "height": 740}, {"width": 1280, "height": 900}
 WAIT_MS = 60_000
 
@@ -49,14 +46,6 @@ def cluster(tmp_path_factory):
     cluster = Cluster(tmp_path_factory.mktemp("playground"))
     yield cluster
     cluster.stop()
-
-
-@pytest.fixture(scope="module")
-def browser():
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=QUIET)
-        yield browser
-        browser.close()
 
 
 def opened(browser, cluster, size, colours):

@@ -345,6 +345,15 @@ impl Remote for NodeBackend {
         remote::look(self, bucket, origin).await
     }
 
+    async fn remote_versions(
+        &self,
+        bucket: &Bucket,
+        origin: &RemoteOrigin,
+        query: weir_types::VersionsQuery,
+    ) -> Result<Option<weir_types::VersionsPage>, Error> {
+        remote::versions(self, bucket, origin, query).await
+    }
+
     async fn remote_setting(
         &self,
         bucket: &Bucket,
@@ -473,6 +482,14 @@ impl Cleanup for NodeBackend {
 
     async fn keep_house(&self) -> Result<(), Error> {
         cleanup::keep_house(&self.disks.now().disks).await
+    }
+
+    async fn drop_uploads(
+        &self,
+        bucket: &Bucket,
+        has_ended: &weir_work::UploadTest<'_>,
+    ) -> Result<usize, Error> {
+        cleanup::drop_uploads(&self.walker, &self.disks.now().disks, bucket, has_ended).await
     }
 
     async fn drop_idle_appends(&self, bucket: &Bucket, since_ns: u64) -> Result<Vec<u64>, Error> {

@@ -11,8 +11,8 @@ use weir_disks::room::Room;
 use weir_disks::{CommitError, Disk, RingDisk, WalkerPort};
 use weir_shard::idle_appends;
 use weir_store::{Change, ListQuery, StoreError, Volume};
-use weir_types::{BlocksId, Bucket, BucketName, Error, ObjectName, Provider, limits};
-use weir_work::ColdObject;
+use weir_types::{BlocksId, Bucket, BucketName, Error, ObjectName, Provider, limits, reserved};
+use weir_work::{ColdObject, UploadTest};
 
 /// The directory of work files on each disk.
 const WORK_DIR: &str = "%wk";
@@ -128,21 +128,47 @@ pub(crate) async fn drop_idle_appends(
             walker.call(&disk, move |volume| async move { idle_appends(&volume, &of, since_ns).await });
         for append in idle.await?? {
             tracing::info!(%bucket, name = %append.name, upload = append.upload, "an abandoned append or upload is dropped");
-            let change = Change::DropUpload {
-                bucket: bucket.clone(),
-                name: append.name,
-                upload: append.upload,
-                map_version: None,
-            };
-            match disk.commits.change(change).await {
-                Ok(_) => dropped.push(append.bytes),
-                Err(CommitError::Store(StoreError::NoSuchUpload { .. })) => {}
-                Err(error) => return Err(Error::from(error)),
+            if drop_upload(&disk, bucket, append.name, append.upload).await? {
+                dropped.push(append.bytes);
             }
         }
-        Ok(dropped)
+        Ok::<_, Error>(dropped)
     };
     Ok(try_join_all(usable(disks).into_iter().map(on_disk)).await?.concat())
+}
+
+/// Drops the multipart uploads of a bucket that have ended, and returns their number. Appends stay.
+pub(crate) async fn drop_uploads(
+    walker: &WalkerPort,
+    disks: &[Disk],
+    bucket: &Bucket,
+    has_ended: &UploadTest<'_>,
+) -> Result<usize, Error> {
+    let mut dropped = 0;
+    for disk in usable(disks) {
+        let of = bucket.clone();
+        for upload in walker.call(&disk, move |volume| async move { volume.uploads(&of).await }).await?? {
+            if upload.record.custom.get(reserved::APPEND).is_none()
+                && has_ended(upload.name.as_str(), upload.record.modified_ns)
+            {
+                dropped += usize::from(drop_upload(&disk, bucket, upload.name, upload.id).await?);
+            }
+        }
+    }
+    Ok(dropped)
+}
+
+/// Drops an upload. Returns whether it was still there.
+async fn drop_upload(disk: &Disk, bucket: &Bucket, name: ObjectName, upload: String) -> Result<bool, Error> {
+    match disk
+        .commits
+        .change(Change::DropUpload { bucket: bucket.clone(), name, upload, map_version: None })
+        .await
+    {
+        Ok(_) => Ok(true),
+        Err(CommitError::Store(StoreError::NoSuchUpload { .. })) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// The disks that accept changes.

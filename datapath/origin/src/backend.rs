@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use weir_types::{ObjectName, OriginKind, Provider, RangeSpec};
+use weir_types::{Deleted, ObjectName, OriginKind, Provider, RangeSpec, VersionsPage, VersionsQuery};
 
 use crate::azure::Azure;
 use crate::cluster::Cluster;
@@ -92,13 +92,21 @@ pub(crate) trait Backend: Send + Sync {
         Box::pin(async move { Err(OriginError::Denied { place, status: 501, code, got }) })
     }
 
+    fn list_versions<'a>(
+        &'a self,
+        _bucket: &'a RemoteBucket,
+        _query: &'a VersionsQuery,
+    ) -> Answer<'a, Option<VersionsPage>> {
+        Box::pin(async { Ok(None) })
+    }
+
     fn part<'a>(&'a self, _object: Object<'a>, _number: u32) -> Answer<'a, Option<OriginPart>> {
         Box::pin(async { Ok(None) })
     }
 
     fn put<'a>(&'a self, object: Object<'a>, call: &'a PutCall, bodies: Bodies) -> Answer<'a, Written>;
 
-    fn delete<'a>(&'a self, object: Object<'a>, conditions: &'a ChangeConditions) -> Answer<'a, ()>;
+    fn delete<'a>(&'a self, object: Object<'a>, conditions: &'a ChangeConditions) -> Answer<'a, Deleted>;
 
     fn delete_many<'a>(
         &'a self,
@@ -289,6 +297,14 @@ impl Backend for Client {
         Box::pin(self.setting(bucket, object, name))
     }
 
+    fn list_versions<'a>(
+        &'a self,
+        bucket: &'a RemoteBucket,
+        query: &'a VersionsQuery,
+    ) -> Answer<'a, Option<VersionsPage>> {
+        Box::pin(self.list_versions(bucket, query))
+    }
+
     fn part<'a>(&'a self, (bucket, object): Object<'a>, number: u32) -> Answer<'a, Option<OriginPart>> {
         Box::pin(self.part(bucket, object, number))
     }
@@ -306,7 +322,7 @@ impl Backend for Client {
         &'a self,
         (bucket, object): Object<'a>,
         conditions: &'a ChangeConditions,
-    ) -> Answer<'a, ()> {
+    ) -> Answer<'a, Deleted> {
         Box::pin(self.delete(bucket, object, conditions))
     }
 

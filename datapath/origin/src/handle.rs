@@ -12,7 +12,7 @@ use futures_channel::oneshot;
 use futures_util::FutureExt;
 use weir_threads::Place;
 use weir_types::limits::{ORIGIN_CALLS_WAITING_MAX, ORIGIN_RANGE_BYTES};
-use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec};
+use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec, VersionsPage, VersionsQuery};
 
 use crate::backend::{Accepts, Backend, Clients, Kinds};
 use crate::flow::Gates;
@@ -175,6 +175,12 @@ impl OriginsHandle {
     pub fn list_page(&self, bucket: &RemoteBucket, query: ListQuery) -> Call<ListPage> {
         let bucket = bucket.clone();
         self.at(bucket.kind(), move |origin| async move { origin.list_page(&bucket, &query).await })
+    }
+
+    /// One page of the versions of objects. `None` if the origin lists no versions.
+    pub fn list_versions(&self, bucket: &RemoteBucket, query: VersionsQuery) -> Call<Option<VersionsPage>> {
+        let bucket = bucket.clone();
+        self.at(bucket.kind(), move |origin| async move { origin.list_versions(&bucket, &query).await })
     }
 
     /// The metadata of an object.

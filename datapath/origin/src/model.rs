@@ -30,6 +30,8 @@ pub struct RemoteBucket {
     pub region: Option<Arc<str>>,
     /// A client's token for the hub. Requests then carry it in place of the origin's own.
     pub token: Option<LentToken>,
+    /// The version that reads and deletes of an object name. Only origins that speak S3 get it.
+    pub version: Option<Arc<str>>,
 }
 
 /// A client's token for the hub. It stays in memory, and only as long as the client's request and its downloads.
@@ -66,7 +68,16 @@ impl RemoteBucket {
         let namespace = namespace.cloned().unwrap_or_default();
         let (provider, local_namespace, name) =
             (bucket.provider, bucket.namespace.clone(), bucket.name.clone());
-        Self { provider, namespace, local_namespace, name, endpoint: None, region: None, token: None }
+        Self {
+            provider,
+            namespace,
+            local_namespace,
+            name,
+            endpoint: None,
+            region: None,
+            token: None,
+            version: None,
+        }
     }
 
     /// The same bucket at one endpoint. An empty text means any endpoint.
@@ -77,6 +88,11 @@ impl RemoteBucket {
     /// The same bucket in one region. An empty text means the region of the endpoint.
     pub fn in_region(self, region: &str) -> Self {
         Self { region: (!region.is_empty()).then(|| region.into()), ..self }
+    }
+
+    /// The query parameter with the version, if there is one.
+    pub(crate) fn version_query(&self) -> Option<(&str, &str)> {
+        self.version.as_deref().map(|version| ("versionId", version))
     }
 
     /// The canonical form, `s3://bucket`.

@@ -1,7 +1,7 @@
 //! The calls that change something at an origin.
 
 use futures_channel::mpsc;
-use weir_types::ObjectName;
+use weir_types::{Deleted, ObjectName};
 
 use crate::handle::{Call, OriginsHandle};
 use crate::{BodyTries, ChangeConditions, ObjectHeaders, OriginError, PutCall, RemoteBucket, Written};
@@ -33,7 +33,7 @@ impl OriginsHandle {
         bucket: &RemoteBucket,
         object: &ObjectName,
         conditions: ChangeConditions,
-    ) -> Call<()> {
+    ) -> Call<Deleted> {
         let (bucket, object) = (bucket.clone(), object.clone());
         self.at(
             bucket.kind(),

@@ -68,7 +68,7 @@ fn all_requests_that_went_to_the_wrong_region_are_repeated() {
     let deletions: Vec<_> =
         (0..TOGETHER / 2).map(|_| handle.delete(&bucket, &object, Default::default())).collect();
     heads.into_iter().for_each(|head| drop(block_on(head).unwrap()));
-    deletions.into_iter().for_each(|deletion| block_on(deletion).unwrap());
+    deletions.into_iter().for_each(|deletion| drop(block_on(deletion).unwrap()));
     assert_eq!(server.asked().len(), 2 * TOGETHER);
 }
 

@@ -110,6 +110,13 @@ pub enum JobOrder {
         /// The target that lists the origin and keeps the inventory.
         target: NodeId,
     },
+    /// Remove the objects and uploads that the lifecycle rules of a bucket have ended.
+    Expire {
+        /// The bucket.
+        bucket: Bucket,
+        /// ID of the bucket.
+        bid: u64,
+    },
 }
 
 /// How a job's work is divided among the targets. It decides what becomes of the part of a target that is away.
@@ -154,6 +161,7 @@ impl JobOrder {
             Self::Transform(order) => (order.kind(), Some(&order.copy.from), copying(&order.copy)),
             Self::Prefetch(order) => (order.kind(), Some(&order.bucket), Shares),
             Self::IndexShards { bucket, .. } => ("index-shard", Some(bucket), Walk),
+            Self::Expire { bucket, .. } => ("expire", Some(bucket), Walk),
             Self::Download(order) => ("download", Some(&order.bucket), Together),
             Self::Archive(order) => ("archive", Some(&order.from), Together),
             Self::Sort(order) => ("dsort", Some(&order.from), Together),
@@ -212,6 +220,7 @@ impl JobOrder {
             | Self::Prefetch(_)
             | Self::Download(_)
             | Self::IndexShards { .. }
+            | Self::Expire { .. }
             | Self::Promote(_)
             | Self::MakeCopies { .. }
             | Self::EvictCold { .. }
@@ -242,6 +251,7 @@ impl JobOrder {
             Self::Archive(order) => &mut order.selection,
             Self::Sort(order) => return order.forget(),
             Self::IndexShards { .. }
+            | Self::Expire { .. }
             | Self::Promote(_)
             | Self::MakeCopies { .. }
             | Self::EvictCold { .. }
@@ -283,4 +293,17 @@ pub enum Selection {
     Template(String),
     /// All objects with this prefix.
     Prefix(String),
+}
+
+impl Selection {
+    /// Texts of which each selected name begins with one.
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
+        let (one, names) = match self {
+            Self::Names(names) if !names.is_empty() => (None, names.as_slice()),
+            Self::Names(_) => (Some(""), &[][..]),
+            Self::Template(text) => (text.split('{').next(), &[][..]),
+            Self::Prefix(prefix) => (Some(prefix.as_str()), &[][..]),
+        };
+        one.into_iter().chain(names.iter().map(String::as_str))
+    }
 }

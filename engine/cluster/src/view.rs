@@ -6,7 +6,7 @@ use std::sync::Arc;
 use weir_types::Bucket;
 
 use crate::{
-    Bmd, Budgets, CacheRules, ClusterConfig, ClusterError, Etls, Jobs, Ledger, Me, Node, NodeId,
+    Bmd, Budgets, CacheRules, ClusterConfig, ClusterError, Documents, Etls, Jobs, Ledger, Me, Node, NodeId,
     PendingMoves, Smap, Users, hrw,
 };
 
@@ -38,6 +38,8 @@ pub struct ClusterView {
     pub budgets: Arc<Budgets>,
     /// The rules of the cache.
     pub cache: Arc<CacheRules>,
+    /// The policies and other documents of buckets.
+    pub documents: Arc<Documents>,
     /// The node IDs of this process.
     pub me: Arc<Me>,
     /// This process's counters: usage and requests for the budgets, and the requests that clients see as jobs.

@@ -404,6 +404,15 @@ impl Remote for Memory {
         })
     }
 
+    async fn remote_versions(
+        &self,
+        _: &Bucket,
+        _: &RemoteOrigin,
+        _: weir_types::VersionsQuery,
+    ) -> Result<Option<weir_types::VersionsPage>, Error> {
+        Ok(None)
+    }
+
     async fn remote_setting(
         &self,
         _: &Bucket,
@@ -505,6 +514,10 @@ impl Cleanup for Memory {
     async fn keep_house(&self) -> Result<(), Error> {
         self.work_files.lock().retain(|name, _| name.contains("in use"));
         Ok(())
+    }
+
+    async fn drop_uploads(&self, _: &Bucket, _: &weir_work::UploadTest<'_>) -> Result<usize, Error> {
+        Ok(0)
     }
 
     async fn drop_idle_appends(&self, _: &Bucket, _: u64) -> Result<Vec<u64>, Error> {

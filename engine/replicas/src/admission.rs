@@ -204,6 +204,7 @@ mod tests {
             etls: Arc::default(),
             users: Arc::default(),
             budgets: Arc::default(),
+            documents: Arc::default(),
             cache: Arc::default(),
             ledger: Arc::default(),
             me: Arc::new(Me { gateway: None, target: Some(id("target02")) }),

@@ -4,6 +4,7 @@
 mod access;
 mod archives;
 mod blocks;
+mod documents;
 mod etl;
 mod eviction;
 mod hub;
@@ -18,6 +19,7 @@ mod tls;
 pub use access::*;
 pub use archives::*;
 pub use blocks::*;
+pub use documents::*;
 pub use etl::*;
 pub use eviction::*;
 pub use hub::*;

@@ -65,6 +65,11 @@ impl OriginKind {
         }
     }
 
+    /// Whether this node can name a version of an object to it. Only the S3 protocol is spoken that way.
+    pub fn has_versions(self) -> bool {
+        matches!(self, Self::Cloud(Provider::Aws | Provider::Oci))
+    }
+
     /// Whether several servers have the same buckets, so that one can replace another that fails.
     pub fn has_equal_servers(self) -> bool {
         match self {

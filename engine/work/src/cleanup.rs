@@ -6,6 +6,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use weir_types::{Bucket, Error, ObjectName};
 
+/// Tests an upload by its name and the time of its start, in nanoseconds since 1970.
+pub type UploadTest<'t> = dyn Fn(&str, u64) -> bool + Send + Sync + 't;
+
 /// Finds and removes data that nobody needs.
 #[async_trait]
 pub trait Cleanup: Send + Sync {
@@ -27,6 +30,9 @@ pub trait Cleanup: Send + Sync {
     /// Drops appended data that was never flushed, in objects of this bucket that have not been appended to
     /// since `since_ns`. Returns the size of each.
     async fn drop_idle_appends(&self, bucket: &Bucket, since_ns: u64) -> Result<Vec<u64>, Error>;
+
+    /// Drops the multipart uploads of a bucket that have ended. Appends stay. Returns their number.
+    async fn drop_uploads(&self, bucket: &Bucket, has_ended: &UploadTest<'_>) -> Result<usize, Error>;
 }
 
 /// An object that may be evicted, ordered by its last access.

@@ -18,7 +18,7 @@ mod repairs;
 
 pub use backend::{Backend, no_remote_bucket, not_configured, unsupported};
 pub use calls::{CopyCall, CountCall, NameFilter, TransformCall};
-pub use cleanup::{Cleanup, ColdObject};
+pub use cleanup::{Cleanup, ColdObject, UploadTest};
 pub use etl::EtlHost;
 pub use files::{Files, PromoteCall};
 pub use host::{CacheTraffic, DiskCounters, Host, NodeLoad};

@@ -125,6 +125,8 @@ pub enum What {
     Copy(ObjectName),
     /// Delete the object, or evict it if it is remote.
     Remove,
+    /// Delete the object if it still has this commit ID. Otherwise the outcome is `Needless`.
+    RemoveUnchanged(weir_store::CommitId),
 }
 
 /// The result of a step.

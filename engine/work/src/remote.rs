@@ -3,13 +3,21 @@
 use async_trait::async_trait;
 use weir_cluster::{BucketProps, ClusterView};
 use weir_store::ListQuery;
-use weir_types::{Bucket, Error, Fetched, ObjectName, OriginKind};
+use weir_types::{Bucket, Error, Fetched, ObjectName, OriginKind, VersionsPage, VersionsQuery};
 
 /// The origins of remote buckets, and the attached clusters.
 #[async_trait]
 pub trait Remote: Send + Sync {
     /// One page of the objects that the origin of a remote bucket lists.
     async fn remote_page(&self, bucket: &Bucket, query: &RemoteQuery) -> Result<RemotePage, Error>;
+
+    /// One page of the versions that an origin keeps. `None` if it lists no versions.
+    async fn remote_versions(
+        &self,
+        bucket: &Bucket,
+        origin: &RemoteOrigin,
+        query: VersionsQuery,
+    ) -> Result<Option<VersionsPage>, Error>;
 
     /// Checks that the origin at `origin` has the bucket. Fails with [`crate::no_remote_bucket`] if it does
     /// not.

@@ -137,6 +137,20 @@ pub enum AisOp {
     Budgets(BudgetsOp),
     /// A request about the rules or the figures of the cache.
     Cache(CacheOp),
+    /// A use of a document of a bucket, such as its policy.
+    Document {
+        /// The bucket.
+        bucket: Bucket,
+        /// The kind of document.
+        kind: weir_types::DocumentKind,
+        /// The use.
+        of: weir_types::DocumentUse,
+    },
+    /// Shows the cluster's settings for the S3 API.
+    S3Settings {
+        /// Whether the body changes some first.
+        changes: bool,
+    },
     /// A request about the cluster's users, their keys, or withdrawn tokens.
     Users(UsersOp),
     /// A feature that AIS has and this server does not.

@@ -12,7 +12,8 @@ use crate::error::Unsupported;
 use crate::op::{AisOp, BucketQuery, GetArgs, HeadArgs, HeadSummary, HealthQuery, ObjectOp};
 use crate::read_pipeline;
 use crate::{
-    AisError, AppendHandle, HeadProps, Query, UsersOp, What, budgets, cache, download, etl, sort, users,
+    AisError, AppendHandle, HeadProps, Query, UsersOp, What, budgets, cache, documents, download, etl, sort,
+    users,
 };
 
 /// Whether a path belongs to the AIS API; every other path is S3's.
@@ -56,6 +57,9 @@ pub fn route(method: Method, path: &str, query: &str) -> Result<AisOp, AisError>
         "sort" => sort::route(method, rest, &query),
         "download" => download::route(method, rest, &query),
         "cache" => cache::route(method, rest, &query).map(AisOp::Cache),
+        "documents" => documents::route(method, rest, &query),
+        "s3" if rest.is_empty() => only(method, &[Method::Get, Method::Put], "GET, PUT")
+            .map(|()| AisOp::S3Settings { changes: method == Method::Put }),
         "quotas" | "rates" => budgets::route(method, level, rest).map(AisOp::Budgets),
         "users" | "keys" => users::route(method, level, rest).map(AisOp::Users),
         _ => Err(unknown(path)),

@@ -253,6 +253,7 @@ mod tests {
             etls: Arc::default(),
             users: Arc::default(),
             budgets: Arc::default(),
+            documents: Arc::default(),
             cache: Arc::default(),
             ledger: Arc::default(),
             me: Arc::default(),

@@ -122,6 +122,7 @@ fn copy((principal, rights): &Caller) -> Caller {
     let text = |shared: &str| Arc::from(shared);
     let principal = match principal {
         Principal::Anonymous => Principal::Anonymous,
+        Principal::Public => Principal::Public,
         Principal::AccessKey(id) => Principal::AccessKey(text(id)),
         Principal::Subject(name) => Principal::Subject(text(name)),
         Principal::User { name, key } => Principal::User { name: text(name), key: text(key) },

@@ -19,13 +19,10 @@ pub enum Denied {
     Mechanism,
     /// Signature Version 2, in `Authorization` or in a presigned URL.
     #[error(
-        "Signature Version 2 is not supported: sign with Version 4, AWS4-HMAC-SHA256 (boto3: \
-         Config(signature_version=\"s3v4\"))"
+        "Signature Version 2 is not accepted: sign with Version 4, AWS4-HMAC-SHA256 (boto3: \
+         Config(signature_version=\"s3v4\")). For links and forms, `weir s3 set signature_v2=true` accepts it"
     )]
     Version2,
-    /// An upload by HTML form. Its credential is in the body.
-    #[error("uploads by HTML form (presigned POST) are not supported: use a presigned PUT URL")]
-    Form,
     /// `Authorization` has a malformed Signature Version 4.
     #[error("authorization header is malformed: {0}")]
     Malformed(&'static str),
@@ -108,6 +105,12 @@ pub enum Denied {
         .1.in_messages(), .0.in_words()
     )]
     Forbidden(Access, Principal),
+    /// The caller's rights allow the operation, but the policy of its bucket denies it, or may deny a part of it.
+    #[error(
+        "access denied: the bucket's policy does not let {} {} here; `weir bucket policy show` prints it",
+        .1.in_messages(), .0.in_words()
+    )]
+    ByPolicy(Access, Principal),
 }
 
 impl Denied {
@@ -122,6 +125,7 @@ impl Denied {
             | Self::CrossSite
             | Self::ForeignHost
             | Self::Peer
+            | Self::ByPolicy(..)
             | Self::Forbidden(..) => (403, "AccessDenied"),
             Self::Ambiguous | Self::PayloadHash => (400, "InvalidArgument"),
             Self::Mechanism | Self::Version2 => (400, "InvalidRequest"),
@@ -133,7 +137,7 @@ impl Denied {
             Self::Skewed => (403, "RequestTimeTooSkewed"),
             Self::NoPayloadHash => (400, "MissingSecurityHeader"),
             Self::TooFast(_) => (503, "SlowDown"),
-            Self::PayloadMode | Self::Form => (501, "NotImplemented"),
+            Self::PayloadMode => (501, "NotImplemented"),
             Self::TokensOff | Self::Token | Self::TokenWithdrawn => (400, "InvalidToken"),
             Self::TokenExpired => (400, "ExpiredToken"),
         }
@@ -143,7 +147,12 @@ impl Denied {
     /// everything else (AIS `ais/prxauth.go`).
     pub fn ais_status(&self) -> u16 {
         match self {
-            Self::Forbidden(..) | Self::NotLoopback | Self::CrossSite | Self::ForeignHost | Self::Peer => 403,
+            Self::Forbidden(..)
+            | Self::ByPolicy(..)
+            | Self::NotLoopback
+            | Self::CrossSite
+            | Self::ForeignHost
+            | Self::Peer => 403,
             Self::BadEscape => 400,
             Self::TooFast(_) => 429,
             _ => 401,

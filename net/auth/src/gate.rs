@@ -4,20 +4,20 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use weir_http::{Head, Method, query_pairs};
+use weir_http::{Head, query_pairs};
 use weir_types::Access;
 use weir_types::limits::{ACCESS_KEYS_MAX, TOKEN_BYTES_MAX, TOKEN_KEY_BYTES_MIN};
 
 use crate::body::PayloadMode;
 use crate::callers::{Bearer, Callers};
 use crate::grant::Principal;
-use crate::rights::Rights;
+use crate::rights::{Rights, Ruled};
 use crate::sigv4::{self, AccessKeys};
 use crate::token::{Claims, Signed, Verifier, issue_token};
 use crate::trusted::Exempt;
 use crate::{
     AuthError, BodyRule, Denied, Grant, OpenRoute, Secret, SharedDirectory, TokenIssuers, TrustedNetwork,
-    token_digest,
+    token_digest, version2,
 };
 
 /// The credentials that a gate accepts.
@@ -199,6 +199,56 @@ impl Gate {
         }
     }
 
+    /// Admits a request that [`Gate::admit`] refuses for its missing credential. The caller has no right of its own.
+    pub fn admit_public(&self, head: &Head<'_>) -> Result<Grant, Denied> {
+        let rights = Rights::Ruled(Arc::new(Ruled { user: Vec::new(), key: None }));
+        Ok(Grant::new(Principal::Public, rights, unchained(head)?))
+    }
+
+    /// Checks a presigned URL of Signature Version 2. `path` is the request's path in path style.
+    pub fn admit_version_2(&self, head: &Head<'_>, path: &str, arrival: &Arrival) -> Result<Grant, Denied> {
+        if head.header("authorization").is_some() {
+            return Err(Denied::Version2);
+        }
+        self.admit_by(head, arrival, |keys| version2::admit_query(keys, head, path, arrival.now))
+    }
+
+    /// Checks the signature of a form's policy. `credential` has the key's ID, and in Version 4 its scope. The caller of
+    /// this function checks the policy itself.
+    pub fn admit_form(
+        &self,
+        head: &Head<'_>,
+        arrival: &Arrival,
+        policy: &str,
+        (credential, signature, is_version_2): (&str, &str, bool),
+    ) -> Result<Grant, Denied> {
+        self.admit_by(head, arrival, |keys| {
+            let (principal, rights) = match is_version_2 {
+                true => keys.holder(credential, arrival.now, |key| {
+                    version2::is_signed(key.secret().expose(), policy, signature)
+                }),
+                false => sigv4::signer_of_form(keys, policy, (credential, signature), arrival.now),
+            }?;
+            Ok(Grant::new(principal, rights, BodyRule::Plain))
+        })
+    }
+
+    /// Admits a request by a signature that `check` verifies. As in [`Gate::admit`], an unknown key is no credential.
+    fn admit_by(
+        &self,
+        head: &Head<'_>,
+        arrival: &Arrival,
+        check: impl FnOnce(&AccessKeys) -> Result<Grant, Denied>,
+    ) -> Result<Grant, Denied> {
+        match &self.kind {
+            Kind::Anonymous(hosts) => admit_anonymous(head, arrival.peer, hosts),
+            Kind::Checked { keys, exempt, .. } => match check(keys) {
+                Err(denied @ Denied::UnknownKey) => exempt.admit(head, arrival.peer, keys, denied),
+                other => other,
+            },
+        }
+    }
+
     /// Issues a token with the gate's key; see [`issue_token`].
     pub fn issue(&self, subject: &str, access: Access, seconds: u64, now: u64) -> Result<String, AuthError> {
         match &self.kind {
@@ -266,17 +316,11 @@ impl<'h> Presented<'h> {
     }
 }
 
-/// The reason why the gate found no credential. S3 allows credentials in two more places, which this gate
-/// does not read.
+/// The reason why the gate found no credential. [`Gate::admit_version_2`] reads one that this gate passes over.
 fn unseen(head: &Head<'_>) -> Denied {
-    const FORM: &str = "multipart/form-data";
-    let kind = head.header("content-type").and_then(|kind| kind.get(..FORM.len())).unwrap_or_default();
-    if query_pairs(head.query).flatten().any(|(name, _)| name == "AWSAccessKeyId") {
-        Denied::Version2
-    } else if head.method == Method::Post && kind.eq_ignore_ascii_case(FORM) {
-        Denied::Form
-    } else {
-        Denied::Missing
+    match query_pairs(head.query).flatten().any(|(name, _)| name == "AWSAccessKeyId") {
+        true => Denied::Version2,
+        false => Denied::Missing,
     }
 }
 

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use weir_types::policy::{Need, Policies, Policy};
 use weir_types::{Access, Bucket, BucketName};
 
+use crate::policy::{Case, Facts, Truth};
 use crate::rights::{Rights, Touched};
 use crate::{BodyRule, Denied, TokenDigest};
 
@@ -23,23 +25,26 @@ pub enum Principal {
         /// ID of the access key that signed the request.
         key: Arc<str>,
     },
+    /// A caller without a credential at a node that demands one. It has only the rights that policies give everybody.
+    Public,
 }
 
 impl Principal {
     /// The caller as the subject of a sentence.
     pub(crate) fn in_messages(&self) -> String {
         match self {
-            Self::Anonymous => "a caller without a credential".into(),
+            Self::Anonymous | Self::Public => "a caller without a credential".into(),
             Self::AccessKey(id) => format!("the key {id}"),
             Self::Subject(name) => format!("the token of {name}"),
             Self::User { name, .. } => format!("the user {name}"),
         }
     }
 
-    /// The caller's name. Empty for anonymous callers.
+    /// The caller's name. Empty for anonymous callers, and `*` for public ones.
     pub fn name(&self) -> &str {
         match self {
             Self::Anonymous => "",
+            Self::Public => "*",
             Self::AccessKey(name) | Self::Subject(name) | Self::User { name, .. } => name,
         }
     }
@@ -54,14 +59,53 @@ pub struct Grant {
     body: BodyRule,
     /// The token that the request came with. It may be withdrawn before another node gets the request.
     token: Option<TokenDigest>,
+    /// `None` for a job, and while no bucket has a policy.
+    judged: Option<Arc<Judged>>,
+}
+
+/// The policies that a request is subject to, and the facts that they test.
+#[derive(Clone)]
+struct Judged {
+    policies: Arc<dyn Policies>,
+    facts: Facts,
+}
+
+impl std::fmt::Debug for Judged {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.facts.fmt(f)
+    }
 }
 
 /// Proof that an admitted caller may do one thing. Only a [`Grant`] makes permits. Clone a permit for work
 /// that continues elsewhere for the same caller.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 #[must_use = "an operation takes the permit it needs"]
 pub struct Permit {
     access: Access,
+    proviso: Option<Arc<Proviso>>,
+}
+
+/// The part of a decision that waits for the tags of an object.
+#[derive(Debug)]
+pub struct Proviso {
+    grant: Grant,
+    need: Need,
+}
+
+impl Proviso {
+    /// Fails unless the operation is permitted on an object with these tags, which are form-encoded.
+    pub fn check(&self, bucket: &Bucket, name: &str, tags: &str) -> Result<(), Denied> {
+        let touched = Touched::Object(bucket, name);
+        self.grant
+            .permit(self.need, touched, self.grant.decide(self.need, touched, Some(tags)) == Truth::Yes)
+            .map(drop)
+    }
+}
+
+impl PartialEq for Permit {
+    fn eq(&self, other: &Self) -> bool {
+        (self.access, self.is_provisional()) == (other.access, other.is_provisional())
+    }
 }
 
 impl Permit {
@@ -69,11 +113,21 @@ impl Permit {
     pub fn access(&self) -> Access {
         self.access
     }
+
+    /// Whether it holds only if its [`Proviso`] is met.
+    pub fn is_provisional(&self) -> bool {
+        self.proviso.is_some()
+    }
+
+    /// Takes the proviso. The caller of this function must check it before anybody uses the permit.
+    pub fn take_proviso(&mut self) -> Option<Arc<Proviso>> {
+        self.proviso.take()
+    }
 }
 
 impl Grant {
     pub(crate) fn new(principal: Principal, rights: Rights, body: BodyRule) -> Self {
-        Self { principal, rights, body, token: None }
+        Self { principal, rights, body, token: None, judged: None }
     }
 
     /// The same grant, for a request that came with a token.
@@ -85,6 +139,24 @@ impl Grant {
     /// grant gives the listed access to these buckets and no other right.
     pub fn of_job(job: &str, buckets: impl IntoIterator<Item = (Bucket, Access)>) -> Self {
         Self::new(Principal::Subject(job.into()), Rights::of_entries(Access(0), buckets), BodyRule::Plain)
+    }
+
+    /// The same grant, subject to the policies of buckets. The server must call this for each request of a client.
+    #[must_use]
+    pub fn under(self, policies: Arc<dyn Policies>, facts: Facts) -> Self {
+        Self { judged: Some(Arc::new(Judged { policies, facts })), ..self }
+    }
+
+    /// Tells the policies which tags the request gives its object, form-encoded. `None` says that the object's
+    /// attributes are judged in another step.
+    pub fn set_request_tags(&mut self, tags: impl FnOnce() -> Option<String>) {
+        if let Some(judged) = &mut self.judged {
+            Arc::make_mut(judged).facts.set_tags(tags());
+        }
+    }
+
+    pub(crate) fn facts(&self) -> Option<&Facts> {
+        self.judged.as_ref().map(|judged| &judged.facts)
     }
 
     /// The same grant with other rights.
@@ -112,34 +184,96 @@ impl Grant {
 
     /// Permits an operation on a whole bucket if the caller has every bit of `needed` for all of its objects. The
     /// caller of this function must also check the bucket's own access mask.
-    pub fn require(&self, needed: Access, bucket: &Bucket) -> Result<Permit, Denied> {
+    pub fn require(&self, needed: impl Into<Need>, bucket: &Bucket) -> Result<Permit, Denied> {
         self.require_below(needed, bucket, "")
     }
 
     /// Like [`Self::require`], for an operation on all objects whose names begin with `prefix`, such as a listing.
-    pub fn require_below(&self, needed: Access, bucket: &Bucket, prefix: &str) -> Result<Permit, Denied> {
-        self.permit(self.rights.access(Touched::Names(bucket, prefix)), needed)
+    pub fn require_below(
+        &self,
+        needed: impl Into<Need>,
+        bucket: &Bucket,
+        prefix: &str,
+    ) -> Result<Permit, Denied> {
+        self.certain(needed.into(), Touched::Names(bucket, prefix))
+    }
+
+    /// Like [`Self::require`], for a job on the names with these prefixes. The caller's rules count for the whole bucket,
+    /// and the policy for these names alone.
+    pub fn require_for_job<'p>(
+        &self,
+        needed: Access,
+        bucket: &Bucket,
+        prefixes: impl Iterator<Item = &'p str>,
+    ) -> Result<Permit, Denied> {
+        let (need, whole) = (Need::from(needed), Touched::Names(bucket, ""));
+        let own = self.rights.access(whole);
+        let allows = |prefix| {
+            self.case(Touched::Names(bucket, prefix), None)
+                .is_some_and(|case| case.decide(need, own) == Truth::Yes)
+        };
+        self.permit(
+            need,
+            whole,
+            self.decide(need, whole, None) == Truth::Yes || prefixes.into_iter().all(allows),
+        )
+    }
+
+    /// Permits to delete or rename a bucket. Rules give these rights on the cluster, and the bucket's policy has a say.
+    pub fn require_to_remove(&self, needed: impl Into<Need>, bucket: &Bucket) -> Result<Permit, Denied> {
+        let (need, own) = (needed.into(), self.rights.access(Touched::Cluster));
+        let by_policy =
+            self.case(Touched::Names(bucket, ""), None).map(|case| case.decide(need, own) == Truth::Yes);
+        self.permit(need, Touched::Cluster, by_policy.unwrap_or(own.allows(need.access)))
     }
 
     /// Like [`Self::require`], for an operation on one object.
-    pub fn require_object(&self, needed: Access, bucket: &Bucket, name: &str) -> Result<Permit, Denied> {
-        self.permit(self.rights.access(Touched::Object(bucket, name)), needed)
+    pub fn require_object(
+        &self,
+        needed: impl Into<Need>,
+        bucket: &Bucket,
+        name: &str,
+    ) -> Result<Permit, Denied> {
+        self.certain(needed.into(), Touched::Object(bucket, name))
+    }
+
+    /// Like [`Self::require_object`], but the permit is provisional if the decision depends on the object's tags.
+    pub fn admit_to_object(
+        &self,
+        needed: impl Into<Need>,
+        bucket: &Bucket,
+        name: &str,
+    ) -> Result<Permit, Denied> {
+        let (need, touched) = (needed.into(), Touched::Object(bucket, name));
+        match self.decide(need, touched, None) {
+            Truth::Maybe if self.policy(bucket).is_some_and(Policy::tests_object_tags) => Ok(Permit {
+                access: need.access,
+                proviso: Some(Arc::new(Proviso { grant: self.clone(), need })),
+            }),
+            result => self.permit(need, touched, result == Truth::Yes),
+        }
     }
 
     /// Permits an operation on the whole cluster: to list, create or destroy buckets, and to show or
     /// administer the cluster.
     pub fn require_cluster(&self, needed: Access) -> Result<Permit, Denied> {
-        self.permit(self.rights.access(Touched::Cluster), needed)
+        self.certain(needed.into(), Touched::Cluster)
     }
 
     /// Permits to list buckets. The caller of this function must ask [`Self::may_see`] about each bucket.
     pub fn require_listing(&self) -> Result<Permit, Denied> {
-        self.expect_somewhere(Access::LIST_BUCKETS).map(|()| Permit { access: Access::LIST_BUCKETS })
+        self.permit(
+            Access::LIST_BUCKETS.into(),
+            Touched::Cluster,
+            self.rights.has_somewhere(Access::LIST_BUCKETS),
+        )
     }
 
     /// Fails unless the caller has `needed` in any bucket. This is a first check, before the buckets are known.
     pub fn expect_somewhere(&self, needed: Access) -> Result<(), Denied> {
-        self.rights.has_somewhere(needed).then_some(()).ok_or_else(|| self.denial(needed))
+        let has = |bucket: &Bucket| self.require_some(needed, bucket).is_ok();
+        let by_policy = || self.judged.as_ref().is_some_and(|judged| judged.policies.any_with_policy(&has));
+        (self.rights.has_somewhere(needed) || by_policy()).then_some(()).ok_or_else(|| self.denial(needed))
     }
 
     /// Fails unless the caller has `needed` in a bucket with this name. This is a first check, before the bucket's
@@ -150,8 +284,9 @@ impl Grant {
 
     /// Whether the caller may learn the checksums of an object. A checksum reveals a short content.
     pub fn may_know(&self, bucket: &Bucket, name: &str) -> bool {
-        let has = self.rights.access(Touched::Object(bucket, name));
-        [Access::GET, Access::HEAD_OBJECT, Access::LIST_OBJECTS].into_iter().any(|right| has.allows(right))
+        let has =
+            |right: Access| self.decide(right.into(), Touched::Object(bucket, name), None) == Truth::Yes;
+        [Access::GET, Access::HEAD_OBJECT, Access::LIST_OBJECTS].into_iter().any(has)
     }
 
     /// Whether a bucket may be in a list of buckets for the caller.
@@ -160,23 +295,58 @@ impl Grant {
         (everywhere | self.rights.access(Touched::Some(bucket))).allows(Access::LIST_BUCKETS)
     }
 
-    /// The caller's rights on a whole bucket.
+    /// The rights that the caller's own rules give on a whole bucket.
     pub fn access_to(&self, bucket: &Bucket) -> Access {
         self.rights.access(Touched::Names(bucket, ""))
     }
 
     /// Permits an operation that touches some objects of a bucket, if the caller has `needed` for any of them. The
     /// caller of this function must ask again for each object.
-    pub fn require_some(&self, needed: Access, bucket: &Bucket) -> Result<Permit, Denied> {
-        self.permit(self.rights.access(Touched::Some(bucket)), needed)
+    pub fn require_some(&self, needed: impl Into<Need>, bucket: &Bucket) -> Result<Permit, Denied> {
+        let (need, touched) = (needed.into(), Touched::Some(bucket));
+        self.permit(need, touched, self.decide(need, touched, None) != Truth::No)
     }
 
     /// The answer to this caller if it lacks a right. It does not name the bucket, whose provider may be a secret.
     pub fn denial(&self, needed: Access) -> Denied {
-        Denied::Forbidden(needed, self.principal.clone())
+        match self.principal {
+            Principal::Public => Denied::Missing,
+            _ => Denied::Forbidden(needed, self.principal.clone()),
+        }
     }
 
-    fn permit(&self, has: Access, needed: Access) -> Result<Permit, Denied> {
-        if has.allows(needed) { Ok(Permit { access: needed }) } else { Err(self.denial(needed)) }
+    fn policy(&self, bucket: &Bucket) -> Option<&Policy> {
+        self.judged.as_ref()?.policies.policy(bucket, self.principal == Principal::Public)
+    }
+
+    fn case<'c>(&'c self, touched: Touched<'c>, object_tags: Option<&'c str>) -> Option<Case<'c>> {
+        let (facts, policy) = (self.facts()?, self.policy(touched.bucket()?)?);
+        Some(Case { policy, caller: &self.principal, rights: &self.rights, facts, touched, object_tags })
+    }
+
+    /// Every decision about a bucket: by the caller's rules, and by the policy if the bucket has one.
+    fn decide(&self, need: Need, touched: Touched<'_>, object_tags: Option<&str>) -> Truth {
+        let own = self.rights.access(touched);
+        self.case(touched, object_tags)
+            .map_or_else(|| own.allows(need.access).into(), |case| case.decide(need, own))
+    }
+
+    fn certain(&self, need: Need, touched: Touched<'_>) -> Result<Permit, Denied> {
+        self.permit(need, touched, self.decide(need, touched, None) == Truth::Yes)
+    }
+
+    fn permit(
+        &self,
+        Need { access, .. }: Need,
+        touched: Touched<'_>,
+        is_permitted: bool,
+    ) -> Result<Permit, Denied> {
+        match is_permitted {
+            true => Ok(Permit { access, proviso: None }),
+            false if self.rights.access(touched).allows(access) => {
+                Err(Denied::ByPolicy(access, self.principal.clone()))
+            }
+            false => Err(self.denial(access)),
+        }
     }
 }

@@ -1,5 +1,5 @@
 //! The only code that decides from rules what a caller may do. Tokens, access keys and trusted networks all become
-//! rules. A bucket policy could be added the same way, as a second list of rules for the same request.
+//! rules. The policy of a bucket is judged beside them, in `policy`.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(crate) enum Touched<'a> {
 }
 
 impl<'a> Touched<'a> {
-    fn bucket(self) -> Option<&'a Bucket> {
+    pub(crate) fn bucket(self) -> Option<&'a Bucket> {
         match self {
             Self::Cluster => None,
             Self::Object(bucket, _) | Self::Names(bucket, _) | Self::Some(bucket) => Some(bucket),
@@ -98,6 +98,15 @@ impl Rights {
         let names = |rule: &Rule| matches!(&rule.scope, Scope::Bucket { bucket, .. } if bucket.name == *name && has(bucket));
         has(&Bucket::global(Provider::Aws, name.clone()))
             || rules.iter().chain(of_key.unwrap_or_default()).any(names)
+    }
+
+    /// The access that a policy can give the caller. It lifts no denial of a user's rules, and no limit of a key. A
+    /// credential that lists its own rights gets no others.
+    pub(crate) fn ceiling(&self, touched: Touched<'_>) -> Access {
+        let Self::Ruled(ruled) = self else { return Access(0) };
+        let denials = ruled.user.iter().filter(|rule| !rule.allows && applies(rule, touched));
+        let of_key = ruled.key.as_deref().map_or(Access::ALL, |rules| evaluate(rules, touched));
+        denials.fold(of_key, |access, rule| access.without(rule.access))
     }
 
     /// The caller's access to the thing that a request touches.

@@ -14,7 +14,7 @@ use crate::gate::unchained;
 use crate::grant::Principal;
 use crate::peer::{PEER_HEADER, PeerVerifier, Statement};
 use crate::rights::{Rights, Ruled, Touched};
-use crate::{BodyRule, Denied, Grant, SharedDirectory, TokenDigest, sigv4};
+use crate::{BodyRule, Denied, Facts, Grant, SharedDirectory, TokenDigest, sigv4};
 
 /// The header field with the grant that the sender vouches for: the caller and the caller's rights.
 pub const GRANT_HEADER: &str = "weir-grant";
@@ -55,6 +55,8 @@ pub struct ReceivedRequest {
     pub grant: Grant,
     /// Log index of the cluster view that the peer used.
     pub index: u64,
+    /// The facts for [`Grant::under`], if the request is subject to policies.
+    pub facts: Option<Facts>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -88,6 +90,7 @@ enum WirePrincipal {
     Anonymous,
     AccessKey(String),
     Subject(String),
+    Public,
 }
 
 impl Vouching {
@@ -124,7 +127,8 @@ impl Vouching {
         let (proof, text, index) = (only(PEER_HEADER)?, only(GRANT_HEADER)?, only(INDEX_HEADER)?);
         let index = index.parse().map_err(|_| Denied::Peer)?;
         self.judge(proof, head.method.as_str(), head.target, text, index, now_ms)?;
-        Ok(ReceivedRequest { grant: decode(text, unchained(head)?)?.0, index })
+        let (grant, _, facts) = decode(text, unchained(head)?)?;
+        Ok(ReceivedRequest { grant, index, facts })
     }
 
     /// Checks a redirected request by its voucher; `None` if it has none. `index` is the log index in the
@@ -148,7 +152,7 @@ impl Vouching {
         let proof = BASE64.decode(proof).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let proof = proof.ok_or(Denied::Peer)?;
         self.judge(&proof, head.method.as_str(), target, text, index, now_ms)?;
-        let (grant, source) = decode(text, unchained(head)?)?;
+        let (grant, source, _) = decode(text, unchained(head)?)?;
         // The client may follow the redirect a minute after it got it. Its credential may have been withdrawn meanwhile,
         // or its rights changed.
         let users = self.users.load();
@@ -208,12 +212,17 @@ fn content(text: &str, index: u64) -> Vec<u8> {
 fn encode(grant: &Grant) -> String {
     let (principal, key) = match grant.principal() {
         Principal::Anonymous => (WirePrincipal::Anonymous, None),
+        Principal::Public => (WirePrincipal::Public, None),
         Principal::AccessKey(id) => (WirePrincipal::AccessKey(id.to_string()), None),
         Principal::Subject(subject) => (WirePrincipal::Subject(subject.to_string()), None),
         Principal::User { name, key } => (WirePrincipal::Subject(name.to_string()), Some(key.to_string())),
     };
     let (cluster, buckets, rules) = match grant.rights() {
         Rights::Everywhere(access) => (*access, Vec::new(), None),
+        // A policy may add to the rules of a user, but not to a list of rights.
+        Rights::Ruled(ruled) if grant.facts().is_some() => {
+            (Access(0), Vec::new(), Some((ruled.user.clone(), ruled.key.clone())))
+        }
         Rights::Ruled(ruled) | Rights::Listed(ruled) => match entries(grant.rights(), ruled) {
             Some(buckets) => (grant.rights().access(Touched::Cluster), buckets, None),
             None => (Access(0), Vec::new(), Some((ruled.user.clone(), ruled.key.clone()))),
@@ -223,9 +232,12 @@ fn encode(grant: &Grant) -> String {
     let source = Source { is_user: matches!(grant.rights(), Rights::Ruled(_)) };
     // Encoding plain values to memory cannot fail. If it fails all the same, the text is empty, and no node
     // admits it.
-    BASE64.encode(
-        postcard::to_stdvec(&(Wire { principal, cluster, buckets }, more, source)).unwrap_or_default(),
-    )
+    let wire = Wire { principal, cluster, buckets };
+    let bytes = match grant.facts() {
+        Some(facts) => postcard::to_stdvec(&(wire, more, source, Some(facts))),
+        None => postcard::to_stdvec(&(wire, more, source)),
+    };
+    BASE64.encode(bytes.unwrap_or_default())
 }
 
 /// The rights on each bucket that the rules name. `None` if a rule is about a part of a bucket.
@@ -244,13 +256,15 @@ fn entries(rights: &Rights, ruled: &Ruled) -> Option<Vec<(Bucket, Access)>> {
     ruled.key.is_none().then_some(entries)
 }
 
-fn decode(text: &str, body: BodyRule) -> Result<(Grant, Source), Denied> {
+fn decode(text: &str, body: BodyRule) -> Result<(Grant, Source, Option<Facts>), Denied> {
     let bytes = BASE64.decode(text).map_err(|_| Denied::Peer)?;
     let (wire, rest): (Wire, _) = postcard::take_from_bytes(&bytes).map_err(|_| Denied::Peer)?;
     let (more, rest) = optional_part::<More>(rest)?;
-    let (source, _) = optional_part::<Source>(rest)?;
+    let (source, rest) = optional_part::<Source>(rest)?;
+    let (facts, _) = optional_part::<Option<Facts>>(rest)?;
     let principal = match (wire.principal, more.key) {
         (WirePrincipal::Anonymous, _) => Principal::Anonymous,
+        (WirePrincipal::Public, _) => Principal::Public,
         (WirePrincipal::AccessKey(id), _) => Principal::AccessKey(id.into()),
         (WirePrincipal::Subject(subject), None) => Principal::Subject(subject.into()),
         (WirePrincipal::Subject(name), Some(key)) => Principal::User { name: name.into(), key: key.into() },
@@ -259,7 +273,7 @@ fn decode(text: &str, body: BodyRule) -> Result<(Grant, Source), Denied> {
         Some((user, key)) => Rights::Ruled(Arc::new(Ruled { user, key })),
         None => Rights::of_entries(wire.cluster, wire.buckets),
     };
-    Ok((Grant::new(principal, rights, body).with_token(more.token), source))
+    Ok((Grant::new(principal, rights, body).with_token(more.token), source, facts))
 }
 
 /// Reads a part that earlier versions do not send, and returns the bytes after it.

@@ -255,7 +255,6 @@ fn denials_are_answered_in_both_dialects() {
     for (denied, s3, ais) in [
         (Denied::Missing, (403, "AccessDenied"), 401),
         (Denied::Version2, (400, "InvalidRequest"), 401),
-        (Denied::Form, (501, "NotImplemented"), 401),
         (Denied::Malformed("x"), (400, "AuthorizationHeaderMalformed"), 401),
         (Denied::MalformedQuery("x"), (400, "AuthorizationQueryParametersError"), 401),
         (Denied::UnknownKey, (403, "InvalidAccessKeyId"), 401),
@@ -332,7 +331,7 @@ fn credentials_that_are_not_read_are_named() {
         ("GET /b/o?AWSAccessKeyId=ID&Signature=c2ln&Expires=9", "", Denied::Version2),
         ("GET /b/o?Signature=c2ln&Expires=9&AWSAccessKeyId=", "", Denied::Version2),
         ("GET /b/o?prefix=AWSAccessKeyId", "", Denied::Missing),
-        ("POST /b", form, Denied::Form),
+        ("POST /b", form, Denied::Missing),
         ("PUT /b/o", form, Denied::Missing),
         ("POST /b?delete", "Content-Type: text/xml\r\n", Denied::Missing),
     ] {

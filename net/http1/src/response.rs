@@ -135,6 +135,11 @@ impl FieldLines {
         free_field(&mut self.0, name, value)?;
         Ok(self)
     }
+
+    /// The names and values.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        std::str::from_utf8(&self.0).unwrap_or_default().lines().filter_map(|line| line.split_once(": "))
+    }
 }
 
 impl fmt::Debug for FieldLines {

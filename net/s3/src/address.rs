@@ -65,6 +65,21 @@ fn virtual_bucket<'h, H: RequestHead + ?Sized>(head: &'h H, config: &S3Config) -
     (tail.eq_ignore_ascii_case(domain) && !bucket.is_empty()).then_some(bucket)
 }
 
+/// The bucket that a request addresses, if it is a valid name.
+pub fn bucket_of<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Option<BucketName> {
+    match address(head, config).ok()? {
+        Address::Service => None,
+        Address::Bucket(name) => BucketName::new(name).ok(),
+        Address::Object(bucket, _) => Some(bucket),
+    }
+}
+
+/// The path of a request with the bucket in it, also if the host names the bucket.
+pub fn path_style<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> String {
+    virtual_bucket(head, config)
+        .map_or_else(|| head.path().to_owned(), |bucket| format!("/{bucket}{}", head.path()))
+}
+
 pub(crate) fn address<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Result<Address> {
     let path = head.path().strip_prefix('/').ok_or_else(|| S3Error::from(S3Code::InvalidURI))?;
     let (bucket, key) = match virtual_bucket(head, config) {

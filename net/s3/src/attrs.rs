@@ -298,6 +298,9 @@ pub fn object_headers(
             // Like S3, this returns the value as it was sent, even non-ASCII text. RFC 2047 applies only to
             // user metadata.
             add(name, &value);
+            if name == "content-type" && may_run(value) {
+                add("content-security-policy", &SANDBOX);
+            }
         }
     }
     if let Some((name, class)) = storage::header(view.storage_class) {
@@ -333,6 +336,24 @@ pub fn object_headers(
         // in a header.
         add("x-amz-missing-meta", &missing);
     }
+}
+
+/// Gives a document an origin of its own in a browser. Its scripts run, but cannot reach the live page or other objects.
+const SANDBOX: &str = "sandbox allow-scripts allow-forms allow-popups allow-modals allow-downloads";
+
+/// Whether a browser may run scripts of an object with this content type. It guesses the type if it cannot read it.
+fn may_run(content_type: &str) -> bool {
+    const ACTIVE: [&str; 5] = ["html", "xml", "xsl", "multipart", "unknown"];
+    let essence = content_type.split(';').next().unwrap_or_default().trim_end();
+    let is_word = |word: &str| {
+        !word.is_empty() && word.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-._".contains(&b))
+    };
+    let has = |word: &str| {
+        essence.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    content_type.contains(',')
+        || !essence.split_once('/').is_some_and(|(a, b)| is_word(a) && is_word(b))
+        || ACTIVE.into_iter().any(has)
 }
 
 /// The headers `x-amz-checksum-*` and `x-amz-checksum-type`. The type is `of_whole` if that is given, else the type of

@@ -65,7 +65,11 @@ fn refused(reason: Reason, message: String) -> S3Error {
         Reason::Checksum { .. } => S3Code::BadDigest,
         // The origin's own code stays if this API has it with the same status, such as `InvalidObjectState`.
         Reason::ByOrigin { status, code } => {
-            let other = if status == 403 { S3Code::AccessDenied } else { S3Code::InvalidRequest };
+            let other = match status {
+                403 => S3Code::AccessDenied,
+                405 => S3Code::MethodNotAllowed,
+                _ => S3Code::InvalidRequest,
+            };
             S3Code::from_name(&code).filter(|known| known.status() == status).unwrap_or(other)
         }
     };

@@ -82,6 +82,8 @@ pub struct DeleteTarget {
     pub key: String,
     /// The object's name, or the error if the key is not valid. The error applies to this key alone.
     pub name: Result<ObjectName>,
+    /// The version to delete, if the request names one.
+    pub version: Option<String>,
     /// Conditions on the delete.
     pub conditions: WriteConditions,
 }
@@ -99,10 +101,9 @@ pub fn parse_delete(body: &[u8]) -> Result<DeleteRequest> {
 
 fn delete_target(node: &Node) -> Result<DeleteTarget> {
     let key = node.required("Key")?.to_owned();
-    let mut name = crate::names::object_name(key.as_bytes());
-    if node.text_of("VersionId").is_some_and(|v| !matches!(v.trim(), "" | "null")) {
-        name = name.and(Err(S3Code::NoSuchVersion.into()));
-    }
+    let name = crate::names::object_name(key.as_bytes());
+    let version = node.text_of("VersionId").map(str::trim).filter(|id| !id.is_empty()).map(str::to_owned);
+    let name = name.and_then(|name| crate::object_route::version(version.as_deref()).map(|_| name));
     let date = |t: &str| parse_any_date(t).ok_or_else(|| malformed("LastModifiedTime is not a date"));
     let size = |t: &str| t.trim().parse().map_err(|_| malformed("Size is not a number"));
     let conditions = WriteConditions {
@@ -111,7 +112,7 @@ fn delete_target(node: &Node) -> Result<DeleteTarget> {
         if_match_mtime: node.text_of("LastModifiedTime").map(date).transpose()?,
         if_match_size: node.text_of("Size").map(size).transpose()?,
     };
-    Ok(DeleteTarget { key, name, conditions })
+    Ok(DeleteTarget { key, name, version, conditions })
 }
 
 /// A part as `CompleteMultipartUpload` names it.
@@ -126,13 +127,16 @@ pub struct NamedPart {
 }
 
 /// Reads a `CompleteMultipartUpload`. It must have at least one part, and part numbers must ascend
-/// (`InvalidPartOrder`).
+/// (`InvalidPartOrder`). Of a part that was sent again and is named twice, the last one counts.
 pub fn parse_complete(body: &[u8]) -> Result<Vec<NamedPart>> {
     let root = Node::parse(body, "CompleteMultipartUpload")?;
-    let parts: Vec<_> = root.all("Part").map(named_part).collect::<Result<_>>()?;
+    let mut parts: Vec<_> = root.all("Part").map(named_part).collect::<Result<_>>()?;
     if parts.is_empty() || parts.len() > PARTS_MAX as usize {
         return Err(malformed(format!("{} parts: expected 1 to {PARTS_MAX}", parts.len())));
     }
+    parts.reverse();
+    parts.dedup_by_key(|part| part.number);
+    parts.reverse();
     if parts.windows(2).any(|w| matches!(w, [a, b] if a.number >= b.number)) {
         return Err(S3Code::InvalidPartOrder.into());
     }

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use percent_encoding::utf8_percent_encode;
 use weir_types::limits::S3_PAGE_MAX;
+use weir_types::{NULL_VERSION, VersionEntry, VersionsPage, VersionsQuery};
 
 use crate::dates::iso8601;
 use crate::error::{Result, S3Error};
@@ -193,7 +194,13 @@ impl ListObjects {
     pub fn render(&self, bucket: &str, page: &Page<'_>, owner: &Owner) -> Vec<u8> {
         let mut w = Writer::new("ListBucketResult");
         w.text("Name", bucket);
-        w.text("Prefix", &self.scope.show(&self.scope.prefix));
+        // boto3 does not decode this element of version 1, so it is encoded only if XML could not hold it.
+        let prefix = &self.scope.prefix;
+        let is_plain = self.version == ListVersion::V1
+            && prefix
+                .chars()
+                .all(|c| c == '\t' || c == '\n' || (' '..'\u{fffe}').contains(&c) || c > '\u{ffff}');
+        w.text("Prefix", &if is_plain { prefix.into() } else { self.scope.show(prefix) });
         // An empty page has no last name to continue from, so it is never marked as truncated.
         let next = page.last().filter(|_| page.truncated);
         match self.version {
@@ -204,13 +211,10 @@ impl ListObjects {
                 }
             }
             ListVersion::V2 => {
-                let has_token = self.token.as_deref().is_some_and(|token| !token.is_empty());
                 w.value("KeyCount", page.entries.len() + page.prefixes.len());
                 w.optional("ContinuationToken", self.token.as_deref());
                 w.optional("NextContinuationToken", next.map(encode_token).as_deref());
-                // If the request has a token, the token alone decides where the page begins.
-                let start_after = self.start_after.as_deref().filter(|_| !has_token);
-                w.optional("StartAfter", start_after.map(|s| self.scope.show(s)).as_deref());
+                w.optional("StartAfter", self.start_after.as_deref().map(|s| self.scope.show(s)).as_deref());
             }
         }
         w.value("MaxKeys", self.scope.max_keys);
@@ -251,7 +255,7 @@ pub(crate) fn decode_token(token: &str) -> Result<String> {
     })
 }
 
-/// Parameters of ListObjectVersions. Every object has exactly one version, `null`, which is the latest.
+/// Parameters of ListObjectVersions. An object of an own bucket has one version, `null`, which is the latest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListVersions {
     /// The shared parameters.
@@ -285,33 +289,77 @@ impl ListVersions {
         self.after.as_deref()
     }
 
-    /// Writes the answer.
+    /// The question for an origin that keeps versions.
+    pub fn query(&self) -> VersionsQuery {
+        VersionsQuery {
+            prefix: self.scope.prefix.clone(),
+            delimiter: self.scope.delimiter.clone().unwrap_or_default(),
+            key_marker: self.key_marker.clone(),
+            version_marker: self.version_marker.clone().unwrap_or_default(),
+            limit: self.scope.max_keys,
+        }
+    }
+
+    /// Writes the answer for a bucket without versions.
     pub fn render(&self, bucket: &str, page: &Page<'_>, owner: &Owner) -> Vec<u8> {
+        let only = |entry: &Entry<'_>| VersionEntry {
+            name: entry.key.to_owned(),
+            version: NULL_VERSION.into(),
+            is_latest: true,
+            is_marker: false,
+            size: entry.size,
+            etag: entry.etag.to_string(),
+            modified_ns: entry.mtime_ns,
+            storage_class: entry.storage_class.map(str::to_owned),
+        };
+        let next = page.last().filter(|_| page.truncated).map(|next| {
+            // A common prefix has no version.
+            let is_object = page.entries.last().is_some_and(|entry| entry.key == next);
+            (next.to_owned(), if is_object { NULL_VERSION } else { "" }.to_owned())
+        });
+        let prefixes = page.prefixes.iter().map(|prefix| (*prefix).to_owned()).collect();
+        self.render_versions(
+            bucket,
+            &VersionsPage { entries: page.entries.iter().map(only).collect(), prefixes, next },
+            owner,
+        )
+    }
+
+    /// Writes the answer.
+    pub fn render_versions(&self, bucket: &str, page: &VersionsPage, owner: &Owner) -> Vec<u8> {
         let mut w = Writer::new("ListVersionsResult");
         w.text("Name", bucket);
         w.text("Prefix", &self.scope.show(&self.scope.prefix));
         w.text("KeyMarker", &self.scope.show(&self.key_marker));
         w.text("VersionIdMarker", self.version_marker.as_deref().unwrap_or_default());
-        let next = page.last().filter(|_| page.truncated);
-        if let Some(next) = next {
-            w.text("NextKeyMarker", &self.scope.show(next));
-            // A common prefix has no version.
-            if page.entries.last().is_some_and(|entry| entry.key == next) {
-                w.text("NextVersionIdMarker", "null");
-            }
+        if let Some((name, version)) = &page.next {
+            w.text("NextKeyMarker", &self.scope.show(name));
+            w.optional("NextVersionIdMarker", Some(version.as_str()).filter(|version| !version.is_empty()));
         }
         w.value("MaxKeys", self.scope.max_keys);
         self.scope.tail_into(&mut w);
-        w.value("IsTruncated", next.is_some());
+        w.value("IsTruncated", page.next.is_some());
         for entry in &page.entries {
-            w.element("Version", |w| {
-                w.text("VersionId", "null");
-                w.value("IsLatest", true);
-                entry_into(w, &self.scope, entry, Some(owner));
+            w.element(if entry.is_marker { "DeleteMarker" } else { "Version" }, |w| {
+                self.version_into(w, entry, owner)
             });
         }
-        self.scope.prefixes_into(&mut w, &page.prefixes);
+        self.scope.prefixes_into(&mut w, &Vec::from_iter(page.prefixes.iter().map(String::as_str)));
         w.finish()
+    }
+
+    fn version_into(&self, w: &mut Writer, entry: &VersionEntry, owner: &Owner) {
+        w.text("VersionId", &entry.version);
+        w.value("IsLatest", entry.is_latest);
+        if entry.is_marker {
+            w.text("Key", &self.scope.show(&entry.name));
+            w.text("LastModified", &iso8601(entry.modified_ns));
+            return owner_into(w, "Owner", owner);
+        }
+        let (etag, storage_class) = (Cow::Borrowed(entry.etag.as_str()), entry.storage_class.as_deref());
+        let listed =
+            Entry { key: &entry.name, size: entry.size, mtime_ns: entry.modified_ns, etag, storage_class };
+        entry_into(w, &self.scope, &listed, Some(owner));
     }
 }
 

@@ -30,7 +30,6 @@ pub(crate) fn object_op<H: RequestHead + ?Sized>(
     bucket: &BucketName,
     key: &ObjectName,
 ) -> Result<ObjectOp> {
-    check_version(query.get("versionId"))?;
     match head.method() {
         "GET" => get(head, query),
         "HEAD" => Ok(ObjectOp::Head(get_object(head, query)?)),
@@ -46,11 +45,16 @@ pub(crate) fn object_op<H: RequestHead + ?Sized>(
 const NO_LOCK: Absent =
     Absent::Refused(S3Code::InvalidRequest, "the bucket has no object lock configuration");
 
-/// Checks a requested version. Every object has one version, `null`.
-fn check_version(version: Option<&str>) -> Result<()> {
-    match version {
-        None | Some("" | "null") => Ok(()),
-        Some(other) => Err(S3Error::from(S3Code::NoSuchVersion).with("VersionId", other)),
+/// Longest ID of a version in bytes, as in S3.
+const VERSION_BYTES_MAX: usize = 1024;
+
+/// Checks the ID of a requested version. An empty one counts as none.
+pub(crate) fn version(id: Option<&str>) -> Result<Option<String>> {
+    match id.filter(|id| !id.is_empty()) {
+        Some(id) if id.len() > VERSION_BYTES_MAX || !id.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            Err(S3Error::argument("versionId", id, "the ID of the version is not valid"))
+        }
+        id => Ok(id.map(str::to_owned)),
     }
 }
 
@@ -165,7 +169,7 @@ fn put_part<H: RequestHead + ?Sized>(head: &H, id: &str, part: u32) -> Result<Ob
 fn copy_source(value: &str) -> Result<CopySource> {
     let invalid = || S3Error::argument("x-amz-copy-source", value, "expected bucket/key, URL-encoded");
     let (path, version) = value.split_once("?versionId=").map_or((value, None), |(p, v)| (p, Some(v)));
-    check_version(version)?;
+    let version = self::version(version.map(decode).transpose()?.as_deref())?;
     let path = decode(path).map_err(|_| invalid())?;
     let path = path.strip_prefix('/').unwrap_or(&path);
     if path.starts_with("arn:") {
@@ -173,7 +177,7 @@ fn copy_source(value: &str) -> Result<CopySource> {
     }
     let (bucket, key) =
         path.split_once('/').filter(|(b, k)| !b.is_empty() && !k.is_empty()).ok_or_else(invalid)?;
-    Ok(CopySource { bucket: bucket_name(bucket)?, key: object_name(key.as_bytes())? })
+    Ok(CopySource { bucket: bucket_name(bucket)?, key: object_name(key.as_bytes())?, version })
 }
 
 fn copy<H: RequestHead + ?Sized>(

@@ -2,7 +2,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use weir_types::{Access, BucketName, ObjectName, RangeSpec};
+use weir_types::{Access, BucketName, DocumentKind, DocumentUse, ObjectName, RangeSpec};
 
 use crate::attrs::{Acl, ObjectAttrs, Overrides};
 use crate::body::BodyPlan;
@@ -34,6 +34,8 @@ pub enum S3Op {
         bucket: BucketName,
         /// The object's name.
         key: ObjectName,
+        /// `versionId`, if the request has one.
+        version: Option<String>,
         /// The operation.
         op: ObjectOp,
     },
@@ -69,13 +71,10 @@ pub enum BucketOp {
     /// Any canned ACL is accepted, but the bucket stays private. Body: [`crate::documents::parse_acl`].
     /// Answer: 200, empty.
     PutAcl(Acl, BodyPlan),
-    /// The bucket's own tags. First check that the bucket exists. Answer: [`crate::render::tagging`] or
-    /// `NoSuchTagSet`.
-    GetTagging,
-    /// Body: [`crate::documents::parse_tagging`]. Answer: 204.
-    PutTagging(BodyPlan),
-    /// Answer: 204.
-    DeleteTagging,
+    /// A use of one of the bucket's documents. See [`crate::bucket_documents`].
+    Document(DocumentKind, DocumentUse, Option<BodyPlan>),
+    /// Answer: [`crate::bucket_documents::policy_status`].
+    GetPolicyStatus,
     /// A subresource that no bucket of this server has. Answer: `NoSuchBucket` if the bucket does not exist,
     /// else this value.
     Absent(Setting, Absent),
@@ -194,6 +193,8 @@ pub struct CopySource {
     pub bucket: BucketName,
     /// Its name.
     pub key: ObjectName,
+    /// Its version, if the request names one.
+    pub version: Option<String>,
 }
 
 /// Parameters of CopyObject.
@@ -225,7 +226,11 @@ impl CopyObject {
     pub fn check_target(&self, bucket: &BucketName, key: &ObjectName) -> Result<()> {
         let is_described = self.replace.is_some() || self.replace_tags.is_some();
         let changes = is_described || self.storage_class.is_some() || !self.encryption.fields().is_empty();
-        if changes || self.source.bucket != *bucket || self.source.key != *key {
+        if changes
+            || self.source.version.is_some()
+            || self.source.bucket != *bucket
+            || self.source.key != *key
+        {
             return Ok(());
         }
         let text = "a copy of an object onto itself must change its metadata, tags or storage class";
@@ -385,7 +390,8 @@ impl S3Op {
             Self::ListBuckets(_) => None,
             Self::Bucket { op, .. } => match op {
                 BucketOp::Create(c) => Some(&c.body),
-                BucketOp::PutVersioning(b) | BucketOp::DeleteObjects(b) | BucketOp::PutTagging(b) => Some(b),
+                BucketOp::PutVersioning(b) | BucketOp::DeleteObjects(b) => Some(b),
+                BucketOp::Document(_, _, body) => body.as_ref(),
                 BucketOp::PutAcl(_, b) => Some(b),
                 BucketOp::Delete
                 | BucketOp::Head
@@ -395,8 +401,7 @@ impl S3Op {
                 | BucketOp::ListVersions(_)
                 | BucketOp::ListUploads(_)
                 | BucketOp::GetAcl
-                | BucketOp::GetTagging
-                | BucketOp::DeleteTagging
+                | BucketOp::GetPolicyStatus
                 | BucketOp::Absent(..)
                 | BucketOp::DeleteAbsent(_) => None,
             },
@@ -413,15 +418,14 @@ impl BucketOp {
             Self::Delete => Access::DESTROY_BUCKET,
             Self::ListObjects(_) | Self::ListVersions(_) | Self::ListUploads(_) => Access::LIST_OBJECTS,
             Self::DeleteObjects(_) => Access::DELETE_OBJECT,
-            Self::PutVersioning(_) | Self::PutTagging(_) | Self::DeleteTagging | Self::DeleteAbsent(_) => {
-                Access::PATCH
-            }
+            Self::Document(kind, of, _) => kind.need(*of).access,
+            Self::PutVersioning(_) | Self::DeleteAbsent(_) => Access::PATCH,
             Self::PutAcl(..) => Access::SET_BUCKET_ACL,
             Self::Head
             | Self::GetLocation
             | Self::GetVersioning
             | Self::GetAcl
-            | Self::GetTagging
+            | Self::GetPolicyStatus
             | Self::Absent(..) => Access::HEAD_BUCKET,
         }
     }
@@ -441,9 +445,24 @@ impl BucketOp {
             Self::DeleteObjects(_) => "DeleteObjects",
             Self::GetAcl => "GetBucketAcl",
             Self::PutAcl(..) => "PutBucketAcl",
-            Self::GetTagging => "GetBucketTagging",
-            Self::PutTagging(_) => "PutBucketTagging",
-            Self::DeleteTagging => "DeleteBucketTagging",
+            Self::Document(kind, of, _) => match (kind, of) {
+                (DocumentKind::Policy, DocumentUse::Get) => "GetBucketPolicy",
+                (DocumentKind::Policy, DocumentUse::Put) => "PutBucketPolicy",
+                (DocumentKind::Policy, DocumentUse::Delete) => "DeleteBucketPolicy",
+                (DocumentKind::PublicAccessBlock, DocumentUse::Get) => "GetPublicAccessBlock",
+                (DocumentKind::PublicAccessBlock, DocumentUse::Put) => "PutPublicAccessBlock",
+                (DocumentKind::PublicAccessBlock, DocumentUse::Delete) => "DeletePublicAccessBlock",
+                (DocumentKind::Lifecycle, DocumentUse::Get) => "GetBucketLifecycleConfiguration",
+                (DocumentKind::Lifecycle, DocumentUse::Put) => "PutBucketLifecycleConfiguration",
+                (DocumentKind::Lifecycle, DocumentUse::Delete) => "DeleteBucketLifecycle",
+                (DocumentKind::Cors, DocumentUse::Get) => "GetBucketCors",
+                (DocumentKind::Cors, DocumentUse::Put) => "PutBucketCors",
+                (DocumentKind::Cors, DocumentUse::Delete) => "DeleteBucketCors",
+                (DocumentKind::Tags, DocumentUse::Get) => "GetBucketTagging",
+                (DocumentKind::Tags, DocumentUse::Put) => "PutBucketTagging",
+                (DocumentKind::Tags, DocumentUse::Delete) => "DeleteBucketTagging",
+            },
+            Self::GetPolicyStatus => "GetBucketPolicyStatus",
             Self::Absent(..) => "GetBucketSubresource",
             Self::DeleteAbsent(_) => "DeleteBucketSubresource",
         }

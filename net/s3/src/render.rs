@@ -1,7 +1,10 @@
 //! Writes the short XML answers and the error document.
 
+use weir_types::Deleted;
+
 use crate::attrs::Acl;
 use crate::dates::iso8601;
+use crate::documents::DeleteTarget;
 use crate::error::S3Error;
 use crate::flexible::{ChecksumType, StoredChecksum};
 use crate::tags::Tags;
@@ -84,9 +87,13 @@ pub fn versioning(enabled: Option<bool>) -> Vec<u8> {
 
 /// Answer to GetObjectTagging and GetBucketTagging.
 pub fn tagging(tags: &Tags) -> Vec<u8> {
+    tag_set(tags.iter())
+}
+
+pub(crate) fn tag_set<'t>(tags: impl Iterator<Item = (&'t str, &'t str)>) -> Vec<u8> {
     let mut w = Writer::new("Tagging");
     w.element("TagSet", |w| {
-        for (key, value) in tags.iter() {
+        for (key, value) in tags {
             w.element("Tag", |w| {
                 w.text("Key", key);
                 w.text("Value", value);
@@ -202,16 +209,24 @@ pub fn complete_multipart(
 /// Answer to DeleteObjects: the outcome for each key, in the order of the request. `quiet` omits the
 /// successes.
 pub fn delete_result<'a>(
-    outcomes: impl Iterator<Item = (&'a str, Result<(), S3Error>)>,
+    outcomes: impl Iterator<Item = (&'a DeleteTarget, Result<Deleted, S3Error>)>,
     quiet: bool,
 ) -> Vec<u8> {
     let mut w = Writer::new("DeleteResult");
-    for (key, outcome) in outcomes {
+    for (DeleteTarget { key, version, .. }, outcome) in outcomes {
         match outcome {
-            Ok(()) if quiet => {}
-            Ok(()) => w.element("Deleted", |w| w.text("Key", key)),
+            Ok(_) if quiet => {}
+            Ok(deleted) => w.element("Deleted", |w| {
+                w.text("Key", key);
+                w.optional("VersionId", version.as_deref());
+                if deleted.is_marker {
+                    w.value("DeleteMarker", true);
+                    w.optional("DeleteMarkerVersionId", deleted.version.as_deref());
+                }
+            }),
             Err(e) => w.element("Error", |w| {
                 w.text("Key", key);
+                w.optional("VersionId", version.as_deref());
                 w.text("Code", e.code.as_str());
                 w.text("Message", &e.message);
             }),

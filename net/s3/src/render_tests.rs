@@ -55,7 +55,9 @@ fn results_of_writes() {
 
 #[test]
 fn results_of_removals() {
-    let outcomes = || [("a", Ok(())), ("b", Err(S3Code::AccessDenied.into()))].into_iter();
+    let asked = b"<Delete><Object><Key>a</Key></Object><Object><Key>b</Key></Object></Delete>";
+    let asked = crate::documents::parse_delete(asked).unwrap();
+    let outcomes = || asked.objects.iter().zip([Ok(Deleted::default()), Err(S3Code::AccessDenied.into())]);
     let failed = "<Error><Key>b</Key><Code>AccessDenied</Code><Message>access denied</Message></Error>";
     check(
         delete_result(outcomes(), false),

@@ -1,6 +1,8 @@
 //! Turns a request head into one typed operation. It also answers requests for S3 features that this server
 //! does not have.
 
+use weir_types::{DocumentKind, DocumentUse};
+
 use crate::address::{Address, S3Config, address};
 use crate::attrs::Acl;
 use crate::body::BodyPlan;
@@ -13,13 +15,10 @@ use crate::request::{Query, RequestHead};
 use crate::settings::Setting;
 use crate::uploads::{ListBuckets, ListUploads};
 
-/// The operation of an S3 request. Errors are checked in this order: address, method, parameters, headers.
+/// The operation of an S3 request, other than a preflight or a form. Errors are checked in this order: address, method, parameters, headers.
 pub fn route<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Result<S3Op> {
     let address = address(head, config)?;
     let query = Query::parse(head.query())?;
-    if head.method() == "OPTIONS" {
-        return Err(preflight(head));
-    }
     check_expected_owner(head, config)?;
     match address {
         Address::Service => match head.method() {
@@ -35,16 +34,13 @@ pub fn route<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Result<S3O
         }
         Address::Object(bucket, key) => {
             let op = crate::object_route::object_op(head, &query, &bucket, &key)?;
-            Ok(S3Op::Object { bucket, key, op })
+            Ok(S3Op::Object {
+                bucket,
+                key,
+                version: crate::object_route::version(query.get("versionId"))?,
+                op,
+            })
         }
-    }
-}
-
-/// The answer to a CORS preflight. It never allows the request, because no bucket has CORS rules.
-fn preflight<H: RequestHead + ?Sized>(head: &H) -> S3Error {
-    match head.header("origin") {
-        None => S3Error::new(S3Code::BadRequest, "a preflight needs the header Origin"),
-        Some(_) => S3Error::new(S3Code::AccessForbidden, "CORS is not enabled for this bucket"),
     }
 }
 
@@ -77,15 +73,10 @@ macro_rules! document {
 
 /// Subresources of buckets that this server does not have: the name in the query, and the answer to GET.
 const ABSENT: &[(&str, Absent)] = &[
-    ("policy", Absent::Error(S3Code::NoSuchBucketPolicy)),
-    ("policyStatus", document!("PolicyStatus", "<IsPublic>false</IsPublic>")),
-    ("lifecycle", Absent::Error(S3Code::NoSuchLifecycleConfiguration)),
-    ("cors", Absent::Error(S3Code::NoSuchCORSConfiguration)),
     ("website", Absent::Error(S3Code::NoSuchWebsiteConfiguration)),
     ("encryption", Absent::Error(S3Code::ServerSideEncryptionConfigurationNotFoundError)),
     ("replication", Absent::Error(S3Code::ReplicationConfigurationNotFoundError)),
     ("object-lock", Absent::Error(S3Code::ObjectLockConfigurationNotFoundError)),
-    ("publicAccessBlock", Absent::Error(S3Code::NoSuchPublicAccessBlockConfiguration)),
     ("ownershipControls", Absent::Error(S3Code::OwnershipControlsNotFoundError)),
     ("logging", document!("BucketLoggingStatus", "")),
     ("notification", document!("NotificationConfiguration", "")),
@@ -102,7 +93,7 @@ const ABSENT: &[(&str, Absent)] = &[
 
 /// Subresources of buckets that this server has.
 const PRESENT: &[&str] =
-    &["location", "versioning", "versions", "uploads", "acl", "tagging", "delete", "session"];
+    &["location", "versioning", "versions", "uploads", "acl", "policyStatus", "delete", "session"];
 
 fn absent(query: &Query) -> Option<&'static (&'static str, Absent)> {
     ABSENT.iter().find(|(name, _)| query.has(name))
@@ -110,7 +101,8 @@ fn absent(query: &Query) -> Option<&'static (&'static str, Absent)> {
 
 /// The subresource that the query names.
 fn subresource(query: &Query) -> Option<&'static str> {
-    absent(query).map(|(name, _)| *name).or_else(|| PRESENT.iter().copied().find(|name| query.has(name)))
+    let mut present = DocumentKind::ALL.map(DocumentKind::as_str).into_iter().chain(PRESENT.iter().copied());
+    absent(query).map(|(name, _)| *name).or_else(|| present.find(|name| query.has(name)))
 }
 
 fn bucket_op<H: RequestHead + ?Sized>(head: &H, query: &Query) -> Result<BucketOp> {
@@ -127,39 +119,31 @@ fn bucket_op<H: RequestHead + ?Sized>(head: &H, query: &Query) -> Result<BucketO
             _ => Err(method_not_allowed("GET")),
         };
     }
+    let document = DocumentKind::ALL.into_iter().find(|kind| query.has(kind.as_str()));
     match (head.method(), subresource(query)) {
+        ("GET", _) if let Some(kind) = document => Ok(BucketOp::Document(kind, DocumentUse::Get, None)),
+        ("PUT", _) if let Some(kind) = document => {
+            Ok(BucketOp::Document(kind, DocumentUse::Put, Some(BodyPlan::parse_document(head)?)))
+        }
+        ("DELETE", _) if let Some(kind) = document => Ok(BucketOp::Document(kind, DocumentUse::Delete, None)),
         ("GET", Some("location")) => Ok(BucketOp::GetLocation),
         ("GET", Some("versioning")) => Ok(BucketOp::GetVersioning),
         ("GET", Some("versions")) => Ok(BucketOp::ListVersions(ListVersions::parse(query)?)),
         ("GET", Some("uploads")) => Ok(BucketOp::ListUploads(ListUploads::parse(query)?)),
         ("GET", Some("acl")) => Ok(BucketOp::GetAcl),
-        ("GET", Some("tagging")) => Ok(BucketOp::GetTagging),
+        ("GET", Some("policyStatus")) => Ok(BucketOp::GetPolicyStatus),
         ("GET", Some("session")) => Err(S3Error::not_implemented("a session of a directory bucket")),
         ("GET", None) => Ok(BucketOp::ListObjects(ListObjects::parse(query)?)),
         ("HEAD", _) => Ok(BucketOp::Head),
         ("PUT", Some("versioning")) => Ok(BucketOp::PutVersioning(BodyPlan::parse_document(head)?)),
         ("PUT", Some("acl")) => Ok(BucketOp::PutAcl(Acl::parse(head)?, BodyPlan::parse_document(head)?)),
-        ("PUT", Some("tagging")) => Ok(BucketOp::PutTagging(BodyPlan::parse_document(head)?)),
         ("PUT", None) => create_bucket(head),
-        ("DELETE", Some("tagging")) => Ok(BucketOp::DeleteTagging),
         ("DELETE", None) => Ok(BucketOp::Delete),
         ("POST", Some("delete")) => Ok(BucketOp::DeleteObjects(BodyPlan::parse_document(head)?)),
-        ("POST", None) => Err(form_upload(head)),
+        ("POST", None) => {
+            Err(precondition_failed("Bucket POST must be of the enclosure-type multipart/form-data"))
+        }
         _ => Err(method_not_allowed("GET, HEAD, PUT, DELETE, POST")),
-    }
-}
-
-/// The answer to an upload by HTML form, which has its credential, conditions and data in one body. It is not
-/// supported.
-fn form_upload<H: RequestHead + ?Sized>(head: &H) -> S3Error {
-    const FORM: &str = "multipart/form-data";
-    let kind = head.header("content-type").unwrap_or_default();
-    match kind.get(..FORM.len()).is_some_and(|kind| kind.eq_ignore_ascii_case(FORM)) {
-        true => S3Error::new(
-            S3Code::NotImplemented,
-            "uploads by HTML form (presigned POST) are not implemented by this server: use PutObject or a presigned PUT URL",
-        ),
-        false => precondition_failed("Bucket POST must be of the enclosure-type multipart/form-data"),
     }
 }
 

@@ -14,7 +14,7 @@ pub(crate) const KEY_ENCODED: &AsciiSet = &URL_ENCODED.remove(b'/');
 /// The namespace of S3's documents.
 pub(crate) const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
-/// Upper limit for nested elements. The deepest document that the server reads has four levels.
+/// Upper limit for nested elements. The deepest document that the server reads has six levels.
 const DEPTH_MAX: usize = 10;
 /// Upper limit for elements in one document: enough for 10,000 parts with eight elements each.
 const ELEMENTS_MAX: usize = 100_000;
@@ -55,6 +55,14 @@ impl Node {
     /// The text of the first child with this name, as sent.
     pub(crate) fn text_of(&self, name: &str) -> Option<&str> {
         self.child(name).map(|c| c.text.as_str())
+    }
+
+    /// Fails if a child has none of these names.
+    pub(crate) fn expect_only(&self, names: &[&str]) -> Result<()> {
+        match self.children.iter().find(|child| !names.contains(&child.name.as_str())) {
+            Some(child) => Err(malformed(format!("{} cannot have {:.64}", self.name, child.name))),
+            None => Ok(()),
+        }
     }
 
     /// The text of a required child.

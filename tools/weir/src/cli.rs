@@ -3,9 +3,9 @@
 use clap::{Args, Parser, Subcommand};
 
 use crate::commands::{
-    self, archive, bench, bucket, budgets, cache, cluster, completion, config, cp, create, download, dsort,
-    etl, evict, get, head, job, jobs, key, load, logs, ls, mountpath, prefetch, presign, promote, put,
-    remote, rm, rmb, scrub, show, summary, sync, token, top, user,
+    self, archive, bench, bucket, budgets, cache, cluster, completion, config, cp, create, documents,
+    download, dsort, etl, evict, get, head, job, jobs, key, load, logs, ls, mountpath, prefetch, presign,
+    promote, put, remote, rm, rmb, scrub, show, summary, sync, token, top, user,
 };
 use crate::error::ToolError;
 use crate::{complete, init, playground, serve, usage};
@@ -91,12 +91,15 @@ pub(crate) enum Command {
     /// Show the cluster, a bucket's properties, or jobs
     #[command(subcommand)]
     Show(show::ShowCommand),
-    /// Show or change the properties of buckets
+    /// Show or change the properties, policies, lifecycle rules, CORS rules and tags of buckets
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
     /// Show or change the settings of the cluster
     #[command(subcommand)]
     Config(config::ConfigCommand),
+    /// Show or change the settings of the S3 API: anonymous access, Signature Version 2
+    #[command(subcommand)]
+    S3(documents::S3Command),
     /// Start, stop, show and wait for jobs
     #[command(subcommand)]
     Job(jobs::JobCommand),
@@ -188,6 +191,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
         Command::Bench(args) => bench::run(&cli.common, &args),
         Command::User(command) => user::run(&context()?, command),
         Command::Key(command) => key::run(&context()?, command),
+        Command::S3(command) => documents::s3(&context()?, command),
         Command::Quota(command) => budgets::quota(&context()?, command),
         Command::Rate(command) => budgets::rate(&context()?, command),
         Command::Token(args) => token::run(&cli.common, args),

@@ -127,7 +127,7 @@ pub(crate) fn bucket_target(bucket: &Bucket) -> String {
     format!("/v1/buckets/{}?{}", bucket.name, bucket_query(bucket))
 }
 
-fn bucket_query(bucket: &Bucket) -> String {
+pub(crate) fn bucket_query(bucket: &Bucket) -> String {
     let (provider, ns) = (bucket.provider.as_str(), &bucket.namespace);
     if ns.is_global() {
         return format!("provider={provider}");

@@ -1,6 +1,7 @@
 //! Answers control requests. Each API has its own module; both use the state and the store through [`ControlCore`].
 
 mod ais;
+mod documents;
 mod map_json;
 mod metrics;
 mod s3;

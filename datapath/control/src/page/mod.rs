@@ -1,9 +1,10 @@
 //! The live page: the cluster at a glance, for people with a browser and for `weir top`.
 //!
 //! Its path is `/metrics/live`. Paths below `/metrics` belong to the AIS API, so no bucket can have this
-//! path, and AIS does not use it. The page needs the same right as `/metrics`. Requests that accept JSON get
-//! the state of the cluster; all others get the page. The page loads no external files and requests the state
-//! from its own URL, so one presigned URL opens both.
+//! path, and AIS does not use it. Requests that accept JSON get the state of the cluster, which needs the same
+//! right as `/metrics`; all others get the page. A browser gets it without a credential, because it has the form to log
+//! in. The page loads no external files and requests the state from its own URL, so one presigned URL opens both. It
+//! browses objects by the routes that every client has.
 
 mod cache;
 mod history;
@@ -28,7 +29,10 @@ pub(crate) use history::History;
 
 /// The page's path.
 const PATH: &str = "/metrics/live";
+const JSON: &str = "application/json";
 const HTML: &str = include_str!("page.html");
+const SCRIPT: &str =
+    concat!("'use strict';\n", include_str!("caller.js"), include_str!("live.js"), include_str!("browse.js"));
 /// The state is gathered at most this often, however many people look at it.
 const FRESH: Duration = Duration::from_secs(1);
 
@@ -46,7 +50,8 @@ pub(crate) async fn serve(
     core.figures.history.keep(core);
     let is_page = matches!(op, ControlOp::Ais(op) if **op == AisOp::Metrics)
         && asked.head.path.trim_end_matches('/') == PATH
-        && asked.grant.require_cluster(Access::SHOW_CLUSTER).is_ok();
+        && (asked.grant.require_cluster(Access::SHOW_CLUSTER).is_ok()
+            || accepts(asked, "text/html") && !accepts(asked, JSON));
     match is_page {
         true => Some(answer(core, asked).await),
         false => None,
@@ -55,19 +60,28 @@ pub(crate) async fn serve(
 
 /// Returns the page or the state behind it.
 async fn answer(core: &Arc<ControlCore>, asked: &Asked<'_>) -> ControlResponse {
-    let accepts_json = asked.head.header("accept").is_some_and(|types| types.contains("application/json"));
     let response = ControlResponse::new(200)
         .with("Cache-Control", "no-store")
         .with("Vary", "Accept")
         .with("X-Content-Type-Options", "nosniff");
-    if accepts_json {
-        return response.body("application/json", state(core).await);
+    if accepts(asked, JSON) {
+        return response.body(JSON, state(core).await);
     }
     response
         // The page's URL may contain a signature, which must not leak to other sites.
         .with("Referrer-Policy", "no-referrer")
         .with("Content-Security-Policy", policy())
-        .body("text/html; charset=utf-8", HTML)
+        .body("text/html; charset=utf-8", page(&core.config.s3.region))
+}
+
+fn accepts(asked: &Asked<'_>, kind: &str) -> bool {
+    asked.head.header("accept").is_some_and(|types| types.contains(kind))
+}
+
+/// The page, with its script and the region that its signatures name.
+fn page(region: &str) -> String {
+    let region = format!("data-region=\"{}\"", region.replace('&', "&amp;").replace('"', "&quot;"));
+    HTML.replacen("<script>", &format!("<script>{SCRIPT}"), 1).replacen("data-region=\"\"", &region, 1)
 }
 
 async fn state(core: &Arc<ControlCore>) -> Bytes {
@@ -84,12 +98,11 @@ async fn state(core: &Arc<ControlCore>) -> Bytes {
 fn policy() -> &'static str {
     static POLICY: OnceLock<String> = OnceLock::new();
     POLICY.get_or_init(|| {
-        let script = HTML.split_once("<script>").and_then(|(_, rest)| rest.split_once("</script>"));
         let mut hasher = Hasher::new(ChecksumKind::Sha256);
-        hasher.update(script.map_or("", |(script, _)| script).as_bytes());
+        hasher.update(SCRIPT.as_bytes());
         let hash = STANDARD.encode(hasher.finish().value);
         format!(
-            "default-src 'none'; script-src 'sha256-{hash}'; style-src 'unsafe-inline'; connect-src 'self'; \
+            "default-src 'none'; script-src 'sha256-{hash}'; style-src 'unsafe-inline'; connect-src 'self'; img-src data:; \
              base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
         )
     })

@@ -79,7 +79,7 @@ impl Ais<'_, '_> {
         let selection = selection.ok_or_else(|| self.member_refused(place, text, MemberError::Missing))?;
         let mut head = Vec::with_capacity(256);
         let mut fields = start_head(&mut head, 200, &shard.date());
-        self.request.add_staleness(&mut fields);
+        self.request.add_own_fields(&mut fields);
         add_field(&mut fields, "Content-Type", Format::Tar.content_type());
         fields.finish(BodyLength::Length(selection.bytes()), self.request.keep);
         let sent = selection.send(conn, place, head).await;
@@ -101,7 +101,7 @@ impl Ais<'_, '_> {
     fn member_head(&self, status: u16, entry: &Entry<'_>, wanted: ByteRange) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
         let mut head = start_head(&mut out, status, &self.request.shard.date());
-        self.request.add_staleness(&mut head);
+        self.request.add_own_fields(&mut head);
         add_field(&mut head, "Content-Type", "application/octet-stream");
         for (name, value) in checksum(entry) {
             add_field(&mut head, name, value);

@@ -77,6 +77,9 @@ impl Ais<'_, '_> {
             AisOp::Sort(SortOp::Start) | AisOp::Download(DownloadOp::Start) => {
                 grant.expect_somewhere(Access::PUT)
             }
+            AisOp::Document { bucket, kind, of } => {
+                grant.require(kind.need(*of), &view.behind(bucket)).map(drop)
+            }
             AisOp::Cache(_) => grant.expect_somewhere(Access::PATCH),
             _ => as_admin(),
         }

@@ -28,6 +28,7 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::{Handled, Request, overloaded};
 use weir_shard::object::place::{Located, Place, PlaceError, There};
+use weir_shard::peers::fields::VERSION_HEADER;
 use weir_shard::peers::moves;
 use weir_shard::peers::relay::{Around, Held, is_reachable};
 use weir_shard::peers::stand_in::is_allowed;
@@ -286,19 +287,28 @@ impl Ais<'_, '_> {
         let view = shard.view();
         let found = view.behind(bucket);
         let bucket: &Bucket = &found;
-        let permit = self.grant.require_object(needed, bucket, name.as_str()).map_err(AisError::of)?;
+        let permit = self.grant.admit_to_object(needed, bucket, name.as_str()).map_err(AisError::of)?;
         let placed = match self.request.held() {
             Some(_) => shard.place_under(view.clone(), bucket, name, permit),
             None => shard.place(bucket, name, permit).await,
         };
         match placed {
-            Ok(place) => Ok(Located::Here(place)),
+            Ok(place) => Ok(Located::Here(self.at_asked_version(place))),
             Err(PlaceError::Elsewhere(there)) => Ok(Located::There(there)),
             Err(PlaceError::Masked) => {
                 let action = self.request.head.method.as_str();
                 Err(AisError::AccessDenied { bucket: bucket.clone(), action }.into())
             }
             Err(error) => Err(Failure::from(error).into()),
+        }
+    }
+
+    /// The place of the version that another node reads as the source of a copy.
+    fn at_asked_version(&self, place: Place) -> Place {
+        let is_of_peer = self.request.side == Side::Peers && self.request.head.method == Method::Get;
+        match is_of_peer.then(|| self.request.head.header(VERSION_HEADER)).flatten() {
+            Some(version) => place.at_version(version),
+            None => place,
         }
     }
 

@@ -91,7 +91,7 @@ impl Ais<'_, '_> {
         };
         let mut out = Vec::with_capacity(512);
         let mut head = shard.with_date(|date| start_head(&mut out, status, date));
-        self.request.add_staleness(&mut head);
+        self.request.add_own_fields(&mut head);
         match readable.opened() {
             Some(opened) => head.lines(opened.lines(Dialect::Ais, fields)),
             None => head.lines(&fields()),

@@ -44,7 +44,7 @@ pub(super) fn vouched(request: &Request<'_>) -> Option<Result<Grant, Denied>> {
         if has_rate && super::replays::is_replay(&marker) {
             request.pace(&grant)?;
         }
-        Ok(grant)
+        Ok(request.under_policies(grant))
     }))
 }
 

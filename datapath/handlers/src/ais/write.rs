@@ -138,7 +138,7 @@ impl Ais<'_, '_> {
         if !copies::is_needless(shard, &to, need).await {
             // Only a job sends `need`, and the source's owner has just checked its copy for that job.
             let latest = need.is_empty() && must_be_latest(&there.bucket, &to.bucket);
-            let wanted = Wanted { range: None, latest };
+            let wanted = Wanted { latest, ..Wanted::default() };
             let source = Source::elsewhere(shard, &self.grant, there, object, wanted).await.map_err(named)?;
             copies::keep(shard, source, &to, copies::is_if_absent(need)).await.map_err(named)?;
         }

@@ -5,18 +5,18 @@ use weir_s3::flexible::StoredChecksum;
 use weir_s3::op::{CopyObject, CopySource};
 use weir_s3::render;
 use weir_shard::Op;
-use weir_shard::http::answer::Answer;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::{Located, Place};
 use weir_shard::object::source::{Source, must_be_latest};
 use weir_shard::object::{put, through};
 use weir_shard::peers::relay::Wanted;
 use weir_types::Access;
+use weir_types::policy::{Action, Need};
 
-use super::S3;
 use super::errors::Refusal;
 use super::facts::{Facts, attrs_in, terms};
-use super::write::etag_kind;
+use super::write::{etag_kind, of_write};
+use super::{S3, versions};
 
 impl S3<'_, '_> {
     pub(super) async fn copy(
@@ -64,7 +64,11 @@ impl S3<'_, '_> {
         };
         let body =
             render::copy_object_result(&record.etag_text(), record.last_modified_ns(), checksum.as_ref());
-        self.answer(conn, Op::Copy, Answer::new(200).body("application/xml", body)).await
+        let mut answer = of_write(place, &record).body("application/xml", body);
+        if let Some(version) = facts.view().version {
+            answer = answer.header("x-amz-copy-source-version-id", version);
+        }
+        self.answer(conn, Op::Copy, answer).await
     }
 
     /// Opens the source of a copy to `to`, on whichever node it is, if the caller may read it. If `range` is given,
@@ -76,13 +80,22 @@ impl S3<'_, '_> {
         to: &Place,
     ) -> Result<Source<'_>, Refusal> {
         let shard = self.request.shard;
-        match self.locate(&source.bucket, &source.key, Access::GET).await? {
-            Located::Here(place) => Ok(Source::here(shard, &place, &to.bucket).await?),
+        let need = Need::of(Access::GET, Action::GetObject).of_version(source.version.is_some());
+        let opened = match self.locate(&source.bucket, &source.key, need).await? {
+            Located::Here(place) => match versions::at_origin(&place.bucket, source.version.as_deref())? {
+                Some(version) => Source::here(shard, &place.at_version(version), &to.bucket).await,
+                None => Source::here(shard, &place, &to.bucket).await,
+            },
             Located::There(there) => {
-                let object = (&there.bucket, &source.key);
-                let wanted = Wanted { range, latest: must_be_latest(&there.bucket, &to.bucket) };
-                Ok(Source::elsewhere(shard, &self.grant, &there, object, wanted).await?)
+                let version = versions::at_origin(&there.bucket, source.version.as_deref())?;
+                let wanted = Wanted {
+                    range,
+                    latest: version.is_none() && must_be_latest(&there.bucket, &to.bucket),
+                    version,
+                };
+                Source::elsewhere(shard, &self.grant, &there, (&there.bucket, &source.key), wanted).await
             }
-        }
+        };
+        opened.map_err(|failure| versions::refusal_of(failure.into(), source.version.as_deref()))
     }
 }

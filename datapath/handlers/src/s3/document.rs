@@ -3,14 +3,18 @@
 use weir_auth::Denied;
 use weir_conn::Conn;
 use weir_s3::body::BodyPlan;
-use weir_s3::{S3Code, S3Error, S3Op};
+use weir_s3::documents::{DeleteRequest, DeleteTarget};
+use weir_s3::{BucketOp, S3Code, S3Error, S3Op};
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
+use weir_shard::object::cold;
 use weir_shard::{ControlOp, Op};
+use weir_types::BucketName;
 use weir_types::limits::XML_BYTES_MAX;
 
 use super::S3;
 use super::errors::Refusal;
+use super::versions::at_origin;
 use crate::message::{Message, Unread};
 
 impl S3<'_, '_> {
@@ -23,9 +27,9 @@ impl S3<'_, '_> {
         op: S3Op,
     ) -> Result<Handled, Refusal> {
         let has_right = || {
-            let Some(name) = op.bucket() else { return Ok(()) };
+            let S3Op::Bucket { bucket: name, op } = &op else { return Ok(()) };
             match self.request.shard.bucket_by_name(name) {
-                Ok(Some(bucket)) => self.grant.require_some(op.access(), &bucket).map(drop),
+                Ok(Some(bucket)) => self.grant.require_some(op.need(), &bucket).map(drop),
                 _ => self.grant.expect_by_name(op.access(), name),
             }
         };
@@ -41,6 +45,9 @@ impl S3<'_, '_> {
             let keys: Vec<String> = asked.objects.into_iter().map(|object| object.key).collect();
             self.request.trail.note_detail(serde_json::json!(keys).to_string());
         }
+        if let Some((bucket, asked)) = self.versions_to_delete(&op, &bytes).await {
+            return self.delete_versions(conn, bucket, asked).await;
+        }
         let answered = self.request.control(ControlOp::S3(Box::new(op)), self.grant.clone(), bytes).await;
         let answer =
             answered.ok_or_else(|| S3Error::new(S3Code::SlowDown, "the control core's queue is full"))?;
@@ -48,6 +55,31 @@ impl S3<'_, '_> {
             message.hold_answer(conn, &self.grant, &answer.body)?;
         }
         self.answer(conn, Op::Control, answer).await
+    }
+
+    /// The bucket and the content of a DeleteObjects, if it names versions that an origin keeps.
+    async fn versions_to_delete<'o>(
+        &self,
+        op: &'o S3Op,
+        body: &[u8],
+    ) -> Option<(&'o BucketName, DeleteRequest)> {
+        let S3Op::Bucket { bucket: name, op: BucketOp::DeleteObjects(_) } = op else { return None };
+        let known = self.request.shard.bucket_by_name(name).ok()?;
+        if known.as_ref().is_some_and(|bucket| !bucket.is_remote()) {
+            return None;
+        }
+        let asked = weir_s3::documents::parse_delete(body).ok()?;
+        let first = asked.objects.iter().find(|target| target.version.is_some())?.name.as_ref().ok()?;
+        let bucket = match known {
+            Some(bucket) => bucket,
+            None => {
+                self.grant.expect_by_name(op.access(), name).ok()?;
+                cold::find_bucket(self.request.shard, name, first).await.ok()??
+            }
+        };
+        let names_one =
+            |target: &DeleteTarget| matches!(at_origin(&bucket, target.version.as_deref()), Ok(Some(_)));
+        asked.objects.iter().any(names_one).then_some((name, asked))
     }
 
     /// Reads and verifies the XML document of a request about an object, for which the caller has a permit.

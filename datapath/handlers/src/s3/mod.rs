@@ -1,14 +1,17 @@
 //! The S3 API: the gate admits a request, the router parses it, the permit for its bucket is checked, and a
 //! handler answers it.
 
+mod browser;
 mod copy;
 mod document;
 mod errors;
 mod facts;
+mod form;
 mod multipart;
 pub(crate) mod proxy;
 mod read;
 mod through;
+mod versions;
 mod write;
 
 use weir_ais::Pipeline;
@@ -17,6 +20,7 @@ use weir_conn::{Conn, ConnError};
 use weir_s3::body::{BodyPlan, Framing};
 use weir_s3::chunked::{ChunkVerifier, ChunkedBody, Unverified};
 use weir_s3::conditions::WriteConditions;
+use weir_s3::tags::Tags;
 use weir_s3::{ObjectOp, S3Code, S3Error, S3Op, Setting};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
@@ -30,7 +34,8 @@ use weir_shard::peers::moves::{self, Fate};
 use weir_shard::peers::relay::{Around, Held, Payload, Relay};
 use weir_shard::peers::stand_in;
 use weir_shard::{Failure, Op, Side};
-use weir_types::{Access, Bucket, BucketName, ObjectName, Provider};
+use weir_types::policy::Need;
+use weir_types::{Access, Bucket, BucketName, NULL_VERSION, ObjectName, Provider};
 
 use crate::ais::append::parts_at_first;
 use errors::Refusal;
@@ -47,15 +52,39 @@ pub(crate) async fn serve(
     conn: &mut Conn,
     body: &mut Body,
 ) -> Result<Handled, ConnError> {
-    let grant = match request.admit() {
-        Ok(grant) => grant,
-        Err(denied) => return refuse(request, conn, Op::Control, S3Error::of(denied).into()).await,
-    };
+    match browser::claims(request) {
+        true => Box::pin(browser::serve(request, conn, body)).await,
+        false => admit_and_serve(request, conn, body).await,
+    }
+}
+
+async fn admit_and_serve(
+    request: &Request<'_>,
+    conn: &mut Conn,
+    body: &mut Body,
+) -> Result<Handled, ConnError> {
+    match request.admit() {
+        Ok(grant) => serve_admitted(request, grant, conn, body).await,
+        Err(denied) => refuse(request, conn, Op::Control, S3Error::of(denied).into()).await,
+    }
+}
+
+async fn serve_admitted(
+    request: &Request<'_>,
+    mut grant: Grant,
+    conn: &mut Conn,
+    body: &mut Body,
+) -> Result<Handled, ConnError> {
     let op = match weir_s3::route(&request.head, &request.shard.s3) {
         Ok(op) => op,
         Err(error) => return refuse(request, conn, Op::Control, error.into()).await,
     };
     request.trail.note_action(op.name());
+    if let S3Op::Object { op, .. } = &op {
+        grant.set_request_tags(|| {
+            (!op.has_attributes_elsewhere()).then(|| op.tags().map(Tags::to_text).unwrap_or_default())
+        });
+    }
     let s3 = S3 { request, grant };
     let (kind, fate) = match &op {
         S3Op::Object { op, .. } => nature(op),
@@ -63,16 +92,31 @@ pub(crate) async fn serve(
     };
     let done = match (request.caught_up().await, op) {
         (Err(behind), _) => Err(behind.into()),
-        (Ok(()), S3Op::Object { bucket, key, op }) => match s3.locate(&bucket, &key, op.access()).await {
-            Ok(Located::Here(place)) => s3.here(conn, body, &bucket, &place, op, (kind, fate)).await,
-            Ok(Located::There(there))
-                if fate.is_none() && stand_in::is_allowed(&there.view, &there.bucket) =>
-            {
-                Box::pin(s3.read_remote(conn, body, (&bucket, &key), op, &there, kind)).await
-            }
-            Ok(Located::There(there)) => Box::pin(s3.pass_on(conn, body, &bucket, &op, &there, kind)).await,
-            Err(refusal) => Err(refusal),
-        },
+        (Ok(()), op) if s3.has_blocked_acl(&op) => {
+            Err(S3Error::new(S3Code::AccessDenied, "the bucket's public access block refuses a public ACL")
+                .into())
+        }
+        (Ok(()), S3Op::Object { bucket, key, version, op }) => {
+            let version = version.as_deref();
+            let done = match s3.locate(&bucket, &key, op.need(version.is_some())).await {
+                Ok(Located::Here(place)) => match versions::place_of(place, &op, version) {
+                    Ok(place) => s3.here(conn, body, &bucket, &place, op, (kind, fate)).await,
+                    Err(error) => Err(error.into()),
+                },
+                Ok(Located::There(there))
+                    if fate.is_none() && stand_in::is_allowed(&there.view, &there.bucket) =>
+                {
+                    Box::pin(s3.read_remote(conn, body, (&bucket, &key, version), op, &there, kind)).await
+                }
+                Ok(Located::There(there)) => {
+                    Box::pin(s3.pass_on(conn, body, &bucket, &op, &there, kind)).await
+                }
+                Err(refusal) => Err(refusal),
+            };
+            done.map_err(|refusal| {
+                versions::refusal_of(refusal, version.filter(|version| *version != NULL_VERSION))
+            })
+        }
         (Ok(()), other) => Box::pin(s3.control(conn, body, other)).await,
     };
     match done {
@@ -109,6 +153,13 @@ fn words(request: &Request<'_>, error: &S3Error) -> Answer {
     identified(request, answer)
 }
 
+/// The scheme with which the client has reached the cluster.
+fn scheme(request: &Request<'_>) -> &'static str {
+    let is_forwarded =
+        request.head.header("x-forwarded-proto").is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"));
+    if request.shard.shared.tls.is_some() || is_forwarded { "https" } else { "http" }
+}
+
 /// Adds the fields with the request's number and the node's ID.
 fn identified(request: &Request<'_>, answer: Answer) -> Answer {
     answer.header(REQUEST_ID, request.id_text()).header(HOST_ID, host_id(request.shard))
@@ -116,18 +167,13 @@ fn identified(request: &Request<'_>, answer: Answer) -> Answer {
 
 impl<'h> S3<'_, 'h> {
     /// Finds the node that owns an object, if the caller has the right `needed` in its bucket.
-    async fn locate(
-        &self,
-        bucket: &BucketName,
-        key: &ObjectName,
-        needed: Access,
-    ) -> Result<Located, Refusal> {
+    async fn locate(&self, bucket: &BucketName, key: &ObjectName, needed: Need) -> Result<Located, Refusal> {
         let shard = self.request.shard;
         let proxied = proxy::bucket(self.request, bucket).map(|bucket| Ok(Some(bucket)));
         let known = match proxied.unwrap_or_else(|| shard.bucket_by_name(bucket)).map_err(S3Error::of)? {
             None => {
                 // A caller without the right must not cause requests to origins, nor add their buckets.
-                self.grant.expect_by_name(needed, bucket).map_err(S3Error::of)?;
+                self.grant.expect_by_name(needed.access, bucket).map_err(S3Error::of)?;
                 Box::pin(cold::find_bucket(shard, bucket, key)).await?
             }
             known => known,
@@ -191,7 +237,7 @@ impl<'h> S3<'_, 'h> {
         &self,
         conn: &mut Conn,
         body: &mut Body,
-        (bucket, key): (&BucketName, &ObjectName),
+        (bucket, key, version): (&BucketName, &ObjectName, Option<&str>),
         op: ObjectOp,
         owner: &There,
         kind: Op,
@@ -210,10 +256,11 @@ impl<'h> S3<'_, 'h> {
                 return Ok(Relay { there: &there, ..relay }.serve(conn, body, Payload::Nothing).await?);
             }
         }
-        let permit = self.permit(op.access(), &owner.bucket, key)?;
+        let permit = self.permit(op.need(version.is_some()), &owner.bucket, key)?;
         let place = request.shard.place_as_stand_in(owner.view.clone(), &owner.bucket, key, permit);
+        let place = versions::place_of(place.map_err(Failure::from)?, &op, version)?;
         // Boxed: each connection would hold the state of this future twice.
-        Box::pin(self.object(conn, body, &place.map_err(Failure::from)?, op)).await
+        Box::pin(self.object(conn, body, &place, op)).await
     }
 
     /// The URL of the object, as the client addressed it.
@@ -225,10 +272,16 @@ impl<'h> S3<'_, 'h> {
         {
             return reached.to_owned();
         }
-        let is_secure = self.request.shard.shared.tls.is_some()
-            || head.header("x-forwarded-proto").is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"));
-        let scheme = if is_secure { "https" } else { "http" };
-        format!("{scheme}://{}{}", head.host().unwrap_or_default(), head.path)
+        format!("{}://{}{}", scheme(self.request), head.host().unwrap_or_default(), head.path)
+    }
+
+    /// Whether the request has a public ACL, and its bucket refuses those.
+    fn has_blocked_acl(&self, op: &S3Op) -> bool {
+        let bucket = op
+            .bucket()
+            .filter(|_| op.has_public_acl())
+            .and_then(|name| self.request.shard.bucket_by_name(name).ok()?);
+        bucket.is_some_and(|bucket| self.request.shard.view().documents.block(&bucket).block_public_acls)
     }
 
     /// Carries out a request for an object that this target owns, but that another target may still hold.
@@ -297,8 +350,8 @@ impl<'h> S3<'_, 'h> {
         Ok(())
     }
 
-    fn permit(&self, needed: Access, bucket: &Bucket, key: &ObjectName) -> Result<Permit, Refusal> {
-        let permit = self.grant.require_object(needed, bucket, key.as_str());
+    fn permit(&self, needed: Need, bucket: &Bucket, key: &ObjectName) -> Result<Permit, Refusal> {
+        let permit = self.grant.admit_to_object(needed, bucket, key.as_str());
         permit.map_err(|denied| S3Error::of(denied).into())
     }
 

@@ -23,7 +23,7 @@ use weir_types::{ChecksumKind, reserved};
 use super::S3;
 use super::errors::Refusal;
 use super::facts::{Facts, attrs_in, part_view, storage_class, terms, upload_checksum};
-use super::write::etag_kind;
+use super::write::{etag_kind, of_write};
 
 const XML: &str = "application/xml";
 
@@ -209,7 +209,7 @@ impl S3<'_, '_> {
         let (bucket, key) = (place.bucket.name.as_str(), place.name.as_str());
         let sum = facts.checksums.first();
         let body = render::complete_multipart(&self.location(), bucket, key, &facts.etag, sum);
-        self.answer(conn, Op::Multipart, Answer::new(200).body(XML, body)).await
+        self.answer(conn, Op::Multipart, of_write(place, record).body(XML, body)).await
     }
 
     async fn completed_before(&self, place: &Place, id: &str) -> Option<Record> {

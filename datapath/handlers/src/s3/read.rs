@@ -5,6 +5,7 @@ use weir_http::{BodyLength, FieldLines};
 use weir_origin::OriginPart;
 use weir_s3::attributes::AttributesView;
 use weir_s3::conditions::ReadConditions;
+use weir_s3::lifecycle::EXPIRATION;
 use weir_s3::op::{Absent, GetAttributes, GetObject};
 use weir_s3::tags::{OBJECT_TAGS_MAX, Tags};
 use weir_s3::uploads::PartView;
@@ -15,8 +16,8 @@ use weir_shard::http::serve::Handled;
 use weir_shard::object::latest::{self, Cached};
 use weir_shard::object::opened::{self, Dialect};
 use weir_shard::object::place::Place;
-use weir_shard::object::{cold, get, through};
-use weir_shard::{Failure, Op};
+use weir_shard::object::{cold, get, partial, through};
+use weir_shard::{Failure, Op, Shard};
 use weir_store::Record;
 use weir_types::{ByteRange, RangeSpec};
 
@@ -25,6 +26,12 @@ use super::facts::Facts;
 use super::{HOST_ID, REQUEST_ID, S3, host_id};
 
 const XML: &str = "application/xml";
+
+/// With the parameter `cached`, the answer to a HEAD of a remote object says how many of its bytes are cached.
+const CACHED_BYTES: &str = "Weir-Cached-Bytes";
+
+/// A header field that does not follow from the object alone.
+type MoreField = Option<(&'static str, String)>;
 
 /// The part of the object that is sent.
 struct Selection {
@@ -60,13 +67,18 @@ impl S3<'_, '_> {
         get.conditions.check(&facts.etag, facts.mtime_ns)?;
         let selection = select(get, &facts, readable.record.size)?;
         let is_plain = *get == GetObject { checksum_mode: get.checksum_mode, ..GetObject::default() };
+        let end = place.expiration(&readable.record).map(|end| (EXPIRATION, end));
         let head = match readable.opened().filter(|_| is_plain) {
             Some(opened) => {
                 let dialect = Dialect::s3(get.checksum_mode);
                 hot::note(self.request, dialect, place, &readable);
-                self.plain_head(opened.lines(dialect, || self.lines(get, &facts, &selection)), &selection)
+                self.plain_head(
+                    opened.lines(dialect, || self.lines(get, &facts, &selection)),
+                    &selection,
+                    end,
+                )
             }
-            None => self.object_head(get, &facts, &readable.record, &selection),
+            None => self.object_head(get, &facts, &readable.record, &selection, end),
         };
         let status = if selection.partial { 206 } else { 200 };
         match get::answer(self.request, conn, place, readable, selection.range, head).await {
@@ -133,7 +145,13 @@ impl S3<'_, '_> {
         self.read_parts(place, get, &record, &mut facts).await?;
         get.conditions.check(&facts.etag, facts.mtime_ns)?;
         let selection = select(get, &facts, record.size)?;
-        conn.send_two(&self.object_head(get, &facts, &record, &selection), &[]).await?;
+        let more = match place.bucket.is_remote()
+            && self.request.head.query.split('&').any(|pair| pair.starts_with("cached="))
+        {
+            true => Some((CACHED_BYTES, cached_bytes(self.request.shard, place).await.to_string())),
+            false => place.expiration(&record).map(|end| (EXPIRATION, end)),
+        };
+        conn.send_two(&self.object_head(get, &facts, &record, &selection, more), &[]).await?;
         Ok(Handled { op: Op::Head, status: if selection.partial { 206 } else { 200 }, broken: false })
     }
 
@@ -156,14 +174,21 @@ impl S3<'_, '_> {
         Ok(())
     }
 
-    fn object_head(&self, get: &GetObject, facts: &Facts, record: &Record, selection: &Selection) -> Vec<u8> {
+    fn object_head(
+        &self,
+        get: &GetObject,
+        facts: &Facts,
+        record: &Record,
+        selection: &Selection,
+        more: MoreField,
+    ) -> Vec<u8> {
         let mut lines = self.lines(get, facts, selection);
         if selection.partial {
             let ByteRange { start, len } = selection.range;
             let range = format_args!("bytes {start}-{}/{}", start + len - 1, record.size);
             report("content-range", lines.header("content-range", range).map(drop));
         }
-        self.plain_head(&lines, selection)
+        self.plain_head(&lines, selection, more)
     }
 
     /// The header fields that describe the object, and the node's ID.
@@ -177,12 +202,13 @@ impl S3<'_, '_> {
         lines
     }
 
-    fn plain_head(&self, lines: &FieldLines, selection: &Selection) -> Vec<u8> {
+    fn plain_head(&self, lines: &FieldLines, selection: &Selection, more: MoreField) -> Vec<u8> {
         let mut out = Vec::with_capacity(1024);
         let status = if selection.partial { 206 } else { 200 };
         let mut head = self.request.shard.with_date(|date| start_head(&mut out, status, date));
         head.lines(lines);
-        self.request.add_staleness(&mut head);
+        more.iter().for_each(|(name, value)| add_field(&mut head, name, value));
+        self.request.add_own_fields(&mut head);
         add_field(&mut head, REQUEST_ID, self.request.id_display());
         head.finish(BodyLength::Length(selection.range.len), self.request.keep);
         out
@@ -253,6 +279,13 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         self.record(place).await?;
         self.answer(conn, Op::Head, Answer::new(200).body(XML, absent.answer()?)).await
+    }
+}
+
+async fn cached_bytes(shard: &Shard, place: &Place) -> u64 {
+    match latest::cached(shard, place).await {
+        Ok(Cached::Whole((opened, _))) => opened.object.size(),
+        _ => partial::cached_bytes(shard, place).await.unwrap_or(0),
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use weir_conn::Conn;
 use weir_origin::ChangeConditions;
-use weir_s3::attrs::{ObjectAttrs, checksum_headers};
+use weir_s3::attrs::ObjectAttrs;
 use weir_s3::conditions::{EtagMatch, WriteConditions};
 use weir_s3::op::{DeleteObject, PutObject};
 use weir_shard::http::answer::Answer;
@@ -19,6 +19,7 @@ use weir_store::{Attrs, Expected, Record, UploadInfo};
 use super::S3;
 use super::errors::Refusal;
 use super::facts::attrs_in;
+use super::versions::with_version;
 
 impl S3<'_, '_> {
     pub(super) async fn put_through(
@@ -44,10 +45,7 @@ impl S3<'_, '_> {
             let checksum = op.body.verify(prepared.size, &prepared.checksums, &trailers)?;
             (checksum, write.finish(prepared, attrs).await?)
         };
-        let mut answer = Answer::new(200).header("etag", weir_s3::render::quoted(&record.etag_text()));
-        for (name, value) in checksum_headers(checksum.as_slice(), None) {
-            answer = answer.header(&name, value);
-        }
+        let mut answer = self.of_put(place, &record, checksum.as_ref());
         for (name, value) in encryption.fields() {
             answer = answer.header(name, value.as_str());
         }
@@ -73,11 +71,19 @@ impl S3<'_, '_> {
         place: &Place,
         op: &DeleteObject,
     ) -> Result<Handled, Refusal> {
-        match through::delete(self.request.shard, place, conditions_out(&op.conditions)?).await {
+        let deleted = match through::delete(self.request.shard, place, conditions_out(&op.conditions)?).await
+        {
             // As in buckets of this cluster, an absent object counts as deleted, whatever the condition.
-            Err(failure) if !failure.is_not_found() => Err(failure.into()),
-            _ => self.answer(conn, Op::Delete, Answer::new(204)).await,
-        }
+            Err(failure) if !failure.is_not_found() => return Err(failure.into()),
+            deleted => deleted.unwrap_or_default(),
+        };
+        let answer = with_version(Answer::new(204), deleted.version.as_deref());
+        self.answer(
+            conn,
+            Op::Delete,
+            if deleted.is_marker { answer.header("x-amz-delete-marker", "true") } else { answer },
+        )
+        .await
     }
 
     /// Begins an upload at the origin and on this target. Returns the ID of the local upload.

@@ -4,6 +4,8 @@ use weir_cluster::EtagKind;
 use weir_conn::Conn;
 use weir_s3::attrs::checksum_headers;
 use weir_s3::body::BodyPlan;
+use weir_s3::flexible::StoredChecksum;
+use weir_s3::lifecycle::EXPIRATION;
 use weir_s3::op::{DeleteObject, PutObject};
 use weir_s3::tags::Tags;
 use weir_shard::http::answer::Answer;
@@ -13,11 +15,13 @@ use weir_shard::object::place::Place;
 use weir_shard::object::{cold, put};
 use weir_shard::{Failure, Op};
 use weir_store::{Change, Expected, Record};
-use weir_types::{ChecksumKind, reserved};
+use weir_types::policy::{Action, Need};
+use weir_types::{Access, ChecksumKind, reserved};
 
 use super::S3;
 use super::errors::Refusal;
 use super::facts::{attrs_in, terms};
+use super::versions::with_version;
 use crate::custom;
 
 /// Maximum number of tags of an object.
@@ -43,12 +47,17 @@ impl S3<'_, '_> {
         let etag = etag_kind(place).and_then(|_| prepared.md5_etag());
         let attrs = attrs_in(&op.attrs, checksum.as_ref(), etag)?;
         let committed = put::commit(shard, place, prepared, attrs, terms(&op.conditions), None).await?;
-        let mut answer =
-            Answer::new(200).header("etag", weir_s3::render::quoted(&committed.record.etag_text()));
-        for (name, value) in checksum_headers(checksum.as_slice(), None) {
+        self.answer(conn, Op::Put, self.of_put(place, &committed.record, checksum.as_ref())).await
+    }
+
+    /// The answer to a PUT that has stored this object.
+    pub(super) fn of_put(&self, place: &Place, record: &Record, checksum: Option<&StoredChecksum>) -> Answer {
+        let etag = record.etag_text();
+        let mut answer = of_write(place, record).header("etag", weir_s3::render::quoted(&etag));
+        for (name, value) in checksum_headers(checksum.map_or(&[], std::slice::from_ref), None) {
             answer = answer.header(&name, value);
         }
-        self.answer(conn, Op::Put, answer).await
+        self.for_form(answer, place, &etag)
     }
 
     pub(super) async fn delete(
@@ -88,6 +97,17 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let document = self.document(conn, body, plan).await?;
         let tags = weir_s3::documents::parse_tagging(&document, OBJECT_TAGS_MAX)?;
+        // A policy may test the new tags, which are known only now.
+        let mut grant = self.grant.clone();
+        grant.set_request_tags(|| Some(tags.to_text()));
+        let permit = S3 { grant, ..*self }.permit(
+            Need::of(Access::UPDATE_OBJECT, Action::PutObjectTagging),
+            &place.bucket,
+            &place.name,
+        )?;
+        if permit.is_provisional() {
+            self.request.shard.place(&place.bucket, &place.name, permit).await.map_err(Failure::from)?;
+        }
         self.set_tags(conn, place, Some(tags), 200).await
     }
 
@@ -132,6 +152,13 @@ impl S3<'_, '_> {
         self.record(place).await?;
         self.answer(conn, Op::Head, Answer::new(200)).await
     }
+}
+
+/// The answer to any write of an object, with its version at the origin and its end.
+pub(super) fn of_write(place: &Place, record: &Record) -> Answer {
+    let answer =
+        with_version(Answer::new(200), record.remote.as_ref().and_then(|remote| remote.version.as_deref()));
+    place.expiration(record).into_iter().fold(answer, |answer, end| answer.header(EXPIRATION, end))
 }
 
 /// The checksum that the bucket's ETags need, if any.

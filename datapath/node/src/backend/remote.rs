@@ -6,7 +6,7 @@ use weir_disks::CommitError;
 use weir_origin::{GuardedWrite, ListEntry, ListPage, OriginError, OriginObject, RemoteBucket};
 use weir_store::{Change, Durability, Terms};
 use weir_types::limits::ORIGIN_DELETES_MAX;
-use weir_types::{Bucket, Error, ObjectName, OriginKind, Provider, Reason};
+use weir_types::{Bucket, Error, ObjectName, OriginKind, Provider, Reason, VersionsPage, VersionsQuery};
 use weir_work::{RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, no_remote_bucket};
 
 use super::NodeBackend;
@@ -60,6 +60,21 @@ fn page_of_one(name: &ObjectName, found: Result<OriginObject, OriginError>) -> R
     };
     let entry = ListEntry { name: name.clone(), size, etag, last_modified, storage_class };
     Ok(ListPage { entries: vec![entry], ..ListPage::default() })
+}
+
+/// One page of the versions that the origin keeps.
+pub(super) async fn versions(
+    node: &NodeBackend,
+    bucket: &Bucket,
+    origin: &RemoteOrigin,
+    query: VersionsQuery,
+) -> Result<Option<VersionsPage>, Error> {
+    let remote = remote_bucket(bucket, origin);
+    node.origin(remote.kind())?.list_versions(&remote, query).await.map_err(|error| match error {
+        // The client has sent a marker that the origin does not know.
+        OriginError::Denied { status: 400, .. } => error.into(),
+        error => refusal(bucket, error),
+    })
 }
 
 /// Fails unless the origin has the bucket.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use weir_types::{ChecksumKind, ObjectName, Provider, RangeSpec};
+use weir_types::{ChecksumKind, Deleted, ObjectName, Provider, RangeSpec};
 
 use super::service::{Bodies, Writes};
 use super::{About, Answer, Opened, Routes, Web};
@@ -217,8 +217,12 @@ impl<S: Writes> Backend for Client<S> {
         })
     }
 
-    fn delete<'a>(&'a self, object: Object<'a>, conditions: &'a ChangeConditions) -> Answer<'a, ()> {
-        Box::pin(async move { self.origins.note(object.0, self.delete_one(object, conditions).await) })
+    fn delete<'a>(&'a self, object: Object<'a>, conditions: &'a ChangeConditions) -> Answer<'a, Deleted> {
+        Box::pin(async move {
+            self.origins
+                .note(object.0, self.delete_one(object, conditions).await)
+                .map(|()| Deleted::default())
+        })
     }
 
     fn delete_many<'a>(

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderMap, Method};
-use weir_types::{ChecksumKind, ObjectName};
+use weir_types::{ChecksumKind, Deleted, ObjectName};
 
 use super::answer::Refusal;
 use super::change::Ask;
@@ -22,7 +22,7 @@ impl Client {
         bucket: &RemoteBucket,
         object: &ObjectName,
         conditions: &ChangeConditions,
-    ) -> Result<(), OriginError> {
+    ) -> Result<Deleted, OriginError> {
         let endpoint = self.route(bucket).await?;
         let about = About {
             if_match: conditions.if_match.as_deref(),
@@ -30,11 +30,22 @@ impl Client {
         };
         let mut ask = Ask::new(Method::DELETE, bucket, object.as_str(), signed::hash(b""));
         ask.conditions(conditions);
+        ask.query.extend(bucket.version_query());
         match self.change(&endpoint, about, &ask, &Bytes::new()).await {
-            Ok(_) => Ok(()),
-            Err(OriginError::NotFound { .. }) if *conditions == ChangeConditions::default() => Ok(()),
+            Ok(answer) => {
+                let field = |name| crate::rest::text(answer.headers(), name);
+                Ok(Deleted {
+                    version: field("x-amz-version-id"),
+                    is_marker: field("x-amz-delete-marker").is_some_and(|text| text == "true"),
+                })
+            }
+            Err(OriginError::NotFound { .. }) if *conditions == ChangeConditions::default() => {
+                Ok(Deleted::default())
+            }
             // An earlier try, whose answer was lost, has deleted the object.
-            Err(OriginError::Unsure(error)) if matches!(*error, OriginError::NotFound { .. }) => Ok(()),
+            Err(OriginError::Unsure(error)) if matches!(*error, OriginError::NotFound { .. }) => {
+                Ok(Deleted::default())
+            }
             Err(error) => self.note(bucket, Err(error)),
         }
     }
@@ -70,7 +81,7 @@ impl Client {
             results.push(match refused.remove(object.as_str()) {
                 Some(error) if !matches!(error, OriginError::NotFound { .. }) => Err(error),
                 _ if is_xml(object.as_str()) => Ok(()),
-                _ => self.delete(bucket, object, &ChangeConditions::default()).await,
+                _ => self.delete(bucket, object, &ChangeConditions::default()).await.map(drop),
             });
         }
         Ok(results)

@@ -54,7 +54,10 @@ impl Client {
         object: &ObjectName,
     ) -> Result<Response<Incoming>, OriginError> {
         let headers = vec![("x-amz-checksum-mode", "ENABLED".to_owned())];
-        self.ask(endpoint, about, &Ask::of_object(Method::HEAD, &bucket.name, object, headers)).await
+        let version = bucket.version_query();
+        let ask =
+            Ask { query: version.as_slice(), ..Ask::of_object(Method::HEAD, &bucket.name, object, headers) };
+        self.ask(endpoint, about, &ask).await
     }
 
     /// Resolves when the response head has arrived and matches the request. A task of its own then delivers
@@ -94,7 +97,9 @@ impl Client {
         // A weak ETag has its quotes already.
         let quoted = |etag: &str| facts::quoted_etag(etag).unwrap_or_else(|| etag.to_owned());
         headers.extend(accepts.except().map(|etag| ("if-none-match", quoted(etag))));
-        let ask = Ask::of_object(Method::GET, &bucket.name, object, headers);
+        let version = bucket.version_query();
+        let ask =
+            Ask { query: version.as_slice(), ..Ask::of_object(Method::GET, &bucket.name, object, headers) };
         let response = self.ask(endpoint, about, &ask).await?;
         // Some servers ignore If-Match, so the ETag of the answer decides.
         if let Some(expected) = if_match
@@ -138,7 +143,9 @@ impl Client {
         expected: Option<String>,
     ) -> Result<u64, OriginError> {
         let headers = vec![("range", range_header(RangeSpec::From(0, Some(0))))];
-        let ask = Ask::of_object(Method::GET, &bucket.name, object, headers);
+        let version = bucket.version_query();
+        let ask =
+            Ask { query: version.as_slice(), ..Ask::of_object(Method::GET, &bucket.name, object, headers) };
         match self.ask(endpoint, about, &ask).await {
             Ok(response) => {
                 same(about, expected, etag(&response))?;

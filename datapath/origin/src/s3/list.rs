@@ -138,18 +138,18 @@ fn page(about: About<'_>, root: &Element) -> Result<ListPage, OriginError> {
     Ok(page)
 }
 
-fn is_encoded(text: &str) -> bool {
+pub(super) fn is_encoded(text: &str) -> bool {
     let bytes = text.as_bytes();
     let hex = |at: usize| bytes.get(at).is_some_and(u8::is_ascii_hexdigit);
     bytes.iter().enumerate().all(|(at, b)| b.is_ascii_graphic() && (*b != b'%' || hex(at + 1) && hex(at + 2)))
 }
 
 /// Decodes `encoding-type=url`, which is form encoding: a plus stands for a space.
-fn decode(text: &str) -> Option<String> {
+pub(super) fn decode(text: &str) -> Option<String> {
     percent_decode_str(&text.replace('+', " ")).decode_utf8().ok().map(|s| s.into_owned())
 }
 
-fn instant(text: &str) -> Option<SystemTime> {
+pub(super) fn instant(text: &str) -> Option<SystemTime> {
     OffsetDateTime::parse(text, &Rfc3339).ok().map(SystemTime::from)
 }
 

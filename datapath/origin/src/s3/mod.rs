@@ -15,6 +15,7 @@ mod sign;
 mod signed;
 mod tags;
 mod upload;
+mod versions;
 mod xml;
 
 pub(crate) use client::{Client, Core};

@@ -19,6 +19,7 @@ impl Client {
         let endpoint = self.route(bucket).await?;
         let (about, number) = (About::object(&endpoint, bucket, object.as_str()), number.to_string());
         let query = [("partNumber", number.as_str())];
+        let query = Vec::from_iter(query.into_iter().chain(bucket.version_query()));
         let ask = Ask { query: &query, ..Ask::of_object(Method::HEAD, &bucket.name, object, Vec::new()) };
         let response = self.note(bucket, self.ask(&endpoint, about, &ask).await)?;
         let head = response.headers();

@@ -16,7 +16,8 @@ impl Client {
     ) -> Result<Vec<(String, String)>, OriginError> {
         let endpoint = self.route(bucket).await?;
         let about = About::object(&endpoint, bucket, object.as_str());
-        let ask = Ask { key: object.as_str(), ..Ask::of_bucket(&bucket.name, &[("tagging", "")]) };
+        let query = Vec::from_iter([("tagging", "")].into_iter().chain(bucket.version_query()));
+        let ask = Ask { key: object.as_str(), ..Ask::of_bucket(&bucket.name, &query) };
         let tagging = self.note(bucket, self.document(&endpoint, about, &ask, "Tagging").await)?;
         let pair = |tag: &Element| (tag.text_of("Key").to_owned(), tag.text_of("Value").to_owned());
         Ok(tagging.child("TagSet").map(|set| set.all("Tag").map(pair).collect()).unwrap_or_default())

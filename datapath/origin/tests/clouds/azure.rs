@@ -151,7 +151,7 @@ fn a_name_that_azure_would_alter_changes_no_other_blob() {
         for done in [
             send(b"new", handle.put(&data, &name, call(b"new"))).map(drop),
             run(handle.begin_upload(&data, &name, ObjectHeaders::default())).map(drop),
-            run(handle.delete(&data, &name, ChangeConditions::default())),
+            run(handle.delete(&data, &name, ChangeConditions::default())).map(drop),
         ] {
             assert_eq!(
                 done.err().map(|e| e.to_string().contains("no names with")),

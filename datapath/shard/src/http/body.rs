@@ -12,6 +12,7 @@ use weir_http::{ChunkDecoder, Framing, HttpError};
 use weir_ring::Buf;
 use weir_s3::S3Error;
 use weir_s3::chunked::{ChunkVerifier, ChunkedBody, Trailers};
+use weir_s3::form::Parts;
 
 /// Bytes to receive at a time for a body that must be decoded.
 const INBOX_BYTES: usize = 64 << 10;
@@ -68,6 +69,8 @@ struct Aws {
 pub struct Body {
     transport: Transport,
     aws: Option<Aws>,
+    /// Set if the payload is the file of a form.
+    form: Option<Box<Parts>>,
     announced: Option<u64>,
     unasked: bool,
     got: u64,
@@ -86,6 +89,7 @@ impl Body {
         let body = Self {
             transport,
             aws: None,
+            form: None,
             announced,
             unasked: expects_continue,
             got: 0,
@@ -117,6 +121,42 @@ impl Body {
         self.announced = announced;
     }
 
+    /// Gives the parts of a form the next bytes of the body.
+    pub async fn more_of_form(&mut self, conn: &mut Conn, parts: &mut Parts) -> Result<(), BodyError> {
+        let (buf, n) = self.fill(conn, full(conn.handle.buffers().heap(INBOX_BYTES)), 0).await?;
+        parts.push(buf.get(..n).unwrap_or_default());
+        Ok(())
+    }
+
+    /// Makes the file of a form the payload. The form's fields are taken from `parts` already.
+    pub fn unwrap_form(&mut self, parts: Parts) {
+        (self.form, self.announced) = (Some(Box::new(parts)), None);
+    }
+
+    /// Like [`Body::fill`], for the file of a form. The payload ends only after the form has passed all its checks.
+    async fn fill_from_form(
+        &mut self,
+        conn: &mut Conn,
+        mut parts: Box<Parts>,
+        mut buf: Buf,
+        mut at: usize,
+    ) -> Result<(Buf, usize), BodyError> {
+        loop {
+            let n = parts.file(buf.get_mut(at..).unwrap_or_default(), self.at_end())?;
+            at += n;
+            if parts.has_ended() && self.at_end() {
+                return Ok((buf, at));
+            }
+            if at == buf.len() && !parts.has_ended() {
+                self.form = Some(parts);
+                return Ok((buf, at));
+            }
+            if n == 0 {
+                self.more_of_form(conn, &mut parts).await?;
+            }
+        }
+    }
+
     /// Length of the payload, if the client announced it.
     pub fn announced(&self) -> Option<u64> {
         self.announced
@@ -135,6 +175,7 @@ impl Body {
     /// Whether the last byte of the body was read, so that another request may follow on the connection.
     pub fn at_end(&self) -> bool {
         match &self.transport {
+            _ if self.form.is_some() => false,
             Transport::Counted { left } => *left == 0,
             Transport::Chunked { done, .. } => *done,
         }
@@ -154,6 +195,9 @@ impl Body {
         mut buf: Buf,
         mut at: usize,
     ) -> Result<(Buf, usize), BodyError> {
+        if let Some(parts) = self.form.take() {
+            return Box::pin(self.fill_from_form(conn, parts, buf, at)).await;
+        }
         if std::mem::take(&mut self.unasked) && !self.at_end() && conn.pending().is_empty() {
             conn.send_two(weir_http::CONTINUE, &[]).await?;
         }
@@ -251,7 +295,7 @@ impl Body {
 
     /// Reads and drops the rest of the body. Call it only if [`NextRequest`] says that the rest is short enough.
     pub(crate) async fn discard(&mut self, conn: &mut Conn) -> Result<(), BodyError> {
-        self.aws = None;
+        (self.aws, self.form) = (None, None);
         while !self.at_end() {
             let buf = full(conn.handle.buffers().heap(64 << 10));
             self.fill(conn, buf, 0).await?;

@@ -23,7 +23,7 @@ use crate::peers::spread;
 use crate::shard::Side;
 
 /// Request fields that do not affect the answer to an admitted GET, or only choose its [`Dialect`].
-const PLAIN_FIELDS: [&str; 19] = [
+const PLAIN_FIELDS: [&str; 18] = [
     "host",
     "user-agent",
     "accept",
@@ -34,7 +34,6 @@ const PLAIN_FIELDS: [&str; 19] = [
     "content-length",
     "content-type",
     "cache-control",
-    "origin",
     "x-amz-date",
     "x-amz-content-sha256",
     "x-amz-user-agent",
@@ -62,6 +61,7 @@ pub fn note(request: &Request<'_>, dialect: Dialect, place: &Place, readable: &g
         && let Some((target, _)) = unmarked(request.head.target)
         && place.is_current(request.shard)
         && !latest::may_be_asked(place)
+        && !target.contains("versionId")
     {
         request.shard.routes.borrow_mut().note(target, dialect, place);
     }
@@ -70,6 +70,8 @@ pub fn note(request: &Request<'_>, dialect: Dialect, place: &Place, readable: &g
 struct Hit {
     dialect: Dialect,
     opened: Rc<Opened>,
+    /// When lifecycle rules end the object. Only then a hit allocates.
+    expiration: Option<String>,
     /// The file to send, which was completely in the page cache when checked. `None` if the bytes are in memory.
     file: Option<RingFile>,
 }
@@ -108,7 +110,9 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     if route.place.bucket.is_remote() {
         counts::read(shard, &route.place, opened.object.size(), 0);
     }
-    Some(Hit { dialect, opened, file })
+    let expiration =
+        (dialect != Dialect::Ais).then(|| route.place.expiration(opened.object.record())).flatten();
+    Some(Hit { dialect, opened, expiration, file })
 }
 
 fn is_plain(request: &Request<'_>) -> bool {
@@ -173,6 +177,9 @@ fn write_head(out: &mut Vec<u8>, request: &Request<'_>, hit: &Hit) {
     }
     if hit.dialect != Dialect::Ais {
         let _ = head.header_display(REQUEST_ID, request.id_display());
+    }
+    if let Some(expiration) = &hit.expiration {
+        let _ = head.header(weir_s3::lifecycle::EXPIRATION, expiration);
     }
     head.finish(BodyLength::Length(hit.opened.object.size()), request.keep);
 }

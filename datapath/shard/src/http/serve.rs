@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use weir_auth::{Arrival, Denied, Grant, INDEX_HEADER, Shares};
+use weir_auth::{Denied, Grant, INDEX_HEADER, Shares};
 use weir_conn::{Conn, ConnError, Pauses, Scarce, full};
 use weir_disks::committer::now_ns;
-use weir_http::{Head, HeaderSlots, HttpError, Parsed, ResponseHead, parse};
+use weir_http::{FieldLines, Head, HeaderSlots, HttpError, Parsed, ResponseHead, parse};
 use weir_ring::{Buf, Fd};
 use weir_types::limits;
 
@@ -50,6 +50,8 @@ pub struct Request<'r> {
     pub keep: Keep<'r>,
     /// Facts for the audit log.
     pub trail: &'r Trail,
+    /// Header fields that every answer to it has, such as those of CORS.
+    pub more_fields: Option<&'r FieldLines>,
 }
 
 /// Whether another request may follow on the connection. An answer evaluates this when it finishes its head,
@@ -101,24 +103,6 @@ impl Request<'_> {
                 let tail = host.get(dot..).and_then(|tail| tail.strip_prefix('.'));
                 tail.is_some_and(|tail| tail.eq_ignore_ascii_case(domain))
             })
-    }
-
-    /// Asks the gate for the request's rights at the wall-clock time. Counts a client's request towards its rate limit.
-    pub fn admit(&self) -> Result<Grant, Denied> {
-        match self.side {
-            Side::Public => {
-                let now_ns = now_ns();
-                let arrival = Arrival { peer: self.peer.ip(), now: now_ns / 1_000_000_000 };
-                let grant = self.shard.gate.admit(&self.head, &arrival)?;
-                self.note_caller(&grant);
-                self.shard.pace(&grant, now_ns)?;
-                Ok(grant)
-            }
-            Side::Peers => {
-                let vouching = self.shard.shared.vouching.as_ref().ok_or(Denied::Peer)?;
-                Ok(vouching.take(&self.head, now_ns() / 1_000_000)?.grant)
-            }
-        }
     }
 
     /// Counts the request towards its caller's rate limit, although [`Request::admit`] did not make its grant.
@@ -178,8 +162,16 @@ impl Request<'_> {
         self.shard.shared.lease.stale_since(self.began, Instant::now()).map(|over| over.as_millis())
     }
 
-    /// Adds [`STALE_HEADER`] to an answer that may be stale.
-    pub fn add_staleness(&self, head: &mut ResponseHead<'_>) {
+    /// Adds [`Request::more_fields`] to an answer.
+    pub(crate) fn add_more_fields(&self, head: &mut ResponseHead<'_>) {
+        if let Some(lines) = self.more_fields {
+            head.lines(lines);
+        }
+    }
+
+    /// Adds the fields of an answer that this node makes: [`Request::more_fields`], and [`STALE_HEADER`] if it may be stale.
+    pub fn add_own_fields(&self, head: &mut ResponseHead<'_>) {
+        self.add_more_fields(head);
         if let Some(millis) = self.stale_millis() {
             add_field(head, STALE_HEADER, millis);
         }
@@ -196,6 +188,12 @@ impl Request<'_> {
         if let Some(millis) = self.stale_millis() {
             answer.headers.push((STALE_HEADER.to_owned(), millis.to_string()));
         }
+        answer.headers.extend(
+            self.more_fields
+                .into_iter()
+                .flat_map(FieldLines::iter)
+                .map(|(name, value)| (name.into(), value.into())),
+        );
         if answer.close {
             self.close_after_answer();
         }
@@ -271,7 +269,8 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
         next.set_reachable(true);
         let keep = Keep { shard, allowed: parsed.keep_alive() && !conn.is_worn_out(), next: &next };
         let (id, began) = (shard.next_request(), Instant::now());
-        let request = Request { shard, head: parsed, peer, side, id, began, keep, trail: &trail };
+        let request =
+            Request { shard, head: parsed, peer, side, id, began, keep, trail: &trail, more_fields: None };
         let busy = shard.busy();
         // The fast path cannot mark an answer as stale, so it runs only while the node has a lease.
         let hot = match shard.shared.lease.holds(began) {

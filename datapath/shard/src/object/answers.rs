@@ -1,5 +1,5 @@
 //! Remembers for a time what origins said about single names: an object's metadata, or that there is none. Only
-//! buckets with `metadata_ttl` have such answers. Callers that ask about one name at the same time share a request.
+//! buckets with `metadata_ttl` have such answers, and named versions, which never change. Callers that ask about one name at the same time share a request.
 //!
 //! An answer counts only until the name is written through Weir or gets another owner. So it can hide only the changes
 //! of other programs.
@@ -16,7 +16,7 @@ use weir_cluster::hrw;
 use weir_origin::{GuardedDownload, OriginError};
 use weir_store::Record;
 use weir_store::clock::Clock;
-use weir_types::{Classified, ObjectName, limits};
+use weir_types::{Classified, NULL_VERSION, ObjectName, limits};
 
 use crate::fail::Failure;
 use crate::object::cold;
@@ -49,6 +49,7 @@ struct Stripe {
 struct Name {
     bid: u64,
     name: ObjectName,
+    version: Option<Box<str>>,
     writes: u64,
     map_version: u64,
 }
@@ -77,15 +78,30 @@ fn stripe(shard: &Shard, digest: u64) -> &Mutex<Stripe> {
     &shard.shared.answers.0[(hrw::mix(digest) % STRIPES as u64) as usize]
 }
 
+fn key_of(place: &Place) -> u64 {
+    place.digest() ^ place.version().map_or(0, |version| hrw::digest(version.as_bytes()))
+}
+
+/// Whether the place names a version whose content never changes.
+fn is_lasting(place: &Place) -> bool {
+    place.version().is_some_and(|version| version != NULL_VERSION)
+}
+
 fn name_now(shard: &Shard, place: &Place) -> Name {
     let writes = shard.shared.origins.guard().writes_of(&place.bucket, &place.name);
     let map_version = shard.shared.view.load().smap.version;
-    Name { bid: place.bid(), name: place.name.clone(), writes, map_version }
+    Name {
+        bid: place.bid(),
+        name: place.name.clone(),
+        version: place.version().map(Into::into),
+        writes,
+        map_version,
+    }
 }
 
 /// For how long the answers about this name count. `None` if none are remembered.
 fn time_of(place: &Place) -> Option<Duration> {
-    let ttl = place.view.cache.metadata_ttl(&place.bucket)?;
+    let ttl = if is_lasting(place) { Duration::MAX } else { place.view.cache.metadata_ttl(&place.bucket)? };
     let may_be_old = !place.stands_in() && !place.info().props.versioning.follows_origin();
     may_be_old.then(|| place.policy().max_age.map_or(ttl, |max_age| ttl.min(max_age)))
 }
@@ -93,8 +109,8 @@ fn time_of(place: &Place) -> Option<Duration> {
 /// The last answer, and whether it is still within its time.
 fn remembered(shard: &Shard, place: &Place) -> Option<(Said, bool)> {
     let (time, name) = (time_of(place)?, name_now(shard, place));
-    let mut stripe = stripe(shard, place.digest()).lock();
-    let (_, asked, said) = stripe.kept.find(place.digest()).filter(|(of, ..)| *of == name)?;
+    let mut stripe = stripe(shard, key_of(place)).lock();
+    let (_, asked, said) = stripe.kept.find(key_of(place)).filter(|(of, ..)| *of == name)?;
     Some((said.clone(), asked.elapsed() < time))
 }
 
@@ -106,10 +122,15 @@ pub(crate) fn refuse_absent(shard: &Shard, place: &Place) -> Result<(), Failure>
     }
 }
 
+/// The metadata that the origin gave last, however old it is.
+pub(crate) fn last(shard: &Shard, place: &Place) -> Option<Arc<Record>> {
+    remembered(shard, place)?.0.ok()
+}
+
 /// Drops the answer about a name, because a newer one is known or wanted.
 pub(crate) fn forget(shard: &Shard, place: &Place) {
     if time_of(place).is_some() {
-        stripe(shard, place.digest()).lock().kept.remove(place.digest());
+        stripe(shard, key_of(place)).lock().kept.remove(key_of(place));
     }
 }
 
@@ -139,7 +160,7 @@ impl Question {
     pub(crate) fn end(self, shard: &Shard, place: &Place, said: &Said) {
         let texts = match said {
             Ok(record) => record.encode().len(),
-            Err(OriginError::NotFound { object, .. }) => object.len(),
+            Err(OriginError::NotFound { object, .. }) if !is_lasting(place) => object.len(),
             Err(error) if error.is_temporary() => {
                 let failed = &mut stripe(shard, place.bid()).lock().failed;
                 failed.retain(|_, at| at.elapsed() < OUTAGE);
@@ -151,7 +172,7 @@ impl Question {
         if self.guarded.keep().is_some() && self.name.map_version == place.view.smap.version {
             let costs = [1, ANSWER_BYTES + place.name.as_str().len() + texts];
             let answer = (self.name, self.asked, said.clone());
-            stripe(shard, place.digest()).lock().kept.keep(place.digest(), costs, answer);
+            stripe(shard, key_of(place)).lock().kept.keep(key_of(place), costs, answer);
         }
     }
 }
@@ -189,7 +210,7 @@ pub(crate) async fn once(
     purpose: Purpose,
     work: impl Future<Output = Said>,
 ) -> Said {
-    let (key, stripe) = ((name_now(shard, place), purpose), stripe(shard, place.digest()));
+    let (key, stripe) = ((name_now(shard, place), purpose), stripe(shard, key_of(place)));
     let tell = loop {
         let running = {
             let asking = &mut stripe.lock().asking;

@@ -53,7 +53,8 @@ pub(crate) fn origins<'s>(shard: &'s Shard, place: &Place) -> Result<&'s Origins
 pub(crate) fn remote_bucket(place: &Place) -> RemoteBucket {
     let props = &place.info().props;
     let bucket = RemoteBucket::of(&place.bucket).at(&place.view.origin_address(&place.bucket, props));
-    RemoteBucket { token: place.token.clone(), ..bucket.in_region(props.origin().region.unwrap_or_default()) }
+    let (token, version) = (place.token.clone(), place.version().map(Into::into));
+    RemoteBucket { token, version, ..bucket.in_region(props.origin().region.unwrap_or_default()) }
 }
 
 /// Finds the remote bucket for an S3 bucket name that the cluster does not know. An access key that may only read
@@ -89,6 +90,8 @@ pub(crate) async fn read_origin(
     let stream = origins.get(&remote_bucket(place), &place.name, range, if_match).await;
     match (&stream, question) {
         (Err(error), Some(question)) => question.end(shard, place, &Err(error.clone())),
+        // The metadata of a version stays true.
+        _ if place.version().is_some() => {}
         _ => answers::forget(shard, place),
     }
     Ok(stream?)

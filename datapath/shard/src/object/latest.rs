@@ -23,7 +23,7 @@ use crate::object::answers::{self, Purpose};
 use crate::object::fill::{self, Joined};
 use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
-use crate::object::{cold, get, partial};
+use crate::object::{cold, get, partial, version};
 use crate::shard::Shard;
 
 /// The node's part of an object.
@@ -93,6 +93,9 @@ pub async fn cached(shard: &Shard, place: &Place) -> Result<Cached, Failure> {
 
 /// The object's metadata, from this node or from its origin.
 pub async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
+    if place.version().is_some() {
+        return Box::pin(version::record(shard, place)).await;
+    }
     if is_always_asked(place) {
         return Ok(Arc::new(at_origin(shard, place).await?));
     }

@@ -20,3 +20,4 @@ pub mod source;
 pub mod through;
 pub mod transform;
 pub mod uploads;
+pub(crate) mod version;

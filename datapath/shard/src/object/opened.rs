@@ -179,7 +179,7 @@ pub(crate) async fn restored(
     bad: CommitId,
 ) -> Result<(Rc<Opened>, bool), StoreError> {
     shard.target().restore(place.named(), bad).await.map_err(of_replicas)?;
-    open_here(shard, place).await
+    open_judged(shard, place).await
 }
 
 fn of_replicas(error: CommitError) -> StoreError {
@@ -191,7 +191,7 @@ fn of_replicas(error: CommitError) -> StoreError {
 
 /// Like [`open`], for a caller that reads no bytes. The object may be a stub, or the header of a partial one.
 pub(crate) async fn open_record(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
-    let opened = open_here(shard, place).await;
+    let opened = open_judged(shard, place).await;
     if place.protected().is_none() {
         return opened;
     }
@@ -200,10 +200,16 @@ pub(crate) async fn open_record(shard: &Shard, place: &Place) -> Result<(Rc<Open
         let found = opened.as_ref().map(|(opened, _)| opened.object.record().commit);
         match shard.target().confirm(&place.view, place.named(), found).await.map_err(of_replicas)? {
             true => opened,
-            false => open_here(shard, place).await,
+            false => open_judged(shard, place).await,
         }
     })
     .await
+}
+
+async fn open_judged(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
+    let opened = open_here(shard, place).await?;
+    place.expect_judged(opened.0.object.record())?;
+    Ok(opened)
 }
 
 async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {

@@ -2,6 +2,7 @@
 
 mod error;
 mod restart;
+mod tags;
 mod there;
 
 use std::rc::Rc;
@@ -18,7 +19,7 @@ use weir_disks::{
 use weir_origin::LentToken;
 use weir_replicas::{Arrival, Named, moves};
 use weir_store::{Change, Durability, Outcome, Slot, StoreError, Volume};
-use weir_types::{Access, Bucket, BucketName, ObjectName, limits};
+use weir_types::{Access, Aging, Bucket, BucketName, ObjectName, limits};
 
 use crate::fail::Failure;
 use crate::object::cold;
@@ -49,6 +50,10 @@ pub struct Place {
     role: Role,
     /// The token with which the hub is asked for the object.
     pub(crate) token: Option<LentToken>,
+    /// The version of a remote object that the request names.
+    version: Option<Arc<str>>,
+    /// The object's tags, if they have decided that the caller may use it.
+    judged_tags: Option<Arc<str>>,
 }
 
 /// The reason why this node has a place for a name.
@@ -81,6 +86,26 @@ impl Place {
     #[must_use]
     pub fn lent(self, token: Option<LentToken>) -> Self {
         Self { token, ..self }
+    }
+
+    /// The place of one version of a remote object. It can be read or deleted.
+    #[must_use]
+    pub fn at_version(self, version: &str) -> Self {
+        Self { version: Some(version.into()), ..self }
+    }
+
+    /// The version that the request names.
+    pub fn version(&self) -> Option<&str> {
+        self.version.as_deref()
+    }
+
+    /// The value of `x-amz-expiration`, if a lifecycle rule ends the object.
+    pub fn expiration(&self, record: &weir_store::Record) -> Option<String> {
+        let (name, size, modified_ns, custom) =
+            (self.name.as_str(), record.size, record.modified_ns, &record.custom);
+        let rules = self.view.documents.expiry(&self.bucket);
+        weir_s3::lifecycle::expiration(rules, &Aging { name, size, modified_ns, custom })
+            .map(|value| value.to_string())
     }
 
     /// The error for an object that does not exist.
@@ -126,6 +151,8 @@ impl Place {
             home,
             role: Role::Block(self.clone()),
             token: None,
+            version: None,
+            judged_tags: None,
         })
     }
 
@@ -353,8 +380,11 @@ impl Shard {
         &self,
         bucket: &Bucket,
         name: &ObjectName,
-        permit: Permit,
+        mut permit: Permit,
     ) -> Result<Place, PlaceError> {
+        if let Some(proviso) = permit.take_proviso() {
+            return Box::pin(self.place_by_tags(bucket, name, permit, proviso)).await;
+        }
         let mut view = self.view();
         if let Some(behind) = view.bmd.behind(bucket) {
             // Callers must resolve the bucket to its remote one first. Otherwise the object would never reach
@@ -421,6 +451,9 @@ impl Shard {
         (bucket, name, digest): (&Bucket, &ObjectName, u64),
         permit: Permit,
     ) -> Result<Place, PlaceError> {
+        if permit.is_provisional() {
+            return Err(PlaceError::Masked);
+        }
         let info = view.bucket(bucket)?;
         let (bid, access) = (info.bid, info.props.access);
         let home = Home::under(&self.volumes, self.disk_set(), digest).ok_or(PlaceError::NoDisk)?;
@@ -437,6 +470,8 @@ impl Shard {
             home,
             role: Role::Holder,
             token: None,
+            version: None,
+            judged_tags: None,
         })
     }
 

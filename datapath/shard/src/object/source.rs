@@ -23,7 +23,7 @@ pub fn must_be_latest(from: &Bucket, to: &Bucket) -> bool {
 
 /// Makes the read that follows fit for a write to the bucket `to`: see [`must_be_latest`].
 pub async fn check(shard: &Rc<Shard>, from: &Place, to: &Bucket) -> Result<(), Failure> {
-    match must_be_latest(&from.bucket, to) {
+    match must_be_latest(&from.bucket, to) && from.version().is_none() {
         true => refresh(shard, from).await,
         false => Ok(()),
     }
@@ -59,7 +59,7 @@ impl<'s> Source<'s> {
         grant: &Grant,
         there: &There,
         object: (&Bucket, &ObjectName),
-        wanted: Wanted,
+        wanted: Wanted<'_>,
     ) -> Result<Self, Failure> {
         Ok(Self::There(Box::new(Fetched::open(shard, grant, there, object, wanted).await?)))
     }

@@ -53,3 +53,9 @@ pub const NEED_HEADER: &str = "weir-copy";
 pub const PROXIED_HEADER: &str = "weir-proxied";
 /// In a relayed request: the URL with which the client addressed the object.
 pub const REACHED_HEADER: &str = "weir-reached";
+
+/// In the PUT that a form stands for: the answer that the form asks for.
+pub const FORM_HEADER: &str = "weir-form";
+
+/// In a request for the source of a copy: the version to read.
+pub const VERSION_HEADER: &str = "weir-version";

@@ -6,7 +6,8 @@
 use serde::{Deserialize, Serialize};
 use weir_cluster::{
     BucketInfo, BucketPropsPatch, BudgetsChange, CacheChange, ClusterConfig, ClusterError, ClusterUuid,
-    ConfigPatch, Done, EtlChange, JobId, JobOrder, Node, NodeFlags, NodeId, SortReport, UsersChange,
+    ConfigPatch, DocumentsChange, Done, EtlChange, JobId, JobOrder, Node, NodeFlags, NodeId, SortReport,
+    UsersChange,
 };
 use weir_types::Bucket;
 
@@ -215,6 +216,8 @@ pub enum Command {
     /// Like [`Command::Admit`], for a cache node. It is a command of its own so that earlier releases stop at it. They
     /// would count the node's changes in the map's version, and so reach another state.
     AdmitCache(Box<Node>),
+    /// Changes a document of a bucket, or the settings of the S3 API.
+    Documents(Box<DocumentsChange>),
 }
 
 /// The result of applying a log entry. It is public because openraft's types must be; nothing outside the

@@ -3,7 +3,7 @@
 //!
 //! | a rename | the source | the destination |
 //! |---|---|---|
-//! | begins | is marked: it can be read, and takes no changes | is created with the source's properties |
+//! | begins | is marked: it can be read, and takes no changes | is created with the source's properties and documents |
 //! | succeeds at every target | is removed with its remaining data | has every object |
 //! | is stopped or fails, or the owners change | loses its mark and stays as it was | keeps its objects |
 //!
@@ -53,6 +53,9 @@ pub(super) fn begin(view: &mut ClusterView, copy: &mut CopyOrder, now_ns: u64) -
             {
                 bmd.destroy(&copy.to)?;
                 return Err(error.into());
+            }
+            if copy.is_rename() && !view.documents.is_empty() {
+                Arc::make_mut(&mut view.documents).carry(&copy.from, &copy.to);
             }
             bmd.expect(&copy.to)?.bid
         }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use weir_cluster::{
-    Bmd, BucketInfo, BucketProps, BucketPropsPatch, Budgets, CacheRules, ClusterConfig, ClusterView, Etls,
-    JobId, JobOrder, Jobs, Node, NodeFlags, NodeId, PendingMoves, Replicas, Smap, Users,
+    Bmd, BucketInfo, BucketProps, BucketPropsPatch, Budgets, CacheRules, ClusterConfig, ClusterView,
+    Documents, Etls, JobId, JobOrder, Jobs, Node, NodeFlags, NodeId, PendingMoves, Replicas, Smap, Users,
 };
 use weir_types::Bucket;
 use weir_types::limits::{JOBS_RUNNING_MAX, NODES_MAX};
@@ -77,6 +77,7 @@ impl State {
                 (!is_handing_over, postcard::to_stdvec(&is_handing_over)?),
                 (view.smap.keys.is_empty(), postcard::to_stdvec(&view.smap.keys)?),
                 (view.cache.is_empty(), postcard::to_stdvec(view.cache.as_ref())?),
+                (view.documents.is_empty(), postcard::to_stdvec(view.documents.as_ref())?),
             ];
             let written = parts.iter().rposition(|(is_empty, _)| !is_empty).map_or(0, |last| last + 1);
             bytes.extend(parts.into_iter().take(written).flat_map(|(_, part)| part));
@@ -99,6 +100,7 @@ impl State {
         replicas.is_handing_over = part(&mut rest)?;
         let keys = part(&mut rest)?;
         let cache: CacheRules = part(&mut rest)?;
+        let documents: Documents = part(&mut rest)?;
         let replicas = Some(replicas).filter(|replicas| *replicas != Replicas::default());
         let bmd = |bmd: Bmd| {
             let mut bmd = bmd.with_removing(removing);
@@ -118,6 +120,7 @@ impl State {
             users: Arc::new(users),
             budgets: Arc::new(budgets),
             cache: Arc::new(cache),
+            documents: Arc::new(documents),
             ledger: Arc::default(),
             me: Arc::default(),
         });
@@ -156,6 +159,9 @@ impl State {
             if !view.budgets.is_empty() && !Arc::ptr_eq(&view.bmd, &bmd) {
                 Arc::make_mut(&mut view.budgets).follow(&view.bmd);
             }
+            if !view.documents.is_empty() && !Arc::ptr_eq(&view.bmd, &bmd) {
+                Arc::make_mut(&mut view.documents).follow(&view.bmd);
+            }
         }
         Ok(Applied { index, bucket: bucket.map(Box::new) })
     }
@@ -176,6 +182,7 @@ impl State {
                     etls: Arc::default(),
                     users: Arc::default(),
                     budgets: Arc::default(),
+                    documents: Arc::default(),
                     cache: Arc::default(),
                     ledger: Arc::default(),
                     me: Arc::default(),
@@ -280,6 +287,10 @@ impl State {
                 Arc::make_mut(&mut view.cache).apply(&change)?;
                 None
             }
+            (Some(view), Command::Documents(change)) => {
+                Arc::make_mut(&mut view.documents).apply(*change, &view.bmd)?;
+                None
+            }
             (Some(view), Command::SetConfig { config, now_ns }) => {
                 let config = view.config.patched(&config)?;
                 set_config(view, config, now_ns);
@@ -356,6 +367,11 @@ fn start_job(view: &mut ClusterView, id: JobId, mut order: JobOrder, now_ns: u64
     if !view.jobs.has_room() {
         return Err(Refused::TooManyJobs(JOBS_RUNNING_MAX as u64));
     }
+    if matches!(order, JobOrder::Expire { .. })
+        && view.jobs.iter().any(|job| job.runs() && job.order == order)
+    {
+        return Err(Refused::Invalid("the lifecycle rules of this bucket are being carried out".into()));
+    }
     if let Some(bucket) = order.bucket() {
         view.bmd.expect(bucket)?;
         if view.smap.active_targets().next().is_none() {
@@ -367,6 +383,7 @@ fn start_job(view: &mut ClusterView, id: JobId, mut order: JobOrder, now_ns: u64
     match &mut order {
         JobOrder::CopyObjects(copy) => copies::begin(view, copy, now_ns)?,
         JobOrder::Transform(etl) => copies::begin(view, &mut etl.copy, now_ns)?,
+        JobOrder::Expire { bucket, .. } => Arc::make_mut(&mut view.documents).note_expiry(bucket, now_ns),
         _ => {}
     }
     if let JobOrder::Sort(sort) = &mut order {

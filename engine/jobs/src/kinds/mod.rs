@@ -7,6 +7,7 @@
 //! | `cleanup` | removes leftovers of failed work |
 //! | `copy` | copies objects, and renames buckets |
 //! | `evict` | frees disk space |
+//! | `expire` | carries out lifecycle rules |
 //! | `index_shards` | builds the indexes that shards lack |
 //! | `inventory` | saves the listing of a remote bucket |
 //! | `mirror` | creates, removes and verifies copies |
@@ -23,6 +24,7 @@ pub(crate) mod archive_names;
 mod cleanup;
 mod copy;
 pub(crate) mod evict;
+mod expire;
 mod index_shards;
 mod inventory;
 mod mirror;
@@ -67,6 +69,7 @@ pub(crate) async fn run(core: &Core, job: &Job, target: &NodeId, progress: &Arc<
         JobOrder::IndexShards { bucket, bid, prefix } => {
             index_shards::run(&share(bucket, *bid), prefix).await
         }
+        JobOrder::Expire { bucket, bid } => expire::run(&share(bucket, *bid)).await,
         JobOrder::CreateInventory { .. } => inventory::create(core, job, progress).await,
         JobOrder::CleanUp => cleanup::clean(core, progress).await,
         JobOrder::Resilver { .. } => resilver::run(core, progress).await,

@@ -77,7 +77,10 @@ pub(crate) fn judged(outcome: Result<Outcome, Error>, map_changed: bool) -> Resu
 async fn carry_out(core: &Core, Step { job, bucket, name, what }: &Step) -> Result<Outcome, Error> {
     let backend = core.backend.as_ref();
     let views = core.raft.views()?;
-    if matches!(what, What::LookUp | What::Refresh(_) | What::Copy(_) | What::Remove) {
+    if matches!(
+        what,
+        What::LookUp | What::Refresh(_) | What::Copy(_) | What::Remove | What::RemoveUnchanged(_)
+    ) {
         // While objects move between targets, take the object over from its holders first.
         gather::own(backend, views, bucket, name).await?;
     }
@@ -93,18 +96,23 @@ async fn carry_out(core: &Core, Step { job, bucket, name, what }: &Step) -> Resu
             None => Outcome::Missing,
         },
         What::Copy(as_name) => copy(core, job, name, as_name).await?.map_or(Outcome::Missing, Outcome::Done),
-        What::Remove => {
-            let removed = match bucket.is_remote() {
-                true => backend.evict_object(bucket, name).await,
-                false => backend.delete_object(bucket, name, &Terms::default()).await,
-            };
-            match removed {
-                Err(error) if error.is_not_found() => Outcome::Missing,
-                Ok(false) => Outcome::Missing,
-                removed => removed.map(|_| Outcome::Done(0))?,
-            }
+        What::Remove if bucket.is_remote() => removed(backend.evict_object(bucket, name).await)?,
+        What::Remove => removed(backend.delete_object(bucket, name, &Terms::default()).await)?,
+        What::RemoveUnchanged(commit) => {
+            let terms = Terms { if_unchanged: Some(*commit), ..Terms::default() };
+            removed(backend.delete_object(bucket, name, &terms).await)?
         }
     })
+}
+
+fn removed(result: Result<bool, Error>) -> Result<Outcome, Error> {
+    match result {
+        Ok(true) => Ok(Outcome::Done(0)),
+        Ok(false) => Ok(Outcome::Missing),
+        Err(error) if error.is_not_found() => Ok(Outcome::Missing),
+        Err(Error { class: Class::Refused(Reason::Precondition(_)), .. }) => Ok(Outcome::Needless),
+        Err(error) => Err(error),
+    }
 }
 
 fn found(record: &Record) -> Outcome {

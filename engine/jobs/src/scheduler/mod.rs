@@ -11,10 +11,12 @@
 //! | `absent` | decides what becomes of the part of a target that is away |
 //! | `auto_jobs` | decides when a target begins a job by itself |
 //! | `capacity` | decides when to free disk space |
+//! | `expiries` | begins the jobs for lifecycle rules |
 
 mod absent;
 mod auto_jobs;
 mod capacity;
+mod expiries;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -32,6 +34,7 @@ use crate::runner::parts::Progress;
 use crate::runner::protection::Comparison;
 use auto_jobs::AutoJob;
 use capacity::Capacity;
+use expiries::Expiries;
 
 /// Pause between two checks for unfinished parts.
 const LOOK: Duration = Duration::from_millis(100);
@@ -46,6 +49,7 @@ struct OwnJobs {
     evenings: AutoJob,
     room: Capacity,
     comparison: Comparison,
+    expiries: Expiries,
 }
 
 impl Core {
@@ -99,7 +103,7 @@ impl Core {
 
     /// Begins the jobs that this target's disks need.
     async fn begin_own(&self, view: &ClusterView, own: &NodeId, jobs: &mut OwnJobs) {
-        let OwnJobs { resilvers, evenings, room, comparison } = jobs;
+        let OwnJobs { resilvers, evenings, room, comparison, expiries } = jobs;
         self.report_loss(view, own).await;
         if view.smap.targets.contains_key(own) && view.smap.domains.stated(own.as_str()) != self.domain {
             // If this fails, the next call tries again.
@@ -112,6 +116,7 @@ impl Core {
         let has_lease = self.raft.lease().holds(runtime::now());
         if has_lease {
             comparison.tend(self, view, mark).await;
+            expiries.tend(self, view, own).await;
         }
         // `resilver.enabled` affects only these automatic resilvers, not one that a user begins.
         let due = self.backend.mountpath_set().ok().and_then(|set| set.wants_resilver());

@@ -32,6 +32,7 @@ fn view(targets: usize) -> ClusterView {
         moving: None,
         users: Arc::default(),
         budgets: Arc::default(),
+        documents: Arc::default(),
         cache: Arc::default(),
         me: Arc::new(Me { gateway: None, target: Some(id(0)) }),
         ledger: Arc::default(),

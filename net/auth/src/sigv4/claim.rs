@@ -68,7 +68,7 @@ impl<'h> Claim<'h> {
         Self::new(credential.into(), signed.into(), signature, false)
     }
 
-    fn new(
+    pub(crate) fn new(
         credential: Cow<'h, str>,
         signed: Cow<'h, str>,
         signature: &str,

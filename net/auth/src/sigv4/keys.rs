@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use weir_types::Access;
 use weir_types::limits::SIGNING_KEYS_MAX;
 
-use crate::callers::Callers;
+use crate::callers::{Caller, Callers};
 use crate::directory::KnownKey;
 use crate::grant::Principal;
 use crate::rights::Rights;
@@ -59,7 +59,7 @@ impl Named<'_> {
         }
     }
 
-    fn secret(&self) -> &Secret {
+    pub(crate) fn secret(&self) -> &Secret {
         match self {
             Self::Configured(_, secret) => secret,
             Self::OfUser(known) => &known.key.secret,
@@ -134,6 +134,21 @@ impl AccessKeys {
     pub(crate) fn find<'k>(&'k self, users: &'k Directory, id: &str) -> Option<Named<'k>> {
         let configured = self.keys.get_key_value(id).map(|(id, secret)| Named::Configured(id, secret));
         configured.or_else(|| users.key(id).map(Named::OfUser))
+    }
+
+    /// The holder of an access key, if the key has not ended and `has_signed` says that it made the signature.
+    pub(crate) fn holder(
+        &self,
+        id: &str,
+        now: u64,
+        has_signed: impl FnOnce(Named<'_>) -> bool,
+    ) -> Result<Caller, Denied> {
+        let users = self.users.load();
+        match self.find(&users, id).ok_or(Denied::UnknownKey)? {
+            key if key.ends().is_some_and(|end| now >= end) => Err(Denied::KeyEnded),
+            key if has_signed(key) => Ok(self.callers.of_key(&users, id, || key.holder())),
+            _ => Err(Denied::Signature),
+        }
     }
 
     /// The signing key for a scope, from the cache or newly derived.

@@ -14,6 +14,7 @@ use weir_http::{Head, QueryPairs};
 use weir_types::limits::SIGNATURE_SKEW_SECONDS_MAX;
 
 use crate::body::PayloadMode;
+use crate::callers::Caller;
 use crate::{BodyRule, Denied, Grant, date};
 
 use canonical::PayloadLine;
@@ -83,6 +84,25 @@ pub(crate) fn admit_query(keys: &AccessKeys, head: &Head<'_>, now: u64) -> Resul
         } else {
             Ok(())
         }
+    })
+}
+
+/// Checks the signature of a form's policy, and returns its signer.
+pub(crate) fn signer_of_form(
+    keys: &AccessKeys,
+    policy: &str,
+    (credential, signature): (&str, &str),
+    now: u64,
+) -> Result<Caller, Denied> {
+    let claim = Claim::new(credential.into(), "host".into(), signature, true)?;
+    keys.check_region(&claim)?;
+    keys.holder(&claim.key_id, now, |key| {
+        keys.signing_key(key, &claim.scope)
+            .mac
+            .clone()
+            .chain_update(policy)
+            .verify_slice(&claim.signature)
+            .is_ok()
     })
 }
 

@@ -4,7 +4,9 @@ use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::{Value, json};
 use ureq::http::Method;
+use weir_types::DocumentKind;
 
+use super::documents::{self, DocumentCommand};
 use super::settings::{self, Settings};
 use super::{Context, show};
 use crate::complete;
@@ -16,6 +18,21 @@ pub(crate) enum BucketCommand {
     /// Show or change a bucket's properties
     #[command(subcommand)]
     Props(PropsCommand),
+    /// Show, set or remove the policy that allows and denies callers
+    #[command(subcommand)]
+    Policy(DocumentCommand),
+    /// Show, set or remove the switches that keep a bucket from becoming public
+    #[command(subcommand)]
+    PublicAccessBlock(DocumentCommand),
+    /// Show, set or remove the rules by which objects and unfinished uploads expire
+    #[command(subcommand)]
+    Lifecycle(DocumentCommand),
+    /// Show, set or remove the rules for web pages of other sites
+    #[command(subcommand)]
+    Cors(DocumentCommand),
+    /// Show, set or remove a bucket's tags
+    #[command(subcommand)]
+    Tags(DocumentCommand),
 }
 
 #[derive(Subcommand, Debug)]
@@ -46,7 +63,20 @@ pub(crate) struct ResetArgs {
     bucket: BucketUri,
 }
 
-pub(crate) fn run(context: &Context, BucketCommand::Props(command): BucketCommand) -> Result<(), ToolError> {
+pub(crate) fn run(context: &Context, command: BucketCommand) -> Result<(), ToolError> {
+    match command {
+        BucketCommand::Props(command) => props(context, command),
+        BucketCommand::Policy(command) => documents::run(context, DocumentKind::Policy, &command),
+        BucketCommand::PublicAccessBlock(command) => {
+            documents::run(context, DocumentKind::PublicAccessBlock, &command)
+        }
+        BucketCommand::Lifecycle(command) => documents::run(context, DocumentKind::Lifecycle, &command),
+        BucketCommand::Cors(command) => documents::run(context, DocumentKind::Cors, &command),
+        BucketCommand::Tags(command) => documents::run(context, DocumentKind::Tags, &command),
+    }
+}
+
+fn props(context: &Context, command: PropsCommand) -> Result<(), ToolError> {
     match command {
         PropsCommand::Show(args) => show::bucket(context, &args),
         PropsCommand::Set(args) => {

@@ -11,6 +11,7 @@ pub(crate) mod config;
 mod content;
 pub(crate) mod cp;
 pub(crate) mod create;
+pub(crate) mod documents;
 pub(crate) mod download;
 pub(crate) mod dsort;
 pub(crate) mod etl;

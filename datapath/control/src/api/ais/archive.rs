@@ -2,10 +2,10 @@
 
 use weir_ais::AisError;
 use weir_archive::Format;
-use weir_cluster::{ArchiveOrder, JobOrder};
+use weir_cluster::{ArchiveOrder, JobOrder, Selection};
 use weir_types::Access;
 
-use super::{Answer, error, jobs, on_bucket, on_mask};
+use super::{Answer, error, jobs, on_mask, on_selection};
 use crate::api::Asked;
 use crate::core::ControlCore;
 
@@ -16,8 +16,8 @@ pub(super) async fn begin(core: &ControlCore, order: ArchiveOrder, mime: &str, a
     let needed = Access::GET | Access::LIST_OBJECTS;
     // Adding to an archive reads it.
     let at_archive = if order.append { Access::PUT | Access::GET } else { Access::PUT };
-    on_bucket(asked, needed, &order.from)?;
-    on_bucket(asked, at_archive, &order.to)?;
+    on_selection(asked, needed, &order.from, &order.selection)?;
+    on_selection(asked, at_archive, &order.to, &Selection::Prefix(order.name.to_string()))?;
     let from = core.bucket(&order.from, false).await.map_err(error::of)?;
     let to = core.bucket(&order.to, false).await.map_err(error::of)?;
     on_mask(asked, needed, &order.from, &from, "ARCHIVE")?;

@@ -12,6 +12,7 @@ use weir_work::{RemoteOrigin, not_configured};
 use super::node::on_worker;
 use super::{
     Answer, backing, error, header_json, inventory, jobs, json, mirror, on_bucket, on_cluster, on_mask,
+    on_removal, on_selection,
 };
 use crate::ControlResponse;
 use crate::api::Asked;
@@ -172,7 +173,7 @@ pub(super) async fn delete(core: &ControlCore, bucket: Bucket, keep_md: bool, as
         return inventory::destroy(core, &bucket, name, asked).await;
     }
     if let Ok(BucketDelete::Objects(selection) | BucketDelete::AtOrigin(selection)) = &action {
-        on_bucket(asked, Access::DELETE_OBJECT, &bucket)?;
+        on_selection(asked, Access::DELETE_OBJECT, &bucket, selection)?;
         let info = core.view().map_err(error::of)?.bmd.expect(&bucket)?.clone();
         on_mask(asked, Access::DELETE_OBJECT, &bucket, &info, "DELETE-OBJECT")?;
         let (bid, selection) = (info.bid, selection.clone());
@@ -183,7 +184,7 @@ pub(super) async fn delete(core: &ControlCore, bucket: Bucket, keep_md: bool, as
         };
         return jobs::start_for(core, order, asked).await;
     }
-    on_cluster(asked, Access::DESTROY_BUCKET)?;
+    on_removal(asked, Access::DESTROY_BUCKET, &bucket)?;
     let action = action?;
     let info = core.view().map_err(error::of)?.bmd.expect(&bucket)?.clone();
     on_mask(asked, Access::DESTROY_BUCKET, &bucket, &info, "DESTROY-BUCKET")?;

@@ -8,7 +8,7 @@ use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, ClusterView, CopyO
 use weir_jobs::begin_rebalance;
 use weir_types::{Access, Bucket};
 
-use super::{Answer, error, jobs, on_bucket, on_cluster, on_mask};
+use super::{Answer, error, jobs, on_bucket, on_cluster, on_mask, on_removal, on_selection};
 use crate::api::Asked;
 use crate::core::ControlCore;
 
@@ -55,7 +55,7 @@ pub(super) fn writable_destination(
 /// Checks the rights for a rename. The right to rename is enough, as in AIS. But a client with rights on objects of the
 /// destination also needs the rights for a copy, or the rename would give it access to the source's objects.
 async fn allow_rename(core: &ControlCore, order: &CopyOrder, asked: &Asked<'_>) -> Result<(), AisError> {
-    on_cluster(asked, Access::MOVE_BUCKET)?;
+    on_removal(asked, Access::MOVE_BUCKET, &order.from)?;
     let mut uses =
         [Access::GET, Access::HEAD_OBJECT, Access::LIST_OBJECTS, Access::PUT, Access::DELETE_OBJECT]
             .into_iter();
@@ -70,7 +70,7 @@ async fn allow_rename(core: &ControlCore, order: &CopyOrder, asked: &Asked<'_>) 
 pub(super) async fn allow(core: &ControlCore, order: &CopyOrder, asked: &Asked<'_>) -> Result<(), AisError> {
     jobs::bounded(&order.selection)?;
     let needed = Access::GET | Access::LIST_OBJECTS;
-    on_bucket(asked, needed, &order.from)?;
+    on_selection(asked, needed, &order.from, &order.selection)?;
     // A copy that synchronizes also deletes the destination's objects that the source lacks, so it needs the
     // right to delete.
     let changes = if order.synchronizes() { Access::PUT | Access::DELETE_OBJECT } else { Access::PUT };

@@ -9,6 +9,7 @@ mod cache;
 mod cluster;
 mod copy;
 mod directory;
+mod documents;
 mod download;
 mod error;
 mod etl;
@@ -38,7 +39,7 @@ use weir_ais::{
     Where,
 };
 use weir_auth::Grant;
-use weir_cluster::BucketInfo;
+use weir_cluster::{BucketInfo, Selection};
 use weir_http::{Method, percent_decode};
 use weir_jobs::is_question;
 use weir_types::{Access, Bucket};
@@ -89,6 +90,8 @@ async fn served(core: &Arc<ControlCore>, op: AisOp, asked: &Asked<'_>) -> Answer
             }
         }
         AisOp::Cache(op) => cache::answer(core, op, asked).await,
+        AisOp::Document { bucket, kind, of } => documents::answer(core, bucket, (kind, of), asked).await,
+        AisOp::S3Settings { changes } => documents::settings(core, changes, asked).await,
         AisOp::Users(op) => {
             on_cluster(asked, Access::ADMIN)?;
             let order = UsersOrder::read(op, &asked.body)?;
@@ -219,6 +222,23 @@ fn on_cluster(asked: &Asked<'_>, access: Access) -> Result<(), AisError> {
 /// Fails unless the grant has a right on one bucket.
 fn on_bucket(asked: &Asked<'_>, access: Access, bucket: &Bucket) -> Result<(), AisError> {
     let _permit = asked.grant.require(access, bucket).map_err(AisError::of)?;
+    Ok(())
+}
+
+/// Like [`on_bucket`], for a job that touches the selected names only.
+fn on_selection(
+    asked: &Asked<'_>,
+    access: Access,
+    bucket: &Bucket,
+    selection: &Selection,
+) -> Result<(), AisError> {
+    let _permit = asked.grant.require_for_job(access, bucket, selection.prefixes()).map_err(AisError::of)?;
+    Ok(())
+}
+
+/// Fails unless the grant has the right to destroy or rename this bucket.
+fn on_removal(asked: &Asked<'_>, access: Access, bucket: &Bucket) -> Result<(), AisError> {
+    let _permit = asked.grant.require_to_remove(access, bucket).map_err(AisError::of)?;
     Ok(())
 }
 

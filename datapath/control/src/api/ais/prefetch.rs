@@ -4,7 +4,7 @@ use weir_ais::AisError;
 use weir_cluster::{JobOrder, PrefetchKind, PrefetchOrder, Selection};
 use weir_types::{Access, Bucket, ObjectName};
 
-use super::{Answer, error, jobs, on_bucket, on_mask};
+use super::{Answer, error, jobs, on_mask, on_selection};
 use crate::api::Asked;
 use crate::core::ControlCore;
 
@@ -23,7 +23,7 @@ pub(super) async fn checked(
     expect_remote(&order.bucket)?;
     jobs::bounded(&order.selection)?;
     let needed = Access::GET | Access::LIST_OBJECTS;
-    on_bucket(asked, needed, &order.bucket)?;
+    on_selection(asked, needed, &order.bucket, &order.selection)?;
     let info = core.bucket(&order.bucket, false).await.map_err(error::of)?;
     on_mask(asked, needed, &order.bucket, &info, "PREFETCH")?;
     Ok(PrefetchOrder { bid: info.bid, ..order })

@@ -45,7 +45,7 @@ pub(super) async fn answer(
             let view = core.view().map_err(error::of)?;
             let admitted =
                 view.bmd.iter().map(|(b, _)| b).filter(|b| query.scope.admits(b) && b.slices_of().is_none());
-            admitted.filter(|b| asked.grant.access_to(b).allows(Access::LIST_OBJECTS)).cloned().collect()
+            admitted.filter(|b| asked.grant.require(Access::LIST_OBJECTS, b).is_ok()).cloned().collect()
         }
     };
     let id = start(core, buckets, msg.prefix, !msg.cached);

@@ -85,7 +85,7 @@ pub(super) fn put_versioning(body: &[u8]) -> Answer {
 }
 
 /// The origin's document with a setting of a remote bucket. `None` if the setting is not set there.
-pub(super) async fn setting_at_origin(
+pub(crate) async fn setting_at_origin(
     core: &ControlCore,
     bucket: &Bucket,
     setting: Setting,

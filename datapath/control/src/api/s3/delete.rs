@@ -3,9 +3,10 @@
 use weir_agreement::ControlError;
 use weir_s3::conditions::{EtagMatch, WriteConditions};
 use weir_s3::documents::{DeleteTarget, parse_delete};
-use weir_s3::{S3Error, render};
+use weir_s3::{S3Code, S3Error, render};
 use weir_store::{Condition, Terms};
-use weir_types::{Access, Bucket, ObjectName};
+use weir_types::policy::{Action, Need};
+use weir_types::{Access, Bucket, Deleted, NULL_VERSION};
 
 use super::{Answer, Asked, document};
 use crate::core::ControlCore;
@@ -13,32 +14,31 @@ use crate::core::ControlCore;
 /// Deletes up to 1000 objects. Each key has its own outcome, in the order of the request.
 pub(super) async fn objects(core: &ControlCore, bucket: &Bucket, caller: &Asked<'_>) -> Answer {
     let request = parse_delete(&caller.body)?;
-    let permitted = |name: ObjectName, conditions: &WriteConditions| {
+    let permitted = |DeleteTarget { name, version, conditions, .. }: &DeleteTarget| {
+        let name = name.clone()?;
         if conditions.names_etag() && !caller.grant.may_know(bucket, name.as_str()) {
             return Err(S3Error::of(caller.grant.denial(Access::HEAD_OBJECT)));
         }
-        let permit = caller.grant.require_object(Access::DELETE_OBJECT, bucket, name.as_str());
-        permit.map(|_| name).map_err(S3Error::of)
+        let need = Need::of(Access::DELETE_OBJECT, Action::DeleteObject).of_version(version.is_some());
+        let _permit = caller.grant.require_object(need, bucket, name.as_str()).map_err(S3Error::of)?;
+        match version.as_deref() {
+            None => Ok(name),
+            // The shard deletes the versions that an origin keeps. It has not found the bucket if they come here.
+            Some(_) if bucket.origin_kind().is_some_and(|kind| kind.has_versions()) => {
+                Err(S3Code::SlowDown.into())
+            }
+            Some(NULL_VERSION) => Ok(name),
+            Some(_) => Err(S3Code::NoSuchVersion.into()),
+        }
     };
     let mut asked = Vec::new();
-    let mut outcomes = Vec::new();
-    for DeleteTarget { key, name, conditions } in request.objects {
-        let outcome = name
-            .and_then(|name| permitted(name, &conditions))
-            .map(|name| asked.push((name, terms(&conditions))));
-        outcomes.push((key, outcome));
-    }
+    let ask = |target| permitted(target).map(|name| asked.push((name, terms(&target.conditions))));
+    let outcomes: Vec<Result<(), S3Error>> = request.objects.iter().map(ask).collect();
     let mut removed = core.remove_objects(bucket, asked).await.into_iter();
-    let outcomes: Vec<(String, Result<(), S3Error>)> = outcomes
-        .into_iter()
-        .map(|(key, outcome)| {
-            let removed = |()| removed.next().map_or(Ok(()), judged);
-            let outcome = outcome.and_then(removed);
-            (key, outcome)
-        })
-        .collect();
-    let outcomes = outcomes.iter().map(|(key, outcome)| (key.as_str(), outcome.clone()));
-    Ok(document(render::delete_result(outcomes, request.quiet)))
+    let outcomes = outcomes.into_iter().map(|outcome| {
+        outcome.and_then(|()| removed.next().map_or(Ok(()), judged)).map(|()| Deleted::default())
+    });
+    Ok(document(render::delete_result(request.objects.iter().zip(outcomes), request.quiet)))
 }
 
 /// The outcome of one key. A missing object counts as deleted whatever the conditions are, as in

@@ -9,6 +9,7 @@ use weir_s3::uploads::{ListUploads, UploadEntry};
 use weir_s3::{S3Error, STORAGE_CLASS_KEY};
 use weir_store::{ListQuery, Row, StoreError};
 use weir_types::{Bucket, Error};
+use weir_work::RemoteOrigin;
 
 use super::{Answer, Asked, rendered};
 use crate::core::ControlCore;
@@ -42,13 +43,22 @@ pub(super) async fn objects(
     rendered(move || query.render(name.as_str(), &found.page(), &owner)).await
 }
 
-/// ListObjectVersions. Each object has one version.
+/// ListObjectVersions. Each object has one version, unless an origin lists more.
 pub(super) async fn versions(
     core: &Arc<ControlCore>,
     bucket: &Bucket,
     query: &ListVersions,
     asked: &Asked<'_>,
 ) -> Answer {
+    if query.scope.max_keys > 0 && bucket.origin_kind().is_some_and(|kind| kind.has_versions()) {
+        let origin = RemoteOrigin::of(&*core.view().map_err(S3Error::of)?, bucket);
+        let listed =
+            core.backend.remote().map_err(S3Error::of)?.remote_versions(bucket, &origin, query.query());
+        if let Some(page) = listed.await.map_err(S3Error::of)? {
+            let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
+            return rendered(move || query.render_versions(name.as_str(), &page, &owner)).await;
+        }
+    }
     let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(move || query.render(name.as_str(), &found.page(), &owner)).await

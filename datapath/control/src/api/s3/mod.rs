@@ -10,9 +10,12 @@ use weir_agreement::runtime;
 use weir_auth::{Denied, Grant, Permit};
 use weir_cluster::BucketInfo;
 use weir_s3::render::CONTENT_TYPE;
-use weir_s3::{BucketOp, S3Code, S3Error, S3Op, documents, render};
+use weir_s3::{BucketOp, S3Code, S3Error, S3Op, bucket_documents, documents, render};
 use weir_types::{Bucket, BucketName};
 
+pub(super) use bucket::setting_at_origin;
+
+use super::documents::Use;
 use super::{Asked, mask_allows};
 use crate::ControlResponse;
 use crate::core::ControlCore;
@@ -100,9 +103,22 @@ async fn on_bucket(core: &Arc<ControlCore>, name: BucketName, op: BucketOp, aske
             documents::parse_acl(&asked.body, &core.config.s3.owner)?;
             Ok(ControlResponse::new(200))
         }
-        BucketOp::GetTagging => Err(S3Code::NoSuchTagSet.into()),
-        BucketOp::PutTagging(_) => Err(S3Error::not_implemented("PutBucketTagging")),
-        BucketOp::DeleteTagging | BucketOp::DeleteAbsent(_) => Ok(ControlResponse::new(204)),
+        BucketOp::Document(kind, of, _) => {
+            let done = Use { bucket: &bucket, bid: info.bid, named: &name, kind, of }
+                .carry_out(core, &asked.body)
+                .await?;
+            done.ok_or_else(|| bucket_documents::absent(kind))
+        }
+        BucketOp::GetPolicyStatus => {
+            let is_public = core
+                .view()
+                .map_err(S3Error::of)?
+                .documents
+                .policy(&bucket)
+                .is_some_and(|policy| policy.is_public());
+            Ok(document(bucket_documents::policy_status(is_public)))
+        }
+        BucketOp::DeleteAbsent(_) => Ok(ControlResponse::new(204)),
         BucketOp::Absent(_, absent) => Ok(document(absent.answer()?.into())),
     }
 }
@@ -137,10 +153,9 @@ async fn find(
 /// Permits an operation if the caller has its right for all names that it touches.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn permit(op: &BucketOp, bucket: &Bucket, grant: &Grant) -> Result<Permit, Denied> {
-    let access = op.access();
+    let access = op.need();
     match op {
-        // This right applies to the whole cluster, not to one bucket.
-        BucketOp::Delete => grant.require_cluster(access),
+        BucketOp::Delete => grant.require_to_remove(access, bucket),
         BucketOp::ListObjects(query) => grant.require_below(access, bucket, &query.scope.prefix),
         BucketOp::ListVersions(query) => grant.require_below(access, bucket, &query.scope.prefix),
         BucketOp::ListUploads(query) => grant.require_below(access, bucket, &query.scope.prefix),
@@ -153,9 +168,8 @@ fn permit(op: &BucketOp, bucket: &Bucket, grant: &Grant) -> Result<Permit, Denie
         | BucketOp::PutVersioning(_)
         | BucketOp::GetAcl
         | BucketOp::PutAcl(..)
-        | BucketOp::GetTagging
-        | BucketOp::PutTagging(_)
-        | BucketOp::DeleteTagging
+        | BucketOp::Document(..)
+        | BucketOp::GetPolicyStatus
         | BucketOp::Absent(..)
         | BucketOp::DeleteAbsent(_) => grant.require(access, bucket),
     }

@@ -111,7 +111,7 @@ async fn one(
 async fn place_of(shard: &Shard, grant: &Grant, item: &BatchItem, role: Role) -> Result<Place, PlaceError> {
     let view = shard.view();
     let bucket = view.behind(&item.bucket);
-    let permit = grant.require_object(Access::GET, &bucket, item.object.as_str());
+    let permit = grant.admit_to_object(Access::GET, &bucket, item.object.as_str());
     let permit = permit.map_err(|_| PlaceError::Masked)?;
     match role {
         Role::Owner => shard.place(&bucket, &item.object, permit).await,

@@ -147,7 +147,7 @@ impl Ais<'_, '_> {
         let id = random_id();
         let mut head = Vec::with_capacity(512);
         let mut fields = start_head(&mut head, 200, &self.request.shard.date());
-        self.request.add_staleness(&mut fields);
+        self.request.add_own_fields(&mut fields);
         let boundary = random_id() + &random_id();
         match request.streamed {
             true => add_field(&mut fields, "Content-Type", format.content_type()),

@@ -143,6 +143,9 @@ fn count(shard: &Shard, place: &Place, is_warm: bool, bytes: u64) {
 /// Opens an object for reading. `range` is the one that the caller expects to send. The bytes of a remote object enter
 /// the cache as they are read, and readers of the same bytes share the download.
 pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) -> Result<Readable, Failure> {
+    if place.version().is_some() {
+        return Box::pin(remote::open_version(shard, place, range)).await;
+    }
     let cached = latest::for_read(shard, place).await?;
     open_cached(shard, place, cached, range).await
 }

@@ -22,7 +22,7 @@ use crate::object::latest::{self, Cached};
 use crate::object::opened::Opened;
 use crate::object::partial::{self, Began, Cursor, Remote, Step};
 use crate::object::place::Place;
-use crate::object::{answers, cold, flight_file, room};
+use crate::object::{answers, cold, flight_file, room, version};
 use crate::shard::Shard;
 
 /// How often a request looks at the node's disks again because another request has changed the name. After that it reads
@@ -62,6 +62,29 @@ pub(super) async fn open(
         }
     }
     Box::pin(unkept(shard, place, header, range)).await
+}
+
+/// Opens the version that the place names.
+pub(super) async fn open_version(
+    shard: &Rc<Shard>,
+    place: &Place,
+    range: Option<RangeSpec>,
+) -> Result<Readable, Failure> {
+    if let Some(found) = version::whole(shard, place).await? {
+        room::note_read(shard, place);
+        return local(shard, place, found).await;
+    }
+    for _ in 0..LOOKS_MAX {
+        let remote = Remote::of_version(shard, place, &*version::record(shard, place).await?);
+        if let Look::Open(readable) =
+            in_blocks(remote, range.unwrap_or(RangeSpec::From(0, None)), false).await?
+        {
+            return Ok(readable);
+        }
+        // The origin no longer has these bytes. It says so when it is asked for the metadata.
+        answers::forget(shard, place);
+    }
+    Err(partial::changed())
 }
 
 fn of_header(shard: &Rc<Shard>, place: &Place, header: &Opened) -> Rc<Remote> {

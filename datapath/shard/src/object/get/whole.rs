@@ -8,6 +8,7 @@ use weir_store::{Access, Chunk, Object, Piece, Record};
 use weir_types::ByteRange;
 
 use crate::fail::Failure;
+use crate::object::cold;
 use crate::object::opened;
 use crate::object::partial::{Pieces, Remote};
 use crate::object::place::Place;
@@ -37,7 +38,12 @@ pub async fn open_whole<'s>(shard: &'s Rc<Shard>, place: &Place) -> Result<Whole
         let remote = match found.opened.remote() {
             Some(remote) => remote.clone(),
             None => match open().await {
-                Ok(object) if object.record().partial().is_none() => return Ok(whole(object, None)),
+                Ok(object)
+                    if object.record().partial().is_none()
+                        && (place.version().is_none() || cold::is_same(object.record(), record)) =>
+                {
+                    return Ok(whole(object, None));
+                }
                 // The copy was evicted a moment ago.
                 _ => Remote::of(shard, place, record),
             },
@@ -49,6 +55,7 @@ pub async fn open_whole<'s>(shard: &'s Rc<Shard>, place: &Place) -> Result<Whole
         Box::pin(opened::restored(shard, place, object.record().commit)).await?;
         object = open().await?;
     }
+    place.expect_judged(object.record())?;
     Ok(whole(object, None))
 }
 

@@ -16,7 +16,8 @@ const SMALL_TOGETHER_MAX: u64 = 16;
 /// Completes the object if no block is missing. Call this after blocks were stored.
 pub(super) async fn if_all_there(remote: &Remote) {
     let (shard, place, count) = (&remote.shard, &remote.place, block_count(remote.record.size));
-    let (Some(id), partials) = (remote.id(), &shard.shared.partials) else { return };
+    // A named version must not become the name's copy: it may be an old one by then.
+    let (Some(id), None, partials) = (remote.id(), place.version(), &shard.shared.partials) else { return };
     // The search goes on where the last one stopped, so all searches together look at each block once.
     let missing = first_missing(remote, partials.stored_before(id)).await;
     partials.set_stored_before(id, missing);

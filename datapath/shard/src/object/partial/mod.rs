@@ -31,10 +31,10 @@ use weir_store::Record;
 use weir_types::{BlocksId, Bucket, ByteRange, RangeSpec, reserved};
 
 use crate::fail::Failure;
-use crate::object::cold;
 use crate::object::latest::{self, Cached};
 use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
+use crate::object::{cold, version};
 use crate::shard::Shard;
 pub(crate) use begin::{Began, begin, commit_header, id_of};
 pub(crate) use cursor::{Cursor, Step, changed, retried};
@@ -59,6 +59,12 @@ impl Remote {
     /// The object of a header, or of any other record of a remote object.
     pub(crate) fn of(shard: &Rc<Shard>, place: &Place, record: &Record) -> Rc<Self> {
         Self::new(shard, place, shown(record), record.partial(), None)
+    }
+
+    /// The version that the place names. Its blocks have no header.
+    pub(crate) fn of_version(shard: &Rc<Shard>, place: &Place, record: &Record) -> Rc<Self> {
+        let id = version::blocks_id(place, record).filter(|_| place.keeps_copies());
+        Self::new(shard, place, record.clone(), id, None)
     }
 
     /// The object of an answer that the node does not keep.
@@ -164,6 +170,6 @@ pub async fn cached_bytes(shard: &Shard, place: &Place) -> Option<u64> {
 }
 
 /// An ETag that tells each version from all others. A weak one does not.
-fn strong(etag: Option<&str>) -> Option<&str> {
+pub(crate) fn strong(etag: Option<&str>) -> Option<&str> {
     etag.filter(|etag| !etag.starts_with("W/"))
 }

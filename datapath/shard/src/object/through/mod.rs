@@ -30,12 +30,12 @@ use weir_store::{
     Access, Attrs, Buffer as _, Change, ContentHeaders, Durability, Etag, Expected, Object, Prepared, Record,
     RemoteIdentity, Terms, VersionRule, WriteOptions, Writer,
 };
-use weir_types::{Checksum, ChecksumKind, CustomMeta, LoggedWrite, WriteOutcome, limits, reserved};
+use weir_types::{Checksum, ChecksumKind, CustomMeta, Deleted, LoggedWrite, WriteOutcome, limits, reserved};
 
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
-use crate::object::{cold, put};
+use crate::object::{answers, cold, put, version};
 use crate::peers::moves;
 use crate::shard::Shard;
 pub use pass::{Passing, is_passed};
@@ -170,15 +170,32 @@ fn options(size: Option<u64>, kinds: &[ChecksumKind]) -> WriteOptions<'_> {
     WriteOptions { size_hint: size, durability: Durability::Relaxed, cached: true, small_in_memory, kinds }
 }
 
-/// Deletes a remote object.
-pub async fn delete(shard: &Rc<Shard>, place: &Place, conditions: ChangeConditions) -> Result<(), Failure> {
+/// Deletes a remote object, or the version that the place names.
+pub async fn delete(
+    shard: &Rc<Shard>,
+    place: &Place,
+    conditions: ChangeConditions,
+) -> Result<Deleted, Failure> {
+    if place.version().is_some() && !place.bucket.origin_kind().is_some_and(|kind| kind.has_versions()) {
+        return Err(Failure::Unsupported("versions of this kind of origin can be deleted only there"));
+    }
+    let blocks = place
+        .version()
+        .and(answers::last(shard, place))
+        .and_then(|record| version::blocks_id(place, &record));
     let mut changing = Changing::begin(shard, place)?;
     changing.prepare_to_send().await?;
     let deleted = cold::origins(shard, place)?.delete(&cold::remote_bucket(place), &place.name, conditions);
     let deleted = deleted.await.map_err(Failure::from);
-    changing.answered(deleted).await?;
-    changing.log(WriteOutcome::Deleted);
-    Ok(())
+    let deleted = changing.answered(deleted).await?;
+    // Without a version of it, the name may have an older one. Its state then stays unknown to stored listings.
+    if place.version().is_none() {
+        changing.log(WriteOutcome::Deleted);
+    }
+    if let Some(id) = blocks {
+        shard.shared.walker.state().blocks.remove(&place.bucket, &place.name, id).await;
+    }
+    Ok(deleted)
 }
 
 /// The origin's S3 document with a setting of the object, such as `retention`. `None` if it is not set.

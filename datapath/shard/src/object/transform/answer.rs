@@ -33,7 +33,7 @@ pub async fn answer(
             Part::Begin(size) => {
                 let (mut before, length) = (Vec::with_capacity(512), framing(request, size));
                 let mut head = start_head(&mut before, 200, &shard.date());
-                request.add_staleness(&mut head);
+                request.add_own_fields(&mut head);
                 add_field(&mut head, "Content-Type", "application/octet-stream");
                 fields.iter().for_each(|(name, value)| add_field(&mut head, name, value));
                 head.finish(length, request.keep);

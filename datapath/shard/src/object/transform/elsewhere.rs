@@ -38,7 +38,9 @@ impl<'s> Elsewhere<'s> {
         object: (&'s Bucket, &'s ObjectName),
         latest: bool,
     ) -> Result<Self, Failure> {
-        let ask = async |range| Fetched::open(shard, grant, there, object, Wanted { range, latest }).await;
+        let ask = async |range| {
+            Fetched::open(shard, grant, there, object, Wanted { range, latest, version: None }).await
+        };
         let fetched = match ask(Some((0, PIECE_BYTES - 1))).await {
             // An empty object has no first byte.
             Err(Failure::Range(RangeError::Unsatisfiable { size: 0 })) => ask(None).await,
@@ -63,7 +65,7 @@ impl<'s> Elsewhere<'s> {
             return Ok(None);
         }
         let range = (self.at, self.size().min(self.at + PIECE_BYTES) - 1);
-        let wanted = Wanted { range: Some(range), latest: false };
+        let wanted = Wanted { range: Some(range), latest: false, version: None };
         let fetched = Fetched::open(self.shard, self.grant, self.there, self.object, wanted).await?;
         // A remote object has no commit while it is read from its origin, and another one each time that it is cached.
         let is_same = match self.record.remote {

@@ -9,7 +9,7 @@ use weir_disks::committer::now_ns;
 use weir_etl::EtlError;
 use weir_http::{Framing, HttpError, Method, Reply, RequestHead};
 use weir_store::{Blocks, Record, StoreError};
-use weir_types::{Bucket, ByteRange, Error, ObjectName, RangeError, Reason, limits};
+use weir_types::{Bucket, BucketName, ByteRange, Deleted, Error, ObjectName, RangeError, Reason, limits};
 
 use super::link::{Link, LinkError, Turn};
 use super::{LAST_WORDS, address, answer_within, failed, while_here};
@@ -17,7 +17,7 @@ use crate::fail::Failure;
 use crate::http::answer::Answer;
 use crate::object::place::There;
 use crate::object::transform::Transforming;
-use crate::peers::fields::{NEED_HEADER, RECORD_HEADER};
+use crate::peers::fields::{NEED_HEADER, RECORD_HEADER, VERSION_HEADER};
 use crate::peers::stand_in;
 use crate::shard::Shard;
 use weir_ring::Buf;
@@ -38,11 +38,13 @@ pub struct Fetched<'s> {
 
 /// The bytes of an object that a node asks its owner for.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Wanted {
+pub struct Wanted<'v> {
     /// The first and the last byte. `None` for all.
     pub range: Option<(u64, u64)>,
     /// Whether the owner must first compare its cached copy with the origin.
     pub latest: bool,
+    /// The version of a remote object. `None` for the current one.
+    pub version: Option<&'v str>,
 }
 
 /// A request from this node to another one.
@@ -74,7 +76,7 @@ impl<'s> Fetched<'s> {
         grant: &Grant,
         owner: &There,
         object: (&Bucket, &ObjectName),
-        wanted: Wanted,
+        wanted: Wanted<'_>,
     ) -> Result<Self, Failure> {
         match Self::open_at(shard, grant, owner, object, wanted).await {
             Err(failure) if stand_in::is_unanswered(&failure) => {
@@ -91,11 +93,12 @@ impl<'s> Fetched<'s> {
         grant: &Grant,
         there: &There,
         (bucket, name): (&Bucket, &ObjectName),
-        Wanted { range, latest }: Wanted,
+        Wanted { range, latest, version }: Wanted<'_>,
     ) -> Result<Self, Failure> {
         let turn = shard.links.turn(&there.owner)?;
         let mut fields = vec![(RECORD_HEADER, "1".to_owned())];
         fields.extend(range.map(|(first, last)| ("Range", format!("bytes={first}-{last}"))));
+        fields.extend(version.map(|version| (VERSION_HEADER, version.to_owned())));
         let asked = Asked {
             method: Method::Get,
             path: path_of(bucket, name),
@@ -109,11 +112,15 @@ impl<'s> Fetched<'s> {
             200 | 206 => {}
             404 => return Err(StoreError::NotFound { bucket: bucket.clone(), name: name.clone() }.into()),
             416 => return Err(RangeError::Unsatisfiable { size: size_of(&link, &reply) }.into()),
+            403 => return Err(refusal(there, &mut link, &reply).await),
             other => return Err(failed(LinkError::Answered(other))),
         }
         let expected = |what| failed(HttpError::Reply(what).into());
         let record = field(&link, &reply, RECORD_HEADER).and_then(record_of);
         let record = record.ok_or_else(|| expected("expected the object's record"))?;
+        if version.is_some_and(|version| !crate::object::version::is_of(&record, version)) {
+            return Err(expected("expected the version that was asked for"));
+        }
         let left =
             reply.body_bytes(Method::Get).ok_or_else(|| expected("expected the length of its body"))?;
         let range = ByteRange { start: range.map_or(0, |(first, _)| first), len: left };
@@ -254,6 +261,37 @@ pub async fn have_copied(
     let (path, body_bytes) = (path_of(bucket, name), 0);
     let asked = Asked { method: Method::Put, path, query, fields: &fields, body_bytes };
     have_made(shard, grant, there, &asked, (bucket, name)).await
+}
+
+/// Asks the owner of a remote object to delete it, or one of its versions. `bucket` is the name in the S3 API.
+pub async fn have_deleted(
+    shard: &Shard,
+    grant: &Grant,
+    there: &There,
+    (bucket, name): (&BucketName, &ObjectName),
+    version: Option<&str>,
+) -> Result<Deleted, Failure> {
+    let _turn = shard.links.turn(&there.owner)?;
+    let (path, query) = (
+        format!("/s3/{bucket}/{}", encoded(name.as_str())),
+        format!("versionId={}", encoded(version.unwrap_or_default())),
+    );
+    let (link, reply) =
+        ask(shard, grant, there, &Asked { method: Method::Delete, path, query, fields: &[], body_bytes: 0 })
+            .await?;
+    let version = field(&link, &reply, "x-amz-version-id").map(str::to_owned);
+    let deleted = Deleted { version, is_marker: field(&link, &reply, "x-amz-delete-marker").is_some() };
+    match reply.status {
+        204 => shard.links.keep_after(link, &reply, Some(0)),
+        status @ (400..=499 | 501) => {
+            let why = format!(
+                "the origin refused the delete with status {status}: delete this version alone to see why"
+            );
+            return Err(Error::new(Reason::ByOrigin { status, code: String::new() }, why).into());
+        }
+        other => return Err(failed(there, LinkError::Answered(other))),
+    }
+    Ok(deleted)
 }
 
 /// Sends a request that makes another object out of the object `name`.

@@ -3,13 +3,15 @@
 //! It has the client's fields, except those that this node has dealt with: the credential, and the framing
 //! and signature of the body. It adds the fields with which this node vouches for the request.
 
-use crate::peers::fields::{FILE_HEADER, HELD_HEADER, KEEPER_HEADER, MAP_HEADER, PART_HEADER, UPLOAD_HEADER};
+use crate::peers::fields::{
+    FILE_HEADER, HELD_HEADER, KEEPER_HEADER, MAP_HEADER, PART_HEADER, UPLOAD_HEADER, VERSION_HEADER,
+};
 use weir_auth::{GRANT_HEADER, INDEX_HEADER, PEER_HEADER};
 use weir_http::{Framing, Head, HttpError, RequestHead};
 
 /// Fields that are not passed on. They belong to the connection, the framing or the credential, or are set
 /// only by nodes. `Date` is left out because no node reads it.
-const SETTLED: [&str; 23] = [
+const SETTLED: [&str; 24] = [
     "host",
     "connection",
     "keep-alive",
@@ -33,6 +35,7 @@ const SETTLED: [&str; 23] = [
     PART_HEADER,
     FILE_HEADER,
     KEEPER_HEADER,
+    VERSION_HEADER,
 ];
 
 const PAYLOAD: &str = "x-amz-content-sha256";

@@ -52,7 +52,7 @@ use head::{Carried, To};
 use link::Address;
 
 pub(crate) use fetch::{Asked, ask, field, have_transformed, record_of};
-pub use fetch::{Fetched, Wanted, have_copied, record_text, whole_answer};
+pub use fetch::{Fetched, Wanted, have_copied, have_deleted, record_text, whole_answer};
 pub(crate) use held::{Taking, UploadPiece};
 pub(crate) use link::Links;
 pub use link::{Link, LinkError};
@@ -315,6 +315,7 @@ impl Relay<'_, '_> {
             _ if reply.is_chunked => framing(self.request, None),
             _ => BodyLength::Length(reply.length.unwrap_or(0)),
         };
+        self.request.add_more_fields(&mut head);
         head.finish(length, self.request.keep);
         length
     }

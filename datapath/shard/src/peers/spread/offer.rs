@@ -84,7 +84,8 @@ pub(crate) async fn send_or_offer(
 
 /// A range of an open object. `None` if other nodes must not keep it, or could not ask for it again.
 pub(super) fn part(place: &Place, readable: &Readable, range: ByteRange) -> Option<Part> {
-    let may_spread = place.is_own() && place.keeps_copies() && readable.is_kept();
+    let may_spread =
+        place.is_own() && place.version().is_none() && place.keeps_copies() && readable.is_kept();
     may_spread.then(|| Part::of(place.bid(), &place.name, &readable.record, range))?
 }
 

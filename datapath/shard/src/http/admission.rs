@@ -1,0 +1,108 @@
+//! Admits a request: the gate checks its credential, and the grant is put under the policies of buckets.
+
+use weir_auth::{Arrival, Denied, Facts, Grant};
+use weir_disks::committer::now_ns;
+use weir_http::Method;
+use weir_s3::form::Signed;
+
+use crate::http::serve::Request;
+use crate::shard::Side;
+
+/// The path of the live page.
+const PAGE: &str = "/metrics/live";
+
+impl Request<'_> {
+    /// Asks the gate for the request's rights at the wall-clock time. Counts a client's request towards its rate limit.
+    pub fn admit(&self) -> Result<Grant, Denied> {
+        let (shard, now_ns) = (self.shard, now_ns());
+        if self.side == Side::Peers {
+            let received =
+                shard.shared.vouching.as_ref().ok_or(Denied::Peer)?.take(&self.head, now_ns / 1_000_000)?;
+            return Ok(match received.facts {
+                Some(facts) => received.grant.under(shard.view(), facts),
+                None => received.grant,
+            });
+        }
+        let arrival = self.arrival(now_ns);
+        let grant = shard
+            .gate
+            .admit(&self.head, &arrival)
+            .or_else(|denied| self.admit_by_settings(denied, &arrival))?;
+        self.count(grant, now_ns)
+    }
+
+    /// Like [`Request::admit`], for the PUT that a form stands for.
+    pub fn admit_form(&self, signed: Option<Signed<'_>>) -> Result<Grant, Denied> {
+        let Some(Signed { policy, credential, signature, is_version_2 }) = signed else {
+            return self.admit();
+        };
+        let (gate, now_ns) = (&self.shard.gate, now_ns());
+        if is_version_2 && !gate.anonymous_allowed() && !self.shard.view().documents.settings.signature_v2 {
+            return Err(Denied::Version2);
+        }
+        self.count(
+            gate.admit_form(
+                &self.head,
+                &self.arrival(now_ns),
+                policy,
+                (credential, signature, is_version_2),
+            )?,
+            now_ns,
+        )
+    }
+
+    /// Puts the grant of a client's request under the policies of buckets.
+    pub fn under_policies(&self, grant: Grant) -> Grant {
+        let view = self.shard.view();
+        let Some(tested) = view.documents.tested() else { return grant };
+        let kind = (self.shard.shared.tls.is_some(), self.is_s3());
+        let facts = Facts::of(&self.head, &self.arrival(now_ns()), kind, tested);
+        grant.under(view, facts)
+    }
+
+    fn arrival(&self, now_ns: u64) -> Arrival {
+        Arrival { peer: self.peer.ip(), now: now_ns / 1_000_000_000 }
+    }
+
+    fn count(&self, grant: Grant, now_ns: u64) -> Result<Grant, Denied> {
+        self.note_caller(&grant);
+        self.shard.pace(&grant, now_ns)?;
+        Ok(self.under_policies(grant))
+    }
+
+    fn is_s3(&self) -> bool {
+        !weir_ais::claims(self.head.path) || self.is_virtual_hosted()
+    }
+
+    /// Admits a refused request, if the cluster's settings allow its kind.
+    fn admit_by_settings(&self, denied: Denied, arrival: &Arrival) -> Result<Grant, Denied> {
+        let (shard, head) = (self.shard, &self.head);
+        let settings = shard.view().documents.settings;
+        match denied {
+            Denied::Missing if settings.anonymous && self.is_about_buckets() || self.opens_page() => {
+                shard.gate.admit_public(head)
+            }
+            // The AIS API has parameters that such a signature would not cover.
+            Denied::Version2 if settings.signature_v2 && self.is_s3() => {
+                shard.gate.admit_version_2(head, &weir_s3::path_style(head, &shard.s3), arrival)
+            }
+            denied => Err(denied),
+        }
+    }
+
+    /// Whether the route reads or writes objects, or lists them. Some other routes answer every admitted caller.
+    fn is_about_buckets(&self) -> bool {
+        let is_below = |paths: &[&str]| paths.iter().any(|path| self.head.path.starts_with(path));
+        let reads = matches!(self.head.method, Method::Get | Method::Head);
+        self.is_s3()
+            || is_below(&["/v1/objects/", "/v1/ml/", "/ais/", "/gs/", "/az/"])
+            || reads && is_below(&["/v1/buckets/"])
+    }
+
+    /// Whether a browser asks for the live page, which has the form to log in, and no data.
+    fn opens_page(&self) -> bool {
+        self.head.method == Method::Get
+            && self.head.path.trim_end_matches('/') == PAGE
+            && self.head.header("accept").is_some_and(|types| types.contains("text/html"))
+    }
+}

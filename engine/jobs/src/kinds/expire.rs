@@ -1,0 +1,79 @@
+//! Carries out the lifecycle rules of a bucket: removes expired objects, and drops expired uploads.
+//!
+//! The rows of the index have the size, time and tags of each object, so the job opens no file to choose. It removes an
+//! object only if it still has the commit ID of its row. So one that was written or tagged meanwhile stays.
+
+use futures_util::StreamExt;
+use weir_agreement::runtime::now_ns;
+use weir_store::{CommitId, ListQuery, ListedObject};
+use weir_types::limits::JOB_OBJECTS_OF_DISK;
+use weir_types::{Aging, ExpiryRule, ObjectName};
+use weir_work::peer::{Outcome, What};
+
+use crate::runner::share::Share;
+use crate::runner::walk::PAGE;
+use crate::runner::window;
+
+/// Fewest removals at a time while no client suffers: enough to fill a committer's batch.
+const TOGETHER_MIN: usize = 64;
+
+/// Carries out a part.
+pub(crate) async fn run(share: &Share<'_>) {
+    let Ok(view) = share.core.view() else { return };
+    let rules = view.documents.expiry(share.bucket);
+    if view.me.target.as_ref() == Some(share.of) && rules.iter().any(|rule| rule.upload_days.is_some()) {
+        uploads(share, rules, view.documents.settings.day_seconds).await;
+    }
+    let pace = &share.core.parts.pace;
+    let width = || pace.width((pace.disks() * JOB_OBJECTS_OF_DISK).max(TOGETHER_MIN));
+    for prefix in prefixes(rules) {
+        let pages = share.all_stored(ListQuery { prefix, limit: PAGE, ..ListQuery::default() });
+        window::each(width, 0, pages.map(|page| expired(share, page)), |_| 1, |object| remove(share, object))
+            .await;
+    }
+}
+
+/// The fewest prefixes that have all names of the rules for objects.
+fn prefixes(rules: &[ExpiryRule]) -> Vec<String> {
+    let mut prefixes: Vec<String> =
+        rules.iter().filter(|rule| rule.objects.is_some()).map(|rule| rule.prefix.clone()).collect();
+    prefixes.sort();
+    prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter.as_str()));
+    prefixes
+}
+
+/// The objects of a page that have expired by the rules as they are now. So a removed rule stops the job.
+fn expired(share: &Share<'_>, page: Vec<(ObjectName, ListedObject)>) -> Vec<(ObjectName, CommitId, u64)> {
+    let Ok(view) = share.core.view() else { return Vec::new() };
+    let (rules, day, now) =
+        (view.documents.expiry(share.bucket), view.documents.settings.day_seconds, now_ns() / 1_000_000_000);
+    let has_ended = |(name, object): &(ObjectName, ListedObject)| {
+        let aging = Aging {
+            name: name.as_str(),
+            size: object.size,
+            modified_ns: object.modified_ns,
+            custom: &object.custom,
+        };
+        aging.end(rules, day).is_some_and(|(end, _)| end <= now)
+    };
+    page.into_iter().filter(has_ended).map(|(name, object)| (name, object.commit, object.size)).collect()
+}
+
+async fn remove(share: &Share<'_>, (name, commit, bytes): (ObjectName, CommitId, u64)) {
+    match share.step(share.bucket, &name, What::RemoveUnchanged(commit)).await {
+        Some(Outcome::Done(_)) => share.progress.count(bytes),
+        Some(Outcome::Failed(why) | Outcome::NoRoom(why)) => share.progress.omit(name.as_str(), &why),
+        _ => {}
+    }
+}
+
+async fn uploads(share: &Share<'_>, rules: &[ExpiryRule], day_seconds: u32) {
+    let now = now_ns() / 1_000_000_000;
+    let has_ended = |name: &str, begun_ns| {
+        rules.iter().filter_map(|rule| rule.end_of_upload(name, begun_ns, day_seconds)).any(|end| end <= now)
+    };
+    match async { share.core.backend.cleanup()?.drop_uploads(share.bucket, &has_ended).await }.await {
+        Ok(dropped) => (0..dropped).for_each(|_| share.progress.count(0)),
+        Err(error) => share.progress.fail(format!("unfinished uploads: {error}")),
+    }
+}

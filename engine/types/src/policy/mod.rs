@@ -1,0 +1,160 @@
+//! A bucket policy in the form in which it is evaluated. `weir_s3` makes it from JSON, and `weir_auth` evaluates it.
+//!
+//! The replicated state has these types in postcard: new variants may only be added at the end.
+
+mod action;
+mod pattern;
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Bucket;
+
+pub use action::{Action, Actions, Need};
+pub use pattern::{Pattern, Piece};
+
+/// The policy of one bucket.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Policy {
+    /// The JSON as its author sent it.
+    pub text: String,
+    /// The name that the bucket has in the resources. It stays when the bucket is renamed.
+    pub bucket: String,
+    /// Its statements.
+    pub statements: Vec<Statement>,
+}
+
+/// One statement of a policy.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Statement {
+    /// Whether it allows, or denies.
+    pub allows: bool,
+    /// The callers that it is about.
+    pub principals: Chosen<Who>,
+    /// The actions that it is about.
+    pub actions: Actions,
+    /// Patterns for `BUCKET` and `BUCKET/NAME`.
+    pub resources: Chosen<Pattern>,
+    /// It applies only if all of these hold.
+    pub conditions: Vec<Condition>,
+}
+
+/// Some things, or all but these.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Chosen<T> {
+    /// The things that the statement names.
+    pub named: Vec<T>,
+    /// Whether it is about all others (`NotPrincipal`, `NotResource`).
+    pub is_inverted: bool,
+}
+
+/// A principal of a statement.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Who {
+    /// `*`.
+    Everybody,
+    /// An account. The cluster is the only one.
+    Account,
+    /// A user, the subject of a token, or a key of the configuration file.
+    Named(String),
+}
+
+/// One condition of a statement.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Condition {
+    /// The fact that is tested.
+    pub key: Key,
+    /// The test for one value of the fact.
+    pub test: Test,
+    /// Whether a value must fail the test.
+    pub is_negated: bool,
+    /// Whether each value of the fact must pass (`ForAllValues`). Otherwise one is enough.
+    pub of_all: bool,
+    /// The result if the request does not have the fact.
+    pub if_absent: bool,
+}
+
+/// A fact of a request.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Key {
+    /// The client's address.
+    SourceIp,
+    /// Whether the client uses HTTPS.
+    SecureTransport,
+    /// The caller's name.
+    UserName,
+    /// The time in seconds since 1970.
+    Time,
+    /// The prefix of a listing.
+    Prefix,
+    /// A header field that both APIs have, in lower case.
+    Field(String),
+    /// A header field of the S3 API, in lower case.
+    S3Field(String),
+    /// A query parameter of the S3 API.
+    Parameter(String),
+    /// A tag that the request gives the object.
+    RequestTag(String),
+    /// The keys of those tags.
+    RequestTagKeys,
+    /// A tag that the object has.
+    ObjectTag(String),
+}
+
+/// A test that passes if one of its values fits.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Test {
+    /// The value matches a pattern.
+    Matches(Vec<Pattern>),
+    /// The value in lower case is one of these.
+    InLowerCase(Vec<String>),
+    /// The value is a number within one of these bounds, which are included.
+    Within(Vec<(i64, i64)>),
+    /// The value is an address in one of these networks: an address, and the length of its prefix in bits.
+    InNetwork(Vec<(IpAddr, u8)>),
+    /// Every value gets this result (`Null`).
+    Always(bool),
+}
+
+/// The policies of all buckets at one time.
+pub trait Policies: Send + Sync {
+    /// The policy that judges a caller in a bucket. `is_public` says that the caller has no credential.
+    fn policy(&self, bucket: &Bucket, is_public: bool) -> Option<&Policy>;
+
+    /// Whether a bucket with a policy passes a test.
+    fn any_with_policy(&self, test: &dyn Fn(&Bucket) -> bool) -> bool;
+}
+
+impl Policy {
+    /// The facts that its conditions test.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.statements.iter().flat_map(|statement| &statement.conditions).map(|condition| &condition.key)
+    }
+
+    /// Whether a decision may depend on the tags that an object has.
+    pub fn tests_object_tags(&self) -> bool {
+        self.keys().any(|key| matches!(key, Key::ObjectTag(_)))
+    }
+
+    /// Whether it allows something to everybody, without a limit to fixed networks or users (S3, "The meaning of public").
+    pub fn is_public(&self) -> bool {
+        self.statements.iter().any(|statement| {
+            statement.allows
+                && statement.principals.named.contains(&Who::Everybody)
+                && !statement.conditions.iter().any(Condition::limits_callers)
+        })
+    }
+}
+
+impl Condition {
+    fn limits_callers(&self) -> bool {
+        let is_narrow = |(address, bits): &(IpAddr, u8)| *bits >= if address.is_ipv4() { 8 } else { 32 };
+        match (&self.key, &self.test) {
+            _ if self.is_negated => false,
+            (Key::SourceIp, Test::InNetwork(networks)) => networks.iter().all(is_narrow),
+            (Key::UserName, Test::Matches(names)) => !self.if_absent && names.iter().all(Pattern::is_fixed),
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Sets, shows and removes the documents of buckets, in the JSON that `aws s3api` has for them.
+
+mod xml;
+
+use std::io::Read as _;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use clap_complete::engine::ArgValueCompleter;
+use serde_json::{Value, json};
+use ureq::http::Method;
+use weir_types::DocumentKind;
+
+use super::{Context, settings};
+use crate::client::Payload;
+use crate::complete;
+use crate::error::ToolError;
+use crate::uri::{BucketUri, bucket_query};
+
+/// Most bytes that are read of a file. The node refuses far less.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum DocumentCommand {
+    /// Print it as JSON
+    Show(BucketArgs),
+    /// Replace it
+    Set(SetArgs),
+    /// Remove it
+    Rm(BucketArgs),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct BucketArgs {
+    /// The bucket, as in ais://data
+    #[arg(add = ArgValueCompleter::new(complete::buckets))]
+    bucket: BucketUri,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct SetArgs {
+    #[command(flatten)]
+    of: BucketArgs,
+    /// A file with JSON as for `aws s3api`, the JSON itself, or - for standard input. Tags and the public access block
+    /// may be NAME=VALUE instead
+    #[arg(required = true, value_name = "DOCUMENT")]
+    document: Vec<String>,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum S3Command {
+    /// Show the settings
+    Show,
+    /// Change settings
+    Set(S3SetArgs),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct S3SetArgs {
+    /// anonymous=true allows public policies. signature_v2=true accepts boto3's default links and forms.
+    /// day_seconds=N shortens the days of all lifecycle rules, to try them out
+    #[arg(required = true, value_name = "NAME=VALUE", value_parser = settings::assignment)]
+    settings: Vec<(String, Value)>,
+}
+
+/// The kind's name for people, and the root element of its XML.
+fn names(kind: DocumentKind) -> (&'static str, &'static str) {
+    match kind {
+        DocumentKind::Policy => ("policy", ""),
+        DocumentKind::PublicAccessBlock => ("public access block", "PublicAccessBlockConfiguration"),
+        DocumentKind::Lifecycle => ("lifecycle rules", "LifecycleConfiguration"),
+        DocumentKind::Cors => ("CORS rules", "CORSConfiguration"),
+        DocumentKind::Tags => ("tags", "Tagging"),
+    }
+}
+
+pub(crate) fn run(context: &Context, kind: DocumentKind, command: &DocumentCommand) -> Result<(), ToolError> {
+    let (DocumentCommand::Show(of) | DocumentCommand::Rm(of) | DocumentCommand::Set(SetArgs { of, .. })) =
+        command;
+    let (bucket, (what, _)) = (&of.bucket.0, names(kind));
+    let target = format!("/v1/documents/{}/{}?{}", bucket.name, kind.as_str(), bucket_query(bucket));
+    let done = match command {
+        DocumentCommand::Show(_) => {
+            return show(context, &context.client.text(&target)?, &format!("{bucket} has no {what}"));
+        }
+        DocumentCommand::Rm(_) => {
+            context.client.send(Method::DELETE, &target, &[], Payload::None).map(|_| "removed")
+        }
+        DocumentCommand::Set(args) => {
+            let body = body(kind, &args.document)?;
+            let mut open = || Ok(Box::new(std::io::Cursor::new(body.clone())) as _);
+            context
+                .client
+                .send(Method::PUT, &target, &[], Payload::Open(&mut open, Some(body.len() as u64)))
+                .map(|_| "set")
+        }
+    }?;
+    context.output.result(&json!({ "bucket": bucket.to_string(), done: kind.as_str() }), |out| {
+        writeln!(out, "{bucket}: {what} {done}")
+    })
+}
+
+fn show(context: &Context, text: &str, absent: &str) -> Result<(), ToolError> {
+    let json = match text.trim_start() {
+        "" => return context.output.result(&Value::Null, |out| writeln!(out, "{absent}")),
+        text if text.starts_with('<') => xml::to_json(text),
+        text => serde_json::from_str(text).map_err(|error| error.to_string()),
+    };
+    let json = json.map_err(|got| ToolError::Protocol {
+        what: "the document".into(),
+        expected: "XML or JSON",
+        got,
+    })?;
+    context.output.result(&json, |out| writeln!(out, "{json:#}"))
+}
+
+/// The body for the node: a policy as it is, and any other document in XML.
+fn body(kind: DocumentKind, arguments: &[String]) -> Result<String, ToolError> {
+    let pairs: Option<Vec<_>> =
+        arguments.iter().map(|text| text.split_once('=').filter(|_| !text.starts_with(['{', '<']))).collect();
+    let json = match (kind, pairs, arguments) {
+        (DocumentKind::Tags, Some(pairs), _) => {
+            json!({ "TagSet": Vec::from_iter(pairs.into_iter().map(|(key, value)| json!({ "Key": key, "Value": value }))) })
+        }
+        (DocumentKind::PublicAccessBlock, Some(pairs), _) => pairs.into_iter().collect(),
+        (_, _, [source]) => match read(source)? {
+            text if kind == DocumentKind::Policy || text.trim_start().starts_with('<') => return Ok(text),
+            text => serde_json::from_str(&text)
+                .map_err(|error| ToolError::Usage(format!("{source}: invalid JSON: {error}")))?,
+        },
+        _ => return Err(ToolError::Call("expected one file, or one text of JSON in quotes".into())),
+    };
+    Ok(xml::of_json(names(kind).1, &json))
+}
+
+fn read(source: &str) -> Result<String, ToolError> {
+    if source.trim_start().starts_with(['{', '<']) {
+        return Ok(source.to_owned());
+    }
+    let (path, mut bytes) = (PathBuf::from(source.strip_prefix("file://").unwrap_or(source)), Vec::new());
+    let read = match source {
+        "-" => std::io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes),
+        _ => std::fs::File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)),
+    };
+    read.map_err(|error| ToolError::File { path, error })?;
+    let text = String::from_utf8(bytes)
+        .map_err(|_| ToolError::Usage(format!("{source} is not in UTF-8: save it as UTF-8")))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+pub(crate) fn s3(context: &Context, command: S3Command) -> Result<(), ToolError> {
+    let now = match command {
+        S3Command::Show => context.client.json(Method::GET, "/v1/s3", Payload::None)?,
+        S3Command::Set(args) => {
+            let typed = |(name, value): (String, Value)| {
+                (name, value.as_str().and_then(|text| text.parse().ok()).unwrap_or(value))
+            };
+            context.client.json(
+                Method::PUT,
+                "/v1/s3",
+                Payload::Json(&args.settings.into_iter().map(typed).collect()),
+            )?
+        }
+    };
+    context.output.result(&now, |out| {
+        now.as_object().into_iter().flatten().try_for_each(|(name, value)| writeln!(out, "{name} = {value}"))
+    })
+}
