@@ -270,6 +270,22 @@ def delete_prefix(s):
     yield from deletes(s, {"template": "in-"})
 
 
+@row("expire", kinds=LOCAL)
+def expire(s):
+    bucket = s.bucket(SHARDS | {"other": b"stays"})
+    rules = (b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>in-</Prefix></Filter>"
+             b"<Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration></Rule></LifecycleConfiguration>")
+
+    def begin():
+        s.call("PUT", f"/s3/{bucket.name}?lifecycle", rules)
+        until("the job begins", lambda: s.ask("GET", "/v1/cluster?what=status", {"kind": "expire"}).status == 200)
+        return json.loads(s.must("GET", "/v1/cluster?what=status", {"kind": "expire"}).body)["uuid"].encode()
+
+    ended = yield begin
+    left = s.objects(bucket)
+    same({name: left[name] for name in left if not (ended.error and name in SHARDS)}, s.left_of(bucket, {"other": b"stays"}))
+
+
 @row("evict-listrange", kinds=["remote"], needs_all=True)
 def evict_prefix(s):
     bucket = s.bucket(SHARDS)

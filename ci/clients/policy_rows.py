@@ -69,7 +69,7 @@ ON_OBJECTS = [
     action("check-lock", [GET], f"POST {OBJECT}"),
     action("mpt-upload", [PUT], f"POST {OBJECT}"),
     action("mpt-complete", [PUT], f"POST {OBJECT}&uploadId={{u}}", [{"part-number": 1, "etag": "{etag}"}]),
-    action("mpt-abort", [PUT], f"DELETE {OBJECT}&uploadId={{u}}"),
+    action("mpt-abort", [DELETE], f"DELETE {OBJECT}&uploadId={{u}}"),
     action("delete-listrange", [DELETE], f"DELETE {BUCKET}", {"objnames": ["{o}"]}),
     action("delete-listrange", [DELETE], f"DELETE {BUCKET}", {"template": "{p}"}),
     action("copy-listrange", [GET], f"POST {BUCKET}", {"objnames": ["{o}"], "tobck": OUT}),
@@ -140,5 +140,5 @@ ONLY_DENIED = [
     row("blob-download", [], "POST /v1/objects/far?provider=aws", {"action": "blob-download", "name": "x", "value": {}}),
     row("read a remote object", [], "GET /s3/far/x"),
 ]
-# Tests of their own have these. The others name no bucket that exists.
-WITHOUT_ROW = {"PostObject", "Preflight", "DeleteBucketPolicy", "ListBuckets", "CreateBucket", "create-bck"}
+# Every test calls the first. The others name no bucket that exists.
+WITHOUT_ROW = {"DeleteBucketPolicy", "ListBuckets", "CreateBucket", "create-bck"}

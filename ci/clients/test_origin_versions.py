@@ -73,9 +73,9 @@ def test_each_version_is_read_whole_in_ranges_and_as_a_source(s3, direct, name, 
 
 def test_an_old_version_comes_from_the_origin_once(s3, nodes, name, ids):
     def fetched_by_a_read():
-        before = sum(metric(node.port, "weir_origin_bytes_total") for node in nodes)
+        before = sum(metric(node.port, "weir_cache_origin_bytes_total") for node in nodes)
         assert read(s3, name, VersionId=ids[0]) == CONTENTS[0]
-        return sum(metric(node.port, "weir_origin_bytes_total") for node in nodes) - before
+        return sum(metric(node.port, "weir_cache_origin_bytes_total") for node in nodes) - before
 
     assert fetched_by_a_read() > 0
     wait_for(lambda: fetched_by_a_read() == 0, 20)

@@ -5,6 +5,7 @@ import json
 import re
 
 import pytest
+from etl_calls import shell
 from harness import data
 from harness.losses import until
 from harness.node import ROOT
@@ -26,7 +27,9 @@ GUARDS = {"GetObjectVersion": GET, "ListBucketVersions": LIST}
 def team(assemble):
     origin = Origin()
     origin.make("far", "x", 10)
-    team = Team(assemble("policies", hosts=2, shards=1, tokens=True, token_key=TOKEN_KEY, origins=[origin.url]).nodes)
+    transforms = {"enable": True, "commands": True, "workers": 1}
+    team = Team(assemble("policies", hosts=2, shards=1, tokens=True, token_key=TOKEN_KEY, origins=[origin.url], etl=transforms).nodes)
+    team.must("PUT", "/v1/etl", {"name": "to-upper", "runtime": shell("tr a-z A-Z")})
     team.add("owner", "--allow", "read,list,write,delete,admin=ais://data", "--read", "ais://out", "--write", "ais://out")
     team.add("guest", "--read", "ais://out", "--write", "ais://out")
     for target in ("/s3/data", "/s3/out", "/s3/out/plain", "/s3/data/stays"):
@@ -90,7 +93,6 @@ def faults(team, user, rows, folder, is_permitted):
             found.append(f"{user}, {folder}: {row.name}, {row.method} {row.target}: {answer.status} {answer.body[:300]}")
         elif is_refused and row in ON_OBJECTS:
             assert SECRET not in answer.body and team.must("GET", f"/s3/data/{values['o']}").body == CONTENT, row
-    until("the jobs end", lambda: team.must("GET", "/v1/cluster?what=running_all", {}).body in (b"null", b"[]"))
     return found
 
 
@@ -231,6 +233,7 @@ def test_a_denial_follows_its_bucket_and_survives_a_restart(team):
     team.must("PUT", "/s3/before/closed", SECRET)
     team.add("reader", "--read", "*")
     enact(team, statement("Deny", "reader", [GET], "before/closed"), bucket="before")
+    until("the jobs end", lambda: team.must("GET", "/v1/cluster?what=running_all", {}).body in (b"null", b"[]"))
     team.weir("mv", "ais://before", "ais://after")
     for node in team.nodes:
         node.kill9()

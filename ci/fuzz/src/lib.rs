@@ -7,6 +7,7 @@
 mod bodies;
 mod credentials;
 mod disks;
+mod documents;
 mod origins;
 mod peers;
 mod requests;
@@ -63,6 +64,14 @@ pub const TARGETS: &[Target] = &[
     target("xml", bodies::xml, bodies::documents, limits::XML_BYTES_MAX, bodies::costly_xml),
     target("json", bodies::json, bodies::messages, limits::CONTROL_BODY_BYTES_MAX, bodies::costly_json),
     target("yaml", bodies::yaml, bodies::definitions, limits::ETL_MESSAGE_BYTES_MAX, bodies::costly_yaml),
+    target(
+        "document",
+        documents::document,
+        documents::documents,
+        limits::DOCUMENT_BYTES_MAX,
+        documents::costly,
+    ),
+    target("form", documents::form, documents::forms, STREAM_BYTES, documents::costly_forms),
     target("shard", shards::shard, shards::shards, STREAM_BYTES, shards::costly_shards),
     target("zip", shards::zip, shards::zips, STREAM_BYTES, shards::costly_zips),
     target(

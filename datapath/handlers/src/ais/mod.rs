@@ -147,7 +147,13 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         self.admit_as_target(asked)?;
         self.caught_up(asked).await?;
-        let located = self.locate(asked.bucket, asked.name, access(&op)).await?;
+        let located = match self.locate(asked.bucket, asked.name, access(&op)).await {
+            // A caller who may only write needs POST for its multipart uploads.
+            Err(refusal) if matches!(op, ObjectOp::Post { .. }) => {
+                self.locate(asked.bucket, asked.name, Access::PUT).await.map_err(|_| refusal)?
+            }
+            located => located?,
+        };
         if matches!(op, ObjectOp::Get(_))
             && let Some(handled) = self.spread(conn, body, asked, &located).await?
         {

@@ -82,7 +82,11 @@ impl Form {
                 *key = key.replace("${filename}", &file)
             }
             _ => {
-                return Err(S3Error::argument("key", "", "the form needs a field named key, before its file"));
+                return Err(S3Error::argument(
+                    "key",
+                    "",
+                    "the form needs a field named key, before its file",
+                ));
             }
         }
         let form = Self { fields };

@@ -8,7 +8,7 @@ use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, ClusterView, CopyO
 use weir_jobs::begin_rebalance;
 use weir_types::{Access, Bucket};
 
-use super::{Answer, error, jobs, on_bucket, on_cluster, on_mask, on_removal, on_selection};
+use super::{Answer, error, jobs, on_cluster, on_mask, on_removal, on_selection};
 use crate::api::Asked;
 use crate::core::ControlCore;
 
@@ -74,7 +74,14 @@ pub(super) async fn allow(core: &ControlCore, order: &CopyOrder, asked: &Asked<'
     // A copy that synchronizes also deletes the destination's objects that the source lacks, so it needs the
     // right to delete.
     let changes = if order.synchronizes() { Access::PUT | Access::DELETE_OBJECT } else { Access::PUT };
-    on_bucket(asked, changes, &order.to)?;
+    let written = order.selection.prefixes().map(|prefix| match order.extensions.is_empty() {
+        _ if order.synchronizes() => String::new(),
+        true => format!("{}{prefix}", order.prepend),
+        false => order.prepend.clone(),
+    });
+    let written: Vec<String> = written.collect();
+    let permit = asked.grant.require_for_job(changes, &order.to, written.iter().map(String::as_str));
+    let _permit = permit.map_err(AisError::of)?;
     let from = core.bucket(&order.from, false).await.map_err(error::of)?;
     on_mask(asked, needed, &order.from, &from, "COPY-BUCKET")?;
     match destination(core, &order.to).await? {

@@ -8,7 +8,7 @@ use weir_cluster::{JobId, JobOrder};
 use weir_jobs::{Description, keeper};
 use weir_types::{Access, Bucket};
 
-use super::{Answer, below, error, jobs, json, on_cluster};
+use super::{Answer, below, error, jobs, json, on_bucket, on_cluster};
 use crate::ControlResponse;
 use crate::api::Asked;
 use crate::core::ControlCore;
@@ -31,6 +31,7 @@ pub(super) async fn create(
     asked: &Asked<'_>,
 ) -> Answer {
     on_cluster(asked, Access::ADMIN)?;
+    on_bucket(asked, Access::LIST_OBJECTS, &bucket)?;
     let bid = core.bucket(&bucket, false).await.map_err(error::of)?.bid;
     let view = core.view().map_err(error::of)?;
     let creates =
@@ -100,6 +101,7 @@ fn info(bucket: &Bucket, one: Description) -> InventoryInfo {
 /// `destroy-inventory`. It is no error if the bucket has no inventory of this name; an empty name matches any.
 pub(super) async fn destroy(core: &ControlCore, bucket: &Bucket, name: &str, asked: &Asked<'_>) -> Answer {
     on_cluster(asked, Access::ADMIN)?;
+    on_bucket(asked, Access::PATCH, bucket)?;
     let bid = core.bucket(bucket, false).await.map_err(error::of)?.bid;
     let is_meant = name.is_empty()
         || core.inventories(Some(bid)).await.map_err(error::of)?.iter().any(|one| one.name == name);
