@@ -11,7 +11,7 @@ use weir_auth::{Denied, Grant, Permit};
 use weir_cluster::BucketInfo;
 use weir_s3::render::CONTENT_TYPE;
 use weir_s3::{BucketOp, S3Code, S3Error, S3Op, bucket_documents, documents, render};
-use weir_types::{Bucket, BucketName};
+use weir_types::{Bucket, BucketName, Provider};
 
 pub(super) use bucket::setting_at_origin;
 
@@ -135,8 +135,10 @@ async fn find(
     let known = core.view().map_err(S3Error::of)?.bmd.by_name(name).map_err(S3Error::of)?.is_some();
     if !known {
         // A caller without this right must not trigger a request to an origin, nor learn its answer.
-        let here = Bucket::global(weir_types::Provider::Ais, name.clone());
-        let _permit = permit(op, &here, &asked.grant).map_err(S3Error::of)?;
+        let at = |provider| permit(op, &Bucket::global(provider, name.clone()), &asked.grant);
+        let of_origin =
+            |denied| Provider::CLOUDS.into_iter().find_map(|origin| at(origin).ok()).ok_or(denied);
+        let _permit = at(Provider::Ais).or_else(of_origin).map_err(S3Error::of)?;
     }
     let (mut bucket, mut info) = core.bucket_by_name(name).await.map_err(S3Error::of)?.ok_or_else(missing)?;
     let behind = Some(core.view().map_err(S3Error::of)?.behind(&bucket).into_owned())
