@@ -126,7 +126,7 @@ def get(weir, name, etl=None, args="", pipeline=""):
 
 def owner(cluster, name):
     """The target that has an object."""
-    port = port_of(once(port_of(cluster.url), "GET", path(name)).header("location"))
+    port = port_of(once(port_of(cluster.url), "HEAD", path(name)).header("location"))
     return next(target for target in cluster.targets if target.port == port)
 
 

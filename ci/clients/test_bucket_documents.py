@@ -155,7 +155,8 @@ def test_a_form_that_breaks_its_terms_stores_nothing(team, s3):
 
 def test_signature_version_2_needs_its_setting(team, s3):
     old = team.s3("root", signature="s3")
-    form, link = old.generate_presigned_post("forms", "old ü"), old.generate_presigned_url("get_object", {"Bucket": "forms", "Key": "old ü"})
+    form = old.generate_presigned_post("forms", "old ü")
+    link = old.generate_presigned_url("get_object", {"Bucket": "forms", "Key": "old ü"})
     assert "signature_v2" in post(form, b"old").text and "signature_v2" in requests.get(link, timeout=60).text
     team.weir("s3", "set", "signature_v2=true")
     assert post(form, b"old").status_code == 204 and requests.get(link, timeout=60).content == b"old"

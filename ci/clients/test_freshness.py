@@ -146,7 +146,7 @@ def test_with_a_time_old_answers_count_while_the_origin_is_down(start):
 @pytest.mark.parametrize("change", ["PUT", "DELETE"])
 def test_a_download_is_not_kept_if_another_owner_wrote_the_name_meanwhile(tiers, change):
     tier, gateway = tiers[0], tiers[0].port
-    port = urllib.parse.urlsplit(once(gateway, "GET", f"/v1/objects/{tier.bucket}/o?provider=aws").header("location")).port
+    port = urllib.parse.urlsplit(once(gateway, "HEAD", f"/v1/objects/{tier.bucket}/o?provider=aws").header("location")).port
     targets = json.loads(once(gateway, "GET", "/v1/daemon?what=smap").body)["tmap"]
     [sid] = [sid for sid, target in targets.items() if int(target["public_net"]["daemon_port"]) == port]
 

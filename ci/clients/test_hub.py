@@ -95,7 +95,8 @@ def hub(site):
 def test_32_cold_clients_cost_the_hub_each_file_once(site, hub):
     files = own("crowd")
     commit = hub.add("org/crowd", files).branches["main"]
-    clients = [lambda n=n, to=site.directory(): site.download("org/crowd", n, directory=to, revision=commit) for n in range(32)]
+    directories = [site.directory() for _ in range(32)]
+    clients = [lambda n=n: site.download("org/crowd", n, directory=directories[n], revision=commit) for n in range(32)]
     assert together(clients) == [files] * 32
     assert +hub.sent == {path: len(body) for path, body in files.items() if body}
     assert len([path for path in hub.requests if path.startswith("/api/")]) <= 3, hub.requests

@@ -88,7 +88,8 @@ def faults(team, user, rows, folder, is_permitted):
         values = prepared(team, row, folder)
         is_refused, answer = attempt(team, user, row, values)
         # These routes fail after the check of the rights.
-        may_fail = row.name in ("DeleteBucket", "GetObjectSubresource") or row.body == "{}" or row.name[:3] == "Get" and answer.status == 404
+        may_fail = row.name in ("DeleteBucket", "GetObjectSubresource") or row.body == "{}"
+        may_fail |= row in ON_THE_BUCKET and row.method == "GET" and answer.status == 404
         if is_refused == is_permitted(row) or not (is_refused or may_fail or answer.status < 300):
             found.append(f"{user}, {folder}: {row.name}, {row.method} {row.target}: {answer.status} {answer.body[:300]}")
         elif is_refused and row in ON_OBJECTS:
@@ -100,7 +101,7 @@ def needs_of(rows):
     return sorted(set().union(*(row.needs for row in rows)) - {OTHER})
 
 
-@pytest.mark.parametrize("denied", [[GET], [PUT], [DELETE], sorted(set(needs_of(ON_OBJECTS)) - {GET, PUT, DELETE})], ids=lambda each: each[0])
+@pytest.mark.parametrize("denied", [[GET], [PUT], [DELETE], sorted(set(needs_of(ON_OBJECTS)) - {GET, PUT, DELETE})], ids=min)
 def test_a_denial_stops_the_routes_of_its_actions_on_its_names(team, denied):
     def is_permitted(row):
         return not (row.needs | {GUARDS.get(need) for need in row.needs}) & set(denied)
@@ -239,7 +240,8 @@ def test_a_denial_follows_its_bucket_and_survives_a_restart(team):
         node.kill9()
     for node in team.nodes:
         node.launch()
-    until("the object is served", lambda: all(node.answers() for node in team.nodes) and team.ask("root", "GET", "/s3/after/closed").status == 200)
+    until("the object is served", lambda: all(node.answers() for node in team.nodes)
+          and team.ask("root", "GET", "/s3/after/closed").status == 200)
     assert [team.ask("reader", "GET", "/s3/after/closed", node=node).status for node in (0, 1)] == [403, 403]
     team.must("DELETE", "/v1/buckets/after?provider=ais", {"action": "destroy-bck"})
     team.must("PUT", "/s3/after", b"")

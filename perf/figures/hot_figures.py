@@ -107,7 +107,8 @@ def plot(cases):
     for links in range(NODES + 1):
         y = 340 - links * 48
         parts.append(f'<path d="M60 {y}H700" stroke="#ddd"/><text x="52" y="{y + 4}" text-anchor="end">{links * LINK // 10**6}</text>')
-    parts += [f'<text x="{60 + second / end * 640:.0f}" y="358" text-anchor="middle">{second} s</text>' for second in range(0, int(end) + 1, 5)]
+    parts += [f'<text x="{60 + second / end * 640:.0f}" y="358" text-anchor="middle">{second} s</text>'
+              for second in range(0, int(end) + 1, 5)]
     for number, (name, case) in enumerate(cases.items()):
         points = " ".join(f"{60 + second / end * 640:.0f},{340 - rate / LINK * 48:.0f}" for second, rate in case["rates"])
         parts.append(f'<polyline points="{points}" fill="none" stroke="{COLOURS[number]}" stroke-width="2"/>')

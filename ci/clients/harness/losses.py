@@ -115,7 +115,7 @@ class Losses(Cluster):
         return {int(target["public_net"]["daemon_port"]): name for name, target in targets.items()}
 
     def owner(self, name, bucket="b"):
-        port = urllib.parse.urlsplit(once(self.gateway, "GET", f"/v1/objects/{bucket}/{name}").header("location")).port
+        port = urllib.parse.urlsplit(once(self.gateway, "HEAD", f"/v1/objects/{bucket}/{name}").header("location")).port
         return next(target for target in self.targets if target.port == port)
 
     def erase(self, targets):

@@ -113,7 +113,8 @@ def test_an_upload_follows_the_rights_and_asks_before_it_replaces(browser, team)
     page = logged_in(browser, team, *team.keys["ann"])
     page.click("#to-objects")
     follow(page, "photos")
-    files = [{"name": name, "mimeType": "image/png", "buffer": data.content(name, size)} for name, size in (("größe #1.png", 3 << 20), ("b", 0))]
+    files = [{"name": name, "mimeType": "image/png", "buffer": data.content(name, size)}
+             for name, size in (("größe #1.png", 3 << 20), ("b", 0))]
     expect(page.locator("#uploading")).to_be_visible()
     page.set_input_files("#files", files[1:])
     expect(page.locator("#message")).to_contain_text("0 of 1 were stored")
@@ -156,7 +157,8 @@ def test_the_cache_state_and_a_link_to_share(browser, team):
 def site(tmp_path):
     """The address of a web site of its own, which has one empty page."""
     (tmp_path / "index.html").write_text("<!doctype html><meta charset=utf-8><body>")
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)) as server:
+    handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         threading.Thread(target=server.serve_forever).start()
         yield f"http://127.0.0.1:{server.server_port}"
         server.shutdown()
@@ -179,7 +181,8 @@ def test_another_site_uploads_by_a_form_and_reads_a_range(browser, team, site):
     link = s3.generate_presigned_url("get_object", {"Bucket": "photos", "Key": "new/bild ü.png"})
     # Browsers ask first before they send a range from the end.
     read = """link => fetch(link, {headers: {Range: 'bytes=-8'}, cache: 'no-store'}).then(
-        async answer => [answer.status, answer.headers.get('Content-Range'), [...new Uint8Array(await answer.arrayBuffer())]], () => 'blocked')"""
+        async answer => [answer.status, answer.headers.get('Content-Range'), [...new Uint8Array(await answer.arrayBuffer())]],
+        () => 'blocked')"""
     assert page.evaluate(read, link) == "blocked"
     rule = {"AllowedOrigins": [site], "AllowedMethods": ["GET"], "AllowedHeaders": ["Range"], "ExposeHeaders": ["Content-Range"]}
     team.s3("root").put_bucket_cors(Bucket="photos", CORSConfiguration={"CORSRules": [rule]})

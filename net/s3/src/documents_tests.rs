@@ -61,7 +61,8 @@ fn deletes() {
     assert!(got.quiet);
     let names: Vec<_> =
         got.objects.iter().map(|o| o.name.as_ref().map(ObjectName::as_str).map_err(|e| e.code)).collect();
-    assert_eq!(names, [Ok(" a & b"), Ok("c"), Err(S3Code::NoSuchVersion), Err(S3Code::InvalidArgument)]);
+    assert_eq!(names, [Ok(" a & b"), Ok("c"), Ok("d"), Err(S3Code::InvalidArgument)]);
+    assert_eq!(got.objects[2].version.as_deref(), Some("7"));
     assert_eq!(got.objects[1].conditions.if_match_size, Some(3));
     assert_eq!(got.objects[1].conditions.if_match_mtime, Some(1_420_070_400));
     assert!(got.objects[0].conditions.is_empty());
@@ -91,7 +92,7 @@ fn completions() {
     check(&["1", "3", "10000"], None);
     check(&[], Some(S3Code::MalformedXML));
     check(&["2", "1"], Some(S3Code::InvalidPartOrder));
-    check(&["1", "1"], Some(S3Code::InvalidPartOrder));
+    check(&["1", "1"], None);
     check(&["0"], Some(S3Code::InvalidArgument));
     check(&["10001"], Some(S3Code::InvalidArgument));
     check(&["x"], Some(S3Code::InvalidArgument));

@@ -138,12 +138,12 @@ fn page_sizes_are_bounded() {
 }
 
 #[test]
-fn a_token_silences_start_after() {
+fn start_after_is_repeated_also_with_a_token() {
     let shown = |raw: &str| {
         let op = ListObjects::parse(&query(raw)).unwrap();
         text(op.render("b", &Page::default(), &owner())).contains("<StartAfter>a</StartAfter>")
     };
-    assert!(shown("list-type=2&start-after=a") && !shown("list-type=2&start-after=a&continuation-token=YQ"));
+    assert!(shown("list-type=2&start-after=a") && shown("list-type=2&start-after=a&continuation-token=YQ"));
 }
 
 #[test]

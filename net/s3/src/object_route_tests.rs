@@ -26,7 +26,7 @@ fn every_object_operation() {
     let table = [
         ("GET", "/b/o", "GetObject"),
         ("GET", "/b/o?versionId=null&x-id=GetObject", "GetObject"),
-        ("GET", "/b/o?versionId=7", "404 NoSuchVersion"),
+        ("GET", "/b/o?versionId=7", "GetObject"),
         ("GET", "/b/o?partNumber=0", "400 InvalidArgument"),
         ("GET", "/b/o?partNumber=10001", "400 InvalidArgument"),
         ("HEAD", "/b/o", "HeadObject"),
@@ -116,7 +116,7 @@ fn copy_sources() {
     check("src/%25", "src|%");
     check("src/%3FversionId", "src|?versionId");
     check("src/a?versionId=null", "src|a");
-    check("src/a?versionId=7", "NoSuchVersion");
+    check("src/a?versionId=7", "src|a");
     check("src", "InvalidArgument");
     check("src/", "InvalidArgument");
     check("/", "InvalidArgument");

@@ -70,7 +70,7 @@ fn head_of_put(
 ) -> Result<OwnedHead, HttpError> {
     let (mut bytes, host) = (Vec::new(), request.head.host().unwrap_or_default());
     let mut head = RequestHead::new(&mut bytes, Method::Put, path, "", host)?;
-    head.header(FORM_HEADER, &form.wanted(&format!("{}://{host}{path}", scheme(request))))?;
+    head.header(FORM_HEADER, form.wanted(&format!("{}://{host}{path}", scheme(request))))?;
     for (name, value) in
         request.head.iter().filter(|(name, _)| KEPT.iter().any(|kept| kept.eq_ignore_ascii_case(name)))
     {

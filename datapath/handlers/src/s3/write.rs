@@ -20,7 +20,7 @@ use weir_types::{Access, ChecksumKind, reserved};
 
 use super::S3;
 use super::errors::Refusal;
-use super::facts::{attrs_in, terms};
+use super::facts::{attrs_in, tags_in, terms};
 use super::versions::with_version;
 use crate::custom;
 
@@ -123,7 +123,7 @@ impl S3<'_, '_> {
             cold::set_tags(shard, place, &tags.unwrap_or_default()).await?;
             return self.answer(conn, Op::Head, Answer::new(status)).await;
         }
-        let tags = tags.filter(|t| !t.is_empty()).map(|t| t.to_text());
+        let tags = tags.filter(|t| !t.is_empty()).map(|t| tags_in(&t)).transpose()?;
         let with_tags = |record: &Record| {
             let mut custom = record.custom.clone();
             custom.remove(reserved::TAGS);

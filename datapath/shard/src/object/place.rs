@@ -365,6 +365,7 @@ impl Place {
 }
 
 /// Where a name belongs.
+#[expect(clippy::large_enum_variant, reason = "a box would cost each local request an allocation")]
 pub enum Located {
     /// On this node.
     Here(Place),

@@ -14,7 +14,6 @@ macro_rules! actions {
             Other,
             $($object,)*
             /// Separates the actions on objects from those on buckets.
-            #[doc(hidden)]
             Buckets = 23,
             $($bucket,)*
         }

@@ -5,7 +5,7 @@
 mod action;
 mod pattern;
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 

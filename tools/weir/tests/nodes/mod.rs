@@ -291,7 +291,8 @@ impl Cluster {
 
     /// The node that owns a name. It is the one to which the first gateway redirects clients.
     pub(crate) fn owner(&self, bucket: &str, name: &str) -> usize {
-        let line = format!("GET /v1/objects/{bucket}/{name}?provider=ais");
+        // A GET of a hot object may be sent to another node.
+        let line = format!("HEAD /v1/objects/{bucket}/{name}?provider=ais");
         let answer = self.of(0, &line, &[], b"");
         let to = answer.field("location").unwrap_or_else(|| panic!("no redirect: {answer:?}"));
         let owns = |node: &Node| to.starts_with(&format!("http://127.0.0.1:{}/", node.port));
