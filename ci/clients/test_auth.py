@@ -138,7 +138,7 @@ def test_credentials_that_are_not_read_are_named(c, guarded):
         urllib.request.urlopen(old.generate_presigned_url("get_object", {"Bucket": "locked", "Key": "o"}))
     assert caught.value.code == 400 and b"s3v4" in caught.value.read()
     form = once(guarded.port, "POST", "/locked", b"--x--", [("Content-Type", "multipart/form-data; boundary=x")])
-    assert form.status == 501 and b"presigned PUT" in form.body
+    assert form.status == 400 and b"a field named file" in form.body
 
 
 class Chunked:
