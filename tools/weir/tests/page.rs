@@ -145,6 +145,7 @@ fn operators_see_data_after_some_load() {
         let owner = cluster.owner("load", &name);
         assert_eq!(cluster.of(owner, &format!("PUT /s3/load/{name}"), &[], &body).status, 200);
         assert_eq!(cluster.of(owner, &format!("GET /s3/load/{name}"), &[], b"").body, body);
+        assert_eq!(cluster.of(0, &format!("GET /v1/objects/load/{name}"), &[], b"").status, 301);
         *read.entry(owner).or_insert(0) += 1;
     }
     let absent = cluster.owner("load", "none");
