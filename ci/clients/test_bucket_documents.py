@@ -87,6 +87,15 @@ def test_an_object_that_is_overwritten_during_an_expiry_stays(team, s3):
     assert names(s3, "raced") == set(all_names[::2])
 
 
+def test_the_answers_that_terraform_compares_with_its_plan(s3):
+    tags = [{"Key": "team", "Value": "vision"}]
+    s3.create_bucket(Bucket="planned", CreateBucketConfiguration={"Tags": tags})
+    assert s3.get_bucket_tagging(Bucket="planned")["TagSet"] == tags
+    s3.put_bucket_lifecycle_configuration(Bucket="planned", LifecycleConfiguration=rules({"Filter": {}, "Expiration": {"Days": 9}}))
+    assert s3.get_bucket_lifecycle_configuration(Bucket="planned")["TransitionDefaultMinimumObjectSize"] == "all_storage_classes_128K"
+    s3.delete_bucket(Bucket="planned")
+
+
 def test_rules_that_cannot_be_kept_are_refused(team, s3):
     day = {"Filter": {}, "Expiration": {"Days": 1}}
     with pytest.raises(s3.exceptions.ClientError, match="weir cache"):

@@ -37,6 +37,19 @@ pub fn parse_versioning(body: &[u8]) -> Result<bool> {
 pub fn parse_tagging(body: &[u8], count_max: usize) -> Result<Tags> {
     let root = Node::parse(body, "Tagging")?;
     let set = root.child("TagSet").ok_or_else(|| malformed("Tagging has no TagSet"))?;
+    tags_of(set, count_max)
+}
+
+/// Reads the tags for a new bucket from a `CreateBucketConfiguration`. An empty body has none.
+pub fn parse_tags_of_new_bucket(body: &[u8]) -> Result<Tags> {
+    if body.iter().all(u8::is_ascii_whitespace) {
+        return Ok(Tags::default());
+    }
+    let root = Node::parse(body, "CreateBucketConfiguration")?;
+    root.child("Tags").map_or(Ok(Tags::default()), |set| tags_of(set, crate::tags::BUCKET_TAGS_MAX))
+}
+
+fn tags_of(set: &Node, count_max: usize) -> Result<Tags> {
     let tag = |t: &Node| Ok((t.required("Key")?.to_owned(), t.required("Value")?.to_owned()));
     Tags::new(set.all("Tag").map(tag).collect::<Result<_>>()?, count_max)
 }

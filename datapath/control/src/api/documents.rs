@@ -29,7 +29,13 @@ impl Use<'_> {
         body: &[u8],
     ) -> Result<Option<ControlResponse>, S3Error> {
         let Self { bucket, bid, named, kind, of } = *self;
-        let text = |(content_type, text)| ControlResponse::new(200).body(content_type, text);
+        let answer = |status| match kind {
+            // Terraform waits until it reads S3's default here. The field is about transitions, which Weir refuses.
+            DocumentKind::Lifecycle => ControlResponse::new(status)
+                .with("x-amz-transition-default-minimum-object-size", "all_storage_classes_128K"),
+            _ => ControlResponse::new(status),
+        };
+        let text = |(content_type, text)| answer(200).body(content_type, text);
         if let Some(setting) = Setting::of_document(kind, of).filter(|_| bucket.is_remote()) {
             return Ok(setting_at_origin(core, bucket, setting)
                 .await?
@@ -54,7 +60,7 @@ impl Use<'_> {
             core.raft.propose(Command::Documents(Box::new(change))).await.map_err(S3Error::of)?;
         }
         let is_204 = of == DocumentUse::Delete || matches!(kind, DocumentKind::Policy | DocumentKind::Tags);
-        Ok(Some(ControlResponse::new(if is_204 { 204 } else { 200 })))
+        Ok(Some(answer(if is_204 { 204 } else { 200 })))
     }
 }
 

@@ -1,10 +1,10 @@
 //! Creates, lists and deletes buckets for S3 clients.
 
-use weir_agreement::{ControlError, Refused};
-use weir_cluster::{BucketInfo, BucketPropsPatch};
+use weir_agreement::{Command, ControlError, Refused};
+use weir_cluster::{BucketInfo, BucketPropsPatch, DocumentsChange};
 use weir_s3::uploads::{BucketEntry, ListBuckets};
 use weir_s3::{S3Code, S3Error, Setting, check_new_bucket, documents};
-use weir_types::{Access, Bucket, BucketName, Provider};
+use weir_types::{Access, Bucket, BucketName, Document, Provider};
 use weir_work::RemoteOrigin;
 
 use super::{Answer, Asked, rendered};
@@ -46,6 +46,7 @@ pub(super) async fn create(core: &ControlCore, name: BucketName, asked: &Asked<'
     check_new_bucket(name.as_str())?;
     // There is only one region, so any location constraint is accepted and ignored.
     let _constraint = documents::parse_create_bucket(&asked.body)?;
+    let tags = documents::parse_tags_of_new_bucket(&asked.body)?;
     let view = core.view().map_err(S3Error::of)?;
     let made = Ok(ControlResponse::new(200).with("Location", format!("/{name}")));
     match view.bmd.by_name(&name).map_err(S3Error::of)? {
@@ -56,7 +57,16 @@ pub(super) async fn create(core: &ControlCore, name: BucketName, asked: &Asked<'
         }
     }
     let defaults = BucketPropsPatch::new([], false).map_err(S3Error::of)?;
-    match core.create_bucket(Bucket::global(Provider::Ais, name), defaults).await {
+    let bucket = Bucket::global(Provider::Ais, name);
+    match core.create_bucket(bucket.clone(), defaults).await {
+        Ok(_) if !tags.is_empty() => {
+            let bid = core.bucket(&bucket, false).await.map_err(S3Error::of)?.bid;
+            let document =
+                Document::Tags(tags.iter().map(|(key, value)| (key.into(), value.into())).collect());
+            let change = DocumentsChange::Set { bucket, bid, document };
+            core.raft.propose(Command::Documents(Box::new(change))).await.map_err(S3Error::of)?;
+            made
+        }
         // Another request may have created the bucket meanwhile.
         Ok(_) | Err(ControlError::Refused(Refused::BucketExists(_))) => made,
         Err(e) => Err(S3Error::of(e)),
