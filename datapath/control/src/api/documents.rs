@@ -31,7 +31,7 @@ impl Use<'_> {
         let Self { bucket, bid, named, kind, of } = *self;
         let answer = |status| match kind {
             // Terraform waits until it reads S3's default here. The field is about transitions, which Weir refuses.
-            DocumentKind::Lifecycle => ControlResponse::new(status)
+            DocumentKind::Lifecycle if !bucket.is_remote() => ControlResponse::new(status)
                 .with("x-amz-transition-default-minimum-object-size", "all_storage_classes_128K"),
             _ => ControlResponse::new(status),
         };
