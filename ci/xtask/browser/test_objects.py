@@ -150,7 +150,7 @@ def test_the_cache_state_and_a_link_to_share(browser, team):
     follow(page, "page.html")
     page.click("#share")
     page.goto(page.input_value("#link"))
-    assert (page.title(), page.evaluate("origin")) == ("", "null")
+    assert page.title() == "ran in null"
 
 
 @pytest.fixture
