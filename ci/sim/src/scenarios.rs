@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use parking_lot::Mutex;
-use weir_agreement::RaftNode;
 use weir_agreement::runtime::Simulation as _;
+use weir_agreement::{Command, RaftNode};
 use weir_cluster::NodeId;
 
 use crate::checks::Wrong;
@@ -38,7 +38,35 @@ pub(super) fn run_cut_while_voters_change(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 3, 1), Cluster::cut_while_voters_change)
 }
 
+/// A target that was away is heard again while it is removed as lost.
+pub(super) fn run_back_while_removed(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 3, 2), Cluster::back_while_removed)
+}
+
 impl Cluster {
+    /// The removal may reach the log before the target's return, or after it. The target is off the map in both cases.
+    fn back_while_removed(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.rest()?;
+        // By then all gateways vote.
+        self.pass(Duration::from_secs(3))?;
+        let (target, (place, leader)) = (self.gateways, self.leader()?);
+        let node = self.target(target).ok_or("no target")?.clone();
+        (0..self.len()).for_each(|other| self.world.net.cut(target, other));
+        self.pass(Duration::from_secs(7))?;
+        self.world.net.slow(Duration::from_millis(120));
+        self.world.net.heal();
+        self.pass(Duration::from_millis(self.world.below(1200)))?;
+        let removal = Command::RemoveNode { node: node.clone() };
+        self.world.spawn_at(place, async move { drop(leader.write(removal).await.expect("it leads")) });
+        self.pass(Duration::from_secs(4))?;
+        if self.seen.is_mapped(&node) {
+            return Err(format!("{node} was removed, and is on the map"));
+        }
+        self.world.net.slow(Duration::ZERO);
+        self.rest()
+    }
+
     /// The leader is cut off between the two steps of a change of the voters, for longer than it waits for that
     /// change. Later it dies, and the other two gateways must elect one of themselves.
     fn cut_while_voters_change(&mut self) -> Result<(), Wrong> {

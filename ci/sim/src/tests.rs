@@ -15,8 +15,8 @@ use crate::losses::{
     run_losses, run_new_disks, run_paused_owner, run_restarts,
 };
 use crate::scenarios::{
-    run_back_while_marked_away, run_cut_while_voters_change, run_forgotten_vote, run_mute_then_leading,
-    run_pass_on,
+    run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_forgotten_vote,
+    run_mute_then_leading, run_pass_on,
 };
 use crate::schemes::{run_half_the_slices, run_racks, run_reshaping};
 use crate::spread::run_hot_object;
@@ -144,6 +144,12 @@ fn nodes_back_while_marked_away_are_waited_for() {
 #[test]
 fn finds_that_who_is_away_may_hold_a_lease() {
     finds_by(run_back_while_marked_away, OfAgreement::AwayHasNoLease);
+}
+
+#[test]
+fn a_target_that_returns_during_its_removal_stays_off_the_map() {
+    holds(run_back_while_removed, STORY_SEEDS);
+    finds_by(run_back_while_removed, OfAgreement::ReturnAfterRemoval);
 }
 
 #[test]

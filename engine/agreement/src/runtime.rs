@@ -188,6 +188,8 @@ pub enum Bug {
     AwayHoldsNothing,
     /// A node that was removed from the map is admitted again with its old objects.
     RemovedIsTakenIn,
+    /// A node that returns is admitted although its removal stands earlier in the log.
+    ReturnAfterRemoval,
     /// A sync of replicas ignores that another target lacks an object.
     ReplicaPassedOver,
     /// A target that lost its objects stays the owner of a name if the name's other targets were lost before it.

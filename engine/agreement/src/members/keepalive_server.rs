@@ -98,12 +98,35 @@ impl RaftNode {
         for node in &hello.nodes {
             let view = self.view()?;
             let known = view.smap.node(node.id.as_str()).is_some();
-            if (is_new(hello) || known) && !is_on(&view, node) {
+            if is_on(&view, node) {
+                continue;
+            }
+            if is_new(hello) {
                 let admit = if asks_to_cache(node) { Command::AdmitCache } else { Command::Admit };
                 self.write(admit(Box::new(node.clone()))).await?;
+            } else if known {
+                self.admit_again(node).await?;
             }
         }
         self.add_learner(main).await
+    }
+
+    /// Updates a node that is on the map, and clears its away flag. Fails if the node has been removed.
+    ///
+    /// The view does not show a removal that waits in the log, and [`Command::Admit`] would put the node back with its
+    /// old objects. So an empty change of its flags goes first, which is refused after a removal. A command of its own
+    /// would do that in one step, but earlier releases would stop at it during an upgrade.
+    pub(super) async fn admit_again(&self, node: &Node) -> Result<(), ControlError> {
+        let Some(peers_state) = self.peers_state() else { return Ok(()) };
+        let _alone = peers_state.removing.lock().await;
+        let (term, none) = (self.term_led(), NodeFlags::default());
+        if !injected(Bug::ReturnAfterRemoval) {
+            self.write(Command::SetFlags { node: node.id.clone(), set: none, clear: none }).await?;
+        }
+        if self.term_led() != term {
+            return Err(ControlError::NoAgreement("another gateway has led meanwhile".into()));
+        }
+        self.write(Command::Admit(Box::new(node.clone()))).await.map(drop)
     }
 
     /// Makes a process a Raft member, unless it is one already.

@@ -14,6 +14,7 @@ use super::PeersState;
 use super::keepalive_server::is_on;
 use super::leader_state::{self, LeaderState};
 use super::process::{Process, processes, voters};
+use crate::ControlError;
 use crate::raft::command::Command;
 use crate::raft::node::RaftNode;
 use crate::raft::types::{Peer, RaftId};
@@ -60,7 +61,7 @@ impl RaftNode {
     }
 
     /// The term in which this process leads; `None` if it does not lead.
-    fn term_led(&self) -> Option<u64> {
+    pub(super) fn term_led(&self) -> Option<u64> {
         let metrics = self.raft().metrics();
         let m = metrics.borrow();
         (m.running_state.is_ok() && m.state == ServerState::Leader && m.current_leader == Some(m.id))
@@ -115,7 +116,7 @@ impl RaftNode {
         // it was elected, or its address may have changed.
         let known = peers_state.nodes.iter().filter(|n| view.smap.node(n.id.as_str()).is_some());
         for node in known.filter(|n| !is_on(&view, n)) {
-            self.change(Command::Admit(Box::new(node.clone()))).await;
+            in_time(self.admit_again(node)).await;
         }
         let others: Vec<Process> = all.iter().filter(|p| p.id != me.id).cloned().collect();
         let silent: Vec<Process> = {
@@ -154,11 +155,7 @@ impl RaftNode {
 
     /// Makes a change on the leader's own initiative. If the change fails, the next round tries again.
     pub(super) async fn change(&self, command: Command) {
-        match runtime::timeout(CHANGE_MAX, self.write(command)).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(e)) => tracing::warn!("the map is not changed: {e}"),
-            Err(_) => tracing::warn!("the map is not changed: no majority"),
-        }
+        in_time(self.write(command)).await;
     }
 
     /// Corrects the set of voters, and removes Raft members that are not on the map. Runs in the background,
@@ -227,5 +224,14 @@ impl RaftNode {
             let (_, members) = self.membership();
             members.get(&leader).map(|peer| (peer.endpoint.clone(), peer.node.clone()))
         })
+    }
+}
+
+/// Waits for a change that the leader makes by itself, and logs its failure.
+async fn in_time<T>(change: impl Future<Output = Result<T, ControlError>>) {
+    match runtime::timeout(CHANGE_MAX, change).await {
+        Ok(Ok(_)) => {}
+        Ok(Err(e)) => tracing::warn!("the map is not changed: {e}"),
+        Err(_) => tracing::warn!("the map is not changed: no majority"),
     }
 }

@@ -37,6 +37,8 @@ pub struct PeersState {
     pub(super) admitting: Mutex<HashSet<String>>,
     /// Held while a process is added to the Raft members: Raft adds one at a time.
     pub(super) adding: tokio::sync::Mutex<()>,
+    /// Held while a node is taken off the map or returns to it, so that no return follows the removal in the log.
+    pub(crate) removing: tokio::sync::Mutex<()>,
     /// Whether a change of the voters is in progress.
     pub(super) voting: AtomicBool,
     /// Notified when a lease arrives.
@@ -62,6 +64,7 @@ impl PeersState {
             announcing: AtomicBool::new(false),
             admitting: Mutex::default(),
             adding: tokio::sync::Mutex::default(),
+            removing: tokio::sync::Mutex::default(),
             voting: AtomicBool::new(false),
             lent: Notify::new(),
             refused: Mutex::default(),

@@ -248,6 +248,10 @@ impl RaftNode {
             let what = format!("a change of {bytes} bytes: expected at most {COMMAND_BYTES_MAX}");
             return Err(crate::Refused::Invalid(what).into());
         }
+        let _alone = match (&command, self.peers_state()) {
+            (Command::RemoveNode { .. }, Some(peers_state)) => Some(peers_state.removing.lock().await),
+            _ => None,
+        };
         match self.raft.client_write(command).await {
             Ok(written) => match written.data {
                 Answer::Applied(applied) => Ok(applied),
