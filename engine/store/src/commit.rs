@@ -30,6 +30,7 @@ use crate::{
 
 mod adopt;
 mod batch;
+mod beside;
 mod dirs;
 mod full;
 mod housekeeping;
@@ -171,12 +172,13 @@ impl<D: Disk> Committer<D> {
             if step.error.is_some() || !step.durable || step.bytes_synced {
                 return Ok(());
             }
-            let Action::File { work, beside, .. } = &step.action else { return Ok(()) };
-            disk.sync(work.file()).await?;
-            match beside {
-                Some((beside, _)) => disk.sync(beside.file()).await,
-                None => Ok(()),
+            if let Action::File { work, .. } = &step.action {
+                disk.sync(work.file()).await?;
             }
+            for (beside, _) in &step.beside {
+                disk.sync(beside.file()).await?;
+            }
+            Ok(())
         });
         let done = join_all(syncs).await;
         for (step, done) in steps.iter_mut().zip(done) {
@@ -185,26 +187,26 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Step 3: renames the sidecars into place and syncs their directories. It also syncs the directories
+    /// Step 3: renames the files beside objects into place and syncs their directories. It also syncs the directories
     /// that must be durable before a name is escaped.
     async fn place_sidecars(&mut self, steps: &mut [Step<D::File>]) {
         let mut dirs = dirs::ToSync::default();
         for step in steps.iter_mut() {
             self.refuse_if_poisoned(step);
-            let (None, Action::File { beside, before, .. }) = (&step.error, &mut step.action) else {
-                continue;
-            };
-            before.drain(..).for_each(|dir| dirs.add_if_there(dir));
-            let Some((file, to)) = beside.take() else { continue };
-            let placed = self.rename_making_dirs(&step.name.0, file.path(), &to).await;
-            if placed.is_ok() {
-                file.named();
-                if step.durable {
-                    self.add_parents(&mut dirs, &to);
-                }
-                step.placed_beside = Some(to);
+            if let (None, Action::File { before, .. }) = (&step.error, &mut step.action) {
+                before.drain(..).for_each(|dir| dirs.add_if_there(dir));
             }
-            self.note(step, placed);
+            while let Some((file, to)) = step.beside.pop_if(|_| step.error.is_none()) {
+                let placed = self.rename_making_dirs(&step.name.0, file.path(), &to).await;
+                if placed.is_ok() {
+                    file.named();
+                    if step.durable {
+                        self.add_parents(&mut dirs, &to);
+                    }
+                    step.placed_beside.push(to);
+                }
+                self.note(step, placed);
+            }
         }
         if let Err(error) = self.sync_dirs(dirs).await {
             for step in steps.iter_mut().filter(|s| s.changes_names() && s.error.is_none()) {
@@ -236,10 +238,10 @@ impl<D: Disk> Committer<D> {
     }
 
     async fn make_one_visible(&mut self, step: &mut Step<D::File>) -> Result<(), DiskError> {
+        assert!(step.beside.is_empty(), "{:?}: changed before the files beside it", step.name);
         match std::mem::replace(&mut step.action, Action::None) {
-            Action::File { work, beside, to, .. } => {
+            Action::File { work, to, .. } => {
                 assert!(step.bytes_synced || !step.durable, "{to}: named before its bytes are durable");
-                assert!(beside.is_none(), "{to}: named before the file beside it");
                 self.rename_making_dirs(&step.name.0, work.path(), &to).await?;
                 work.named();
                 step.touched = Some(to);
@@ -313,21 +315,17 @@ impl<D: Disk> Committer<D> {
         let disk = self.volume.disk.clone();
         let wakes = disk.hold_wakes();
         for mut step in steps {
-            leftovers.push((
-                step.visible,
-                step.stale_beside.take(),
-                step.placed_beside.take(),
-                step.empty_below.take(),
-            ));
+            let useless =
+                std::mem::take(if step.visible { &mut step.stale_beside } else { &mut step.placed_beside });
+            leftovers.push((useless, step.empty_below.take().filter(|_| step.visible)));
             self.answer(step);
         }
         drop(wakes);
-        for (visible, stale, placed, empty) in leftovers {
-            let useless = if visible { stale } else { placed };
-            if let Some(path) = useless {
+        for (useless, empty) in leftovers {
+            for path in useless {
                 self.discard(&path).await;
             }
-            if let (true, Some((from, until))) = (visible, empty) {
+            if let Some((from, until)) = empty {
                 self.remove_empty(from, &until).await;
             }
         }

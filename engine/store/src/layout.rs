@@ -17,7 +17,7 @@ pub(crate) const IDENTITY_DIR: &str = ".weir";
 pub(crate) const OBJECT_DIR: &str = "%ob";
 /// Objects with escaped names: no file can have the name, or another file blocks it.
 pub(crate) const NAMED_DIR: &str = "%nm";
-/// Sidecars of objects: block checksums and part sizes.
+/// Files beside objects: sidecars with block checksums and part sizes, and long tags.
 pub(crate) const BESIDE_DIR: &str = "%ck";
 /// Multipart uploads in progress.
 pub(crate) const UPLOAD_DIR: &str = "%mu";
@@ -84,6 +84,18 @@ impl BucketDirs {
         let hash = hex::encode(Sha256::digest(name.as_str().as_bytes()));
         self.named.join(hash.split_at(2).0)?.join(hash)
     }
+}
+
+/// The directory of the files beside the object or upload with this path.
+pub(crate) fn beside_dir_of(path: &DiskPath) -> Result<DiskPath, PathError> {
+    let mut dir = DiskPath::root();
+    for component in path.components() {
+        if [OBJECT_DIR, NAMED_DIR].map(str::as_bytes).contains(&component) {
+            return dir.join(BESIDE_DIR);
+        }
+        dir = dir.join(component)?;
+    }
+    Ok(dir.parent().unwrap_or_default())
 }
 
 /// The work directory.

@@ -43,6 +43,7 @@ mod sidecar;
 pub mod sim;
 mod slices;
 mod sorted;
+mod tags_file;
 mod volume;
 mod watch;
 mod work;
@@ -77,6 +78,7 @@ pub use record::{
 };
 pub use recover::Recovered;
 pub use slices::{Cutter, SlicedRange};
+pub use tags_file::TagsFile;
 pub use volume::Volume;
 pub use watch::Watch;
 pub use writer::{Durability, Expected, Prepared, WriteOptions, Writer};

@@ -5,11 +5,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use weir_types::{Checksum, ChecksumKind, CustomMeta, ObjectName, Provider};
 
+use crate::TagsFile;
+
 mod decode;
 mod encode;
 
-/// The format version that this code writes. It refuses to read a later one.
-pub const FORMAT_VERSION: u16 = 1;
+/// The latest format version that this code reads. Only a record with a [`TagsFile`] is written in it, and all others in 1.
+pub const FORMAT_VERSION: u16 = 2;
 /// Name of the extended attribute that holds the record.
 pub(crate) const RECORD_XATTR: &str = "user.weir";
 /// Largest record in bytes: the most that ext4 with 4 KiB blocks stores in one attribute. Of the supported
@@ -164,6 +166,8 @@ pub struct Record {
     pub created_ns: u64,
     /// Custom metadata.
     pub custom: CustomMeta,
+    /// The file that holds the tags of `custom` on this mountpath, if the encoded record has no room for them.
+    pub tags_file: Option<TagsFile>,
     /// Content headers.
     pub content: ContentHeaders,
     /// ETag. Every commit sets it.
@@ -233,6 +237,7 @@ impl Default for Record {
             modified_ns: 0,
             created_ns: 0,
             custom: CustomMeta::default(),
+            tags_file: None,
             content: ContentHeaders::default(),
             etag: None,
             remote: None,
@@ -286,6 +291,15 @@ impl Record {
     /// The time of the last change that clients see: the origin's for a copy of a remote object.
     pub fn last_modified_ns(&self) -> u64 {
         self.remote.as_ref().and_then(|r| r.modified_ns).unwrap_or(self.modified_ns)
+    }
+
+    /// The names of the files beside the object: its sidecar, and the file with its tags.
+    pub(crate) fn files_beside(&self) -> impl Iterator<Item = CommitId> {
+        let sidecar = match self.blocks {
+            Blocks::Beside { file, .. } => Some(file),
+            Blocks::Inline { .. } => None,
+        };
+        sidecar.into_iter().chain(self.tags_file.map(|file| file.id))
     }
 
     /// Number of the parts whose sizes are in the record.

@@ -11,12 +11,12 @@ use crate::object::{Object, Source};
 use crate::record::RECORD_XATTR;
 use crate::sidecar::Sidecar;
 use crate::{
-    Access, Blocks, Disk, DiskErrorKind, DiskPath, FileStat, Mountpath, PendingWriteBack, Record,
+    Access, Blocks, Disk, DiskError, DiskErrorKind, DiskPath, FileStat, Mountpath, PendingWriteBack, Record,
     RecordError, Slot, StoreError, WriteOptions, Writer,
 };
 
 /// The most attempts at an open whose object is replaced meanwhile.
-const OPEN_TRIES: u32 = 16;
+pub(crate) const OPEN_TRIES: u32 = 16;
 /// After a thread has looked for an absent name, it asks the index first until it has found this many objects in a row.
 const FINDS_TO_TRUST: u8 = 8;
 
@@ -63,6 +63,13 @@ pub(crate) struct Located<F> {
     pub(crate) stat: FileStat,
     /// `None`: the file has no record, so it is not an object.
     pub(crate) record: Option<Result<Record, RecordError>>,
+}
+
+impl<F> Located<F> {
+    /// The record, unless it is missing or damaged.
+    pub(crate) fn readable(&self) -> Option<&Record> {
+        self.record.as_ref()?.as_ref().ok()
+    }
 }
 
 /// The result of a search for a name.
@@ -204,6 +211,17 @@ impl<D: Disk> Volume<D> {
         path: DiskPath,
         access: Access,
     ) -> Result<Look<D::File>, StoreError> {
+        Ok(match self.look_at(path, access).await? {
+            // Boxed: each open would hold the state of this future.
+            Look::Here(located) if located.tags_file().is_some() => {
+                Box::pin(self.with_tags(located, access)).await?
+            }
+            look => look,
+        })
+    }
+
+    /// Like [`locate_at`](Self::locate_at), but the record lacks tags that are in a file of their own.
+    pub(crate) async fn look_at(&self, path: DiskPath, access: Access) -> Result<Look<D::File>, DiskError> {
         use DiskErrorKind as K;
         let file = match self.disk.open(&path, access).await {
             Ok(file) => file,
@@ -211,7 +229,7 @@ impl<D: Disk> Volume<D> {
             Err(e) if matches!(e.kind, K::NotDirectory | K::IsDirectory | K::TooLong) => {
                 return Ok(Look::Blocked);
             }
-            Err(e) => return Err(e.into()),
+            Err(e) => return Err(e),
         };
         let record = self.disk.xattr_get(&file, RECORD_XATTR).await?.map(|bytes| Record::decode(&bytes));
         let stat = self.disk.stat(&file).await?;

@@ -3,13 +3,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::CUSTOM_META_BYTES_MAX;
+use crate::limits::{CUSTOM_META_BYTES_MAX, TAGS_BYTES_MAX};
+use crate::reserved::{TAG_DIGESTS, TAGS};
 
 /// Prefix of the keys that belong to the server. Clients neither see nor set them.
 pub const RESERVED_META_PREFIX: &str = "weir.";
 
 /// Custom metadata of an object: key/value pairs in order. Keys and values together take at most 2 KiB. The
 /// server's own pairs have a separate limit of the same size, so that they take no space from the client's.
+/// The tags have a third one.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct CustomMeta(Vec<(String, String)>);
 
@@ -31,6 +33,12 @@ pub enum CustomMetaError {
         /// Bytes of all keys and values, the new pair included.
         got: usize,
     },
+    /// The tags would be too large.
+    #[error("the tags have {got} bytes in URL encoding: expected at most {TAGS_BYTES_MAX}")]
+    LongTags {
+        /// Bytes of their text.
+        got: usize,
+    },
 }
 
 impl CustomMeta {
@@ -43,17 +51,24 @@ impl CustomMeta {
         if key.chars().chain(value.chars()).any(|c| c.is_control() && c != '\t') {
             return Err(CustomMetaError::Control { key });
         }
-        let own = is_reserved(&key);
-        let others = self.0.iter().filter(|(k, _)| is_reserved(k) == own && *k != key);
-        let got = others.map(bytes_of).sum::<usize>() + key.len() + value.len();
-        if got > CUSTOM_META_BYTES_MAX {
-            return Err(CustomMetaError::TooLarge { got });
-        }
+        self.check_room(&key, &value)?;
         match self.0.iter_mut().find(|(k, _)| *k == key) {
             Some(pair) => pair.1 = value,
             None => self.0.push((key, value)),
         }
         Ok(())
+    }
+
+    /// Fails if the pair exceeds its limit.
+    fn check_room(&self, key: &str, value: &str) -> Result<(), CustomMetaError> {
+        if is_tags(key) {
+            let got = value.len();
+            return if got > TAGS_BYTES_MAX { Err(CustomMetaError::LongTags { got }) } else { Ok(()) };
+        }
+        let own = is_reserved(key);
+        let others = self.0.iter().filter(|(k, _)| is_reserved(k) == own && !is_tags(k) && k != key);
+        let got = others.map(bytes_of).sum::<usize>() + key.len() + value.len();
+        if got > CUSTOM_META_BYTES_MAX { Err(CustomMetaError::TooLarge { got }) } else { Ok(()) }
     }
 
     /// The value under `key`.
@@ -86,6 +101,10 @@ fn is_reserved(key: &str) -> bool {
     key.starts_with(RESERVED_META_PREFIX)
 }
 
+fn is_tags(key: &str) -> bool {
+    key == TAGS || key == TAG_DIGESTS
+}
+
 fn bytes_of((key, value): &(String, String)) -> usize {
     key.len() + value.len()
 }
@@ -110,5 +129,9 @@ mod tests {
         assert_eq!(m.set("weir.b", "1"), Err(CustomMetaError::TooLarge { got: 2055 }));
         assert_eq!(m.set("c", "1"), Err(CustomMetaError::TooLarge { got: 2050 }));
         assert_eq!(m.bytes(), 2048 + 2048);
+        m.set(TAGS, "x".repeat(TAGS_BYTES_MAX)).unwrap();
+        m.set("weir.a", "y".repeat(2042)).unwrap();
+        let got = TAGS_BYTES_MAX + 1;
+        assert_eq!(m.set(TAGS, "x".repeat(got)), Err(CustomMetaError::LongTags { got }));
     }
 }

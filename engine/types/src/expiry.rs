@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CustomMeta, tag_pairs};
+use crate::CustomMeta;
 
 /// Seconds of a real day.
 pub const DAY_SECONDS: u32 = 24 * 3600;
@@ -59,13 +59,10 @@ impl Aging<'_> {
     }
 
     fn fits(&self, rule: &ExpiryRule) -> bool {
-        let has = |(key, value): &(String, String)| {
-            tag_pairs(self.custom.tags()).any(|(k, v)| k == *key && v == *value)
-        };
         self.name.starts_with(&rule.prefix)
             && rule.larger_than.is_none_or(|bytes| self.size > bytes)
             && rule.smaller_than.is_none_or(|bytes| self.size < bytes)
-            && rule.tags.iter().all(has)
+            && rule.tags.iter().all(|(key, value)| self.custom.has_tag(key, value))
     }
 }
 

@@ -39,6 +39,8 @@ pub const BUCKET_NAME_BYTES_MAX: usize = 64;
 pub const FILE_COMPONENT_BYTES_MAX: usize = 255;
 /// Custom metadata of one object, keys and values together, in bytes (AIS and S3: 2 KiB).
 pub const CUSTOM_META_BYTES_MAX: usize = 2048;
+/// Tags of one object in URL encoding, in bytes. S3 takes ten tags of 128 and 256 UTF-16 units, and a unit takes up to 9.
+pub const TAGS_BYTES_MAX: usize = 10 * ((128 + 256) * 9 + 2);
 /// Length of a multipart object's part checksums as text, in bytes: enough for 24 checksums of the longest kind. Longer
 /// lists are not stored.
 pub const PART_CHECKSUMS_BYTES_MAX: usize = 1024;

@@ -5,6 +5,8 @@ use crate::{CustomMeta, RESERVED_META_PREFIX};
 
 /// Tags, form-encoded.
 pub const TAGS: &str = "weir.tags";
+/// Digests of long tags, with commas between them. The row of a listing has them in the place of [`TAGS`].
+pub const TAG_DIGESTS: &str = "weir.tag-digests";
 /// The S3 checksum, as `KIND:value`.
 pub const CHECKSUM: &str = "weir.checksum";
 /// The S3 checksums of an object's parts, in order, of the same kind as [`CHECKSUM`]: raw values in base64.

@@ -1,10 +1,7 @@
 //! Object and bucket tags.
 
-use percent_encoding::utf8_percent_encode;
-
 use crate::error::{Result, S3Code, S3Error};
 use crate::request::decode_form;
-use crate::xml::URL_ENCODED;
 
 /// The tags of an object or a bucket, sorted by key. Each key appears once.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -59,9 +56,7 @@ impl Tags {
 
     /// The text stored in the object's metadata. [`Tags::from_text`] reads it.
     pub fn to_text(&self) -> String {
-        let encode = |s: &str| utf8_percent_encode(s, URL_ENCODED).to_string();
-        let pairs: Vec<_> = self.0.iter().map(|(k, v)| format!("{}={}", encode(k), encode(v))).collect();
-        pairs.join("&")
+        weir_types::tags_text(self.iter())
     }
 
     /// Reads the text of [`Tags::to_text`]; `None` if it has another form.

@@ -6,9 +6,8 @@ use weir_s3::conditions::{EtagMatch, WriteConditions};
 use weir_s3::flexible::{ChecksumType, FlexibleKind, StoredChecksum, parts_from_text};
 use weir_s3::tags::Tags;
 use weir_s3::uploads::PartView;
-use weir_s3::{S3Code, S3Error, STORAGE_CLASS_KEY, StorageClass};
+use weir_s3::{S3Error, STORAGE_CLASS_KEY, StorageClass};
 use weir_store::{Attrs, Condition, Etag, PartInfo, Record, Terms};
-use weir_types::limits::CUSTOM_META_BYTES_MAX;
 use weir_types::{CustomMeta, reserved};
 
 use super::errors::Refusal;
@@ -139,16 +138,6 @@ fn content_in(sent: &ContentHeaders) -> weir_store::ContentHeaders {
     }
 }
 
-/// The text in which an object's record keeps its tags.
-pub(crate) fn tags_in(tags: &Tags) -> Result<String, S3Error> {
-    let (text, max) = (tags.to_text(), CUSTOM_META_BYTES_MAX - reserved::TAGS.len());
-    if text.len() > max {
-        let why = format!("the tags have {} bytes in URL encoding: expected at most {max}", text.len());
-        return Err(S3Error::new(S3Code::MetadataTooLarge, why));
-    }
-    Ok(text)
-}
-
 /// The attributes that a write stores with the object.
 pub(crate) fn attrs_in(
     sent: &ObjectAttrs,
@@ -161,7 +150,7 @@ pub(crate) fn attrs_in(
     })?;
     let mut keep = |key, text: String| custom.set(key, text).map_err(weir_store::StoreError::from);
     if !sent.tags.is_empty() {
-        keep(reserved::TAGS, tags_in(&sent.tags)?)?;
+        keep(reserved::TAGS, sent.tags.to_text())?;
     }
     if let Some(sum) = checksum {
         keep(reserved::CHECKSUM, sum.to_text())?;

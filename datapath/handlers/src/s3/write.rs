@@ -20,7 +20,7 @@ use weir_types::{Access, ChecksumKind, reserved};
 
 use super::S3;
 use super::errors::Refusal;
-use super::facts::{attrs_in, tags_in, terms};
+use super::facts::{attrs_in, terms};
 use super::versions::with_version;
 use crate::custom;
 
@@ -123,15 +123,10 @@ impl S3<'_, '_> {
             cold::set_tags(shard, place, &tags.unwrap_or_default()).await?;
             return self.answer(conn, Op::Head, Answer::new(status)).await;
         }
-        let tags = tags.filter(|t| !t.is_empty()).map(|t| tags_in(&t)).transpose()?;
+        let tags = tags.filter(|t| !t.is_empty()).map(|t| t.to_text());
         let with_tags = |record: &Record| {
-            let mut custom = record.custom.clone();
-            custom.remove(reserved::TAGS);
-            if let Some(tags) = &tags
-                && custom.set(reserved::TAGS, tags.clone()).is_err()
-            {
-                // Checksums of parts are optional: remove them to make room.
-                custom.remove(reserved::PART_CHECKSUMS);
+            let mut custom = record.custom.without_tags();
+            if let Some(tags) = &tags {
                 custom.set(reserved::TAGS, tags.clone())?;
             }
             Ok(custom)

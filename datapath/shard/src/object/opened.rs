@@ -154,9 +154,10 @@ impl Opened {
     /// The costs of caching the object: files and bytes.
     fn costs(&self) -> Costs {
         let derived = self.derived.borrow().as_ref().map_or(0, |derived| derived.bytes());
+        let more = derived + self.object.record().tags_file.map_or(0, |file| usize::from(file.bytes));
         match self.object.content() {
-            Some(content) => [0, content.len() + ENTRY_BYTES + derived],
-            None => [1, derived],
+            Some(content) => [0, content.len() + ENTRY_BYTES + more],
+            None => [1, more],
         }
     }
 }

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use weir_types::{Bucket, ObjectName};
 
-use super::plan::stale_beside;
 use super::step::{Listed, Step};
 use super::{Bug, Committer};
 use crate::layout::BucketDirs;
-use crate::volume::Found;
+use crate::volume::{Found, Located};
 use crate::{Access, Blocks, Committed, Disk, Durability, Outcome, Prepared, Record, StoreError};
 
 impl<D: Disk> Committer<D> {
@@ -36,7 +35,7 @@ impl<D: Disk> Committer<D> {
         }
         let (to, before) = self.destination(&dirs, &name, located.as_ref(), blocked)?;
         prepared.durability = Durability::Durable;
-        let record = Record {
+        let mut record = Record {
             name: to.is_within(&dirs.named).then(|| name.clone()),
             blocks: match prepared.beside {
                 // Name the sidecar after a new ID of this mountpath. Another target's ID may already name a
@@ -54,12 +53,12 @@ impl<D: Disk> Committer<D> {
             boot: None,
             ..from
         };
-        let action = self.file_action(prepared, &record, &name, &dirs.beside, to, before).await?;
-        let mut step = Step::new(bucket, Some(name), action);
+        let mut step =
+            self.file_step((&bucket, &name), prepared, &mut record, &dirs.beside, to, before).await?;
         let record = Arc::new(record);
         step.listed = Listed::Set(record.clone());
         step.durable = true;
-        step.stale_beside = stale_beside(&dirs.beside, located.as_ref());
+        step.replaces(&dirs.beside, located.as_ref().and_then(Located::readable), Some(&record));
         step.outcome =
             Some(Outcome::Committed(Committed { record, replaced_bytes: present.map(|p| p.size) }));
         Ok(step)

@@ -2,22 +2,21 @@
 //! to spare.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
 
-use weir_types::Bucket;
+use weir_types::{Bucket, ObjectName};
 
 use super::removal::Removal;
 use super::{Committer, Uploader};
 use crate::layout::BucketDirs;
 use crate::volume::Look;
-use crate::{Access, Blocks, CommitId, Disk, DiskError, DiskErrorKind, DiskPath, Record, StoreError, work};
+use crate::{Access, CommitId, Disk, DiskError, DiskErrorKind, DiskPath, Record, StoreError, work};
 
 /// The search for sidecars whose object is gone.
 pub(super) struct Sweep<D: Disk> {
     /// Buckets that still need a search.
     buckets: VecDeque<Bucket>,
     /// The directory that is being searched.
-    reading: Option<(Rc<BucketDirs>, D::Dir)>,
+    reading: Option<(Bucket, D::Dir)>,
 }
 
 impl<D: Disk> Default for Sweep<D> {
@@ -150,7 +149,7 @@ impl<D: Disk> Committer<D> {
     /// Checks the next sidecar, and removes it if no object refers to it. Returns `false` once all were
     /// checked.
     async fn sweep_one(&mut self) -> bool {
-        let Some((dirs, mut reader)) = self.sweep.reading.take() else {
+        let Some((bucket, mut reader)) = self.sweep.reading.take() else {
             return self.sweep_next_bucket().await;
         };
         let swept = async {
@@ -159,16 +158,13 @@ impl<D: Disk> Committer<D> {
             // Check only sidecars of earlier epochs. One of the current epoch is in use, or was removed
             // with its object.
             if id.sequence >> 40 < self.mountpath().identity().epoch {
-                let path = dirs.beside.join(&entry.name)?;
-                if !self.is_named(&dirs, &path, id).await? {
-                    self.discard(&path).await;
-                }
+                self.remove_orphan(&bucket, id).await?;
             }
             Ok::<_, StoreError>(true)
         };
         match swept.await {
             Ok(false) => {}
-            Ok(true) => self.sweep.reading = Some((dirs, reader)),
+            Ok(true) => self.sweep.reading = Some((bucket, reader)),
             Err(error) => self.poison_if_io(&error),
         }
         true
@@ -178,23 +174,42 @@ impl<D: Disk> Committer<D> {
         let Some(bucket) = self.sweep.buckets.pop_front() else { return false };
         let Ok(dirs) = BucketDirs::of(&bucket) else { return true };
         match self.volume.disk.open_dir(&dirs.beside).await {
-            Ok(reader) => self.sweep.reading = Some((dirs, reader)),
+            Ok(reader) => self.sweep.reading = Some((bucket, reader)),
             Err(error) if error.kind == DiskErrorKind::NotFound => {}
             Err(error) => self.note_leftover(error),
         }
         true
     }
 
-    /// Whether this sidecar is in use. Its record names an object, whose own record must refer back to the sidecar.
-    async fn is_named(&self, dirs: &BucketDirs, path: &DiskPath, id: CommitId) -> Result<bool, StoreError> {
+    /// Removes a file in `%ck` unless it is in use. Its record names an object, whose own record must refer back to it.
+    async fn remove_orphan(&mut self, bucket: &Bucket, id: CommitId) -> Result<(), StoreError> {
+        let dirs = BucketDirs::of(bucket)?;
+        let path = dirs.beside.join(id.to_string())?;
         let Look::Here(located) = self.volume.locate_at(path.clone(), Access::Buffered).await? else {
-            return Ok(true);
+            return Ok(());
         };
-        let Some(Ok(Record { name: Some(name), .. })) = located.record else { return Ok(false) };
-        let object = self.volume.locate(dirs, &name, Access::Buffered).await?.located;
+        if let Some(Ok(Record { name: Some(name), .. })) = located.record {
+            if self.refers_to(&dirs, &name, id).await? {
+                return Ok(());
+            }
+            // The last process may have died before it synced the change. A power loss would then bring back the
+            // record that needs this file.
+            self.make_durable(&(bucket.clone(), name)).await?;
+        }
+        self.discard(&path).await;
+        Ok(())
+    }
+
+    async fn refers_to(
+        &self,
+        dirs: &BucketDirs,
+        name: &ObjectName,
+        id: CommitId,
+    ) -> Result<bool, StoreError> {
+        let object = self.volume.locate(dirs, name, Access::Buffered).await?.located;
         Ok(match object.and_then(|o| o.record) {
-            Some(Ok(record)) => matches!(record.blocks, Blocks::Beside { file, .. } if file == id),
-            // The unreadable record may refer to the sidecar, so keep it.
+            Some(Ok(record)) => record.files_beside().any(|file| file == id),
+            // The unreadable record may refer to the file, so keep it.
             Some(Err(_)) => true,
             None => false,
         })

@@ -67,7 +67,7 @@ impl<D: Disk> Committer<D> {
                 self.remove_later(&dir).await?;
                 dir
             }
-            Bug::SidecarRemovedFirst if let Some(stale) = step.stale_beside.take() => {
+            Bug::SidecarRemovedFirst if let Some(stale) = step.stale_beside.pop() => {
                 let _ = self.volume.disk.unlink(&stale).await;
                 stale
             }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use super::plan::{created_ns, stale_beside};
+use super::beside::stale_beside;
+use super::plan::created_ns;
 use super::{Bug, Committer};
 use crate::generation::Slot;
 use crate::journal::{Key, OnDisk};
@@ -158,7 +159,7 @@ impl<D: Disk> Committer<D> {
         let on_disk = match located {
             None => OnDisk::Absent,
             Some(located) => {
-                let beside = stale_beside(&dirs.beside, Some(&located));
+                let beside = stale_beside(&dirs.beside, located.readable(), None);
                 OnDisk::At { path: located.path, beside }
             }
         };

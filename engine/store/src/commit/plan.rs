@@ -191,12 +191,12 @@ impl<D: Disk> Committer<D> {
         record.created_ns = created_ns(attrs, combined, present.as_ref(), &record);
         record.upload = upload;
         let durable = prepared.durability == Durability::Durable;
-        let action = self.file_action(prepared, &record, name, &dirs.beside, to, before).await?;
-        let mut step = Step::new(bucket.clone(), Some(name.clone()), action);
+        let mut step =
+            self.file_step((bucket, name), prepared, &mut record, &dirs.beside, to, before).await?;
         let record = Arc::new(record);
         step.listed = Listed::Set(record.clone());
         step.durable = durable;
-        step.stale_beside = stale_beside(&dirs.beside, located.as_ref());
+        step.replaces(&dirs.beside, located.as_ref().and_then(Located::readable), Some(&record));
         step.uploads_more = uploader.map(|user| (user, -1));
         step.done_upload = done_upload;
         step.outcome =
@@ -250,6 +250,7 @@ impl<D: Disk> Committer<D> {
             modified_ns,
             created_ns: modified_ns,
             custom: attrs.custom.clone(),
+            tags_file: None,
             content: attrs.content.clone(),
             etag: Some(attrs.etag.clone().unwrap_or(Etag::Commit(commit.sequence))),
             remote: attrs.remote.clone(),
@@ -267,38 +268,31 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    /// Step 1: sets the record on the work file. A sidecar gets a record of its own, which names its object.
-    pub(super) async fn file_action(
+    /// Step 1: sets the record on the work file, and plans the files beside it.
+    pub(super) async fn file_step(
         &self,
+        (bucket, name): (&Bucket, &ObjectName),
         prepared: Prepared<D::File>,
-        record: &Record,
-        name: &ObjectName,
+        record: &mut Record,
         beside_dir: &DiskPath,
         to: DiskPath,
         before: Vec<DiskPath>,
-    ) -> Result<Action<D::File>, StoreError> {
-        let Prepared { body, beside, .. } = prepared;
+    ) -> Planned<D::File> {
+        let Prepared { body, beside: sidecar, .. } = prepared;
+        let mut beside = Vec::from_iter(self.put_tags_beside(record, (name, beside_dir)).await?);
         let bytes = self.mountpath().encode(record)?;
         let work = match body {
             Body::File(work) => work,
             Body::Memory(content) => self.work_file_of(&content).await?,
         };
         self.set_record(&work, &bytes).await?;
-        let beside = match beside {
-            Some(beside) => {
-                // Use the ID of the change that stored the content here. A moved object's own commit ID comes
-                // from another node.
-                let commit = match record.blocks {
-                    Blocks::Beside { file, .. } => file,
-                    Blocks::Inline { .. } => record.commit,
-                };
-                let owner = Record { name: Some(name.clone()), commit, ..Record::default() };
-                self.set_record(&beside, &self.mountpath().encode(&owner)?).await?;
-                Some((beside, beside_dir.join(commit.to_string())?))
-            }
-            None => None,
-        };
-        Ok(Action::File { work, beside, to, before, record: bytes })
+        // The sidecar has the ID of the change that stored the content here. A moved object's own commit ID comes
+        // from another node.
+        if let (Some(sidecar), Blocks::Beside { file, .. }) = (sidecar, &record.blocks) {
+            beside.push(self.put_beside(sidecar, (name, beside_dir), *file).await?);
+        }
+        let action = Action::File { work, to, before, record: bytes };
+        Ok(Step { beside, ..Step::new(bucket.clone(), Some(name.clone()), action) })
     }
 
     /// Creates a work file with this content.
@@ -369,7 +363,7 @@ impl<D: Disk> Committer<D> {
         // with the same name under its plain path.
         step.durable = durable || escaped;
         step.removal = true;
-        step.stale_beside = stale_beside(&dirs.beside, Some(&located));
+        step.replaces(&dirs.beside, located.readable(), None);
         step.empty_below = path.parent().map(|dir| (dir, until.clone()));
         step.outcome = Some(Outcome::Deleted(present.map(Arc::new)));
         Ok(step)
@@ -391,6 +385,7 @@ impl<D: Disk> Committer<D> {
             return Ok(has_copies(Change::SetCustom { bucket, name, change, terms, durability }));
         }
         terms.check(&bucket, &name, Some(&record))?;
+        let (old, dirs) = (record.clone(), BucketDirs::of(&bucket)?);
         change.apply(&mut record)?;
         record.commit = combined.map_or_else(|| self.mountpath().next_commit(), |all| all.commit);
         if let Some(all) = combined {
@@ -400,8 +395,15 @@ impl<D: Disk> Committer<D> {
             // The object was just verified and its bytes stay the same, so its new commit ID counts as verified too.
             self.mountpath().note_verified(record.commit);
         }
-        let bytes = self.mountpath().encode(&record)?;
-        Ok(new_record_of((bucket, name), file, record, bytes, durable))
+        let beside = match old.tags_file.is_some() && old.custom.tags() == record.custom.tags() {
+            true => None,
+            false => self.put_tags_beside(&mut record, (&name, &dirs.beside)).await?,
+        };
+        let (bytes, record) = (self.mountpath().encode(&record)?, Arc::new(record));
+        let mut step = new_record_of((bucket, name), file, record.clone(), bytes, durable);
+        step.beside.extend(beside);
+        step.replaces(&dirs.beside, Some(&old), Some(&record));
+        Ok(step)
     }
 
     async fn plan_copies(
@@ -415,7 +417,7 @@ impl<D: Disk> Committer<D> {
         Terms { if_commit: Some(commit), ..Terms::default() }.check(&bucket, &name, Some(&record))?;
         record.copies = copies;
         let bytes = self.mountpath().encode(&record)?;
-        Ok(new_record_of((bucket, name), file, record, bytes, true))
+        Ok(new_record_of((bucket, name), file, Arc::new(record), bytes, true))
     }
 
     async fn plan_cold(&self, bucket: Bucket, name: ObjectName) -> Planned<D::File> {
@@ -446,12 +448,12 @@ impl<D: Disk> Committer<D> {
 fn new_record_of<F>(
     (bucket, name): (Bucket, ObjectName),
     file: F,
-    record: Record,
+    record: Arc<Record>,
     bytes: Vec<u8>,
     durable: bool,
 ) -> Step<F> {
     let mut step = Step::new(bucket, Some(name), Action::Record { file, record: bytes });
-    let (replaced_bytes, record) = (Some(record.size), Arc::new(record));
+    let replaced_bytes = Some(record.size);
     step.listed = Listed::Set(record.clone());
     step.durable = durable;
     step.outcome = Some(Outcome::Committed(Committed { record, replaced_bytes }));
@@ -475,12 +477,4 @@ pub(super) fn created_ns(
 ) -> u64 {
     let kept = combined.map(|all| all.created_ns).or(attrs.moved.map(|moved| moved.created_ns));
     kept.or_else(|| present.map(|p| p.created_ns)).unwrap_or(record.modified_ns)
-}
-
-/// The path of a located object's sidecar, if it has one.
-pub(super) fn stale_beside<F>(dir: &DiskPath, located: Option<&Located<F>>) -> Option<DiskPath> {
-    match located?.record.as_ref()?.as_ref().ok()?.blocks {
-        Blocks::Beside { file, .. } => dir.join(file.to_string()).ok(),
-        Blocks::Inline { .. } => None,
-    }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use weir_types::{Bucket, ObjectName};
 
 use super::Uploader;
+use super::beside::Beside;
 use crate::generation::Slot;
 use crate::work::WorkFile;
 use crate::{DiskPath, Lead, Outcome, Record, Reply, StoreError};
@@ -14,8 +15,6 @@ pub(super) enum Action<F> {
     /// A work file gets a name.
     File {
         work: WorkFile<F>,
-        /// The sidecar, and the path that it gets.
-        beside: Option<(WorkFile<F>, DiskPath)>,
         to: DiskPath,
         /// Directories to sync before the rename, where they exist. Otherwise a power loss could leave a new
         /// escaped name beside its plain predecessor.
@@ -51,6 +50,8 @@ pub(super) struct Step<F> {
     /// Bucket and object. Without an object, the change concerns the whole bucket.
     pub(super) name: (Bucket, Option<ObjectName>),
     pub(super) action: Action<F>,
+    /// New files beside the object. They get their names in step 3.
+    pub(super) beside: Vec<Beside<F>>,
     pub(super) listed: Listed,
     pub(super) durable: bool,
     pub(super) removal: bool,
@@ -63,10 +64,10 @@ pub(super) struct Step<F> {
     /// The path that step 4 created or removed.
     pub(super) touched: Option<DiskPath>,
     pub(super) changed_file: Option<F>,
-    /// The sidecar of the object that this change replaces or removes.
-    pub(super) stale_beside: Option<DiskPath>,
-    /// The sidecar of the new object, once it is in place.
-    pub(super) placed_beside: Option<DiskPath>,
+    /// The files beside the object that this change makes useless.
+    pub(super) stale_beside: Vec<DiskPath>,
+    /// The new files beside the object, once they are in place.
+    pub(super) placed_beside: Vec<DiskPath>,
     /// After a removal: the directory from which empty directories are removed upwards, and the directory at
     /// which that stops.
     pub(super) empty_below: Option<(DiskPath, DiskPath)>,
@@ -85,6 +86,7 @@ impl<F> Step<F> {
             error: None,
             name: (bucket, name),
             action,
+            beside: Vec::new(),
             listed: Listed::Same,
             durable: false,
             removal: false,
@@ -93,8 +95,8 @@ impl<F> Step<F> {
             names_synced: false,
             touched: None,
             changed_file: None,
-            stale_beside: None,
-            placed_beside: None,
+            stale_beside: Vec::new(),
+            placed_beside: Vec::new(),
             empty_below: None,
             done_upload: None,
             uploads_more: None,

@@ -5,12 +5,11 @@ use std::sync::{Arc, Weak};
 use weir_types::limits::{COMMIT_QUEUE_MAX, PARTS_MAX};
 use weir_types::{Bucket, ObjectName};
 
-use super::plan::stale_beside;
 use super::step::{Action, Step};
 use super::{Committer, Uploader};
 use crate::layout::{BucketDirs, UPLOAD_FILE};
 use crate::multipart::part_file;
-use crate::volume::Look;
+use crate::volume::{Located, Look};
 use crate::work::WorkFile;
 use crate::writer::Body;
 use crate::{
@@ -72,9 +71,9 @@ impl<D: Disk> Committer<D> {
         record.boot = None;
         let dir = BucketDirs::of(&bucket)?.uploads.join(&id)?;
         let to = dir.join(UPLOAD_FILE)?;
-        let action = self.file_action(prepared, &record, &name, &dir, to, Vec::new()).await?;
-        let mut step = Step::new(bucket, Some(name), action);
+        let mut step = self.file_step((&bucket, &name), prepared, &mut record, &dir, to, Vec::new()).await?;
         step.durable = durable;
+        step.replaces(&dir, None, Some(&record));
         step.uploads_more = Some((uploader, 1));
         step.outcome = Some(Outcome::Upload(id));
         Ok(step)
@@ -108,12 +107,11 @@ impl<D: Disk> Committer<D> {
             Look::Absent | Look::Blocked => None,
         };
         let attrs = Attrs { etag, ..Attrs::default() };
-        let record = self.new_record(&prepared, &attrs, self.mountpath().next_commit(), now_ns);
+        let mut record = self.new_record(&prepared, &attrs, self.mountpath().next_commit(), now_ns);
         let durable = prepared.durability == Durability::Durable;
-        let action = self.file_action(prepared, &record, &name, &dir, to, Vec::new()).await?;
-        let mut step = Step::new(bucket, Some(name), action);
+        let mut step = self.file_step((&bucket, &name), prepared, &mut record, &dir, to, Vec::new()).await?;
         step.durable = durable;
-        step.stale_beside = stale_beside(&dir, present.as_ref());
+        step.replaces(&dir, present.as_ref().and_then(Located::readable), Some(&record));
         step.outcome = Some(Outcome::Part(PartInfo { number, record }));
         Ok(step)
     }

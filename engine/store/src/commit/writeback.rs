@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use weir_types::{Bucket, ObjectName};
 
-use super::plan::stale_beside;
+use super::beside::stale_beside;
 use super::{Bug, Committer, dirs};
 use crate::journal::{Backlog, Entry, Key, Kind, OnDisk, entry_bytes};
 use crate::layout::BucketDirs;
@@ -236,7 +236,7 @@ impl<D: Disk> Committer<D> {
                 return self.write_again(&located.path, present, content).await;
             }
         }
-        let beside = stale_beside(&dirs.beside, located.as_ref());
+        let beside = stale_beside(&dirs.beside, located.as_ref().and_then(|old| old.readable()), None);
         match (state, &located) {
             (PendingWriteBack::Deleted, None) => Ok(()),
             (PendingWriteBack::Deleted, Some(located)) => {
@@ -302,7 +302,7 @@ impl<D: Disk> Committer<D> {
         record: &Record,
         content: &[u8],
         to: &DiskPath,
-        beside: Option<DiskPath>,
+        beside: Vec<DiskPath>,
     ) -> Result<(), StoreError> {
         let bytes = if to.is_within(&BucketDirs::of(&key.0)?.named) {
             self.mountpath().encode(&Record { name: Some(key.1.clone()), ..record.clone() })?
@@ -313,8 +313,8 @@ impl<D: Disk> Committer<D> {
         self.set_record(&work, &bytes).await?;
         self.rename_making_dirs(&key.0, work.path(), to).await?;
         work.named();
-        if let Some(beside) = beside {
-            self.discard(&beside).await;
+        for path in beside {
+            self.discard(&path).await;
         }
         Ok(())
     }
@@ -323,7 +323,7 @@ impl<D: Disk> Committer<D> {
         &mut self,
         key: &Key,
         path: &DiskPath,
-        beside: Option<DiskPath>,
+        beside: Vec<DiskPath>,
     ) -> Result<(), StoreError> {
         let dirs = BucketDirs::of(&key.0)?;
         match self.volume.disk.unlink(path).await {
@@ -339,8 +339,8 @@ impl<D: Disk> Committer<D> {
             sync.add_if_there(dir.clone());
             self.sync_dirs(sync).await?;
         }
-        if let Some(beside) = beside {
-            self.discard(&beside).await;
+        for path in beside {
+            self.discard(&path).await;
         }
         let until = if escaped { &dirs.named } else { &dirs.objects };
         self.remove_empty(dir, until).await;

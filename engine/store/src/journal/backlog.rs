@@ -17,12 +17,12 @@ pub(crate) type Key = (Bucket, ObjectName);
 pub(crate) enum OnDisk {
     /// The name has no file, under either its plain or its escaped path.
     Absent,
-    /// A file at this path, perhaps with a sidecar.
+    /// A file at this path, perhaps with files beside it.
     At {
         /// The file.
         path: DiskPath,
-        /// The file's sidecar in `%ck`, which is removed with it.
-        beside: Option<DiskPath>,
+        /// Its files in `%ck`, which are removed with it.
+        beside: Vec<DiskPath>,
     },
     /// The disk has not been checked for the name yet. The change comes from the previous process's journal, or the
     /// name was written back while the change was on its way.
@@ -195,7 +195,7 @@ mod tests {
         let (one, two) = (key("one"), key("two"));
         b.enter(&one, OnDisk::Absent, 10);
         b.enter(&two, OnDisk::Absent, 5);
-        b.enter(&one, OnDisk::At { path: DiskPath::root(), beside: None }, 7);
+        b.enter(&one, OnDisk::At { path: DiskPath::root(), beside: Vec::new() }, 7);
         assert_eq!((b.bytes, b.mark()), (12, 2));
         let mark = b.mark();
         assert_eq!(b.next(), Some((one.clone(), OnDisk::Absent)));

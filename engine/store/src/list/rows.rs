@@ -22,7 +22,7 @@ pub struct ListedObject {
     pub modified_ns: u64,
     /// ETag.
     pub etag: Option<Etag>,
-    /// Custom metadata.
+    /// Custom metadata, with digests in the place of long tags.
     pub custom: CustomMeta,
     /// Identity at the origin, for a copy of a remote object.
     pub remote: Option<RemoteIdentity>,
@@ -58,13 +58,14 @@ impl ListedObject {
 
 /// Encodes the *facts* of an object: the part of its record that listings show.
 pub(crate) fn facts(record: &Record) -> Vec<u8> {
+    let short = record.tags_file.map(|_| record.custom.with_digests_of_tags());
     let facts = Facts {
         size: record.size,
         checksum: record.checksums.first(),
         version: record.version,
         modified_ns: record.modified_ns,
         etag: record.etag.as_ref(),
-        custom: &record.custom,
+        custom: short.as_ref().unwrap_or(&record.custom),
         remote: record.remote.as_ref(),
         copies: record.copies,
         in_parts: record.parts_beside || !record.part_runs.is_empty(),

@@ -10,9 +10,9 @@ use super::collect::{Seek, successor};
 use super::index::{Build, Index};
 use super::rows::{Packed, facts};
 use crate::layout::BucketDirs;
-use crate::record::RECORD_XATTR;
 use crate::recover::dirs_in;
-use crate::{Access, Disk, DiskError, DiskErrorKind, DiskPath, EntryKind, Record, StoreError, Volume};
+use crate::volume::Look;
+use crate::{Access, Disk, DiskErrorKind, DiskPath, EntryKind, StoreError, Volume};
 
 /// Files opened in parallel.
 const OPENS: usize = 32;
@@ -68,24 +68,17 @@ impl<D: Disk> Volume<D> {
     /// The row of a file, or `None` if the file is no object. The path gives the name, except for an escaped
     /// name, which is in the record.
     pub(crate) async fn row(&self, path: &DiskPath, name: &[u8]) -> Result<Option<Packed>, StoreError> {
-        use DiskErrorKind as K;
-        let read = async {
-            let file = self.disk.open(path, Access::Buffered).await?;
-            let record = self.disk.xattr_get(&file, RECORD_XATTR).await?;
-            Ok::<_, DiskError>((record, self.disk.stat(&file).await?))
-        };
-        let (bytes, stat) = match read.await {
-            // The file was renamed or removed after the directory was read. The committer notes such changes
-            // in the index.
-            Err(e) if matches!(e.kind, K::NotFound | K::NotDirectory | K::IsDirectory) => return Ok(None),
-            found => found?,
+        // The file may have been renamed or removed after the directory was read. The committer notes such changes
+        // in the index.
+        let Look::Here(located) = self.locate_at(path.clone(), Access::Buffered).await? else {
+            return Ok(None);
         };
         // Skip files that cannot be opened as objects: without a record, or with another size than the record
         // says.
-        let Some(record) = bytes.and_then(|bytes| Record::decode(&bytes).ok()) else { return Ok(None) };
-        if !stat.regular || stat.size != record.file_bytes() {
+        let Some(record) = located.readable().filter(|record| located.stat.size == record.file_bytes())
+        else {
             return Ok(None);
-        }
+        };
         let name = match &record.name {
             Some(name) => name.as_str(),
             None => match std::str::from_utf8(name) {
@@ -93,7 +86,7 @@ impl<D: Disk> Volume<D> {
                 Err(_) => return Ok(None),
             },
         };
-        Ok(Some(Packed::new(name, &facts(&record))))
+        Ok(Some(Packed::new(name, &facts(record))))
     }
 
     /// Calls `each` with the path, name and kind of every entry; an absent directory has none.

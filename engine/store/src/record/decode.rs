@@ -10,6 +10,7 @@ use super::{
     Blocks, BootId, CommitId, ContentHeaders, ENVELOPE_BYTES, Etag, FORMAT_VERSION, RECORD_BYTES_MAX, Record,
     RecordError, RemoteIdentity, Span,
 };
+use crate::TagsFile;
 use crate::blocks::{BLOCK_BYTES_MIN, crc32c};
 
 type Got<T> = Result<T, RecordError>;
@@ -49,6 +50,7 @@ pub(super) fn decode_body(body: &[u8]) -> Got<Record> {
         modified_ns,
         created_ns: t.u64(slot::CREATED, "created")?.unwrap_or(modified_ns),
         custom: custom(&t)?,
+        tags_file: tags_file(&t)?,
         content: content(&t)?,
         etag: etag(&t)?,
         remote: remote(&t)?,
@@ -87,6 +89,18 @@ fn custom(t: &Table<'_>) -> Got<CustomMeta> {
         out.set(key, value).map_err(|_| malformed("custom"))?;
     }
     Ok(out)
+}
+
+fn tags_file(t: &Table<'_>) -> Got<Option<TagsFile>> {
+    let Some(bytes) = t.u32(slot::TAGS_BYTES, "tags bytes")? else { return Ok(None) };
+    Ok(Some(TagsFile {
+        id: CommitId {
+            map_version: t.u64(slot::TAGS_MAP, "tags map")?.unwrap_or(0),
+            sequence: t.u64(slot::TAGS_SEQUENCE, "tags sequence")?.unwrap_or(0),
+        },
+        bytes: bytes.try_into().map_err(|_| malformed("tags bytes"))?,
+        crc32c: t.u32(slot::TAGS_CRC, "tags crc")?.unwrap_or(0),
+    }))
 }
 
 fn content(t: &Table<'_>) -> Got<ContentHeaders> {

@@ -5,7 +5,7 @@ use flatbuffers::{FlatBufferBuilder, WIPOffset};
 
 use super::{Blocks, ENVELOPE_BYTES, Etag, FORMAT_VERSION, Record};
 use crate::blocks::crc32c;
-use weir_types::{ChecksumKind, Provider};
+use weir_types::{ChecksumKind, Provider, reserved};
 
 /// Slots of the table. Common fields come first, because a vtable ends at its last used slot.
 pub(super) mod slot {
@@ -40,6 +40,10 @@ pub(super) mod slot {
     pub(in super::super) const SPANS: u16 = 28;
     pub(in super::super) const UPLOAD: u16 = 29;
     pub(in super::super) const ETAG_TEXT: u16 = 30;
+    pub(in super::super) const TAGS_MAP: u16 = 31;
+    pub(in super::super) const TAGS_SEQUENCE: u16 = 32;
+    pub(in super::super) const TAGS_BYTES: u16 = 33;
+    pub(in super::super) const TAGS_CRC: u16 = 34;
     /// The first slot of the span table.
     pub(in super::super) const SPAN_FILE: u16 = 0;
     pub(in super::super) const SPAN_OFFSET: u16 = 1;
@@ -103,7 +107,8 @@ pub(super) fn encode(r: &Record) -> Vec<u8> {
     let body = b.finished_data();
     let mut out = Vec::with_capacity(ENVELOPE_BYTES + body.len());
     out.extend_from_slice(b"WR");
-    out.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
+    // Earlier releases must refuse an object whose tags they would miss, and can read all others.
+    out.extend_from_slice(&r.tags_file.map_or(1, |_| FORMAT_VERSION).to_le_bytes());
     out.extend_from_slice(&crc32c(body).to_le_bytes());
     out.extend_from_slice(body);
     out
@@ -127,6 +132,12 @@ fn write_scalars(b: &mut FlatBufferBuilder<'_>, r: &Record) {
     b.push_slot(vt(slot::FLAGS), flags, 0);
     b.push_slot(vt(slot::BLOCK_LOG2), r.blocks.block_bytes().trailing_zeros() as u8, 0);
     b.push_slot(vt(slot::COPIES), r.copies, 1);
+    if let Some(file) = r.tags_file {
+        b.push_slot(vt(slot::TAGS_MAP), file.id.map_version, 0);
+        b.push_slot(vt(slot::TAGS_SEQUENCE), file.id.sequence, 0);
+        b.push_slot_always(vt(slot::TAGS_BYTES), u32::from(file.bytes));
+        b.push_slot(vt(slot::TAGS_CRC), file.crc32c, 0);
+    }
     if let Some(remote) = &r.remote {
         b.push_slot(vt(slot::REMOTE_PROVIDER), provider_code(remote.provider), 0);
         if let Some(ns) = remote.modified_ns {
@@ -182,7 +193,8 @@ fn write_vectors<'b>(b: &mut FlatBufferBuilder<'b>, r: &Record, parts: &mut Part
         push(slot::BOOT, b.create_vector(&boot.0).value());
     }
     if !r.custom.is_empty() {
-        let texts: Vec<_> = r.custom.iter().flat_map(|(k, v)| [k, v]).map(|t| b.create_string(t)).collect();
+        let inline = r.custom.iter().filter(|(key, _)| r.tags_file.is_none() || *key != reserved::TAGS);
+        let texts: Vec<_> = inline.flat_map(|(k, v)| [k, v]).map(|t| b.create_string(t)).collect();
         push(slot::CUSTOM, b.create_vector(&texts).value());
     }
     if !r.part_runs.is_empty() {

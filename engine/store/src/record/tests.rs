@@ -18,6 +18,7 @@ fn full() -> Record {
         modified_ns: 1_700_000_000_000_000_001,
         created_ns: 1_600_000_000_000_000_002,
         custom,
+        tags_file: Some(TagsFile { id: CommitId { map_version: 3, sequence: 4 }, bytes: 5, crc32c: 6 }),
         content: ContentHeaders {
             content_type: Some("text/plain".into()),
             encoding: Some("gzip".into()),
@@ -86,8 +87,17 @@ fn damage_is_an_error() {
         assert!(Record::decode(&good[..at]).is_err(), "cut at {at}");
     }
     let mut later = good;
-    later[2] = 2;
-    assert_eq!(Record::decode(&later), Err(RecordError::Format { got: 2 }));
+    later[2] = 3;
+    assert_eq!(Record::decode(&later), Err(RecordError::Format { got: 3 }));
+}
+
+#[test]
+fn only_a_record_with_a_file_of_tags_has_format_2() {
+    let mut tagged = full();
+    tagged.custom.set(weir_types::reserved::TAGS, "a=b").unwrap();
+    assert_eq!((tagged.encode()[2], Record::decode(&tagged.encode())), (2, Ok(full())));
+    tagged.tags_file = None;
+    assert_eq!((tagged.encode()[2], Record::decode(&tagged.encode())), (1, Ok(tagged)));
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod given_up;
 mod journal;
 mod journal_crash;
 mod listing;
+mod long_tags;
 mod mirror;
 mod model;
 mod moves;

@@ -8,10 +8,11 @@ use weir_auth::{Grant, RelayedRequest};
 use weir_disks::committer::now_ns;
 use weir_etl::EtlError;
 use weir_http::{Framing, HttpError, Method, Reply, RequestHead};
-use weir_store::{Blocks, Record, StoreError};
+use weir_store::{Record, StoreError};
 use weir_types::{Bucket, BucketName, ByteRange, Deleted, Error, ObjectName, RangeError, Reason, limits};
 
 use super::link::{Link, LinkError, Turn};
+use super::record::record_of;
 use super::{LAST_WORDS, address, answer_within, failed, while_here};
 use crate::fail::Failure;
 use crate::http::answer::Answer;
@@ -365,24 +366,6 @@ async fn reason(link: &mut Link, reply: &Reply) -> Option<String> {
     Some(text.trim_start_matches("ETL error: ").to_owned())
 }
 
-/// An object's record, as text for a node that copies the object.
-pub fn record_text(record: &Record) -> String {
-    let own = Record {
-        name: None,
-        blocks: Blocks::Inline { block_bytes: record.blocks.block_bytes(), sums: Vec::new() },
-        part_runs: Vec::new(),
-        parts_beside: false,
-        boot: None,
-        ..record.clone()
-    };
-    hex::encode(own.encode())
-}
-
-/// Reads the text of [`record_text`].
-pub(crate) fn record_of(text: &str) -> Option<Record> {
-    Record::decode(&hex::decode(text).ok()?).ok()
-}
-
 pub(crate) async fn ask(
     shard: &Shard,
     grant: &Grant,
@@ -460,31 +443,9 @@ fn size_of(link: &Link, reply: &Reply) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use weir_store::{ContentHeaders, Etag, Span};
-    use weir_types::{BucketName, Checksum, ChecksumKind, CustomMeta, Provider};
+    use weir_types::{BucketName, Provider};
 
     use super::*;
-
-    #[test]
-    fn a_record_arrives_without_where_its_bytes_were() {
-        let mut custom = CustomMeta::default();
-        custom.set("k", "v").unwrap();
-        let sent = Record {
-            size: 9,
-            checksums: vec![Checksum::from_hex(ChecksumKind::XxHash2, "26c7827d889f6da3").unwrap()],
-            modified_ns: 5,
-            custom,
-            content: ContentHeaders { content_type: Some("text/x".into()), ..ContentHeaders::default() },
-            etag: Some(Etag::Md5([3; 16])),
-            spans: vec![Span { file: "%ck/1".into(), offset: 0, length: 9 }],
-            ..Record::default()
-        };
-        let got = record_of(&record_text(&sent)).unwrap();
-        assert_eq!(got, sent);
-        for bad in ["", "00", "zz", "0"] {
-            assert_eq!(record_of(bad), None, "{bad}");
-        }
-    }
 
     #[test]
     fn names_go_as_they_are() {

@@ -7,8 +7,9 @@ use weir_store::{CommitId, Record, SlicedRange};
 use weir_types::{Bucket, ObjectName, limits};
 
 use super::failed;
-use super::fetch::{Asked, Fetched, ask, field, record_of};
+use super::fetch::{Asked, Fetched, ask, field};
 use super::link::{Link, LinkError};
+use super::record::record_of;
 use crate::fail::Failure;
 use crate::object::place::There;
 use crate::peers::fields::{

@@ -253,7 +253,9 @@ impl Link {
                 return Ok(reply);
             }
             let left = end.saturating_duration_since(self.conn.handle.now());
-            self.conn.more(left, REPLY_BYTES).await?;
+            let room =
+                if self.conn.pending().len() < REPLY_BYTES { REPLY_BYTES } else { limits::HEAD_BYTES_MAX };
+            self.conn.more(left, room).await?;
         }
     }
 

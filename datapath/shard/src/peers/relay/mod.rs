@@ -19,6 +19,7 @@ mod fetch;
 mod head;
 mod held;
 mod link;
+mod record;
 mod replica;
 
 use std::net::{IpAddr, SocketAddr};
@@ -51,11 +52,13 @@ use body::Outcome;
 use head::{Carried, To};
 use link::Address;
 
-pub(crate) use fetch::{Asked, ask, field, have_transformed, record_of};
-pub use fetch::{Fetched, Wanted, have_copied, have_deleted, record_text, whole_answer};
+pub(crate) use fetch::{Asked, ask, field, have_transformed};
+pub use fetch::{Fetched, Wanted, have_copied, have_deleted, whole_answer};
 pub(crate) use held::{Taking, UploadPiece};
 pub(crate) use link::Links;
 pub use link::{Link, LinkError};
+pub(crate) use record::record_of;
+pub use record::record_text;
 pub(crate) use replica::{Replica, Sending};
 
 /// Bodies up to this size, in bytes, are sent right after their head. A longer one waits until the owner asks
@@ -332,21 +335,20 @@ pub async fn while_here<T>(
     there: &There,
     answer: impl Future<Output = Result<T, LinkError>>,
 ) -> Result<T, LinkError> {
-    let gone = async {
-        let is_here = || {
-            let view = shard.shared.view.load();
-            // A target that announces its stop still answers the requests that it has.
-            view.smap.node(there.owner.as_str()).is_some_and(|node| node.is_here() || node.is_restarting())
-        };
-        // Most answers come before the first look.
-        shard.handle.sleep(LOOK).await;
-        while is_here() {
-            shard.handle.sleep(LOOK).await;
-        }
-    };
-    match select(pin!(answer), pin!(gone)).await {
+    match select(pin!(answer), pin!(until_gone(shard, &there.owner))).await {
         Either::Left((answered, _)) => answered,
         Either::Right(_) => Err(LinkError::Away("contact with it was lost".into())),
+    }
+}
+
+/// Waits until a node is marked away. A host without power closes no connection.
+pub(crate) async fn until_gone(shard: &Shard, node: &weir_cluster::NodeId) {
+    // A target that announces its stop still answers the requests that it has.
+    let is_here = |node: &weir_cluster::Node| node.is_here() || node.is_restarting();
+    // Most answers come before the first look.
+    shard.handle.sleep(LOOK).await;
+    while shard.shared.view.load().smap.node(node.as_str()).is_some_and(is_here) {
+        shard.handle.sleep(LOOK).await;
     }
 }
 

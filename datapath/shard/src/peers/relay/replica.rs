@@ -7,8 +7,9 @@ use weir_ring::Buf;
 use weir_store::{CommitId, Record};
 use weir_types::ObjectName;
 
-use super::fetch::{Asked, head_of, path_of, query_of, record_text};
+use super::fetch::{Asked, head_of, path_of, query_of};
 use super::link::{Link, LinkError, Turn};
+use super::record::record_text;
 use super::{LAST_WORDS, address, answer_within, failed, while_here};
 use crate::fail::Failure;
 use crate::object::place::There;

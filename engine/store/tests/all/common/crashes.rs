@@ -161,10 +161,10 @@ pub fn calls(way: Way, bug: Option<InjectedBug>) -> u64 {
 /// Checks that the crash tests find an injected bug. A bug shows only at some calls, so they are tried in an
 /// order that jumps through the script.
 pub fn finds(way: Way, bug: InjectedBug) {
-    const STRIDE: u64 = 389;
     let calls = calls(way, Some(bug));
-    assert!(!calls.is_multiple_of(STRIDE), "the stride must visit every call");
-    let found = (0..calls).any(|i| death(way, 1 + i * STRIDE % calls, Some(bug), 4).is_err());
+    // A prime that does not divide the number of calls visits them all.
+    let stride = if calls.is_multiple_of(389) { 397 } else { 389 };
+    let found = (0..calls).any(|i| death(way, 1 + i * stride % calls, Some(bug), 4).is_err());
     assert!(found, "{bug:?} was not found");
 }
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use weir_store::sim::Crash;
 use weir_store::{Change, CustomChange, Durability, FlightHead, Outcome, StoreError, Terms};
 use weir_types::ChecksumKind;
+use weir_types::reserved::TAGS;
 
 use super::*;
 
@@ -49,6 +50,10 @@ pub enum Op {
     Put(&'static str, &'static str, usize, Durability),
     Delete(&'static str, &'static str, Durability),
     Custom(&'static str, &'static str, &'static str, Durability),
+    /// Stores an object with tags that fit into no record.
+    PutTagged(&'static str, &'static str, usize, Durability),
+    /// Sets tags with a value of this length.
+    Tag(&'static str, &'static str, usize, Durability),
     Cold(&'static str, &'static str, usize),
     Evict(&'static str, &'static str),
     Create(usize, &'static str, &'static str),
@@ -83,8 +88,9 @@ struct Pending {
 #[derive(Clone)]
 enum Effect {
     Put(u64, usize),
+    PutTagged(u64, usize, String),
     Delete,
-    Custom(String),
+    Custom(&'static str, String),
     None,
 }
 
@@ -92,10 +98,13 @@ impl Effect {
     fn of(&self, old: &State) -> Option<State> {
         match self {
             Self::Put(content, size) => Some(Some(object(*content, *size, old.as_ref()))),
+            Self::PutTagged(content, size, tags) => {
+                Self::Custom(TAGS, tags.clone()).of(&Self::Put(*content, *size).of(old)?)
+            }
             Self::Delete => Some(None),
-            Self::Custom(value) => {
+            Self::Custom(key, value) => {
                 let mut object = old.clone()?;
-                object.custom.insert("k".into(), value.clone());
+                object.custom.insert((*key).into(), value.clone());
                 Some(Some(object))
             }
             Self::None => None,
@@ -212,7 +221,24 @@ impl Oracle {
                     terms: Terms::default(),
                     durability,
                 };
-                Some((change, named(key(b, n), Effect::Custom(value.into()), relaxed(durability), false)))
+                Some((
+                    change,
+                    named(key(b, n), Effect::Custom("k", value.into()), relaxed(durability), false),
+                ))
+            }
+            Op::PutTagged(b, n, size, durability) => {
+                let (tags, content) = (tags(content, 5000), bytes(content, size));
+                let Change::Put(mut put) = node.put_change(b, n, &content, durability).ok()? else {
+                    unreachable!()
+                };
+                put.attrs.custom = pairs(&[(TAGS, &tags)]);
+                let effect = Effect::PutTagged(fingerprint(&content), size, tags);
+                Some((Change::Put(put), named(key(b, n), effect, relaxed(durability), false)))
+            }
+            Op::Tag(b, n, length, durability) => {
+                let tags = tags(content, length);
+                let change = set_custom(b, n, &[(TAGS, &tags)], durability);
+                Some((change, named(key(b, n), Effect::Custom(TAGS, tags), relaxed(durability), false)))
             }
             Op::Cold(b, n, size) => {
                 let content = bytes(content, size);
@@ -371,6 +397,10 @@ fn check_upload(upload: &Upload, node: &Node) -> Result<(), String> {
         }
         Err(e) => Err(format!("upload of {b}/{n}: {e}")),
     }
+}
+
+fn tags(number: u64, length: usize) -> String {
+    format!("t{number}={}", "v".repeat(length))
 }
 
 fn object(content: u64, size: usize, old: Option<&Object>) -> Object {

@@ -58,7 +58,7 @@ pub fn script() -> Vec<Vec<Op>> {
         (1..=18).map(|n| Part(0, n, 100 + 10 * n as usize)).collect(),
         vec![Part(0, 3, 999)],
         vec![Complete(0, &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18])],
-        vec![Custom("b", "m/large", "4", Durable)],
+        vec![Custom("b", "m/large", "4", Durable), Tag("b", "m/large", 3000, Durable)],
         // A multipart object that shares its parts' extents.
         vec![Create(1, "b", "m/shared"), Create(2, "b", "m/aborted")],
         vec![Part(1, 1, 8192), Part(1, 2, 4096), Part(1, 5, 100), Part(2, 1, 10)],
@@ -86,6 +86,14 @@ pub fn script() -> Vec<Vec<Op>> {
         vec![Custom("j", "x", "8", Durable)],
         vec![Put("j", "x", 30_001, Relaxed), Delete("j", "y", Relaxed)],
         vec![Put("j", "y", 103, Durable), Put("j", "y", 104, Durable), Delete("j", "x", Durable)],
+        // Long tags come, change and go, in every way.
+        vec![Put("t", "x", 100, Durable), PutTagged("t", "//", 10, Relaxed)],
+        vec![Tag("t", "x", 3000, Relaxed), Custom("t", "//", "9", Relaxed)],
+        vec![Tag("t", "x", 4000, Durable), Put("t", "//", 11, Relaxed)],
+        vec![Tag("t", "x", 10, Relaxed), PutTagged("t", "//", 12, Durable)],
+        vec![PutTagged("t", "x", 101, Durable), Delete("t", "//", Relaxed)],
+        vec![Put("t", "x", 102, Durable), PutTagged("t", "y", 20_000, Durable)],
+        vec![Delete("t", "y", Durable)],
         // An upload that stays open, and a bucket that is removed.
         vec![Create(4, "c", "open/upload"), Put("gone", "only", 10, Durable)],
         vec![Part(4, 1, 100), Part(4, 2, 200)],
