@@ -130,6 +130,19 @@ def test_an_action_on_the_bucket_decides_its_routes_and_no_others(team, action):
     assert found + faults(team, "root", own, "open", lambda _: action in ("GetBucketPolicy", "PutBucketPolicy")) == []
 
 
+@pytest.mark.parametrize("action, stopped", [
+    ("GetObjectAttributes", ["attributes", "attributes&versionId=null"]),
+    ("GetObjectVersionAttributes", ["attributes&versionId=null"]),
+    ("GetObjectAcl", ["acl", "acl&versionId=null"]),
+    ("GetObjectVersionAcl", ["acl&versionId=null"]),
+])
+def test_a_denial_of_one_action_stops_it_and_its_form_with_versions(team, action, stopped):
+    enact(team, statement("Deny", "owner", [action], "data/*"))
+    for query in ("attributes", "attributes&versionId=null", "acl", "acl&versionId=null", "versionId=null"):
+        answer = team.ask("owner", "GET", f"/s3/data/stays?{query}", None, [("x-amz-object-attributes", "ETag")])
+        assert answer.status == (403 if query in stopped else 200), query
+
+
 def test_a_denial_of_everything_binds_administrators(team):
     rows = [row for row in ON_OBJECTS + ON_THE_BUCKET + ONLY_DENIED if not row.needs & {"GetBucketPolicy", "PutBucketPolicy"}]
     cells = [(row, prepared(team, row, "open")) for row in rows]

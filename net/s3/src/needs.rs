@@ -75,6 +75,7 @@ impl ObjectOp {
             Self::Absent(setting, _) => of_setting(*setting),
         };
         let guard = self.tags().filter(|tags| !tags.is_empty()).map(|_| Action::PutObjectTagging);
+        let guard = guard.or(matches!(self, Self::GetAttributes(_)).then_some(Action::GetObjectAttributes));
         Need { guard, ..Need::of(self.access(), action) }.of_version(has_version)
     }
 

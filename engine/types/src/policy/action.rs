@@ -29,7 +29,9 @@ macro_rules! actions {
 actions! {
     objects: GetObject GetObjectVersion PutObject DeleteObject DeleteObjectVersion GetObjectTagging
         GetObjectVersionTagging PutObjectTagging DeleteObjectTagging GetObjectAcl PutObjectAcl AbortMultipartUpload
-        ListMultipartUploadParts GetObjectRetention GetObjectLegalHold,
+        ListMultipartUploadParts GetObjectRetention GetObjectLegalHold GetObjectAttributes
+        GetObjectVersionAttributes PutObjectVersionTagging DeleteObjectVersionTagging GetObjectVersionAcl
+        PutObjectVersionAcl,
     buckets: ListBucket ListBucketVersions ListBucketMultipartUploads DeleteBucket GetBucketLocation GetBucketAcl
         PutBucketAcl GetBucketPolicy PutBucketPolicy DeleteBucketPolicy GetBucketPolicyStatus
         GetBucketPublicAccessBlock PutBucketPublicAccessBlock GetBucketCORS PutBucketCORS GetLifecycleConfiguration
@@ -43,6 +45,21 @@ impl Action {
     /// Whether its resource is an object. Otherwise it is the bucket.
     pub fn is_on_objects(self) -> bool {
         self != Self::Other && (self as u8) < Self::Buckets as u8
+    }
+
+    /// The action that does the same to a named version.
+    fn of_version(self) -> Self {
+        match self {
+            Self::GetObject => Self::GetObjectVersion,
+            Self::DeleteObject => Self::DeleteObjectVersion,
+            Self::GetObjectAttributes => Self::GetObjectVersionAttributes,
+            Self::GetObjectTagging => Self::GetObjectVersionTagging,
+            Self::PutObjectTagging => Self::PutObjectVersionTagging,
+            Self::DeleteObjectTagging => Self::DeleteObjectVersionTagging,
+            Self::GetObjectAcl => Self::GetObjectVersionAcl,
+            Self::PutObjectAcl => Self::PutObjectVersionAcl,
+            _ => self,
+        }
     }
 
     /// Whether an administrator may always do it. Otherwise a wrong policy could never be removed.
@@ -86,6 +103,8 @@ pub struct Need {
     pub action: Option<Action>,
     /// A further action that the policy must not deny.
     pub guard: Option<Action>,
+    /// Whether the operation names a version. Its actions are then those for versions, and the plain ones are guards.
+    pub has_version: bool,
 }
 
 /// For each right: an action that it stands for, and whether a policy can give the right by allowing that action.
@@ -112,32 +131,29 @@ const OF_RIGHTS: [(Access, Action, bool); 16] = [
 impl Need {
     /// The need of an S3 operation.
     pub fn of(access: Access, action: Action) -> Self {
-        Self { access, action: Some(action), guard: None }
+        Self { access, action: Some(action), guard: None, has_version: false }
     }
 
     /// The need of the same operation on a named version. A denial of the plain action holds for it too.
     #[must_use]
     pub fn of_version(self, has_version: bool) -> Self {
-        let action = match self.action.filter(|_| has_version) {
-            Some(Action::GetObject) => Action::GetObjectVersion,
-            Some(Action::DeleteObject) => Action::DeleteObjectVersion,
-            Some(Action::GetObjectTagging) => Action::GetObjectVersionTagging,
-            _ => return self,
-        };
-        Self { action: Some(action), guard: self.action, ..self }
+        Self { has_version, ..self }
     }
 
     /// The actions to judge. Each comes with the rights that it stands for, and whether a policy can give these.
     pub fn parts(self) -> impl Iterator<Item = (Access, Action, bool)> {
-        let of_s3 = self.action.map(|action| (self.access, action, action != Action::Other));
+        let named = move |action: Action| if self.has_version { action.of_version() } else { action };
+        let of_s3 = self.action.map(|action| (self.access, named(action), action != Action::Other));
         let is_needed = move |(right, ..): &(Access, _, _)| of_s3.is_none() && self.access.allows(*right);
-        let guard = self.guard.map(|action| (Access(0), action, false));
-        of_s3.into_iter().chain(OF_RIGHTS.into_iter().filter(is_needed)).chain(guard)
+        let plain =
+            [self.action, self.guard].into_iter().flatten().filter(move |action| named(*action) != *action);
+        let guards = self.guard.map(named).into_iter().chain(plain).map(|action| (Access(0), action, false));
+        of_s3.into_iter().chain(OF_RIGHTS.into_iter().filter(is_needed)).chain(guards)
     }
 }
 
 impl From<Access> for Need {
     fn from(access: Access) -> Self {
-        Self { access, action: None, guard: None }
+        Self { access, action: None, guard: None, has_version: false }
     }
 }

@@ -14,7 +14,7 @@ pub(crate) enum Json {
 
 impl Json {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        serde_json::from_str(text.trim_start_matches('\u{feff}'))
+        serde_json::from_slice(weir_types::without_byte_order_mark(text.as_bytes()))
             .map_err(|error| format!("invalid JSON: {error}"))
     }
 

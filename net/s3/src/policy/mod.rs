@@ -14,18 +14,14 @@ use json::Json;
 type Read<T> = Result<T, String>;
 
 /// Actions of S3 that policies often name, and that no request to this server has. They may be named, without effect.
-const WITHOUT_REQUESTS: [&str; 30] = [
+const WITHOUT_REQUESTS: [&str; 24] = [
     "BypassGovernanceRetention",
     "CreateBucket",
     "DeleteBucketWebsite",
-    "DeleteObjectVersionTagging",
     "GetAnalyticsConfiguration",
     "GetInventoryConfiguration",
     "GetMetricsConfiguration",
-    "GetObjectAttributes",
     "GetObjectTorrent",
-    "GetObjectVersionAcl",
-    "GetObjectVersionAttributes",
     "GetObjectVersionForReplication",
     "ListAllMyBuckets",
     "ObjectOwnerOverrideToBucketOwner",
@@ -38,8 +34,6 @@ const WITHOUT_REQUESTS: [&str; 30] = [
     "PutEncryptionConfiguration",
     "PutObjectLegalHold",
     "PutObjectRetention",
-    "PutObjectVersionAcl",
-    "PutObjectVersionTagging",
     "PutReplicationConfiguration",
     "ReplicateDelete",
     "ReplicateObject",
@@ -57,8 +51,8 @@ fn read(body: &[u8], bucket: &str) -> Read<Policy> {
     if body.len() > POLICY_BYTES_MAX {
         return Err(format!("it has {} bytes: expected at most {POLICY_BYTES_MAX}", body.len()));
     }
-    let text =
-        std::str::from_utf8(body).map_err(|_| "expected JSON in UTF-8")?.trim_start_matches('\u{feff}');
+    let text = std::str::from_utf8(weir_types::without_byte_order_mark(body))
+        .map_err(|_| "expected JSON in UTF-8")?;
     let json = Json::parse(text)?;
     let [version, _, statements] = json.only("the policy", ["Version", "Id", "Statement"])?;
     match version.map(|version| version.text("Version")).transpose()? {
