@@ -10,7 +10,6 @@ use weir_types::{Bucket, BucketName, Provider};
 
 pub(crate) fn xml(body: &[u8]) -> bool {
     documents::parse_create_bucket(body).is_ok()
-        | documents::parse_tags_of_new_bucket(body).is_ok()
         | documents::parse_versioning(body).is_ok()
         | documents::parse_tagging(body, 10).is_ok()
         | documents::parse_acl(body, &S3Config::default().owner).is_ok()

@@ -4,6 +4,7 @@ use weir_conn::{Conn, ConnError};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::BodyError;
 use weir_shard::http::serve::{Handled, Request};
+use weir_shard::object::get::SendFailure;
 use weir_shard::{Failure, Op};
 use weir_store::StoreError;
 use weir_types::{Class, Error};
@@ -19,6 +20,25 @@ pub(crate) enum Refusal<E> {
     },
     /// An error to answer, and whether to close the connection, because the rest of the body cannot be read.
     Answer(E, bool),
+}
+
+impl<E> Refusal<E> {
+    /// The end of a request whose answer has this status, by the result of sending an object.
+    pub(crate) fn unless_sent(
+        request: &Request<'_>,
+        status: u16,
+        sent: Result<Op, SendFailure>,
+        refusal: impl FnOnce(Failure) -> Self,
+    ) -> Result<Handled, Self> {
+        match sent {
+            Ok(op) => Ok(Handled { op, status, broken: false }),
+            Err(failed) if failed.head_left => {
+                failed.error.log_cut(&request.id_text());
+                Err(Self::Broken { status })
+            }
+            Err(failed) => Err(refusal(failed.error)),
+        }
+    }
 }
 
 impl<E> From<ConnError> for Refusal<E> {

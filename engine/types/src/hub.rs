@@ -20,6 +20,10 @@ pub const API: &str = "api";
 pub const TREE_TOO_LARGE: &[u8] = b"too large";
 /// The hub's code for a revision that a repository does not have.
 pub const NO_REVISION: &str = "RevisionNotFound";
+/// The hub's code for a repository that is absent or private.
+pub const NO_REPOSITORY: &str = "RepoNotFound";
+/// The hub's code for a path that a revision does not have.
+pub const NO_ENTRY: &str = "EntryNotFound";
 /// Longest ID or revision, in bytes. The hub allows 96 for each half of an ID.
 const WORD_BYTES_MAX: usize = 200;
 

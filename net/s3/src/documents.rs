@@ -11,13 +11,14 @@ use crate::render::Owner;
 use crate::tags::Tags;
 use crate::xml::{Node, malformed};
 
-/// Reads a `CreateBucketConfiguration` and returns its location constraint, if any. An empty body has none.
-pub fn parse_create_bucket(body: &[u8]) -> Result<Option<String>> {
+/// Reads the tags for a new bucket from a `CreateBucketConfiguration`. An empty body has none. There is only one
+/// region, so any location constraint is accepted and ignored.
+pub fn parse_create_bucket(body: &[u8]) -> Result<Tags> {
     if body.iter().all(u8::is_ascii_whitespace) {
-        return Ok(None);
+        return Ok(Tags::default());
     }
     let root = Node::parse(body, "CreateBucketConfiguration")?;
-    Ok(root.text_of("LocationConstraint").map(str::trim).filter(|l| !l.is_empty()).map(str::to_owned))
+    root.child("Tags").map_or(Ok(Tags::default()), |set| tags_of(set, crate::tags::BUCKET_TAGS_MAX))
 }
 
 /// Reads a `VersioningConfiguration`: whether versioning is enabled. `MfaDelete` is refused.
@@ -38,15 +39,6 @@ pub fn parse_tagging(body: &[u8], count_max: usize) -> Result<Tags> {
     let root = Node::parse(body, "Tagging")?;
     let set = root.child("TagSet").ok_or_else(|| malformed("Tagging has no TagSet"))?;
     tags_of(set, count_max)
-}
-
-/// Reads the tags for a new bucket from a `CreateBucketConfiguration`. An empty body has none.
-pub fn parse_tags_of_new_bucket(body: &[u8]) -> Result<Tags> {
-    if body.iter().all(u8::is_ascii_whitespace) {
-        return Ok(Tags::default());
-    }
-    let root = Node::parse(body, "CreateBucketConfiguration")?;
-    root.child("Tags").map_or(Ok(Tags::default()), |set| tags_of(set, crate::tags::BUCKET_TAGS_MAX))
 }
 
 fn tags_of(set: &Node, count_max: usize) -> Result<Tags> {

@@ -8,17 +8,19 @@ fn code<T>(result: Result<T>) -> Option<S3Code> {
 
 #[test]
 fn create_bucket() {
-    let check = |body: &str, expected: std::result::Result<Option<&str>, S3Code>| {
-        let got = parse_create_bucket(body.as_bytes()).map_err(|e| e.code);
-        assert_eq!(got, expected.map(|l| l.map(str::to_owned)), "{body}");
+    let check = |body: &str, expected: std::result::Result<&str, S3Code>| {
+        let got = parse_create_bucket(body.as_bytes()).map(|tags| tags.to_text()).map_err(|e| e.code);
+        assert_eq!(got, expected.map(str::to_owned), "{body}");
     };
-    check("", Ok(None));
-    check(" \n", Ok(None));
-    check("<CreateBucketConfiguration/>", Ok(None));
+    check("", Ok(""));
+    check(" \n", Ok(""));
+    check("<CreateBucketConfiguration/>", Ok(""));
     check(
         "<CreateBucketConfiguration xmlns=\"x\"><LocationConstraint>eu</LocationConstraint></CreateBucketConfiguration>",
-        Ok(Some("eu")),
+        Ok(""),
     );
+    let tags = "<Tags><Tag><Key>k</Key><Value>v</Value></Tag></Tags>";
+    check(&format!("<CreateBucketConfiguration>{tags}</CreateBucketConfiguration>"), Ok("k=v"));
     check("<Other/>", Err(S3Code::MalformedXML));
     check("nonsense", Err(S3Code::MalformedXML));
 }

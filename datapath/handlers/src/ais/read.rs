@@ -70,14 +70,8 @@ impl Ais<'_, '_> {
         if status == 200 && !args.latest {
             hot::note(self.request, Dialect::Ais, place, &readable);
         }
-        match get::answer(self.request, conn, place, readable, selected, head).await {
-            Ok(op) => Ok(Handled { op, status, broken: false }),
-            Err(failed) if failed.head_left => {
-                failed.error.log_cut(&self.request.id_text());
-                Err(Refusal::Broken { status })
-            }
-            Err(failed) => Err(named(failed.error)),
-        }
+        let sent = get::answer(self.request, conn, place, readable, selected, head).await;
+        Refusal::unless_sent(self.request, status, sent, named)
     }
 
     fn get_head(&self, place: &Place, readable: &get::Readable, status: u16, selected: ByteRange) -> Vec<u8> {

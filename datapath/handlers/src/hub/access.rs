@@ -8,10 +8,10 @@
 use weir_auth::Principal;
 use weir_origin::LentToken;
 use weir_types::Access;
-use weir_types::hub::{self, Document, Head, Readers, Revision, Subject};
+use weir_types::hub::{self, Document, Head, NO_ENTRY, NO_REPOSITORY, Readers, Revision, Subject};
 
 use super::Hub;
-use super::errors::{GATED, HubError, NO_ENTRY, NO_REPOSITORY};
+use super::errors::{GATED, HubError};
 
 impl Hub<'_, '_> {
     /// The commit of a revision. Fails unless the caller may read it.

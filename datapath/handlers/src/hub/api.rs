@@ -7,11 +7,11 @@ use weir_shard::Op;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::{HUB_PATH, Handled};
-use weir_types::hub::{Document, Head, Revision, Subject, TREE_TOO_LARGE};
+use weir_types::hub::{Document, Head, NO_ENTRY, Revision, Subject, TREE_TOO_LARGE};
 use weir_types::limits::{HUB_DOCUMENT_BYTES_MAX, HUB_PAGE_ROWS_MAX};
 
 use super::Hub;
-use super::errors::{COMMIT_HEADER, HubError, NO_ENTRY, Refusal};
+use super::errors::{COMMIT_HEADER, HubError, Refusal};
 use super::route::Call;
 use super::tree::{Row, Tree, encoded};
 use crate::message::{Message, Unread};
@@ -33,7 +33,7 @@ impl Hub<'_, '_> {
         let answer = match call {
             Call::Info => answer.body(JSON, self.about(head, Subject::Info).await?),
             Call::Refs => answer.body(JSON, self.about(head, Subject::Refs).await?),
-            Call::Tree(directory) => self.page(conn, head, &directory, answer).await?,
+            Call::Tree(directory) => self.page(head, &directory, answer).await?,
             Call::Paths => {
                 message = Message::receive(conn, body, &self.grant, PATHS_BYTES_MAX, || Ok(()))
                     .await
@@ -73,13 +73,7 @@ impl Hub<'_, '_> {
         Ok(lines)
     }
 
-    async fn page(
-        &self,
-        conn: &Conn,
-        head: &Head,
-        directory: &str,
-        answer: Answer,
-    ) -> Result<Answer, HubError> {
+    async fn page(&self, head: &Head, directory: &str, answer: Answer) -> Result<Answer, HubError> {
         let (lines, request) = (self.tree(head).await?, &self.request.head);
         let value = |wanted: &str| {
             query_pairs(request.query).flatten().find(|(name, _)| name == wanted).map(|(_, value)| value)
@@ -94,8 +88,7 @@ impl Hub<'_, '_> {
         let answer = answer.body(JSON, array(rows.by_ref().take(HUB_PAGE_ROWS_MAX)));
         let Some(next) = rows.next() else { return Ok(answer) };
         // The link names the commit, so all pages are of one tree. Clients need an absolute URL.
-        let is_https = conn.is_encrypted() || request.header("x-forwarded-proto") == Some("https");
-        let (scheme, host) = (if is_https { "https" } else { "http" }, request.host().unwrap_or_default());
+        let (scheme, host) = (self.request.scheme(), request.host().unwrap_or_default());
         let (Revision { kind, id, name }, directory) = (&head.commit, encoded(directory));
         let query = format!("recursive={recursive}&cursor={}", String::from_utf8_lossy(next.path));
         let link = format!(

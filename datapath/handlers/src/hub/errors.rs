@@ -3,11 +3,9 @@
 use weir_ais::AisError;
 use weir_shard::Failure;
 use weir_shard::http::answer::Answer;
-use weir_types::hub::NO_REVISION;
+use weir_types::hub::{NO_ENTRY, NO_REVISION};
 use weir_types::{Absent, Class, Error, RangeError, Reason};
 
-pub(super) const NO_ENTRY: &str = "EntryNotFound";
-pub(super) const NO_REPOSITORY: &str = "RepoNotFound";
 pub(super) const GATED: &str = "GatedRepo";
 pub(super) const COMMIT_HEADER: &str = "X-Repo-Commit";
 const CODE_HEADER: &str = "X-Error-Code";

@@ -172,13 +172,7 @@ impl Hub<'_, '_> {
             shown.as_deref(),
             BodyLength::Length(range.len),
         );
-        match get::answer(self.request, conn, place, readable, range, head).await {
-            Ok(op) => Ok(Handled { op, status, broken: false }),
-            Err(failed) if failed.head_left => {
-                failed.error.log_cut(&self.request.id_text());
-                Err(Refusal::Broken { status })
-            }
-            Err(failed) => Err(failed.error.into()),
-        }
+        let sent = get::answer(self.request, conn, place, readable, range, head).await;
+        Refusal::unless_sent(self.request, status, sent, Refusal::from)
     }
 }

@@ -1,9 +1,9 @@
 //! Reads the path of a request to the hub.
 
 use weir_http::{Method, percent_decode};
-use weir_types::hub::Revision;
+use weir_types::hub::{NO_REPOSITORY, Revision};
 
-use super::errors::{HubError, NO_REPOSITORY};
+use super::errors::HubError;
 
 /// The words that may follow the ID of a repository.
 const VERBS: [&str; 6] = ["resolve", "revision", "tree", "paths-info", "refs", "auth-check"];

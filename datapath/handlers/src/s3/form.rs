@@ -15,7 +15,7 @@ use weir_shard::{Failure, Op};
 use weir_types::BucketName;
 
 use super::errors::Refusal;
-use super::{S3, refuse, scheme, serve_admitted};
+use super::{S3, refuse, serve_admitted};
 
 /// The fields of the POST that its PUT has too, for the gate and for policies.
 const KEPT: [&str; 4] = ["authorization", "origin", "referer", "user-agent"];
@@ -70,7 +70,7 @@ fn head_of_put(
 ) -> Result<OwnedHead, HttpError> {
     let (mut bytes, host) = (Vec::new(), request.head.host().unwrap_or_default());
     let mut head = RequestHead::new(&mut bytes, Method::Put, path, "", host)?;
-    head.header(FORM_HEADER, form.wanted(&format!("{}://{host}{path}", scheme(request))))?;
+    head.header(FORM_HEADER, form.wanted(&format!("{}://{host}{path}", request.scheme())))?;
     for (name, value) in
         request.head.iter().filter(|(name, _)| KEPT.iter().any(|kept| kept.eq_ignore_ascii_case(name)))
     {

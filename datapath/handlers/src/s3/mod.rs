@@ -153,13 +153,6 @@ fn words(request: &Request<'_>, error: &S3Error) -> Answer {
     identified(request, answer)
 }
 
-/// The scheme with which the client has reached the cluster.
-fn scheme(request: &Request<'_>) -> &'static str {
-    let is_forwarded =
-        request.head.header("x-forwarded-proto").is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"));
-    if request.shard.shared.tls.is_some() || is_forwarded { "https" } else { "http" }
-}
-
 /// Adds the fields with the request's number and the node's ID.
 fn identified(request: &Request<'_>, answer: Answer) -> Answer {
     answer.header(REQUEST_ID, request.id_text()).header(HOST_ID, host_id(request.shard))
@@ -272,7 +265,7 @@ impl<'h> S3<'_, 'h> {
         {
             return reached.to_owned();
         }
-        format!("{}://{}{}", scheme(self.request), head.host().unwrap_or_default(), head.path)
+        format!("{}://{}{}", self.request.scheme(), head.host().unwrap_or_default(), head.path)
     }
 
     /// Whether the request has a public ACL, and its bucket refuses those.

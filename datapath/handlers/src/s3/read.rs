@@ -81,14 +81,8 @@ impl S3<'_, '_> {
             None => self.object_head(get, &facts, &readable.record, &selection, end),
         };
         let status = if selection.partial { 206 } else { 200 };
-        match get::answer(self.request, conn, place, readable, selection.range, head).await {
-            Ok(op) => Ok(Handled { op, status, broken: false }),
-            Err(failed) if failed.head_left => {
-                failed.error.log_cut(&self.request.id_text());
-                Err(Refusal::Broken { status })
-            }
-            Err(failed) => Err(failed.error.into()),
-        }
+        let sent = get::answer(self.request, conn, place, readable, selection.range, head).await;
+        Refusal::unless_sent(self.request, status, sent, Refusal::from)
     }
 
     /// Refuses a read of a remote object by its metadata alone, before any of its bytes are downloaded.

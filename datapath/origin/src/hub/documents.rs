@@ -6,10 +6,12 @@ use http::HeaderMap;
 use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use weir_types::hub::{Document, Head, NO_REVISION, Readers, Revision, Subject, TREE_TOO_LARGE, is_commit};
+use weir_types::hub::{
+    Document, Head, NO_REPOSITORY, NO_REVISION, Readers, Revision, Subject, TREE_TOO_LARGE, is_commit,
+};
 use weir_types::limits::{HUB_DOCUMENT_BYTES_MAX, HUB_PATIENCE_SECONDS};
 
-use super::{Hub, NO_REPOSITORY, next_query, said};
+use super::{Hub, next_query, said};
 use crate::endpoint::{PATH, QUERY};
 use crate::rest::{self, About, Asked, Said, Web};
 use crate::{LentToken, OriginError};

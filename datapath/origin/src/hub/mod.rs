@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
+use weir_types::hub::{NO_ENTRY, NO_REPOSITORY};
 use weir_types::{BucketName, Checksum, ChecksumKind, RangeSpec, hub};
 
 use crate::backend::{Accepts, Object};
@@ -21,10 +22,6 @@ use crate::endpoint::{QUERY, Redirects, Site};
 use crate::rest::{self, About, Answer, Asked, Entry, Hops, Opened, Reads, Said, Tree, Web, Writes};
 use crate::{ListPage, ListQuery, OriginBucket, OriginConfig, OriginError, OriginObject, RemoteBucket};
 
-/// The hub's code for a repository that is absent or private.
-const NO_REPOSITORY: &str = "RepoNotFound";
-/// The hub's code for a path that a revision does not have.
-const ABSENT: &str = "EntryNotFound";
 /// Maximum number of cached signed URLs. Only downloads in progress need them.
 const LINKS_MAX: usize = 1024;
 
@@ -281,13 +278,13 @@ fn said(head: &HeaderMap, _: &[u8]) -> Said {
         }
         false => Said::new(code, message),
     };
-    Said { is_inconclusive: !matches!(said.code.as_str(), "" | ABSENT), ..said }
+    Said { is_inconclusive: !matches!(said.code.as_str(), "" | NO_ENTRY), ..said }
 }
 
 /// Only the hub's own word makes a directory empty. A mirror that has no listings answers 404 without a code.
 fn said_of_tree(head: &HeaderMap, body: &[u8]) -> Said {
     let said = said(head, body);
-    Said { is_inconclusive: said.code != ABSENT, ..said }
+    Said { is_inconclusive: said.code != NO_ENTRY, ..said }
 }
 
 /// The query string of the link to the next page. The link's host is ignored, because a mirror may return links that

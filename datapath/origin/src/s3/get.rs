@@ -46,6 +46,20 @@ impl Client {
         Ok(facts::object(&response, size))
     }
 
+    /// Asks for an object, in the version that the bucket names.
+    async fn ask_object(
+        &self,
+        endpoint: &Endpoint,
+        about: About<'_>,
+        method: Method,
+        (bucket, object): Object<'_>,
+        headers: Vec<(&'static str, String)>,
+    ) -> Result<Response<Incoming>, OriginError> {
+        let version = bucket.version_query();
+        let ask = Ask { query: version.as_slice(), ..Ask::of_object(method, &bucket.name, object, headers) };
+        self.ask(endpoint, about, &ask).await
+    }
+
     async fn ask_head(
         &self,
         endpoint: &Endpoint,
@@ -54,10 +68,7 @@ impl Client {
         object: &ObjectName,
     ) -> Result<Response<Incoming>, OriginError> {
         let headers = vec![("x-amz-checksum-mode", "ENABLED".to_owned())];
-        let version = bucket.version_query();
-        let ask =
-            Ask { query: version.as_slice(), ..Ask::of_object(Method::HEAD, &bucket.name, object, headers) };
-        self.ask(endpoint, about, &ask).await
+        self.ask_object(endpoint, about, Method::HEAD, (bucket, object), headers).await
     }
 
     /// Resolves when the response head has arrived and matches the request. A task of its own then delivers
@@ -97,10 +108,7 @@ impl Client {
         // A weak ETag has its quotes already.
         let quoted = |etag: &str| facts::quoted_etag(etag).unwrap_or_else(|| etag.to_owned());
         headers.extend(accepts.except().map(|etag| ("if-none-match", quoted(etag))));
-        let version = bucket.version_query();
-        let ask =
-            Ask { query: version.as_slice(), ..Ask::of_object(Method::GET, &bucket.name, object, headers) };
-        let response = self.ask(endpoint, about, &ask).await?;
+        let response = self.ask_object(endpoint, about, Method::GET, (bucket, object), headers).await?;
         // Some servers ignore If-Match, so the ETag of the answer decides.
         if let Some(expected) = if_match
             && etag(&response).as_deref() != Some(expected)
@@ -143,10 +151,7 @@ impl Client {
         expected: Option<String>,
     ) -> Result<u64, OriginError> {
         let headers = vec![("range", range_header(RangeSpec::From(0, Some(0))))];
-        let version = bucket.version_query();
-        let ask =
-            Ask { query: version.as_slice(), ..Ask::of_object(Method::GET, &bucket.name, object, headers) };
-        match self.ask(endpoint, about, &ask).await {
+        match self.ask_object(endpoint, about, Method::GET, (bucket, object), headers).await {
             Ok(response) => {
                 same(about, expected, etag(&response))?;
                 match size(&response) {

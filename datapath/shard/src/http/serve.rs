@@ -81,6 +81,13 @@ pub struct Handled {
 }
 
 impl Request<'_> {
+    /// The scheme with which the client has reached the cluster.
+    pub fn scheme(&self) -> &'static str {
+        let is_forwarded =
+            self.head.header("x-forwarded-proto").is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"));
+        if self.shard.shared.tls.is_some() || is_forwarded { "https" } else { "http" }
+    }
+
     /// The request's number, as clients and logs see it.
     pub fn id_text(&self) -> String {
         self.id_display().to_string()

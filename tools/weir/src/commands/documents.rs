@@ -143,9 +143,9 @@ fn read(source: &str) -> Result<String, ToolError> {
         _ => std::fs::File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)),
     };
     read.map_err(|error| ToolError::File { path, error })?;
-    let text = String::from_utf8(bytes)
+    let text = std::str::from_utf8(weir_types::without_byte_order_mark(&bytes))
         .map_err(|_| ToolError::Usage(format!("{source} is not in UTF-8: save it as UTF-8")))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    Ok(text.to_owned())
 }
 
 pub(crate) fn s3(context: &Context, command: S3Command) -> Result<(), ToolError> {

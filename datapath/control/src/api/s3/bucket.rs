@@ -44,9 +44,7 @@ pub(super) async fn list_buckets(core: &ControlCore, query: &ListBuckets, asked:
 pub(super) async fn create(core: &ControlCore, name: BucketName, asked: &Asked<'_>) -> Answer {
     let _permit = asked.grant.require_cluster(Access::CREATE_BUCKET).map_err(S3Error::of)?;
     check_new_bucket(name.as_str())?;
-    // There is only one region, so any location constraint is accepted and ignored.
-    let _constraint = documents::parse_create_bucket(&asked.body)?;
-    let tags = documents::parse_tags_of_new_bucket(&asked.body)?;
+    let tags = documents::parse_create_bucket(&asked.body)?;
     let view = core.view().map_err(S3Error::of)?;
     let made = Ok(ControlResponse::new(200).with("Location", format!("/{name}")));
     match view.bmd.by_name(&name).map_err(S3Error::of)? {

@@ -31,9 +31,6 @@ use crate::peers::fields::{KEEPER_HEADER, OFFER_HEADER};
 use crate::peers::relay::{self, Link, Relay};
 use crate::shard::{Shard, Side};
 
-/// Interval between checks of whether the keeper is marked away.
-const LOOK: Duration = Duration::from_secs(1);
-
 /// A read of at least this many bytes can move to the keeper after it has begun.
 const LONG_BYTES_MIN: u64 = 32 << 20;
 /// The first piece of such a read, in bytes. Each further one is twice as long, so the pieces cost hardly anything.
@@ -139,19 +136,7 @@ async fn next_number(conn: &mut Conn, seconds: u64) -> Result<u64, ConnError> {
 
 /// The number of bytes that the keeper has sent.
 async fn wait_for_keeper(shard: &Shard, conn: &mut Conn, keeper: &NodeId) -> Result<u64, ConnError> {
-    // A host without power closes no connection.
-    let gone = async {
-        shard.handle.sleep(LOOK).await;
-        while shard
-            .view()
-            .smap
-            .node(keeper.as_str())
-            .is_some_and(|node| node.is_here() || node.is_restarting())
-        {
-            shard.handle.sleep(LOOK).await;
-        }
-    };
-    match select(pin!(next_number(conn, OFFER_SECONDS_MAX)), pin!(gone)).await {
+    match select(pin!(next_number(conn, OFFER_SECONDS_MAX)), pin!(relay::until_gone(shard, keeper))).await {
         Either::Left((sent, _)) => sent,
         Either::Right(_) => Err(ConnError::Closed),
     }
