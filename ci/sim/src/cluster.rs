@@ -424,6 +424,7 @@ async fn begin(
     raft.take_turns();
     life.lock().raft = Some(Arc::new(raft.clone()));
     raft.settle(&config, runtime::now_ns()).await?;
+    trace(format_args!("opens with the view of index {}", raft.view()?.index));
     shard.open();
     let core = Core::begin(hub, &config, Default::default(), Arc::new(NoWeb));
     let mut life = life.lock();

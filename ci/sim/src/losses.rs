@@ -47,6 +47,12 @@ pub(super) fn run_new_disks(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 3), Cluster::new_disks)
 }
 
+/// Scenario: a target restarts with a new disk and an old view, and hears nobody for a while. Meanwhile the other target
+/// of some names is lost, and returns with their last replicas.
+pub(super) fn run_new_disk_unheard(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 1, 3), Cluster::new_disk_unheard)
+}
+
 /// Scenario: an owner is paused in the middle of a PUT. It goes on after the next owner has deleted the object.
 pub(super) fn run_paused_owner(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 5), Cluster::paused_owner)
@@ -178,6 +184,25 @@ impl Cluster {
         self.pass(Duration::from_secs(4))?;
         self.read_all()?;
         self.rest()
+    }
+
+    fn new_disk_unheard(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.create_protected(2, None)?;
+        (0..NAMES).for_each(|name| self.request_at(0, name, Op::Put));
+        self.pass(Duration::from_secs(1))?;
+        self.kill(1, true);
+        self.processes[1].disks = Default::default();
+        // Its keepalives arrive, so it is not marked away.
+        (0..self.len()).for_each(|other| self.world.net.cut(other, 1));
+        self.pass(Duration::from_secs(1))?;
+        self.start(1);
+        self.kill(2, false);
+        self.pass(2 * LOST_AFTER)?;
+        self.make_peace();
+        self.pass(LOST_AFTER)?;
+        self.rest()?;
+        self.read_all()
     }
 
     fn late_messages(&mut self) -> Result<(), Wrong> {

@@ -12,7 +12,7 @@ use crate::Wrong;
 use crate::cluster::{Outcome, run};
 use crate::losses::{
     run_failure_during_sync, run_half_a_change, run_hand_over, run_last_replica, run_late_messages,
-    run_losses, run_new_disks, run_paused_owner, run_restarts,
+    run_losses, run_new_disk_unheard, run_new_disks, run_paused_owner, run_restarts,
 };
 use crate::scenarios::{
     run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_forgotten_vote,
@@ -237,6 +237,12 @@ fn the_last_replica_is_kept_although_an_emptied_target_was_lost_later() {
 fn a_target_with_a_new_disk_gets_its_replicas_back() {
     holds(run_new_disks, 3);
     finds_by(run_new_disks, OfObjects::LossUnreported);
+}
+
+#[test]
+fn a_target_with_an_old_view_reports_its_new_disk() {
+    holds(run_new_disk_unheard, STORY_SEEDS);
+    finds_by(run_new_disk_unheard, OfAgreement::LossJudgedByOldView);
 }
 
 #[test]

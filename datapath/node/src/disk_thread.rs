@@ -362,12 +362,12 @@ impl DiskManager {
             Some((disk.path.clone(), why))
         };
         let failed: Vec<_> = now.disks.iter().filter_map(failed).collect();
-        if let Some(has_replicas) = walker
-            .state()
-            .views()
-            .now()
-            .map(|view| view.bmd.replicas().is_some())
-            .filter(|_| failed.is_empty())
+        let views = walker.state().views();
+        // Without a lease, the view may lack protected buckets that exist.
+        let has_lease = views.has_lease(std::time::Instant::now());
+        if let Some(has_replicas) = views.now().map(|view| view.bmd.replicas().is_some())
+            && (has_replicas || has_lease)
+            && failed.is_empty()
         {
             self.formats.follow(&now, has_replicas);
         }

@@ -194,6 +194,8 @@ pub enum Bug {
     ReplicaPassedOver,
     /// A target that lost its objects stays the owner of a name if the name's other targets were lost before it.
     EmptiedOwnerTrusted,
+    /// A target keeps the loss of a disk to itself, because a view without a lease shows no protected bucket.
+    LossJudgedByOldView,
     /// Placement ignores failure domains.
     DomainsIgnored,
 }

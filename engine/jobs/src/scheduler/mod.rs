@@ -24,7 +24,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join3;
-use weir_agreement::{Command, runtime};
+use weir_agreement::Command;
+use weir_agreement::runtime::{self, Bug, injected};
 use weir_cluster::{ClusterView, CopyOrder, Job, JobOrder, NodeId};
 
 use crate::core::Core;
@@ -66,8 +67,10 @@ impl Core {
         let mut own_jobs = OwnJobs::default();
         loop {
             runtime::sleep(LOOK).await;
+            // The lease vouches only for a view that is loaded after it.
+            let has_lease = self.raft.lease().holds(runtime::now());
             if let Ok(view) = self.view() {
-                self.begin_own(&view, own, &mut own_jobs).await;
+                self.begin_own(&view, has_lease, own, &mut own_jobs).await;
             }
         }
     }
@@ -102,9 +105,9 @@ impl Core {
     }
 
     /// Begins the jobs that this target's disks need.
-    async fn begin_own(&self, view: &ClusterView, own: &NodeId, jobs: &mut OwnJobs) {
+    async fn begin_own(&self, view: &ClusterView, has_lease: bool, own: &NodeId, jobs: &mut OwnJobs) {
         let OwnJobs { resilvers, evenings, room, comparison, expiries } = jobs;
-        self.report_loss(view, own).await;
+        self.report_loss(view, has_lease, own).await;
         if view.smap.targets.contains_key(own) && view.smap.domains.stated(own.as_str()) != self.domain {
             // If this fails, the next call tries again.
             let _ = self
@@ -113,7 +116,6 @@ impl Core {
                 .await;
         }
         let mark = self.backend.out_of_sync();
-        let has_lease = self.raft.lease().holds(runtime::now());
         if has_lease {
             comparison.tend(self, view, mark).await;
             expiries.tend(self, view, own).await;
@@ -137,10 +139,14 @@ impl Core {
 
     /// Tells the cluster that this target has lost objects. Other targets then own its names in protected buckets,
     /// until a sync has brought the objects back.
-    async fn report_loss(&self, view: &ClusterView, own: &NodeId) {
+    async fn report_loss(&self, view: &ClusterView, has_lease: bool, own: &NodeId) {
         let Some(mark) = self.backend.lost_data() else { return };
         let loss = Command::LoseReplicas { node: own.clone(), has_lost_data: true };
-        let is_known = view.bmd.replicas().is_none() || self.raft.propose(loss).await.is_ok();
+        let is_known = match view.bmd.replicas() {
+            Some(_) => self.raft.propose(loss).await.is_ok(),
+            // After a loss of power, the view may be from before the first protected bucket.
+            None => has_lease || injected(Bug::LossJudgedByOldView),
+        };
         if is_known {
             self.backend.loss_is_known(mark);
         }
