@@ -10,7 +10,7 @@ use crate::blocks::crc32c;
 use crate::volume::{Located, Look, OPEN_TRIES};
 use crate::{Access, CommitId, Disk, DiskError, DiskErrorKind, Record, RecordError, Volume, layout, object};
 
-/// What a record knows of the file with its tags.
+/// The reference from a record to the file with its tags.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TagsFile {
     /// The file's name: an ID of the mountpath that holds it.
