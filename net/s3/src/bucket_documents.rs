@@ -84,3 +84,24 @@ pub fn policy_status(is_public: bool) -> Vec<u8> {
     w.value("IsPublic", is_public);
     w.finish()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_document_that_no_client_could_read_back_is_refused() {
+        let lifecycle = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>@</Prefix></Filter>\
+                         <Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>";
+        let cors = "<CORSConfiguration><CORSRule><ID>@</ID><AllowedOrigin>*</AllowedOrigin>\
+                    <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>";
+        for (kind, body) in [(DocumentKind::Lifecycle, lifecycle), (DocumentKind::Cors, cors)] {
+            let read = |text: &str| parse(kind, body.replace('@', text).as_bytes(), "b").map_err(|e| e.code);
+            for text in ["\0", "\u{1}", "&#x1b;", "<![CDATA[\u{8}]]>", "\u{ffff}"] {
+                assert_eq!(read(text).err(), Some(S3Code::MalformedXML), "{text:?}");
+            }
+            let document = read("a\tb\n&#13;ü&amp;").unwrap();
+            assert_eq!(parse(kind, &render(&document).1, "b").unwrap(), document);
+        }
+    }
+}

@@ -20,6 +20,7 @@ pub type Fields = Vec<(&'static str, String)>;
 pub(crate) fn parse(body: &[u8]) -> Result<Vec<CorsRule>> {
     let root = Node::parse(body, "CORSConfiguration")?;
     root.expect_only(&["CORSRule"])?;
+    root.expect_xml_characters()?;
     if !(1..=CORS_RULES_MAX).contains(&root.children.len()) {
         return Err(malformed(format!("expected 1 to {CORS_RULES_MAX} of CORSRule")));
     }

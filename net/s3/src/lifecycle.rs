@@ -50,6 +50,7 @@ const REPEATED: [&str; 4] = ["Rule", "Tag", "Transition", "NoncurrentVersionTran
 /// Reads a `LifecycleConfiguration`. Rules for old versions are kept, and have no effect.
 pub(crate) fn parse(body: &[u8]) -> Result<Document> {
     let mut root = Node::parse(body, "LifecycleConfiguration")?;
+    root.expect_xml_characters()?;
     name_rules(&mut root)?;
     let mut w = Writer::new("LifecycleConfiguration");
     copy_children(&root, &mut w)?;

@@ -65,6 +65,16 @@ impl Node {
         }
     }
 
+    /// Fails if a text has a character that XML 1.0 lacks. No client could read such a document back.
+    pub(crate) fn expect_xml_characters(&self) -> Result<()> {
+        let is_lacking =
+            |c: &char| matches!(c, '\0'..' ' | '\u{fffe}' | '\u{ffff}') && !"\t\n\r".contains(*c);
+        match self.text.chars().find(is_lacking) {
+            Some(c) => Err(malformed(format!("{:.64} has the character U+{:04X}", self.name, u32::from(c)))),
+            None => self.children.iter().try_for_each(Self::expect_xml_characters),
+        }
+    }
+
     /// The text of a required child.
     pub(crate) fn required(&self, name: &str) -> Result<&str> {
         self.text_of(name).ok_or_else(|| malformed(format!("{} has no {name}", self.name)))
