@@ -25,9 +25,8 @@ impl Record {
     /// Whether the tags fit into no record of `bytes_max` bytes that earlier releases can read.
     pub fn has_long_tags(&self, bytes_max: usize) -> bool {
         debug_assert!(self.tags_file.is_none(), "the encoding must include the tags");
-        let own_bytes = || self.custom.bytes() - reserved::visible(&self.custom).bytes();
         !self.custom.tags().is_empty()
-            && (own_bytes() > CUSTOM_META_BYTES_MAX || self.encode().len() > bytes_max)
+            && (self.custom.reserved_bytes() > CUSTOM_META_BYTES_MAX || self.encode().len() > bytes_max)
     }
 }
 

@@ -70,6 +70,12 @@ impl<F> Located<F> {
     pub(crate) fn readable(&self) -> Option<&Record> {
         self.record.as_ref()?.as_ref().ok()
     }
+
+    /// The record, if listings show the file. They skip files that cannot be opened as objects: without a record, or with
+    /// another size than the record says.
+    pub(crate) fn listed(&self) -> Option<&Record> {
+        self.readable().filter(|record| self.stat.size == record.file_bytes())
+    }
 }
 
 /// The result of a search for a name.

@@ -95,6 +95,11 @@ impl CustomMeta {
     pub fn bytes(&self) -> usize {
         self.0.iter().map(bytes_of).sum()
     }
+
+    /// Bytes of the server's own keys and values, the tags included.
+    pub fn reserved_bytes(&self) -> usize {
+        self.0.iter().filter(|(key, _)| is_reserved(key)).map(bytes_of).sum()
+    }
 }
 
 fn is_reserved(key: &str) -> bool {

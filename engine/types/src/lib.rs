@@ -58,7 +58,7 @@ pub use reach::Reach;
 pub use rule::{Rule, Scope};
 pub use shared::shared_copy;
 pub use slices::{Scheme, SlicesId};
-pub use tags::{tag_pairs, tags_text};
+pub use tags::{URL_ENCODED, tag_pairs, tags_text};
 pub use template::Template;
 pub use text::without_byte_order_mark;
 pub use versions::{Deleted, NULL_VERSION, VersionEntry, VersionsPage, VersionsQuery};

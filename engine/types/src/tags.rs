@@ -6,14 +6,14 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 
 use crate::{ChecksumKind, CustomMeta, checksum, reserved};
 
-/// The bytes that are escaped in a key or a value.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+/// The bytes that S3's URL encoding escapes: all but letters, digits and `-_.~`. Stored tags have this form.
+pub const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// Hex digits of a tag's digest.
 const DIGEST_DIGITS: usize = 32;
 
 /// The form-encoded text of tags. [`tag_pairs`] reads it.
 pub fn tags_text<'t>(pairs: impl Iterator<Item = (&'t str, &'t str)>) -> String {
-    let encoded = |text| utf8_percent_encode(text, ESCAPED);
+    let encoded = |text| utf8_percent_encode(text, URL_ENCODED);
     pairs.map(|(key, value)| format!("{}={}", encoded(key), encoded(value))).collect::<Vec<_>>().join("&")
 }
 

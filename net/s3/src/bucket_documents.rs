@@ -19,10 +19,7 @@ pub fn parse(kind: DocumentKind, body: &[u8], bucket: &str) -> Result<Document> 
     match kind {
         DocumentKind::Policy => policy::parse(body, bucket).map(Document::Policy),
         // The limits on their number and length bound the tags.
-        DocumentKind::Tags => {
-            let tags = parse_tagging(body, BUCKET_TAGS_MAX)?;
-            Ok(Document::Tags(tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()))
-        }
+        DocumentKind::Tags => parse_tagging(body, BUCKET_TAGS_MAX).map(Document::from),
         _ if body.len() > DOCUMENT_BYTES_MAX => {
             let text =
                 format!("the document has {} bytes: expected at most {DOCUMENT_BYTES_MAX}", body.len());

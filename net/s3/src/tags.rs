@@ -14,6 +14,12 @@ pub const BUCKET_TAGS_MAX: usize = 50;
 const KEY_CHARS_MAX: usize = 128;
 const VALUE_CHARS_MAX: usize = 256;
 
+impl From<Tags> for weir_types::Document {
+    fn from(tags: Tags) -> Self {
+        Self::Tags(tags.0)
+    }
+}
+
 impl Tags {
     /// Checks tags against S3's limits on number and length, and for duplicate keys.
     pub fn new(pairs: Vec<(String, String)>, count_max: usize) -> Result<Self> {

@@ -1,14 +1,12 @@
 //! Reads XML requests into a small tree with limits, and writes XML answers with escaped text.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
+use percent_encoding::AsciiSet;
 use quick_xml::Reader;
 use quick_xml::events::{BytesRef, Event};
+pub(crate) use weir_types::URL_ENCODED;
 
 use crate::error::{Result, S3Code, S3Error};
 
-/// Characters that `encoding-type=url` and tags escape: all except the unreserved ones.
-pub(crate) const URL_ENCODED: &AsciiSet =
-    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// Like [`URL_ENCODED`], but without `/`, which S3 does not escape in keys.
 pub(crate) const KEY_ENCODED: &AsciiSet = &URL_ENCODED.remove(b'/');
 /// The namespace of S3's documents.

@@ -190,7 +190,7 @@ impl S3<'_, '_> {
         let of_parts =
             checksum.and_then(|sum| parts_to_text(sum.kind, parts.iter().map(|p| p.checksum.as_ref())));
         if let Some(text) = of_parts.filter(|text| text.len() <= PART_CHECKSUMS_BYTES_MAX) {
-            // Checksums of parts are optional: if tags leave no room for them, the object is stored without.
+            // Checksums of parts are optional: if the server's other pairs leave no room, the object is stored without.
             let _ = attrs.custom.set(reserved::PART_CHECKSUMS, text);
         }
         let terms = terms(&op.conditions);

@@ -7,7 +7,7 @@ use weir_s3::body::BodyPlan;
 use weir_s3::flexible::StoredChecksum;
 use weir_s3::lifecycle::EXPIRATION;
 use weir_s3::op::{DeleteObject, PutObject};
-use weir_s3::tags::Tags;
+use weir_s3::tags::{OBJECT_TAGS_MAX, Tags};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
@@ -23,9 +23,6 @@ use super::errors::Refusal;
 use super::facts::{attrs_in, terms};
 use super::versions::with_version;
 use crate::custom;
-
-/// Maximum number of tags of an object.
-const OBJECT_TAGS_MAX: usize = 10;
 
 impl S3<'_, '_> {
     pub(super) async fn put(

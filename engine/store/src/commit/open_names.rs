@@ -134,8 +134,5 @@ pub(super) async fn row_on_disk<D: Disk>(
         Err(StoreError::Disk(e)) if e.kind == DiskErrorKind::Refused => return Ok(Some(NO_OBJECT.to_vec())),
         found => found?.located,
     };
-    Ok(located.map(|found| match found.record {
-        Some(Ok(record)) if found.stat.size == record.file_bytes() => facts(&record),
-        _ => NO_OBJECT.to_vec(),
-    }))
+    Ok(located.map(|found| found.listed().map_or_else(|| NO_OBJECT.to_vec(), facts)))
 }

@@ -73,12 +73,7 @@ impl<D: Disk> Volume<D> {
         let Look::Here(located) = self.locate_at(path.clone(), Access::Buffered).await? else {
             return Ok(None);
         };
-        // Skip files that cannot be opened as objects: without a record, or with another size than the record
-        // says.
-        let Some(record) = located.readable().filter(|record| located.stat.size == record.file_bytes())
-        else {
-            return Ok(None);
-        };
+        let Some(record) = located.listed() else { return Ok(None) };
         let name = match &record.name {
             Some(name) => name.as_str(),
             None => match std::str::from_utf8(name) {

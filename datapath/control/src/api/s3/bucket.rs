@@ -4,7 +4,7 @@ use weir_agreement::{Command, ControlError, Refused};
 use weir_cluster::{BucketInfo, BucketPropsPatch, DocumentsChange};
 use weir_s3::uploads::{BucketEntry, ListBuckets};
 use weir_s3::{S3Code, S3Error, Setting, check_new_bucket, documents};
-use weir_types::{Access, Bucket, BucketName, Document, Provider};
+use weir_types::{Access, Bucket, BucketName, Provider};
 use weir_work::RemoteOrigin;
 
 use super::{Answer, Asked, rendered};
@@ -57,11 +57,8 @@ pub(super) async fn create(core: &ControlCore, name: BucketName, asked: &Asked<'
     let defaults = BucketPropsPatch::new([], false).map_err(S3Error::of)?;
     let bucket = Bucket::global(Provider::Ais, name);
     match core.create_bucket(bucket.clone(), defaults).await {
-        Ok(_) if !tags.is_empty() => {
-            let bid = core.bucket(&bucket, false).await.map_err(S3Error::of)?.bid;
-            let document =
-                Document::Tags(tags.iter().map(|(key, value)| (key.into(), value.into())).collect());
-            let change = DocumentsChange::Set { bucket, bid, document };
+        Ok(info) if !tags.is_empty() => {
+            let change = DocumentsChange::Set { bucket, bid: info.bid, document: tags.into() };
             core.raft.propose(Command::Documents(Box::new(change))).await.map_err(S3Error::of)?;
             made
         }
