@@ -2,7 +2,7 @@
 
     pytest perf/figures/etl_figures.py -s
 
-The tests print their figures, and assert only counts and bytes. docs/ETL.md has the results.
+The tests print their figures, and assert only counts and bytes. perf/README.md has the results.
 """
 
 import contextlib
