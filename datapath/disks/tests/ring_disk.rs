@@ -2,22 +2,17 @@
 //! how objects are stored, and what only a real file system does: refuse calls, run out of space and share
 //! extents.
 
-#![allow(unreachable_pub, reason = "the module beside is shared by tests")]
-
-mod real;
-#[path = "../../../ci/skip.rs"]
-mod skip;
-
 use std::path::Path;
 use std::time::Instant;
 
-use real::*;
 use weir_disks::Role;
 use weir_store::{
     Access, Attrs, Buffer as _, Change, Disk as _, DiskErrorKind, DiskPath, Durability, EntryKind, Outcome,
     PartChoice, StoreError, WriteOptions,
 };
 use weir_types::ByteRange;
+
+use crate::real::*;
 
 const MIB: usize = 1 << 20;
 /// The smallest file system that mkfs.xfs makes, in bytes.

@@ -1,4 +1,6 @@
 //! Reading whole cached objects must not allocate memory, and a first read little.
+//!
+//! These tests have a program of their own, because they replace the allocator of the whole process.
 
 mod http;
 

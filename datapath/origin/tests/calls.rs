@@ -1,11 +1,10 @@
 //! Tests of listings, metadata and errors against a real S3 server.
 
-mod support;
-
-use support::server::Server;
-use support::{bucket, object, origins, origins_with, pattern, read, run};
 use weir_origin::{Credentials, ListQuery, OriginConfig, OriginError};
 use weir_types::{Provider, RangeSpec};
+
+use crate::support::server::Server;
+use crate::support::{bucket, object, origins, origins_with, pattern, read, run};
 
 #[test]
 fn pages_cover_a_bucket_in_byte_order() {

@@ -3,16 +3,16 @@
 //! All variables come from the tests. They name the address of every service, so nothing here depends on the host, and
 //! no request can reach a real metadata service.
 
-mod fake;
-
 use std::os::unix::fs::PermissionsExt;
 
-use fake::Fake;
 use futures_executor::block_on;
 use weir_origin::{
     Credentials, OriginConfig, OriginError, Origins, OriginsConfig, OriginsHandle, RemoteBucket,
 };
 use weir_types::{Bucket, BucketName, ObjectName, Provider};
+
+use crate::fake;
+use crate::fake::Fake;
 
 /// The fakes of AWS's services, an S3 endpoint, and a home directory.
 struct World {

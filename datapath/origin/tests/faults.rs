@@ -1,15 +1,15 @@
 //! Tests of streams that break, stall or change. No reader gets a wrong byte, and no task stays behind.
 
-mod support;
-
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use support::proxy::{Fault, Proxy};
-use support::server::Server;
-use support::{bucket, object, origins, origins_with, pattern, read, run, until};
 use weir_origin::{OriginError, OriginStream, OriginsHandle};
 use weir_types::{Classified, RangeSpec};
+
+use crate::support;
+use crate::support::proxy::{Fault, Proxy};
+use crate::support::server::Server;
+use crate::support::{bucket, object, origins, origins_with, pattern, read, run, until};
 
 const MIB: u64 = 1 << 20;
 

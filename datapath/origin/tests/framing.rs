@@ -1,13 +1,12 @@
 //! Tests of answers that are valid but unusual. They must be understood, or refused with the right error.
 
-mod support;
-
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-use support::script::Script;
-use support::{bucket, object, origins, read, run};
 use weir_origin::{ListQuery, OriginError, OriginObject, OriginsHandle};
 use weir_types::RangeSpec;
+
+use crate::support::script::Script;
+use crate::support::{bucket, object, origins, read, run};
 
 const BODY: &str = "0123456789";
 

@@ -1,12 +1,11 @@
 //! Tests of the request that checks whether an object has changed.
 
-mod support;
-
 use futures_util::future::join_all;
-use support::origin::{Fault, FaultOrigin};
-use support::{bucket, object, origins, read, run};
 use weir_origin::{Call, NewVersion, OriginError, OriginsHandle};
 use weir_types::{Bucket, BucketName, Provider};
+
+use crate::support::origin::{Fault, FaultOrigin};
+use crate::support::{bucket, object, origins, read, run};
 
 fn ask(handle: &OriginsHandle, name: &str, etag: &str) -> Call<Option<NewVersion>> {
     let local = Bucket::global(Provider::Aws, BucketName::new("b").unwrap());

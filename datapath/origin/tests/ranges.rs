@@ -1,14 +1,13 @@
 //! Tests of large objects, which are read with several requests at a time.
 
-mod support;
-
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use support::origin::{Fault, FaultOrigin};
-use support::proxy::{self, Proxy};
-use support::{bucket, object, origins, origins_with, pattern, read, run, until};
 use weir_origin::{OriginError, OriginsHandle};
+
+use crate::support::origin::{Fault, FaultOrigin};
+use crate::support::proxy::{self, Proxy};
+use crate::support::{bucket, object, origins, origins_with, pattern, read, run, until};
 
 /// Size of the object in bytes. It has more ranges than are requested at first.
 const SIZE: usize = 72 << 20;

@@ -1,14 +1,14 @@
 //! Requests that an origin refuses once: the client learns from the answer and repeats them.
 
-mod fake;
-
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use fake::{Answer, Asked, Fake};
 use futures_executor::block_on;
 use weir_origin::{Credentials, OriginConfig, Origins, OriginsConfig, OriginsHandle, RemoteBucket};
 use weir_types::{Bucket, BucketName, ObjectName, Provider};
+
+use crate::fake;
+use crate::fake::{Answer, Asked, Fake};
 
 fn start(origin: OriginConfig) -> (Origins, OriginsHandle) {
     let origins =

@@ -1,7 +1,5 @@
 //! Tests of changes at an origin: bodies that are sent again, lost answers, and refusals.
 
-mod support;
-
 use std::net::TcpListener;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,15 +7,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use support::origin::{Fault, FaultOrigin};
-use support::script::Script;
-use support::server::Server;
-use support::{bucket, object, origins, origins_with, pattern, run};
 use weir_origin::{
     BodyTries, Call, ChangeConditions, ContentHeaders, Credentials, ObjectHeaders, OriginError,
     OriginsHandle, PutCall, Written,
 };
 use weir_types::{ChecksumKind, checksum};
+
+use crate::support;
+use crate::support::origin::{Fault, FaultOrigin};
+use crate::support::script::Script;
+use crate::support::server::Server;
+use crate::support::{bucket, object, origins, origins_with, pattern, run};
 
 const MIB: usize = 1 << 20;
 

@@ -14,7 +14,7 @@
 //! These commands check what ordinary tests cannot:
 //! * every injected bug, which the tests must find:
 //!   `tests/injected.sh`. For one bug (`buffer_at_drop` or `fd_at_drop`):
-//!   `RUSTFLAGS='--cfg injected="buffer_at_drop"' cargo test -p weir-ring --test cancel`
+//!   `RUSTFLAGS='--cfg injected="buffer_at_drop"' cargo test -p weir-ring --test all cancel::`
 //! * every interleaving of the sleeping flag:
 //!   `RUSTFLAGS='--cfg loom' cargo test -p weir-ring --release --test loom_mailbox`
 //! * AddressSanitizer:

@@ -5,10 +5,6 @@
 //! must still refer to the same files. After the completion, both must be free. These tests must fail if the
 //! crate is built with an injected bug (injected.sh).
 
-#![cfg(not(loom))]
-
-mod common;
-
 use std::cell::Cell;
 use std::ffi::CString;
 use std::io::{Read, Write};
@@ -16,10 +12,11 @@ use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
-use common::parked::{Drop, check, identity};
-use common::{BUFFER_BYTES, BUFFERS, connection, directory, everywhere, loopback, pattern, until};
 use nix::libc;
 use weir_ring::{Buf, DiskRing, Fd, Handle, OpenHow, Operation, sys};
+
+use crate::common::parked::{Drop, check, identity};
+use crate::common::{BUFFER_BYTES, BUFFERS, connection, directory, everywhere, loopback, pattern, until};
 
 fn name(text: &str) -> CString {
     CString::new(text).unwrap()

@@ -1,20 +1,17 @@
 //! File operations through disk rings. A disk ring must also wake a reactor that sleeps on its socket ring.
 
-#![cfg(not(loom))]
-
-mod common;
-
 use std::ffi::CString;
 use std::fs::OpenOptions;
 use std::io;
 use std::process::Command;
 use std::time::Duration;
 
-use common::{BUFFER_BYTES, config, directory, everywhere, everywhere_with, pattern};
 use futures_util::future::join_all;
 use nix::libc;
 use weir_ring::{Buf, DiskRing, Fd, Handle, OpenHow, Reactor, ReactorConfig, sys};
 use weir_types::limits::DISK_CALLS_MAX;
+
+use crate::common::{BUFFER_BYTES, config, directory, everywhere, everywhere_with, pattern};
 
 /// Time limit for an expected event. After it, the test fails.
 const NEVER: Duration = Duration::from_secs(20);

@@ -1,9 +1,5 @@
 //! Tasks, wakers, timers, parking, panics and the end of a reactor.
 
-#![cfg(not(loom))]
-
-mod common;
-
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
 use std::io::Write;
@@ -13,8 +9,10 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use common::{config, connection, everywhere, until};
 use weir_ring::{Handle, Reactor, ReactorConfig, RingError, SendError, TasksFull, Watch, mailbox};
+
+use crate::common;
+use crate::common::{config, connection, everywhere, until};
 
 #[test]
 fn tasks_run_in_the_order_they_were_spawned() {

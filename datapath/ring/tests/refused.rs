@@ -1,17 +1,14 @@
 //! Hosts that refuse io_uring or locked memory. The reactor reports the reason in one sentence, or works
 //! around it and says so.
 
-#![cfg(not(loom))]
-
-mod common;
-
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use common::config;
 use nix::libc;
 use nix::sys::resource::{Resource, setrlimit};
 use weir_ring::{OpenHow, Reactor, ReactorConfig, RingError, sys};
+
+use crate::common::config;
 
 /// Installs a seccomp filter for this thread alone. io_uring_setup fails with `errno`, and all other calls
 /// are allowed.
@@ -56,7 +53,9 @@ fn without_locked_memory_buffers_work_unregistered() {
     // Limits apply to the whole process and do not bind root. The check therefore runs in a child process, as
     // the user nobody if possible.
     let mut child = Command::new(std::env::current_exe().unwrap());
-    child.args(["--ignored", "--exact", "child_without_locked_memory", "--nocapture"]).current_dir("/");
+    child
+        .args(["--ignored", "--exact", "refused::child_without_locked_memory", "--nocapture"])
+        .current_dir("/");
     if nix::unistd::geteuid().is_root() {
         child.uid(65534).gid(65534);
     }

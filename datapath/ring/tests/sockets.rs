@@ -1,15 +1,13 @@
 //! Sockets over loopback. The other end is a plain blocking socket or another task.
 
-#![cfg(not(loom))]
-
-mod common;
-
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::rc::Rc;
 
-use common::{BUFFER_BYTES, connection, everywhere, loopback, pattern, until};
 use weir_ring::{Buf, Fd, Handle, ZeroCopy, sys};
+
+use crate::common;
+use crate::common::{BUFFER_BYTES, connection, everywhere, loopback, pattern, until};
 
 /// A buffer with the content `bytes`.
 async fn filled(handle: &Handle, bytes: &[u8]) -> Buf {

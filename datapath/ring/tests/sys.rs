@@ -1,17 +1,14 @@
 //! The synchronous system calls, on real files.
 
-#![cfg(not(loom))]
-
-mod common;
-
 use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 
-use common::{connection, directory, pattern};
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, poll};
 use weir_ring::{Fd, OpenHow, sys};
+
+use crate::common::{connection, directory, pattern};
 
 fn make(dir: &Fd, name: &str, bytes: &[u8]) -> Fd {
     let path = CString::new(name).unwrap();

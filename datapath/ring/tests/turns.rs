@@ -1,17 +1,15 @@
 //! How a reactor divides its turns: one large transfer per turn, and a report of every step that takes too
 //! long.
 
-#![cfg(not(loom))]
-
-mod common;
-
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use common::{config, everywhere, until};
 use weir_ring::{Reactor, ReactorConfig, StallCause, mailbox, sys};
+
+use crate::common;
+use crate::common::{config, everywhere, until};
 
 const WAKE_UPS: u32 = 10_000;
 

@@ -1,18 +1,17 @@
 //! Tests of the whole gate: anonymous access, the rights of tokens, and the answers to denied requests.
 
-mod kinds;
-mod signer;
-
 use std::net::IpAddr;
 
 use jsonwebtoken::Algorithm;
-use kinds::{KINDS, bearer, changed, forged, plain, plan, token};
 use proptest::prelude::*;
 use serde_json::json;
-use signer::{DAY, Plan, Refusal, TOKEN_KEY, admit, at, gate};
 use weir_auth::{Arrival, AuthError, Credentials, Denied, Gate, Principal, Secret, issue_token};
 use weir_http::{HeaderSlots, parse_head};
 use weir_types::{Access, Bucket, BucketName, Namespace, Provider};
+
+use crate::kinds::{KINDS, bearer, changed, forged, plain, plan, token};
+use crate::signer;
+use crate::signer::{DAY, Plan, Refusal, TOKEN_KEY, admit, at, gate};
 
 #[test]
 fn a_narrower_gate_knows_its_own_credentials_only() {

@@ -1,7 +1,5 @@
 //! Tokens of other issuers, and requests that need no credential.
 
-mod signer;
-
 use std::net::IpAddr;
 use std::sync::LazyLock;
 
@@ -11,12 +9,14 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use ring::rand::SystemRandom;
 use ring::signature::{self, EcdsaKeyPair, KeyPair, RsaKeyPair};
 use serde_json::{Value, json};
-use signer::{DAY, admit, gate};
 use weir_auth::{
     Arrival, Denied, Gate, OpenRoute, Principal, TokenIssuers, TrustedNetwork, token_digest, token_expiry,
 };
 use weir_http::{HeaderSlots, parse_head};
 use weir_types::Access;
+
+use crate::signer;
+use crate::signer::{DAY, admit, gate};
 
 /// A pair that nothing else uses.
 const PRIVATE: &[u8] = include_bytes!("keys/issuer.key");

@@ -1,14 +1,12 @@
 //! A matrix: every kind of request of both APIs, with every form of credential, valid and invalid.
 
-mod kinds;
-mod signer;
-
 use jsonwebtoken::Algorithm;
-use kinds::{KINDS, bearer, changed, forged, plain, plan, token};
 use serde_json::{Value, json};
-use signer::{DAY, EMPTY, Plan, Refusal, TOKEN_KEY, admit, gate};
 use weir_auth::Denied;
 use weir_types::Access;
+
+use crate::kinds::{KINDS, bearer, changed, forged, plain, plan, token};
+use crate::signer::{DAY, EMPTY, Plan, Refusal, TOKEN_KEY, admit, gate};
 
 /// A form of credential: its name, a function that builds the n-th kind of request with it, and the expected outcome.
 type Form = (&'static str, Box<dyn Fn(usize) -> String>, Result<(), Denied>);

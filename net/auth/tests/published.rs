@@ -1,10 +1,10 @@
 //! The examples that AWS publishes for Signature Version 4 in the S3 API reference, and changed copies of
 //! them.
 
-mod signer;
-
-use signer::{DAY, Refusal, admit, gate};
 use weir_auth::{BodyRule, Denied, Principal};
+
+use crate::signer;
+use crate::signer::{DAY, Refusal, admit, gate};
 
 fn signed(line: &str, headers: &str, signed: &str, signature: &str) -> String {
     format!(

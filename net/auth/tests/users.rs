@@ -1,14 +1,13 @@
 //! Access keys of the cluster's users, and withdrawn tokens.
 
-mod signer;
-
 use std::sync::Arc;
 
-use signer::{DAY, ID, Plan, Refusal, SECRET, admit, gate};
 use weir_auth::{
     Denied, Directory, Gate, Grant, Principal, Secret, SharedDirectory, TrustedNetwork, UserKey, token_digest,
 };
 use weir_types::{Access, Bucket, BucketName, Provider, Rule};
+
+use crate::signer::{DAY, ID, Plan, Refusal, SECRET, admit, gate};
 
 fn bucket(name: &str) -> Bucket {
     Bucket::global(Provider::Ais, BucketName::new(name).unwrap())

@@ -3,8 +3,7 @@
 
 use weir_http::{Framing, HEADER_LINES_MAX, HeaderSlots, HttpError, Method, parse_head};
 
-mod table;
-use table::{ROWS, Want};
+use crate::table::{ROWS, Want};
 
 fn verdict(bytes: &[u8]) -> Want {
     let mut slots = HeaderSlots::default();

@@ -1,11 +1,9 @@
 //! Jobs that put objects into one archive, between real processes.
 
-mod archive_rig;
-mod nodes;
-
-use archive_rig::{follow, members, put, whole};
-use nodes::{Cluster, content, until, weir_command};
 use serde_json::{Value, json};
+
+use crate::archive_rig::{follow, members, put, whole};
+use crate::nodes::{Cluster, content, until, weir_command};
 
 const OBJECTS: usize = 30;
 

@@ -1,20 +1,14 @@
 //! Archives and batches of a remote bucket, with an origin behind one node.
 
-mod archive_rig;
-mod nodes;
-#[path = "../../../datapath/origin/tests/support/origin.rs"]
-mod origin;
-#[path = "write_through/world.rs"]
-#[allow(dead_code, reason = "shared with tests that need more of it")]
-mod world;
-
 use std::fs;
 
-use archive_rig::{members, run};
-use nodes::{Answer, ask, content, until};
-use origin::Fault;
 use serde_json::{Value, json};
-use world::{Copy, World};
+
+use crate::archive_rig;
+use crate::archive_rig::{members, run};
+use crate::nodes::{Answer, ask, content, until};
+use crate::origin::Fault;
+use crate::write_through::world::{Copy, World};
 
 const MEMBERS: [(&str, usize); 3] = [("a", 10), ("d/b", 400_000), ("c", 7000)];
 

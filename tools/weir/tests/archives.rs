@@ -1,17 +1,15 @@
 //! Members of archives, between real processes. GNU tar, gzip, lz4 and zip make the archives, and read what the
 //! nodes write.
 
-mod archive_rig;
-#[path = "archives/irregular.rs"]
 mod irregular;
-mod nodes;
 
 use std::fs;
 use std::path::Path;
 use std::thread;
 
-use archive_rig::{follow, members, put as store, run};
-use nodes::{Cluster, content};
+use crate::archive_rig::{follow, members, put as store, run};
+use crate::nodes;
+use crate::nodes::{Cluster, content};
 
 /// Names and sizes of the members. The position in this list seeds the content. The sizes cover small members, and a
 /// large one that is read block by block.

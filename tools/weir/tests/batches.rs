@@ -1,17 +1,16 @@
 //! Get-batch between real processes: one archive out of objects, members and ranges of several targets.
 
-mod archive_rig;
-mod nodes;
-
 use std::fs;
 use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
-use archive_rig::{address, follow, members, members_of_each, put, redirected, run, whole};
-use nodes::{Answer, Cluster, Node, connect, content, free_ports, head, until};
 use serde_json::{Value, json};
+
+use crate::archive_rig::{address, follow, members, members_of_each, put, redirected, run, whole};
+use crate::nodes;
+use crate::nodes::{Answer, Cluster, Node, connect, content, free_ports, head, until};
 
 /// Objects in the bucket, with their sizes. They are spread over all targets.
 const OBJECTS: usize = 40;

@@ -1,9 +1,9 @@
 //! Copying and renaming buckets over several targets, while some of their processes are killed.
 
-mod nodes;
-
-use nodes::{Answer, Cluster, content, until};
 use serde_json::{Value, json};
+
+use crate::nodes;
+use crate::nodes::{Answer, Cluster, content, until};
 
 const OBJECTS: usize = 60;
 

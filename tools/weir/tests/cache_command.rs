@@ -1,17 +1,13 @@
 //! `weir cache` against real processes: the rules, the sizes of pins, and the figures beside the origin's own count.
 
-mod nodes;
-#[path = "prefetch/origin.rs"]
-mod origin;
-
 use std::fs;
 use std::path::Path;
 use std::process::Output;
 
 use serde_json::{Value, json};
 
-use nodes::{Cluster, Node, content, until, weir_at};
-use origin::Origin;
+use crate::nodes::{Cluster, Node, content, until, weir_at};
+use crate::prefetch::origin::Origin;
 
 const MIB: usize = 1 << 20;
 

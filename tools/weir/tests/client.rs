@@ -1,8 +1,6 @@
 //! The client commands with files, directories, links, pipes and devices as source or destination. They must
 //! not lose data, and must report everything that they skip.
 
-mod nodes;
-
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{Read, Write};
@@ -13,10 +11,11 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-use nodes::{
+use serde_json::Value;
+
+use crate::nodes::{
     Cluster, Process, Single, WEIR, command_of, content, free_ports, output_of, until, weir_at, weir_command,
 };
-use serde_json::Value;
 
 /// Larger than the part that the client reads into memory before it sends anything.
 const LARGE: usize = 3 << 20;

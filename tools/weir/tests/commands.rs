@@ -1,13 +1,12 @@
 //! The commands for operators, as a person types them, against a gateway and two targets.
 
-mod nodes;
-
 use std::fs;
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use nodes::{Cluster, WEIR, command_of};
 use serde_json::Value;
+
+use crate::nodes::{Cluster, WEIR, command_of};
 
 /// A cluster, and a directory in which commands run.
 struct World {

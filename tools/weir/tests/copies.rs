@@ -1,8 +1,7 @@
 //! Copies and renames of objects whose source and destination belong to different targets.
 
-mod nodes;
-
-use nodes::{Cluster, content};
+use crate::nodes;
+use crate::nodes::{Cluster, content};
 
 /// A name that has this prefix and belongs to the node `owner`. It differs from all other names in the test.
 fn another(cluster: &Cluster, owner: usize, prefix: &str) -> String {

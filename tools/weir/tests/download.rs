@@ -1,18 +1,14 @@
 //! Jobs that create objects from URLs, with real processes and an HTTP server of the test.
 
-#[path = "prefetch/cluster.rs"]
-mod cluster;
-mod nodes;
-#[path = "prefetch/origin.rs"]
-mod origin;
-
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 
-use cluster::Cluster;
-use nodes::{ask, content, until, weir_command};
-use origin::Origin;
 use serde_json::{Value, json};
+
+use crate::nodes;
+use crate::nodes::{ask, content, until, weir_command};
+use crate::prefetch::cluster::Cluster;
+use crate::prefetch::origin::Origin;
 
 /// Large enough that a shard receives the file in several pieces.
 const LARGE_BYTES: usize = (5 << 20) + 7;

@@ -1,7 +1,5 @@
 //! TLS between real nodes: the bytes on the wire, refusals, and the switch of a running cluster.
 
-mod nodes;
-
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -10,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use nodes::{Cluster, Node, ask, content, free_ports, until};
+use crate::nodes::{Cluster, Node, ask, content, free_ports, until};
 
 /// The bucket's name. It travels on the control and the data network, and the taps look for it in the traffic.
 const MARK: &str = "plainly-readable";

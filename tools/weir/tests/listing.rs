@@ -1,13 +1,13 @@
 //! Listing, counting and deleting many objects over several targets. Every node must answer for all of them.
 
-mod nodes;
-
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use nodes::{Answer, Cluster, until};
 use serde_json::Value;
+
+use crate::nodes;
+use crate::nodes::{Answer, Cluster, until};
 
 const NAMES: usize = 150;
 /// Number of names that are written during the listings.

@@ -1,16 +1,15 @@
 //! `weir load` with a real node: its counters, its report, and whether `--verify` finds a wrong byte.
 
-#[path = "load/bench.rs"]
 mod bench;
-mod nodes;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Output, Stdio};
 
-use nodes::{Process, Single, free_ports, output_of, until, weir_at, weir_command};
 use serde_json::Value;
+
+use crate::nodes::{Process, Single, free_ports, output_of, until, weir_at, weir_command};
 
 /// A running node with the bucket `b`. It is killed when dropped.
 struct Node {

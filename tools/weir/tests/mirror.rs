@@ -1,22 +1,18 @@
 //! Mirrored objects on the mountpaths of one node. If a copy is lost or damaged, another one replaces it.
 
-#[path = "mirror/damaged.rs"]
 mod damaged;
-#[path = "mirror/late.rs"]
 mod late;
-#[path = "disks/node.rs"]
-#[allow(dead_code, reason = "each test uses its part of this")]
-mod node;
-mod nodes;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use node::{Node, object};
-use nodes::{content, until};
 use serde_json::{Value, json};
+
+use crate::disks::node::{Node, object};
+use crate::nodes;
+use crate::nodes::{content, until};
 
 /// One size for each way in which the node stores objects, below and above the size limits between these ways.
 const SIZES: [usize; 6] = [0, 100, 5000, 70_000, 300_000, 9_500_000];

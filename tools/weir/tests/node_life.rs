@@ -1,11 +1,10 @@
 //! `weir serve` as a process: how it distributes connections, what a panic affects, and how it ends.
 
-mod nodes;
-
 use std::path::Path;
 use std::process::Command;
 
-use nodes::{Connection, Process, READY, Single, connect, free_ports, weir_command};
+use crate::nodes;
+use crate::nodes::{Connection, Process, READY, Single, connect, free_ports, weir_command};
 
 /// A running node. It is killed when dropped.
 struct Node {

@@ -1,13 +1,13 @@
 //! Monitoring: the metrics of a node after some load, the dashboard and the alert rules that read them, and the live
 //! page.
 
-mod nodes;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use nodes::{Answer, Cluster, until, weir_at};
 use serde_json::Value;
+
+use crate::nodes;
+use crate::nodes::{Answer, Cluster, until, weir_at};
 
 /// Words of the query language.
 const KEYWORDS: [&str; 13] = [

@@ -1,14 +1,13 @@
 //! The program as a new user tries it: a playground, and every client command with it.
 
-mod nodes;
-
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use nodes::{Process, free_ports, output_of, weir_at, weir_command};
 use serde_json::Value;
+
+use crate::nodes::{Process, free_ports, output_of, weir_at, weir_command};
 
 /// A running playground. It is killed when dropped.
 struct Playground {

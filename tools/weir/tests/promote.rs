@@ -1,12 +1,12 @@
 //! Promotes files of targets to objects, with real processes on loopback.
 
-mod nodes;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use nodes::{Cluster, until};
 use serde_json::{Value, json};
+
+use crate::nodes;
+use crate::nodes::{Cluster, until};
 
 const BUCKET: &str = "b";
 

@@ -1,11 +1,9 @@
 //! Redirects from a gateway to the owner of a name, between real processes. The client's connection must stay
 //! usable, and answers must name the address that the client used.
 
-mod nodes;
-
 use std::io::Read;
 
-use nodes::{Cluster, Connection, content};
+use crate::nodes::{Cluster, Connection, content};
 
 #[test]
 fn a_redirect_is_true_to_its_word_about_the_connection() {

@@ -1,15 +1,13 @@
 //! Requests for names that another node owns, between real processes. Nodes relay S3 requests to the owner,
 //! and redirect AIS clients.
 
-mod nodes;
-
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use nodes::{Answer, Cluster, Node, ask, aws_chunked, connect, content, crc32, head, until};
+use crate::nodes::{Answer, Cluster, Node, ask, aws_chunked, connect, content, crc32, head, until};
 
 const GATEWAY: usize = 0;
 const TARGETS: [usize; 2] = [1, 2];

@@ -1,9 +1,8 @@
 //! Jobs on remote buckets, with a real node and an origin: copying objects, and evicting them to free space.
 
-mod nodes;
-
-use nodes::{Process, ask, free_ports, output_of, until, weir_at, weir_command};
 use serde_json::{Value, json};
+
+use crate::nodes::{Process, ask, free_ports, output_of, until, weir_at, weir_command};
 
 struct Playground {
     _process: Process,

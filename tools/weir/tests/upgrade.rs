@@ -2,8 +2,6 @@
 //! downgrades them. Everything that the older version stored stays readable. `cargo xtask upgrade` builds the older
 //! program.
 
-mod nodes;
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -11,7 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde_json::Value;
 
-use nodes::{Answer, Cluster, WAIT_MAX, WEIR, ask, content, until};
+use crate::nodes;
+use crate::nodes::{Answer, Cluster, WAIT_MAX, WEIR, ask, content, until};
 
 /// Objects of the older version, as name and size. Some names must be escaped on disk, and some sizes need a sidecar
 /// for their block checksums.

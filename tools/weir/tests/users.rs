@@ -1,17 +1,14 @@
 //! Users of a cluster of real processes. Their keys sign S3 and AIS requests, and allow only as much as their rights.
 //! Once a key is withdrawn at one node, every node refuses it.
 
-#[path = "users/guards.rs"]
 mod guards;
-mod nodes;
-mod signed;
 
 use std::process::Output;
 
 use serde_json::Value;
 
-use nodes::{Answer, Cluster, Node, ask, until, weir_command};
-use signed::Key;
+use crate::nodes::{Answer, Cluster, Node, ask, until, weir_command};
+use crate::signed::Key;
 
 impl Key {
     fn ask(&self, cluster: &Cluster, node: usize, line: &str, body: &[u8]) -> Answer {

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use super::nodes::{Cluster, Node, content, free_ports, until};
 use super::states::{LARGE_BYTES, facts, put};
 use super::{AFTER, Row, State, Subject};
+use crate::nodes::{Cluster, Node, content, free_ports, until};
 
 const GATEWAY: usize = 0;
 const FIRST: usize = 1;

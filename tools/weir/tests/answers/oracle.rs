@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::nodes::Answer;
 use super::requests::{Api, Condition, Named, OVERRIDES, Request};
+use crate::nodes::Answer;
 
 /// Header fields that every object of these tests has, as S3 shows them.
 pub(crate) const MARKS: [(&str, &str); 2] = [("content-type", "text/plain"), ("x-amz-meta-color", "blue")];

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::nodes::{Connection, ask, content, until};
 use super::oracle::{Body, Expected, Object};
 use super::origin::{CUT, HELD};
 use super::states::{LARGE_BYTES, World, facts};
 use super::{Row, State, Subject};
+use crate::nodes::{Connection, ask, content, until};
 
 /// Several times larger than the socket buffers of a narrow connection.
 const LARGEST_BYTES: usize = 2_000_003;

@@ -8,10 +8,10 @@ use std::time::UNIX_EPOCH;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use serde_json::json;
 
-use super::nodes::{Answer, Process, Single, ask, content, free_ports, until};
 use super::oracle::{MARKS, Object};
 use super::origin::Origin;
 use super::{AFTER, Row, State, Subject, remote};
+use crate::nodes::{Answer, Process, Single, ask, content, free_ports, until};
 
 const MOUNTPATHS: [&str; 2] = ["mp1", "mp2"];
 /// Small enough for the journal, and for the cache of small objects after the next read.

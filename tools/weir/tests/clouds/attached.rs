@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::World;
+use super::World;
 use crate::nodes::{Cluster, content};
 
 #[test]
@@ -39,7 +39,7 @@ fn an_attached_cluster_is_read_written_and_detached() {
         assert!(page.contains(next), "{page}");
     }
 
-    let ranged = content(5, crate::ranges::BYTES);
+    let ranged = content(5, super::ranges::BYTES);
     far.of(0, "PUT /s3/data/ranged", &[], &ranged);
     near.caches_ranges("/v1/objects/data/ranged?namespace=@far", &ranged);
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::World;
+use super::World;
 use crate::nodes::content;
 use crate::server::{Asked, Fault, Reply, Server};
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::World;
+use super::World;
 use crate::nodes::content;
 use crate::server::{Fault, Reply, Server};
 
@@ -113,7 +113,7 @@ fn only_a_missing_directory_is_an_empty_listing() {
 
 #[test]
 fn ranges_of_a_file_are_cached() {
-    let weights = content(1, crate::ranges::BYTES);
+    let weights = content(1, super::ranges::BYTES);
     let (hash, bytes) = (hex::encode(Sha256::digest(&weights)), weights.clone());
     let files = Server::start(move |asked| {
         Reply::new(200, bytes.clone()).with("ETag", "\"of-the-store\"").in_range(asked)

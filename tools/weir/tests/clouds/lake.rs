@@ -1,6 +1,6 @@
 //! An Azure Data Lake account, which lists its directories and sorts the slash first.
 
-use crate::World;
+use super::World;
 use crate::blobs::Blobs;
 
 /// The texts of the elements with this name.

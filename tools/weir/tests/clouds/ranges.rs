@@ -1,6 +1,6 @@
 //! Ranges are cached in blocks for every kind of origin that serves ranges and tells its versions apart.
 
-use crate::World;
+use super::World;
 use crate::nodes::{content, until};
 use crate::server::{Reply, Server};
 

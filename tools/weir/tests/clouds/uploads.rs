@@ -1,6 +1,6 @@
 //! Uploads in parts keep S3's promises at origins that have other rules for them.
 
-use crate::World;
+use super::World;
 use crate::blobs::Blobs;
 use crate::google::Google;
 use crate::nodes::{Answer, content};

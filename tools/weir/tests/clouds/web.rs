@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::World;
+use super::World;
 use crate::nodes::{Cluster, content};
 use crate::server::{Fault, Reply, Server};
 

@@ -6,9 +6,9 @@ use serde_json::Value;
 use weir_faultdisk::ctl::answer as tell;
 
 use super::node::Node;
-use super::nodes::{content, until};
 use super::rig::{FAILING_BYTES, FailingDisk};
 use super::{SIZES, name};
+use crate::nodes::{content, until};
 
 fn json(node: &Node, line: &str) -> Value {
     serde_json::from_slice(&node.of(line, b"").body).unwrap()

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::SIZES;
 use super::node::object;
-use super::nodes::{ask, content, until};
+use crate::nodes::{ask, content, until};
 
 /// Several clients. Each changes only its own names, so it knows which content it must read.
 pub(crate) struct Load {

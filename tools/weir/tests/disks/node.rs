@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::nodes::{Answer, Process, Single, ask, free_ports, until};
+use crate::nodes::{Answer, Process, Single, ask, free_ports, until};
 
 /// A single node.
 pub(crate) struct Node {

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::node::{Node, object};
-use super::nodes::{content, until};
 use super::rig::LoopMount;
+use crate::nodes::{content, until};
 
 const MIB: usize = 1 << 20;
 

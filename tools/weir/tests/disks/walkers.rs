@@ -5,8 +5,8 @@ use std::fs;
 use weir_faultdisk::ctl::answer as tell;
 
 use super::node::Node;
-use super::nodes::{content, until};
 use super::rig::FailingDisk;
+use crate::nodes::{content, until};
 
 fn expect_walkers(node: &Node, numbers: &[usize]) {
     let expected = Vec::from_iter(numbers.iter().map(|number| format!("walker-{number}\n")));

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use super::{begin, ended, errors, spec};
 use crate::archive_rig::{Members, follow, members, put, run};
 use crate::nodes::{Cluster, weir_at};
-use crate::{begin, ended, errors, spec};
 
 /// Runs `weir`. Returns its exit status and all its output.
 fn weir(cluster: &Cluster, line: &str) -> (Option<i32>, String) {

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
+use super::{begin, ended, errors, expect_all, new_shards, shards, spec, status};
 use crate::nodes::{Cluster, until};
-use crate::{begin, ended, errors, expect_all, new_shards, shards, spec, status};
 
 /// The description of a node on the cluster map.
 fn on_map(cluster: &Cluster, node: usize) -> Value {
@@ -52,8 +52,8 @@ fn a_sort_of_a_protected_bucket_does_without_a_target() {
     assert_eq!(errors(&done), "[][]");
     assert!(done.iter().all(|target| target["Metrics"]["shard_creation"]["finished"] == true));
     expect_all(&new_shards(&cluster, dir.path(), ".tar"), &all);
-    let more = crate::objects(&cluster, "more", ".tgz").into_iter().map(|(_, shard)| shard);
-    expect_all(&crate::members_of_each(more, ".tgz", dir.path()), &all);
+    let more = super::objects(&cluster, "more", ".tgz").into_iter().map(|(_, shard)| shard);
+    expect_all(&super::members_of_each(more, ".tgz", dir.path()), &all);
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::nodes::{Node, free_ports};
 use super::*;
+use crate::nodes::{Node, free_ports};
 
 #[test]
 fn administrators_define_and_readers_use() {

@@ -2,8 +2,8 @@
 
 use std::process::Stdio;
 
-use super::google::Google;
 use super::*;
+use crate::google::Google;
 
 const OBJECTS: usize = 60;
 

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
 
-use super::cluster::Cluster;
-use super::nodes::{Answer, ask, content, output_of, until, weir_command};
-use super::origin::Origin;
-use super::rig::LoopMount;
+use crate::disks::rig::LoopMount;
+use crate::nodes::{Answer, ask, content, output_of, until, weir_command};
+use crate::prefetch::cluster::Cluster;
+use crate::prefetch::origin::Origin;
 
 pub(crate) const MIB: usize = 1 << 20;
 /// The size of most objects.

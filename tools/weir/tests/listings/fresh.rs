@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::world::{CACHED, CACHED_ONLY, DIFF, NO_RECURSION, World, names, number};
+use super::world::{CACHED, CACHED_ONLY, DIFF, NO_RECURSION, World, names, number};
 
 fn cached(world: &World, prefix: &str) -> Vec<String> {
     let listing = world.ais(0, json!({ "prefix": prefix, "flags": CACHED_ONLY }));
@@ -12,7 +12,7 @@ fn cached(world: &World, prefix: &str) -> Vec<String> {
 #[test]
 fn a_copy_that_a_listing_shows_to_be_old_is_not_served_again() {
     let world = World::start(2);
-    type List = fn(&World, &str) -> crate::world::Listing;
+    type List = fn(&World, &str) -> super::world::Listing;
     let ways: [List; 5] = [
         |world, dir| world.s3(0, &format!("list-type=2&prefix={dir}")),
         |world, dir| world.s3(1, &format!("prefix={dir}&delimiter=/&max-keys=2")),

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::world::{BUCKET, NO_RECURSION, World, names};
+use super::world::{BUCKET, NO_RECURSION, World, names};
 
 const INVENTORY: u64 = 1 << 15;
 

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
+use super::world::{BUCKET, CACHED_ONLY, World, names, number};
 use crate::nodes::{content, until};
-use crate::world::{BUCKET, CACHED_ONLY, World, names, number};
 
 const SIZE: usize = 12 << 20;
 const NOT_CACHED: u64 = 1 << 9;

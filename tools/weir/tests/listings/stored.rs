@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
+use super::world::{BUCKET, NO_RECURSION, World, inner, names};
 use crate::nodes::until;
-use crate::world::{BUCKET, NO_RECURSION, World, inner, names};
 
 const FLAT: &str = "list-type=2";
 

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
+use super::origin::Origin;
 use crate::nodes::{Answer, Cluster, output_of, until, weir_at};
-use crate::origin::Origin;
 
 /// Names with their sizes. A common prefix has the size 0.
 pub(crate) type Listing = Vec<(String, u64)>;

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::Node;
-use super::nodes::{Process, WEIR, command_of, output_of};
+use crate::nodes::{Process, WEIR, command_of, output_of};
 
 /// The user without privileges that runs the benchmark if the tests run as root.
 const NOBODY: u32 = 65_534;

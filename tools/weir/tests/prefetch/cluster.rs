@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::nodes::{Answer, Node, ask, until};
+use crate::nodes::{Answer, Node, ask, until};
 
 /// The first node is the gateway.
 pub(crate) struct Cluster {
@@ -15,7 +15,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn start(dir: &Path, targets: u16, origin: u16) -> Self {
-        let mut nodes = super::nodes::Cluster::prepare(dir, 1, targets.into(), false, &[]).nodes;
+        let mut nodes = crate::nodes::Cluster::prepare(dir, 1, targets.into(), false, &[]).nodes;
         nodes.iter_mut().for_each(|node| node.caches(origin));
         let mut cluster = Self { nodes };
         cluster.nodes.iter_mut().for_each(Node::start);

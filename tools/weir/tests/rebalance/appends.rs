@@ -1,8 +1,8 @@
 //! Appends to objects whose names get another owner before the flush.
 
-use crate::lost::{protect, settled};
+use super::lost::{protect, settled};
+use super::{BUCKET, World};
 use crate::nodes::{Answer, ask, content, until};
-use crate::{BUCKET, World};
 
 const APPENDS: usize = 24;
 

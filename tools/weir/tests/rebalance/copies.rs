@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::nodes::Cluster;
 use super::*;
+use crate::nodes::Cluster;
 
 const MOUNTPATHS: [&str; 2] = ["mp1", "mp2"];
 

@@ -3,9 +3,9 @@
 use std::fs;
 use std::sync::atomic::AtomicUsize;
 
-use super::nodes::{Answer, Cluster, ask, until};
 use super::world::{Clients, World};
 use super::{BUCKET, all_there, path, put, read};
+use crate::nodes::{Answer, Cluster, ask, until};
 
 /// Has the bucket keep each object on two targets.
 pub(super) fn protect(cluster: &Cluster) {

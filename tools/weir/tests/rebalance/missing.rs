@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use serde_json::Value;
 
 use super::lost::{protect, settled};
-use super::nodes::until;
 use super::world::World;
 use super::{BUCKET, all_there, body, name, path};
+use crate::nodes::until;
 
 fn file(world: &World, node: usize, object: usize) -> PathBuf {
     world.dir.path().join(format!("n{node}/mp1/@ais/{BUCKET}/%ob/{}", name(object)))

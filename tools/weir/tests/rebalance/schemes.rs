@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicUsize;
 
 use super::lost::settled;
-use super::nodes::{Cluster, until};
 use super::{BUCKET, body, name, path, put, read};
+use crate::nodes::{Cluster, until};
 
 /// Objects that are large enough for slices.
 const LARGE: [usize; 12] = [0, 10, 20, 30, 40, 50, 60, 70, 80, 90, 100, 700_000];

@@ -1,8 +1,8 @@
 //! Multipart uploads whose names get another owner while they are in progress.
 
-use crate::lost::{protect, settled};
+use super::lost::{protect, settled};
+use super::{BUCKET, World};
 use crate::nodes::{Answer, content, until};
-use crate::{BUCKET, World};
 
 /// Enough uploads that each of three targets almost always owns one. Their IDs are random: a given
 /// target owns none in fewer than 1 of 10,000 runs.

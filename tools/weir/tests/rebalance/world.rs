@@ -7,8 +7,8 @@ use std::thread::JoinHandle;
 
 use serde_json::Value;
 
-use super::nodes::{Answer, Cluster, Node, ask, free_ports, until};
 use super::{BUCKET, body, path, put, read};
+use crate::nodes::{Answer, Cluster, Node, ask, free_ports, until};
 
 /// A cluster with objects of version 1. The test can add nodes to it.
 pub(crate) struct World {

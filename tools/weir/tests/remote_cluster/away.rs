@@ -4,10 +4,10 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::archive_rig::{members, redirected, whole};
-use super::nodes::{Answer, Cluster, Node, ask, content, free_ports, until};
-use super::origin::FaultOrigin;
 use super::{ok, origin_for, tar};
+use crate::archive_rig::{members, redirected, whole};
+use crate::nodes::{Answer, Cluster, Node, ask, content, free_ports, until};
+use crate::origin::FaultOrigin;
 
 const OBJECTS: usize = 12;
 
@@ -74,7 +74,7 @@ impl World {
 
     fn owner(&self, name: &str) -> usize {
         let answer = self.cluster.of(0, &format!("DELETE /v1/objects/remote/{name}?provider=aws"), &[], b"");
-        let port = super::archive_rig::address(answer.field("location").unwrap()).0;
+        let port = crate::archive_rig::address(answer.field("location").unwrap()).0;
         self.cluster.nodes.iter().position(|node| node.port == port).unwrap()
     }
 

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use super::archive_rig::members;
-use super::nodes::{Cluster, until};
-use super::origin::{Fault, FaultOrigin};
 use super::{job, ok, origin_for, tar};
+use crate::archive_rig::members;
+use crate::nodes::{Cluster, until};
+use crate::origin::{Fault, FaultOrigin};
 
 /// Number of objects of a job. With two targets, most runs have sources and results at both.
 const NAMES: usize = 8;
@@ -30,7 +30,7 @@ impl World {
         self.origin.put(name, old);
         assert_eq!(ok(&self.cluster, &format!("GET /s3/remote/{name}"), &[], b"").body, old);
         let cached = format!("HEAD /v1/objects/remote/{name}?provider=aws&presence=2");
-        let is_cached = || super::archive_rig::follow(&self.cluster, &cached, &[], b"").status == 200;
+        let is_cached = || crate::archive_rig::follow(&self.cluster, &cached, &[], b"").status == 200;
         until("the object is cached", || is_cached().then_some(()));
         self.origin.put(name, new);
     }
@@ -40,7 +40,7 @@ impl World {
         let owner = |name: &str| {
             let redirect =
                 self.cluster.of(0, &format!("GET /v1/objects/remote/{name}?provider=aws"), &[], b"");
-            super::archive_rig::address(redirect.field("location").unwrap()).0
+            crate::archive_rig::address(redirect.field("location").unwrap()).0
         };
         (0..)
             .map(|i| format!("{prefix}{i}"))
@@ -154,7 +154,7 @@ fn a_partial_object_is_checked_and_takes_no_metadata() {
     world.origin.put_as("large", &vec![1; 6 << 20], "old");
     ok(cluster, "GET /s3/remote/large", &["Range: bytes=0-9"], b"");
     let patch = "PATCH /v1/objects/remote/large?provider=aws";
-    assert_eq!(super::archive_rig::follow(cluster, patch, &[], br#"{"value":{"k":"v"}}"#).status, 404);
+    assert_eq!(crate::archive_rig::follow(cluster, patch, &[], br#"{"value":{"k":"v"}}"#).status, 404);
     world.origin.put("large", b"new");
     ok(cluster, "PUT /s3/remote/copy", &["x-amz-copy-source: remote/large"], b"");
     assert_eq!(world.at_origin("copy"), b"new");

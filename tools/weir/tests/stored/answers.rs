@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use super::world::World;
 use crate::nodes::Answer;
-use crate::world::World;
 
 /// Header fields that tell about the request, the process or the time, and not about the data.
 const OF_THE_MOMENT: [&str; 8] = [

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::answers::Recorded;
-use crate::world::{ALONE, NODES, World, configure};
-use crate::{FIRST, second};
+use super::answers::Recorded;
+use super::world::{ALONE, NODES, World, configure};
+use super::{FIRST, second};
 
 /// Bytes that stand for themselves in the path of a signed request.
 const PATH: AsciiSet = NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');

@@ -5,10 +5,10 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::answers::Recorded;
-use crate::record::{change, text};
+use super::answers::Recorded;
+use super::record::{change, text};
+use super::world::{ALONE, World};
 use crate::signed::Key;
-use crate::world::{ALONE, World};
 
 /// The protected buckets, with their `ec.objsize_limit`: one has whole replicas, the other one slices.
 const PROTECTED: [(&str, i64); 2] = [("replicas", -1), ("slices", 0)];

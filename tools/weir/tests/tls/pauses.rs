@@ -6,9 +6,9 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use crate::make_bucket;
+use super::make_bucket;
+use super::world::{Authority, Client, Node};
 use crate::nodes::{Answer, Cluster, ask, connect, content, head, until};
-use crate::world::{Authority, Client, Node};
 
 /// More than the sockets of two connections hold.
 const BYTES: usize = 20 << 20;

@@ -3,8 +3,8 @@
 use std::io::{Read, Write};
 use std::path::Path;
 
+use super::{followed, key, weir};
 use crate::nodes::{Answer, Cluster, ask, connect, head, issue_bearer, until};
-use crate::{followed, key, weir};
 
 /// A cluster with the buckets `data` and `other`, and the header line with a token of ann, who has these rights.
 fn with_ann(dir: &Path, rights: &str) -> (Cluster, String) {

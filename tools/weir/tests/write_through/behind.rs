@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use weir_types::{ChecksumKind, checksum};
 
+use super::world::{Copy, World};
 use crate::nodes::{Answer, ask, content};
-use crate::world::{Copy, World};
 
 fn set(world: &World, backend: &Value) -> Answer {
     let order = json!({ "action": "set-bprops", "value": { "backend_bck": backend } }).to_string();

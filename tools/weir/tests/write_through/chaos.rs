@@ -6,9 +6,9 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use super::nodes::{Cluster, ask, content, until};
-use super::origin::Fault::{self, *};
-use super::origin::FaultOrigin;
+use crate::nodes::{Cluster, ask, content, until};
+use crate::origin::Fault::{self, *};
+use crate::origin::FaultOrigin;
 
 const NAMES: u64 = 12;
 const FAULTS: [Fault; 8] = [

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
+use super::world::{Copy, World};
 use crate::nodes::{ask, until};
 use crate::origin::Fault;
-use crate::world::{Copy, World};
 
 /// Deletes a selection of objects. Returns the job's error.
 fn delete(world: &World, selection: &Value) -> String {

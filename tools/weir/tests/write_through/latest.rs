@@ -1,7 +1,7 @@
 //! Reads that ask the origin whether the cached object is still the latest version.
 
+use super::world::{Copy, World};
 use crate::nodes::{Answer, ask, content, output_of, weir_at};
-use crate::world::{Copy, World};
 
 fn latest(world: &World, name: &str, fields: &[&str]) -> Answer {
     let line = format!("GET /v1/objects/remote/{name}?provider=aws&latest-ver=true");

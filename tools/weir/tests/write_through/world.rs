@@ -1,7 +1,7 @@
 //! One node in front of an origin that fails on purpose.
 
-use super::nodes::{Process, Single, ask, free_ports, until};
-use super::origin::FaultOrigin;
+use crate::nodes::{Process, Single, ask, free_ports, until};
+use crate::origin::FaultOrigin;
 
 /// The node's copy of an object, compared with the origin's object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

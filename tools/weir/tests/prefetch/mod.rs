@@ -1,14 +1,14 @@
 //! Jobs that download remote objects to a cluster, with real processes and an origin that counts its requests.
 
-mod cluster;
-#[path = "../nodes/mod.rs"]
-mod nodes;
-mod origin;
+pub(crate) mod cluster;
+pub(crate) mod origin;
 
 use cluster::Cluster;
-use nodes::{content, until};
 use origin::{Counts, Origin};
 use serde_json::{Value, json};
+
+use crate::nodes;
+use crate::nodes::{content, until};
 
 const BUCKET: &str = "POST /v1/buckets/b?provider=aws";
 const PREFETCH: &str = "prefetch-listrange";

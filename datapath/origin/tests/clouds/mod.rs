@@ -1,10 +1,8 @@
 //! Origins other than S3, each against a server of its own kind on loopback.
 
-#[path = "azure.rs"]
 mod azure;
 mod azure_listings;
 mod blobs;
-#[path = "gcs.rs"]
 mod gcs;
 mod google;
 mod server;

@@ -2,8 +2,6 @@
 
 mod fresh;
 mod inventories;
-#[path = "../nodes/mod.rs"]
-mod nodes;
 mod origin;
 mod partial;
 mod stored;

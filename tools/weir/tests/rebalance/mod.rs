@@ -8,16 +8,15 @@ mod copies;
 mod damaged;
 mod lost;
 mod missing;
-#[path = "../nodes/mod.rs"]
-mod nodes;
 mod schemes;
 mod uploads;
 mod world;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use nodes::{Answer, ask, content, until};
 use world::{Clients, World};
+
+use crate::nodes::{Answer, ask, content, until};
 
 const BUCKET: &str = "b";
 
@@ -288,7 +287,8 @@ fn finds_injected_bugs() {
         ("AwayIsEmpty", "returning_target_restores_no_deleted_object"),
     ] {
         let mut run = std::process::Command::new(std::env::current_exe().unwrap());
-        let output = run.args(["--exact", test]).env("WEIR_INJECTED", bug).output().unwrap();
+        let output =
+            run.args(["--exact", &format!("rebalance::{test}")]).env("WEIR_INJECTED", bug).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(
             !output.status.success() && text.contains("panicked"),

@@ -1,19 +1,17 @@
 //! Sorts samples of shards between real processes.
 
-#[path = "../archive_rig/mod.rs"]
-mod archive_rig;
 mod gaps;
-#[path = "../nodes/mod.rs"]
-mod nodes;
 mod targets;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use archive_rig::{Members, follow, members_of_each, put, run};
-use nodes::{Cluster, content, until};
 use serde_json::{Value, json};
+
+use crate::archive_rig::{Members, follow, members_of_each, put, run};
+use crate::nodes;
+use crate::nodes::{Cluster, content, until};
 
 const SHARDS: usize = 6;
 const SAMPLES: usize = 20;

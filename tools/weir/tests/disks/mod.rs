@@ -4,13 +4,9 @@
 mod damaged;
 mod health;
 mod load;
-mod node;
-#[path = "../nodes/mod.rs"]
-mod nodes;
-mod rig;
+pub(crate) mod node;
+pub(crate) mod rig;
 mod room;
-#[path = "../../../../ci/skip.rs"]
-mod skip;
 mod walkers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,9 +15,12 @@ use std::time::{Duration, Instant};
 
 use load::Load;
 use node::{Node, object};
-use nodes::{content, until};
 use rig::{FAILING_BYTES, FailingDisk, LoopMount};
 use weir_faultdisk::ctl::answer as tell;
+
+use crate::nodes;
+use crate::nodes::{content, until};
+use crate::skip;
 
 /// One size for each way in which the node stores objects, below and above the size limits between these ways.
 const SIZES: [usize; 6] = [0, 100, 5000, 70_000, 300_000, 9_500_000];

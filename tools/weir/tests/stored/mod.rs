@@ -6,23 +6,18 @@
 //! `cargo xtask upgrade --record REVISION` makes such an archive.
 
 mod answers;
-#[path = "../nodes/mod.rs"]
-mod nodes;
-#[path = "../../../../datapath/origin/tests/support/origin.rs"]
-mod origin;
 mod record;
 mod second;
-#[path = "../signed/mod.rs"]
-mod signed;
 mod world;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use answers::Recorded;
-use nodes::WEIR;
 use record::{Begun, text};
 use world::World;
+
+use crate::nodes::WEIR;
 
 /// The archive of the first release.
 const FIRST: &str = "d10e579.tar.gz";

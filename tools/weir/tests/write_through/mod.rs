@@ -6,21 +6,19 @@ mod chaos;
 mod damage;
 mod delete_job;
 mod latest;
-#[path = "../nodes/mod.rs"]
-mod nodes;
-#[path = "../../../../datapath/origin/tests/support/origin.rs"]
-mod origin;
-mod world;
+pub(crate) mod world;
 
 use std::io::{Read, Write};
 use std::net::Shutdown;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use nodes::{Answer, ask, connect, content, head, until};
-use origin::Fault::{self, *};
 use weir_types::{ChecksumKind, checksum};
 use world::{Copy, World};
+
+use crate::nodes;
+use crate::nodes::{Answer, ask, connect, content, head, until};
+use crate::origin::Fault::{self, *};
 
 const OLD: &[u8] = b"the old object";
 /// Sent after the node has received it whole.

@@ -5,13 +5,12 @@
 //! test must also find injected bugs in the invalidation of cached open objects and in the numbering of
 //! versions.
 
-mod history;
-mod http;
-
 use std::process::Command;
 
-use history::{Pair, workload};
 use weir_lincheck::{Verdict, check};
+
+use crate::history::{Pair, workload};
+use crate::http;
 
 /// Shards of the node.
 const SHARDS: usize = 8;
@@ -56,7 +55,7 @@ fn linearizable() {
 /// Runs the check in a process of its own, with an injected bug, and expects it to fail.
 fn finds(bug: &str) {
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["linearizable", "--exact", "--nocapture"])
+        .args(["linearize::linearizable", "--exact", "--nocapture"])
         .env("WEIR_INJECTED", bug)
         .env(OPERATIONS, PLANTED.to_string())
         .env("RUST_BACKTRACE", "0")

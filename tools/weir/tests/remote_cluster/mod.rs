@@ -1,18 +1,13 @@
 //! Remote buckets behind a cluster of several targets.
 
-#[path = "../archive_rig/mod.rs"]
-mod archive_rig;
 mod away;
-#[path = "../nodes/mod.rs"]
-mod nodes;
-#[path = "../../../../datapath/origin/tests/support/origin.rs"]
-mod origin;
 mod outdated;
 
 use std::path::Path;
 
-use nodes::{Answer, Cluster, until};
-use origin::FaultOrigin;
+use crate::archive_rig;
+use crate::nodes::{Answer, Cluster, until};
+use crate::origin::FaultOrigin;
 
 /// Starts an origin, and configures all nodes below `dir` for it.
 fn origin_for(dir: &Path) -> FaultOrigin {

@@ -1,21 +1,11 @@
 //! Tiers that are too small for their data. The origin's count of requests tells what they have kept.
 
-#[path = "../prefetch/cluster.rs"]
-mod cluster;
-#[path = "../nodes/mod.rs"]
-mod nodes;
-#[path = "../prefetch/origin.rs"]
-mod origin;
-#[allow(dead_code, reason = "these tests need no failing disk")]
-#[path = "../disks/rig.rs"]
-mod rig;
-#[path = "../../../../ci/skip.rs"]
-mod skip;
 mod tier;
 
-use nodes::until;
 use serde_json::json;
 use tier::{MIB, OBJECT, READERS, Tier, body, shuffled};
+
+use crate::nodes::until;
 
 #[test]
 fn epochs_over_twice_the_tier_hit_and_a_new_dataset_displaces_them() {

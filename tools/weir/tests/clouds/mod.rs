@@ -1,15 +1,6 @@
 //! Remote buckets of other kinds than S3, through a node: the AIS API, the S3 API, and `weir`. Their origins are
 //! servers of this process.
 
-#[path = "../../../../datapath/origin/tests/clouds/blobs.rs"]
-mod blobs;
-#[path = "../../../../datapath/origin/tests/clouds/google.rs"]
-mod google;
-#[path = "../nodes/mod.rs"]
-mod nodes;
-#[path = "../../../../datapath/origin/tests/clouds/server.rs"]
-mod server;
-
 mod attached;
 mod hdfs;
 mod hub;
@@ -20,11 +11,12 @@ mod web;
 
 use std::process::Output;
 
-use blobs::Blobs;
-use google::Google;
-use nodes::{Answer, Process, ask, content, free_ports, weir_at, weir_command};
-use server::Server;
 use uploads::Upload;
+
+use crate::blobs::Blobs;
+use crate::google::Google;
+use crate::nodes::{Answer, Process, ask, content, free_ports, weir_at, weir_command};
+use crate::server::Server;
 
 /// One node with these `[[origins]]`.
 struct World {

@@ -1,8 +1,6 @@
 //! A cluster of real processes on loopback. It starts, agrees on a map, loses nodes by kill -9 and takes them
 //! back.
 
-#[path = "../nodes/mod.rs"]
-mod nodes;
 mod watch;
 
 use std::fs;
@@ -14,8 +12,11 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use nodes::{Cluster, Node, Process, WEIR, command_of, free_ports, output_of, until, weir_at, weir_command};
 use watch::{Watch, ask, leaders, leads, tell, waiting_at};
+
+use crate::nodes::{
+    Cluster, Node, Process, WEIR, command_of, free_ports, output_of, until, weir_at, weir_command,
+};
 
 fn ids(map: &Value) -> Vec<String> {
     let of = |name: &str| map[name].as_object().unwrap().keys().cloned().collect::<Vec<_>>();

@@ -1,7 +1,5 @@
 //! HTTPS: real nodes on loopback, and clients that keep to the protocol or do not.
 
-#[path = "../nodes/mod.rs"]
-mod nodes;
 mod pauses;
 mod world;
 
@@ -10,9 +8,11 @@ use std::io::{Read, Write};
 use std::net::Shutdown;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use nodes::{connect, content, free_ports, head, until, weir_command};
 use rustls::version::{TLS12, TLS13};
 use world::{Authority, Client, Node, ask, kernel_tls};
+
+use crate::nodes;
+use crate::nodes::{connect, content, free_ports, head, until, weir_command};
 
 /// Creates bucket `b`.
 fn make_bucket(client: &mut Client) {

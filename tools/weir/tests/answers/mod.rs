@@ -7,8 +7,6 @@
 #![allow(clippy::print_stdout, reason = "the number of combinations")]
 
 mod cluster;
-#[path = "../nodes/mod.rs"]
-mod nodes;
 mod oracle;
 mod origin;
 mod remote;
@@ -18,9 +16,10 @@ mod states;
 use std::collections::HashMap;
 use std::time::Instant;
 
-use nodes::{Answer, Connection};
 use oracle::{Expected, Object, expected};
 use requests::{Api, Request};
+
+use crate::nodes::{Answer, Connection};
 
 /// After this number of differences, the test goes on to the next state. One fault can cause hundreds, and
 /// each may take as long as the timeout of an answer.

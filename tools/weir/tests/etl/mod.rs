@@ -4,25 +4,20 @@
 mod access;
 mod code;
 mod container;
-#[path = "../../../../datapath/origin/tests/clouds/google.rs"]
-mod google;
 mod jobs;
-#[path = "../nodes/mod.rs"]
-mod nodes;
 mod remote;
 mod same;
 mod sandbox;
-#[path = "../../../../datapath/origin/tests/clouds/server.rs"]
-mod server;
-#[path = "../../../../ci/skip.rs"]
-mod skip;
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use nodes::{Answer, Cluster, content, until};
 use serde_json::{Value, json};
+
+use crate::nodes;
+use crate::nodes::{Answer, Cluster, content, until};
+use crate::skip;
 
 const SETTINGS: &str = "[etl]\nenable = true\ncommands = true\nworkers = 3\n";
 
