@@ -1,5 +1,5 @@
 //! The cluster's configuration, with AIS's sections, names and production defaults (`cmn/config.go`), so that
-//! AIS's tools can show and set it. docs/SETTINGS.md says which settings have an effect.
+//! AIS's tools can show and set it. docs/reference/configuration.md says which settings have an effect.
 //!
 //! Tracing, distributed sort and all secrets are missing here, because AIS omits them when they are unset.
 

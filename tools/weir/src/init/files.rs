@@ -159,7 +159,7 @@ impl Files {
         });
         let mut all = Table::try_from(own).map_err(|error| ToolError::Usage(error.to_string()))?;
         all.extend(shared.settings.clone());
-        Ok(format!("# A node of Weir. CONFIGURATION.md has all keys.\n{all}"))
+        Ok(format!("# A node of Weir. docs/reference/configuration.md has all keys.\n{all}"))
     }
 
     /// Makes the directories. Root gives them and the disks to the owner, and goes on as the owner.
