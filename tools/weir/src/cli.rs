@@ -10,9 +10,12 @@ use crate::commands::{
 use crate::error::ToolError;
 use crate::{complete, init, playground, serve, usage};
 
+/// The number of the release, and the commit that `build.rs` has found.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WEIR_COMMIT"), ")");
+
 /// Weir: an object store for AI datasets.
 #[derive(Parser, Debug)]
-#[command(name = "weir", version, propagate_version = true, max_term_width = 110)]
+#[command(name = "weir", version = VERSION, propagate_version = true, max_term_width = 110)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) common: Common,
