@@ -78,12 +78,21 @@ fn run_all(story: Story, from: u64, count: u64, inject: impl Fn() + Sync) -> Res
     wrong.into_inner().map_or_else(|| Ok(sum.into_inner()), Err)
 }
 
-#[test]
+/// Runs a random story with the seeds that the environment names, or with the first `usual` ones. Returns their number
+/// and the sum of their results.
 #[expect(clippy::print_stdout, reason = "what a long run came to is told")]
+fn run_random(story: Story, usual: u64) -> (u64, Outcome) {
+    let (from, count) = (number("WEIR_SIMULATE_FROM", 1), number("WEIR_SIMULATE_SEEDS", usual));
+    let sum = run_all(story, from, count, || {}).unwrap_or_else(|(seed, wrong)| {
+        panic!("{wrong}\nto repeat it: cargo xtask simulate --seeds 1 --from {seed}")
+    });
+    println!("{count} seeds from {from} on: {sum:?}");
+    (count, sum)
+}
+
+#[test]
 fn nothing_answered_is_lost_and_nobody_leads_beside_another() {
-    let (from, count) = (number("WEIR_SIMULATE_FROM", 1), number("WEIR_SIMULATE_SEEDS", SEEDS));
-    let sum = run_all(run, from, count, || {}).unwrap_or_else(|(_, wrong)| panic!("{wrong}"));
-    println!("{count} seeds: {sum:?}");
+    let (count, sum) = run_random(run, SEEDS);
     // A run proves little if hardly any request was answered. A small number of seeds may be unlucky.
     if count >= SEEDS {
         assert!(sum.answered * 3 > sum.asked, "{sum:?}");
@@ -203,11 +212,8 @@ injected! {
 const LOSS_SEEDS: u64 = 4;
 
 #[test]
-#[expect(clippy::print_stdout, reason = "what a long run came to is told")]
 fn losing_targets_loses_nothing_of_a_protected_bucket() {
-    let (from, count) = (number("WEIR_SIMULATE_FROM", 1), number("WEIR_SIMULATE_SEEDS", LOSS_SEEDS));
-    let sum = run_all(run_losses, from, count, || {}).unwrap_or_else(|(_, wrong)| panic!("{wrong}"));
-    println!("{count} seeds: {sum:?}");
+    let (count, sum) = run_random(run_losses, LOSS_SEEDS);
     if count >= LOSS_SEEDS {
         assert!(sum.served * 3 > sum.requests, "{sum:?}");
     }

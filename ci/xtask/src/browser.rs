@@ -16,6 +16,6 @@ pub(crate) fn run(steps: &mut Steps) {
         let mut command = program(pytest, &["-p", "no:cacheprovider", SUITE]);
         command.env("PYTHONPATH", "ci/clients");
         command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_SHOTS", target().join("page"));
-        steps.test("the live page in a browser", command);
+        steps.test(&format!("{SUITE}: the live page"), command);
     }
 }

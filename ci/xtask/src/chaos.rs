@@ -2,7 +2,7 @@
 
 use crate::steps::{Build, Steps, program};
 
-/// Above this number of rounds per kind, or of operations, a release build is worth its compile time.
+/// Above this number of rounds per kind, or of operations, an optimised build is worth its compile time.
 const DEBUG_ROUNDS_MAX: u64 = 2;
 const DEBUG_OPERATIONS_MAX: u64 = 50_000;
 /// Arguments of the short run: kill each kind of process, and move objects between nodes and disks.
@@ -19,21 +19,21 @@ const PLANTED: &[(&str, &[&str])] = &[
 const PLANTED_ROUNDS: &str = "4";
 
 /// Runs the chaos tool with these arguments. Without `--rounds` it runs `rounds` rounds of each kind.
-pub(crate) fn run(steps: &mut Steps, arguments: &[String], rounds: u64, operations: u64) {
+pub(crate) fn run(steps: &mut Steps, what: &str, arguments: &[String], rounds: u64, operations: u64) {
     let injected = arguments.iter().any(|argument| argument == "--injected");
     let long = rounds > DEBUG_ROUNDS_MAX || operations > DEBUG_OPERATIONS_MAX;
-    let build = if long && !injected { Build::Release } else { Build::asked() };
+    let build = if long && !injected { Build::Daily } else { Build::asked() };
     let rounds = rounds.to_string();
     let mut all: Vec<&str> = arguments.iter().map(String::as_str).collect();
     if !all.contains(&"--rounds") {
         all.extend(["--rounds", &rounds]);
     }
-    run_tool(steps, "chaos", build, &all);
+    run_tool(steps, what, build, &all);
 }
 
 /// Runs a few rounds, as a part of `cargo xtask test`.
 pub(crate) fn short(steps: &mut Steps) {
-    run_tool(steps, "chaos, a few rounds", Build::asked(), SHORT);
+    run_tool(steps, "tools/chaos: a few rounds", Build::asked(), SHORT);
 }
 
 /// Checks that each injected bug is found.

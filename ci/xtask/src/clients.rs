@@ -2,7 +2,8 @@
 
 use crate::python;
 use crate::steps::{Build, Steps, program, root, target};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The Python environments. Their libraries do not fit into one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,15 +70,21 @@ impl Environment {
         suites
     }
 
-    fn run(self, steps: &mut Steps, shards: &str, suites: &[String], arguments: &[String]) {
+    /// Runs each suite in a process of its own. `form` adds the arguments and variables that `suffix` names.
+    fn run_each(self, steps: &mut Steps, shards: &str, suffix: &str, form: fn(&mut Command) -> &mut Command) {
         let Some(pytest) = self.pytest(steps) else { return };
-        let mut command = program(&pytest, &[]);
-        command.args(suites).args(arguments);
-        command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_SHARDS", shards);
-        command.envs(steps.collected.is_some().then_some(("WEIR_SHORT", "1")));
-        let what = if let [suite] = suites { suite } else { "ci/clients" };
-        steps.test(&format!("{what} in the environment {self:?}, {shards} shards"), command);
+        for suite in self.suites() {
+            let mut command = command(&pytest, shards);
+            form(command.arg(&suite));
+            steps.test(&format!("{suite} in the environment {self:?}, {shards} shards{suffix}"), command);
+        }
     }
+}
+
+fn command(pytest: &Path, shards: &str) -> Command {
+    let mut command = program(pytest, &[]);
+    command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_SHARDS", shards);
+    command
 }
 
 /// Builds the programs that the suites start.
@@ -93,22 +100,31 @@ pub(crate) fn install(steps: &mut Steps) {
 /// Runs all suites against nodes with `shards` shards.
 pub(crate) fn run(steps: &mut Steps, shards: &str, arguments: &[String]) {
     for environment in Environment::USUAL {
-        environment.run(steps, shards, &environment.suites(), arguments);
+        let Some(pytest) = environment.pytest(steps) else { continue };
+        let mut command = command(&pytest, shards);
+        command.args(environment.suites()).args(arguments);
+        steps.command(&format!("ci/clients in the environment {environment:?}, {shards} shards"), command);
     }
 }
 
-/// Runs the tests that take minutes or gigabytes.
-pub(crate) fn big(steps: &mut Steps) {
+/// Runs the suites in full on one and on four shards, and the tests that take minutes or gigabytes.
+pub(crate) fn long(steps: &mut Steps) {
+    build(steps);
+    for (environment, shards) in Environment::USUAL.into_iter().flat_map(|usual| [(usual, "1"), (usual, "4")])
+    {
+        environment.run_each(steps, shards, "", |command| command);
+    }
     for environment in [Environment::Newer, Environment::Older, Environment::Hub, Environment::Emulators] {
-        environment.run(steps, "1", &environment.suites(), &["-m".into(), "big".into()]);
+        environment.run_each(steps, "1", ", big", |command| command.args(["-m", "big"]));
     }
 }
 
 /// Runs each suite once, as a part of `cargo xtask test`. Nodes with several shards have more ways to fail.
 pub(crate) fn short(steps: &mut Steps) {
+    build(steps);
     for environment in Environment::USUAL {
         let shards = if environment == Environment::Older { "1" } else { "4" };
-        environment.suites().into_iter().for_each(|suite| environment.run(steps, shards, &[suite], &[]));
+        environment.run_each(steps, shards, "", |command| command.env("WEIR_SHORT", "1"));
     }
 }
 

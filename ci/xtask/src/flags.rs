@@ -9,3 +9,15 @@ pub(crate) fn value<'a>(arguments: &'a [String], flag: &str) -> Option<&'a str> 
 pub(crate) fn after<'a>(arguments: &'a [String], flag: &str) -> &'a [String] {
     arguments.iter().position(|argument| argument == flag).map_or(&[], |at| &arguments[at + 1..])
 }
+
+/// The number that follows `flag`, or `otherwise`.
+pub(crate) fn number(arguments: &[String], flag: &str, otherwise: u64) -> u64 {
+    value(arguments, flag).and_then(|number| number.parse().ok()).unwrap_or(otherwise)
+}
+
+/// The arguments other than these flags and their values.
+pub(crate) fn words<'a>(arguments: &'a [String], flags: &[&str]) -> Vec<&'a str> {
+    let is_flag = |at: usize| flags.contains(&arguments[at].as_str());
+    let is_word = |at: &usize| !is_flag(*at) && (*at == 0 || !is_flag(at - 1));
+    (0..arguments.len()).filter(is_word).map(|at| arguments[at].as_str()).collect()
+}

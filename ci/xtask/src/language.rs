@@ -1,13 +1,7 @@
-//! Plain English, as far as it can be counted: forms that make a reader go back to the start of a sentence. Their number
-//! may only go down.
+//! Plain English, as far as it can be counted: forms that make a reader go back to the start of a sentence.
 
-use crate::steps::{root, say};
+use crate::steps::{root, tracked};
 use std::path::Path;
-use std::process::Command;
-
-/// The number of these forms in comments, messages, test names and docs. A change that removes some writes the new
-/// number here; a change that adds one is refused.
-const FORMS: usize = 2;
 
 /// Forms that count wherever they stand, and how to say it instead.
 const ANYWHERE: &[(&str, &str)] = &[
@@ -18,41 +12,20 @@ const ANYWHERE: &[(&str, &str)] = &[
 /// Words that must not begin a statement: the reader takes them for a question.
 const OPENERS: &[&str] = &["what", "who"];
 
-/// Counts the forms in all sources and docs that git knows.
+/// Finds the forms in all sources and docs.
 pub(crate) fn run() -> Vec<String> {
     let mut found = Vec::new();
-    for path in tracked() {
-        let Ok(text) = std::fs::read_to_string(root().join(&path)) else { continue };
+    // Skip this file, because it lists the forbidden forms. A report stays as its run wrote it.
+    let is_checked = |path: &&String| !path.ends_with("language.rs") && !path.contains("/reports/");
+    for path in tracked(&["*.rs", "*.md"]).iter().filter(is_checked) {
+        let Ok(text) = std::fs::read_to_string(root().join(path)) else { continue };
         let markdown = Path::new(&path).extension().is_some_and(|e| e == "md");
         for (number, line) in text.lines().enumerate() {
             let forms = if markdown { prose(line) } else { source(line) };
             found.extend(forms.into_iter().map(|form| format!("{path}:{}: {form}", number + 1)));
         }
     }
-    let all = found.len();
-    if all == FORMS {
-        return Vec::new();
-    }
-    if std::env::var_os("WEIR_LANGUAGE").is_some() {
-        found.iter().for_each(|form| say(form));
-    }
-    let why = if all < FORMS {
-        format!("{all} odd forms are left: write {all} for FORMS in ci/xtask/src/language.rs")
-    } else {
-        format!("{all} odd forms, {FORMS} were there: WEIR_LANGUAGE=1 cargo xtask check lists them")
-    };
-    vec![why]
-}
-
-fn tracked() -> Vec<String> {
-    let listed = Command::new("git").args(["ls-files", "*.rs", "*.md"]).current_dir(root()).output();
-    let listed = listed.map(|o| o.stdout).unwrap_or_default();
-    // Skip this file, because it lists the forbidden forms.
-    String::from_utf8_lossy(&listed)
-        .lines()
-        .filter(|p| !p.ends_with("language.rs"))
-        .map(str::to_owned)
-        .collect()
+    found
 }
 
 /// The forms in a line of a source: in its comment, its strings and the name of a test.

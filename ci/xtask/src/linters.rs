@@ -1,9 +1,10 @@
-//! Checks the dependencies, the Python programs and the shell scripts with linters that not every machine has.
+//! Checks the dependencies, the Python programs, the shell scripts and the workflows, with linters that not every
+//! machine has.
 
-use crate::steps::{Steps, program, runs};
+use crate::steps::{Steps, program, runs, tracked};
 
 /// Each linter: its subject, its program, its arguments, and patterns of files to append to the arguments.
-const LINTERS: [(&str, &str, &[&str], &[&str]); 4] = [
+const LINTERS: [(&str, &str, &[&str], &[&str]); 5] = [
     ("licences, bans and sources", "cargo-deny", &["--locked", "check", "bans", "licenses", "sources"], &[]),
     ("Python programs", "ruff", &["check", "--no-cache", "--config", "ci/ruff.toml"], &["*.py"]),
     (
@@ -13,6 +14,7 @@ const LINTERS: [(&str, &str, &[&str], &[&str]); 4] = [
         &["datapath/*.py"],
     ),
     ("shell scripts", "shellcheck", &[], &["*.sh", ".ci/run"]),
+    ("workflows", "actionlint", &[], &[".github/workflows/*.yml"]),
 ];
 
 /// Runs each linter that is installed.
@@ -24,9 +26,20 @@ pub(crate) fn run(steps: &mut Steps) {
         }
         let mut command = program(name, arguments);
         if !patterns.is_empty() {
-            let listed = program("git", &["ls-files"]).args(patterns).output();
-            command.args(String::from_utf8_lossy(&listed.map(|o| o.stdout).unwrap_or_default()).lines());
+            command.args(tracked(patterns));
         }
         steps.command(what, command);
     }
+}
+
+/// Compares the dependencies with RustSec's advisories. That needs the network, and its result changes with the day.
+pub(crate) fn advisories(steps: &mut Steps) {
+    if !runs("cargo-deny", &["--version"]) {
+        return steps.skip("advisories: cargo-deny is not installed");
+    }
+    let mut command = program("cargo-deny", &["--locked"]);
+    // Without the network, cargo-deny uses the advisories that it has fetched before.
+    command.args(std::env::var("CARGO_NET_OFFLINE").is_ok_and(|on| on == "true").then_some("--offline"));
+    command.args(["check", "advisories"]);
+    steps.command("advisories", command);
 }

@@ -1,7 +1,7 @@
 //! Runs the tests that need a virtual machine: the packages under systemd and podman, and TLS in the kernel.
 
 use crate::steps::{Build, Steps, program, runs, target};
-use crate::{flags, package, python};
+use crate::{flags, package, programs, python};
 
 const SUITE: &str = "ci/xtask/machine";
 
@@ -16,13 +16,13 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     }
     let Some(pytest) = python::pytest(steps, "packages", package::REQUIREMENTS) else { return };
     let Some(binary) = package::binary(steps, arguments) else { return };
-    let tests = steps.build_tests();
+    let tests = programs::build(steps);
     let mut command = program(pytest, &["-p", "no:cacheprovider", "-s", SUITE]);
     command.args(flags::after(arguments, "--"));
     for (variable, name) in
-        [("WEIR_CONN_TESTS", "datapath/conn: tls"), ("WEIR_NODE_TESTS", "tools/weir: tls")]
+        [("WEIR_CONN_TESTS", "datapath/conn: tls"), ("WEIR_NODE_TESTS", "tools/weir: all")]
     {
-        command.envs(tests.iter().filter(|test| test.0 == name).map(|test| (variable, test.1.get_program())));
+        command.envs(tests.iter().filter(|test| test.name() == name).map(|test| (variable, &test.path)));
     }
     command.env("WEIR_BIN", binary).env("WEIR_BUILT", Build::Debug.binary("weir"));
     command.env("WEIR_XTASK", Build::Debug.binary("xtask")).env("WEIR_MACHINE", target().join("machine"));

@@ -2,10 +2,12 @@
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
+use crate::schedule::{Kind, Test};
 use crate::skips::Skips;
+use crate::watch::Watch;
 
 /// The results of all steps so far.
 #[derive(Debug, Default)]
@@ -16,8 +18,8 @@ pub(crate) struct Steps {
     /// Whether the tests of the whole workspace have been built. If so, programs come from that build:
     /// building single packages selects other features of the dependencies, and would compile these again.
     pub(crate) all_built: bool,
-    /// Tests that [`Steps::together`] collects.
-    pub(crate) collected: Option<Vec<(String, Command)>>,
+    /// Tests that [`Steps::collect`] collects.
+    pub(crate) collected: Option<Vec<Test>>,
 }
 
 /// A failed step, and the lines of its output that explain the failure.
@@ -59,38 +61,55 @@ pub(crate) fn target() -> PathBuf {
     root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
+/// The files of the work tree that match one of git's patterns, or all of them. New files count, ignored ones do not.
+pub(crate) fn tracked(patterns: &[&str]) -> Vec<String> {
+    let listed = program("git", &["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
+        .args(patterns)
+        .output();
+    let listed = listed.map(|output| output.stdout).unwrap_or_default();
+    let listed = String::from_utf8_lossy(&listed);
+    listed.split_terminator('\0').filter(|file| root().join(file).exists()).map(str::to_owned).collect()
+}
+
 /// The kind of build for the programs under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Build {
     /// A debug build, shared with the tests.
     Debug,
+    /// An optimised build without the slow last step of a release build.
+    Daily,
     /// A release build.
     Release,
 }
 
 impl Build {
-    /// The build that the environment variable `WEIR_PROFILE` selects: a release build for `release`,
-    /// otherwise a debug build.
+    /// The build that the environment variable `WEIR_PROFILE` names. The default is a debug build.
     pub(crate) fn asked() -> Self {
-        let release = std::env::var("WEIR_PROFILE").is_ok_and(|profile| profile == "release");
-        if release { Self::Release } else { Self::Debug }
+        let asked = std::env::var("WEIR_PROFILE").unwrap_or_default();
+        [Self::Daily, Self::Release].into_iter().find(|build| build.profile() == asked).unwrap_or(Self::Debug)
+    }
+
+    fn profile(self) -> &'static str {
+        match self {
+            Self::Debug => "dev",
+            Self::Daily => "daily",
+            Self::Release => "release",
+        }
     }
 
     /// Builds the programs of these packages. Returns whether that succeeded.
     pub(crate) fn make(self, steps: &mut Steps, packages: &[&str]) -> bool {
-        let mut arguments = vec!["build", "--quiet"];
         if self == Self::Debug && steps.all_built {
-            arguments.extend(["--workspace", "--all-targets"]);
-        } else {
-            arguments.extend(packages.iter().flat_map(|package| ["-p", package]));
+            return true;
         }
-        arguments.extend((self == Self::Release).then_some("--release"));
+        let mut arguments = vec!["build", "--quiet", "--profile", self.profile()];
+        arguments.extend(packages.iter().flat_map(|package| ["-p", package]));
         steps.command("programs under test", cargo(&arguments))
     }
 
     /// Path of a program that [`Build::make`] has built.
     pub(crate) fn binary(self, name: &str) -> PathBuf {
-        target().join(if self == Self::Release { "release" } else { "debug" }).join(name)
+        target().join(if self == Self::Debug { "debug" } else { self.profile() }).join(name)
     }
 }
 
@@ -143,15 +162,20 @@ impl Steps {
     /// Runs a command until it ends. Returns whether it succeeded.
     pub(crate) fn command(&mut self, what: &str, command: Command) -> bool {
         say(&format!("== {what}"));
-        let outcome = Outcome::of(command, None, &mut say);
+        let outcome = Outcome::of(command, &mut say);
         self.end(what, outcome)
     }
 
-    /// Runs a test: at once, or beside others if [`Steps::together`] collects them.
+    /// Schedules a test that starts nodes or waits for disks.
     pub(crate) fn test(&mut self, what: &str, command: Command) {
+        self.schedule(Test { name: what.to_owned(), command, kind: Kind::Waits });
+    }
+
+    /// Runs a test at once, unless [`Steps::collect`] collects it.
+    pub(crate) fn schedule(&mut self, test: Test) {
         match &mut self.collected {
-            Some(collected) => collected.push((what.to_owned(), command)),
-            None => drop(self.command(what, command)),
+            Some(collected) => collected.push(test),
+            None => drop(self.command(&test.name, test.command)),
         }
     }
 
@@ -164,18 +188,43 @@ impl Steps {
             say(finding);
         }
         let why = (!findings.is_empty()).then_some(findings);
-        self.end(what, Outcome { count, why, skips: Skips::default(), took: begin.elapsed() })
+        self.end(
+            what,
+            Outcome { count, why, skips: Skips::default(), took: begin.elapsed(), cpu: Duration::ZERO },
+        )
+    }
+
+    /// Reports a step that could not begin.
+    pub(crate) fn fail(&mut self, what: &str, why: String) {
+        self.function(what, || vec![why]);
     }
 
     pub(crate) fn skip(&mut self, line: &str) {
         say(&format!("skipped: {line}"));
-        self.skips.add(line, 1);
-        self.count.skipped += 1;
+        self.skip_many(line, 1);
+    }
+
+    pub(crate) fn skip_many(&mut self, reason: &str, count: usize) {
+        self.skips.add(reason, count as u64);
+        self.count.skipped += count as u64;
+    }
+
+    pub(crate) fn is_good(&self) -> bool {
+        self.failed.is_empty()
+    }
+
+    pub(crate) fn failed_steps(&self) -> usize {
+        self.failed.len()
+    }
+
+    /// Adds a line to the reasons of each failed step after the first `known` ones.
+    pub(crate) fn explain_failures(&mut self, known: usize, line: &str) {
+        self.failed.iter_mut().skip(known).for_each(|failed| failed.why.push(line.to_owned()));
     }
 
     /// Adds the outcome of a step. Returns whether it succeeded.
     pub(crate) fn end(&mut self, what: &str, outcome: Outcome) -> bool {
-        let Outcome { count, why, skips, took } = outcome;
+        let Outcome { count, why, skips, took, .. } = outcome;
         self.skips.merge(&skips);
         let good = why.is_none();
         self.count.add(count);
@@ -220,24 +269,46 @@ pub(crate) struct Outcome {
     why: Option<Vec<String>>,
     skips: Skips,
     pub(crate) took: Duration,
+    /// The processor time of the command, and of the processes that it started.
+    pub(crate) cpu: Duration,
 }
 
 impl Outcome {
-    /// Runs a command until it ends, or for `limit` at most. `show` gets each line of its output.
-    pub(crate) fn of(mut command: Command, limit: Option<Duration>, show: &mut dyn FnMut(&str)) -> Self {
+    /// Runs a command until it ends. `show` gets each line of its standard output.
+    pub(crate) fn of(command: Command, show: &mut dyn FnMut(&str)) -> Self {
+        Self::watched(command, Watch::default(), show)
+    }
+
+    /// Runs a command for `limit` at most. `show` gets each line of its standard output and of its standard error.
+    pub(crate) fn with_errors(command: Command, limit: Duration, show: &mut dyn FnMut(&str)) -> Self {
+        Self::watched(command, Watch { limit: Some(limit), reads_errors: true }, show)
+    }
+
+    pub(crate) fn is_good(&self) -> bool {
+        self.why.is_none()
+    }
+
+    /// Adds a line to the reasons of a failure.
+    pub(crate) fn with_reason(mut self, line: String) -> Self {
+        self.why.iter_mut().for_each(|why| why.push(line.clone()));
+        self
+    }
+
+    fn watched(command: Command, watch: Watch, show: &mut dyn FnMut(&str)) -> Self {
+        let name = command.get_program().to_owned();
         let begin = Instant::now();
         let (mut why, mut skips) = (Reasons::default(), Skips::default());
         let mut read = |line: &str| {
             skips.read(line);
             show(line);
         };
-        let (mut count, good) = run_and_count(&mut command, limit, &mut why, &mut read).unwrap_or_else(|e| {
-            why.add_line(&format!("cannot run {:?}: {e}", command.get_program()));
-            (Count::default(), false)
+        let (mut count, good, cpu) = run_and_count(command, watch, &mut why, &mut read).unwrap_or_else(|e| {
+            why.add_line(&format!("cannot run {name:?}: {e}"));
+            (Count::default(), false, Duration::ZERO)
         });
         count.passed = count.passed.saturating_sub(skips.returned);
         count.skipped += skips.returned;
-        Self { count, why: (!good).then(|| why.into_lines()), skips, took: begin.elapsed() }
+        Self { count, why: (!good).then(|| why.into_lines()), skips, took: begin.elapsed(), cpu }
     }
 }
 
@@ -291,25 +362,24 @@ fn is_backtrace(line: &str) -> bool {
 
 /// Runs `command`, shows its output, and sums the totals that test runners print in it.
 fn run_and_count(
-    command: &mut Command,
-    limit: Option<Duration>,
+    mut command: Command,
+    watch: Watch,
     why: &mut Reasons,
     show: &mut dyn FnMut(&str),
-) -> std::io::Result<(Count, bool)> {
+) -> std::io::Result<(Count, bool, Duration)> {
     /// Exit status of pytest if it ran no test.
     const NOTHING_RAN: i32 = 5;
     // Without bytecode, each start of Python compiles its libraries again, which takes seconds.
     command.env_remove("PYTHONDONTWRITEBYTECODE");
-    let child = command.stdout(Stdio::piped()).stdin(Stdio::null()).spawn()?;
     let (mut count, mut deselected) = (Count::default(), false);
-    let status = crate::watch::lines(child, limit, &mut |line| {
+    let (status, cpu) = watch.lines(command, &mut |line| {
         show(line);
         why.add_line(line);
         deselected |= line.contains(" deselected in ");
         count.add(closing_line(line).unwrap_or_default());
     })?;
     let skipped_all = status.code() == Some(NOTHING_RAN) && (count.skipped > 0 || deselected);
-    Ok((count, status.success() || skipped_all))
+    Ok((count, status.success() || skipped_all, cpu))
 }
 
 /// Parses the line of totals that a test runner prints: that of `cargo test`, of pytest, or plain `N passed,

@@ -2,10 +2,9 @@
 //! `unsafe`, and forbidden words.
 
 use crate::arrows;
-use crate::steps::root;
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use crate::steps::{root, tracked};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 /// Words that mark unfinished work, and what to do instead.
 const WORDS: &[(&str, &str)] = &[
@@ -37,26 +36,22 @@ const PLACES: &[(&str, &[&str], &str)] = &[
     ),
 ];
 
+/// Tests that need a program of their own. The first replaces the allocator, and the second is built only for loom.
+const APART: [&str; 2] = ["datapath/node/tests/allocations.rs", "datapath/ring/tests/loom_mailbox.rs"];
+
 /// Checks all rules. Returns the errors.
 pub(crate) fn run() -> Vec<String> {
     let root = root();
-    let mut findings = manifests(&root);
-    let files = tracked(&root);
+    let files = tracked(&["*.rs"]);
+    let mut findings = manifests(&root, &files).unwrap_or_else(|error| vec![error]);
     for path in &files {
         let Ok(text) = std::fs::read_to_string(root.join(path)) else { continue };
-        findings.extend(source(&path.to_string_lossy(), &text));
+        findings.extend(source(path, &text));
     }
     if files.is_empty() {
         findings.push("no source was found: is this a git checkout?".into());
     }
     findings
-}
-
-/// The Rust files that git tracks.
-fn tracked(root: &Path) -> Vec<PathBuf> {
-    let listed = Command::new("git").args(["ls-files", "*.rs"]).current_dir(root).output();
-    let listed = listed.map(|o| o.stdout).unwrap_or_default();
-    String::from_utf8_lossy(&listed).lines().map(PathBuf::from).collect()
 }
 
 fn source(name: &str, text: &str) -> Vec<String> {
@@ -118,36 +113,68 @@ fn has_word(text: &str, word: &str) -> bool {
     })
 }
 
-fn manifests(root: &Path) -> Vec<String> {
-    let read = |path: &Path| -> Result<toml::Table, String> {
-        let text = std::fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
-        text.parse().map_err(|e| format!("{}: {e}", path.display()))
-    };
-    let result = (|| {
+/// The crates of the workspace.
+#[derive(Debug)]
+pub(crate) struct Members {
+    /// The directory of each crate, by its name.
+    pub(crate) dirs: BTreeMap<String, String>,
+    /// The directory and the manifest of each crate.
+    pub(crate) manifests: Vec<(String, toml::Table)>,
+}
+
+impl Members {
+    pub(crate) fn read(root: &Path) -> Result<Self, String> {
+        let read = |path: &Path| -> Result<toml::Table, String> {
+            let text = std::fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
+            text.parse().map_err(|e| format!("{}: {e}", path.display()))
+        };
         let workspace = read(&root.join("Cargo.toml"))?;
-        let members =
+        let listed =
             workspace.get("workspace").and_then(|w| w.get("members")).and_then(toml::Value::as_array);
-        let members: Vec<String> =
-            members.into_iter().flatten().filter_map(|m| m.as_str().map(str::to_owned)).collect();
-        let mut crates = BTreeMap::new();
-        let mut tables = Vec::new();
-        for dir in members {
-            let manifest = read(&root.join(&dir).join("Cargo.toml"))?;
+        let mut members = Self { dirs: BTreeMap::new(), manifests: Vec::new() };
+        for dir in listed.into_iter().flatten().filter_map(toml::Value::as_str) {
+            let manifest = read(&root.join(dir).join("Cargo.toml"))?;
             let name = manifest.get("package").and_then(|p| p.get("name")).and_then(toml::Value::as_str);
-            crates.insert(name.unwrap_or_default().to_owned(), dir.clone());
-            tables.push((dir, manifest));
+            members.dirs.insert(name.unwrap_or_default().to_owned(), dir.to_owned());
+            members.manifests.push((dir.to_owned(), manifest));
         }
-        let architecture = std::fs::read_to_string(root.join("docs/ARCHITECTURE.md"));
-        let table = arrows::table(&architecture.map_err(|e| format!("docs/ARCHITECTURE.md: {e}"))?)?;
-        let mut findings = Vec::new();
-        for (dir, manifest) in &tables {
-            findings.extend(arrows::check(dir, manifest, &crates, &table));
-            findings.extend(absent(dir, manifest));
-            findings.extend(arrows::confined(dir, manifest));
-        }
-        Ok::<_, String>(findings)
-    })();
-    result.unwrap_or_else(|e| vec![e])
+        Ok(members)
+    }
+}
+
+fn manifests(root: &Path, files: &[String]) -> Result<Vec<String>, String> {
+    let members = Members::read(root)?;
+    let architecture = std::fs::read_to_string(root.join("docs/ARCHITECTURE.md"));
+    let table = arrows::table(&architecture.map_err(|e| format!("docs/ARCHITECTURE.md: {e}"))?)?;
+    let mut findings = Vec::new();
+    for (dir, manifest) in &members.manifests {
+        findings.extend(arrows::check(dir, manifest, &members.dirs, &table));
+        findings.extend(absent(dir, manifest));
+        findings.extend(arrows::confined(dir, manifest));
+        let all = std::fs::read_to_string(root.join(dir).join("tests/all.rs")).ok();
+        findings.extend(test_programs(dir, files, all.as_deref()));
+    }
+    Ok(findings)
+}
+
+/// Checks that a crate has one program of integration tests. If `tests/all.rs` is that program, `all` is its text, and
+/// it must declare each file beside it: cargo would pass over the others without a word.
+fn test_programs(dir: &str, files: &[String], all: Option<&str>) -> Vec<String> {
+    let tests = format!("{dir}/tests/");
+    let below = files
+        .iter()
+        .filter(|file| !APART.contains(&file.as_str()))
+        .filter_map(|file| file.strip_prefix(&tests));
+    let Some(all) = all else {
+        let programs: Vec<&str> =
+            below.filter(|file| file.split_once('/').is_none_or(|(_, rest)| rest == "main.rs")).collect();
+        let finding =
+            format!("{tests}: expected one test program, not {programs:?}: declare them in tests/all.rs");
+        return (programs.len() > 1).then_some(finding).into_iter().collect();
+    };
+    let modules: BTreeSet<&str> = below.filter_map(|file| file.split(['/', '.']).next()).collect();
+    let missing = modules.into_iter().filter(|name| *name != "all" && !all.contains(&format!("mod {name};")));
+    missing.map(|name| format!("{tests}all.rs: expected `mod {name};`, or those tests never run")).collect()
 }
 
 fn absent(dir: &str, manifest: &toml::Table) -> Vec<String> {
@@ -166,6 +193,18 @@ fn absent(dir: &str, manifest: &toml::Table) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_crate_has_one_test_program_with_all_its_files() {
+        let check = |files: &[&str], all: Option<&str>, expected: usize| {
+            let files: Vec<String> = files.iter().map(|file| format!("a/tests/{file}")).collect();
+            assert_eq!(test_programs("a", &files, all).len(), expected, "{files:?}");
+        };
+        check(&["all/main.rs", "all/b.rs", "rig/mod.rs"], None, 0);
+        check(&["all/main.rs", "b.rs"], None, 1);
+        check(&["all.rs", "b.rs", "c/mod.rs", "c/d.rs"], Some("mod b;\nmod c;"), 0);
+        check(&["all.rs", "b.rs", "c/main.rs"], Some("mod bb;"), 2);
+    }
 
     #[test]
     fn forbidden_texts_are_found_in_lines() {

@@ -7,7 +7,7 @@ use crate::flags;
 use crate::steps::{Steps, cargo, program, root, target};
 
 /// The versions whose data and state every later one must open, oldest first.
-pub(crate) const RELEASES: [&str; 2] = ["d10e579", "14351e95"];
+pub(crate) const RELEASES: [&str; 3] = ["d10e579", "14351e95", "9bec2aef"];
 
 /// Runs the test with the program of the older version, which it builds unless `--program` names one.
 pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
@@ -21,11 +21,12 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
         return;
     };
     let (test, what) = if arguments.iter().any(|argument| argument == "--record") {
-        ("stored", format!("data of {from}"))
+        ("stored::", format!("data of {from}"))
     } else {
-        ("upgrade", format!("upgrade from {from}, and back"))
+        ("upgrade::", format!("upgrade from {from}, and back"))
     };
-    let mut command = cargo(&["test", "--workspace", "--test", test, "--", "--ignored", "--nocapture"]);
+    let mut command =
+        cargo(&["test", "--workspace", "--test", "all", test, "--", "--ignored", "--nocapture"]);
     command.env("WEIR_OLD", older);
     command.env("WEIR_ARCHIVE", root().join(format!("tools/weir/tests/stored/{name}.tar.gz")));
     steps.command(&what, command);

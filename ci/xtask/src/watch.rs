@@ -1,54 +1,90 @@
 //! Reads the output of a program, and ends the wait for one that hangs.
 
 use std::io::{self, BufRead, BufReader};
-use std::process::{Child, ExitStatus};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 /// After this silence, the reader checks whether the program has ended.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// Gives each line of a program's output to `show`, until the program ends. After `limit` it kills the program.
-pub(crate) fn lines(
-    mut child: Child,
-    limit: Option<Duration>,
-    show: &mut dyn FnMut(&str),
-) -> io::Result<ExitStatus> {
-    let (begin, (read, lines)) = (Instant::now(), mpsc::channel());
-    let output = child.stdout.take().ok_or_else(|| io::Error::other("its output is not a pipe"))?;
-    // Not a scoped thread: a process that the program leaves behind keeps the pipe open.
-    std::thread::spawn(move || BufReader::new(output).split(b'\n').try_for_each(|line| read.send(line)));
-    let mut ended = None;
-    loop {
-        match lines.recv_timeout(SILENCE) {
-            Ok(line) => show(&String::from_utf8_lossy(&line?)),
-            Err(RecvTimeoutError::Disconnected) => return child.wait(),
-            Err(RecvTimeoutError::Timeout) => {
-                if let Some(status) = ended {
+/// How a program is watched.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Watch {
+    /// After this time the program is killed.
+    pub(crate) limit: Option<Duration>,
+    /// Whether the lines of its standard error are read too.
+    pub(crate) reads_errors: bool,
+}
+
+impl Watch {
+    /// Gives each line of a program's output to `show`, until the program ends. Returns its status and processor time.
+    pub(crate) fn lines(
+        self,
+        mut command: Command,
+        show: &mut dyn FnMut(&str),
+    ) -> io::Result<(ExitStatus, Duration)> {
+        let (begin, (read, lines), (output, input)) = (Instant::now(), mpsc::channel(), io::pipe()?);
+        if self.reads_errors {
+            command.stderr(input.try_clone()?);
+        }
+        let mut child = command.stdout(input).stdin(Stdio::null()).spawn()?;
+        // The command has the writing end of the pipe, so the output would never end.
+        drop(command);
+        // Not a scoped thread: a process that the program leaves behind keeps the pipe open.
+        std::thread::spawn(move || BufReader::new(output).split(b'\n').try_for_each(|line| read.send(line)));
+        let mut has_ended = false;
+        loop {
+            match lines.recv_timeout(SILENCE) {
+                Ok(line) => show(&String::from_utf8_lossy(&line?)),
+                Err(RecvTimeoutError::Disconnected) => break,
+                Err(RecvTimeoutError::Timeout) if has_ended => {
                     show("the program has ended, but has left a process behind");
-                    return Ok(status);
+                    break;
                 }
-                ended = child.try_wait()?;
+                Err(RecvTimeoutError::Timeout) => {
+                    has_ended = status_fields(&child).first().is_some_and(|state| state == "Z")
+                }
+            }
+            if let Some(limit) = self.limit.filter(|limit| begin.elapsed() > *limit) {
+                show(&format!("FAILED to end within {} s, so it was killed", limit.as_secs()));
+                child.kill()?;
+                break;
             }
         }
-        if let Some(limit) = limit.filter(|limit| ended.is_none() && begin.elapsed() > *limit) {
-            show(&format!("FAILED to end within {} s, so it was killed", limit.as_secs()));
-            child.kill()?;
-            return child.wait();
-        }
+        let cpu = processor_time(&child);
+        Ok((child.wait()?, cpu))
     }
+}
+
+/// The fields of `/proc/PID/stat` from the state on. The file exists until the child has been waited for.
+fn status_fields(child: &Child) -> Vec<String> {
+    let text = std::fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap_or_default();
+    text.rsplit_once(") ").map_or("", |(_, rest)| rest).split(' ').map(str::to_owned).collect()
+}
+
+/// The time of the child, and of the processes for which it has waited. Linux counts it in hundredths of a second.
+fn processor_time(child: &Child) -> Duration {
+    let ticks: u64 =
+        status_fields(child).iter().skip(11).take(4).filter_map(|field| field.parse::<u64>().ok()).sum();
+    Duration::from_millis(10 * ticks)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::process::{Command, Stdio};
-
     use super::*;
 
     fn run(script: &str, limit: Option<Duration>) -> (bool, Vec<String>) {
-        let child = Command::new("sh").args(["-c", script]).stdout(Stdio::piped()).spawn().unwrap();
-        let mut shown = Vec::new();
-        (lines(child, limit, &mut |line| shown.push(line.to_owned())).unwrap().success(), shown)
+        let (mut command, mut shown) = (Command::new("sh"), Vec::new());
+        command.args(["-c", script]);
+        let ended =
+            Watch { limit, reads_errors: true }.lines(command, &mut |line| shown.push(line.to_owned()));
+        (ended.unwrap().0.success(), shown)
+    }
+
+    #[test]
+    fn errors_stand_between_the_other_lines() {
+        assert_eq!(run("echo a; echo b >&2; echo c", None), (true, ["a", "b", "c"].map(String::from).into()));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::files::{Files, save};
-use super::{DEPLOY, DOCS, Parts, bytes};
+use super::{DEPLOY, Parts, bytes, manual};
 
 pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
     let name = format!("weir-{}-linux-{}", parts.version, parts.machine);
@@ -17,8 +17,8 @@ pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
     for (shell, script) in &parts.completions {
         files.file(&at(&format!("completions/weir.{shell}")), 0o644, script)?;
     }
-    for doc in DOCS {
-        files.file(&at(&format!("docs/{doc}")), 0o644, &bytes(&format!("docs/{doc}"))?)?;
+    for (doc, content) in manual()? {
+        files.file(&at(&format!("docs/{doc}")), 0o644, &content)?;
     }
     save(parts, &format!("{name}.tar.gz"), &files.gzip(parts.level)?)
 }

@@ -24,6 +24,6 @@ pub(crate) fn check(steps: &mut Steps) {
         command.env("WEIR_BIN", Build::asked().binary("weir"));
         // The path of this process cannot be used, because the build of the workspace has replaced that file.
         command.env("WEIR_XTASK", Build::Debug.binary("xtask"));
-        steps.test("packages", command);
+        steps.test(SUITE, command);
     }
 }

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use super::files::{Files, save, time};
-use super::{DEPLOY, DOCS, Parts, bytes, text};
+use super::{DEPLOY, Parts, bytes, manual, text};
 
 const AFTER_INSTALLATION: &str = r#"#!/bin/sh
 set -e
@@ -67,8 +67,8 @@ pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
         files.file(path, 0o644, script)?;
     }
     files.file("./usr/share/doc/weir/copyright", 0o644, &bytes("LICENSE")?)?;
-    for doc in DOCS {
-        files.file(&format!("./usr/share/doc/weir/{doc}"), 0o644, &bytes(&format!("docs/{doc}"))?)?;
+    for (doc, content) in manual()? {
+        files.file(&format!("./usr/share/doc/weir/{doc}"), 0o644, &content)?;
     }
     for file in DEPLOY {
         files.file(
@@ -77,12 +77,14 @@ pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
             &bytes(&format!("docs/deploy/{file}"))?,
         )?;
     }
+    // Debian sorts `1.0~dev` before `1.0`, and `1.0-dev` after it.
+    let version = parts.version.replace('-', "~");
     let control = format!(
         "Package: weir\nVersion: {}\nArchitecture: {}\nMaintainer: The Weir project <weir@localhost.invalid>\n\
          Installed-Size: {}\nDepends: passwd{}\nRecommends: ca-certificates\nSection: net\nPriority: optional\n\
          Description: object store for AI datasets\n \
          A node of Weir serves objects over the S3 and AIStore APIs from local disks, and keeps copies of remote ones.\n",
-        parts.version,
+        version,
         parts.debian,
         files.size.div_ceil(1024),
         if parts.is_static { "" } else { ", libc6" },
@@ -98,7 +100,7 @@ pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
         ("control.tar.gz", scripts.gzip(parts.level)?),
         ("data.tar.gz", files.gzip(parts.level)?),
     ];
-    save(parts, &format!("weir_{}_{}.deb", parts.version, parts.debian), &ar(&members, time()))
+    save(parts, &format!("weir_{version}_{}.deb", parts.debian), &ar(&members, time()))
 }
 
 /// Builds an `ar` archive. Each member has a header of 60 bytes and begins at an even offset.

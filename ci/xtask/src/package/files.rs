@@ -101,6 +101,26 @@ pub(super) fn save_in(
     written.map(|()| path.clone()).map_err(|e| format!("{}: {e}", path.display()))
 }
 
+/// The paths of all files below a directory of the tree, in order.
+pub(super) fn below(dir: &str) -> Result<Vec<String>, String> {
+    let mut found = Vec::new();
+    list(&root().join(dir), "", &mut found)?;
+    found.sort();
+    Ok(found)
+}
+
+fn list(dir: &std::path::Path, prefix: &str, found: &mut Vec<String>) -> Result<(), String> {
+    let entries = std::fs::read_dir(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+    for entry in entries.flatten() {
+        let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
+        match entry.path().is_dir() {
+            true => list(&entry.path(), &format!("{name}/"), found)?,
+            false => found.push(name),
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

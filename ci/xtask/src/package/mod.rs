@@ -19,19 +19,7 @@ pub(crate) use check::{REQUIREMENTS, check};
 use crate::flags::value;
 use crate::steps::{Steps, cargo, host, root, say, target};
 
-/// Documents for people who run nodes.
-const DOCS: [&str; 9] = [
-    "PRODUCTION.md",
-    "OPERATIONS.md",
-    "USERS.md",
-    "ACCOUNTS.md",
-    "SETTINGS.md",
-    "CONFIGURATION.md",
-    "GUARANTEES.md",
-    "SECURITY.md",
-    "CHANGELOG.md",
-];
-/// Files beside them.
+/// Files beside the manual.
 const DEPLOY: [&str; 2] = ["grafana.json", "alerts.yml"];
 
 /// The parts that several packages have.
@@ -169,6 +157,12 @@ fn libraries(binary: &Path) -> Result<Vec<PathBuf>, String> {
     } else {
         Ok(paths)
     }
+}
+
+/// The pages of the manual, with their paths below `docs/`.
+fn manual() -> Result<Vec<(String, Vec<u8>)>, String> {
+    let pages = files::below("docs")?.into_iter().filter(|path| path.ends_with(".md"));
+    pages.map(|path| bytes(&format!("docs/{path}")).map(|content| (path, content))).collect()
 }
 
 fn bytes(path: &str) -> Result<Vec<u8>, String> {

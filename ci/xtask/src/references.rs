@@ -1,18 +1,20 @@
 //! Links, files, tests and messages that the documents name must exist: a renamed test is renamed in
-//! docs/GUARANTEES.md too.
+//! docs/reference/guarantees.md too.
 
 use std::collections::HashSet;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 
-/// Short forms of paths, as docs/GUARANTEES.md and docs/SECURITY.md explain them.
+use crate::links::{self, read};
+use crate::steps::tracked;
+
+/// The page with the log lines and errors.
+const MESSAGES: &str = "docs/reference/monitoring.md";
+/// Short forms of paths, as the pages of guarantees and of security explain them.
 const SHORT: [(&str, &str); 3] =
     [("store/", "engine/store/tests/all/"), ("weir/", "tools/weir/tests/"), ("clients/", "ci/clients/")];
 /// Endings of files that are looked for; others, such as `weir.toml`, need not be in the tree.
 const SOURCES: [&str; 3] = [".rs", ".py", ".sh"];
 
 struct Tree {
-    root: PathBuf,
     files: Vec<String>,
     /// Every word of the sources: names of tests and of functions among them.
     words: HashSet<String>,
@@ -20,16 +22,13 @@ struct Tree {
 
 impl Tree {
     fn read() -> Self {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().to_owned();
-        let listed = Command::new("git").arg("ls-files").current_dir(&root).output().unwrap();
-        let files: Vec<String> =
-            String::from_utf8(listed.stdout).unwrap().lines().map(str::to_owned).collect();
+        let files = tracked(&[]);
         let mut words = HashSet::new();
         for file in files.iter().filter(|f| f.ends_with(".rs") || f.ends_with(".py")) {
-            let text = std::fs::read_to_string(root.join(file)).unwrap_or_default();
+            let text = read(file);
             words.extend(text.split(|c: char| !c.is_alphanumeric() && c != '_').map(str::to_owned));
         }
-        Self { root, files, words }
+        Self { files, words }
     }
 
     fn has(&self, name: &str) -> bool {
@@ -54,26 +53,19 @@ impl Tree {
     }
 }
 
-/// Targets of links within the tree.
-fn links(text: &str) -> impl Iterator<Item = &str> {
-    let targets = text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
-    targets.filter(|target| !target.is_empty() && !target.contains("://"))
-}
-
-#[test]
-fn documents_name_files_and_tests_that_exist() {
+/// Checks all pages and sources. Returns the errors.
+pub(crate) fn run() -> Vec<String> {
     let tree = Tree::read();
-    let mut missing = Vec::new();
+    let mut findings = links::dead(&tree.files);
     for page in tree.files.iter().filter(|f| f.ends_with(".md") && !f.contains("/reports/")) {
-        let text = std::fs::read_to_string(tree.root.join(page)).unwrap();
-        let here = tree.root.join(page).parent().unwrap().to_owned();
-        missing.extend(links(&text).filter(|link| !here.join(link).exists()).map(|l| format!("{page}: {l}")));
-        // Blocks of commands are not looked into.
-        let prose = text.split("```").step_by(2).flat_map(str::lines);
-        let code = prose.flat_map(|line| line.split('`').skip(1).step_by(2));
-        missing.extend(code.filter(|code| tree.is_missing(code)).map(|code| format!("{page}: {code}")));
+        let text = read(page);
+        let code = links::prose(&text).flat_map(|line| line.split('`').skip(1).step_by(2));
+        findings.extend(
+            code.filter(|code| tree.is_missing(code)).map(|code| format!("{page}: there is no {code}")),
+        );
     }
-    assert!(missing.is_empty(), "documents name what is not there:\n{}", missing.join("\n"));
+    findings.extend(unknown_messages(&tree));
+    findings
 }
 
 /// The messages that the first column of a table quotes, in tables that have a heading such as "message" there.
@@ -90,20 +82,43 @@ fn fixed_parts(message: &str) -> impl Iterator<Item = &str> {
     parts.map(str::trim).filter(|part| part.split(' ').count() >= 3)
 }
 
-/// Operators search their logs for these words.
-#[test]
-fn the_operations_guide_quotes_messages_that_exist() {
-    let tree = Tree::read();
-    let read = |file: &str| std::fs::read_to_string(tree.root.join(file)).unwrap();
+/// The quoted messages that no source has. Operators search their logs for these words.
+fn unknown_messages(tree: &Tree) -> Vec<String> {
     let sources = tree.files.iter().filter(|file| file.ends_with(".rs") && !file.contains("test"));
     let sources: Vec<String> = sources.map(|file| read(file)).collect();
     let code = sources.iter().flat_map(|source| source.lines()).map(str::trim_start);
     // A backslash continues a string on the next line.
     let code: String =
         code.filter(|line| !line.starts_with("//")).map(|line| line.trim_end_matches('\\')).collect();
-    let page = read("docs/OPERATIONS.md");
-    let parts: Vec<&str> = quoted_messages(&page).flat_map(fixed_parts).collect();
-    assert!(!parts.is_empty(), "the tables of messages were not found");
-    let missing: Vec<&str> = parts.into_iter().filter(|part| !code.contains(part)).collect();
-    assert!(missing.is_empty(), "docs/OPERATIONS.md quotes messages that no source has: {missing:?}");
+    let pages = tree.files.iter().filter(|file| *file == MESSAGES || file.starts_with("docs/guide/"));
+    let pages = pages.map(|page| read(page)).collect::<Vec<_>>().join("\n\n");
+    let parts: Vec<&str> = quoted_messages(&pages).flat_map(fixed_parts).collect();
+    if parts.is_empty() {
+        return vec![format!("{MESSAGES}: expected tables of messages")];
+    }
+    let missing = parts.into_iter().filter(|part| !code.contains(part));
+    missing.map(|part| format!("the manual quotes a message that no source has: {part:?}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_files_and_tests_are_found() {
+        let words = ["a_test_that_exists".to_owned()].into();
+        let tree = Tree { files: vec!["tools/weir/tests/relay.rs".into()], words };
+        for there in ["weir/relay.rs", "relay.rs::a_test_that_exists", "a_test_that_exists", "weir.toml"] {
+            assert!(!tree.is_missing(there), "{there}");
+        }
+        for missing in ["weir/other.rs", "relay.rs::other", "a_test_that_is_gone"] {
+            assert!(tree.is_missing(missing), "{missing}");
+        }
+    }
+
+    #[test]
+    fn the_fixed_parts_of_messages_are_read_from_tables() {
+        let page = "| message | cause |\n|---|---|\n| `PATH is not a disk: N files` | `three more words` |";
+        assert_eq!(Vec::from_iter(quoted_messages(page).flat_map(fixed_parts)), ["is not a disk"]);
+    }
 }

@@ -1,0 +1,113 @@
+//! `cargo xtask night`: the tests that `cargo xtask test` shortens or leaves out, in full and with new seeds.
+
+use std::time::{Duration, SystemTime};
+
+use crate::schedule::Run;
+use crate::scratch::Scratch;
+use crate::steps::{Steps, cargo, say};
+use crate::{chaos, clients, crash, flags, fuzz, linters, machine, models, programs, upgrade};
+
+/// New seeds for each random story of the simulation.
+const SIMULATION_SEEDS: u64 = 1000;
+/// Time for each fuzz target.
+const FUZZ_SECONDS: u64 = 60;
+const CRASH_IMAGES: u64 = 200;
+const TEST_TIME_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// The work of one part, for the seed of the night.
+type Part = fn(&mut Steps, u64);
+
+/// The parts. Each can run without the others, and `.github/workflows/night.yml` gives each a job.
+const PARTS: [(&str, Part); 10] = [
+    ("advisories", |steps, _| linters::advisories(steps)),
+    ("simulation", |steps, seed| models::simulate(steps, SIMULATION_SEEDS, seed)),
+    ("rust", rust),
+    ("reactor", reactor),
+    ("clients", real_clients),
+    ("crash", power_loss),
+    ("chaos", faults),
+    ("fuzz", |steps, _| fuzz::run(steps, &[], FUZZ_SECONDS)),
+    ("upgrades", upgrades),
+    ("machine", |steps, _| machine::run(steps, &[])),
+];
+
+/// Runs the parts that `arguments` name, or all.
+pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
+    let named = flags::words(arguments, &["--seed", "--only"]);
+    if let Some(unknown) = named.iter().find(|word| PARTS.iter().all(|(name, _)| name != *word)) {
+        let why =
+            format!("there is no part {unknown}: expected one of {}", PARTS.map(|(name, _)| name).join(", "));
+        return steps.fail("the parts of the night", why);
+    }
+    let seed = flags::number(arguments, "--seed", new_seed());
+    let only = flags::value(arguments, "--only").unwrap_or_default();
+    for (name, part) in PARTS.iter().filter(|(name, _)| named.is_empty() || named.contains(name)) {
+        let again = format!("cargo xtask night {name} --seed {seed}");
+        say(&format!("== {again}"));
+        let failed_before = steps.failed_steps();
+        let mut tests = steps.collect(|steps| part(steps, seed));
+        steps.explain_failures(failed_before, &format!("to repeat it: {again}"));
+        tests.retain(|test| test.name.contains(only));
+        if !tests.is_empty() {
+            let run = Run { again: &format!("{again} --only"), test_time_max: TEST_TIME_MAX };
+            Scratch::with(steps, tests, |steps, tests| steps.together(tests, &run));
+        }
+    }
+}
+
+/// The first seed of a night. It grows with the clock, so that no night repeats the seeds of an earlier one.
+fn new_seed() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() * SIMULATION_SEEDS
+}
+
+fn rust(steps: &mut Steps, seed: u64) {
+    let (programs, seed) = (programs::build(steps), seed.to_string());
+    let variables = [("WEIR_NIGHT", "1"), ("PROPTEST_RNG_SEED", seed.as_str())];
+    programs::run(steps, &programs, &[], &variables);
+    // These tests look for the injected bugs that take long to find.
+    programs::run(steps, &programs, &["finds_", "--ignored"], &variables);
+    steps.test("examples in comments", cargo(&["test", "--quiet", "--workspace", "--doc"]));
+}
+
+fn reactor(steps: &mut Steps, _seed: u64) {
+    models::bugs_in_the_reactor(steps);
+    models::loom(steps);
+}
+
+fn real_clients(steps: &mut Steps, _seed: u64) {
+    programs::build(steps);
+    clients::long(steps);
+}
+
+fn power_loss(steps: &mut Steps, seed: u64) {
+    programs::build(steps);
+    crash::self_test(steps);
+    crash::store(steps, CRASH_IMAGES, seed);
+}
+
+fn faults(steps: &mut Steps, seed: u64) {
+    programs::build(steps);
+    chaos::short(steps);
+    let seed = seed.to_string();
+    for manner in ["--shards 8", "--hot", "--protection replicas", "--protection slices"] {
+        let arguments = manner.split(' ').chain(["--seed", &seed]).map(String::from);
+        chaos::run(steps, &format!("tools/chaos: {manner}"), &Vec::from_iter(arguments), 1, 0);
+    }
+}
+
+fn upgrades(steps: &mut Steps, _seed: u64) {
+    for release in upgrade::RELEASES {
+        upgrade::run(steps, &["--from".into(), release.into()]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_workflow_runs_every_part() {
+        let workflow = include_str!("../../../.github/workflows/night.yml");
+        assert!(workflow.contains(&format!("part: [{}]\n", PARTS.map(|(name, _)| name).join(", "))));
+    }
+}

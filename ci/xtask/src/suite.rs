@@ -1,0 +1,83 @@
+//! `cargo xtask test` and `cargo xtask quick`: the short form of every test.
+
+use std::time::Duration;
+
+use crate::affected::Change;
+use crate::schedule::{Kind, Run, Test};
+use crate::scratch::Scratch;
+use crate::steps::{Steps, say};
+use crate::weights::Weights;
+use crate::{browser, chaos, check, clients, crash, flags, package, programs};
+
+const RUN: Run<'_> = Run { again: "cargo xtask test", test_time_max: Duration::from_secs(20 * 60) };
+
+/// Runs the checks and all tests, or the tests whose names contain one of the arguments.
+pub(crate) fn test(steps: &mut Steps, arguments: &[String]) {
+    let (weigh, parts): (Vec<_>, Vec<_>) = arguments.iter().partition(|word| *word == "--weigh");
+    if parts.is_empty() && !check::sources(steps) {
+        return;
+    }
+    let Some(mut tests) = collect(steps) else { return };
+    tests.retain(|test| parts.is_empty() || parts.iter().any(|part| test.name.contains(part.as_str())));
+    if tests.is_empty() {
+        return steps.fail("the choice of tests", format!("no test has one of {parts:?} in its name"));
+    }
+    let measured = run(steps, tests);
+    if !weigh.is_empty() && parts.is_empty() {
+        steps.function("the weights of the tests", || measured.write());
+    }
+}
+
+/// Runs the checks, and the tests that the changes since a commit can affect.
+pub(crate) fn quick(steps: &mut Steps, arguments: &[String]) {
+    let change = match Change::since(flags::value(arguments, "--since")) {
+        Ok(change) => change,
+        Err(error) => return steps.fail("the changed files", error),
+    };
+    say(&change.to_string());
+    if !check::sources(steps) || change.is_empty() {
+        return;
+    }
+    let Some(tests) = collect(steps) else { return };
+    let (lints, tests): (Vec<_>, Vec<_>) = tests.into_iter().partition(|test| test.kind == Kind::Lints);
+    let (chosen, long) = change.choose(tests, |test| &test.name, &Weights::read());
+    run(steps, lints.into_iter().chain(chosen).collect());
+    if !long.is_empty() {
+        let path = crate::steps::target().join("quick-left-out.txt");
+        let names: String = long.iter().map(|test| format!("{}\n", test.name)).collect();
+        let place =
+            std::fs::write(&path, names).map(|()| format!(" ({})", path.display())).unwrap_or_default();
+        steps.skip_many(
+            &format!("longer tests that the change can affect{place}: cargo xtask test runs them"),
+            long.len(),
+        );
+    }
+}
+
+/// Builds everything, and returns all tests. Returns `None` if a build or an installation has failed.
+fn collect(steps: &mut Steps) -> Option<Vec<Test>> {
+    let tests = steps.collect(|steps| {
+        // Download the clients during the build, because downloads leave the processors idle. If a
+        // download fails here, its suite tries again and reports the error.
+        let programs = std::thread::scope(|scope| {
+            scope.spawn(|| clients::install(&mut Steps::new()));
+            programs::build(steps)
+        });
+        if programs.is_empty() {
+            return;
+        }
+        check::lints(steps);
+        // Every run tests the same cases. `cargo test` and `cargo xtask night` draw new ones.
+        programs::run(steps, &programs, &[], &[("PROPTEST_RNG_SEED", "1")]);
+        clients::short(steps);
+        browser::run(steps);
+        package::check(steps);
+        crash::short(steps);
+        chaos::short(steps);
+    });
+    steps.is_good().then_some(tests)
+}
+
+fn run(steps: &mut Steps, tests: Vec<Test>) -> Weights {
+    Scratch::with(steps, tests, |steps, tests| steps.together(tests, &RUN)).unwrap_or_default()
+}
