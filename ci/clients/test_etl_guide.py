@@ -1,4 +1,4 @@
-"""The examples of docs/ETL.md, run as they are printed: Python programs, definitions, and commands."""
+"""The examples of docs/guide/transformers.md, run as they are printed: Python programs, definitions, and commands."""
 
 import io
 import os
@@ -12,7 +12,8 @@ import wave
 
 import pytest
 import requests
-from harness.node import ROOT, binary
+from harness import guide
+from harness.node import binary
 
 pytest.importorskip("fastapi", reason="the environment of SDK 1.26.0 has aistore[etl]")
 Image = pytest.importorskip("PIL.Image", reason="this environment has no pillow")
@@ -23,25 +24,9 @@ TEXT = "\uff37\uff45\uff49\uff52  stores\tOBJECTS"
 RATE = 16_000
 # Programs of examples that a host may lack. Any of a row will do.
 NEEDED = {"mogrify": ["mogrify"], "ffmpeg": ["ffmpeg"], "wasip1": ["go"], ".wasm": ["wasmtime", "wasmer"]}
-
-
-def sections():
-    """Language and text of the code blocks below each heading of the guide."""
-    found, heading = {}, ""
-    for part in re.split(r"^(#+ .*\n|```[\s\S]*?^```\n)", (ROOT / "docs/ETL.md").read_text(), flags=re.M):
-        if part.startswith("#"):
-            heading = part.strip("# \n")
-        elif part.startswith("```"):
-            language, text = part[3:-4].split("\n", 1)
-            found.setdefault(heading, []).append((language, text))
-    return found
-
-
-def is_run(language, text):
-    return language in ("python", "yaml", "go") or re.search("^weir ", text, re.M) is not None
-
-
-GUIDE = {heading: blocks for heading, all_ in sections().items() if (blocks := [b for b in all_ if is_run(*b)])}
+# The blocks below each heading, without the configurations of nodes.
+GUIDE = {heading: blocks for heading, all_ in guide.sections("transformers").items()
+         if (blocks := [block for block in all_ if block.language != "toml"])}
 
 
 def program(names):

@@ -154,7 +154,7 @@ def test_a_denial_of_everything_binds_administrators(team):
 
 
 def test_every_route_has_a_row():
-    manual = (ROOT / "docs/API.md").read_text()
+    manual = (ROOT / "docs/reference/api.md").read_text()
 
     def column(title, number):
         lines = manual.split(f"### {title}\n")[1].split("\n\n")[0].strip().splitlines()[2:]

@@ -1,4 +1,4 @@
-"""The commands of docs/PRODUCTION.md as printed, on hosts that are directories and loopback addresses."""
+"""The commands for production in docs/guide/start.md as printed, on hosts that are directories and loopback addresses."""
 
 import os
 import pathlib
@@ -10,12 +10,12 @@ import sys
 
 import pytest
 import requests
-from harness import data
+from harness import data, guide
 from harness.node import ORIGIN_KEYS, binary, free_port
 from harness.readers import wait_for
 
 DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs"
-FIRST, ADMINISTER, JOIN, PROTECT = (DOCS / "PRODUCTION.md").read_text().split("```\n")[1::2]
+FIRST, ADMINISTER, JOIN, PROTECT = (block.text for block in guide.examples_of("test_production_guide"))
 SHARD = data.content(1, 100_000)
 
 

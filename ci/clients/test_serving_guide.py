@@ -1,18 +1,18 @@
-"""The examples of docs/SERVING.md, run as they are printed, with `transformers` and `datasets`."""
+"""The examples for serving in docs/guide/training.md, run as they are printed, with `transformers` and `datasets`."""
 
 import importlib.util
 import io
 import os
 import pathlib
-import re
 import subprocess
 import sys
 
 import pytest
+from harness import guide
 from harness.hub import Hub
-from harness.node import ROOT, Node, binary
+from harness.node import Node, binary
 
-BLOCKS = re.findall(r"^```(sh|python)\n(.*?)^```$", (ROOT / "docs/SERVING.md").read_text(), re.M | re.S)
+BLOCKS = guide.examples_of("test_serving_guide")
 MODEL, DATASET = "sentence-transformers/all-MiniLM-L6-v2", "stanfordnlp/imdb"
 # The libraries count downloads and ask for previews at fixed hosts. Without a connection they go on.
 LOOPBACK_ONLY = """

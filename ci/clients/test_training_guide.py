@@ -1,4 +1,4 @@
-"""The examples of docs/TRAINING.md, run as they are printed. An example is skipped if this environment lacks a library of it."""
+"""The examples for training in docs/guide/training.md, as printed. One is skipped if this environment lacks a library of it."""
 
 import importlib.util
 import os
@@ -7,16 +7,18 @@ import subprocess
 import sys
 
 import pytest
-from harness.node import ROOT, binary
+from harness import guide
+from harness.node import binary
 from harness.programs import aws_environment
 from harness.shards import Bucket
 
 pytest.importorskip("aistore")
 
-BLOCKS = re.findall(r"^```(\w+)\n(.*?)^```$", (ROOT / "docs/TRAINING.md").read_text(), re.M | re.S)
-PLAYGROUND, MAKE, *EXAMPLES = BLOCKS
+[PLAYGROUND] = guide.examples("start", ["A playground"])
+MAKE, *EXAMPLES = guide.examples_of("test_training_guide")
 # The name of each example, and a pattern of its output.
 PRINTED = {
+    "shards": r"(?s).*shard-0\.tar/0000\.cls.*sample 7.*archived 2 objects.*400 .*",
     "webdataset": "400 samples",
     "shard_reader": "400 samples",
     "batch": r"\[('sample \d+'(, )?){3}\]",
@@ -30,8 +32,8 @@ PRINTED = {
 
 def run(url, language, text):
     text = text.replace("http://127.0.0.1:8080", url)
-    environment = aws_environment() | {"PATH": f"{os.path.dirname(os.path.abspath(binary()))}:{os.environ['PATH']}"}
-    command = [sys.executable, "-uc", text] if language == "python" else ["sh", "-c", text]
+    environment = aws_environment() | {"PATH": f"{os.path.dirname(os.path.abspath(binary()))}:{os.environ['PATH']}", "WEIR_ENDPOINT": url}
+    command = [sys.executable, "-uc", text] if language == "python" else ["sh", "-ec", text]
     done = subprocess.run(command, env=environment, capture_output=True, text=True)
     # tensorflow-io aborts when Python exits.
     assert done.returncode == 0 or "pure virtual method called" in done.stderr, done.stderr
@@ -44,6 +46,7 @@ def url(cluster):
     run(cluster.url, *MAKE)
     yield cluster.url
     Bucket(cluster.url, "train").destroy()
+    run(cluster.url, "sh", "if weir ls | grep -q ais://loose; then weir rmb ais://loose; fi")
 
 
 @pytest.mark.parametrize("example, printed", list(zip(EXAMPLES, PRINTED.values(), strict=True)), ids=list(PRINTED))

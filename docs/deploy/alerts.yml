@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: name this file in rule_files. The job is called "weir", as in OPERATIONS.md.
+# Alert rules for Prometheus: name this file in rule_files. The job is called "weir", as in docs/guide/operations.md.
 # Give each further cluster a job of its own.
 groups:
   - name: weir
@@ -22,7 +22,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.mountpath }} of {{ $labels.instance }} is out of service"
-          description: "weir mountpath list has the reason. OPERATIONS.md, \"A disk that fails\", has the steps."
+          description: "weir mountpath list has the reason. docs/guide/operations.md, \"A disk that fails\", has the steps."
       - alert: WeirDiskRefusesWrites
         expr: weir_disk_fill == 2
         labels: { severity: critical }

@@ -1,5 +1,5 @@
-//! Compares the tables of docs/SETTINGS.md with the code. Each setting must have one row with its default. A
-//! change of it must have an effect or be refused, as the row says.
+//! Compares the settings in docs/reference/configuration.md with the code. Each setting must have one row with its
+//! default. A change of it must have an effect or be refused, as the row says.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use weir_cluster::{
     BucketProps, BucketPropsPatch, ClusterConfig, ClusterError, ConfigPatch, Scalar, Settings,
 };
 
-const PAGE: &str = include_str!("../../../docs/SETTINGS.md");
+const PAGE: &str = include_str!("../../../docs/reference/configuration.md");
 
 /// For each type, values that differ from every default.
 const OTHERS: [(&str, &str); 7] = [
@@ -56,8 +56,9 @@ fn code(cell: &'static str) -> Vec<&'static str> {
 
 /// All rows below a heading, up to the next heading of the same level.
 fn rows(heading: &str) -> Vec<Row> {
-    let (_, section) =
-        PAGE.split_once(&format!("\n## {heading}\n")).expect("the heading is in docs/SETTINGS.md");
+    let (_, section) = PAGE
+        .split_once(&format!("\n## {heading}\n"))
+        .expect("the heading is in docs/reference/configuration.md");
     let section = section.split("\n## ").next().unwrap_or_default();
     let lines = section.lines().filter(|line| line.starts_with("| `"));
     lines
@@ -66,7 +67,10 @@ fn rows(heading: &str) -> Vec<Row> {
             let shown = match cells.as_slice() {
                 [_, kind, default, _] => Some((*kind, *default)),
                 [_, _] => None,
-                other => panic!("docs/SETTINGS.md: {other:?} has {} cells: expected 2 or 4", other.len()),
+                other => panic!(
+                    "docs/reference/configuration.md: {other:?} has {} cells: expected 2 or 4",
+                    other.len()
+                ),
             };
             Row { names: code(cells[0]), shown }
         })
@@ -98,14 +102,14 @@ fn compare<T: Settings + Default>(heading: &str, set: impl Fn(&str, &str) -> Res
     for name in &names {
         let own: Vec<&Row> = rows.iter().filter(|row| row.fits(name)).collect();
         let [row] = own.as_slice() else {
-            panic!("docs/SETTINGS.md, {heading}: {name} has {} rows: expected one", own.len())
+            panic!("docs/reference/configuration.md, {heading}: {name} has {} rows: expected one", own.len())
         };
         if let Some((_, default)) = row.shown {
             let expected = defaults.get(name).map_or("", String::as_str);
             assert_eq!(
                 default.trim_matches('`'),
                 expected,
-                "docs/SETTINGS.md, {heading}: the default of {name}"
+                "docs/reference/configuration.md, {heading}: the default of {name}"
             );
         }
         let mut tried = 0;
@@ -115,13 +119,15 @@ fn compare<T: Settings + Default>(heading: &str, set: impl Fn(&str, &str) -> Res
                 (Err(ClusterError::NoEffect { .. }), None) | (Ok(()), Some(_)) => tried += 1,
                 // The value is the default, which is always accepted.
                 (Ok(()), None) => {}
-                (Err(error), _) => panic!("docs/SETTINGS.md, {heading}: {name}={value}: {error}"),
+                (Err(error), _) => {
+                    panic!("docs/reference/configuration.md, {heading}: {name}={value}: {error}")
+                }
             }
         }
         let is_map = name.starts_with("backend");
         assert!(
             tried > 0 || is_map,
-            "docs/SETTINGS.md, {heading}: no value of {name} does what its row says"
+            "docs/reference/configuration.md, {heading}: no value of {name} does what its row says"
         );
     }
     for row in &rows {
@@ -129,7 +135,7 @@ fn compare<T: Settings + Default>(heading: &str, set: impl Fn(&str, &str) -> Res
             let known = Row { names: vec![known], shown: None };
             assert!(
                 names.iter().any(|name| known.fits(name)),
-                "docs/SETTINGS.md, {heading}: no setting is {known:?}"
+                "docs/reference/configuration.md, {heading}: no setting is {known:?}"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Compares the AIS tables of docs/API.md and docs/DATASETS.md with the router and the readers of action messages.
+//! Compares the AIS tables of docs/reference/api.md with the router and the readers of action messages.
 
 use std::fmt::Debug;
 
@@ -8,7 +8,7 @@ use weir_ais::{
 };
 use weir_http::Method;
 
-const PAGE: &str = concat!(include_str!("../../../docs/API.md"), include_str!("../../../docs/DATASETS.md"));
+const PAGE: &str = include_str!("../../../docs/reference/api.md");
 /// The source files that match on the names of actions. `ROUTES` is the file that matches on the names of queries.
 const ACTIONS: [&str; 7] = [
     include_str!("../src/archive_action.rs"),
@@ -33,7 +33,7 @@ enum Outcome {
 /// The rows of the table under a heading, as cells, without the table's own header row.
 fn rows(heading: &str) -> Vec<Vec<&'static str>> {
     let (_, section) =
-        PAGE.split_once(&format!("\n### {heading}\n")).expect("the heading is in docs/API.md or DATASETS.md");
+        PAGE.split_once(&format!("\n### {heading}\n")).expect("the heading is in docs/reference/api.md");
     let section = section.split("\n#").next().unwrap_or_default();
     let calls = section.lines().filter(|line| line.starts_with("| `") && line.contains(" /"));
     calls.map(|row| row.trim_matches('|').split('|').map(str::trim).collect()).collect()
@@ -92,14 +92,18 @@ fn served(request: &str, action: &str) -> Outcome {
 /// Checks each request of a table with each of its actions.
 fn check(heading: &str, expected: Outcome) {
     let rows = rows(heading);
-    assert!(!rows.is_empty(), "docs/API.md, {heading}: expected a table of calls");
+    assert!(!rows.is_empty(), "docs/reference/api.md, {heading}: expected a table of calls");
     for row in rows {
         let [request, action, ..] = row.as_slice() else { panic!("{row:?}: expected two cells or more") };
         // A table of queries has no column for actions.
         let actions = if row.len() == 3 { code(action) } else { Vec::new() };
         for action in if actions.is_empty() { vec![""] } else { actions } {
             for request in code(request) {
-                assert_eq!(served(request, action), expected, "docs/API.md, {heading}: {request} {action}");
+                assert_eq!(
+                    served(request, action),
+                    expected,
+                    "docs/reference/api.md, {heading}: {request} {action}"
+                );
             }
         }
     }
@@ -134,5 +138,5 @@ fn every_action_and_query_is_documented() {
     let names: Vec<&str> = ACTIONS.into_iter().flat_map(patterns).chain(patterns(&queries)).collect();
     assert!(names.len() > 50, "only {} names were found", names.len());
     let missing: Vec<&str> = names.into_iter().filter(|name| !PAGE.contains(&format!("`{name}`"))).collect();
-    assert!(missing.is_empty(), "docs/API.md: add a row for {missing:?}");
+    assert!(missing.is_empty(), "docs/reference/api.md: add a row for {missing:?}");
 }

@@ -1,13 +1,15 @@
-//! Compares the S3 tables of docs/API.md with the router. Each row has a request as a client would send it.
+//! Compares the S3 tables of docs/reference/api.md with the router. Each row has a request as a client would
+//! send it.
 
 use weir_s3::{PlainHead, S3Config, route};
 
-const PAGE: &str = include_str!("../../../docs/API.md");
+const PAGE: &str = include_str!("../../../docs/reference/api.md");
 const OPERATIONS: &str = include_str!("../src/op.rs");
 
 /// The rows of the table under a heading, as cells, without the table's own header row.
 fn rows(heading: &str) -> Vec<Vec<&'static str>> {
-    let (_, section) = PAGE.split_once(&format!("\n### {heading}\n")).expect("the heading is in docs/API.md");
+    let (_, section) =
+        PAGE.split_once(&format!("\n### {heading}\n")).expect("the heading is in docs/reference/api.md");
     let section = section.split("\n#").next().unwrap_or_default();
     let table = section.lines().filter(|line| line.starts_with("| ")).skip(1);
     table.map(|row| row.trim_matches('|').split('|').map(str::trim).collect()).collect()
@@ -40,7 +42,7 @@ fn check(cell: &str, expected: &str) {
     assert!(items.first().is_some_and(is_request), "{cell}: expected a request such as `GET /bucket`");
     for (at, request) in items.iter().enumerate().filter(|(_, item)| is_request(item)) {
         let headers: Vec<&str> = items.iter().skip(at + 1).take_while(|i| !is_request(i)).copied().collect();
-        assert_eq!(routed(request, &headers), expected, "docs/API.md: {request} {headers:?}");
+        assert_eq!(routed(request, &headers), expected, "docs/reference/api.md: {request} {headers:?}");
     }
 }
 
@@ -65,6 +67,6 @@ fn every_operation_is_documented() {
     let names = OPERATIONS.lines().filter_map(|line| line.split_once("=> \"")?.1.split('"').next());
     let documented: Vec<&str> = rows("S3 operations").iter().map(|row| row[0].trim_matches('`')).collect();
     let missing: Vec<&str> = names.filter(|name| !documented.contains(name)).collect();
-    assert!(missing.is_empty(), "docs/API.md, S3 operations: add a row for {missing:?}");
+    assert!(missing.is_empty(), "docs/reference/api.md, S3 operations: add a row for {missing:?}");
     assert!(documented.len() > 30, "only {} rows were found", documented.len());
 }

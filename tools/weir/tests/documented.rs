@@ -1,5 +1,5 @@
-//! Compares docs/CONFIGURATION.md with the code. Each key of the configuration file must have one row with its
-//! default, and the tables must name the flags of `weir serve`.
+//! Compares docs/reference/configuration.md with the code. Each key of the configuration file must have one row
+//! with its default, and the tables must name the flags of `weir serve`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -7,7 +7,7 @@ use std::process::Command;
 use toml::{Table, Value};
 use weir_node::NodeConfig;
 
-const PAGE: &str = include_str!("../../../docs/CONFIGURATION.md");
+const PAGE: &str = include_str!("../../../docs/reference/configuration.md");
 
 /// The cells of each row, in the tables whose first column has this heading.
 fn rows(heading: &str) -> Vec<Vec<&'static str>> {
@@ -54,10 +54,13 @@ fn each_key_has_one_row() {
     let shown: Vec<&str> = rows("key").iter().map(|row| row[0].trim_matches('`')).collect();
     for name in &known {
         let count = shown.iter().filter(|key| **key == name.as_str()).count();
-        assert_eq!(count, 1, "docs/CONFIGURATION.md: {name} has {count} rows: expected one");
+        assert_eq!(count, 1, "docs/reference/configuration.md: {name} has {count} rows: expected one");
     }
     for key in shown {
-        assert!(known.iter().any(|name| name == key), "docs/CONFIGURATION.md: a node refuses {key}");
+        assert!(
+            known.iter().any(|name| name == key),
+            "docs/reference/configuration.md: a node refuses {key}"
+        );
     }
 }
 
@@ -76,7 +79,11 @@ fn each_row_has_the_default_of_its_key() {
                 default == shown.get("value")
             }
         };
-        assert!(is_right, "docs/CONFIGURATION.md: the default of {name} is {default:?}, not {}", row[1]);
+        assert!(
+            is_right,
+            "docs/reference/configuration.md: the default of {name} is {default:?}, not {}",
+            row[1]
+        );
     }
 }
 
@@ -92,12 +99,12 @@ fn the_tables_name_the_flags_of_serve() {
     let of_keys = rows("key").into_iter().map(|row| row[2]);
     let cells = of_keys.chain(rows("option of `weir serve`").into_iter().map(|row| row[0]));
     let shown: BTreeSet<&str> = cells.filter(|c| !c.is_empty()).map(|c| c.trim_matches('`')).collect();
-    assert_eq!(shown, known, "the flags in docs/CONFIGURATION.md, and those of the program");
+    assert_eq!(shown, known, "the flags in docs/reference/configuration.md, and those of the program");
 }
 
 #[test]
 fn the_example_is_valid() {
-    let (_, rest) = PAGE.split_once("```toml\n").expect("docs/CONFIGURATION.md has an example");
+    let (_, rest) = PAGE.split_once("```toml\n").expect("docs/reference/configuration.md has an example");
     let config: NodeConfig = toml::from_str(rest.split("```").next().unwrap()).unwrap();
     config.check().unwrap();
 }

@@ -84,7 +84,7 @@ extraVolumeMounts: []
 config: ""
 
 # Nodes need io_uring, which the default profiles of container runtimes refuse. Name a profile that allows it:
-# { type: Localhost, localhostProfile: profiles/weir.json }. OPERATIONS.md has the command that makes one.
+# { type: Localhost, localhostProfile: profiles/weir.json }. docs/guide/operations.md has the command that makes one.
 seccompProfile:
   type: Unconfined
 

@@ -1,0 +1,49 @@
+"""The examples in the pages of docs/guide, and the tests that run them."""
+
+import re
+import textwrap
+from typing import NamedTuple
+
+from .node import ROOT
+
+PAGES = ROOT / "docs/guide"
+# Blocks in these languages are the content of files. Every other block is an example that a test must run.
+FILES = ("toml", "yaml", "ini", "json", "go")
+# The page and the sections of each test file besides test_guide.py. None stands for the whole page. A test file accounts
+# for all examples that it gets, so a new example in one of its sections either runs or fails that test.
+SECTIONS = {
+    "test_production_guide": ("start", ["The first host", "Administer it", "Further hosts"]),
+    "test_training_guide": ("training", ["Make shards", "Work with shards", "WebDataset", "PyTorch with the AIStore SDK",
+                                         "PyTorch with Amazon's S3 connector", "Lhotse", "TensorFlow"]),
+    "test_serving_guide": ("training", ["Models and datasets by name"]),
+    "test_etl_guide": ("transformers", None),
+    "test_replacing_a_host": ("operations", ["Replacing a host"]),
+    "test_recovery": ("operations", ["Backups", "Restoring a cluster"]),
+}
+
+
+class Block(NamedTuple):
+    language: str
+    text: str
+
+
+def sections(page):
+    """The fenced blocks below each heading of a page."""
+    found, heading = {}, ""
+    for part in re.finditer(r"^#+ ([^\n]*)|^ *```(\w*)\n(.*?)^ *```$", (PAGES / f"{page}.md").read_text(), re.M | re.S):
+        if part[1]:
+            heading = part[1]
+        else:
+            found.setdefault(heading, []).append(Block(part[2], textwrap.dedent(part[3])))
+    return found
+
+
+def examples(page, headings=None):
+    """The commands and programs of these sections, in their order."""
+    found = sections(page)
+    return [block for heading in headings or found for block in found[heading] if block.language not in FILES]
+
+
+def examples_of(test):
+    """The examples that this test file must run."""
+    return examples(*SECTIONS[test])
