@@ -1,4 +1,4 @@
-//! `weir-perf`: repeatable measurements. One command writes one report. README.md says what each command
+//! `weir-perf`: repeatable measurements. One command writes one report. METHOD.md says what each command
 //! needs and how long it takes.
 
 mod disks;

@@ -167,7 +167,14 @@ pub(crate) fn commit() -> String {
 
 fn invoked() -> String {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    format!("cargo run --release -p weir-perf -- {}", arguments.join(" "))
+    // Cargo names the directory of a program after its profile.
+    let program = std::env::current_exe().unwrap_or_default();
+    let build = match program.parent().and_then(|dir| dir.file_name()?.to_str()) {
+        Some("daily") => "--profile daily ",
+        Some("debug") => "",
+        _ => "--release ",
+    };
+    format!("cargo run {build}-p weir-perf -- {}", arguments.join(" "))
 }
 
 fn tools() -> String {
