@@ -1,5 +1,7 @@
 //! Get-batch between real processes: one archive out of objects, members and ranges of several targets.
 
+mod map_changes;
+
 use std::fs;
 use std::io::{Read, Write};
 use std::path::Path;

@@ -24,6 +24,7 @@ use weir_shard::object::get::{self, Seekable};
 use weir_shard::object::opened::{self, Opened};
 use weir_shard::object::partial::Pieces;
 use weir_shard::object::place::{Place, PlaceError};
+use weir_shard::peers::relay::LinkError;
 use weir_shard::{Failure, Shard};
 use weir_store::{CommitId, Record, StoreError};
 use weir_types::{Absent, ByteRange, Class, Classified, RangeSpec, Reason, limits};
@@ -70,7 +71,15 @@ impl Classified for MemberError {
 impl MemberError {
     /// Whether another node owns the archive, or will soon.
     pub(crate) fn is_elsewhere(&self) -> bool {
-        matches!(self, Self::Failure(Failure::Place(PlaceError::Elsewhere(_)) | Failure::Behind))
+        matches!(
+            self,
+            Self::Failure(
+                Failure::Place(PlaceError::Elsewhere(_) | PlaceError::MarkedAway)
+                    | Failure::Behind
+                    | Failure::Peer { error: LinkError::Postponed, .. }
+                    | Failure::Store(StoreError::NotOwner | StoreError::NoLease)
+            )
+        )
     }
 }
 

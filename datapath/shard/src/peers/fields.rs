@@ -37,6 +37,9 @@ pub(crate) const RANGE_HEADER: &str = "weir-range";
 /// The map version of the node that asks. A target that knows a later map must not say that an object does
 /// not exist.
 pub(crate) const MAP_HEADER: &str = "weir-map";
+/// A holder adds this to a 503 whose cause passes by itself, such as a newer map or a lost lease. Damage does not.
+/// Holders of earlier releases never add it.
+pub(crate) const RETRY_HEADER: &str = "Retry-After";
 /// ID of the upload that an owner asks for.
 pub(crate) const UPLOAD_HEADER: &str = "weir-upload";
 /// Number of the part that an owner asks for. Without this field, the owner asks for the upload itself.

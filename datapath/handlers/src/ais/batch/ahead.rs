@@ -2,18 +2,20 @@
 
 use std::future::poll_fn;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::task::{Poll, ready};
 
 use futures_channel::mpsc;
 use weir_ais::{BatchItem, BatchRequest};
 use weir_auth::Grant;
+use weir_cluster::ClusterView;
 use weir_shard::object::place::{Place, PlaceError};
 use weir_shard::object::source;
 use weir_shard::{Failure, Shard};
 use weir_types::{Access, limits};
 
-use super::item::{self, Found, Mode, Unread};
+use super::item::{self, Found, Mode, Unread, Why};
 use super::window::Window;
 use crate::archive::{MemberError, Together};
 
@@ -100,16 +102,28 @@ async fn one(
     (mode, role): (Mode, Role),
     latest: bool,
 ) -> Result<Found, Unread> {
-    let place =
-        place_of(shard, grant, item, role).await.map_err(|error| MemberError::from(Failure::from(error)))?;
+    let view = shard.view();
+    let place = place_of(shard, &view, grant, item, role).await;
+    let place = place.map_err(|error| MemberError::from(Failure::from(error)))?;
     if latest && item.version.is_none() {
         source::refresh(shard, &place).await.map_err(MemberError::from)?;
     }
-    item::read(shard, place, item, batch, mode).await
+    item::read(shard, place, item, batch, mode).await.map_err(|unread| match unread.why {
+        // This node and its peers refuse to move or repair an object under an outdated map.
+        Why::Failed if shard.view().smap.version != view.smap.version => {
+            Unread { why: Why::Elsewhere, ..unread }
+        }
+        _ => unread,
+    })
 }
 
-async fn place_of(shard: &Shard, grant: &Grant, item: &BatchItem, role: Role) -> Result<Place, PlaceError> {
-    let view = shard.view();
+async fn place_of(
+    shard: &Shard,
+    view: &Arc<ClusterView>,
+    grant: &Grant,
+    item: &BatchItem,
+    role: Role,
+) -> Result<Place, PlaceError> {
     let bucket = view.behind(&item.bucket);
     let permit = grant.admit_to_object(Access::GET, &bucket, item.object.as_str());
     let permit = permit.map_err(|_| PlaceError::Masked)?;

@@ -82,7 +82,7 @@ pub(crate) enum Why {
     Damaged = 3,
     /// It cannot be read at present.
     Failed = 4,
-    /// Another node owns it, or will soon.
+    /// Another node owns it, or it is on its way to its owner. The assembling target asks for it again.
     Elsewhere = 5,
     /// The caller, or this cluster at the origin, has no right to read it.
     Forbidden = 6,

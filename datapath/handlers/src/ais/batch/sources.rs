@@ -2,7 +2,7 @@
 //! owner.
 //!
 //! If a stream breaks, the items that have not arrived are planned again under the current cluster map. A node
-//! that is marked away cannot give its items, and a node that does not answer is given up after a bounded time.
+//! that is marked away cannot give its items. A node that restarts or does not answer is given up after a bounded time.
 //! This target stands in for such a node's remote items, and reads them from their origins.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -39,6 +39,8 @@ pub(super) const KEEP: &str = "keep";
 
 /// Pause before items are planned again.
 const AGAIN: Duration = Duration::from_millis(100);
+/// How long items are planned again while none arrives.
+const RECOVERY: Duration = Duration::from_secs(limits::BATCH_RECOVERY_SECONDS_MAX);
 
 /// All streams of one batch.
 pub(crate) struct Sources<'s> {
@@ -51,6 +53,9 @@ pub(crate) struct Sources<'s> {
     of: Vec<usize>,
     /// When the first failure since the last received item happened. `None` if there was no such failure.
     failing_since: Option<Instant>,
+    /// Whether the batch waits for items that are on their way to their owners. It waits in vain only once, because
+    /// the next such item has the same obstacle.
+    waits_for_moves: bool,
     /// Owners that did not answer, and accept no connections.
     silent: Vec<NodeId>,
 }
@@ -89,8 +94,17 @@ impl<'s> Sources<'s> {
     ) -> Self {
         let of = vec![0; request.items.len()];
         let sources = Vec::new();
-        let mut this =
-            Self { shard, grant, request, mode, sources, of, failing_since: None, silent: Vec::new() };
+        let mut this = Self {
+            shard,
+            grant,
+            request,
+            mode,
+            sources,
+            of,
+            failing_since: None,
+            waits_for_moves: true,
+            silent: Vec::new(),
+        };
         this.add(numbers).await;
         this
     }
@@ -153,6 +167,9 @@ impl<'s> Sources<'s> {
     }
 
     async fn there(&self, there: There, items: &VecDeque<usize>) -> Feed {
+        if there.node().is_some_and(|node| node.is_restarting()) {
+            return Feed::There(there, Err("it is restarting".into()));
+        }
         if !there.node().is_some_and(|node| node.is_here()) {
             return Feed::Gone(format!("t[{}] is away", there.owner));
         }
@@ -184,8 +201,15 @@ impl<'s> Sources<'s> {
                 }
                 Feed::There(there, Err(error)) => Err(format!("t[{}]: {error}", there.owner)),
             };
+            if matches!(taken, Ok(Err(Unread { why: Why::Elsewhere, .. }))) {
+                // Only this item fails then. The other items of its source can be read.
+                self.waits_for_moves &=
+                    self.failing_since.is_none_or(|since| self.shard.handle.now() - since <= RECOVERY);
+            }
             match taken {
-                Ok(Err(Unread { why: Why::Elsewhere, text })) => self.again(at, text).await,
+                Ok(Err(Unread { why: Why::Elsewhere, text })) if self.waits_for_moves => {
+                    self.again(at, text).await
+                }
                 Err(error) => self.again(at, error).await,
                 Ok(found) => {
                     source.items.pop_front();
@@ -202,7 +226,7 @@ impl<'s> Sources<'s> {
         let now = self.shard.handle.now();
         let since = *self.failing_since.get_or_insert(now);
         let Some(source) = self.sources.get_mut(at) else { return };
-        if now - since > Duration::from_secs(limits::BATCH_RECOVERY_SECONDS_MAX) {
+        if now - since > RECOVERY {
             source.feed = Feed::Gone(error);
             return;
         }

@@ -8,7 +8,7 @@ use weir_conn::{Conn, ConnError};
 use weir_disks::relocate;
 use weir_http::{BodyLength, Method};
 use weir_store::{Change, CommitId, Record, SlicedRange, StoreError};
-use weir_types::{Access, ByteRange, SlicesId};
+use weir_types::{Access, ByteRange, Classified as _, SlicesId};
 
 use crate::Op;
 use crate::fail::Failure;
@@ -19,24 +19,28 @@ use crate::object::place::Place;
 use crate::object::promote;
 use crate::object::through;
 use crate::peers::fields::{
-    FILE_HEADER, HELD_CHECK, HELD_FORGET, PARTS_HEADER, RANGE_HEADER, RECORD_HEADER, UPLOAD_HEADER,
+    FILE_HEADER, HELD_CHECK, HELD_FORGET, PARTS_HEADER, RANGE_HEADER, RECORD_HEADER, RETRY_HEADER,
+    UPLOAD_HEADER,
 };
 use crate::peers::relay::record_text;
 use crate::shard::Shard;
 
 /// Answers a request of an owner.
 pub(crate) async fn serve(request: &Request<'_>, conn: &Conn, held: &str) -> Result<Handled, ConnError> {
-    let status = match held_object(request, conn, held).await {
+    let answer = match held_object(request, conn, held).await {
         Ok(Done::Sent(handled)) => return Ok(handled),
-        Ok(Done::Is(status)) => status,
+        Ok(Done::Is(status)) => Answer::new(status),
         Err(Failure::Conn(error)) => return Err(error),
-        Err(failure) if failure.is_not_found() && !request.asker_is_behind() => 404,
+        Err(failure) if failure.is_not_found() && !request.asker_is_behind() => Answer::new(404),
         Err(failure) => {
             tracing::debug!("cannot send {} to its owner: {failure}", request.head.path);
-            503
+            match failure.is_not_found() || failure.is_temporary() {
+                true => Answer::new(503).header(RETRY_HEADER, "1"),
+                false => Answer::new(503),
+            }
         }
     };
-    request.answer(conn, Op::Control, Answer::new(status)).await
+    request.answer(conn, Op::Control, answer).await
 }
 
 enum Done {

@@ -14,7 +14,7 @@ use crate::fail::Failure;
 use crate::object::place::There;
 use crate::peers::fields::{
     FILE_HEADER, HELD_CHECK, HELD_FORGET, HELD_HEADER, HELD_TAKE, MAP_HEADER, PART_HEADER, PARTS_HEADER,
-    RANGE_HEADER, RECORD_HEADER, UPLOAD_HEADER,
+    RANGE_HEADER, RECORD_HEADER, RETRY_HEADER, UPLOAD_HEADER,
 };
 use crate::shard::Shard;
 
@@ -155,7 +155,12 @@ impl<'t> Taking<'t> {
         let mut fields = vec![(HELD_HEADER, held), (MAP_HEADER, self.there.view.smap.version.to_string())];
         fields.extend(more);
         let asked = Asked::about(method, bucket, self.name, &fields);
-        ask(self.shard, self.grant, self.there, &asked).await
+        let (link, reply) = ask(self.shard, self.grant, self.there, &asked).await?;
+        if reply.status == 503 && field(&link, &reply, RETRY_HEADER).is_some() {
+            self.shard.links.keep_after(link, &reply, reply.length);
+            return Err(failed(self.there, LinkError::Postponed));
+        }
+        Ok((link, reply))
     }
 
     fn no_record(&self) -> Failure {

@@ -39,6 +39,9 @@ pub enum LinkError {
     /// The peer answered with an error.
     #[error("it answered {0}")]
     Answered(u16),
+    /// The peer cannot hand an object over at the moment, and expects that it soon can.
+    #[error("it answered 503: try again")]
+    Postponed,
 }
 
 /// The address of a peer, and its ID.
@@ -269,7 +272,7 @@ impl Classified for LinkError {
     #[deny(clippy::wildcard_enum_match_arm)]
     fn class(&self) -> Class {
         match self {
-            Self::Away(_) | Self::Conn(_) | Self::Http(_) => Class::Unavailable,
+            Self::Away(_) | Self::Conn(_) | Self::Http(_) | Self::Postponed => Class::Unavailable,
             // 502 and 504 say that the peer's origin is down.
             Self::Answered(429 | 502..=504) => Class::Unavailable,
             Self::Answered(_) => Class::Blocked,
