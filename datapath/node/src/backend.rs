@@ -345,6 +345,10 @@ impl Remote for NodeBackend {
         remote::look(self, bucket, origin).await
     }
 
+    async fn remote_exists(&self, bucket: &Bucket) -> Result<bool, Error> {
+        remote::exists(self, bucket).await
+    }
+
     async fn remote_versions(
         &self,
         bucket: &Bucket,

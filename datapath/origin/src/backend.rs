@@ -58,9 +58,18 @@ impl Accepts {
     }
 }
 
+/// The origins that must take part in a list of buckets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Listed {
+    /// One answer is enough, and an origin that refuses counts as empty.
+    ByAny,
+    /// The call fails if one origin gives no list.
+    ByAll,
+}
+
 /// The client for one kind of origin. [`crate::OriginsHandle`] describes the calls.
 pub(crate) trait Backend: Send + Sync {
-    fn list_buckets(&self, provider: Provider) -> Answer<'_, Vec<OriginBucket>>;
+    fn list_buckets(&self, provider: Provider, listed: Listed) -> Answer<'_, Vec<OriginBucket>>;
 
     fn head_bucket<'a>(&'a self, bucket: &'a RemoteBucket) -> Answer<'a, OriginBucket>;
 
@@ -251,8 +260,8 @@ impl std::fmt::Debug for Clients {
 }
 
 impl Backend for Client {
-    fn list_buckets(&self, provider: Provider) -> Answer<'_, Vec<OriginBucket>> {
-        Box::pin(self.list_buckets(provider))
+    fn list_buckets(&self, provider: Provider, listed: Listed) -> Answer<'_, Vec<OriginBucket>> {
+        Box::pin(self.list_buckets(provider, listed))
     }
 
     fn head_bucket<'a>(&'a self, bucket: &'a RemoteBucket) -> Answer<'a, OriginBucket> {

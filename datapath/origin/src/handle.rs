@@ -14,7 +14,7 @@ use weir_threads::Place;
 use weir_types::limits::{ORIGIN_CALLS_WAITING_MAX, ORIGIN_RANGE_BYTES};
 use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec, VersionsPage, VersionsQuery};
 
-use crate::backend::{Accepts, Backend, Clients, Kinds};
+use crate::backend::{Accepts, Backend, Clients, Kinds, Listed};
 use crate::flow::Gates;
 use crate::latest::Questions;
 use crate::left::Notes;
@@ -155,13 +155,33 @@ impl OriginsHandle {
     /// listing (anonymous access, or a policy) counts as empty. The call fails only if no origin answers.
     pub fn list_buckets(&self, kind: impl Into<OriginKind>) -> Call<Vec<OriginBucket>> {
         let kind = kind.into();
-        self.at(kind, move |origin| async move { origin.list_buckets(kind.provider()).await })
+        self.at(kind, move |origin| async move { origin.list_buckets(kind.provider(), Listed::ByAny).await })
     }
 
     /// Finds the bucket and the endpoint that has it. `BucketNotFound` if no origin has it.
     pub fn head_bucket(&self, bucket: &RemoteBucket) -> Call<OriginBucket> {
         let bucket = bucket.clone();
         self.at(bucket.kind(), move |origin| async move { origin.head_bucket(&bucket).await })
+    }
+
+    /// Whether an origin has the bucket for this node. Fails if that stays open.
+    ///
+    /// An origin refuses the lookup of another account's bucket, and also that of a key which may only use objects. The
+    /// lists of buckets decide then. An empty list does not, because such a key may get one.
+    pub fn has_bucket(&self, bucket: &RemoteBucket) -> Call<bool> {
+        let bucket = bucket.clone();
+        self.at(bucket.kind(), move |origin| async move {
+            match origin.head_bucket(&bucket).await {
+                Ok(_) => Ok(true),
+                Err(OriginError::BucketNotFound { .. } | OriginError::NotConfigured { .. }) => Ok(false),
+                Err(refused @ OriginError::Denied { .. }) => {
+                    let listed = origin.list_buckets(bucket.provider, Listed::ByAll).await.ok();
+                    let listed = listed.filter(|all| !all.is_empty()).ok_or(refused)?;
+                    Ok(listed.iter().any(|one| one.name == bucket.name))
+                }
+                Err(error) => Err(error),
+            }
+        })
     }
 
     /// Finds a bucket through one of its objects, for an access key that may read objects but not look up buckets.

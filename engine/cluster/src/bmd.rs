@@ -64,8 +64,12 @@ impl Bmd {
         self.buckets.iter()
     }
 
-    /// The only bucket with this name in the global namespace, whatever its provider. The S3 API needs this,
-    /// because it has no providers. Fails if several providers have one.
+    /// The bucket with this name in the global namespace, whatever its provider. The S3 API needs this,
+    /// because it has no providers.
+    ///
+    /// If several providers have one, the bucket that the cluster knew first keeps the name. Any read can add a
+    /// remote bucket, and must not change the meaning of a name. Fails if an `ais://` bucket was created beside
+    /// a known remote one and does not stand for it, because a client may then mean either.
     pub fn by_name(&self, name: &BucketName) -> Result<Option<(&Bucket, &BucketInfo)>, ClusterError> {
         use Provider::{Ais, Aws, Azure, Gcp, Oci};
         let mut key = Bucket::global(Ais, name.clone());
@@ -74,13 +78,16 @@ impl Bmd {
             self.buckets.get_key_value(&key)
         };
         let mut found = [Ais, Aws, Gcp, Azure, Oci].into_iter().filter_map(of);
-        match (found.next(), found.next()) {
-            (Some((first, _)), Some((second, _))) => Err(ClusterError::AmbiguousBucket {
-                first: Box::new(first.clone()),
-                second: Box::new(second.clone()),
-            }),
-            (only, _) => Ok(only),
+        let Some(first) = found.next() else { return Ok(None) };
+        let oldest = found.fold(first, |a, b| std::cmp::min_by_key(a, b, |(_, info)| info.bid & !LOCAL_BID));
+        if first.0.provider == Ais
+            && oldest.0.provider != Ais
+            && self.behind(first.0).as_ref() != Some(oldest.0)
+        {
+            let (first, second) = (Box::new(first.0.clone()), Box::new(oldest.0.clone()));
+            return Err(ClusterError::AmbiguousBucket { first, second });
         }
+        Ok(Some(oldest))
     }
 
     /// Adds a bucket.
@@ -282,6 +289,27 @@ mod tests {
     }
 
     #[test]
+    fn a_remote_bucket_takes_no_name_from_an_older_bucket() {
+        use Provider::{Ais, Aws, Azure, Gcp};
+        let cases: [(&[Provider], _); 6] = [
+            (&[Ais, Gcp, Aws], Some(Ais)),
+            (&[Aws, Gcp], Some(Aws)),
+            (&[Azure, Gcp, Aws], Some(Azure)),
+            (&[Gcp, Aws, Azure], Some(Gcp)),
+            (&[Aws, Ais], None),
+            (&[Gcp, Ais, Aws], None),
+        ];
+        for (order, expected) in cases {
+            let mut bmd = Bmd::new(ClusterUuid::new("Yx3l2Jk9p").unwrap());
+            for provider in order {
+                bmd.create(bucket(*provider, "b"), BucketProps::default(), 7).unwrap();
+            }
+            let found = bmd.by_name(&bucket(Ais, "b").name).ok();
+            assert_eq!(found.map(|found| found.unwrap().0.provider), expected, "{order:?}");
+        }
+    }
+
+    #[test]
     fn life_of_buckets() {
         let mut bmd = Bmd::new(ClusterUuid::new("Yx3l2Jk9p").unwrap());
         let (a, s) = (bucket(Provider::Ais, "b"), bucket(Provider::Aws, "b"));
@@ -292,7 +320,7 @@ mod tests {
         assert_eq!(bmd.by_name(&a.name).unwrap().unwrap().0, &a);
         bmd.create(s.clone(), BucketProps::default(), 9).unwrap();
         assert_eq!(bmd.get(&s).unwrap().bid, 2);
-        assert!(bmd.by_name(&a.name).is_err());
+        assert_eq!(bmd.by_name(&a.name).unwrap().unwrap().0, &a);
         bmd.destroy(&a).unwrap();
         assert_eq!(bmd.destroy(&a).unwrap_err().to_string(), "bucket \"ais://b\" does not exist");
         bmd.set_props(&s, BucketProps::default()).unwrap();

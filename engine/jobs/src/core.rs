@@ -242,7 +242,7 @@ impl Core {
         self.raft.propose(Command::AddRemoteBucket { bucket: bucket.clone(), now_ns }).await?.into_bucket()
     }
 
-    /// The only bucket with this name, for the S3 API, which has no providers. A bucket that only an origin
+    /// The bucket with this name, for the S3 API, which has no providers. A bucket that only an origin
     /// knows is added.
     pub async fn bucket_by_name(
         &self,
@@ -260,6 +260,21 @@ impl Core {
             }
         }
         Ok(None)
+    }
+
+    /// The remote bucket that a new `ais://` bucket with this name would hide from S3 clients. `None` only if the origins
+    /// of all providers say that they have none.
+    pub async fn remote_bucket_named(&self, name: &BucketName) -> Result<Option<Bucket>, ControlError> {
+        let mut doubt = None;
+        for provider in self.backend.remote_providers() {
+            let bucket = Bucket::global(provider, name.clone());
+            match self.backend.remote()?.remote_exists(&bucket).await {
+                Ok(true) => return Ok(Some(bucket)),
+                Ok(false) => {}
+                Err(error) => doubt = doubt.or(Some(error)),
+            }
+        }
+        doubt.map_or(Ok(None), |error| Err(error.into()))
     }
 
     /// Buckets that exist at the origins of `provider` (or at all origins) and not in the cluster, in order.

@@ -404,6 +404,10 @@ impl Remote for Memory {
         })
     }
 
+    async fn remote_exists(&self, bucket: &Bucket) -> Result<bool, Error> {
+        self.origin_up().map(|()| self.origin.lock().contains_key(bucket))
+    }
+
     async fn remote_versions(
         &self,
         _: &Bucket,

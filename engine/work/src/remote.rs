@@ -23,6 +23,9 @@ pub trait Remote: Send + Sync {
     /// not.
     async fn remote_head(&self, bucket: &Bucket, origin: &RemoteOrigin) -> Result<(), Error>;
 
+    /// Whether one of the node's origins has a bucket that the cluster does not know. Fails if that stays open.
+    async fn remote_exists(&self, bucket: &Bucket) -> Result<bool, Error>;
+
     /// The origin's S3 document with a setting of the bucket, such as `lifecycle`. `None` if it is not set.
     async fn remote_setting(
         &self,

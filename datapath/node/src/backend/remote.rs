@@ -83,6 +83,12 @@ pub(super) async fn look(node: &NodeBackend, bucket: &Bucket, origin: &RemoteOri
     node.origin(remote.kind())?.head_bucket(&remote).await.map(drop).map_err(|e| refusal(bucket, e))
 }
 
+/// Whether an origin has the bucket. Fails if that stays open.
+pub(super) async fn exists(node: &NodeBackend, bucket: &Bucket) -> Result<bool, Error> {
+    let remote = RemoteBucket::of(bucket);
+    Ok(node.origin(remote.kind())?.has_bucket(&remote).await?)
+}
+
 /// The origin's document with a setting of the bucket.
 pub(super) async fn setting(
     node: &NodeBackend,

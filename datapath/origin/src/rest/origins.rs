@@ -7,7 +7,7 @@ use weir_types::{ChecksumKind, Deleted, ObjectName, Provider, RangeSpec};
 
 use super::service::{Bodies, Writes};
 use super::{About, Answer, Opened, Routes, Web};
-use crate::backend::{Accepts, Backend, Object};
+use crate::backend::{Accepts, Backend, Listed, Object};
 use crate::download::{self, Opens};
 use crate::endpoint::Site;
 use crate::{
@@ -53,8 +53,8 @@ impl<S: Writes> Client<S> {
         Ok(Some(stream))
     }
 
-    /// The buckets of all origins. One that does not allow the listing counts as empty.
-    async fn buckets(&self) -> Result<Vec<OriginBucket>, OriginError> {
+    /// The buckets of all origins.
+    async fn buckets(&self, listed: Listed) -> Result<Vec<OriginBucket>, OriginError> {
         let (mut buckets, mut failure, mut answers) = (Vec::<OriginBucket>::new(), None, 0);
         for origin in self.origins.all() {
             let found = async {
@@ -66,6 +66,7 @@ impl<S: Writes> Client<S> {
                     answers += 1;
                     buckets.extend(found);
                 }
+                Err(error) if listed == Listed::ByAll => return Err(error),
                 Err(OriginError::Denied { .. }) => answers += 1,
                 Err(error) => failure = failure.or(Some(error)),
             }
@@ -142,8 +143,8 @@ impl<S: Writes> Opens for (Arc<Web>, Arc<S>) {
 }
 
 impl<S: Writes> Backend for Client<S> {
-    fn list_buckets(&self, _: Provider) -> Answer<'_, Vec<OriginBucket>> {
-        Box::pin(self.buckets())
+    fn list_buckets(&self, _: Provider, listed: Listed) -> Answer<'_, Vec<OriginBucket>> {
+        Box::pin(self.buckets(listed))
     }
 
     fn head_bucket<'a>(&'a self, bucket: &'a RemoteBucket) -> Answer<'a, OriginBucket> {

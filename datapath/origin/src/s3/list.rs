@@ -11,6 +11,7 @@ use weir_types::{BucketName, ObjectName, Provider};
 
 use super::client::{Ask, Client};
 use super::xml::Element;
+use crate::backend::Listed;
 use crate::rest::{About, plain_etag};
 use crate::{ListEntry, ListPage, ListQuery, OriginBucket, OriginError, RemoteBucket};
 
@@ -50,7 +51,11 @@ impl Client {
         }
     }
 
-    pub(crate) async fn list_buckets(&self, provider: Provider) -> Result<Vec<OriginBucket>, OriginError> {
+    pub(crate) async fn list_buckets(
+        &self,
+        provider: Provider,
+        listed: Listed,
+    ) -> Result<Vec<OriginBucket>, OriginError> {
         let endpoints: Vec<_> =
             self.core.endpoints.iter().filter(|e| e.provider == provider).cloned().collect();
         let (mut buckets, mut failure, mut answers) = (Vec::<OriginBucket>::new(), None, 0);
@@ -61,6 +66,7 @@ impl Client {
                     // If two origins have a bucket of the same name, only the first is ever used.
                     buckets.extend(found);
                 }
+                Err(error) if listed == Listed::ByAll => return Err(error),
                 Err(error @ OriginError::Denied { status: 401 | 403, .. }) => {
                     tracing::debug!(%error, "buckets of an origin are not listed");
                     answers += 1;

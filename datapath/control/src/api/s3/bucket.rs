@@ -40,19 +40,21 @@ pub(super) async fn list_buckets(core: &ControlCore, query: &ListBuckets, asked:
 }
 
 /// Creates an `ais://` bucket. If it exists already, this succeeds and changes nothing, as S3 does in the
-/// region that Weir reports to clients.
+/// region that Weir reports to clients. The name of a remote bucket is refused: many clients create their bucket before
+/// each write, and their objects would stay in the cluster.
 pub(super) async fn create(core: &ControlCore, name: BucketName, asked: &Asked<'_>) -> Answer {
     let _permit = asked.grant.require_cluster(Access::CREATE_BUCKET).map_err(S3Error::of)?;
     check_new_bucket(name.as_str())?;
     let tags = documents::parse_create_bucket(&asked.body)?;
     let view = core.view().map_err(S3Error::of)?;
     let made = Ok(ControlResponse::new(200).with("Location", format!("/{name}")));
-    match view.bmd.by_name(&name).map_err(S3Error::of)? {
-        None => {}
+    let is_remote = match view.bmd.by_name(&name).map_err(S3Error::of)? {
+        None => add_from_origin(core, &name).await?,
         Some((bucket, _)) if bucket.provider == Provider::Ais => return made,
-        Some(_) => {
-            return Err(S3Error::from(S3Code::BucketAlreadyOwnedByYou).with("BucketName", name.as_str()));
-        }
+        Some(_) => true,
+    };
+    if is_remote {
+        return Err(S3Error::from(S3Code::BucketAlreadyOwnedByYou).with("BucketName", name.as_str()));
     }
     let defaults = BucketPropsPatch::new([], false).map_err(S3Error::of)?;
     let bucket = Bucket::global(Provider::Ais, name);
@@ -66,6 +68,19 @@ pub(super) async fn create(core: &ControlCore, name: BucketName, asked: &Asked<'
         Ok(_) | Err(ControlError::Refused(Refused::BucketExists(_))) => made,
         Err(e) => Err(S3Error::of(e)),
     }
+}
+
+/// Adds the origins' bucket with this name to the cluster. Returns whether they have one.
+async fn add_from_origin(core: &ControlCore, name: &BucketName) -> Result<bool, S3Error> {
+    let open = |error| {
+        let text = format!(
+            "cannot tell whether an origin has the bucket {name}: {error}. For a bucket in the cluster, run \
+             `weir create ais://{name}`"
+        );
+        S3Error::new(S3Code::ServiceUnavailable, text)
+    };
+    let Some(remote) = core.remote_bucket_named(name).await.map_err(open)? else { return Ok(false) };
+    core.add_remote(&remote).await.map(|_| true).map_err(S3Error::of)
 }
 
 /// Deletes an empty bucket.

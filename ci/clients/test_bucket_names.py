@@ -1,0 +1,135 @@
+"""The S3 API has no providers, so a bucket of the cluster can hide one of an origin. CreateBucket never makes such a bucket."""
+
+import http.server
+import json
+import os
+import subprocess
+import threading
+
+import pytest
+from harness.node import binary
+from harness.programs import program
+from harness.wire import once
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def log_message(self, *_):
+        pass
+
+    def do_GET(self):
+        origin, name = self.server, self.path.partition("?")[0].strip("/")
+        origin.asked.append(name)
+        status, body = origin.lookups.get(name, 404), b""
+        if not name:
+            names = "".join(f"<Bucket><Name>{name}</Name></Bucket>" for name in origin.listed or ())
+            status = 403 if origin.listed is None else 200
+            body = f"<ListAllMyBucketsResult><Buckets>{names}</Buckets></ListAllMyBucketsResult>".encode()
+        if status is None:
+            self.close_connection = True
+            return
+        self.send_response(status)
+        self.send_header("Content-Length", len(body))
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_HEAD = do_GET
+
+
+class Lookups(http.server.ThreadingHTTPServer):
+    """An origin without objects. `lookups` has a status for each bucket, or None for no answer. If `listed` is None, it
+    refuses to list its buckets."""
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url, self.lookups, self.listed, self.asked = f"http://127.0.0.1:{self.server_port}", {}, [], []
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+
+@pytest.fixture(scope="module")
+def servers():
+    with Lookups() as first, Lookups() as second:
+        yield first, second
+        first.shutdown()
+        second.shutdown()
+
+
+@pytest.fixture(scope="module")
+def two(start, servers):
+    return start("two-origins", origins=[server.url for server in servers])
+
+
+@pytest.fixture(scope="module")
+def tier(start, origin):
+    return start("one-origin", origins=[origin.url])
+
+
+def providers(node, name):
+    """The providers under which the cluster knows a name."""
+    known = json.loads(once(node.port, "GET", "/v1/daemon?what=bmd").body)["providers"]
+    return [provider for provider, spaces in known.items() if name in spaces.get("@#", {})]
+
+
+def weir(node, *words):
+    done = subprocess.run([binary(), *words, "--endpoint", node.url], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
+
+
+@pytest.mark.parametrize("name, lookups, lists, status, made", [
+    ("nowhere", (404, 404), (None, None), 200, ["ais"]),
+    ("at-first", (200, 404), (None, None), 409, ["aws"]),
+    ("at-second", (404, 200), (None, None), 409, ["aws"]),
+    ("behind-failing", (500, 200), (None, None), 409, ["aws"]),
+    ("failing", (404, 500), ([], []), 503, []),
+    ("silent", (None, 404), ([], []), 503, []),
+    ("only-listed", (403, 404), (["only-listed"], []), 409, ["aws"]),
+    ("of-another-account", (403, 404), (["ours"], []), 200, ["ais"]),
+    ("never-listed", (403, 404), (None, ["ours"]), 503, []),
+    ("none-listed", (403, 403), ([], []), 503, []),
+])
+def test_a_bucket_is_created_only_if_no_origin_has_its_name(two, servers, name, lookups, lists, status, made):
+    for server, lookup, listed in zip(servers, lookups, lists, strict=True):
+        server.lookups[name], server.listed = lookup, listed
+    answer = once(two.port, "PUT", f"/{name}")
+    assert (answer.status, providers(two, name)) == (status, made), answer
+    if status == 503:
+        assert f"weir create ais://{name}".encode() in answer.body
+        weir(two, "create", f"ais://{name}")
+        assert once(two.port, "PUT", f"/{name}").status == 200
+
+
+def test_a_caller_that_may_create_no_bucket_causes_no_lookup(start, servers):
+    node = start("limited", origins=[servers[0].url], tokens=True)
+    servers[0].lookups["secret"] = 200
+    assert once(node.port, "PUT", "/secret", headers=[("Authorization", f"Bearer {node.token('--read-only')}")]).status == 403
+    assert "secret" not in servers[0].asked
+
+
+def test_rclone_writes_to_an_unused_bucket_of_the_origin(tier, origin, tmp_path):
+    origin.make("streamed")
+    (tmp_path / "rclone.conf").write_text(f"[w]\ntype = s3\nprovider = Other\nendpoint = {tier.url}\n"
+                                          "access_key_id = any\nsecret_access_key = anything\n")
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
+    subprocess.run([program("rclone"), "--config", tmp_path / "rclone.conf", "rcat", "w:streamed/log"], input=b"line",
+                   env=environment | {"AWS_EC2_METADATA_DISABLED": "true"}, check=True)
+    assert once(origin.port, "GET", "/streamed/log").body == b"line"
+
+
+@pytest.mark.parametrize("read", ["ls", "head"])
+def test_a_read_of_a_remote_bucket_leaves_the_name_to_the_older_bucket(tier, origin, read):
+    name = f"older-{read}"
+    assert once(tier.port, "PUT", f"/{name}").status == once(tier.port, "PUT", f"/{name}/o", b"own").status == 200
+    origin.make(name, "o", 0)
+    weir(tier, read, f"s3://{name}/o")
+    assert sorted(providers(tier, name)) == ["ais", "aws"]
+    assert once(tier.port, "GET", f"/{name}/o").body == b"own"
+
+
+def test_a_bucket_may_stand_for_the_remote_bucket_of_its_own_name(tier, origin):
+    origin.make("twice")
+    weir(tier, "create", "ais://twice")
+    weir(tier, "bucket", "props", "set", "ais://twice", "backend_bck=s3://twice")
+    assert once(tier.port, "PUT", "/twice/o", b"new").status == 200
+    assert once(origin.port, "GET", "/twice/o").body == b"new"
