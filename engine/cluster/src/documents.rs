@@ -141,6 +141,21 @@ impl Documents {
         }
     }
 
+    /// Disables the lifecycle rules of all buckets. The documents stay, so a client can enable their rules again.
+    /// Returns the rules that had an effect.
+    pub fn disable_expiry(&mut self) -> Vec<(Bucket, Vec<ExpiryRule>)> {
+        let disable = |(bucket, of): (&Bucket, &mut OfBucket)| {
+            let document = Arc::make_mut(of.documents.get_mut(&DocumentKind::Lifecycle)?);
+            let Document::Lifecycle { xml, rules } = document else { return None };
+            if rules.is_empty() {
+                return None;
+            }
+            *xml = with_rules_disabled(xml);
+            Some((bucket.clone(), std::mem::take(rules)))
+        };
+        self.buckets.iter_mut().filter_map(disable).collect()
+    }
+
     /// Applies a change. If it fails, nothing has changed.
     pub fn apply(&mut self, change: DocumentsChange, buckets: &Bmd) -> Result<(), ClusterError> {
         match change {
@@ -214,6 +229,12 @@ impl Documents {
         self.tested =
             policies.peek().is_some().then(|| policies.flat_map(Policy::keys).filter_map(name).collect());
     }
+}
+
+/// A stored lifecycle document in which each rule is disabled. Weir wrote its XML, so `<` only begins plain tags.
+fn with_rules_disabled(xml: &str) -> String {
+    let parts = xml.split('<').map(|part| if part.starts_with("Status>") { "Status>Disabled" } else { part });
+    Vec::from_iter(parts).join("<")
 }
 
 impl Policies for ClusterView {

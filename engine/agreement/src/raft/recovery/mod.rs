@@ -6,12 +6,14 @@
 //! | `stored` | reads and replaces the state of a stopped node |
 //! | `sources` | checks the files against each other, and finds the newest state |
 //! | `rebuild` | makes the state with which the cluster goes on |
+//! | `standing_orders` | switches off the settings of an old state that delete objects |
 //!
 //! The reasons: docs/decisions/0068-restore.md.
 
 mod rebuild;
 mod saved;
 mod sources;
+mod standing_orders;
 mod stored;
 #[cfg(test)]
 mod tests;

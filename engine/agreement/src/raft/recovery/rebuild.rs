@@ -5,6 +5,7 @@
 //! | the old state says | the new one |
 //! |---|---|
 //! | a bucket is being removed, or a job runs | drops the order |
+//! | objects expire, or a full disk evicts them | has the setting switched off |
 //! | nothing of a bucket or a target | has it |
 //! | each object is at its owner | any target may hold any object, until a rebalance has ended |
 //! | these targets have the current replicas | the greatest commit counts, until a sync has ended |
@@ -23,7 +24,7 @@ use weir_types::limits::SLICED_BYTES_MIN;
 use weir_types::{Bucket, Provider};
 
 use super::sources::Sources;
-use super::{FoundBucket, RecoveryError, above};
+use super::{FoundBucket, RecoveryError, above, standing_orders};
 use crate::MemberConfig;
 use crate::raft::command::Command;
 use crate::raft::state::State;
@@ -97,10 +98,15 @@ pub(super) fn rebuild(
     work.map_targets(allowed)?;
     work.map_gateways(gateway, keys.node)?;
     Arc::make_mut(&mut work.view.bmd).version = version;
-    if work.take_buckets()? || !sources.is_current() {
+    let may_be_old = work.take_buckets()? || !sources.is_current();
+    if may_be_old {
         work.doubt_places(version);
     }
-    let Work { mut view, gaps, .. } = work;
+    let Work { mut view, mut gaps, .. } = work;
+    // A target without a file may be the only one that saw an order withdrawn.
+    if may_be_old || view.smap.targets.keys().any(|id| !sources.nodes.contains_key(id)) {
+        gaps.extend(standing_orders::hold_back(&mut view)?);
+    }
     // Commit IDs begin with the map's version, so new changes win over all objects on the disks.
     Arc::make_mut(&mut view.smap).version = version + 2;
     (view.index, view.config_version) = (version, version);
@@ -238,7 +244,12 @@ impl Work<'_> {
         let is_current = self.sources.is_current();
         if !is_current {
             let bmd = Arc::make_mut(&mut self.view.bmd);
-            bmd.removing().clone().iter().for_each(|bucket| bmd.end_removal(bucket));
+            for bucket in bmd.removing().clone() {
+                bmd.end_removal(&bucket);
+                if bmd.get(&bucket).is_some() {
+                    self.gaps.push(format!("{bucket} stays: its removal or rename is dropped"));
+                }
+            }
         }
         let mut found: BTreeMap<&Bucket, Vec<&FoundBucket>> = BTreeMap::new();
         let members =

@@ -32,6 +32,7 @@ fn bucket(name: &str) -> Bucket {
 }
 
 /// A backup of two targets, while the bucket `gone` is being removed and a job deletes the objects of `kept`.
+/// A full disk may evict them too.
 fn backup(term: u64, index: u64) -> Saved {
     let create = |name| {
         let props = BucketPropsPatch::new([], false).unwrap();
@@ -39,11 +40,13 @@ fn backup(term: u64, index: u64) -> Saved {
     };
     let delete =
         JobOrder::RemoveObjects { bucket: bucket("kept"), bid: 1, selection: Selection::Prefix("".into()) };
+    let evicting = BucketPropsPatch::new([("lru.enabled".into(), "true".into())], false).unwrap();
     let commands = [
         Command::Form { uuid: uuid(), now_ns: 1, primary: Box::new(gateway()), config: Box::default() },
         Command::Admit(Box::new(target(1))),
         Command::Admit(Box::new(target(2))),
         create("kept"),
+        Command::SetBucketProps { bucket: bucket("kept"), props: evicting },
         create("gone"),
         Command::BeginRemoval { bucket: bucket("gone"), bid: None },
         Command::DestroyMarked { bucket: bucket("gone"), bid: None },
@@ -133,6 +136,23 @@ fn an_old_state_deletes_nothing_and_looks_for_objects_everywhere() {
     for gap in ["valid again", "target03 is not in the saved state", "ais://gone was found", "job job000001"]
     {
         assert!(gaps.contains(gap), "{gap}: {gaps}");
+    }
+}
+
+#[test]
+fn eviction_goes_on_only_if_every_target_has_kept_the_state() {
+    let config = MemberConfig::new("", NetInfo::new("h", 100));
+    let keys = OwnKeys { node: None, opens_secrets: &|_| false };
+    let allowed = AllowedGaps { without: vec!["target02".into()], from_disks: false };
+    for (second, goes_on) in
+        [(Some(salvaged(2, true)), true), (Some(salvaged(2, false)), false), (None, false)]
+    {
+        let files = named([salvaged(1, true)].into_iter().chain(second));
+        let sources = Sources::check(&files).unwrap();
+        let (view, restored) =
+            rebuild::rebuild(&sources, &[gateway()], &config, &keys, &allowed, NOW_NS).unwrap();
+        assert_eq!(view.bmd.get(&bucket("kept")).unwrap().props.lru.enabled, goes_on);
+        assert_eq!(restored.gaps.iter().any(|gap| gap.contains("ais://kept lru.enabled=true")), !goes_on);
     }
 }
 
