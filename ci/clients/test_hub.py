@@ -184,6 +184,13 @@ def test_only_accepted_callers_get_anything(site, hub, private):
     wait_for(lambda: site.get(paths[0], "hf_ann").status in (403, 404))
 
 
+def test_shards_differ_after_a_request_without_an_accepted_token(site, hub):
+    files = {f"model-{number}.safetensors": data.content(f"shard {number}", 200_000) for number in range(3)}
+    hub.add("org/sharded", files, tokens={"hf_ann"})
+    assert site.get("api/models/org/sharded/tree/main", site.admin).status == 403
+    assert site.download("org/sharded", token="hf_ann") == files
+
+
 def test_weirs_own_rights_hold(site, hub):
     hub.add("org/shared", files := own("shared"), tokens={"hf_ann"})
     site.weir("prefetch", "hf://models/org/shared", token="", HF_TOKEN="hf_ann")

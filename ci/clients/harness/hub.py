@@ -1,6 +1,7 @@
 """A server that plays the Hugging Face hub. It counts its requests, and can be down or limit their rate.
 
 Like the hub, it redirects requests for large files, announces them as Xet files, and pages its trees.
+It describes a gated repository to everybody, and hides the hashes of large files from callers that may not read them.
 """
 
 import collections
@@ -28,6 +29,17 @@ def row(path, body):
     return entry
 
 
+def shown(entry, may_read):
+    if may_read or "lfs" not in entry:
+        return entry
+    return entry | {"lfs": entry["lfs"] | {"oid": "*" * 64}, "xetHash": "*" * 64}
+
+
+def sibling(entry):
+    large = {"lfs": {"sha256": entry["lfs"]["oid"], "size": entry["size"], "pointerSize": 134}} if "lfs" in entry else {}
+    return {"rfilename": entry["path"], "size": entry["size"], "blobId": entry["oid"], **large}
+
+
 class Repository:
     """With `tokens`, only those may read it. It is then gated, or else `private`."""
 
@@ -40,15 +52,15 @@ class Repository:
         self.branches[branch] = sha
         return sha
 
-    def info(self, sha):
-        siblings = [{"rfilename": path, "size": len(body)} for path, (_, body) in self.commits[sha].items()]
+    def info(self, sha, may_read):
+        siblings = [sibling(shown(entry, may_read)) for entry, _ in self.commits[sha].values()]
         gated = "manual" if self.tokens is not None and not self.private else False
         return {"id": self.name, "sha": sha, "private": self.private, "gated": gated, "siblings": siblings, "tags": []}
 
-    def tree(self, sha):
+    def tree(self, sha, may_read):
         parents = {path[:at] for path in self.commits[sha] for at, letter in enumerate(path) if letter == "/"}
         directories = [{"type": "directory", "oid": "0" * 40, "size": 0, "path": path} for path in sorted(parents)]
-        return directories + [entry for entry, _ in self.commits[sha].values()]
+        return directories + [shown(entry, may_read) for entry, _ in self.commits[sha].values()]
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -100,14 +112,14 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if verb == "resolve":
             self.resolve(repository, sha, inner)
         elif verb == "tree":
-            first, rows = int(query.get("cursor", 0)), repository.tree(sha)
+            first, rows = int(query.get("cursor", 0)), repository.tree(sha, may_read)
             link = f'<{self.server.url}{path}?recursive=true&cursor={first + PAGE_ROWS}>; rel="next"'
             self.reply(200, rows[first : first + PAGE_ROWS], **({"Link": link} if first + PAGE_ROWS < len(rows) else {}))
         elif verb == "refs":
             branches = [{"name": name, "ref": f"refs/heads/{name}", "targetCommit": to} for name, to in repository.branches.items()]
             self.reply(200, {"branches": branches, "tags": [], "converts": [], "pullRequests": []})
         else:
-            self.reply(200, repository.info(sha))
+            self.reply(200, repository.info(sha, may_read))
 
     def resolve(self, repository, sha, path):
         if path not in repository.commits[sha]:

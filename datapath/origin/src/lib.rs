@@ -42,6 +42,7 @@ pub use error::OriginError;
 pub use flow::{Gate, Traffic, Turn};
 pub use guard::{CacheGuard, GuardedDownload, GuardedWrite, KeepPermit};
 pub use handle::{Call, Origins, OriginsHandle};
+pub use hub::masks as hub_masks;
 pub use latest::NewVersion;
 pub use model::{
     ContentHeaders, LentToken, ListEntry, ListPage, ListQuery, OriginBucket, OriginObject, OriginPart,

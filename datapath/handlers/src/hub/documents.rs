@@ -22,8 +22,24 @@ const LONG: Duration = Duration::from_secs(300);
 /// Memory of an entry besides its content, in bytes.
 const ENTRY_BYTES: usize = 1024;
 
-/// A document or its error, and the time until which it counts. The caller that reads it holds the lock.
-type Entry = futures_util::lock::Mutex<Option<(Instant, Result<Bytes, HubError>)>>;
+/// The caller that reads the document holds the lock.
+type Entry = futures_util::lock::Mutex<Option<Kept>>;
+
+/// A document or its error.
+struct Kept {
+    content: Result<Bytes, HubError>,
+    until: Instant,
+    /// The digest of the token with which the hub was asked. `None` for the origin's own.
+    asker: Option<String>,
+}
+
+impl Kept {
+    /// Whether it answers a caller with this token. The hub may accept one token after it has refused another.
+    fn counts_for(&self, token: Option<&LentToken>) -> bool {
+        let is_refusal = self.content.as_ref().is_err_and(|error| error.status == 403);
+        Instant::now() < self.until && (!is_refusal || self.asker == token.map(LentToken::digest))
+    }
+}
 
 struct Memory {
     entries: Mutex<Clock<(String, Arc<Entry>)>>,
@@ -65,14 +81,18 @@ impl Hub<'_, '_> {
         let name = document.to_string();
         let entry = MEMORY.entry(&name);
         let mut kept = entry.lock().await;
-        if let Some((_, content)) = kept.as_ref().filter(|(until, _)| Instant::now() < *until) {
-            return content.clone();
+        if let Some(kept) = kept.as_ref().filter(|kept| kept.counts_for(token)) {
+            return kept.content.clone();
         }
         // Boxed: each request would hold the state of this future.
         let content = Box::pin(self.read_document(&name, token)).await;
         let time = if content.is_err() || document.may_change() { SHORT } else { LONG };
         MEMORY.note_size(name, &entry, content.as_ref().map_or(0, Bytes::len));
-        *kept = Some((Instant::now() + time, content.clone()));
+        *kept = Some(Kept {
+            content: content.clone(),
+            until: Instant::now() + time,
+            asker: token.map(LentToken::digest),
+        });
         content
     }
 }

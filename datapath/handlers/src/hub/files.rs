@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use weir_conn::Conn;
 use weir_http::{BodyLength, Method};
+use weir_origin::hub_masks::is_masked;
 use weir_shard::Op;
 use weir_shard::http::answer::{Answer, write_head};
 use weir_shard::http::body::Body;
@@ -93,15 +94,17 @@ impl Hub<'_, '_> {
         range: Option<&str>,
         length: BodyLength,
     ) -> Vec<u8> {
+        // Clients store a file under its ETag, so they must not get one that other files have too.
+        let is_own = !etag.is_empty() && !is_masked(etag);
         let (mut out, etag) = (Vec::with_capacity(512), format!("\"{etag}\""));
         let fields = [
             (COMMIT_HEADER, commit),
-            ("ETag", &etag),
             ("Accept-Ranges", "bytes"),
             ("Content-Type", "application/octet-stream"),
             ("X-Content-Type-Options", "nosniff"),
         ];
-        let fields = fields.into_iter().chain(range.map(|range| ("Content-Range", range)));
+        let fields = fields.into_iter().chain(is_own.then_some(("ETag", etag.as_str())));
+        let fields = fields.chain(range.map(|range| ("Content-Range", range)));
         write_head(&mut out, status, &self.request.shard.date(), fields, length, self.request.keep.into());
         out
     }

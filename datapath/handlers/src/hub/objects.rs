@@ -7,7 +7,7 @@ use weir_auth::Grant;
 use weir_conn::Conn;
 use weir_disks::uring::RingBuf;
 use weir_http::{BodyLength, Method, percent_decode};
-use weir_origin::LentToken;
+use weir_origin::{LentToken, hub_masks};
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::{HUB_PATH, Handled, Request};
 use weir_shard::object::place::{Located, Place, PlaceError, There};
@@ -16,7 +16,8 @@ use weir_shard::peers::fields::LENT_HEADER;
 use weir_shard::peers::relay::{self, Payload, Relay};
 use weir_shard::peers::stand_in;
 use weir_shard::{Failure, Op, Side};
-use weir_types::hub::{self, Head};
+use weir_store::Record;
+use weir_types::hub::{self, Document, Head, Subject};
 use weir_types::limits::HUB_DOCUMENT_BYTES_MAX;
 use weir_types::{Access, Bucket, ByteRange, ObjectName, RangeSpec};
 
@@ -84,22 +85,53 @@ impl Hub<'_, '_> {
         let (shard, object) = (self.request.shard, Object::new(hub::API, name, token)?);
         match self.locate(&object).await? {
             Located::Here(place) => {
-                let (whole, mut content) = (get::open_whole(shard, &place).await?, Vec::new());
-                let add = async |buf: RingBuf, range: Range<usize>| {
-                    content.extend_from_slice(&buf.as_ref()[range]);
-                    Ok(())
-                };
-                whole.read(ByteRange { start: 0, len: whole.record().size }, add).await?;
-                Ok(content.into())
+                self.evict_if_masked(&place).await?;
+                Ok(self.read_whole(&place).await?.1.into())
             }
             Located::There(there) => {
                 let fields = Vec::from_iter(token.map(|token| (LENT_HEADER, token.reveal().to_owned())));
                 let asked = (object.path(), &fields[..]);
                 let answer =
                     relay::whole_answer(shard, &object.grant, &there, asked, HUB_DOCUMENT_BYTES_MAX).await?;
-                if answer.status == 200 { Ok(answer.body) } else { Err(HubError::in_answer(&answer)) }
+                if answer.status != 200 {
+                    return Err(HubError::in_answer(&answer));
+                }
+                if with_hashes(name).is_some_and(|subject| hub_masks::has_masked_hash(subject, &answer.body))
+                {
+                    let text = format!(
+                        "a node of an earlier release has {name} with hidden hashes: upgrade that node"
+                    );
+                    return Err(HubError::new(503, "", text));
+                }
+                Ok(answer.body)
             }
         }
+    }
+
+    async fn read_whole(&self, place: &Place) -> Result<(Record, Vec<u8>), Failure> {
+        let (whole, mut content) = (get::open_whole(self.request.shard, place).await?, Vec::new());
+        let add = async |buf: RingBuf, range: Range<usize>| {
+            content.extend_from_slice(&buf.as_ref()[range]);
+            Ok(())
+        };
+        whole.read(ByteRange { start: 0, len: whole.record().size }, add).await?;
+        Ok((Record::clone(whole.record()), content))
+    }
+
+    /// Drops this node's copy of a document if it has hidden hashes. Release 9bec2aef cached such documents, and those
+    /// about a commit never age.
+    async fn evict_if_masked(&self, place: &Place) -> Result<(), Failure> {
+        let shard = self.request.shard;
+        if place.bucket.is_of_hub(hub::API)
+            && let Some(subject) = with_hashes(place.name.as_str())
+            && matches!(latest::cached(shard, place).await?, latest::Cached::Whole(_))
+        {
+            let (record, content) = self.read_whole(place).await?;
+            if hub_masks::has_masked_hash(subject, &content) {
+                latest::evict(shard, place, &record).await?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn send_file(
@@ -140,7 +172,11 @@ impl Hub<'_, '_> {
             path.strip_prefix(HUB_PATH).and_then(|rest| rest.split_once('/')).unwrap_or_default();
         let object = Object { grant: self.grant.clone(), ..Object::new(bucket, name, self.token.as_ref())? };
         match self.locate(&object).await? {
-            Located::Here(place) => self.send(conn, &place).await,
+            Located::Here(place) => {
+                // Boxed: each request would hold the state of this future.
+                Box::pin(self.evict_if_masked(&place)).await?;
+                self.send(conn, &place).await
+            }
             Located::There(_) => Err(Failure::Behind.into()),
         }
     }
@@ -150,7 +186,7 @@ impl Hub<'_, '_> {
         let (shard, head) = (self.request.shard, &self.request.head);
         let commit =
             place.name.as_str().split(['@', '/']).find(|part| hub::is_commit(part)).unwrap_or_default();
-        let etag = |record: &weir_store::Record| {
+        let etag = |record: &Record| {
             record.remote.as_ref().and_then(|remote| remote.etag.clone()).unwrap_or_default()
         };
         if head.method == Method::Head {
@@ -175,4 +211,9 @@ impl Hub<'_, '_> {
         let sent = get::answer(self.request, conn, place, readable, range, head).await;
         Refusal::unless_sent(self.request, status, sent, Refusal::from)
     }
+}
+
+/// The subject of the document with this name, if that has the hashes of files.
+fn with_hashes(name: &str) -> Option<Subject> {
+    Document::parse(name).map(|document| document.subject).filter(|subject| hub_masks::has_hashes(*subject))
 }

@@ -11,7 +11,7 @@ use weir_types::hub::{
 };
 use weir_types::limits::{HUB_DOCUMENT_BYTES_MAX, HUB_PATIENCE_SECONDS};
 
-use super::{Hub, next_query, said};
+use super::{Hub, masks, next_query, said};
 use crate::endpoint::{PATH, QUERY};
 use crate::rest::{self, About, Asked, Said, Web};
 use crate::{LentToken, OriginError};
@@ -64,7 +64,10 @@ impl Hub {
             },
             Subject::Info => {
                 let _turn = self.large.acquire().await;
-                Ok(self.api(web, about, &format!("{repository}/revision/{revision}?blobs=true")).await?.1)
+                let (_, info) =
+                    self.api(web, about, &format!("{repository}/revision/{revision}?blobs=true")).await?;
+                expect_hashes(about, Subject::Info, &info)?;
+                Ok(info)
             }
             Subject::Tree => self.whole_tree(web, about, &format!("{repository}/tree/{revision}")).await,
         }
@@ -101,6 +104,7 @@ impl Hub {
                 let path = path.ok_or_else(|| about.protocol("a path in each row of a tree", "none"))?;
                 let path = utf8_percent_encode(path, PATH).to_string();
                 let line = format!("{path} {}\n", Value::Object(row));
+                expect_hashes(about, Subject::Tree, line.as_bytes())?;
                 bytes += line.len();
                 lines.push(line);
             }
@@ -112,6 +116,17 @@ impl Hub {
         // The space after a path sorts before each of its characters.
         lines.sort_unstable();
         Ok(lines.concat().into_bytes())
+    }
+}
+
+/// Fails if the hub has hidden a hash from this caller. The document would be cached for all callers.
+fn expect_hashes(about: About<'_>, subject: Subject, content: &[u8]) -> Result<(), OriginError> {
+    match masks::has_masked_hash(subject, content) {
+        true => Err(about.forbidden(
+            "the hub hides the hashes of this gated repository: use a token that its owner has accepted, as HF_TOKEN \
+             or as `token` in [[origins]]",
+        )),
+        false => Ok(()),
     }
 }
 

@@ -5,6 +5,7 @@
 //! redirects requests for large files to a signed URL at another host.
 
 mod documents;
+pub mod masks;
 
 use std::collections::HashMap;
 
@@ -121,7 +122,8 @@ impl Hub {
         let answer = web.document(Asked { said: said_of_tree, ..self.asked(about) }, build).await?;
         let entry = |row: Row| {
             let slash = if row.r#type == "directory" { "/" } else { "" };
-            let etag = Some(row.lfs.map_or(row.oid, |large| large.oid));
+            let etag =
+                Some(row.lfs.map_or(row.oid, |large| large.oid)).filter(|hash| !masks::is_masked(hash));
             let entry =
                 Entry { name: format!("{top}/{}{slash}", row.path), size: row.size, etag, modified: None };
             (slash.is_empty() || !recursive).then_some(entry)
@@ -163,9 +165,12 @@ impl Hub {
     fn identify(&self, target: String, response: &Response<Incoming>) -> Option<String> {
         let hops = response.extensions().get::<Hops>()?;
         let mut heads = hops.heads.iter().chain([response.headers()]);
-        let linked = heads.find_map(|head| rest::text(head, "x-linked-etag"));
-        let etag = linked.or_else(|| rest::text(response.headers(), "etag"))?;
-        let etag = rest::plain_etag(etag.trim_start_matches("W/"));
+        let hash = |head: &HeaderMap, name: &str| {
+            let etag = rest::plain_etag(rest::text(head, name)?.trim_start_matches("W/"));
+            (!masks::is_masked(&etag)).then_some(etag)
+        };
+        let linked = heads.find_map(|head| hash(head, "x-linked-etag"));
+        let etag = linked.or_else(|| hash(response.headers(), "etag"))?;
         if let Some(link) = hops.url.as_ref().filter(|url| !self.site.is_own(url)) {
             let mut links = self.links.lock();
             if links.len() >= LINKS_MAX {

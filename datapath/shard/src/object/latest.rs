@@ -239,7 +239,7 @@ async fn refresh_copy(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
 }
 
 /// Drops the node's copy if it is of the same version as `old`. Another reader may have replaced it already.
-pub(crate) async fn evict(shard: &Shard, place: &Place, old: &Record) -> Result<(), Failure> {
+pub async fn evict(shard: &Shard, place: &Place, old: &Record) -> Result<(), Failure> {
     if !get::head(shard, place).await.is_ok_and(|now| cold::is_same(&now, old)) {
         return Ok(());
     }
