@@ -53,6 +53,23 @@ impl Budgets {
     }
 }
 
+/// The used bytes of a file system once the space of all evicted files is back.
+///
+/// The figure is too low by the fills that were admitted, but had not allocated their bytes, when a round began. So
+/// the file system may never show it.
+#[derive(Clone, Copy)]
+pub(super) struct Expected {
+    used: u64,
+    /// The bytes that the queues had admitted at the time of `used`.
+    admitted: u64,
+}
+
+impl Expected {
+    fn used(self, admitted: u64) -> u64 {
+        self.used.saturating_add(admitted.wrapping_sub(self.admitted))
+    }
+}
+
 #[derive(Clone)]
 struct Evictor(Rc<Walker>);
 
@@ -135,11 +152,12 @@ impl Evictor {
 
     /// Frees space on one file system, if it needs any. Returns whether it freed some.
     async fn for_space(&self, view: &Arc<ClusterView>, disks: &[Disk]) -> bool {
-        let Ok(volume) = self.0.own() else { return false };
+        let (Ok(volume), Some(first)) = (self.0.own(), disks.first()) else { return false };
         let queues = Vec::from_iter(disks.iter().map(|disk| &disk.room.queue));
         let admitted = || queues.iter().fold(0u64, |all, queue| all.wrapping_add(queue.admitted()));
         let (space, admitted_before) = (space_now(&volume).await, admitted());
-        let (used, total) = (space.used, space.total());
+        let expected = first.room.expected.lock().take().map_or(u64::MAX, |last| last.used(admitted_before));
+        let (used, total) = (space.used.min(expected), space.total());
         let (marks, [low, ..]) = (marks(&view.config.space, total), view.config.space.marks(total));
         let asks = queues.iter().flat_map(|queue| queue.open(view.index)).collect();
         let mut goal = Goal { used, total, end: marks.end, low, kept: 0, asks };
@@ -168,10 +186,15 @@ impl Evictor {
         let published = self.0.volumes.disks();
         let is_in_service =
             || published.closes_by().is_none() && disks.iter().all(|disk| published.load().has(disk.id));
-        while bytes > 0 && Instant::now() < until && is_in_service() {
-            let expected =
-                used.saturating_add(admitted().wrapping_sub(admitted_before)).saturating_sub(bytes);
-            if space_now(&volume).await.used <= expected.saturating_add(bytes / 4) {
+        let expected = Expected { used: used.saturating_sub(bytes), admitted: admitted_before };
+        let is_met = freed.as_ref().is_ok_and(|freed| freed.refused_bytes.is_none());
+        while expected.used < space.used && Instant::now() < until && is_in_service() {
+            if space_now(&volume).await.used <= expected.used(admitted()).saturating_add(bytes / 4) {
+                break;
+            }
+            if is_met && expected.used(admitted()) > marks.begin {
+                // New fills need a round in any case, and would soon have to wait for it.
+                *first.room.expected.lock() = Some(expected);
                 break;
             }
             self.0.volumes.handle().sleep(FREED_LOOK).await;

@@ -68,6 +68,8 @@ pub struct Room {
     budgets: ArcSwap<Vec<Arc<Budget>>>,
     latest_fill: Mutex<Option<Position>>,
     stretches: Mutex<Stretches>,
+    /// Set if a round has not waited for its space, because the next one was due. Only the first disk has this set.
+    expected: Mutex<Option<evictor::Expected>>,
     is_due: AtomicBool,
     /// Whether a walker leads a round for the file system. Only its first disk has this set.
     has_round: Arc<AtomicBool>,
@@ -87,6 +89,7 @@ impl Room {
             budgets: ArcSwap::default(),
             latest_fill: Mutex::default(),
             stretches: Mutex::default(),
+            expected: Mutex::default(),
             is_due: AtomicBool::new(false),
             has_round: Arc::default(),
             evictor: AtomicWaker::new(),
