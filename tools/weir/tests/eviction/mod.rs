@@ -3,7 +3,7 @@
 mod tier;
 
 use serde_json::json;
-use tier::{MIB, OBJECT, READERS, Tier, body, shuffled};
+use tier::{MIB, OBJECT, Tier, body, shuffled};
 
 use crate::nodes::until;
 
@@ -19,9 +19,9 @@ fn epochs_over_twice_the_tier_hit_and_a_new_dataset_displaces_them() {
     }
     let new = tier.dataset("new", tier.size() / 2);
     assert_eq!(tier.read(&new), new.len());
-    // If the evictor is late once, each reader may be served without a copy.
-    let misses = tier.read(&shuffled(&new, 1));
-    assert!(misses <= READERS, "{misses} of {} missed", new.len());
+    tier.evictor_is_done();
+    assert_eq!(tier.files("/new/").len(), new.len(), "each read has left a copy");
+    assert_eq!(tier.read(&shuffled(&new, 1)), 0);
     assert_eq!(tier.weir(&["job", "ls", "lru", "--all"]).matches("lru").count(), 0, "copies need no job");
 }
 
@@ -193,7 +193,9 @@ fn all_disks_of_a_target_make_room() {
     let Some(mut tier) = Tier::small() else { return };
     tier.add_disk();
     let (old, new) = (tier.dataset("old", 2 * tier.size()), tier.dataset("new", tier.size() / 2));
-    assert_eq!((tier.read(&old), tier.read(&new), tier.read(&new)), (old.len(), new.len(), 0));
+    assert_eq!((tier.read(&old), tier.read(&new)), (old.len(), new.len()));
+    tier.evictor_is_done();
+    assert_eq!(tier.read(&new), 0);
     for disk in ["/mp1/", "/mp2/"] {
         assert!(tier.files("/new/").iter().any(|(path, _)| path.contains(disk)), "{disk}");
     }

@@ -3,7 +3,9 @@
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use nix::sys::statvfs::statvfs;
 use serde_json::{Value, json};
+use weir_types::limits::EVICTION_PARTS;
 
 use crate::disks::rig::LoopMount;
 use crate::nodes::{Answer, ask, content, output_of, until, weir_command};
@@ -14,7 +16,9 @@ pub(crate) const MIB: usize = 1 << 20;
 /// The size of most objects.
 pub(crate) const OBJECT: usize = 256 << 10;
 /// Clients that read at the same time.
-pub(crate) const READERS: usize = 4;
+const READERS: usize = 4;
+/// The default of `space.highwm`, in percent.
+const HIGHWM: u64 = 90;
 
 /// The fields are dropped in this order.
 pub(crate) struct Tier {
@@ -83,6 +87,20 @@ impl Tier {
         };
         std::thread::scope(|scope| (0..READERS).for_each(|_| drop(scope.spawn(reader))));
         self.origin.counts().gets - before
+    }
+
+    /// Waits until the evictor has made room for the last reads. It works behind them, and chooses by the reads of its
+    /// own time. During a second pass it would take the newest copies, as it must if a dataset does not fit.
+    pub(crate) fn evictor_is_done(&self) {
+        let is_below_the_mark = |mountpath: &&str| {
+            // The metrics lag behind the file system.
+            let found = statvfs(&self.dir.path().join("n1").join(mountpath)).unwrap();
+            let used = (found.blocks() - found.blocks_free()) * found.fragment_size();
+            let total = used + found.blocks_available() * found.fragment_size();
+            used <= total * HIGHWM / 100 - total / EVICTION_PARTS
+        };
+        let mountpaths = &["mp1", "mp2"][..self.mounts.len()];
+        until("no eviction is due", || mountpaths.iter().all(is_below_the_mark).then_some(()));
     }
 
     /// Reads a little of some blocks of an object. Returns the number of GETs that the origin got meanwhile.
