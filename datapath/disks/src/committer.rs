@@ -22,6 +22,7 @@ use weir_types::{Class, Classified, limits};
 use crate::StartError;
 use crate::admission::Admission;
 use crate::room::Room;
+use crate::root::{RootId, RootLock};
 use crate::set::{Disk, DiskId, Duty};
 use crate::uring::{RingDisk, RingFile, Role};
 
@@ -126,6 +127,11 @@ impl CommitterThread {
 type Started = std::sync::mpsc::SyncSender<Result<(Disk, Recovered), StartError>>;
 
 fn run(config: CommitterConfig, tell: &Started) {
+    let lock = match RootLock::take(&config.path) {
+        Ok(lock) => lock,
+        Err(error) => return drop(tell.send(Err(error))),
+    };
+    let root = lock.id;
     let reactor = ReactorConfig {
         buffers: BUFFERS,
         // The committer sleeps between batches instead of spinning, because it shares its CPUs with other threads.
@@ -139,7 +145,7 @@ fn run(config: CommitterConfig, tell: &Started) {
     let handle = reactor.handle();
     reactor.block_on(async move {
         let (sender, mailbox) = mailbox(limits::COMMIT_QUEUE_MAX);
-        match begin(&config, handle.clone(), CommitPort(sender)).await {
+        match begin(&config, root, handle.clone(), CommitPort(sender)).await {
             Err(error) => drop(tell.send(Err(error))),
             Ok((committer, disk, recovered)) => {
                 let closed = config.closed.of(disk.id);
@@ -166,6 +172,7 @@ impl Drop for FailsWithItsCommitter {
 
 async fn begin(
     config: &CommitterConfig,
+    root: RootId,
     handle: weir_ring::Handle,
     commits: CommitPort,
 ) -> Result<(Committer<RingDisk>, Disk, Recovered), StartError> {
@@ -173,6 +180,8 @@ async fn begin(
         |error| StartError::Mountpath { path: config.path.display().to_string(), error: Box::new(error) };
     let buffered_only = Arc::new(AtomicBool::new(false));
     let disk = open_disk(handle, &config.path, Role::Committer, &buffered_only)?;
+    root.check(disk.root_dir())
+        .map_err(|error| StartError::Io { what: config.path.display().to_string(), error })?;
     let mountpath = Mountpath::attach(&disk, &config.attach, config.options.clone()).await.map_err(failed)?;
     if mountpath.record_bytes_max() < RECORD_BYTES_MAX {
         tracing::warn!(
@@ -192,6 +201,7 @@ async fn begin(
     let shared = Disk {
         id: DiskId::next(),
         path: Arc::new(config.path.clone()),
+        root,
         digest,
         room: Arc::new(Room::new(&config.path, mountpath.space().total())),
         mountpath,

@@ -79,6 +79,7 @@ impl Volumes {
             disk.buffered_only.clone(),
         );
         let mut own = own.map_err(io)?;
+        disk.root.check(own.root_dir()).map_err(io)?;
         if self.own.is_some_and(|own| own != disk.id) {
             own.never_block();
         }

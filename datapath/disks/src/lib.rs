@@ -22,6 +22,7 @@ mod promotion;
 pub mod relocate;
 pub mod resilver;
 pub mod room;
+mod root;
 pub mod set;
 mod state;
 mod target;
@@ -36,6 +37,7 @@ pub use health::{HealthBounds, check_disk};
 pub use promote_dirs::{PromotableDir, PromoteDirs, PromoteError};
 pub use promotion::Promotion;
 pub use resilver::Pass;
+pub use root::RootId;
 pub use set::{Away, Disk, DiskId, DiskSet, Disks, Duty};
 pub use state::{Delivery, DiskState, TargetPort};
 pub use target::ThisTarget;
@@ -54,6 +56,12 @@ pub enum StartError {
         what: String,
         /// The system's error.
         error: std::io::Error,
+    },
+    /// Another committer has locked the directory of a mountpath.
+    #[error("is in use by another node, or by this node under another path: expected one user of each disk")]
+    InUse {
+        /// Its directory.
+        path: String,
     },
     /// A mountpath was refused or could not be recovered.
     #[error("mountpath {path}: {error}")]

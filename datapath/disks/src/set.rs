@@ -20,6 +20,7 @@ use weir_store::Mountpath;
 
 use crate::committer::CommitPort;
 use crate::room::Room;
+use crate::root::RootId;
 use crate::uring::RingFile;
 
 /// Identifies one attachment of a mountpath. It is unique in this process.
@@ -41,6 +42,8 @@ pub struct Disk {
     pub id: DiskId,
     /// Its directory.
     pub path: Arc<PathBuf>,
+    /// The directory that its committer has locked.
+    pub root: RootId,
     /// Placement digest of its path.
     pub digest: u64,
     /// The store's shared state.

@@ -94,6 +94,7 @@ pub(crate) fn shard_error(error: StartError) -> NodeError {
             NodeError::Ring(format!("{error}{more}"))
         }
         StartError::Io { what, error } => NodeError::Io { what, error },
+        StartError::InUse { ref path } => NodeError::Mountpath { path: path.clone(), why: error.to_string() },
         StartError::Mountpath { path, error } => NodeError::Mountpath { path, why: error.to_string() },
     }
 }

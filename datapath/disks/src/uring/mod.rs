@@ -105,6 +105,11 @@ impl RingDisk {
         Self::open_on(handle, (ring, None), directory, role, buffered_only)
     }
 
+    /// The directory of the mountpath.
+    pub(crate) fn root_dir(&self) -> &Fd {
+        &self.0.root
+    }
+
     /// Like [`RingDisk::open_root`], on an existing ring. The ring is given back when the disk is dropped.
     pub fn open_on(
         handle: Handle,

@@ -51,7 +51,7 @@ pub(super) fn is_absent(error: &StartError) -> bool {
             matches!(**error, StoreError::Disk(_) | StoreError::Identity(IdentityError::Missing { .. }))
         }
         StartError::Io { .. } => true,
-        StartError::Ring(_) => false,
+        StartError::Ring(_) | StartError::InUse { .. } => false,
     }
 }
 
