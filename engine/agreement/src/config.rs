@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use weir_cluster::{ClusterConfig, ClusterUuid, Me, NetInfo, NodeId, Roles};
 
+use crate::Intent;
+
 /// Log entries between two snapshots of the replicated state.
 pub const SNAPSHOT_ENTRIES: u64 = 2000;
 
@@ -14,6 +16,8 @@ pub struct MemberConfig {
     pub state_dir: PathBuf,
     /// The roles of this process.
     pub roles: Roles,
+    /// Whether this process may create a cluster, and which one it may join.
+    pub intent: Intent,
     /// ID of this node's gateway. `None` means the stored ID, which the first start creates.
     pub gateway: Option<NodeId>,
     /// ID of this node's target. `None` means the stored ID, which the first start creates.
@@ -38,6 +42,7 @@ impl MemberConfig {
         Self {
             state_dir: state_dir.into(),
             roles: Roles::default(),
+            intent: Intent::MayCreate,
             gateway: None,
             target: None,
             public: net.clone(),

@@ -30,6 +30,7 @@ mod process;
 mod rebalance_trigger;
 mod restart;
 
+pub use join::Intent;
 pub(crate) use join::{any_answers, meet};
 pub(crate) use leader_state::{AWAY_AFTER, LeaderState};
 pub use peers_state::PeersState;

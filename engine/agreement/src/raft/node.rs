@@ -60,6 +60,7 @@ pub async fn identity(
         return Err(ControlError::NotTaken(why));
     }
     if let Some(stored) = db.value_now::<Identity>(key::IDENTITY).map_err(failed)? {
+        config.intent.check(&stored.cluster, "its directory")?;
         check("gateway", &stored.gateway, config.gateway.as_ref())?;
         check("target", &stored.target, config.target.as_ref())?;
         return Ok(stored);
@@ -163,7 +164,8 @@ impl RaftNode {
     /// without a lease: see `meet`.
     pub async fn settle(&self, config: &MemberConfig, now_ns: u64) -> Result<(), ControlError> {
         let is_new = !self.raft.is_initialized().await.map_err(agreement)?;
-        let alone = if is_new { !self.joins } else { self.votes_alone() && !self.is_salvaged };
+        let creates = !self.joins && config.intent.may_create();
+        let alone = if is_new { creates } else { self.votes_alone() && !self.is_salvaged };
         match &self.peers_state {
             Some(peers_state) if peers_state.joins() || !alone => self.meet(peers_state).await,
             None if is_new && self.joins => {
