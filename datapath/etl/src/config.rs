@@ -105,9 +105,9 @@ impl Default for ImageConfig {
 }
 
 impl EtlConfig {
-    /// Refuses settings that cannot work, or that would show the node's own files to transformers. `own` are
-    /// the directories of the node. Returns the setting and what is wrong with it.
-    pub fn check(&self, own: &[&Path]) -> Result<(), (&'static str, String)> {
+    /// Refuses settings that cannot work, or that would show the node's own files to transformers. `is_own` tells
+    /// whether a path overlaps the directories of the node. Returns the setting and what is wrong with it.
+    pub fn check(&self, is_own: &dyn Fn(&Path) -> bool) -> Result<(), (&'static str, String)> {
         if self.workers > ETL_WORKERS_MAX {
             return Err(("etl.workers", format!("{}; expected at most {ETL_WORKERS_MAX}", self.workers)));
         }
@@ -133,7 +133,7 @@ impl EtlConfig {
             if !is_plain(path) {
                 return Err(("etl.paths", format!("{}; expected absolute paths without ..", path.display())));
             }
-            if own.iter().any(|own| own.starts_with(path) || path.starts_with(own)) {
+            if is_own(path) {
                 let got = format!(
                     "{}; expected a directory that neither contains the node's own directories nor lies in one",
                     path.display()
@@ -218,7 +218,8 @@ mod tests {
 
     #[test]
     fn files_of_the_node_are_never_shown() {
-        let own = [Path::new("/weir/node"), Path::new("/disks/1")];
+        let dirs = [Path::new("/weir/node"), Path::new("/disks/1")];
+        let own = |path: &Path| dirs.iter().any(|dir| dir.starts_with(path) || path.starts_with(dir));
         let check = |path: &str, good: bool| {
             let config = EtlConfig { paths: vec![path.into()], ..EtlConfig::default() };
             assert_eq!(config.check(&own).is_ok(), good, "{path}");

@@ -10,6 +10,8 @@ use std::{fs, io};
 pub struct Mount {
     /// Major and minor number of its device.
     pub number: (u64, u64),
+    /// The directory of the file system that it shows. It is `/` unless this is a bind mount.
+    pub root: PathBuf,
     /// The directory that it is mounted on.
     pub point: PathBuf,
     /// Type of the file system, such as `xfs`.
@@ -30,10 +32,11 @@ impl Mount {
         let mut fields = line.split(|byte| *byte == b' ');
         let number = text(fields.nth(2)?);
         let (major, minor) = number.split_once(':')?;
-        let point = OsString::from_vec(unescaped(fields.nth(1)?)).into();
+        let root = OsString::from_vec(unescaped(fields.next()?)).into();
+        let point = OsString::from_vec(unescaped(fields.next()?)).into();
         fields.find(|field| *field == b"-")?;
         let (fs_type, device) = (text(fields.next()?), text(fields.next()?));
-        Some(Self { number: (major.parse().ok()?, minor.parse().ok()?), point, fs_type, device })
+        Some(Self { number: (major.parse().ok()?, minor.parse().ok()?), root, point, fs_type, device })
     }
 }
 

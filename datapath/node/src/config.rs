@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use weir_cluster::Roles;
+use weir_agreement::Intent;
+use weir_cluster::{ClusterUuid, Roles};
 use weir_etl::EtlConfig;
 
 use crate::NodeError;
+use crate::location::Location;
 
 mod audit;
 mod auth;
@@ -19,6 +21,9 @@ pub use audit::{AuditConfig, AuditLog};
 pub use auth::{AccessKey, AuthConfig, NetworkAccess, Open, TrustedNetworkConfig};
 pub use origins::OriginConfig;
 pub use tls::{ClientAuth, KernelUse, TlsConfig, TlsVersion};
+
+/// The value of `join_cluster` for a cluster whose ID is not known. It is too short for an ID.
+pub const ANY_CLUSTER: &str = "any";
 
 /// A node's configuration, as read from TOML.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -41,6 +46,8 @@ pub struct NodeConfig {
     /// the same on every node. At its first start, the first node of the list creates the cluster, unless
     /// another node knows of one. A node without a list does the same.
     pub seeds: Vec<String>,
+    /// The ID of the cluster that this node belongs to, or `any`. With either, the node never creates a cluster.
+    pub join_cluster: String,
     /// File with the secret that all nodes of the cluster share. It has at least 16 bytes.
     pub join_secret: PathBuf,
     /// TLS between nodes: `off`; `on`, which still accepts plain connections; or `required`.
@@ -117,6 +124,7 @@ impl Default for NodeConfig {
             intra_data: None,
             advertise: Advertise::default(),
             seeds: Vec::new(),
+            join_cluster: String::new(),
             join_secret: PathBuf::new(),
             intra_tls: weir_auth::IntraTls::Off,
             gateway_id: String::new(),
@@ -152,7 +160,7 @@ impl NodeConfig {
 
     /// Checks `promote_dirs`. They must not overlap the node's own directories, because users could read all files in
     /// them.
-    fn check_promote_dirs(&self) -> Result<(), NodeError> {
+    fn check_promote_dirs(&self, is_own: &dyn Fn(&Path) -> bool) -> Result<(), NodeError> {
         let bad = |got: String| Err(NodeError::Config { place: "promote_dirs".into(), got });
         let is_dotted = |dir: &Path| dir.components().any(|part| part == std::path::Component::ParentDir);
         if self.promote_dirs.iter().any(|dir| !dir.is_absolute() || is_dotted(dir)) {
@@ -162,9 +170,7 @@ impl NodeConfig {
             let (got, most) = (self.promote_dirs.len(), weir_types::limits::PROMOTE_DIRS_MAX);
             return bad(format!("{got} directories; expected at most {most}"));
         }
-        let overlaps = |one: &Path, other: &Path| one.starts_with(other) || other.starts_with(one);
-        let is_own = |dir: &&PathBuf| self.mountpaths.iter().chain([&self.dir]).any(|own| overlaps(own, dir));
-        match self.promote_dirs.iter().find(is_own) {
+        match self.promote_dirs.iter().find(|dir| is_own(dir)) {
             Some(dir) => bad(format!(
                 "{}; expected a directory that neither contains the node's own directories nor lies in one",
                 dir.display()
@@ -187,13 +193,18 @@ impl NodeConfig {
             );
         }
         self.check_cluster()?;
+        self.intent()?;
         self.tls.as_ref().map_or(Ok(()), TlsConfig::check)?;
         if let Some(p) = self.mountpaths.iter().find(|p| !p.is_absolute()) {
             return bad("mountpaths", format!("{}; expected absolute paths", p.display()));
         }
-        self.check_promote_dirs()?;
-        let own: Vec<&Path> = self.mountpaths.iter().chain([&self.dir]).map(PathBuf::as_path).collect();
-        self.etl.check(&own).or_else(|(place, got)| bad(place, got))?;
+        let own: Vec<_> = self.mountpaths.iter().chain([&self.dir]).map(|dir| Location::of(dir)).collect();
+        let is_own = |dir: &Path| {
+            let location = Location::of(dir);
+            own.iter().any(|own| own.overlaps(&location))
+        };
+        self.check_promote_dirs(&is_own)?;
+        self.etl.check(&is_own).or_else(|(place, got)| bad(place, got))?;
         if self.mountpaths.iter().enumerate().any(|(i, p)| self.mountpaths[..i].contains(p)) {
             return bad("mountpaths", "one directory twice".into());
         }
@@ -231,6 +242,21 @@ impl NodeConfig {
     pub(crate) fn listeners(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         let intra = [("intra_control", self.intra_control), ("intra_data", self.intra_data)];
         [("listen", self.listen)].into_iter().chain(intra.into_iter().filter_map(|(n, a)| Some((n, a?))))
+    }
+
+    /// The meaning of `join_cluster`.
+    pub(crate) fn intent(&self) -> Result<Intent, NodeError> {
+        let bad = |got: String| NodeError::Config { place: "join_cluster".into(), got };
+        match self.join_cluster.as_str() {
+            "" => Ok(Intent::MayCreate),
+            id if self.intra_control.is_none() => Err(bad(format!(
+                "{id:?} for a node by itself; expected intra_control, intra_data and join_secret"
+            ))),
+            ANY_CLUSTER => Ok(Intent::JoinAny),
+            id => ClusterUuid::new(id)
+                .map(Intent::Join)
+                .map_err(|_| bad(format!("{id:?}; expected the ID of a cluster, or {ANY_CLUSTER:?}"))),
+        }
     }
 
     /// Checks the settings that a node of a cluster with several nodes needs.

@@ -19,6 +19,7 @@ mod health;
 mod issuers;
 mod kernel_tls;
 mod keys;
+mod location;
 mod lock;
 mod memory;
 mod memory_bounds;
@@ -26,6 +27,7 @@ mod metrics;
 mod mounts;
 mod node;
 mod origin_check;
+mod overlap;
 mod owner;
 mod plan;
 mod port;
@@ -38,14 +40,16 @@ mod starting_shard;
 mod strays;
 
 pub use config::{
-    AccessKey, Advertise, AuditConfig, AuditLog, AuthConfig, ClientAuth, KernelUse, NetworkAccess,
-    NodeConfig, Open, OriginConfig, TlsConfig, TlsVersion, TrustedNetworkConfig,
+    ANY_CLUSTER, AccessKey, Advertise, AuditConfig, AuditLog, AuthConfig, ClientAuth, KernelUse,
+    NetworkAccess, NodeConfig, Open, OriginConfig, TlsConfig, TlsVersion, TrustedNetworkConfig,
 };
 pub use config_file::{parse_address, read_config};
 pub use error::NodeError;
 pub use etl::{TryEtl, enter_sandbox, etl_definition, etl_of_code, from_base64, try_etl};
+pub use location::Location;
 pub use node::Node;
 pub use origin_check::check_origin;
+pub use overlap::check_directories;
 pub use plan::describe_plan;
 pub use preflight::check;
 pub use recovery::{keep_backup, restore, salvage};

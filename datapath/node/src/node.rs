@@ -361,6 +361,7 @@ pub(crate) fn control_config(config: &NodeConfig) -> Result<ControlConfig, NodeE
     let member = MemberConfig {
         domain: config.domain.clone(),
         roles: config.role,
+        intent: config.intent()?,
         gateway: id("gateway_id", &config.gateway_id)?,
         target: id("target_id", &config.target_id)?,
         intra_control: intra(&config.advertise.intra_control, config.intra_control),

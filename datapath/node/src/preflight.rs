@@ -10,7 +10,7 @@ use weir_ring::{OpenHow, sys};
 
 use crate::plan::HostPlan;
 use crate::registry::Registry;
-use crate::{NodeConfig, NodeError, certificates, cluster_https, issuers, keys, mounts, owner};
+use crate::{NodeConfig, NodeError, certificates, cluster_https, issuers, keys, mounts, overlap, owner};
 
 /// The byte-order mark of UTF-8. Some editors write it, and it is invisible.
 const MARK: &[u8] = b"\xef\xbb\xbf";
@@ -54,7 +54,8 @@ pub(crate) fn before_start(config: &NodeConfig) -> Result<Vec<String>, NodeError
     if issuers::configured(config)?.is_some() && config.auth.audiences.is_empty() {
         doubts.push(NO_AUDIENCES.into());
     }
-    let registry = Registry::read(&config.dir)?;
+    let registry = Registry::read_for(config)?;
+    overlap::check(config, &registry)?;
     for path in config.mountpaths.iter().filter(|path| !registry.knows(path)) {
         can_be(path, &config.dir)?;
         if !path.exists() && path.parent() != config.dir.parent() {

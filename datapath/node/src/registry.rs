@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 use weir_agreement::PROCEDURE;
 use weir_store::{Attach, Identity};
 
-use crate::{NodeError, owner};
+use crate::{NodeConfig, NodeError, owner};
+
+mod renames;
 
 const FILE: &str = "mountpaths.toml";
 
@@ -121,6 +123,13 @@ impl Registry {
         }
     }
 
+    /// Reads the registry, with each disk under the path that a start with this configuration gives it.
+    pub(crate) fn read_for(config: &NodeConfig) -> Result<Self, NodeError> {
+        let mut registry = Self::read(&config.dir)?;
+        registry.follow_renames(&config.mountpaths);
+        Ok(registry)
+    }
+
     /// Returns the disks to open at startup, and updates the state of each disk. The new state depends on the old one
     /// and on whether the disk is in `configured`:
     ///
@@ -134,6 +143,9 @@ impl Registry {
     /// | disabled | stays out of service | stays out of service |
     /// | detached | is not used | is not used |
     pub(crate) fn begin(&mut self, configured: &[PathBuf]) -> Vec<(PathBuf, Standing)> {
+        for (former, path) in self.follow_renames(configured) {
+            tracing::info!("{path} is the disk that was known as {former}");
+        }
         let told: BTreeSet<String> = configured.iter().map(|path| key(path)).collect();
         let before = self.placed();
         // A node that has lost its registry cannot know which names are on which disk.
@@ -177,9 +189,8 @@ impl Registry {
 
     /// Whether a known disk was attached later than the registry records. The registry is an old copy then.
     pub(crate) fn is_older_than(&self, disks: &[PathBuf]) -> bool {
-        let identity =
-            |path: &PathBuf| Identity::parse(&fs::read_to_string(path.join(Identity::PATH)).ok()?).ok();
-        disks.iter().filter(|path| self.knows(path)).filter_map(identity).any(|disk| disk.epoch > self.epoch)
+        let known = disks.iter().filter(|path| self.knows(path));
+        known.filter_map(|path| identity_at(path)).any(|disk| disk.epoch > self.epoch)
     }
 
     fn placed(&self) -> BTreeSet<String> {
@@ -211,6 +222,11 @@ impl Registry {
     /// The path of the disk with this UUID.
     pub(crate) fn path_of(&self, uuid: &str) -> Option<&str> {
         self.mountpaths.iter().find(|(_, known)| known.uuid == uuid).map(|(path, _)| path.as_str())
+    }
+
+    /// The paths of all disks, in any state.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.mountpaths.keys().map(Path::new)
     }
 
     /// The state of a disk; `None` if it is unknown.
@@ -341,6 +357,11 @@ pub(crate) fn replace_with_mode(path: &Path, bytes: impl AsRef<[u8]>, mode: u32)
 /// The path exactly as written. Placement hashes its bytes, so `/m/` differs from `/m`.
 fn key(path: &Path) -> String {
     path.to_string_lossy().into_owned()
+}
+
+/// The identity of the disk at `path`; `None` if it cannot be read.
+pub(crate) fn identity_at(path: &Path) -> Option<Identity> {
+    Identity::parse(&fs::read_to_string(path.join(Identity::PATH)).ok()?).ok()
 }
 
 fn is_marked(path: &Path) -> bool {

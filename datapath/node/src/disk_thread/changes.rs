@@ -9,6 +9,7 @@ use weir_work::BY_COMMAND;
 use super::loss::Loss;
 use super::{DiskManager, duty, failed, refusal};
 use crate::mounts;
+use crate::overlap::Site;
 use crate::registry::{Standing, holds_objects};
 
 impl DiskManager {
@@ -38,7 +39,15 @@ impl DiskManager {
                 Ok(())
             }
             Some(Standing::Detaching | Standing::Disabling | Standing::Removed) => self.stay(path),
-            Some(Standing::Disabled) => self.take_in(path, Standing::Returning, None, walker),
+            Some(Standing::Disabled) => {
+                let site = Site::of(path);
+                let repeated =
+                    self.disks.now().disks.iter().find_map(|disk| site.repeats(&Site::of(&disk.path)));
+                if let Some(why) = repeated {
+                    return Err(refused(path, &why));
+                }
+                self.take_in(path, Standing::Returning, None, walker)
+            }
             Some(Standing::Detached) | None => {
                 Err(refused(path, "is not a mountpath of this node: attach it"))
             }
@@ -56,12 +65,12 @@ impl DiskManager {
         if self.registry.count() >= max {
             return Err(refused(path, &format!("cannot be attached: a node has at most {max} mountpaths")));
         }
-        let set = self.disks.load();
-        let others = set.disks.iter().map(|disk| &disk.path).chain(set.away.iter().map(|away| &away.path));
-        for other in others {
-            if other.starts_with(path) || path.starts_with(other.as_path()) {
-                return Err(refused(path, &format!("and {} are one inside the other", other.display())));
-            }
+        let (set, site) = (self.disks.now(), Site::of(path));
+        let open = set.disks.iter().map(|disk| Site::of(&disk.path));
+        let mut others = open.chain(set.away.iter().map(|away| Site::unread(&away.path)));
+        let clash = others.find_map(|other| site.overlaps(&other));
+        if let Some(why) = clash.or_else(|| site.holds_state(&self.config.dir)) {
+            return Err(refused(path, &why));
         }
         // Refuse a disk with objects from an earlier use. The node cannot know which of them were deleted in the
         // meantime.
