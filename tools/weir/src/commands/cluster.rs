@@ -14,7 +14,7 @@ use ureq::http::Method;
 use weir_node::parse_address;
 
 use super::Context;
-use crate::client::Payload;
+use crate::client::{Client, Payload};
 use crate::complete;
 use crate::error::ToolError;
 
@@ -99,6 +99,7 @@ struct NewNode {
     intra_control: SocketAddr,
     intra_data: SocketAddr,
     seeds: Vec<String>,
+    join_cluster: String,
     join_secret: PathBuf,
     #[serde(skip_serializing_if = "Option::is_none")]
     intra_tls: Option<&'static str>,
@@ -185,7 +186,7 @@ fn add(context: &Context, args: AddArgs) -> Result<(), ToolError> {
             ToolError::Usage(format!("expected a port with {ports} more after it: {}", args.listen))
         })
     };
-    let map = context.client.json(Method::GET, "/v1/daemon?what=smap", Payload::None)?;
+    let map = map(&context.client)?;
     let node = NewNode {
         role: args.role,
         intra_control: args.intra_control.map_or_else(|| after(1), Ok)?,
@@ -193,6 +194,7 @@ fn add(context: &Context, args: AddArgs) -> Result<(), ToolError> {
         dir: args.dir,
         listen: args.listen,
         seeds: seeds(&map)?,
+        join_cluster: id(&map)?,
         join_secret: args.join_secret,
         intra_tls: intra_tls(&map),
         mountpaths: args.mountpath,
@@ -219,8 +221,20 @@ fn intra_tls(map: &Value) -> Option<&'static str> {
     Some(if with_keys >= nodes { "required" } else { "on" })
 }
 
+/// The cluster map, as the connected node has it.
+pub(crate) fn map(client: &Client) -> Result<Value, ToolError> {
+    client.json(Method::GET, "/v1/daemon?what=smap", Payload::None)
+}
+
+/// The ID of a map's cluster.
+pub(crate) fn id(map: &Value) -> Result<String, ToolError> {
+    let missing =
+        || ToolError::Protocol { what: "the cluster map".into(), expected: "a UUID", got: "none".into() };
+    map.get("uuid").and_then(Value::as_str).map(str::to_owned).ok_or_else(missing)
+}
+
 /// The addresses at which other nodes reach the gateways of a map.
-fn seeds(map: &Value) -> Result<Vec<String>, ToolError> {
+pub(crate) fn seeds(map: &Value) -> Result<Vec<String>, ToolError> {
     let of = |node: &Value, net: &str| {
         let url = node.pointer(&format!("/{net}/direct_url")).and_then(Value::as_str)?;
         Some(url.split_once("://").map_or(url, |(_, authority)| authority).to_owned())
@@ -254,7 +268,7 @@ fn shutdown(context: &Context, force: bool) -> Result<(), ToolError> {
 
 /// Sends an action on a node to the cluster. Returns the ID of the rebalance, if the action starts one.
 fn act(context: &Context, action: &str, node: &str, value: Value, outcome: &str) -> Result<(), ToolError> {
-    let map = context.client.json(Method::GET, "/v1/daemon?what=smap", Payload::None)?;
+    let map = map(&context.client)?;
     let body = json!({ "action": action, "value": value });
     let job = context.client.begin(Method::PUT, "/v1/cluster", &body)?.unwrap_or_default();
     tell(context, node, outcome, &job)?;
@@ -303,6 +317,7 @@ mod tests {
             intra_control: address(8081),
             intra_data: address(8082),
             seeds: vec!["h1:8081".into()],
+            join_cluster: "Yx3l2Jk9p".into(),
             join_secret: "/etc/weir.secret".into(),
             mountpaths: vec!["/disks/0".into(), "/disks/a \"b\"".into()],
             intra_tls: None,

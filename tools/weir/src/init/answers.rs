@@ -67,6 +67,11 @@ impl Answers {
         Ok(Self { disks, host, listen, bucket, origin })
     }
 
+    /// The address for control requests of other nodes.
+    pub(super) fn intra_control(&self) -> SocketAddr {
+        super::files::after(self.listen, 1)
+    }
+
     /// The URL for clients.
     pub(super) fn endpoint(&self) -> String {
         match self.host.parse() {

@@ -9,9 +9,11 @@ use std::path::{Path, PathBuf};
 use nix::unistd::{User, geteuid, setgid, setgroups, setuid};
 use serde_json::json;
 use toml::{Table, Value};
+use weir_node::Location;
 
 use super::answers::{Answers, OF_NODE};
 use super::certificates::Pair;
+use super::joining::Joining;
 use crate::commands::env;
 use crate::commands::user::text;
 use crate::error::ToolError;
@@ -23,6 +25,7 @@ pub(super) const CLIENT: &str = "client.env";
 const AUTHORITY_KEY: &str = "ca.key";
 const SECRET: &str = "secret";
 const TOKEN_KEY: &str = "token.key";
+const JOIN_CLUSTER: &str = "join_cluster";
 const PRIVATE: u32 = 0o600;
 const PUBLIC: u32 = 0o644;
 
@@ -31,7 +34,7 @@ pub(super) struct Shared {
     authority: Pair,
     secret: String,
     token_key: String,
-    /// `seeds` and `origins` of the configuration.
+    /// `seeds`, `join_cluster` and `origins` of the configuration.
     settings: Table,
 }
 
@@ -39,20 +42,27 @@ impl Shared {
     pub(super) fn new(answers: &Answers) -> Result<Self, ToolError> {
         let random = || hex::encode(rand::random::<[u8; 32]>());
         let mut settings =
-            Table::from_iter([("seeds".into(), vec![after(answers.listen, 1).to_string()].into())]);
+            Table::from_iter([("seeds".into(), vec![answers.intra_control().to_string()].into())]);
         settings.extend(origin(answers).map(|origin| ("origins".into(), vec![origin].into())));
         let authority = Pair::of_new_authority().map_err(of_certificate)?;
         Ok(Self { authority, secret: random(), token_key: random(), settings })
     }
 
-    /// Reads them from a copy of the first host's directory.
-    pub(super) fn read(copy: &Path) -> Result<Self, ToolError> {
+    /// Reads them from a copy of another host's directory.
+    pub(super) fn read(copy: &Path, joining: Joining) -> Result<Self, ToolError> {
         let read = |name: &str| fs::read_to_string(copy.join(name)).map_err(ToolError::file(copy.join(name)));
         let unreadable = |error| ToolError::Usage(format!("{}: {error}", copy.join(CONFIG).display()));
         let mut settings: Table = read(CONFIG)?.parse().map_err(unreadable)?;
-        settings.retain(|key, _| matches!(key, "seeds" | "origins"));
+        settings.retain(|key, _| key == "origins");
+        settings.insert("seeds".into(), joining.seeds.into());
+        settings.insert(JOIN_CLUSTER.into(), joining.cluster.into());
         let authority = Pair { certificate: read(AUTHORITY)?, key: read(AUTHORITY_KEY)? };
         Ok(Self { authority, secret: read(SECRET)?, token_key: read(TOKEN_KEY)?, settings })
+    }
+
+    /// Adds the ID of the cluster that the first host has created.
+    pub(super) fn bind_to(&mut self, cluster: String) {
+        self.settings.insert(JOIN_CLUSTER.into(), cluster.into());
     }
 }
 
@@ -72,7 +82,7 @@ fn origin(answers: &Answers) -> Option<Table> {
     Some(fields.map(|(key, value)| (key.to_owned(), Value::String(value))).collect())
 }
 
-fn after(listen: SocketAddr, ports: u16) -> SocketAddr {
+pub(super) fn after(listen: SocketAddr, ports: u16) -> SocketAddr {
     SocketAddr::new(listen.ip(), listen.port() + ports)
 }
 
@@ -126,9 +136,21 @@ impl Files {
                 files.state.display()
             )));
         }
-        match files.config.starts_with(&files.state) {
+        match Location::of(&files.state).contains(&Location::of(&files.config)) {
             true => Err(ToolError::Usage("--config-dir: expected a directory outside of --dir".into())),
             false => Ok(files),
+        }
+    }
+
+    /// Refuses a disk that would hold the configuration. A node takes only empty disks.
+    pub(super) fn check_outside_of(&self, disks: &[PathBuf]) -> Result<(), ToolError> {
+        let config = Location::of(&self.config);
+        match disks.iter().find(|disk| Location::of(disk).contains(&config)) {
+            Some(disk) => Err(ToolError::Usage(format!(
+                "--config-dir: expected a directory outside of --disk {}",
+                disk.display()
+            ))),
+            None => Ok(()),
         }
     }
 
@@ -149,7 +171,7 @@ impl Files {
             "dir": path(&self.state),
             "mountpaths": Vec::from_iter(answers.disks.iter().map(|disk| path(disk))),
             "listen": answers.listen,
-            "intra_control": after(answers.listen, 1),
+            "intra_control": answers.intra_control(),
             "intra_data": after(answers.listen, 2),
             "intra_tls": "required",
             "join_secret": path(&self.at(SECRET)),
@@ -214,6 +236,14 @@ impl Files {
         let on_disks = answers.disks.iter().flat_map(|disk| OF_NODE.map(|name| disk.join(name)));
         written.paths.extend(on_disks);
         Ok(written)
+    }
+
+    /// Replaces the configuration atomically.
+    pub(super) fn rewrite(&self, config: &str) -> Result<(), ToolError> {
+        let new = self.at("weir.toml.new");
+        create(&new, config, PRIVATE).map_err(ToolError::file(&new))?;
+        let replaced = fs::rename(&new, self.at(CONFIG)).and_then(|()| File::open(&self.config)?.sync_all());
+        replaced.map_err(ToolError::file(self.at(CONFIG)))
     }
 
     /// Writes the variables with which S3 clients use this key.

@@ -1,11 +1,12 @@
 //! `weir init`: sets up a host for production, from its disks and an origin.
 //!
 //! It checks the answers, writes the configuration with its certificates and secrets, and runs the node for a moment to
-//! add the first user. A further host takes the secrets from a copy of the first host's directory.
+//! add the first user. A further host takes the secrets from a copy of another host's directory.
 
 mod answers;
 mod certificates;
 mod files;
+mod joining;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -19,13 +20,14 @@ use weir_node::{NodeConfig, NodeError};
 use crate::cli::Common;
 use crate::client::{Client, Payload};
 use crate::commands::rights::{self, Rights};
-use crate::commands::token;
+use crate::commands::{cluster, token};
 use crate::error::ToolError;
 use crate::output::{Output, shell_word};
 use crate::uri::BucketUri;
 use crate::{logging, node};
 use answers::Answers;
 use files::{Files, Shared};
+use joining::Joining;
 
 /// Time that the new node gets to become ready.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -56,9 +58,12 @@ pub(crate) struct InitArgs {
     user: String,
     #[command(flatten)]
     rights: Rights,
-    /// Join a cluster. DIR is a copy of the directory of the configuration on its first host
+    /// Join a cluster. DIR is a copy of the directory of the configuration on one of its hosts
     #[arg(long, value_name = "DIR")]
     join: Option<PathBuf>,
+    /// The intra-control address of a running gateway, if the hosts that the copy knows are down; may be repeated
+    #[arg(long = "seed", value_name = "HOST:PORT", requires = "join")]
+    seeds: Vec<String>,
     /// Directory for the configuration, the certificates and the secrets
     #[arg(long, value_name = "DIR", default_value = "/etc/weir")]
     config_dir: PathBuf,
@@ -74,13 +79,14 @@ pub(crate) fn run(common: &Common, args: &InitArgs) -> Result<(), ToolError> {
     let output = Output { json: common.json };
     let files = Files::new(&args.config_dir, &args.dir)?;
     let answers = Answers::gather(args, output)?;
-    let shared = match &args.join {
-        Some(copy) => Shared::read(copy)?,
+    files.check_outside_of(&answers.disks)?;
+    let mut shared = match &args.join {
+        Some(copy) => Shared::read(copy, Joining::find(copy, &args.seeds, answers.intra_control(), output)?)?,
         None => Shared::new(&answers)?,
     };
     let text = files.configuration(&answers, &shared)?;
     let config: NodeConfig = toml::from_str(&text).map_err(|error| ToolError::Usage(error.to_string()))?;
-    config.check().map_err(of_node)?;
+    config.check().and_then(|()| weir_node::check_directories(&config)).map_err(of_node)?;
     files.become_owner(args.owner.as_deref(), &answers.disks)?;
     if !config.origins.is_empty() && args.join.is_none() {
         weir_node::check_origin(&config, answers.bucket.as_ref()).map_err(of_node)?;
@@ -90,7 +96,7 @@ pub(crate) fn run(common: &Common, args: &InitArgs) -> Result<(), ToolError> {
     output.notes(&Vec::from_iter(doubts.iter().map(|doubt| format!("warning: {doubt}"))));
     let first = match args.join {
         Some(_) => None,
-        None => Some(first_user(args, &answers, &files, config)?),
+        None => Some(first_user(args, &answers, &files, &mut shared, config)?),
     };
     written.keep();
     let result = json!({ "config": files.at(files::CONFIG), "endpoint": answers.endpoint(), "user": first });
@@ -102,10 +108,13 @@ fn of_node(error: NodeError) -> ToolError {
 }
 
 /// Runs the node until it has the first user, and writes the user's key into a file. Returns the user.
+///
+/// This start creates the cluster. Its ID goes into the configuration, so that no later start creates a second one.
 fn first_user(
     args: &InitArgs,
     answers: &Answers,
     files: &Files,
+    shared: &mut Shared,
     config: NodeConfig,
 ) -> Result<Value, ToolError> {
     let rights = match args.rights.are_none() {
@@ -116,9 +125,12 @@ fn first_user(
     let client = Client::trusting(&format!("https://{}", config.listen), token, &files.at(files::AUTHORITY))?;
     logging::start("error");
     let node = node::Running::start(config).map_err(of_node)?;
-    let key = add_user(&client, &args.user, &rights);
+    let made = add_user(&client, &args.user, &rights).and_then(|key| Ok((key, cluster::map(&client)?)));
     node.stop();
-    files.write_client(answers, &key?)?;
+    let (key, map) = made?;
+    shared.bind_to(cluster::id(&map)?);
+    files.rewrite(&files.configuration(answers, shared)?)?;
+    files.write_client(answers, &key)?;
     Ok(json!({ "name": args.user, "rights": rights, "environment": files.at(files::CLIENT) }))
 }
 

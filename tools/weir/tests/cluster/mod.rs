@@ -1,6 +1,7 @@
 //! A cluster of real processes on loopback. It starts, agrees on a map, loses nodes by kill -9 and takes them
 //! back.
 
+mod joining;
 mod watch;
 
 use std::fs;

@@ -5,6 +5,7 @@ mod damaged;
 mod health;
 mod load;
 pub(crate) mod node;
+mod paths;
 pub(crate) mod rig;
 mod room;
 mod walkers;
