@@ -8,6 +8,7 @@ import sys
 import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
+from harness import repeats  # noqa: E402
 from harness.authority import Authority  # noqa: E402
 from harness.cluster import Cluster  # noqa: E402
 from harness.data import SHORT  # noqa: E402
@@ -18,6 +19,9 @@ pytest.register_assert_rewrite("crossings_rows", "harness.datasets")
 
 # No client library may ask the metadata service of a cloud for keys or a region.
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+repeats.watch_libraries()
+# The lines about repeated requests, for the end of the run.
+REPEATED = []
 
 
 def pytest_addoption(parser):
@@ -36,6 +40,23 @@ def pytest_collection_modifyitems(config, items):
     for item in items:
         if "big" in item.keywords:
             item.add_marker(pytest.mark.skip(reason="marked big: cargo xtask night runs it"))
+
+
+@pytest.fixture(autouse=True)
+def judged_repeats(request):
+    """Fails a test that has repeated a request without a good reason, even if it caught the error."""
+    yield
+    tally = repeats.take()
+    if tally.reasons:
+        REPEATED.extend([request.node.nodeid, *(f"{count:7} x {reason}" for reason, count in tally.reasons.most_common())])
+    if tally.forbidden:
+        pytest.fail("\n".join(tally.forbidden[:10]), pytrace=False)
+
+
+def pytest_terminal_summary(terminalreporter):
+    if REPEATED:
+        terminalreporter.section("repeated requests")
+        terminalreporter.write_line("\n".join(REPEATED))
 
 
 @pytest.fixture(scope="session")

@@ -1,4 +1,4 @@
-"""boto3 as it comes: default checksums, default retries off so that an error shows."""
+"""boto3 as it comes: default checksums, and one retry, which harness/repeats.py counts and judges."""
 
 import base64
 import datetime

@@ -13,6 +13,7 @@ import time
 import pytest
 from crossings_rows import ROWS, WITHOUT_ROW, same
 from etl_calls import shell
+from harness import repeats
 from harness.losses import until
 from harness.node import ROOT
 from harness.stage import KINDS, SHARDS, Refused, Stage
@@ -56,6 +57,7 @@ class Outcome:
                 self.error = BROKEN
             if not self.error.startswith("503") or UNCLEAR in self.error or time.monotonic() > deadline:
                 return
+            repeats.note(self.row.name, 503, self.error.removeprefix("503 "))
             time.sleep(0.5)
 
     def input(self, bucket):
@@ -128,6 +130,7 @@ def test_a_cell_is_complete_or_says_what_is_missing(tmp_path, kind, event, when)
         until("the cluster is calm", stage.is_calm)
         stage.owners_change_meanwhile = when == "during" and event in ("joins", "maintenance", "lost")
         stage.names = list(stage.ids().values())
+        repeats.expect(repeats.During.CHANGE)
         faults = [f"{name}: waits for the target that is away" for name in play(stage, cells, event, when)]
         same(stage.objects(stage.source), stage.left_of(stage.source))
         for cell in cells:

@@ -11,6 +11,7 @@ from harness.data import MIB
 from harness.losses import until
 from harness.origin import Origin
 from harness.readers import Read, lose, together, wait_for
+from harness.repeats import repeat
 from harness.tier import Tier
 from harness.wire import once
 
@@ -152,7 +153,7 @@ def test_a_download_is_not_kept_if_another_owner_wrote_the_name_meanwhile(tiers,
 
     def maintenance(action):
         order = json.dumps({"action": f"{action}-maintenance", "value": {"sid": sid}}).encode()
-        until(action, lambda: once(gateway, "PUT", "/v1/cluster", order).status == 200)
+        assert repeat(action, lambda: once(gateway, "PUT", "/v1/cluster", order)).status == 200
         until("the rebalance has ended", lambda: b"rebalance" not in once(gateway, "GET", "/v1/cluster?what=running_all", b"{}").body)
 
     tier.make("o", 300_000, "old")

@@ -16,6 +16,7 @@ from harness.losses import until
 from harness.node import binary
 from harness.ports import free_port
 from harness.readers import Read, together, wait_for
+from harness.repeats import repeat
 from harness.tier import Tier, ask
 from harness.wire import Closed, metric, once
 
@@ -33,7 +34,7 @@ def create(cluster, bucket, props=None, headers=()):
 
 
 def put(node, target, seed, size):
-    assert until("a PUT", lambda: once(node.port, "PUT", target, data.content(seed, size)).status == 200)
+    assert repeat(f"PUT {target}", lambda: once(node.port, "PUT", target, data.content(seed, size))).status == 200
 
 
 def heat(nodes, target, seed, size):

@@ -7,6 +7,7 @@ import subprocess
 from harness.losses import until
 from harness.node import binary
 from harness.origin import Origin
+from harness.repeats import repeat
 from harness.wire import once
 
 
@@ -55,7 +56,7 @@ def test_commands_know_the_cluster(assemble):
     first, second = cluster.nodes
     protected = ["-p", "ec.enabled=true", "-p", "ec.objsize_limit=-1", "-p", "ec.parity_slices=1"]
     assert weir(first, "create", *protected, "ais://safe")[0] == 0
-    until("the object is stored", lambda: once(first.port, "PUT", "/safe/o", b"x").status == 200)
+    assert repeat("PUT /safe/o", lambda: once(first.port, "PUT", "/safe/o", b"x")).status == 200
     for command in (["head", "ais://safe/o"], ["summary", "ais://safe"]):
         assert "on other targets too, so that 1 may be lost" in weir(first, *command)[1]
 

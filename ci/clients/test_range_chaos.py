@@ -19,6 +19,7 @@ from harness.data import MIB
 from harness.losses import until
 from harness.origin import Origin
 from harness.readers import together
+from harness.repeats import During, expect, repeat
 from harness.tier import Tier
 from harness.wire import Closed, once
 
@@ -48,7 +49,7 @@ class World:
         version = self.new_version(chance)
         body = data.content(*version[1:])
         self.versions[data.md5(body)] = version
-        until("a write succeeds", lambda: chance.choice(self.tiers).s3("PUT", f"o{name}", body).status == 200)
+        assert repeat(f"PUT o{name}", lambda: chance.choice(self.tiers).s3("PUT", f"o{name}", body)).status == 200
         self.acknowledged[name] = version[0]
         # The write leaves a whole copy. Without it, the next readers make blocks.
         if chance.random() < 0.7:
@@ -61,7 +62,7 @@ class World:
 
     def delete(self, name, chance):
         self.last_deleted[name] = number = self.new_version(chance)[0]
-        until("a deletion succeeds", lambda: chance.choice(self.tiers).s3("DELETE", f"o{name}").status == 204)
+        assert repeat(f"DELETE o{name}", lambda: chance.choice(self.tiers).s3("DELETE", f"o{name}")).status == 204
         self.acknowledged[name] = number
 
     def evict(self, name, _):
@@ -71,7 +72,7 @@ class World:
         targets = json.loads(once(self.gateway, "GET", "/v1/daemon?what=smap").body)["tmap"]
         [sid] = [sid for sid, target in targets.items() if int(target["public_net"]["daemon_port"]) == self.victim.port]
         order = json.dumps({"action": "stop-maintenance" if self.is_resting else "start-maintenance", "value": {"sid": sid}}).encode()
-        until("the owners change", lambda: once(self.gateway, "PUT", "/v1/cluster", order).status == 200)
+        assert repeat("maintenance", lambda: once(self.gateway, "PUT", "/v1/cluster", order)).status == 200
         self.is_resting = not self.is_resting
 
     def kill(self, *_):
@@ -152,6 +153,8 @@ def test_no_answer_mixes_versions_or_has_holes(tmp_path, rounds):
         world.cluster.start()
         for name in range(NAMES):
             world.write_at_the_origin(name, chance)
+        # A round does not wait until the cluster has settled after the one before.
+        expect(During.KILL)
         for event in events:
             world.round(event, chance)
     print(dict(world.seen))

@@ -35,11 +35,6 @@ class Site(Losses):
     def ask(self, method, target, body=None, headers=(), wire=None):
         return super().ask(method, target, body, headers or [("Authorization", f"Bearer {self.token}")], wire)
 
-    def create(self, bucket, props=None):
-        """An attempt that was answered with 503 may have created the bucket, so 409 counts too."""
-        answer = self.ask("POST", f"/v1/buckets/{bucket}?provider=ais", {"action": "create-bck", "value": props})
-        assert answer.status in (200, 409), answer
-
     def metric(self, name):
         return float(re.search(rf"^{name} (\S+)", self.must("GET", "/metrics").body.decode(), re.M)[1])
 

@@ -10,6 +10,7 @@ from harness.losses import until
 from harness.node import binary
 from harness.origin import Origin
 from harness.ports import free_port
+from harness.repeats import repeat
 from harness.wire import metric, once
 
 pytestmark = pytest.mark.big
@@ -35,7 +36,7 @@ def ids_of(node):
 def fill(node, bucket, *props):
     weir(node, "create", *(word for prop in props for word in ("-p", prop)), f"ais://{bucket}")
     for name, content in OBJECTS.items():
-        until(f"{name} is stored", lambda: once(node.port, "PUT", f"/{bucket}/{name}", content).status == 200)  # noqa: B023
+        assert repeat(f"PUT {name}", lambda: once(node.port, "PUT", f"/{bucket}/{name}", content)).status == 200  # noqa: B023
 
 
 def objects(node, bucket):

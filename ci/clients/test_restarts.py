@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import boto3
 import pytest
-from harness import data
+from harness import data, repeats
 from harness.losses import until
 from harness.origin import Origin
 from harness.wire import metric, once
@@ -93,6 +93,7 @@ def test_a_rolling_restart_fails_no_call(hosts, s3):
             pool.submit(work, bucket, worker)
         try:
             until("the clients work", lambda: errors or len(stored) == len(buckets))
+            repeats.expect(repeats.During.KILL)
             for node in hosts.nodes:
                 assert node.stop() == 0
                 node.launch()
@@ -113,6 +114,7 @@ def test_protected_names_and_their_uploads_do_not_need_the_stopped_host(hosts, s
     names = [f"upload/{number}" for number in range(12)]
     uploads = {name: s3.create_multipart_upload(Bucket="protected", Key=name)["UploadId"] for name in names}
     stopped, other = hosts.nodes[:2]
+    repeats.expect(repeats.During.KILL)
     assert stopped.stop() == 0
     # Without retries: the names have their new owners before the process ends.
     for name in names:

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 import aistore
 import boto3
 import pytest
-from harness import data
+from harness import data, repeats
 from harness.node import binary
 from harness.readers import wait_for
 from harness.wire import once
@@ -81,6 +81,7 @@ def test_clients_see_no_error(assemble, monkeypatch, protected):
 
     with ThreadPoolExecutor() as pool:
         pool.map(work, clients)
+        repeats.expect(repeats.During.KILL)
         try:
             replace_all(cluster, new, protected)
             replace_all(cluster, old, protected)

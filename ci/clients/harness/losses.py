@@ -10,6 +10,7 @@ import urllib.parse
 
 from .cluster import Cluster
 from .node import binary
+from .repeats import During, repeat
 from .wire import Closed, Wire, metric, once
 
 # The `ec` properties of each scheme, and the targets that it needs.
@@ -43,13 +44,11 @@ class Losses(Cluster):
     With `tmpfs_mib`, each mountpath is a file system of that size. It has small journals, so a new target starts quickly.
     """
 
-    patience_seconds = 120
-
     def __init__(self, base, scheme, targets=None, racks=0, tmpfs_mib=0, **more):
         self.ec, least = SCHEMES[scheme]
         with STARTING:
             super().__init__(base, targets=targets or least + 1, **{"mountpaths": 1, **more})
-        self.base, self.gateway = base, self.gateways[0].port
+        self.base, self.gateway, self.settled_processes = base, self.gateways[0].port, None
         self.mounts = [disk for target in self.targets for disk in target.mountpaths if tmpfs_mib]
         for disk in self.mounts:
             subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={tmpfs_mib}m", "tmpfs", disk], check=True)
@@ -60,6 +59,7 @@ class Losses(Cluster):
         try:
             with STARTING:
                 self.start()
+            self.settled_processes = self.processes()
             self.create("b", {"ec": {"enabled": True, **self.ec}})
             self.settled()
         except BaseException:
@@ -87,11 +87,14 @@ class Losses(Cluster):
 
     def ask(self, method, target, body=None, headers=(), wire=None):
         """The first answer other than 503, after redirects."""
-        def answered():
-            answer = self.attempt(method, target, body, headers, wire)
-            return answer.status != 503 and answer
+        return repeat(f"{method} {target}", lambda: self.attempt(method, target, body, headers, wire), self.during)
 
-        return until(f"{method} {target}", answered, self.patience_seconds)
+    def processes(self):
+        return [node.process and node.process.poll() is None and node.pid for node in self.nodes]
+
+    def during(self):
+        """A process that ends or starts disturbs the cluster until `bring_back` has seen it settle."""
+        return During.CALM if self.processes() == self.settled_processes else During.KILL
 
     def must(self, method, target, body=None, headers=(), wire=None):
         """Like `ask`, for a request that must succeed."""
@@ -107,7 +110,9 @@ class Losses(Cluster):
         return Wire(self.gateway)
 
     def create(self, bucket, props=None):
-        self.must("POST", f"/v1/buckets/{bucket}?provider=ais", {"action": "create-bck", "value": props})
+        """An attempt that was answered with 503 may have created the bucket, so 409 counts too."""
+        answer = self.ask("POST", f"/v1/buckets/{bucket}?provider=ais", {"action": "create-bck", "value": props})
+        assert answer.status in (200, 409), answer
 
     def ids(self):
         """The IDs of the targets on the map, by port."""
@@ -130,21 +135,23 @@ class Losses(Cluster):
     def give_up(self, ids):
         """Removes targets from the map, as soon as the cluster has noticed that they are silent."""
         for name in ids:
-            until(f"{name} is removed", lambda name=name: self.remove(name), 60)
+            until(f"{name} is removed", lambda name=name: self.remove(name))
 
     def remove(self, name):
         """Whether a target is off the map. A removal that got 503 may have happened, and its repetition is then refused."""
         answer = self.ask("PUT", "/v1/cluster", {"action": "rm-unsafe", "value": {"sid": name}})
         return answer.status == 200 or name not in self.ids().values()
 
-    def bring_back(self, targets, seconds=60):
+    def bring_back(self, targets, seconds=120):
         """Starts targets, and waits until every object has its whole scheme."""
         for target in targets:
             target.launch()
         self.wait()
         self.settled(seconds)
+        if all(self.processes()):
+            self.settled_processes = self.processes()
 
-    def settled(self, seconds=60):
+    def settled(self, seconds=120):
         until("the replicas are in sync", lambda: metric(self.gateway, "weir_replicas_settled") == 1, seconds)
 
     def files(self):

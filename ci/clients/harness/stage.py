@@ -54,8 +54,6 @@ class Refused(Exception):
 class Stage(Losses):
     """The event happens to the target `victim`. A `spare` target has not joined yet."""
 
-    patience_seconds = 30
-
     def __init__(self, base, kind):
         self.kind, self.origin, self.files_in = kind, Origin(), base / "files"
         self.files_in.mkdir(parents=True)
