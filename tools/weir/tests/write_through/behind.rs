@@ -28,7 +28,8 @@ fn an_ais_bucket_can_stand_for_a_remote_one() {
         assert!((200..300).contains(&answer.status), "{line}: {answer:?}");
         answer
     };
-    ok(&world, "PUT /s3/front", b"");
+    // This origin has a bucket of every name, so CreateBucket would find that one.
+    ok(&world, "POST /v1/buckets/front?provider=ais", br#"{"action":"create-bck"}"#);
     ok(&world, "PUT /s3/front/own", b"x");
     let refused = set(&world, &remote());
     assert!(refused.status == 400 && refused.text().contains("expected an empty bucket"), "{refused:?}");

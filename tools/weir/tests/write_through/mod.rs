@@ -326,7 +326,8 @@ fn the_origin_encrypts() {
         .map(|field| format!("x-amz-server-side-encryption-customer-{field}"));
     let own: Vec<&str> = own.iter().map(String::as_str).collect();
     assert_eq!(ask(world.port, "PUT /s3/remote/own", &own, b"abc").unwrap().status, 501);
-    assert_eq!(ask(world.port, "PUT /s3/local", &[], b"").unwrap().status, 200);
+    let create = br#"{"action":"create-bck"}"#;
+    assert_eq!(ask(world.port, "POST /v1/buckets/local?provider=ais", &[], create).unwrap().status, 200);
     assert_eq!(ask(world.port, "PUT /s3/local/o", &kms, b"abc").unwrap().status, 501);
     assert_eq!(world.origin.object("own"), None);
 }
