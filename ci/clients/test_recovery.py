@@ -1,24 +1,22 @@
-"""Lost or old state: the commands of docs/OPERATIONS.md, run as they are printed."""
+"""Lost or old state: the commands of docs/guide/operations.md, run as they are printed."""
 
 import json
 import os
 import re
 import shutil
 import subprocess
-import textwrap
 
 import boto3
 import pytest
+from harness import guide
 from harness.data import content
 from harness.losses import SCHEMES, Losses, until
-from harness.node import ROOT, Node, binary
+from harness.node import Node, binary
 from harness.wire import once
 
 pytestmark = pytest.mark.timeout(900)
 
-SECTION = (ROOT / "docs/OPERATIONS.md").read_text().split("\n## Lost or old state\n")[1].split("\n## ")[0]
-BLOCKS = [textwrap.dedent(block) for block in re.findall(r"^ *```\n(.*?)^ *```", SECTION, re.M | re.S)]
-BACKUP, SALVAGE, WITH_BACKUP, WITHOUT_BACKUP, FROM_DISKS, CHECK = BLOCKS
+BACKUP, SALVAGE, WITH_BACKUP, WITHOUT_BACKUP, FROM_DISKS, CHECK = (block.text for block in guide.examples_of("test_recovery"))
 TOKEN_KEY = "5e" * 32
 COPIES, SLICES = ({"ec": {"enabled": True, **SCHEMES[scheme][0]}} for scheme in ("2 copies", "3+2"))
 

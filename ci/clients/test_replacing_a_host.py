@@ -1,10 +1,12 @@
-"""The steps of OPERATIONS.md that replace a host with both roles, and that back up a bucket."""
+"""The steps of docs/guide/operations.md that replace a host with both roles, and that back up a bucket."""
 
 import json
+import re
+import shlex
 import subprocess
 
 import pytest
-from harness import data
+from harness import data, guide
 from harness.cluster import Member
 from harness.losses import until
 from harness.node import binary
@@ -14,6 +16,7 @@ from harness.repeats import repeat
 from harness.wire import metric, once
 
 pytestmark = pytest.mark.big
+ADD, STILL_RUNS, IS_LOST = (block.text for block in guide.examples_of("test_replacing_a_host"))
 OBJECTS = {f"d/{number}": data.content(number, 1000 + number) for number in range(60)}
 
 
@@ -21,6 +24,12 @@ def weir(node, *words):
     done = subprocess.run([binary(), *words, "--endpoint", node.url], capture_output=True, text=True, timeout=180)
     assert done.returncode == 0, done.stderr
     return done.stdout
+
+
+def as_printed(node, line, **values):
+    """Runs a line of the guide with these values for its placeholders. The output is returned instead of redirected."""
+    _, *words = shlex.split(line.partition(" > ")[0], comments=True)
+    return weir(node, *(values.get(word, word) for word in words))
 
 
 def the_map(node):
@@ -53,8 +62,9 @@ def test_a_host_with_both_roles_is_replaced(assemble, tmp_path, is_lost):
     if is_lost:
         old.kill9()
     secret = old.base.parent / "secret"
-    printed = json.loads(weir(stays, "cluster", "add", "--role", "both", "--listen", "127.0.0.1:1", "--mountpath", "/d",
-                              "--join-secret", str(secret), "--json"))
+    [add] = ADD.splitlines()
+    add = add.replace("192.0.2.9:8080", "127.0.0.1:1").replace("/etc/weir/secret", f"{secret} --json")
+    printed = json.loads(as_printed(stays, add))
     new = Member(tmp_path, printed["role"], printed["seeds"], secret, (free_port(), free_port()), mountpaths=1)
     cluster.nodes.append(new)
     new.launch()
@@ -64,14 +74,17 @@ def test_a_host_with_both_roles_is_replaced(assemble, tmp_path, is_lost):
         until(f"{id_} is away", lambda: "silent_since" in the_map(stays)[part][id_])
 
     if is_lost:
+        remove_target, remove_gateway = IS_LOST.splitlines()
         wait_until_away("tmap", target)
-        weir(stays, "cluster", "remove", "--lost", target)
+        as_printed(stays, remove_target, TARGET_ID=target)
     else:
-        weir(stays, "cluster", "set-primary", ids_of(stays)[0])
-        weir(stays, "cluster", "remove", target)
+        set_primary, remove_target, wait, remove_gateway = STILL_RUNS.splitlines()
+        as_printed(stays, set_primary, OTHER_GATEWAY_ID=ids_of(stays)[0])
+        rebalance = re.search(r"\bg\d+\b", as_printed(stays, remove_target, TARGET_ID=target))[0]
+        as_printed(stays, wait, REBALANCE_ID=rebalance)
         assert old.process.wait(180) == 0
     wait_until_away("pmap", gateway)
-    weir(stays, "cluster", "remove", "--lost", gateway)
+    as_printed(stays, remove_gateway, GATEWAY_ID=gateway)
     until("the cluster is at rest",
           lambda: metric(stays.port, "weir_raft_voters") == 3 and metric(stays.port, "weir_replicas_settled") == 1)
     assert objects(new, "safe") == OBJECTS
