@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use serde_json::{Value, json};
 
 use crate::nodes;
-use crate::nodes::{ask, content, until, weir_command};
+use crate::nodes::{During, ask, content, repeat, until, weir_command};
 use crate::prefetch::cluster::Cluster;
 use crate::prefetch::origin::Origin;
 
@@ -197,8 +197,8 @@ fn released(cluster: &nodes::Cluster, server: &Origin, id: &str) -> (Value, Vec<
         serde_json::from_slice(&answer.body).ok().filter(|job: &Value| job["all_dispatched"] == true)
     });
     let status = |name: &String| {
-        let get = || cluster.of(0, &format!("GET /s3/b/{name}"), &[], b"").status;
-        until("an answer", || Some(get()).filter(|status| *status != 503))
+        let line = format!("GET /s3/b/{name}");
+        repeat(During::Change, &line, || cluster.ask(0, &line, &[], b"")).status
     };
     (job, (0..30).map(|i| format!("f{i}")).filter(|name| status(name) != 200).collect())
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::nodes::{Cluster, Node, ask, content, free_ports, until};
+use crate::nodes::{Cluster, During, Node, ask, content, free_ports, repeat, until};
 
 /// The bucket's name. It travels on the control and the data network, and the taps look for it in the traffic.
 const MARK: &str = "plainly-readable";
@@ -68,7 +68,7 @@ fn start(dir: &Path, mode: &str) -> (Cluster, [Arc<AtomicBool>; 2]) {
 /// Writes objects through one node, and reads them through another, one by one and in a batch.
 fn work(cluster: &Cluster, round: u64) {
     let done = |node, line: &str, body: &[u8]| {
-        let answer = until(line, || cluster.ask(node, line, &[], body).filter(|answer| answer.status != 503));
+        let answer = repeat(During::Calm, line, || cluster.ask(node, line, &[], body));
         assert_eq!(answer.status, 200, "{line}: {}", answer.text());
         answer
     };

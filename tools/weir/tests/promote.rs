@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use crate::nodes;
-use crate::nodes::{Cluster, until};
+use crate::nodes::{Cluster, During, repeat, until};
 
 const BUCKET: &str = "b";
 
@@ -47,9 +47,7 @@ impl World {
         let body = json!({ "action": "promote", "name": source, "value": value }).to_string();
         let line = format!("POST /v1/objects/{BUCKET}?provider=ais");
         let fields = ["Content-Type: application/json"];
-        let answer = until("an answer that is final", || {
-            self.cluster.ask(0, &line, &fields, body.as_bytes()).filter(|answer| answer.status != 503)
-        });
+        let answer = repeat(During::Calm, &line, || self.cluster.ask(0, &line, &fields, body.as_bytes()));
         (answer.status, answer.text())
     }
 

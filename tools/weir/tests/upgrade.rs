@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use serde_json::Value;
 
 use crate::nodes;
-use crate::nodes::{Answer, Cluster, WAIT_MAX, WEIR, ask, content, until};
+use crate::nodes::{Answer, Cluster, During, WAIT_MAX, WEIR, ask, content, repeat};
 
 /// Objects of the older version, as name and size. Some names must be escaped on disk, and some sizes need a sidecar
 /// for their block checksums.
@@ -33,9 +33,9 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// Repeats a request, as clients do, until it gets a complete answer with a status below 500.
+/// Repeats a request, as clients do, while nodes restart.
 fn steadily(port: u16, line: &str, fields: &[&str], body: &[u8]) -> Answer {
-    until(line, || ask(port, line, fields, body).filter(|answer| answer.is_whole() && answer.status < 500))
+    repeat(During::Kill, line, || ask(port, line, fields, body))
 }
 
 /// Stores objects and reads them, until it is told to stop. Returns the number of objects.

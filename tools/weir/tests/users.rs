@@ -7,7 +7,7 @@ use std::process::Output;
 
 use serde_json::Value;
 
-use crate::nodes::{Answer, Cluster, Node, ask, until, weir_command};
+use crate::nodes::{Answer, Cluster, During, Node, ask, repeat, until, weir_command};
 use crate::signed::Key;
 
 impl Key {
@@ -242,7 +242,7 @@ fn a_target_that_is_away_counts_for_quotas_under_a_new_leader() {
     assert_eq!(job.status, 200, "{}", job.text());
     weir(&cluster, 0, &format!("job wait {}", job.text()));
     let put = |cluster: &Cluster, line: &str| {
-        until(line, || cluster.ask(0, line, &[], b"x").filter(|answer| answer.status == 200));
+        assert_eq!(repeat(During::Calm, line, || cluster.ask(0, line, &[], b"x")).status, 200, "{line}");
     };
     for bucket in ["plain", "safe"] {
         (0..40).for_each(|i| put(&cluster, &format!("PUT /{bucket}/{i}")));

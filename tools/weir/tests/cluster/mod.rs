@@ -16,7 +16,8 @@ use serde_json::Value;
 use watch::{Watch, ask, leaders, leads, tell, waiting_at};
 
 use crate::nodes::{
-    Cluster, Node, Process, WEIR, command_of, free_ports, output_of, until, weir_at, weir_command,
+    Cluster, During, Node, Process, WEIR, command_of, free_ports, output_of, repeat, until, weir_at,
+    weir_command,
 };
 
 fn ids(map: &Value) -> Vec<String> {
@@ -132,6 +133,9 @@ fn suspended_nodes_do_not_act_on_old_state() {
         assert!([503, 404].contains(&status), "{status}");
     }
     until("it takes objects again", || (ask(port, "PUT /s3/stays/o", "x")?.0 == 200).then_some(()));
+    // The name is refused until the target has finished the removal.
+    let line = "POST /v1/buckets/gone?provider=ais";
+    repeat(During::Change, line, || cluster.ask(0, line, &[], br#"{"action":"create-bck"}"#));
     cluster.create(0, "gone");
     assert_eq!(ask(port, "GET /s3/gone/o", "").unwrap().0, 404);
 
@@ -143,11 +147,9 @@ fn suspended_nodes_do_not_act_on_old_state() {
     let others: Vec<usize> = (0..3).filter(|i| *i != leader).collect();
     let next = until("another leads", || others.iter().copied().find(|i| leads(cluster.nodes[*i].port)));
     tell("another leads after the leader stood still", begun);
-    until("a change goes through", || {
-        let line = "POST /v1/buckets/meanwhile?provider=ais";
-        let (status, ..) = ask(cluster.nodes[next].port, line, r#"{"action":"create-bck"}"#)?;
-        (status != 503).then_some(())
-    });
+    let line = "POST /v1/buckets/meanwhile?provider=ais";
+    let made = repeat(During::Calm, line, || cluster.ask(next, line, &[], br#"{"action":"create-bck"}"#));
+    assert!([200, 409].contains(&made.status), "{made:?}");
     cluster.nodes[leader].signal("CONT");
     assert!(!leads(cluster.nodes[leader].port));
     cluster.create(leader, "by-the-old-leader");

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use super::SIZES;
 use super::node::object;
-use crate::nodes::{ask, content, until};
+use crate::nodes::{During, ask, content, repeat, until};
 
 /// Several clients. Each changes only its own names, so it knows which content it must read.
 pub(crate) struct Load {
@@ -56,16 +55,16 @@ fn run(
 ) -> BTreeMap<String, Vec<u8>> {
     let mut there = BTreeMap::new();
     let mut random = client.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    // Repeats a request while the node refuses it or does not answer. A repeated change gives the same
-    // result, whether or not the first one was applied.
-    let again = |line: &str, body: &[u8]| loop {
-        match ask(port, line, &[], body) {
-            Some(answer) if answer.is_whole() && answer.status != 503 => return answer,
-            _ => {
-                refused.fetch_add(1, Ordering::Relaxed);
-                std::thread::sleep(Duration::from_millis(20));
-            }
-        }
+    // A repeated change gives the same result, whether or not the first one was applied. Tests that kill nothing
+    // demand that the count is 0.
+    let again = |line: &str, body: &[u8]| {
+        let mut tries = 0;
+        let answer = repeat(During::Kill, line, || {
+            tries += 1;
+            ask(port, line, &[], body)
+        });
+        refused.fetch_add(tries - 1, Ordering::Relaxed);
+        answer
     };
     for round in 0u64.. {
         if end.load(Ordering::Relaxed) {

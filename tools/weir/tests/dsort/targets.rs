@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{begin, ended, errors, expect_all, new_shards, shards, spec, status};
-use crate::nodes::{Cluster, until};
+use crate::nodes::{Cluster, During, repeat, until};
 
 /// The description of a node on the cluster map.
 fn on_map(cluster: &Cluster, node: usize) -> Value {
@@ -16,7 +16,9 @@ fn on_map(cluster: &Cluster, node: usize) -> Value {
 
 fn act(cluster: &Cluster, action: &str, node: usize) {
     let message = json!({"action": action, "value": {"sid": on_map(cluster, node)["daemon_id"]}}).to_string();
-    until(action, || (cluster.of(0, "PUT /v1/cluster", &[], message.as_bytes()).status == 200).then_some(()));
+    let line = "PUT /v1/cluster";
+    let answer = repeat(During::Calm, line, || cluster.ask(0, line, &[], message.as_bytes()));
+    assert_eq!(answer.status, 200, "{action}: {}", answer.text());
 }
 
 fn remove_output(cluster: &Cluster) {
@@ -90,7 +92,7 @@ fn a_sort_fails_without_a_target_that_has_its_shards() {
         assert!(why.contains(&format!("t[{target}] has been away")), "{why}");
     }
     let id = begin(&cluster, &spec(".tar", json!({})));
-    act(&cluster, "rm-unsafe", 2);
+    cluster.remove_lost(&target);
     let why = errors(&ended(&cluster, &id));
     assert!(why.contains(&format!("t[{target}] left the cluster")), "{why}");
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::origin::Origin;
-use crate::nodes::{Answer, Cluster, output_of, until, weir_at};
+use crate::nodes::{Answer, Cluster, During, output_of, repeat, until, weir_at};
 
 /// Names with their sizes. A common prefix has the size 0.
 pub(crate) type Listing = Vec<(String, u64)>;
@@ -42,9 +42,7 @@ impl World {
 
     /// Sends a request that must succeed. On a loaded machine a node may lack its lease for a moment.
     pub(crate) fn ok(&self, node: usize, line: &str, body: &[u8]) -> Answer {
-        let answer = until(line, || {
-            Some(self.cluster.of(node, line, &[], body)).filter(|answer| answer.status != 503)
-        });
+        let answer = repeat(During::Calm, line, || self.cluster.ask(node, line, &[], body));
         assert!(answer.status < 300, "{line}: {} {}", answer.status, answer.text());
         answer
     }

@@ -4,6 +4,7 @@
 
 mod http;
 mod process;
+mod repeat;
 
 use std::fs;
 use std::io::Write;
@@ -18,6 +19,7 @@ pub(crate) use weir_chaos::ports::free_ports;
 
 pub(crate) use self::http::*;
 pub(crate) use self::process::*;
+pub(crate) use self::repeat::*;
 
 /// Longest wait for an event before the test fails.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(180);
@@ -273,20 +275,30 @@ impl Cluster {
     /// running nodes know the bucket.
     pub(crate) fn create(&self, through: usize, bucket: &str) {
         let line = format!("POST /v1/buckets/{bucket}?provider=ais");
-        let status = until("a bucket is made", || {
-            let answer = self.ask(through, &line, &[], br#"{"action":"create-bck"}"#)?;
-            assert!([200, 409, 503].contains(&answer.status), "{answer:?}");
-            (answer.status != 503).then_some(answer.status)
-        });
+        let answer =
+            repeat(During::Calm, &line, || self.ask(through, &line, &[], br#"{"action":"create-bck"}"#));
+        assert!([200, 409].contains(&answer.status), "{answer:?}");
         for node in self.running() {
             let head = || self.of(node, &format!("HEAD /v1/buckets/{bucket}?provider=ais"), &[], b"").status;
             // A 409 means that an earlier try created the bucket. Unlike a 200, it does not prove that
             // every node knows the bucket, so wait for that.
-            if status == 409 {
+            if answer.status == 409 {
                 until("the node knows the bucket", || (head() == 200).then_some(()));
             }
             assert_eq!(head(), 200, "{bucket} at n{node}");
         }
+    }
+
+    /// Removes a dead target from the map, as soon as the cluster has marked it away. A removal that got 503 may have
+    /// happened, and its repetition is then refused, so only the map tells.
+    pub(crate) fn remove_lost(&self, id: &str) {
+        let order = format!(r#"{{"action":"rm-unsafe","value":{{"sid":"{id}"}}}}"#);
+        until("the lost target is off the map", || {
+            let answer = self.of(0, "PUT /v1/cluster", &[], order.as_bytes());
+            assert!([200, 400, 404, 503].contains(&answer.status), "{answer:?}");
+            let map = self.of(0, "GET /v1/daemon?what=smap", &[], b"");
+            serde_json::from_slice::<Value>(&map.body).unwrap()["tmap"].get(id).is_none().then_some(())
+        });
     }
 
     /// The node that owns a name. It is the one to which the first gateway redirects clients.

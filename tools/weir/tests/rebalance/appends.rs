@@ -2,7 +2,8 @@
 
 use super::lost::{protect, settled};
 use super::{BUCKET, World};
-use crate::nodes::{Answer, ask, content, until};
+use crate::archive_rig::redirected;
+use crate::nodes::{Answer, During, content, repeat};
 
 const APPENDS: usize = 24;
 
@@ -16,10 +17,8 @@ struct Open {
 /// Sends a request like a client that follows the gateway's redirect, and repeats it while the answer is 503.
 fn put(world: &World, query: &str, name: &str, body: &[u8]) -> Answer {
     let line = format!("PUT /v1/objects/{BUCKET}/{name}?provider=ais{query}");
-    until("an answer that is final", || {
-        let sent_on = world.cluster.ask(0, &line, &[], b"").filter(|answer| answer.status == 307)?;
-        let (port, target) = sent_on.field("location")?.strip_prefix("http://127.0.0.1:")?.split_once('/')?;
-        ask(port.parse().unwrap(), &format!("PUT /{target}"), &[], body).filter(|answer| answer.status != 503)
+    repeat(During::Change, &line, || {
+        Some(redirected(world.cluster.ask(0, &line, &[], b"")?, &line, &[], body))
     })
 }
 

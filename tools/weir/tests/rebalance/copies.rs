@@ -59,7 +59,7 @@ fn objects_move_with_their_copies_under_load() {
     let mut world = World::with(3, 240, &["mp2"], make_copies);
     // Only nodes that stay in the cluster.
     let ports = (0..3).map(|node| world.cluster.nodes[node].port).collect();
-    let clients = Clients::start(ports, world.objects, 3);
+    let clients = Clients::start(During::Change, ports, world.objects, 3);
     let added = world.add_with(&["mp2"]);
     world.target(added, 0);
     until("objects move", || (world.files(added) > 5).then_some(()));
@@ -104,7 +104,7 @@ fn an_object_of_which_no_copy_can_be_opened_stays_and_is_not_absent() {
             assert!(answer.status >= 500, "{}", answer.head);
         }
     }
-    put(world.cluster.nodes[0].port, damaged, 2);
-    let (away, port) = (AtomicUsize::new(0), world.cluster.nodes[0].port);
-    assert!(read(port, damaged, &away) == Some(body(damaged, 2)));
+    put(During::Change, world.cluster.nodes[0].port, damaged, 2);
+    let port = world.cluster.nodes[0].port;
+    assert!(read(During::Change, port, damaged) == Some(body(damaged, 2)));
 }

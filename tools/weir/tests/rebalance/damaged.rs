@@ -44,22 +44,14 @@ pub(super) fn rest(world: &World, left: &[usize]) -> String {
     resting
 }
 
-fn remove(world: &World, object: usize) {
-    until("it is removed", || {
-        let gone = world.cluster.ask(0, &format!("DELETE {}", path(object)), &[], b"")?;
-        assert!([204, 503].contains(&gone.status), "{gone:?}");
-        (gone.status == 204).then_some(())
-    });
-}
-
 #[test]
 fn a_damaged_object_holds_no_rebalance_up() {
     let world = World::new(3, 200);
     let damaged = spoil(&world, 1)[0];
     let resting = rest(&world, &[damaged]);
-    let (away, port) = (AtomicUsize::new(0), world.cluster.nodes[0].port);
+    let port = world.cluster.nodes[0].port;
     for object in (0..world.objects).filter(|o| *o != damaged) {
-        assert!(read(port, object, &away) == Some(body(object, 1)), "{object}");
+        assert!(read(During::Change, port, object) == Some(body(object, 1)), "{object}");
     }
     for through in 0..4 {
         let line = format!("GET {}", path(damaged));
@@ -71,8 +63,8 @@ fn a_damaged_object_holds_no_rebalance_up() {
     let answer = world.act("stop-maintenance", &resting);
     assert_eq!(answer.status, 200, "{answer:?}");
     world.rebalanced(1);
-    remove(&world, damaged);
-    assert_eq!(read(port, damaged, &away), None);
+    delete(During::Change, world.cluster.nodes[0].port, damaged);
+    assert_eq!(read(During::Change, port, damaged), None);
     assert_eq!(world.listed(0).len(), world.objects - 1);
 }
 
@@ -82,16 +74,16 @@ fn damaged_objects_are_replaced_and_removed_where_they_are() {
     let world = World::new(3, 300);
     let damaged = spoil(&world, 2);
     rest(&world, &damaged);
-    put(world.cluster.nodes[0].port, damaged[0], 2);
-    remove(&world, damaged[1]);
-    let (away, port) = (AtomicUsize::new(0), world.cluster.nodes[0].port);
-    assert!(read(port, damaged[0], &away) == Some(body(damaged[0], 2)));
-    assert_eq!(read(port, damaged[1], &away), None);
+    put(During::Change, world.cluster.nodes[0].port, damaged[0], 2);
+    delete(During::Change, world.cluster.nodes[0].port, damaged[1]);
+    let port = world.cluster.nodes[0].port;
+    assert!(read(During::Change, port, damaged[0]) == Some(body(damaged[0], 2)));
+    assert_eq!(read(During::Change, port, damaged[1]), None);
     go_on(&world);
     // The target is in maintenance and has no objects.
     world.target(2, 4 + 16);
     until("it holds nothing", || (world.files(2) == 0).then_some(()));
-    assert!(read(port, damaged[0], &away) == Some(body(damaged[0], 2)));
-    assert_eq!(read(port, damaged[1], &away), None);
+    assert!(read(During::Change, port, damaged[0]) == Some(body(damaged[0], 2)));
+    assert_eq!(read(During::Change, port, damaged[1]), None);
     assert_eq!(world.listed(0).len(), world.objects - 1);
 }

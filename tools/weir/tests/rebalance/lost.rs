@@ -1,11 +1,10 @@
 //! Protected buckets: targets are killed and their disks are erased, while clients use the objects.
 
 use std::fs;
-use std::sync::atomic::AtomicUsize;
 
 use super::world::{Clients, World};
-use super::{BUCKET, all_there, path, put, read};
-use crate::nodes::{Answer, Cluster, ask, until};
+use super::{BUCKET, all_there, delete, path, put, read};
+use crate::nodes::{Answer, Cluster, During, until};
 
 /// Has the bucket keep each object on two targets.
 pub(super) fn protect(cluster: &Cluster) {
@@ -25,14 +24,6 @@ pub(super) fn settled(cluster: &Cluster) {
     });
 }
 
-fn delete(port: u16, object: usize) {
-    until("an object is deleted", || {
-        let gone = ask(port, &format!("DELETE {}", path(object)), &[], b"")?;
-        assert!([204, 503].contains(&gone.status), "{object}: {gone:?}");
-        (gone.status == 204).then_some(())
-    });
-}
-
 /// Kills a target and erases its state and its disks.
 fn erase(world: &mut World, node: usize) {
     world.cluster.nodes[node].kill();
@@ -47,7 +38,7 @@ fn no_acknowledged_change_is_lost_with_its_owner() {
     let mut world = World::with(3, objects, &[], protect);
     let first = world.target(1, 0);
     let ports = [0, 2, 3].map(|node| world.cluster.nodes[node].port);
-    let clients = Clients::start(ports.to_vec(), world.objects, 4);
+    let clients = Clients::start(During::Kill, ports.to_vec(), world.objects, 4);
     // Kill the target while it is serving clients.
     until("clients have read", || {
         (clients.reads.load(std::sync::atomic::Ordering::Relaxed) > 200).then_some(())
@@ -86,13 +77,12 @@ fn others_take_over_the_part_of_a_lost_target_in_a_copy() {
 #[test]
 fn deleted_objects_stay_deleted_when_old_disks_return() {
     let mut world = World::with(3, 150, &[], protect);
-    let away = AtomicUsize::new(0);
     let port = world.cluster.nodes[0].port;
     world.cluster.nodes[1].kill();
     for object in 0..world.objects {
         match object % 3 {
-            0 => delete(port, object),
-            1 => put(port, object, 2),
+            0 => delete(During::Change, port, object),
+            1 => put(During::Change, port, object, 2),
             _ => {}
         }
     }
@@ -103,7 +93,7 @@ fn deleted_objects_stay_deleted_when_old_disks_return() {
     for killed in [None, Some(2)] {
         killed.into_iter().for_each(|node: usize| world.cluster.nodes[node].kill());
         for object in 0..world.objects {
-            let got = read(port, object, &away);
+            let got = read(During::Change, port, object);
             let wanted =
                 [None, Some(super::body(object, 2)), Some(super::body(object, 1))][object % 3].clone();
             assert!(got == wanted, "{object} is not as it was left");
@@ -139,11 +129,12 @@ fn a_quota_does_not_stop_the_repair() {
     assert_eq!(world.cluster.of(0, &format!("PUT {}", path(0)), &[], b"x").status, 200);
     let lost = world.target(1, 0);
     erase(&mut world, 1);
-    until("the lost target is removed", || (world.act("rm-unsafe", &lost).status == 200).then_some(()));
+    world.cluster.remove_lost(&lost);
     until("each object has two replicas", || (world.files(2) + world.files(3) == 60).then_some(()));
     settled(&world.cluster);
     assert_eq!(world.cluster.of(0, &format!("GET {}", path(0)), &[], b"").body, b"x");
-    let away = AtomicUsize::new(0);
     let port = world.cluster.nodes[0].port;
-    (1..30).for_each(|object| assert!(read(port, object, &away) == Some(super::body(object, 1)), "{object}"));
+    for object in 1..30 {
+        assert!(read(During::Change, port, object) == Some(super::body(object, 1)), "{object}");
+    }
 }

@@ -12,11 +12,11 @@ mod schemes;
 mod uploads;
 mod world;
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use world::{Clients, World};
 
-use crate::nodes::{Answer, ask, content, until};
+use crate::nodes::{During, ask, content, repeat, until};
 
 const BUCKET: &str = "b";
 
@@ -39,34 +39,29 @@ fn path(object: usize) -> String {
     format!("/s3/{BUCKET}/{}", name(object))
 }
 
-fn put(port: u16, object: usize, version: u64) {
-    until("an object is written", || {
-        let answer = ask(port, &format!("PUT {}", path(object)), &[], &body(object, version))?;
-        assert!([200, 503].contains(&answer.status), "{object}: {answer:?}");
-        (answer.status == 200).then_some(())
-    });
+fn put(during: During, port: u16, object: usize, version: u64) {
+    let line = format!("PUT {}", path(object));
+    let answer = repeat(during, &line, || ask(port, &line, &[], &body(object, version)));
+    assert_eq!(answer.status, 200, "{object}: {answer:?}");
 }
 
-/// The content of an object; `None` if it does not exist. Repeats the read while the object is unavailable.
-fn read(port: u16, object: usize, away: &AtomicUsize) -> Option<Vec<u8>> {
-    until("an object is read", || {
-        let answer = ask(port, &format!("GET {}", path(object)), &[], b"").filter(Answer::is_whole)?;
-        match answer.status {
-            200 => Some(Some(answer.body)),
-            404 => Some(None),
-            503 => {
-                away.fetch_add(1, Ordering::Relaxed);
-                None
-            }
-            other => panic!("{object}: {other} {}", answer.text()),
-        }
-    })
+fn delete(during: During, port: u16, object: usize) {
+    let line = format!("DELETE {}", path(object));
+    let answer = repeat(during, &line, || ask(port, &line, &[], b""));
+    assert_eq!(answer.status, 204, "{object}: {answer:?}");
+}
+
+/// The content of an object; `None` if it does not exist.
+fn read(during: During, port: u16, object: usize) -> Option<Vec<u8>> {
+    let line = format!("GET {}", path(object));
+    let answer = repeat(during, &line, || ask(port, &line, &[], b""));
+    assert!([200, 404].contains(&answer.status), "{object}: {answer:?}");
+    (answer.status == 200).then_some(answer.body)
 }
 
 fn all_there(world: &World, versions: &[u64]) {
-    let away = AtomicUsize::new(0);
     for (object, version) in versions.iter().enumerate() {
-        let got = read(world.cluster.nodes[0].port, object, &away);
+        let got = read(During::Change, world.cluster.nodes[0].port, object);
         assert!(got.is_some_and(|got| got == body(object, *version)), "{object} is not as it was written");
     }
     let names = world.listed(0);
@@ -79,7 +74,7 @@ fn a_target_joins_under_load() {
     let mut world = World::new(3, 400);
     let before: usize = (1..=3).map(|n| world.files(n)).sum();
     let ports = world.cluster.nodes.iter().map(|n| n.port).collect();
-    let clients = Clients::start(ports, world.objects, 4);
+    let clients = Clients::start(During::Change, ports, world.objects, 4);
     let added = world.add();
     world.target(added, 0);
     for through in [0, 1, 2, 3, 0, 1] {
@@ -89,8 +84,8 @@ fn a_target_joins_under_load() {
         assert!(names.len() + 8 >= world.objects, "{} of {} are listed", names.len(), world.objects);
     }
     let ids = world.rebalanced(1);
-    let (reads, later) = (clients.reads.load(Ordering::Relaxed), clients.away.load(Ordering::Relaxed));
-    println!("{reads} reads while it moved, {later} answers 503");
+    let reads = clients.reads.load(Ordering::Relaxed);
+    println!("{reads} reads while it moved");
     until("clients go on", || (clients.reads.load(Ordering::Relaxed) > reads + 50).then_some(()));
     let versions = clients.end();
     all_there(&world, &versions);
@@ -130,7 +125,7 @@ fn only_misplaced_objects_move() {
 fn a_target_leaves_under_load_and_rests() {
     let mut world = World::new(4, 300);
     let ports: Vec<u16> = world.cluster.nodes.iter().take(4).map(|n| n.port).collect();
-    let clients = Clients::start(ports, world.objects, 3);
+    let clients = Clients::start(During::Change, ports, world.objects, 3);
     let resting = world.target(2, 0);
     let leaving = world.target(4, 0);
     // One target goes into maintenance. Other targets own its names at once, and get its objects afterwards.
@@ -165,7 +160,7 @@ fn targets_die_and_join_in_the_middle() {
     let mut world = World::new(3, 600);
     // Only nodes that are not killed.
     let ports = vec![world.cluster.nodes[0].port, world.cluster.nodes[3].port];
-    let clients = Clients::start(ports, world.objects, 3);
+    let clients = Clients::start(During::Kill, ports, world.objects, 3);
     let added = world.add();
     world.target(added, 0);
     until("objects move", || (world.files(added) > 5).then_some(()));
@@ -227,11 +222,10 @@ fn go_on(world: &World) {
 fn changes_at_the_owner_survive_a_rebalance() {
     let (world, own) = resting();
     let port = world.cluster.nodes[0].port;
-    let away = AtomicUsize::new(0);
     for (i, object) in own.iter().enumerate() {
-        assert_eq!(read(port, *object, &away), Some(body(*object, 1)), "it is read where it is");
+        assert_eq!(read(During::Change, port, *object), Some(body(*object, 1)), "it is read where it is");
         match i % 2 {
-            0 => put(port, *object, 2),
+            0 => put(During::Change, port, *object, 2),
             _ => {
                 let gone = world.cluster.of(0, &format!("DELETE {}", path(*object)), &[], b"");
                 assert_eq!(gone.status, 204, "{gone:?}");
@@ -241,7 +235,7 @@ fn changes_at_the_owner_survive_a_rebalance() {
     go_on(&world);
     for (i, object) in own.iter().enumerate() {
         let want = (i % 2 == 0).then(|| body(*object, 2));
-        assert!(read(port, *object, &away) == want, "{object} is as it was before it was changed");
+        assert!(read(During::Change, port, *object) == want, "{object} is as it was before it was changed");
     }
 }
 
@@ -270,10 +264,9 @@ fn returning_target_restores_no_deleted_object() {
     }
     world.cluster.nodes[3].start();
     go_on(&world);
-    let away = AtomicUsize::new(0);
     for object in &own {
         let want = (!removed.contains(object)).then(|| body(*object, 1));
-        assert!(read(world.cluster.nodes[0].port, *object, &away) == want, "{object} is back");
+        assert!(read(During::Change, world.cluster.nodes[0].port, *object) == want, "{object} is back");
     }
 }
 

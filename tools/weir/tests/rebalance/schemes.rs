@@ -4,11 +4,10 @@
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicUsize;
 
 use super::lost::settled;
 use super::{BUCKET, body, name, path, put, read};
-use crate::nodes::{Cluster, until};
+use crate::nodes::{Cluster, During, until};
 
 /// Objects that are large enough for slices.
 const LARGE: [usize; 12] = [0, 10, 20, 30, 40, 50, 60, 70, 80, 90, 100, 700_000];
@@ -46,14 +45,14 @@ fn each_has(dir: &Path, expected: [usize; 3]) {
 fn all_are(cluster: &Cluster, version: u64) {
     for object in LARGE {
         assert!(
-            read(cluster.nodes[0].port, object, &AtomicUsize::new(0)) == Some(body(object, version)),
+            read(During::Change, cluster.nodes[0].port, object) == Some(body(object, version)),
             "{object}"
         );
     }
 }
 
 fn put_all(cluster: &Cluster, version: u64) {
-    LARGE.into_iter().for_each(|object| put(cluster.nodes[0].port, object, version));
+    LARGE.into_iter().for_each(|object| put(During::Change, cluster.nodes[0].port, object, version));
 }
 
 /// Damages a block of the largest object at its owner, far behind the first bytes of an answer. Returns the file.
@@ -113,8 +112,7 @@ fn slices_outlive_a_rack_and_follow_the_scheme() {
     for (id, target) in map["tmap"].as_object().unwrap() {
         let port = target["public_net"]["daemon_port"].as_str().unwrap().parse().unwrap();
         if rack.map(|node| cluster.nodes[node].port).contains(&port) {
-            let removal = format!(r#"{{"action":"rm-unsafe","value":{{"sid":"{id}"}}}}"#);
-            assert_eq!(cluster.of(0, "PUT /v1/cluster", &[], removal.as_bytes()).status, 200);
+            cluster.remove_lost(id);
         }
     }
     each_has(dir, [3, 0, 0]);

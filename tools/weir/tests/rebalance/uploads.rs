@@ -2,7 +2,7 @@
 
 use super::lost::{protect, settled};
 use super::{BUCKET, World};
-use crate::nodes::{Answer, content, until};
+use crate::nodes::{Answer, During, content, repeat, until};
 
 /// Enough uploads that each of three targets almost always owns one. Their IDs are random: a given
 /// target owns none in fewer than 1 of 10,000 runs.
@@ -20,9 +20,7 @@ struct Open {
 
 /// Sends a request, and repeats it while the answer is 503: a target that may have the upload may be away.
 fn of(world: &World, through: usize, line: &str, body: &[u8]) -> Answer {
-    until("an answer that is final", || {
-        world.cluster.ask(through, line, &[], body).filter(|answer| answer.status != 503)
-    })
+    repeat(During::Change, line, || world.cluster.ask(through, line, &[], body))
 }
 
 impl Open {

@@ -7,8 +7,8 @@ use std::thread::JoinHandle;
 
 use serde_json::Value;
 
-use super::{BUCKET, body, path, put, read};
-use crate::nodes::{Answer, Cluster, Node, ask, free_ports, until};
+use super::{BUCKET, body, delete, put, read};
+use crate::nodes::{Answer, Cluster, During, Node, free_ports, until};
 
 /// A cluster with objects of version 1. The test can add nodes to it.
 pub(crate) struct World {
@@ -36,7 +36,7 @@ impl World {
         cluster.create(0, BUCKET);
         see_to(&cluster);
         for object in 0..objects {
-            put(cluster.nodes[1 + object % targets].port, object, 1);
+            put(During::Calm, cluster.nodes[1 + object % targets].port, object, 1);
         }
         Self { cluster, dir, seeds, objects }
     }
@@ -154,17 +154,14 @@ pub(crate) struct Clients {
     pub(crate) stop: Arc<AtomicBool>,
     pub(crate) threads: Vec<JoinHandle<Vec<u64>>>,
     pub(crate) reads: Arc<AtomicUsize>,
-    /// Number of reads that were answered with 503.
-    pub(crate) away: Arc<AtomicUsize>,
 }
 
 impl Clients {
     /// Starts clients for `objects` that exist in version 1. They use `ports` in turn.
-    pub(crate) fn start(ports: Vec<u16>, objects: usize, threads: usize) -> Self {
-        let (stop, reads, away) =
-            (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default());
+    pub(crate) fn start(during: During, ports: Vec<u16>, objects: usize, threads: usize) -> Self {
+        let (stop, reads) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
         let threads = (0..threads).map(|thread| {
-            let (stop, reads, away, ports) = (stop.clone(), reads.clone(), away.clone(), ports.clone());
+            let (stop, reads, ports) = (stop.clone(), reads.clone(), ports.clone());
             std::thread::spawn(move || {
                 // The version of each object; 0 if it was deleted.
                 let mut versions = vec![1u64; objects];
@@ -178,21 +175,17 @@ impl Clients {
                     let version = versions[object];
                     match at % 10 {
                         0 => {
-                            put(port, object, version + 1);
+                            put(during, port, object, version + 1);
                             versions[object] = version + 1;
                         }
                         1 if at.is_multiple_of(3) => {
-                            until("an object is removed", || {
-                                let gone = ask(port, &format!("DELETE {}", path(object)), &[], b"")?;
-                                assert!([204, 503].contains(&gone.status), "{object}: {gone:?}");
-                                (gone.status == 204).then_some(())
-                            });
-                            assert!(read(port, object, &away).is_none(), "removed {object} is back");
-                            put(port, object, version + 1);
+                            delete(during, port, object);
+                            assert!(read(during, port, object).is_none(), "removed {object} is back");
+                            put(during, port, object, version + 1);
                             versions[object] = version + 1;
                         }
                         _ => {
-                            let got = read(port, object, &away);
+                            let got = read(during, port, object);
                             let got = got.unwrap_or_else(|| panic!("{object} is lost"));
                             assert!(got == body(object, version), "{object} is not of version {version}");
                             reads.fetch_add(1, Ordering::Relaxed);
@@ -202,7 +195,7 @@ impl Clients {
                 versions
             })
         });
-        Self { threads: threads.collect(), stop, reads, away }
+        Self { threads: threads.collect(), stop, reads }
     }
 
     /// Stops the clients and returns the version of each object.

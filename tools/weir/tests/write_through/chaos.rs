@@ -6,7 +6,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::nodes::{Cluster, ask, content, until};
+use crate::nodes::{Cluster, During, ask, content, repeat, until};
 use crate::origin::Fault::{self, *};
 use crate::origin::FaultOrigin;
 
@@ -68,12 +68,13 @@ fn no_copy_differs_from_the_origin_after_chaos() {
         cluster.agreed(None);
         for name in (0..NAMES).map(|name| format!("{round}-{name}")) {
             // A write of the killed target may take effect at any time. Read again if one did during the comparison.
-            let (read, stored, is_copy) = until("the owner answers", || {
+            let (read, stored, is_copy) = until("the origin is at rest", || {
                 let (reads, changes) = (origin.count("GET"), origin.changes());
-                let read = cluster.ask(0, &format!("GET /s3/remote/{name}"), &[], b"")?;
+                let line = format!("GET /s3/remote/{name}");
+                let read = repeat(During::Change, &line, || cluster.ask(0, &line, &[], b""));
                 let (stored, is_copy) =
                     (origin.object(&name).map(|object| object.body), origin.count("GET") == reads);
-                (read.status != 503 && origin.changes() == changes).then_some((read, stored, is_copy))
+                (origin.changes() == changes).then_some((read, stored, is_copy))
             });
             assert!(
                 (read.status != 404).then_some(&read.body) == stored.as_ref(),

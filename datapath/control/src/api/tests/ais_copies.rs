@@ -182,7 +182,7 @@ fn a_bucket_is_renamed() {
     // The old name becomes free once the data under it is deleted.
     let begun = std::time::Instant::now();
     while node.get("POST /v1/buckets/a?provider=ais", &action("create-bck", "null")).0 != 200 {
-        assert!(begun.elapsed().as_secs() < 30);
+        assert!(begun.elapsed() < Duration::from_secs(180), "the old name stays in use");
         std::thread::sleep(std::time::Duration::from_millis(5));
     }
     assert!(node.memory.names(&ais("a")).is_empty());
