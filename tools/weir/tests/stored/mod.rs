@@ -8,6 +8,7 @@
 mod answers;
 mod record;
 mod second;
+mod third;
 mod world;
 
 use std::path::{Path, PathBuf};
@@ -21,6 +22,8 @@ use crate::nodes::WEIR;
 
 /// The archive of the first release.
 const FIRST: &str = "d10e579.tar.gz";
+/// The archive of the second release.
+const SECOND: &str = "14351e95.tar.gz";
 
 /// The directory of the archives.
 fn archives() -> PathBuf {
@@ -44,7 +47,7 @@ fn unpack(archive: &Path, dir: &Path) {
 #[test]
 fn data_of_released_versions_opens() {
     // One after the other, because the stored nodes have fixed addresses.
-    [FIRST, "14351e95.tar.gz"].into_iter().for_each(opens);
+    [FIRST, SECOND, "9bec2aef.tar.gz"].into_iter().for_each(opens);
 }
 
 fn opens(archive: &str) {
@@ -54,6 +57,10 @@ fn opens(archive: &str) {
     let recorded: Vec<Recorded> = serde_json::from_slice(&read("answers.json")).unwrap();
     let begun: Vec<Begun> = serde_json::from_slice(&read("begun.json")).unwrap();
     assert!(recorded.len() > 100 && begun.len() == 2, "{} answers, {begun:?}", recorded.len());
+    let has_third = ![FIRST, SECOND].contains(&archive);
+    if has_third {
+        third::files::check(dir.path());
+    }
 
     let mut world = World::start(dir.path(), Path::new(WEIR));
     let compare = |world: &World, when: &str| {
@@ -71,7 +78,17 @@ fn opens(archive: &str) {
         assert_eq!(world.of(node, "PUT /data/new", &[], &new).status, 200);
         assert_eq!(world.of(node, "GET /data/new", &[], b"").body, new);
     }
+    if has_third {
+        third::check(&world);
+    }
     if archive != FIRST {
         second::check(&mut world);
+    }
+    if has_third {
+        third::check_after_loss(&world);
+        drop(world);
+        let dir = tempfile::tempdir().unwrap();
+        unpack(&archives().join(archive), dir.path());
+        third::backup::check(dir.path(), &recorded);
     }
 }

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use super::answers::Recorded;
 use super::world::{ALONE, NODES, World, configure};
-use super::{FIRST, second};
+use super::{FIRST, SECOND, second, third};
 
 /// Bytes that stand for themselves in the path of a signed request.
 const PATH: AsciiSet = NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -67,6 +67,11 @@ fn buckets() -> [(&'static str, Value, Value); 6] {
 /// Whether the archive is that of the first version.
 fn is_first() -> bool {
     std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| archive.ends_with(FIRST))
+}
+
+/// Whether the archive is that of the third version, or of a later one.
+fn has_third() -> bool {
+    std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| !archive.ends_with(FIRST) && !archive.ends_with(SECOND))
 }
 
 /// Settings of the cluster. The first version also accepts settings that have no effect.
@@ -290,6 +295,9 @@ fn record() {
     if !is_first() {
         second::store(&world, tempfile::tempdir().unwrap().path());
     }
+    if has_third() {
+        third::store(&world);
+    }
     hurry(&world);
     world.stop("KILL");
     assert!(pending(dir.path()), "all changes were in their files already: try again");
@@ -303,6 +311,9 @@ fn record() {
         [ALONE, 2].into_iter().flat_map(|node| ask_for_all(&world, node)).collect();
     if !is_first() {
         answers.extend(second::ask_for_all(&world));
+    }
+    if has_third() {
+        answers.extend(third::ask_for_all(&world));
     }
     std::fs::write(kept.path().join("answers.json"), serde_json::to_vec_pretty(&answers).unwrap()).unwrap();
     std::fs::write(kept.path().join("begun.json"), serde_json::to_vec(&begun).unwrap()).unwrap();

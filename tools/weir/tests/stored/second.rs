@@ -11,9 +11,9 @@ use super::world::{ALONE, World};
 use crate::signed::Key;
 
 /// The protected buckets, with their `ec.objsize_limit`: one has whole replicas, the other one slices.
-const PROTECTED: [(&str, i64); 2] = [("replicas", -1), ("slices", 0)];
+pub(crate) const PROTECTED: [(&str, i64); 2] = [("replicas", -1), ("slices", 0)];
 /// Enough objects that each target owns some. The larger ones are cut into slices.
-const OBJECTS: usize = 16;
+pub(crate) const OBJECTS: usize = 16;
 /// A shard has an index on disk from 8 MiB on.
 const MEMBERS: [(&str, usize); 3] = [("first.txt", 10), ("large.txt", 9 << 20), ("last.txt", 1000)];
 
@@ -21,7 +21,8 @@ fn object(number: usize) -> Vec<u8> {
     text(&format!("object {number}"), number * 40_001)
 }
 
-fn key() -> Key {
+/// The access key of the user `ann`.
+pub(crate) fn key() -> Key {
     Key { id: "KEY-OF-ANN".into(), secret: "the secret of a user".into() }
 }
 

@@ -3,9 +3,10 @@
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::LazyLock;
 
-use crate::nodes::{Answer, Process, READY, ask, command_of, free_ports, output_of, until};
+use crate::nodes::{Answer, During, Process, READY, ask, command_of, free_ports, output_of, repeat, until};
 use crate::origin::FaultOrigin;
 use crate::signed::Key;
 
@@ -60,12 +61,19 @@ pub(crate) fn configure(dir: &Path, nodes: &[&str]) {
 impl World {
     /// Starts all nodes.
     pub(crate) fn start(dir: &Path, program: &Path) -> Self {
+        let mut world = Self::new(dir, program);
+        world.run();
+        world
+    }
+
+    /// The nodes, which do not run yet.
+    pub(crate) fn new(dir: &Path, program: &Path) -> Self {
         // It keeps its port until the process ends.
         static SERVER: LazyLock<FaultOrigin> = LazyLock::new(|| {
             FaultOrigin::on(until("another test has ended", || TcpListener::bind((HOST, ORIGIN)).ok()))
         });
         let first = free_ports(NODES.len() as u16);
-        let mut world = Self {
+        Self {
             dir: dir.to_owned(),
             nodes: NODES.into_iter().filter(|name| dir.join(name).exists()).collect(),
             program: program.to_owned(),
@@ -73,16 +81,20 @@ impl World {
             ports: std::array::from_fn(|i| first + i as u16),
             running: Vec::new(),
             bearer: String::new(),
-        };
-        world.run();
-        world
+        }
     }
 
-    fn run(&mut self) {
-        for (name, port) in self.nodes.iter().zip(self.ports) {
-            let mut command = command_of(&self.program);
-            command.args(["serve", "--config", "weir.toml", "--no-pin", "--shards", "1", "--log", "error"]);
-            command.arg(format!("--listen=127.0.0.1:{port}")).current_dir(self.dir.join(name));
+    /// A command that takes the configuration of a node.
+    pub(crate) fn command(&self, node: usize, arguments: &[&str]) -> Command {
+        let mut command = command_of(&self.program);
+        command.args(arguments).args(["--config", "weir.toml"]).current_dir(self.dir.join(self.nodes[node]));
+        command.arg(format!("--listen=127.0.0.1:{}", self.ports[node]));
+        command
+    }
+
+    pub(crate) fn run(&mut self) {
+        for node in 0..self.nodes.len() {
+            let mut command = self.command(node, &["serve", "--no-pin", "--shards", "1", "--log", "error"]);
             self.running.push(Process::spawn(&mut command));
         }
         let key = self.dir.join(NODES[ALONE]).join("state/token.key");
@@ -137,19 +149,17 @@ impl World {
         ask(self.ports[node], line, &[fields, &lines(&credential)].concat(), body)
     }
 
+    /// Sends a request once, without a credential or a body.
+    pub(crate) fn ask_as_nobody(&self, node: usize, line: &str, fields: &[&str]) -> Answer {
+        ask(self.ports[node], line, fields, b"").unwrap()
+    }
+
     /// Repeats a request until it gets a complete answer other than 503. A starting cluster refuses some requests.
     pub(crate) fn of(&self, node: usize, line: &str, fields: &[&str], body: &[u8]) -> Answer {
-        until(line, || {
-            self.ask(node, line, fields, body).filter(|answer| answer.status != 503 && is_whole(line, answer))
-        })
+        repeat(During::Kill, line, || self.ask(node, line, fields, body))
     }
 }
 
 fn lines(fields: &[String]) -> Vec<&str> {
     fields.iter().map(String::as_str).collect()
-}
-
-/// Whether the body has the announced length. An answer to HEAD has none.
-fn is_whole(line: &str, answer: &Answer) -> bool {
-    line.starts_with("HEAD") || answer.field("content-length").is_none() || answer.is_whole()
 }
