@@ -120,7 +120,9 @@ def test_a_damaged_file_is_an_error_unless_there_is_a_copy(team, s3):
         s3.put_object(Bucket=bucket, Key="damaged", Body=b"content", Tagging=urllib.parse.urlencode(ASCII))
     for bucket in ("plain", "mirrored", "replicas"):
         os.truncate(files_beside(team, bucket)[0], 100)
-    assert refusal(s3.get_object_tagging, Bucket="plain", Key="damaged") == "InternalError"
+    # boto3 would repeat this request.
+    refused = team.ask("root", "GET", "/s3/plain/damaged?tagging")
+    assert refused.status == 500 and b"<Code>InternalError</Code>" in refused.body, refused
     s3.delete_object(Bucket="plain", Key="damaged")
     for bucket in ("mirrored", "replicas"):
         assert s3.get_object(Bucket=bucket, Key="damaged")["TagCount"] == 10
