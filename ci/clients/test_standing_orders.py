@@ -79,6 +79,36 @@ def test_the_orders_of_a_backup_wait_for_the_operator(ordered):
     assert once(node.port, "GET", "/by-days/o").body == b"new"
 
 
+def test_an_old_directory_with_orders_starts_only_after_a_restore(ordered):
+    node, copy = ordered, ordered.base / "copy"
+    node.stop()
+    shutil.copytree(node.state, copy)
+    node.start()
+    weir(node, "bucket", "lifecycle", "rm", "ais://by-date")
+    assert once(node.port, "PUT", "/by-date/o", b"new").status == 200
+    node.stop()
+    shutil.rmtree(node.state)
+    copy.rename(node.state)
+    refused = subprocess.run([binary(), "serve", "--config", node.config], capture_output=True, text=True, timeout=120)
+    assert refused.returncode != 0 and "older copy than its disks" in refused.stderr, refused.stderr
+    assert "ais://by-date has these lifecycle rules disabled" in run("cluster", "restore", "--config", node.config)
+    node.start()
+    assert [rule["Status"] for rule in rules(node, "by-date")] == ["Disabled"]
+    assert once(node.port, "GET", "/by-date/o").body == b"new"
+
+
+def test_a_restore_names_buckets_that_stand_for_remote_ones(start, origin):
+    node = start("backed", origins=[origin.url])
+    origin.make("behind")
+    weir(node, "create", "ais://front")
+    weir(node, "bucket", "props", "set", "ais://front", "backend_bck=s3://behind")
+    weir(node, "cluster", "backup", node.base / "backup")
+    node.stop()
+    shutil.rmtree(node.state)
+    node.state.mkdir()
+    assert "ais://front stands for s3://behind" in run("cluster", "restore", "--config", node.config, node.base / "backup")
+
+
 def test_a_current_state_keeps_its_orders(ordered):
     node = ordered
     before = {bucket: rules(node, bucket) for bucket in RULES}

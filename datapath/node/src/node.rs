@@ -30,12 +30,15 @@ use crate::issuers::{self, Issuers};
 use crate::lock::ProcessLocks;
 use crate::plan::HostPlan;
 use crate::port::Port;
+use crate::registry::Registry;
 use crate::signals::StopSignals;
 use crate::starting_shard::{StartingShard, shard_error};
 use crate::{NodeConfig, NodeError, OriginConfig, cluster_https, etl, kernel_tls, keys, preflight};
 
 /// The subdirectory of the node's directory that records uploads in progress at origins.
 const UPLOADS: &str = "origin-uploads";
+/// The directory below `dir` that has the cluster's state.
+pub(crate) const STATE_DIR: &str = "control";
 /// The file in the node's directory that records writes without an answer from their origin.
 const DOUBTS: &str = "origin-doubts";
 /// The time that a stop may take after open requests have ended or timed out.
@@ -102,6 +105,9 @@ impl Node {
         let mut control_config = ControlConfig { sizes: plan.sizes, ..control_config(&config)? };
         control_config.certificate = certificates.as_ref().map(|found| found.keeper.clone() as Arc<_>);
         let (users, peers) = (control_config.users.clone(), control_config.peers.clone());
+        if Registry::read_for(&config)?.is_older_than(&config.mountpaths) {
+            weir_agreement::refuse_old_orders(&control_config.member)?;
+        }
         let identity = Control::identity(&control_config).map_err(control_error)?;
         let closed = Admission::until_heeded();
         let boot = sys::boot_id().map_err(|error| NodeError::Io { what: "boot ID".into(), error })?;
@@ -366,7 +372,7 @@ pub(crate) fn control_config(config: &NodeConfig) -> Result<ControlConfig, NodeE
         target: id("target_id", &config.target_id)?,
         intra_control: intra(&config.advertise.intra_control, config.intra_control),
         intra_data: intra(&config.advertise.intra_data, config.intra_data),
-        ..MemberConfig::new(config.dir.join("control"), public.clone())
+        ..MemberConfig::new(config.dir.join(STATE_DIR), public.clone())
     };
     Ok(ControlConfig { peers, openers: keys::openers(config)?, ..ControlConfig::new(member) })
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use weir_ring::{OpenHow, sys};
 
+use crate::node::STATE_DIR;
 use crate::plan::HostPlan;
 use crate::registry::Registry;
 use crate::{NodeConfig, NodeError, certificates, cluster_https, issuers, keys, mounts, overlap, owner};
@@ -30,6 +31,7 @@ pub fn check(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
     doubts.extend(HostPlan::of(config)?.doubt());
     doubts.extend(crate::probes::of_host(config)?);
     doubts.extend(cluster_https::doubts(config));
+    doubts.extend(doubt_of_first_seed(config));
     let there: Vec<&Path> =
         config.mountpaths.iter().map(PathBuf::as_path).filter(|path| path.exists()).collect();
     doubts.extend(doubts_of_disks(&config.dir, &there));
@@ -66,6 +68,16 @@ pub(crate) fn before_start(config: &NodeConfig) -> Result<Vec<String>, NodeError
         }
     }
     Ok(doubts)
+}
+
+/// The warning for a first seed that has made its cluster, and is still allowed to make one.
+fn doubt_of_first_seed(config: &NodeConfig) -> Option<String> {
+    let listener = config.intra_control.filter(|_| config.join_cluster.is_empty())?;
+    let own = [format!("{}:{}", config.advertise.intra_control, listener.port()), listener.to_string()];
+    let is_first = config.seeds.first().is_none_or(|first| own.contains(first));
+    let doubt = "join_cluster is not set: if this node loses its directory, it creates a second cluster. Once all nodes \
+                 run release 0.4.0 or a later one, set it to the ID that `weir show cluster` prints";
+    (is_first && config.dir.join(STATE_DIR).exists()).then(|| doubt.into())
 }
 
 /// Refuses a host that blocks `openat2`, which opens the files on the disks. On such a host, every disk would seem to

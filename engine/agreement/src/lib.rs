@@ -27,6 +27,6 @@ pub use raft::machine::{Published, UsersFollower};
 pub use raft::node::{Progress, RaftNode, identity};
 pub use raft::recovery::{
     AllowedGaps, DiskFacts, FoundBucket, OwnKeys, PROCEDURE, RecoveryError, Restored, SAVED_BYTES_MAX, Saved,
-    restore, salvage,
+    refuse_old_orders, restore, salvage,
 };
 pub use raft::state::State;

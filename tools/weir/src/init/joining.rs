@@ -44,7 +44,9 @@ impl Joining {
         for seed in &known.seeds {
             match known.ask(seed, &token, copy) {
                 Ok(told) => {
-                    return Ok(Some(told.without(own)).filter(|told| !told.seeds.is_empty()).unwrap_or(known));
+                    return Ok(Some(told.without(own))
+                        .filter(|told| !told.seeds.is_empty())
+                        .unwrap_or(known));
                 }
                 Err(error) => failures.push(format!("warning: the gateway {seed} is passed over: {error}")),
             }

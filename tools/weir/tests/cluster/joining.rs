@@ -197,6 +197,18 @@ fn a_host_waits_for_a_cluster_that_is_down() {
 }
 
 #[test]
+fn the_check_warns_of_a_first_host_that_may_create_another_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = Host::new(dir.path(), "1");
+    first.init(&[]);
+    let warns =
+        || weir_node::check(&first.config()).unwrap().iter().any(|doubt| doubt.contains("join_cluster"));
+    assert!(!warns());
+    first.set_cluster(None);
+    assert!(warns());
+}
+
+#[test]
 fn a_first_host_creates_its_cluster_once() {
     let dir = tempfile::tempdir().unwrap();
     let mut first = Host::new(dir.path(), "1");

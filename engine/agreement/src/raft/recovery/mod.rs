@@ -20,7 +20,7 @@ mod tests;
 
 pub use rebuild::{AllowedGaps, OwnKeys, Restored};
 pub use saved::{FoundBucket, SAVED_BYTES_MAX, Saved};
-pub use stored::{DiskFacts, restore, salvage};
+pub use stored::{DiskFacts, refuse_old_orders, restore, salvage};
 
 /// The end of each message about lost or old state.
 pub const PROCEDURE: &str =

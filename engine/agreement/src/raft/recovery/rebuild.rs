@@ -106,6 +106,7 @@ pub(super) fn rebuild(
     // A target without a file may be the only one that saw an order withdrawn.
     if may_be_old || view.smap.targets.keys().any(|id| !sources.nodes.contains_key(id)) {
         gaps.extend(standing_orders::hold_back(&mut view)?);
+        gaps.extend(standing_orders::name_backends(&view));
     }
     // Commit IDs begin with the map's version, so new changes win over all objects on the disks.
     Arc::make_mut(&mut view.smap).version = version + 2;

@@ -13,6 +13,17 @@ pub(super) fn hold_back(view: &mut ClusterView) -> Result<Vec<String>, ClusterEr
     Ok([expiry(view), short_days(view).into_iter().collect(), eviction(view)?].concat())
 }
 
+/// One sentence for each bucket that stands for a remote one. It deletes nothing on its own, so it stays as it is.
+pub(super) fn name_backends(view: &ClusterView) -> impl Iterator<Item = String> {
+    view.bmd.iter().filter_map(|(bucket, _)| {
+        let remote = view.bmd.behind(bucket)?;
+        Some(format!(
+            "{bucket} stands for {remote}, so its clients write and delete there. If that was withdrawn, run \
+             `weir bucket props set {bucket} backend_bck=none` before they return"
+        ))
+    })
+}
+
 fn expiry(view: &mut ClusterView) -> Vec<String> {
     let disabled = Arc::make_mut(&mut view.documents).disable_expiry().into_iter();
     let sentences = disabled.map(|(bucket, rules)| {

@@ -10,7 +10,7 @@ use weir_cluster::{ClusterUuid, ClusterView, NodeId};
 use super::rebuild::rebuild;
 use super::saved::StateCopy;
 use super::sources::Sources;
-use super::{AllowedGaps, OwnKeys, RecoveryError, Restored, Saved};
+use super::{AllowedGaps, OwnKeys, PROCEDURE, RecoveryError, Restored, Saved, standing_orders};
 use crate::raft::db::{self, Db, DbError, FILE_NAME, LOG, META, key};
 use crate::raft::machine::replayed;
 use crate::raft::node::{new_identity, roles};
@@ -87,6 +87,21 @@ pub fn restore(
         rebuild(&sources, &roles(&identity, config), config, keys, allowed, crate::runtime::now_ns())?;
     install(&db, &identity, view, before.as_ref()).map_err(|e| unusable(config, &e))?;
     Ok(restored)
+}
+
+/// For a node whose directory is an old copy. Refuses its state if that has orders to delete objects, and no other
+/// gateway could bring a newer one. A restore holds such orders back.
+pub fn refuse_old_orders(config: &MemberConfig) -> Result<(), RecoveryError> {
+    let (state, _) = replayed(&open(config)?).map_err(|e| unusable(config, &e))?;
+    let alone = state.view().filter(|view| config.roles.may_vote() && view.smap.gateways.len() == 1);
+    let Some(mut view) = alone.cloned() else { return Ok(()) };
+    if standing_orders::hold_back(&mut view).is_ok_and(|orders| orders.is_empty()) {
+        return Ok(());
+    }
+    Err(RecoveryError(format!(
+        "the node's directory is an older copy than its disks, and has lifecycle rules or settings that delete \
+         objects. They may have been withdrawn, so {PROCEDURE}"
+    )))
 }
 
 fn open(config: &MemberConfig) -> Result<Db, RecoveryError> {
