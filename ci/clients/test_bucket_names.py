@@ -77,6 +77,10 @@ def weir(node, *words):
     return done.stdout.strip()
 
 
+def problems(node):
+    return subprocess.run([binary(), "top", "--once", "--json", "--endpoint", node.url], capture_output=True, text=True).stdout
+
+
 @pytest.mark.parametrize("name, lookups, lists, status, made", [
     ("nowhere", (404, 404), (None, None), 200, ["ais"]),
     ("at-first", (200, 404), (None, None), 409, ["aws"]),
@@ -125,6 +129,7 @@ def test_a_read_of_a_remote_bucket_leaves_the_name_to_the_older_bucket(tier, ori
     weir(tier, read, f"s3://{name}/o")
     assert sorted(providers(tier, name)) == ["ais", "aws"]
     assert once(tier.port, "GET", f"/{name}/o").body == b"own"
+    assert f"ais://{name} hides s3://{name} from S3 clients" in problems(tier)
 
 
 def test_a_bucket_may_stand_for_the_remote_bucket_of_its_own_name(tier, origin):
@@ -133,3 +138,4 @@ def test_a_bucket_may_stand_for_the_remote_bucket_of_its_own_name(tier, origin):
     weir(tier, "bucket", "props", "set", "ais://twice", "backend_bck=s3://twice")
     assert once(tier.port, "PUT", "/twice/o", b"new").status == 200
     assert once(origin.port, "GET", "/twice/o").body == b"new"
+    assert "twice" not in problems(tier)

@@ -9,7 +9,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use weir_agreement::{PeerAnswer, PeerCall, runtime};
 use weir_ais::{CapacityWithDisks, NodeStateFlags, NodeStatus, Snap, What, rfc3339};
-use weir_cluster::{ClusterView, Fill, Job, Node, NodeFlags, Role};
+use weir_cluster::{Bmd, ClusterView, Fill, Job, Node, NodeFlags, Role};
+use weir_types::{Bucket, Provider};
 
 use super::cache::{self, CacheRow};
 use super::history::Series;
@@ -33,6 +34,9 @@ pub(super) struct Live {
     /// The causes by URL. The page shows them among the problems.
     #[serde(skip)]
     pub(super) silent_origins: BTreeMap<String, String>,
+    /// Each remote bucket that an `ais://` bucket of its name hides from S3 clients. The page shows them among the problems.
+    #[serde(skip)]
+    pub(super) hidden: Vec<Bucket>,
     pub(super) history: Series,
     pub(super) problems: Vec<Problem>,
 }
@@ -154,11 +158,21 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
         jobs,
         cache,
         silent_origins,
+        hidden: hidden(&view.bmd),
         history: core.figures.history.series(),
         problems: Vec::new(),
     };
     live.problems = problems::find(&live);
     live
+}
+
+fn hidden(bmd: &Bmd) -> Vec<Bucket> {
+    let is_hidden = |remote: &&Bucket| {
+        let own = Bucket::global(Provider::Ais, remote.name.clone());
+        let is_global = **remote == Bucket::global(remote.provider, remote.name.clone());
+        *remote != &own && is_global && bmd.get(&own).is_some() && bmd.behind(&own).as_ref() != Some(*remote)
+    };
+    bmd.iter().map(|(bucket, _)| bucket).filter(is_hidden).cloned().collect()
 }
 
 async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRow {

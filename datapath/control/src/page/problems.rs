@@ -48,6 +48,13 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
             "Check the origin, and the way to it from the nodes: weir logs --errors",
         )
     }));
+    found.extend(live.hidden.iter().map(|remote| {
+        let own = format!("ais://{}", remote.name);
+        warning(
+            format!("{own} hides {remote} from S3 clients, so their writes do not reach the origin"),
+            format!("If its objects belong there, copy them with weir cp {own} {remote}. Then rename it with weir mv, or remove it"),
+        )
+    }));
     found.extend(room_for_loss(live));
     jobs(live, &mut found);
     errors(live, &mut found);
