@@ -99,7 +99,8 @@ class Google:
     @contextlib.contextmanager
     def started(cls, base: pathlib.Path) -> Iterator["Google"]:
         port = free_port()
-        with serving([program("storage-testbench"), "--port", str(port)], port, base) as url:
+        testbench = program("storage-testbench", "does not apply without Google's storage-testbench, which has no package")
+        with serving([testbench, "--port", str(port)], port, base) as url:
             yield cls(url)
 
     def __init__(self, url: str) -> None:

@@ -9,10 +9,10 @@ import sys
 import pytest
 
 
-def program(name):
+def program(name, reason=None):
     """The path of a program, from this Python environment or the PATH. Skips the test if there is none."""
     found = shutil.which(name, path=os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]]))
-    return found or pytest.skip(f"{name} is not installed")
+    return found or pytest.skip(reason or f"{name} is not installed")
 
 
 def aws_environment(key="any", secret="anything"):

@@ -15,8 +15,6 @@ use crate::weights::Weights;
 const BUDGET: Duration = Duration::from_secs(200);
 /// These affected tests come before the shorter ones: the simulation, and a real client with every S3 call.
 const FIRST: [&str; 2] = ["ci/sim:", "ci/clients/test_boto3.py"];
-/// Tests that read the manual have one of these texts in their names.
-const OF_PAGES: [&str; 2] = ["documented", "_guide.py"];
 /// The crate of the program that all suites outside the crates run.
 const PROGRAM: &str = "tools/weir";
 
@@ -48,10 +46,10 @@ impl Change {
         let mut affected = BTreeSet::new();
         for file in files.iter().filter(|file| !file.ends_with(".md")) {
             match crates.iter().find(|dir| is_below(file, dir)) {
-                Some(dir) => drop(affected.insert(dir.clone())),
+                Some(dir) => affected.extend([dir.clone()]),
                 None if is_below(file, "ci/clients") && file.contains("/test_") => {}
                 None if is_below(file, "ci/clients") || is_below(file, "docs") => {
-                    drop(affected.insert(PROGRAM.into()))
+                    affected.extend([PROGRAM.into()])
                 }
                 // The manifest of the workspace, the toolchain, and whatever else all crates share.
                 None => affected.extend(crates.iter().cloned()),
@@ -98,7 +96,7 @@ impl Change {
         let place = place_of(test);
         self.files.iter().any(|file| {
             match file.strip_prefix(place).and_then(|rest| rest.strip_prefix("/tests/")) {
-                _ if file.ends_with(".md") => OF_PAGES.iter().any(|text| test.contains(text)),
+                _ if file.ends_with(".md") => reads_the_manual(test),
                 // A changed test file or directory selects its own module, and a changed rig selects none.
                 Some(below) if place == PROGRAM => {
                     below.split(['/', '.']).next().is_some_and(|name| test.contains(&format!(" {name}::")))
@@ -131,6 +129,13 @@ impl fmt::Display for Change {
 /// The file or directory with which the name of a test begins.
 fn place_of(test: &str) -> &str {
     test.split([':', ' ']).next().unwrap_or(test)
+}
+
+fn reads_the_manual(test: &str) -> bool {
+    let suite = crate::links::read(place_of(test));
+    let is_documented =
+        test.contains("documented") || test.starts_with("net/ais:") || test.starts_with("engine/cluster:");
+    is_documented || ["guide", "docs/", "README"].iter().any(|text| suite.contains(text))
 }
 
 fn is_below(file: &str, place: &str) -> bool {

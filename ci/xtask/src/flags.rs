@@ -10,9 +10,13 @@ pub(crate) fn after<'a>(arguments: &'a [String], flag: &str) -> &'a [String] {
     arguments.iter().position(|argument| argument == flag).map_or(&[], |at| &arguments[at + 1..])
 }
 
-/// The number that follows `flag`, or `otherwise`.
+/// The number that follows `flag`, or `otherwise` without the flag. Any other text ends the program.
 pub(crate) fn number(arguments: &[String], flag: &str, otherwise: u64) -> u64 {
-    value(arguments, flag).and_then(|number| number.parse().ok()).unwrap_or(otherwise)
+    let Some(text) = value(arguments, flag) else { return otherwise };
+    text.parse().unwrap_or_else(|_| {
+        crate::steps::say(&format!("{flag}: expected a number, got {text:?}"));
+        std::process::exit(2)
+    })
 }
 
 /// The arguments other than these flags and their values.

@@ -41,6 +41,7 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     }
     let seed = flags::number(arguments, "--seed", new_seed());
     let only = flags::value(arguments, "--only").unwrap_or_default();
+    let mut chosen = 0;
     for (name, part) in PARTS.iter().filter(|(name, _)| named.is_empty() || named.contains(name)) {
         let again = format!("cargo xtask night {name} --seed {seed}");
         say(&format!("== {again}"));
@@ -48,10 +49,14 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
         let mut tests = steps.collect(|steps| part(steps, seed));
         steps.explain_failures(failed_before, &format!("to repeat it: {again}"));
         tests.retain(|test| test.name.contains(only));
+        chosen += tests.len();
         if !tests.is_empty() {
             let run = Run { again: &format!("{again} --only"), test_time_max: TEST_TIME_MAX };
             Scratch::with(steps, tests, |steps, tests| steps.together(tests, &run));
         }
+    }
+    if chosen == 0 && !only.is_empty() {
+        steps.fail("the choice of tests", format!("no test has {only:?} in its name"));
     }
 }
 

@@ -68,7 +68,7 @@ impl Steps {
             loop {
                 while let Some((test, place)) = queue.start(&known) {
                     let ended = ended.clone();
-                    scope.spawn(move || ended.send((place, execute(test, run.test_time_max))));
+                    scope.spawn(move || drop(ended.send((place, execute(test, run.test_time_max)))));
                 }
                 if queue.is_idle() {
                     break;

@@ -5,8 +5,13 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-/// After this silence, the reader checks whether the program has ended.
-const SILENCE: Duration = Duration::from_secs(2);
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+/// The reader checks this often whether the program has ended.
+const PERIOD: Duration = Duration::from_secs(2);
+/// The most lines that are shown after that. A process that is left behind may never stop printing.
+const LINES_LEFT_MAX: usize = 100_000;
 
 /// How a program is watched.
 #[derive(Debug, Default, Clone, Copy)]
@@ -33,28 +38,45 @@ impl Watch {
         drop(command);
         // Not a scoped thread: a process that the program leaves behind keeps the pipe open.
         std::thread::spawn(move || BufReader::new(output).split(b'\n').try_for_each(|line| read.send(line)));
-        let mut has_ended = false;
+        let (mut looked, mut has_ended) = (begin, false);
         loop {
-            match lines.recv_timeout(SILENCE) {
+            match lines.recv_timeout(PERIOD) {
                 Ok(line) => show(&String::from_utf8_lossy(&line?)),
                 Err(RecvTimeoutError::Disconnected) => break,
-                Err(RecvTimeoutError::Timeout) if has_ended => {
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+            if looked.elapsed() >= PERIOD {
+                if has_ended {
+                    lines
+                        .try_iter()
+                        .flatten()
+                        .take(LINES_LEFT_MAX)
+                        .for_each(|line| show(&String::from_utf8_lossy(&line)));
                     show("the program has ended, but has left a process behind");
                     break;
                 }
-                Err(RecvTimeoutError::Timeout) => {
-                    has_ended = status_fields(&child).first().is_some_and(|state| state == "Z")
-                }
+                (looked, has_ended) =
+                    (Instant::now(), status_fields(&child).first().is_some_and(|state| state == "Z"));
             }
-            if let Some(limit) = self.limit.filter(|limit| begin.elapsed() > *limit) {
+            if let Some(limit) = self.limit.filter(|limit| !has_ended && begin.elapsed() > *limit) {
                 show(&format!("FAILED to end within {} s, so it was killed", limit.as_secs()));
-                child.kill()?;
+                kill_with_descendants(child.id());
                 break;
             }
         }
         let cpu = processor_time(&child);
         Ok((child.wait()?, cpu))
     }
+}
+
+/// Kills the nodes of a test too. The test has no process group of its own, because Ctrl-C would not reach that.
+fn kill_with_descendants(process: u32) {
+    let threads = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+    let children: String =
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok()).collect();
+    // The process may have ended meanwhile.
+    let _ = kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL);
+    children.split_whitespace().filter_map(|child| child.parse().ok()).for_each(kill_with_descendants);
 }
 
 /// The fields of `/proc/PID/stat` from the state on. The file exists until the child has been waited for.
