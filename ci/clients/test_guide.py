@@ -142,7 +142,7 @@ def host(start, tmp_path):
 
 def test_access(host):
     _, terminal = host
-    terminal.run("for name in data scratch backup; do weir create ais://$name; done")
+    terminal.run("for name in data backup; do weir create ais://$name; done")
 
     def keys(text):
         making, using = re.split(r"^(?=.*KEY_ID +-)", text, maxsplit=1, flags=re.M)
