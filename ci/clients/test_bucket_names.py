@@ -9,6 +9,7 @@ import threading
 import pytest
 from harness.node import binary
 from harness.programs import program
+from harness.readers import wait_for
 from harness.wire import once
 
 
@@ -77,8 +78,13 @@ def weir(node, *words):
     return done.stdout.strip()
 
 
-def problems(node):
-    return subprocess.run([binary(), "top", "--once", "--json", "--endpoint", node.url], capture_output=True, text=True).stdout
+def page_with(node, bucket):
+    """The data of the live page, once it has this remote bucket. The page may be a second old."""
+    def page():
+        return subprocess.run([binary(), "top", "--once", "--json", "--endpoint", node.url], capture_output=True, text=True).stdout
+
+    wait_for(lambda: bucket in page())
+    return page()
 
 
 @pytest.mark.parametrize("name, lookups, lists, status, made", [
@@ -129,7 +135,7 @@ def test_a_read_of_a_remote_bucket_leaves_the_name_to_the_older_bucket(tier, ori
     weir(tier, read, f"s3://{name}/o")
     assert sorted(providers(tier, name)) == ["ais", "aws"]
     assert once(tier.port, "GET", f"/{name}/o").body == b"own"
-    assert f"ais://{name} hides s3://{name} from S3 clients" in problems(tier)
+    assert f"ais://{name} hides s3://{name} from S3 clients" in page_with(tier, f"s3://{name}")
 
 
 def test_a_bucket_may_stand_for_the_remote_bucket_of_its_own_name(tier, origin):
@@ -138,4 +144,4 @@ def test_a_bucket_may_stand_for_the_remote_bucket_of_its_own_name(tier, origin):
     weir(tier, "bucket", "props", "set", "ais://twice", "backend_bck=s3://twice")
     assert once(tier.port, "PUT", "/twice/o", b"new").status == 200
     assert once(origin.port, "GET", "/twice/o").body == b"new"
-    assert "twice" not in problems(tier)
+    assert "hides s3://twice" not in page_with(tier, "s3://twice")
