@@ -33,7 +33,8 @@ pub(crate) struct Program {
 /// Builds the tests of the workspace. Returns their programs, or none if the build fails.
 pub(crate) fn build(steps: &mut Steps) -> Vec<Program> {
     // One build is enough: the ordinary tests also cover the injected bugs of the store and of the caches.
-    let mut build = cargo(&["test", "--workspace", "--no-run", "--lib", "--bins", "--tests"]);
+    // Cargo adds the programs of the crates that have integration tests. The chaos tool has none.
+    let mut build = cargo(&["build", "--workspace", "--tests", "--bin", "weir-chaos"]);
     build.args(["--message-format", "json-render-diagnostics"]);
     say("== build of all tests");
     let mut programs = Vec::new();

@@ -17,6 +17,9 @@ use crate::weights::{Cost, Weights};
 /// the second needs its objects to stay cached. The third compiles WebAssembly in a sandbox, which gets only the
 /// processor time that other programs leave.
 const ALONE: [&str; 3] = ["test_slow_disk", "datapath/node: allocations", "test_etl_guide"];
+/// The percent of each processor that the weights may fill. The rest is for the kernel and for bursts. It also keeps the
+/// weights true: on busy processors `--weigh` would measure what a test gets, and not what it needs.
+const PERCENT_USABLE: u64 = 75;
 /// The number of tests whose times are printed at the end.
 const TIMES_SHOWN: usize = 15;
 
@@ -77,7 +80,9 @@ impl Steps {
                     outcomes.recv().expect("this thread has a sender");
                 queue.end(place);
                 lines.iter().for_each(|line| say(line));
-                measured.set(&name, Cost { wall: outcome.took, cpu: outcome.cpu });
+                // The time of a test at the lowest priority tells only how busy the others were.
+                let wall = if kind == Kind::Waits { outcome.took } else { outcome.cpu };
+                measured.set(&name, Cost { wall, cpu: outcome.cpu });
                 let again = format!("to repeat it: {} '{name}'", run.again);
                 if !self.end(&name, outcome.with_reason(again)) && kind == Kind::Lints {
                     say(&format!("the lints have failed, so {} further tests do not start", queue.clear()));
@@ -157,7 +162,7 @@ impl Queue {
 
     /// The next test for which there is room. No test passes a heavier one, which would then never get room.
     fn start(&mut self, weights: &Weights) -> Option<(Test, Place)> {
-        let capacity = 100 * self.processors as u64;
+        let capacity = PERCENT_USABLE * self.processors as u64;
         let weight = self.weighed.front().map(|test| weights.of(&test.name).percent().min(capacity));
         // A test starts if half of its weight fits. So the sum is as often a little above the capacity as below it.
         let (test, place) = match weight.filter(|weight| self.percent_taken + weight / 2 <= capacity) {
@@ -211,12 +216,12 @@ mod tests {
 
     #[test]
     fn the_weights_of_running_tests_fit_the_processors() {
-        let weights = Weights::parse("10 19 busy\n10 3 a\n10 15 heavy\n10 3 b\n");
+        let weights = Weights::parse("10 14 busy\n10 3 a\n10 10 heavy\n10 3 b\n");
         let names = ["busy", "a", "heavy", "b"];
         let mut queue = Queue::new(names.map(|name| test(name, Kind::Waits, "")).into(), 2);
-        assert_eq!(started(&mut queue, &weights), [("busy".into(), Place::Weighed(190))]);
-        queue.end(Place::Weighed(190));
-        let rest = [("a", 30), ("heavy", 150), ("b", 30)];
+        assert_eq!(started(&mut queue, &weights), [("busy".into(), Place::Weighed(140))]);
+        queue.end(Place::Weighed(140));
+        let rest = [("a", 30), ("heavy", 100), ("b", 30)];
         assert_eq!(
             started(&mut queue, &weights),
             rest.map(|(name, weight)| (name.into(), Place::Weighed(weight)))

@@ -22,7 +22,6 @@ pub(crate) fn check(steps: &mut Steps) {
         let mut command = isolated();
         command.arg(pytest).args(["-p", "no:cacheprovider", SUITE]);
         command.env("WEIR_BIN", Build::asked().binary("weir"));
-        // The path of this process cannot be used, because the build of the workspace has replaced that file.
         command.env("WEIR_XTASK", Build::Debug.binary("xtask"));
         steps.test(SUITE, command);
     }
