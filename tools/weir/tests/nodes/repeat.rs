@@ -2,6 +2,7 @@
 //! `docs/reference/guarantees.md` does not allow. A test that waits for a state of the cluster repeats nothing: it uses `until`.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 
 use super::{Answer, until};
 
@@ -62,7 +63,8 @@ struct Repeats<'l> {
 impl Drop for Repeats<'_> {
     fn drop(&mut self) {
         for (reason, count) in &self.reasons {
-            eprintln!("repeated {count} times: {} after {reason}", self.line);
+            // The test runner hides the output of `eprintln!` from a test that passes.
+            let _ = writeln!(std::io::stderr(), "repeated {count} times: {} after {reason}", self.line);
         }
     }
 }
