@@ -4,7 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use crate::schedule::Run;
 use crate::scratch::Scratch;
-use crate::steps::{Steps, cargo, say};
+use crate::steps::{Steps, cargo, root, say};
+use crate::tidy::Members;
 use crate::{chaos, clients, crash, flags, fuzz, linters, machine, models, programs, upgrade};
 
 /// New seeds for each random story of the simulation.
@@ -71,6 +72,11 @@ fn rust(steps: &mut Steps, seed: u64) {
     programs::run(steps, &programs, &[], &variables);
     // These tests look for the injected bugs that take long to find.
     programs::run(steps, &programs, &["finds_", "--ignored"], &variables);
+    // A crate that relies on a feature which another one asks for builds only with that one.
+    for name in Members::read(&root()).into_iter().flat_map(|members| members.dirs.into_keys()) {
+        let command = cargo(&["check", "--quiet", "--all-targets", "--package", &name]);
+        steps.test(&format!("{name} builds alone"), command);
+    }
     steps.test("examples in comments", cargo(&["test", "--quiet", "--workspace", "--doc"]));
 }
 
