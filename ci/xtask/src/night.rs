@@ -72,12 +72,13 @@ fn rust(steps: &mut Steps, seed: u64) {
     programs::run(steps, &programs, &[], &variables);
     // These tests look for the injected bugs that take long to find.
     programs::run(steps, &programs, &["finds_", "--ignored"], &variables);
-    // A crate that relies on a feature which another one asks for builds only with that one.
+    // A crate that relies on a feature which another one asks for builds only with that one. These builds take
+    // cargo's lock in turn, so they run before the tests and not among them.
     for name in Members::read(&root()).into_iter().flat_map(|members| members.dirs.into_keys()) {
         let command = cargo(&["check", "--quiet", "--all-targets", "--package", &name]);
-        steps.test(&format!("{name} builds alone"), command);
+        steps.command(&format!("{name} builds alone"), command);
     }
-    steps.test("examples in comments", cargo(&["test", "--quiet", "--workspace", "--doc"]));
+    steps.command("examples in comments", cargo(&["test", "--quiet", "--workspace", "--doc"]));
 }
 
 fn reactor(steps: &mut Steps, _seed: u64) {
