@@ -126,6 +126,11 @@ def test_a_damaged_file_is_an_error_unless_there_is_a_copy(team, s3):
     s3.delete_object(Bucket="plain", Key="damaged")
     for bucket in ("mirrored", "replicas"):
         assert s3.get_object(Bucket=bucket, Key="damaged")["TagCount"] == 10
+    # No read finds the damage at a target that is not the owner. The sync of the next test meets it.
+    for n in range(24):
+        before = set(files_beside(team, "replicas"))
+        s3.put_object(Bucket="replicas", Key=f"damaged/{n}", Body=b"content", Tagging=urllib.parse.urlencode(ASCII))
+        os.truncate(sorted(set(files_beside(team, "replicas")) - before)[n % 2], 100)
 
 
 def test_they_move_with_objects_and_uploads_and_outlive_a_crash(cluster, team, s3):

@@ -105,7 +105,13 @@ impl<H> Copies<'_, H> {
     where
         H: CopyHolder<D>,
     {
-        let seen = self.look().await?;
+        let mut seen = self.look().await?;
+        let is_replica = self.targets.is_some_and(|targets| targets.given.is_some());
+        if is_replica && seen.best().is_none() && seen.damaged().is_some() {
+            // A committer replaces only an older commit, and cannot read the commit ID of this file.
+            Box::pin(self.delete(Terms::default(), Durability::Durable, now_ns)).await?;
+            seen = self.look().await?;
+        }
         let (combined, same) = self.plan(&put, &seen, now_ns)?;
         let Put { bucket, name, prepared, terms, attrs, flight, upload } = put;
         let named = |prepared, attrs, upload| {

@@ -74,6 +74,32 @@ fn requests_and_scrubs_take_a_missing_object_from_its_replica() {
 }
 
 #[test]
+fn a_damaged_replica_stops_no_write_no_scrub_and_no_sync() {
+    let mut world = World::with(2, 32, &[], protect);
+    let replica = |world: &World, object| file(world, targets(world, object)[1], object);
+    let damage = |world: &World, object, bytes| fs::write(replica(world, object), vec![0; bytes]).unwrap();
+    let mut versions = [1; 32];
+    // A write that is small enough for the journal takes another way than a large one.
+    for (object, content) in [(0, body(0, 2)), (1, b"small".to_vec())] {
+        damage(&world, object, 100);
+        let put = |content| world.cluster.of(0, &format!("PUT {}", path(object)), &[], content).status;
+        assert_eq!((put(&content), put(&body(object, 2))), (200, 200));
+        versions[object] = 2;
+    }
+    [(10, 0), (11, 500_000)].into_iter().for_each(|(object, bytes)| damage(&world, object, bytes));
+    // The first scrub may also name them, because a target reads its files while the owners repair them.
+    assert_eq!((scrub(&world).0, scrub(&world)), (2, (0, String::new())));
+    for object in [0, 10, 11] {
+        assert!(fs::read(replica(&world, object)).unwrap() == body(object, versions[object]), "{object}");
+    }
+    [20, 21, 30, 31].into_iter().for_each(|object| damage(&world, object, 1));
+    let new = world.add();
+    until("the new target has objects", || (world.files(new) > 0).then_some(()));
+    settled(&world.cluster);
+    all_there(&world, &versions);
+}
+
+#[test]
 fn a_rebuilt_index_loses_no_protected_object() {
     let mut world = World::with(2, 22, &[], protect);
     let (lost, [node, _]) = ([0, 1, 10, 11, 20, 21], targets(&world, 0));

@@ -88,7 +88,16 @@ async fn held_object(request: &Request<'_>, conn: &Conn, held: &str) -> Result<D
             let state = shard.shared.walker.state();
             let found = relocate::find(&shard.volumes, state, &bucket, &object, weir_store::Access::Buffered);
             // Boxed: otherwise each connection would hold the state of this future.
-            let found = Box::pin(found).await?;
+            let found = match Box::pin(found).await {
+                // The owner replaces a missing replica or slice. An error would stop its sync for ever.
+                Err(error)
+                    if error.is_damage() && (place.protected().is_some() || bucket.slices_of().is_some()) =>
+                {
+                    tracing::warn!(%bucket, name = %object, "a damaged replica counts as missing: {error}");
+                    return Err(place.absent().into());
+                }
+                found => found?,
+            };
             let answer = Answer::new(200).header(RECORD_HEADER, record_text(found.record()));
             Ok(Done::Sent(request.answer(conn, Op::Control, answer).await?))
         }
