@@ -1,4 +1,4 @@
-"""Cold reads from an origin of fixed speed: one stream however many readers, first bytes as they come, exact counts.
+"""Cold reads from an origin of fixed speed: one download however many readers, first bytes as they come, exact counts.
 
 The short run uses smaller figures; `-m big` uses the full ones. Ratios are of one run: a direct read first, then ours.
 """
@@ -17,6 +17,8 @@ from harness.readers import Read, lose, together, wait_for
 from harness.wire import once
 
 MIB = data.MIB
+# A node reads a large object of a slow origin in parallel ranges.
+RANGES_FROM, RANGE = 64 * MIB, 4 * MIB
 
 
 @pytest.fixture(scope="module")
@@ -47,8 +49,11 @@ def many_readers(cold, name, size, readers):
     print(f"{readers} readers of a cold {size >> 20} MiB: origin GETs {counts['gets']}, first byte {first / direct.first:.2f}x, "
           f"last {last / direct.last:.2f}x of a direct read ({direct.last:.2f} s); "
           f"CPU weir {node.cpu_seconds() - cpu[0]:.2f} s, origin {origin.cpu_seconds() - cpu[1]:.2f} s")
-    assert counts["gets"] == {f"cold/{name}": 1}
-    assert counts["bytes"] == size
+    if size < RANGES_FROM:
+        assert (counts["gets"], counts["bytes"]) == ({f"cold/{name}": 1}, size)
+    else:
+        # The first request asks for everything and is closed after one range, so some bytes leave the origin twice.
+        assert counts["get_total"] <= size // RANGE and size <= counts["bytes"] < size + 4 * RANGE
     origin.reset()
     Read(node.port, f"/s3/cold/{name}", name, size)
     assert origin.counts()["gets"] == {}, "a warm read asks nobody"
