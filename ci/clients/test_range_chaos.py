@@ -8,6 +8,7 @@ import contextlib
 import json
 import random
 import re
+import signal
 import subprocess
 import threading
 import uuid
@@ -81,6 +82,8 @@ class World:
 
     def power_loss(self, _, chance):
         """XFS stops without writing its page cache. With `-f` its log is written, so names outlive their bytes."""
+        # A target that saw its disk fail would keep it out of service. A real power loss ends both at once.
+        self.victim.process.send_signal(signal.SIGSTOP)
         disks.run("xfs_io", "-x", "-c", chance.choice(["shutdown", "shutdown -f"]), self.disk.path)
         self.victim.kill9()
         until("the disk is free", lambda: subprocess.run(["umount", self.disk.path], capture_output=True).returncode == 0)
