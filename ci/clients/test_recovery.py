@@ -93,9 +93,12 @@ class Site(Losses):
         for node in nodes or self.nodes:
             self.shell(SALVAGE, node)
 
-    def resume(self):
+    def resume(self, without=()):
         self.nodes[0].start()
-        self.bring_back(self.nodes[1:], 120)
+        for node in self.nodes[1:]:
+            node.launch()
+        self.give_up(without)
+        self.bring_back([], 120)
         self.shell(CHECK)
 
 
@@ -138,6 +141,7 @@ def test_every_object_is_served_after_each_kind_of_restore(scratch, origin, each
         key = json.loads(site.shell("weir key create ann --json"))
         ann, bob = (site.nodes[0].token("--user", user) for user in ("ann", "bob"))
         site.shell(BACKUP)
+        saved_targets = set(site.ids().values())
         assert (site.saved / "backup.state").stat().st_mode & 0o777 == 0o600
         assert site.ask("GET", "/v1/cluster/backup", headers=[("Authorization", f"Bearer {ann}")]).status == 403
         site.shell("weir user rm bob")
@@ -151,12 +155,12 @@ def test_every_object_is_served_after_each_kind_of_restore(scratch, origin, each
         before = site.buckets()
         ids = {props["bid"] for props in before.values()}
 
-        def restore(lost, command):
+        def restore(lost, command, without=()):
             site.crash()
             site.lose_dirs(lost)
             site.salvage()
-            report = site.shell(command)
-            site.resume()
+            report = site.shell(command.rstrip() + "".join(f" --without {target}" for target in without))
+            site.resume(without)
             site.serves_all()
             for bucket in names:
                 site.fill(bucket, 5)
@@ -180,7 +184,8 @@ def test_every_object_is_served_after_each_kind_of_restore(scratch, origin, each
         assert "gaps: 0" in restore(site.gateways, WITHOUT_BACKUP)
         assert (site.accepts(ann), site.accepts(bob)) == (True, False)
 
-        report = restore(site.nodes, WITH_BACKUP)
+        # Only the backup is left, and it still has the targets that were lost after it.
+        report = restore(site.nodes, WITH_BACKUP, saved_targets - set(site.ids().values()))
         for gap in ("revoked later are valid again", "ais://later-slices was found on the disks, with slices 3 + 2",
                     "ais://plain-then-protected has changed", "s3://far was found"):
             assert gap in report
