@@ -13,7 +13,8 @@ const SIMULATION_SEEDS: u64 = 1000;
 /// Time for each fuzz target.
 const FUZZ_SECONDS: u64 = 60;
 const CRASH_IMAGES: u64 = 200;
-const TEST_TIME_MAX: Duration = Duration::from_secs(60 * 60);
+/// The long form of `test_protection.py` takes more than an hour on two slow cores.
+const TEST_TIME_MAX: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// The work of one part, for the seed of the night.
 type Part = fn(&mut Steps, u64);

@@ -16,7 +16,14 @@ use crate::weights::{Cost, Weights};
 /// A test runs alone if its name contains one of these texts. The first test empties the page cache, and
 /// the second needs its objects to stay cached. The third compiles WebAssembly in a sandbox, which gets only the
 /// processor time that other programs leave. The long runs of chaos all give their namespaces the same addresses.
-const ALONE: [&str; 4] = ["test_slow_disk", "datapath/node: allocations", "test_etl_guide", "chaos: --"];
+/// The last suite runs eight clusters at once.
+const ALONE: [&str; 5] = [
+    "test_slow_disk",
+    "datapath/node: allocations",
+    "test_etl_guide",
+    "chaos: --",
+    "test_protection.py in the environment Newer, 1 shards, big",
+];
 /// The percent of each processor that the weights may fill. The rest is for the kernel and for bursts. It also keeps the
 /// weights true: on busy processors `--weigh` would measure what a test gets, and not what it needs.
 const PERCENT_USABLE: u64 = 75;
