@@ -340,11 +340,13 @@ impl<F> Mountpath<F> {
     }
 
     /// Removes a name from the index, because the disk does not have it. Something other than Weir removed
-    /// the file.
-    pub(crate) fn note_absent(&self, bucket: &Bucket, name: &ObjectName) {
-        if !self.names.lacks(bucket, name) {
+    /// the file. Returns whether the index on the disk may still have the name.
+    pub(crate) fn note_absent(&self, bucket: &Bucket, name: &ObjectName) -> bool {
+        let may_be_listed = !self.names.lacks(bucket, name);
+        if may_be_listed {
             self.set_row(bucket, name, None);
         }
+        may_be_listed && self.names.is_on()
     }
 
     pub(crate) fn is_verified(&self, commit: CommitId) -> bool {

@@ -247,16 +247,15 @@ impl<D: Disk> Committer<D> {
         plan.durable = durable;
         if !before.exists {
             let (bucket, name) = plan.key.as_ref().clone();
-            if matches!(before.on_disk, OnDisk::Absent) {
-                self.mountpath().note_absent(&bucket, &name);
-            }
+            let may_be_listed =
+                matches!(before.on_disk, OnDisk::Absent) && self.mountpath().note_absent(&bucket, &name);
             let absent = StoreError::NotFound { bucket, name };
             let revived = self.journal.as_ref().and_then(|j| j.revived(&plan.key));
-            if revived.is_none_or(|commit| terms.commits().any(|only| only != commit)) {
+            if !revived.map_or(may_be_listed, |commit| terms.commits().all(|only| only == commit)) {
                 return Err(absent.into());
             }
-            // The file is gone, although no change of this node removed it. Without a tombstone, recovery
-            // would write the object back from the journal after a crash.
+            // The file is gone, although no change of this node removed it. Without a tombstone, a crash
+            // would bring back the object from the journal, or its name from the index.
             plan.commit = self.mountpath().next_commit();
             plan.outcome = Some(Err(absent));
             return Ok(plan);

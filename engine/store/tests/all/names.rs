@@ -115,6 +115,27 @@ fn durable_names_survive_a_power_loss_without_a_walk() {
 }
 
 #[test]
+fn a_deleted_name_whose_file_was_lost_stays_deleted() {
+    let mut node = fresh();
+    for (name, size) in [("kept", 100), ("large", 20_000), ("d/small", 100)] {
+        node.put("b0", name, &bytes(1, size)).unwrap();
+    }
+    // Now only the index has the names, and the journal does not.
+    block_on(node.committer.close(|| true)).unwrap();
+    let mut node = node.restart(Crash::Flushed, 2);
+    for name in ["large", "d/small"] {
+        block_on(node.disk.unlink(&names_file(&node, &("b0".into(), name.into())))).unwrap();
+        assert!(node.delete("b0", name).unwrap_err().is_not_found());
+    }
+    for (crash, boot) in [(Crash::Kept, 2), (Crash::Flushed, 3)] {
+        let mut node = node.restart(crash, boot);
+        assert_eq!(node.list_all("b0"), ["kept"], "{crash:?}");
+        node.settle();
+        assert_eq!(node.list_all("b0"), ["kept"], "{crash:?}");
+    }
+}
+
+#[test]
 fn an_earlier_version_may_use_the_disk_in_between() {
     let mut random = Random::new(2);
     let (mut node, mut names) = (fresh(), BTreeSet::new());
