@@ -5,6 +5,7 @@ import json
 
 import pytest
 from harness import data
+from harness.files import found
 from harness.losses import until
 from harness.origin import Origin
 
@@ -65,7 +66,7 @@ def test_rules_expire_their_objects_and_uploads_and_no_others(team, s3, kind, pr
     until("the objects expire", lambda: not names(s3, kind) & goes.keys())
     until("the upload ends", lambda: [upload["Key"] for upload in s3.list_multipart_uploads(Bucket=kind)["Uploads"]] == ["open"])
     disks = [disk for node in team.nodes for disk in node.mountpaths]
-    until("no copy is left", lambda: not [path for disk in disks for path in disk.glob(f"@ais/{kind}/%ob/tmp*/*")])
+    until("no copy is left", lambda: not found(disks, f"@ais/{kind}/%ob/tmp*/*"))
     s3.delete_bucket_lifecycle(Bucket=kind)
     assert names(s3, kind) == stays.keys()
 

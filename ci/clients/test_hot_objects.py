@@ -12,6 +12,7 @@ from harness import data, disks
 from harness.authority import Authority
 from harness.cluster import Cluster, Member
 from harness.data import MIB
+from harness.files import found
 from harness.losses import until
 from harness.node import binary
 from harness.ports import free_port
@@ -44,7 +45,7 @@ def heat(nodes, target, seed, size):
 
 
 def blocks(node):
-    return [path for disk in node.mountpaths for path in disk.glob(f"**/{'0' * 32}/**/*") if path.is_file()]
+    return [path for path in found(node.mountpaths, f"**/{'0' * 32}/**/*") if path.is_file()]
 
 
 def weir(cluster, *words):

@@ -8,6 +8,7 @@ import urllib.parse
 
 import pytest
 from harness import data
+from harness.files import found
 from harness.losses import until
 
 pytest.importorskip("boto3")
@@ -60,7 +61,7 @@ def tags_of(s3, bucket, name):
 
 
 def files_beside(team, bucket):
-    return [path for node in team.nodes for disk in node.mountpaths for path in disk.glob(f"@ais/{bucket}/%ck/*")]
+    return found((disk for node in team.nodes for disk in node.mountpaths), f"@ais/{bucket}/%ck/*")
 
 
 @pytest.mark.parametrize("bucket", BUCKETS)
@@ -145,9 +146,9 @@ def test_they_move_with_objects_and_uploads_and_outlive_a_crash(cluster, team, s
     last = cluster.nodes[-1]
     target = json.loads(team.must("GET", "/v1/daemon?what=smap").body)["tmap"]
     leaving = next(name for name, node in target.items() if str(node["public_net"]["daemon_port"]) == str(last.port))
-    assert list(last.base.glob("mp*/@ais/*/%ck/*"))
+    assert found(last.mountpaths, "@ais/*/%ck/*")
     team.weir("cluster", "maintenance", leaving)
-    until("its files have left", lambda: not list(last.base.glob("mp*/@ais/*/%ob/moved/*")))
+    until("its files have left", lambda: not found(last.mountpaths, "@ais/*/%ob/moved/*"))
     for node in cluster.nodes:
         node.kill9()
     cluster.start()

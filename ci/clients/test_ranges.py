@@ -12,6 +12,7 @@ import zipfile
 import pytest
 from harness import data, disks
 from harness.data import MIB
+from harness.files import found
 from harness.node import binary
 from harness.origin import Origin
 from harness.readers import Read, lose, together, wait_for
@@ -49,7 +50,7 @@ def tier(node, origin, request):
 
 def blocks(node, name):
     """The files of an object's blocks."""
-    return sorted(path for disk in node.mountpaths for path in disk.glob(f"@ais/#weir-blocks/*/%ob/{name}.*"))
+    return sorted(found(node.mountpaths, f"@ais/#weir-blocks/*/%ob/{name}.*"))
 
 
 @contextlib.contextmanager
@@ -242,7 +243,7 @@ def test_damaged_bytes_are_read_from_the_origin_again(node, tier, damage, size):
     name, length = f"damaged-{damage}-{size}", min(size, 3 * MIB)
     tier.make(name, size)
     tier.read(name, 0, length)
-    files = blocks(node, name)[1:2] or [path for disk in node.mountpaths for path in disk.glob(f"@aws/*/%ob/{name}")]
+    files = blocks(node, name)[1:2] or found(node.mountpaths, f"@aws/*/%ob/{name}")
     with open(files[0], "r+b") as file:
         file.seek(length // 5)
         {"flipped": lambda: file.write(b"x" * 4), "zeros": lambda: file.write(bytes(8192)),

@@ -1,5 +1,6 @@
 """A cluster with a protected bucket, whose targets are killed, erased and replaced."""
 
+import contextlib
 import json
 import os
 import shutil
@@ -9,6 +10,7 @@ import time
 import urllib.parse
 
 from .cluster import Cluster
+from .files import found
 from .node import binary
 from .repeats import During, repeat
 from .wire import Closed, Wire, metric, once
@@ -156,5 +158,10 @@ class Losses(Cluster):
 
     def files(self):
         """The size and the used bytes of each object, stub and slice, by path."""
-        paths = (p for target in self.targets for disk in target.mountpaths for p in disk.glob("@ais/**/%ob/**/*"))
-        return {path: (stat.st_size, stat.st_blocks * 512) for path in paths if path.is_file() and (stat := path.stat())}
+        sizes = {}
+        for path in found((disk for target in self.targets for disk in target.mountpaths), "@ais/**/%ob/**/*"):
+            with contextlib.suppress(FileNotFoundError):
+                if path.is_file():
+                    stat = path.stat()
+                    sizes[path] = stat.st_size, stat.st_blocks * 512
+        return sizes
