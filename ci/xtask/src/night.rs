@@ -20,10 +20,11 @@ const TEST_TIME_MAX: Duration = Duration::from_secs(2 * 60 * 60);
 type Part = fn(&mut Steps, u64);
 
 /// The parts. Each can run without the others, and `.github/workflows/night.yml` gives each a job.
-const PARTS: [(&str, Part); 10] = [
+const PARTS: [(&str, Part); 11] = [
     ("advisories", |steps, _| linters::advisories(steps)),
     ("simulation", |steps, seed| models::simulate(steps, SIMULATION_SEEDS, seed)),
     ("rust", rust),
+    ("builds", builds),
     ("reactor", reactor),
     ("clients", real_clients),
     ("crash", power_loss),
@@ -73,8 +74,10 @@ fn rust(steps: &mut Steps, seed: u64) {
     programs::run(steps, &programs, &[], &variables);
     // These tests look for the injected bugs that take long to find.
     programs::run(steps, &programs, &["finds_", "--ignored"], &variables);
-    // A crate that relies on a feature which another one asks for builds only with that one. These builds take
-    // cargo's lock in turn, so they run before the tests and not among them.
+}
+
+fn builds(steps: &mut Steps, _seed: u64) {
+    // A crate that relies on a feature which another one asks for builds only with that one.
     for name in Members::read(&root()).into_iter().flat_map(|members| members.dirs.into_keys()) {
         let command = cargo(&["check", "--quiet", "--all-targets", "--package", &name]);
         steps.command(&format!("{name} builds alone"), command);
