@@ -103,7 +103,8 @@ codes! {
     InvalidBucketState 409 "the operation does not fit the bucket's state",
     OperationAborted 409 "another operation on the resource is under way",
     MissingContentLength 411 "the length of the body must be given",
-    PreconditionFailed 412 "a condition of the request does not hold",
+    // s3fs looks for the word "pre-conditions" to notice that an open file has changed.
+    PreconditionFailed 412 "one of the request's pre-conditions does not hold",
     InvalidPartNumber 416 "the object has no such part",
     InvalidRange 416 "the range begins outside the object",
     InternalError 500 "an internal error occurred",
