@@ -7,10 +7,10 @@ import subprocess
 
 import pytest
 from harness import data
+from harness.minio import minio
 from harness.node import ORIGIN_KEYS
 from harness.ports import free_port
 from harness.programs import aws_environment, program
-from harness.readers import lose, wait_for
 
 boto3 = pytest.importorskip("boto3")
 ClientError = pytest.importorskip("botocore.exceptions").ClientError
@@ -31,22 +31,15 @@ def run(*words):
 @pytest.fixture(scope="module", params=["moto", "minio"])
 def behind(request, scratch):
     """The URL of the server behind the nodes."""
-    port = free_port()
-    if request.param == "moto":
-        server = moto.ThreadedMotoServer(ip_address="127.0.0.1", port=port, verbose=False)
-        server.start()
-        yield f"http://127.0.0.1:{port}"
-        server.stop()
+    if request.param == "minio":
+        with minio(scratch) as url:
+            yield url
         return
-    environment = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-    data_dir = scratch("minio")
-    command = [program("minio"), "server", "--quiet", "--address", f"127.0.0.1:{port}", data_dir]
-    with subprocess.Popen(command, env={**environment, "HOME": str(scratch("minio-home"))}) as server:
-        try:
-            wait_for(lambda: lose(port, "/minio/health/cluster")[0] == 200)
-            yield f"http://127.0.0.1:{port}"
-        finally:
-            server.kill()
+    port = free_port()
+    server = moto.ThreadedMotoServer(ip_address="127.0.0.1", port=port, verbose=False)
+    server.start()
+    yield f"http://127.0.0.1:{port}"
+    server.stop()
 
 
 @pytest.fixture(scope="module", params=["node", "cluster"])

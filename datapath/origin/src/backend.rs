@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use weir_types::{Deleted, ObjectName, OriginKind, Provider, RangeSpec, VersionsPage, VersionsQuery};
+use weir_types::{
+    Checksum, Deleted, ObjectName, OriginKind, Provider, RangeSpec, VersionsPage, VersionsQuery,
+};
 
 use crate::azure::Azure;
 use crate::cluster::Cluster;
@@ -16,7 +18,8 @@ use crate::threads::Threads;
 use crate::web::WebServer;
 use crate::{
     ChangeConditions, ListPage, ListQuery, ObjectHeaders, OriginBucket, OriginConfig, OriginError,
-    OriginObject, OriginPart, OriginStats, OriginStream, OriginsConfig, PutCall, RemoteBucket, Written,
+    OriginObject, OriginPart, OriginStats, OriginStream, OriginsConfig, PutCall, RemoteBucket,
+    UploadChecksum, Written,
 };
 
 /// An object with its bucket.
@@ -132,6 +135,25 @@ pub(crate) trait Backend: Send + Sync {
         parts: &'a [(u32, String)],
         conditions: &'a ChangeConditions,
     ) -> Answer<'a, Written>;
+
+    fn begin_checked_upload<'a>(
+        &'a self,
+        object: Object<'a>,
+        headers: &'a ObjectHeaders,
+        _checksum: UploadChecksum,
+    ) -> Answer<'a, (String, bool)> {
+        Box::pin(async move { Ok((self.begin_upload(object, headers).await?, false)) })
+    }
+
+    fn complete_checked_upload<'a>(
+        &'a self,
+        object: Object<'a>,
+        upload: &'a str,
+        (parts, _checksums): (&'a [(u32, String)], &'a [Checksum]),
+        conditions: &'a ChangeConditions,
+    ) -> Answer<'a, Written> {
+        self.complete_upload(object, upload, parts, conditions)
+    }
 
     fn abort_upload<'a>(&'a self, object: Object<'a>, upload: &'a str) -> Answer<'a, ()>;
 
@@ -356,6 +378,25 @@ impl Backend for Client {
         (bucket, object): Object<'a>,
         upload: &'a str,
         parts: &'a [(u32, String)],
+        conditions: &'a ChangeConditions,
+    ) -> Answer<'a, Written> {
+        self.complete_checked_upload((bucket, object), upload, (parts, &[]), conditions)
+    }
+
+    fn begin_checked_upload<'a>(
+        &'a self,
+        object: Object<'a>,
+        headers: &'a ObjectHeaders,
+        checksum: UploadChecksum,
+    ) -> Answer<'a, (String, bool)> {
+        Box::pin(self.begin_checked_upload(object, headers, checksum))
+    }
+
+    fn complete_checked_upload<'a>(
+        &'a self,
+        (bucket, object): Object<'a>,
+        upload: &'a str,
+        parts: (&'a [(u32, String)], &'a [Checksum]),
         conditions: &'a ChangeConditions,
     ) -> Answer<'a, Written> {
         Box::pin(self.complete_upload(bucket, object, upload, parts, conditions))

@@ -9,6 +9,7 @@ mod site;
 use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use http::HeaderMap;
 use parking_lot::Mutex;
@@ -19,6 +20,7 @@ use weir_types::{BucketName, Provider};
 pub(crate) use address::Address;
 pub(crate) use site::{Redirects, Site, canonical};
 
+use crate::s3::RefusedChecksums;
 use crate::{Credentials, OriginConfig, OriginError};
 
 /// Percent-encodes all bytes except those that SigV4 calls unreserved (S3 API reference, "Signature
@@ -35,6 +37,9 @@ pub(crate) struct Endpoint {
     path_style: bool,
     /// Names per page of a listing, if a bucket's properties say so.
     pub(crate) page: Option<usize>,
+    pub(crate) refused_checksums: RefusedChecksums,
+    /// Whether a weak ETag has turned out to say nothing about an object's encoding.
+    pub(crate) has_weak_etags: AtomicBool,
     /// The region of each bucket that is outside of the endpoint's own region; at most [`BUCKETS_MAX`] entries.
     moved: Mutex<HashMap<BucketName, Arc<str>>>,
 }
@@ -107,7 +112,15 @@ impl Endpoint {
         if !path_style && is_address(&site.authority) {
             return bad("path_style = false with an IP address; expected a host name, because the bucket's name is put before it".into());
         }
-        Ok(Self { site, region, path_style, page: None, moved: Mutex::default() })
+        Ok(Self {
+            site,
+            region,
+            path_style,
+            page: None,
+            refused_checksums: RefusedChecksums::default(),
+            has_weak_etags: AtomicBool::new(false),
+            moved: Mutex::default(),
+        })
     }
 
     /// An endpoint made from a bucket's properties. If an endpoint in `others` has the same credential, the two share

@@ -19,6 +19,7 @@ mod doubt_file;
 mod download;
 mod endpoint;
 mod error;
+mod fields;
 mod flow;
 mod gcs;
 mod guard;
@@ -39,6 +40,7 @@ mod write_calls;
 
 pub use config::{Credentials, OriginConfig, OriginsConfig};
 pub use error::OriginError;
+pub use fields::OriginFields;
 pub use flow::{Gate, Traffic, Turn};
 pub use guard::{CacheGuard, GuardedDownload, GuardedWrite, KeepPermit};
 pub use handle::{Call, Origins, OriginsHandle};
@@ -50,4 +52,6 @@ pub use model::{
 };
 pub use stream::{Chunks, OriginStream};
 pub use threads::bind_thread;
-pub use write::{BodyDigest, BodySink, BodyTries, ChangeConditions, ObjectHeaders, PutCall, Written};
+pub use write::{
+    BodyDigest, BodySink, BodyTries, ChangeConditions, ObjectHeaders, PutCall, UploadChecksum, Written,
+};

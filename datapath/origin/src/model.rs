@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use sha2::{Digest as _, Sha256};
 use weir_types::{Bucket, BucketName, Checksum, ChecksumKind, Namespace, ObjectName, OriginKind, Provider};
 
+use crate::OriginFields;
 use crate::endpoint::Site;
 
 /// Name of a bucket at the origin.
@@ -160,6 +161,8 @@ pub struct OriginObject {
     pub storage_class: Option<String>,
     /// Number of tags. S3 also says 0 if the credentials may not read them.
     pub tags: u32,
+    /// Its encryption, its lock and the like. Only S3 origins state them.
+    pub fields: OriginFields,
 }
 
 /// Content headers that belong to an object.

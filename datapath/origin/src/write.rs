@@ -6,8 +6,9 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use futures_channel::mpsc;
 use futures_util::{SinkExt, StreamExt};
+use weir_types::{Checksum, ChecksumKind};
 
-use crate::ContentHeaders;
+use crate::{ContentHeaders, OriginFields, OriginObject};
 
 /// Metadata that a write gives its object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +25,24 @@ pub struct ObjectHeaders {
     pub encryption: Vec<(&'static str, String)>,
     /// A canned ACL. Only S3 has these, and other origins ignore it.
     pub acl: Option<&'static str>,
+    /// Header fields that ask for an object lock. Only S3 has these, so callers must refuse them for other origins.
+    pub lock: Vec<(&'static str, String)>,
+}
+
+impl ObjectHeaders {
+    /// The fields that the object has by this request, and that the origin's answer does not repeat.
+    pub fn fields(&self) -> OriginFields {
+        OriginFields::of_request(&self.lock).with_tags(self.tags.split_terminator('&').count())
+    }
+}
+
+/// The flexible checksum that an upload keeps of each part, and of its object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct UploadChecksum {
+    /// Its kind.
+    pub kind: ChecksumKind,
+    /// Whether the object's checksum is that of its parts' checksums, and not that of its bytes.
+    pub is_composite: bool,
 }
 
 /// Conditions of a change, as the values of their header fields.
@@ -46,6 +65,8 @@ pub struct PutCall {
     pub bytes: u64,
     /// The MD5 of the body. After a lost answer, it shows whether this call or another writer stored the object.
     pub md5: BodyDigest,
+    /// A flexible checksum of the body, for an S3 origin to keep. A part must have the kind that its upload keeps.
+    pub checksum: Option<Checksum>,
     /// The object's metadata. Ignored for a part.
     pub headers: ObjectHeaders,
     /// Conditions. Ignored for a part.
@@ -64,6 +85,15 @@ pub struct Written {
     /// The time of the change. S3 does not state it in its answers to most writes, so it is usually the time
     /// of the answer.
     pub modified: Option<SystemTime>,
+    /// The object's encryption, as far as the answer states it.
+    pub fields: OriginFields,
+}
+
+/// The result of an earlier try, which a look at the object has shown.
+impl From<OriginObject> for Written {
+    fn from(found: OriginObject) -> Self {
+        Self { etag: found.etag, version: found.version, modified: found.last_modified, fields: found.fields }
+    }
 }
 
 /// The requests for the body of a [`PutCall`]. A call that must be repeated needs its body again.

@@ -1,10 +1,12 @@
 //! The calls that change something at an origin.
 
 use futures_channel::mpsc;
-use weir_types::{Deleted, ObjectName};
+use weir_types::{Checksum, Deleted, ObjectName};
 
 use crate::handle::{Call, OriginsHandle};
-use crate::{BodyTries, ChangeConditions, ObjectHeaders, OriginError, PutCall, RemoteBucket, Written};
+use crate::{
+    BodyTries, ChangeConditions, ObjectHeaders, OriginError, PutCall, RemoteBucket, UploadChecksum, Written,
+};
 
 /// An error after which the change may have been carried out is [`OriginError::Unsure`]. After any other error
 /// the origin has not changed.
@@ -64,6 +66,21 @@ impl OriginsHandle {
         })
     }
 
+    /// Begins a multipart upload that keeps a checksum, if the origin can. Returns its ID, and whether it does. Its parts
+    /// must then state their checksums, and [`Self::complete_checked_upload`] must complete it.
+    pub fn begin_checked_upload(
+        &self,
+        bucket: &RemoteBucket,
+        object: &ObjectName,
+        headers: ObjectHeaders,
+        checksum: UploadChecksum,
+    ) -> Call<(String, bool)> {
+        let (bucket, object) = (bucket.clone(), object.clone());
+        self.at(bucket.kind(), move |origin| async move {
+            origin.begin_checked_upload((&bucket, &object), &headers, checksum).await
+        })
+    }
+
     /// Completes an upload from these parts: number and ETag without quotes, in order.
     pub fn complete_upload(
         &self,
@@ -73,10 +90,24 @@ impl OriginsHandle {
         parts: Vec<(u32, String)>,
         conditions: ChangeConditions,
     ) -> Call<Written> {
+        self.complete_checked_upload(bucket, object, upload, (parts, Vec::new()), conditions)
+    }
+
+    /// Like [`Self::complete_upload`], with the checksum of each part if the upload keeps one.
+    pub fn complete_checked_upload(
+        &self,
+        bucket: &RemoteBucket,
+        object: &ObjectName,
+        upload: String,
+        (parts, checksums): (Vec<(u32, String)>, Vec<Checksum>),
+        conditions: ChangeConditions,
+    ) -> Call<Written> {
         let (bucket, object) = (bucket.clone(), object.clone());
         let handle = self.clone();
         self.at(bucket.kind(), move |origin| async move {
-            let done = origin.complete_upload((&bucket, &object), &upload, &parts, &conditions).await?;
+            let done = origin
+                .complete_checked_upload((&bucket, &object), &upload, (&parts, &checksums), &conditions)
+                .await?;
             handle.notes().forget(&upload);
             Ok(done)
         })

@@ -9,6 +9,7 @@ use crate::dates::shown_date;
 use crate::encryption::Encryption;
 use crate::error::{Result, S3Code, S3Error};
 use crate::flexible::StoredChecksum;
+use crate::lock::Lock;
 use crate::mime::header_value;
 use crate::op::GetObject;
 use crate::request::{Query, RequestHead};
@@ -36,6 +37,8 @@ pub struct ObjectAttrs {
     pub storage_class: Option<StorageClass>,
     /// Encryption at the origin of a remote bucket.
     pub encryption: Encryption,
+    /// The object lock at the origin of a remote bucket.
+    pub lock: Lock,
     /// The canned ACL. Only the origin of a remote bucket may act on it: see [`Acl::for_origin`].
     pub acl: Acl,
 }
@@ -116,7 +119,8 @@ impl ObjectAttrs {
         refuse_unsupported(head)?;
         let tags = head.header("x-amz-tagging").map(Tags::parse_header).transpose()?.unwrap_or_default();
         let (content, user) = (ContentHeaders::parse(head)?, user_metadata(head)?);
-        Ok(Self { content, user, tags, storage_class, encryption: Encryption::parse(head)?, acl })
+        let (encryption, lock) = (Encryption::parse(head)?, Lock::parse(head));
+        Ok(Self { content, user, tags, storage_class, encryption, lock, acl })
     }
 }
 
@@ -154,11 +158,6 @@ fn strip_prefix_ignore_case<'a>(text: &'a str, prefix: &str) -> Option<&'a str> 
 
 /// Refuses headers that would change the meaning of the write and are not supported.
 pub(crate) fn refuse_unsupported<H: RequestHead + ?Sized>(head: &H) -> Result<()> {
-    const LOCKS: [&str; 3] =
-        ["x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date", "x-amz-object-lock-legal-hold"];
-    if LOCKS.iter().any(|name| head.header(name).is_some_and(|v| !v.eq_ignore_ascii_case("off"))) {
-        return Err(S3Error::new(S3Code::InvalidRequest, "this server does not lock objects"));
-    }
     for name in ["x-amz-website-redirect-location", "x-amz-write-offset-bytes"] {
         if head.header(name).is_some() {
             return Err(S3Error::not_implemented(name));
@@ -272,6 +271,8 @@ pub struct ObjectView<'a> {
     pub version: Option<&'a str>,
     /// Storage class; `None` for STANDARD.
     pub storage_class: Option<&'a str>,
+    /// Further header fields, as the origin of a remote object states them.
+    pub of_origin: &'a [(&'static str, String)],
 }
 
 /// Name and value of a response header.
@@ -306,6 +307,7 @@ pub fn object_headers(
     if let Some((name, class)) = storage::header(view.storage_class) {
         add(name, &class);
     }
+    view.of_origin.iter().for_each(|(name, value)| add(name, value));
     if view.tags > 0 {
         add("x-amz-tagging-count", &view.tags);
     }

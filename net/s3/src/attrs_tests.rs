@@ -46,8 +46,6 @@ fn attributes_that_cannot_be_kept_are_refused() {
         ("x-amz-storage-class", "STANDARD", None),
         ("x-amz-storage-class", "GLACIER", None),
         ("x-amz-storage-class", "OUTPOSTS", Some(S3Code::InvalidStorageClass)),
-        ("x-amz-object-lock-mode", "GOVERNANCE", Some(S3Code::InvalidRequest)),
-        ("x-amz-object-lock-legal-hold", "OFF", None),
         ("x-amz-website-redirect-location", "/x", Some(S3Code::NotImplemented)),
         ("x-amz-write-offset-bytes", "5", Some(S3Code::NotImplemented)),
         ("x-amz-tagging", "a=1&a=2", Some(S3Code::InvalidTag)),
@@ -55,6 +53,9 @@ fn attributes_that_cannot_be_kept_are_refused() {
     for (name, value, expected) in table {
         assert_eq!(code(name, value), expected, "{name}: {value}");
     }
+    let lock = |name: &str, value: &str| ObjectAttrs::parse(&put(&[(name, value)])).unwrap().lock.refuse();
+    assert_eq!(lock("x-amz-object-lock-mode", "GOVERNANCE").unwrap_err().code, S3Code::InvalidRequest);
+    assert!(lock("x-amz-object-lock-legal-hold", "OFF").is_ok());
 }
 
 #[test]
@@ -80,6 +81,7 @@ fn heads() {
     user.set("x-amz-meta-p", "v").unwrap();
     let sums = [StoredChecksum { kind: FlexibleKind::Crc32, value: vec![0; 4], parts: 2 }];
     let view = ObjectView {
+        of_origin: &[],
         etag: "e-2",
         mtime_ns: 0,
         content: &content,

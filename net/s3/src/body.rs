@@ -131,7 +131,8 @@ impl BodyPlan {
         }
     }
 
-    fn declared_kind(&self) -> Option<FlexibleKind> {
+    /// The kind of flexible checksum that the client states for the body.
+    pub fn declared_kind(&self) -> Option<FlexibleKind> {
         self.checksum.as_ref().map(Declared::kind)
     }
 

@@ -209,6 +209,7 @@ fn copy<H: RequestHead + ?Sized>(
         checksum: algorithm(head)?,
         storage_class,
         encryption: Encryption::parse(head)?,
+        lock: crate::Lock::parse(head),
         acl,
     };
     copy.check_target(bucket, key)?;

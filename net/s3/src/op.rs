@@ -216,6 +216,8 @@ pub struct CopyObject {
     pub storage_class: Option<StorageClass>,
     /// Encryption of the copy at the origin of a remote bucket. The copy does not inherit the source's encryption.
     pub encryption: crate::Encryption,
+    /// The lock of the copy at that origin. The copy does not inherit the source's lock either.
+    pub lock: crate::Lock,
     /// The canned ACL of the copy.
     pub acl: Acl,
 }

@@ -15,6 +15,7 @@ use weir_types::policy::{Action, Need};
 
 use super::errors::Refusal;
 use super::facts::{Facts, attrs_in, terms};
+use super::through::refusal_under;
 use super::write::{etag_kind, of_write};
 use super::{S3, versions};
 
@@ -29,6 +30,7 @@ impl S3<'_, '_> {
         if !place.bucket.is_remote() {
             op.encryption.refuse()?;
         }
+        self.admit_lock(place, &op.lock)?;
         put::room(place, None).await?;
         let source = self.source(&op.source, None, place).await?;
         let facts = Facts::of(source.record());
@@ -54,10 +56,12 @@ impl S3<'_, '_> {
         // The copy does not inherit the source's storage class (S3, CopyObject).
         attrs.storage_class = op.storage_class;
         attrs.encryption = op.encryption;
+        attrs.lock = op.lock;
         attrs.acl = op.acl;
         let record = if place.bucket.is_remote() {
-            let (stored, write) = self.begin_through(place, &attrs, &op.conditions)?;
-            Box::pin(write.finish(prepared, stored)).await?
+            let write = self.begin_through(place, &attrs, &op.conditions)?.with_checksum(flexible);
+            let written = Box::pin(write.finish(prepared, attrs_in(&attrs, checksum.as_ref(), None)?)).await;
+            written.map_err(|failure| refusal_under(&op.conditions, failure))?
         } else {
             let attrs = attrs_in(&attrs, checksum.as_ref(), prepared.md5_etag())?;
             put::commit(shard, place, prepared, attrs, terms(&op.conditions), None).await?.record

@@ -3,6 +3,7 @@
 use weir_auth::Denied;
 use weir_conn::Conn;
 use weir_s3::body::BodyPlan;
+use weir_s3::conditions::WriteConditions;
 use weir_s3::documents::{DeleteRequest, DeleteTarget};
 use weir_s3::{BucketOp, S3Code, S3Error, S3Op};
 use weir_shard::http::body::Body;
@@ -57,7 +58,7 @@ impl S3<'_, '_> {
         self.answer(conn, Op::Control, answer).await
     }
 
-    /// The bucket and the content of a DeleteObjects, if it names versions that an origin keeps.
+    /// The bucket and the content of a DeleteObjects, if it names versions that an origin keeps, or conditions for it.
     async fn versions_to_delete<'o>(
         &self,
         op: &'o S3Op,
@@ -69,7 +70,14 @@ impl S3<'_, '_> {
             return None;
         }
         let asked = weir_s3::documents::parse_delete(body).ok()?;
-        let first = asked.objects.iter().find(|target| target.version.is_some())?.name.as_ref().ok()?;
+        let has_condition = |target: &DeleteTarget| target.conditions != WriteConditions::default();
+        let first = asked
+            .objects
+            .iter()
+            .find(|target| target.version.is_some() || has_condition(target))?
+            .name
+            .as_ref()
+            .ok()?;
         let bucket = match known {
             Some(bucket) => bucket,
             None => {
@@ -79,7 +87,8 @@ impl S3<'_, '_> {
         };
         let names_one =
             |target: &DeleteTarget| matches!(at_origin(&bucket, target.version.as_deref()), Ok(Some(_)));
-        asked.objects.iter().any(names_one).then_some((name, asked))
+        let needs_origin = |target| names_one(target) || has_condition(target);
+        asked.objects.iter().any(needs_origin).then_some((name, asked))
     }
 
     /// Reads and verifies the XML document of a request about an object, for which the caller has a permit.

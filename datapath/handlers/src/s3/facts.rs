@@ -1,9 +1,9 @@
 //! Converts between the store's records and the values of the S3 API.
 
-use weir_origin::OriginPart;
+use weir_origin::{OriginFields, OriginPart};
 use weir_s3::attrs::{ContentHeaders, ObjectAttrs, ObjectView};
 use weir_s3::conditions::{EtagMatch, WriteConditions};
-use weir_s3::flexible::{ChecksumType, FlexibleKind, StoredChecksum, parts_from_text};
+use weir_s3::flexible::{FlexibleKind, StoredChecksum, parts_from_text};
 use weir_s3::tags::Tags;
 use weir_s3::uploads::PartView;
 use weir_s3::{S3Error, STORAGE_CLASS_KEY, StorageClass};
@@ -27,6 +27,7 @@ pub(crate) struct Facts {
     part_checksums: Vec<StoredChecksum>,
     version: Option<String>,
     storage_class: Option<String>,
+    of_origin: OriginFields,
 }
 
 impl Facts {
@@ -55,6 +56,7 @@ impl Facts {
             part_checksums,
             version: record.remote.as_ref().and_then(|r| r.version.clone()),
             storage_class: storage_class(record).map(str::to_owned),
+            of_origin: OriginFields::stored(&record.custom),
         }
     }
 
@@ -70,6 +72,7 @@ impl Facts {
             parts: self.part_at_origin.as_ref().map_or(self.part_sizes.len() as u32, |part| part.count),
             version: self.version.as_deref(),
             storage_class: self.storage_class(),
+            of_origin: self.of_origin.all(),
         }
     }
 
@@ -195,14 +198,10 @@ pub(crate) fn part_view(part: &PartInfo, kind: Option<FlexibleKind>) -> PartView
     }
 }
 
-/// The kind and type of checksum that the client chose when it created the upload, from the reserved metadata.
-pub(crate) fn upload_checksum(record: &Record) -> Option<(FlexibleKind, ChecksumType)> {
-    let (kind, form) = reserved::value(&record.custom, reserved::UPLOAD_CHECKSUM)?.split_once(':')?;
-    Some((FlexibleKind::parse(kind)?, ChecksumType::parse(form)?))
-}
-
 #[cfg(test)]
 mod tests {
+    use weir_s3::flexible::ChecksumType;
+
     use super::*;
 
     #[test]

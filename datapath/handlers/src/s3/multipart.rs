@@ -22,7 +22,7 @@ use weir_types::{ChecksumKind, reserved};
 
 use super::S3;
 use super::errors::Refusal;
-use super::facts::{Facts, attrs_in, part_view, storage_class, terms, upload_checksum};
+use super::facts::{Facts, attrs_in, part_view, storage_class, terms};
 use super::write::{etag_kind, of_write};
 
 const XML: &str = "application/xml";
@@ -37,6 +37,7 @@ impl S3<'_, '_> {
         if !place.bucket.is_remote() {
             op.attrs.encryption.refuse()?;
         }
+        self.admit_lock(place, &op.attrs.lock)?;
         put::room(place, None).await?;
         let checksum = match op.checksum {
             Some(kind) => Some((kind, ChecksumType::resolve(kind, op.checksum_type)?)),
@@ -70,7 +71,7 @@ impl S3<'_, '_> {
         self.unwrap(body, &op.body)?;
         put::room(place, op.body.length).await?;
         let upload = self.upload(place, &op.upload_id).await?;
-        let plan = match upload_checksum(&upload.record) {
+        let plan = match uploads::checksum_of(&upload.record.custom) {
             Some((kind, _)) => op.body.wanting(kind)?,
             None => op.body,
         };
@@ -111,7 +112,7 @@ impl S3<'_, '_> {
         op.source_conditions.check_source(&facts.etag, facts.mtime_ns)?;
         let range = multipart::resolve_copy_range(op.range, source.size())?;
         put::room(place, Some(range.len)).await?;
-        let asked = upload_checksum(&upload.record);
+        let asked = uploads::checksum_of(&upload.record.custom);
         let kinds = part_kinds(place, asked.map(|(kind, _)| kind.kind()));
         let prepared = source.copy_in(range, place, &kinds).await?;
         let etag = match through::part_of(&upload, op.part) {
@@ -167,32 +168,32 @@ impl S3<'_, '_> {
                 None => return Err(refusal),
             },
         };
-        let asked = upload_checksum(&upload.record);
+        let asked = uploads::checksum_of(&upload.record.custom);
         let stored = self.part_views(place, &op.upload_id, asked.map(|(kind, _)| kind)).await?;
         let parts = multipart::check_parts(&named, &stored)?;
         let size: u64 = parts.iter().map(|p| p.size).sum();
         let checksum = asked.and_then(|(kind, form)| multipart::checksum(kind, form, &parts));
         op.check(size, checksum.as_ref())?;
-        if let Some(origin) = through::origin_upload(&upload) {
-            let parts = parts.iter().map(|p| (p.number, p.etag.clone())).collect();
-            let done = self.complete_through(place, &upload, (origin, parts), &op.conditions);
-            let record = Box::pin(done).await?;
-            return self.answer_completed(conn, place, &record).await;
-        }
-        let tags = parts.iter().map(|p| p.etag.as_str());
-        let etag = etag_kind(place).map(|_| Etag::Text(multipart::etag(tags)));
-        let choice =
-            parts.iter().map(|p| PartChoice { number: p.number, etag: Some(p.etag.clone()) }).collect();
-        let prepared =
-            uploads::assemble(self.request.shard, place, &op.upload_id, choice, Seams::Kept).await?;
         let mut attrs =
-            uploads::completed_attrs(&upload.record, checksum.as_ref().map(StoredChecksum::to_text), etag)?;
+            uploads::completed_attrs(&upload.record, checksum.as_ref().map(StoredChecksum::to_text), None)?;
         let of_parts =
             checksum.and_then(|sum| parts_to_text(sum.kind, parts.iter().map(|p| p.checksum.as_ref())));
         if let Some(text) = of_parts.filter(|text| text.len() <= PART_CHECKSUMS_BYTES_MAX) {
             // Checksums of parts are optional: if the server's other pairs leave no room, the object is stored without.
             let _ = attrs.custom.set(reserved::PART_CHECKSUMS, text);
         }
+        if let Some(origin) = through::origin_upload(&upload) {
+            let parts = parts.iter().map(|p| (p.number, p.etag.clone())).collect();
+            let done = self.complete_through(place, &upload, (origin, parts), &op.conditions, attrs);
+            let record = Box::pin(done).await?;
+            return self.answer_completed(conn, place, &record).await;
+        }
+        let tags = parts.iter().map(|p| p.etag.as_str());
+        attrs.etag = etag_kind(place).map(|_| Etag::Text(multipart::etag(tags)));
+        let choice =
+            parts.iter().map(|p| PartChoice { number: p.number, etag: Some(p.etag.clone()) }).collect();
+        let prepared =
+            uploads::assemble(self.request.shard, place, &op.upload_id, choice, Seams::Kept).await?;
         let terms = terms(&op.conditions);
         let committed =
             put::commit(self.request.shard, place, prepared, attrs, terms, Some(op.upload_id)).await?;
@@ -234,7 +235,7 @@ impl S3<'_, '_> {
         op: &ListParts,
     ) -> Result<Handled, Refusal> {
         let upload = self.upload(place, &op.upload_id).await?;
-        let asked = upload_checksum(&upload.record);
+        let asked = uploads::checksum_of(&upload.record.custom);
         let mut parts = self.part_views(place, &op.upload_id, asked.map(|(kind, _)| kind)).await?;
         if asked.is_none() {
             parts.iter_mut().for_each(|part| part.checksum = None);

@@ -3,18 +3,20 @@
 use std::sync::Arc;
 
 use weir_conn::Conn;
-use weir_origin::ChangeConditions;
+use weir_origin::{ChangeConditions, OriginError, OriginFields};
 use weir_s3::attrs::ObjectAttrs;
-use weir_s3::conditions::{EtagMatch, WriteConditions};
+use weir_s3::conditions::{EtagMatch, WriteConditions, precondition_failed};
+use weir_s3::flexible::FlexibleKind;
 use weir_s3::op::{DeleteObject, PutObject};
+use weir_s3::{Lock, S3Code, S3Error};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::through::{self, Through};
-use weir_shard::object::uploads;
 use weir_shard::{Failure, Op};
 use weir_store::{Attrs, Expected, Record, UploadInfo};
+use weir_types::{Access, Deleted, OriginKind};
 
 use super::S3;
 use super::errors::Refusal;
@@ -29,40 +31,77 @@ impl S3<'_, '_> {
         place: &Place,
         op: PutObject,
     ) -> Result<Handled, Refusal> {
+        self.admit_lock(place, &op.attrs.lock)?;
         self.unwrap(body, &op.body)?;
         let is_passed = through::is_passed(place, op.body.length).await?;
-        let (attrs, write) = self.begin_through(place, &op.attrs, &op.conditions)?;
-        let mut write = write.with_md5(op.body.md5);
-        let encryption = op.attrs.encryption;
-        let (checksum, record) = if is_passed {
-            let passing = write.pass(conn, body, &through::kinds(place, op.body.kinds())).await?;
+        let write = self.begin_through(place, &op.attrs, &op.conditions)?;
+        let mut write =
+            write.with_md5(op.body.md5).with_checksum(op.body.declared_kind().map(FlexibleKind::kind));
+        let refusal = |failure| refusal_under(&op.conditions, failure);
+        let (checksum, written) = if is_passed {
+            let passing =
+                write.pass(conn, body, &through::kinds(place, op.body.kinds())).await.map_err(refusal)?;
             let checksum = op.body.verify(passing.size, &passing.checksums, &body.aws_trailers()?)?;
-            (checksum, passing.finish(attrs).await?)
+            let attrs = attrs_in(&op.attrs, checksum.as_ref(), None)?;
+            (checksum, passing.finish(attrs).await)
         } else {
             let writer = write.receive(conn, body, op.body.kinds()).await?;
             let trailers = body.aws_trailers()?;
             let prepared = writer.finish(&Expected { size: op.body.length, checksums: Vec::new() }).await?;
             let checksum = op.body.verify(prepared.size, &prepared.checksums, &trailers)?;
-            (checksum, write.finish(prepared, attrs).await?)
+            let attrs = attrs_in(&op.attrs, checksum.as_ref(), None)?;
+            (checksum, write.finish(prepared, attrs).await)
         };
+        let record = written.map_err(refusal)?;
         let mut answer = self.of_put(place, &record, checksum.as_ref());
-        for (name, value) in encryption.fields() {
-            answer = answer.header(name, value.as_str());
+        // Some clients expect their own fields back, also from an origin that does not repeat them.
+        let stated = OriginFields::stored(&record.custom);
+        for (name, value) in op.attrs.encryption.fields() {
+            if stated.of_encryption().all(|(other, _)| other != name) {
+                answer = answer.header(name, value.as_str());
+            }
         }
         self.answer(conn, Op::Put, answer).await
     }
 
-    /// Begins a write-through with these attributes. Also returns the attributes to store with the cached copy.
+    /// Fails if a write asks for a lock that it cannot get. Nobody can lift some locks for years, so the right to write
+    /// is not enough for one.
+    pub(super) fn admit_lock(&self, place: &Place, lock: &Lock) -> Result<(), Refusal> {
+        if !place.bucket.origin_kind().is_some_and(OriginKind::has_versions) {
+            lock.refuse()?;
+        }
+        let may_lock = || self.grant.require_below(Access::PATCH, &place.bucket, place.name.as_str()).is_ok();
+        match lock.fields().is_empty() || may_lock() {
+            true => Ok(()),
+            false => {
+                Err(S3Error::new(S3Code::AccessDenied, "an object lock needs the right admin on the bucket")
+                    .into())
+            }
+        }
+    }
+
+    /// Begins a write-through with these attributes.
     pub(super) fn begin_through(
         &self,
         place: &Place,
         sent: &ObjectAttrs,
         conditions: &WriteConditions,
-    ) -> Result<(Attrs, Through), Refusal> {
-        let attrs = attrs_in(sent, None, None)?;
-        let headers = headers(sent, &attrs);
-        let write = Through::begin(self.request.shard, place, headers, conditions_out(conditions)?)?;
-        Ok((attrs, write))
+    ) -> Result<Through, Refusal> {
+        let headers = headers(sent, &attrs_in(sent, None, None)?);
+        Ok(Through::begin(self.request.shard, place, headers, conditions_out(conditions)?)?)
+    }
+
+    /// Deletes an object or a version at its origin. As in buckets of this cluster, an absent one counts as deleted,
+    /// whatever the condition.
+    pub(super) async fn delete_at_origin(
+        &self,
+        place: &Place,
+        conditions: &WriteConditions,
+    ) -> Result<Deleted, Refusal> {
+        match through::delete(self.request.shard, place, conditions_out(conditions)?).await {
+            Err(failure) if !failure.is_not_found() => Err(refusal_under(conditions, failure)),
+            deleted => Ok(deleted.unwrap_or_default()),
+        }
     }
 
     pub(super) async fn delete_through(
@@ -71,12 +110,7 @@ impl S3<'_, '_> {
         place: &Place,
         op: &DeleteObject,
     ) -> Result<Handled, Refusal> {
-        let deleted = match through::delete(self.request.shard, place, conditions_out(&op.conditions)?).await
-        {
-            // As in buckets of this cluster, an absent object counts as deleted, whatever the condition.
-            Err(failure) if !failure.is_not_found() => return Err(failure.into()),
-            deleted => deleted.unwrap_or_default(),
-        };
+        let deleted = self.delete_at_origin(place, &op.conditions).await?;
         let answer = with_version(Answer::new(204), deleted.version.as_deref());
         self.answer(
             conn,
@@ -103,10 +137,20 @@ impl S3<'_, '_> {
         upload: &UploadInfo,
         origin: (String, Vec<(u32, String)>),
         conditions: &WriteConditions,
+        attrs: Attrs,
     ) -> Result<Arc<Record>, Refusal> {
-        let conditions = conditions_out(conditions)?;
-        let attrs = uploads::completed_attrs(&upload.record, None, None)?;
-        Ok(through::complete(self.request.shard, place, upload, origin, conditions, attrs).await?)
+        let done =
+            through::complete(self.request.shard, place, upload, origin, conditions_out(conditions)?, attrs);
+        done.await.map_err(|failure| refusal_under(conditions, failure))
+    }
+}
+
+/// The refusal of a change that had these conditions. If one has failed at the origin, the refusal names it.
+pub(super) fn refusal_under(conditions: &WriteConditions, failure: Failure) -> Refusal {
+    let if_match = conditions.if_match.as_ref().map(|_| "If-Match");
+    match (failure, if_match.or(conditions.if_none_match.as_ref().map(|_| "If-None-Match"))) {
+        (Failure::Origin(OriginError::Changed { .. }), Some(name)) => precondition_failed(name).into(),
+        (failure, _) => failure.into(),
     }
 }
 
@@ -116,12 +160,13 @@ fn headers(sent: &ObjectAttrs, attrs: &Attrs) -> weir_origin::ObjectHeaders {
     weir_origin::ObjectHeaders {
         encryption: sent.encryption.fields().to_vec(),
         acl: sent.acl.for_origin(),
+        lock: sent.lock.fields().to_vec(),
         ..headers
     }
 }
 
 /// The conditions for the origin.
-fn conditions_out(conditions: &WriteConditions) -> Result<ChangeConditions, Refusal> {
+pub(super) fn conditions_out(conditions: &WriteConditions) -> Result<ChangeConditions, Refusal> {
     if conditions.if_match_mtime.is_some() || conditions.if_match_size.is_some() {
         return Err(Failure::Unsupported("conditions on time or size are not passed on to an origin").into());
     }

@@ -2,8 +2,6 @@
 
 use futures_util::{StreamExt, stream};
 use weir_conn::Conn;
-use weir_origin::ChangeConditions;
-use weir_s3::conditions::WriteConditions;
 use weir_s3::documents::{DeleteRequest, DeleteTarget};
 use weir_s3::op::DeleteObject;
 use weir_s3::{ObjectOp, S3Code, S3Error, render};
@@ -11,12 +9,12 @@ use weir_shard::Op;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::{Located, Place};
-use weir_shard::object::through;
 use weir_shard::peers::{moves, relay};
-use weir_types::{Bucket, BucketName, Deleted, NULL_VERSION};
+use weir_types::{Access, Bucket, BucketName, Deleted, NULL_VERSION};
 
 use super::S3;
 use super::errors::Refusal;
+use super::through::conditions_out;
 
 /// Versions of one request that are deleted at a time. Each takes a request to the origin.
 const DELETES_TOGETHER_MAX: usize = 32;
@@ -74,7 +72,7 @@ pub(super) fn with_version(answer: Answer, version: Option<&str>) -> Answer {
 }
 
 impl S3<'_, '_> {
-    /// Answers a DeleteObjects that names versions of a remote bucket. The owner of each name deletes its version.
+    /// Answers a DeleteObjects of a remote bucket that names versions or conditions. Each name's owner deletes it by itself.
     pub(super) async fn delete_versions(
         &self,
         conn: &Conn,
@@ -95,22 +93,20 @@ impl S3<'_, '_> {
     }
 
     async fn delete_version(&self, bucket: &BucketName, target: &DeleteTarget) -> Result<Deleted, Refusal> {
-        if target.conditions != WriteConditions::default() {
-            return Err(S3Error::not_implemented(
-                "a condition in a request that deletes many remote objects",
-            )
-            .into());
-        }
+        let if_match = conditions_out(&target.conditions)?.if_match;
         let (shard, name, version) = (self.request.shard, target.name.clone()?, target.version.as_deref());
         let op = ObjectOp::Delete(DeleteObject::default());
         match self.locate(bucket, &name, op.need(version.is_some())).await? {
             Located::Here(place) => {
+                if target.conditions.names_etag() && !self.grant.may_know(&place.bucket, name.as_str()) {
+                    return Err(S3Error::of(self.grant.denial(Access::HEAD_OBJECT)).into());
+                }
                 moves::own_for(shard, &place, moves::Fate::Removed).await?;
-                Ok(through::delete(shard, &place_of(place, &op, version)?, ChangeConditions::default())
-                    .await?)
+                self.delete_at_origin(&place_of(place, &op, version)?, &target.conditions).await
             }
             Located::There(there) => {
-                Ok(relay::have_deleted(shard, &self.grant, &there, (bucket, &name), version).await?)
+                Ok(relay::have_deleted(shard, &self.grant, &there, (bucket, &name), (version, if_match))
+                    .await?)
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use weir_cluster::EtagKind;
 use weir_conn::Conn;
+use weir_origin::OriginFields;
 use weir_s3::attrs::checksum_headers;
 use weir_s3::body::BodyPlan;
 use weir_s3::flexible::StoredChecksum;
@@ -12,7 +13,7 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::Place;
-use weir_shard::object::{cold, put};
+use weir_shard::object::{put, through};
 use weir_shard::{Failure, Op};
 use weir_store::{Change, Expected, Record};
 use weir_types::policy::{Action, Need};
@@ -34,6 +35,7 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         op.attrs.encryption.refuse()?;
+        self.admit_lock(place, &op.attrs.lock)?;
         self.unwrap(body, &op.body)?;
         put::admit(place, op.body.length).await?;
         let kinds = put::kinds(place, op.body.kinds().into_iter().chain(etag_kind(place)));
@@ -117,7 +119,7 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         if place.bucket.is_remote() {
-            cold::set_tags(shard, place, &tags.unwrap_or_default()).await?;
+            Box::pin(through::set_tags(shard, place, &tags.unwrap_or_default())).await?;
             return self.answer(conn, Op::Head, Answer::new(status)).await;
         }
         let tags = tags.filter(|t| !t.is_empty()).map(|t| t.to_text());
@@ -146,10 +148,13 @@ impl S3<'_, '_> {
     }
 }
 
-/// The answer to any write of an object, with its version at the origin and its end.
+/// The answer to any write of an object, with its version and its encryption at the origin, and its end.
 pub(super) fn of_write(place: &Place, record: &Record) -> Answer {
-    let answer =
+    let mut answer =
         with_version(Answer::new(200), record.remote.as_ref().and_then(|remote| remote.version.as_deref()));
+    for (name, value) in OriginFields::stored(&record.custom).of_encryption() {
+        answer = answer.header(name, value.as_str());
+    }
     place.expiration(record).into_iter().fold(answer, |answer, end| answer.header(EXPIRATION, end))
 }
 

@@ -37,6 +37,7 @@ pub(super) fn facts<B>(about: About<'_>, response: &Response<B>) -> Result<Origi
         stated_checksum: None,
         storage_class: text(head, "x-ms-access-tier").and_then(|tier| class(&tier)),
         tags: text(head, "x-ms-tag-count").and_then(|count| count.parse().ok()).unwrap_or(0),
+        ..OriginObject::default()
     })
 }
 
@@ -51,6 +52,7 @@ pub(super) fn written(head: &HeaderMap) -> Written {
         etag: text(head, "etag").map(|etag| plain_etag(&etag)),
         version: text(head, "x-ms-version-id"),
         modified: modified(head),
+        ..Written::default()
     }
 }
 

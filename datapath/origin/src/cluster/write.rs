@@ -101,7 +101,7 @@ impl Cluster {
         };
         let read = |answer: &Response<Vec<u8>>| {
             let (etag, version) = (identity(answer.headers()), rest::text(answer.headers(), "ais-version"));
-            Ok(Written { etag, version, modified: Some(SystemTime::now()) })
+            Ok(Written { etag, version, modified: Some(SystemTime::now()), ..Written::default() })
         };
         web.change(self.asked(about), body, build, read).await
     }
@@ -179,7 +179,7 @@ impl Writes for Cluster {
         }
         // The answer to the completion does not describe the object.
         let facts = self.head(web, object).await.map_err(OriginError::unsure)?;
-        Ok(Written { etag: facts.etag, version: facts.version, modified: facts.last_modified })
+        Ok(facts.into())
     }
 
     async fn abort(&self, web: &Web, object: Object<'_>, upload: &str) -> Result<(), OriginError> {

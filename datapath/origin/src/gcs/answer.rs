@@ -89,7 +89,7 @@ impl Resource {
             checksum: md5.or_else(|| decoded(ChecksumKind::Crc32c, self.crc32c.as_deref())),
             stated_checksum: self.crc32c.map(|value| (ChecksumKind::Crc32c, value)),
             storage_class: self.storage_class.filter(|class| class != "STANDARD"),
-            tags: 0,
+            ..OriginObject::default()
         }
     }
 
@@ -104,7 +104,12 @@ impl Resource {
     }
 
     pub(super) fn written(self) -> Written {
-        Written { etag: self.generation.clone(), version: self.generation, modified: instant(&self.updated) }
+        Written {
+            etag: self.generation.clone(),
+            version: self.generation,
+            modified: instant(&self.updated),
+            ..Written::default()
+        }
     }
 }
 

@@ -102,9 +102,11 @@ impl Writes for Gcs {
             return Err(about.unsupported("Google checks no conditions of an upload in parts"));
         }
         match parts::complete(self, web, object, (upload, parts)).await? {
-            Some(generation) => {
-                Ok(Written { etag: Some(generation.clone()), version: Some(generation), modified: None })
-            }
+            Some(generation) => Ok(Written {
+                etag: Some(generation.clone()),
+                version: Some(generation),
+                ..Written::default()
+            }),
             // The object is written, so a refusal of this read is no refusal of the change.
             None => self.stat(web, object).await.map(Resource::written).map_err(OriginError::unsure),
         }

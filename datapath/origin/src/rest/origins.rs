@@ -111,9 +111,9 @@ impl<S: Writes> Client<S> {
     /// result of that write.
     async fn written_before(&self, origin: &S, object: Object<'_>, call: &PutCall) -> Option<Written> {
         let found = origin.head(&self.web, object).await.ok()?;
-        let checksum = found.checksum.filter(|checksum| checksum.kind == ChecksumKind::Md5)?;
+        let checksum = found.checksum.as_ref().filter(|checksum| checksum.kind == ChecksumKind::Md5)?;
         let is_same = found.size == call.bytes && checksum.value == *call.md5.get()?;
-        is_same.then_some(Written { etag: found.etag, version: found.version, modified: found.last_modified })
+        is_same.then(|| found.into())
     }
 }
 

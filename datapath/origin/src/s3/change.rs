@@ -14,7 +14,7 @@ use super::signed;
 use super::xml::Element;
 use crate::endpoint::Endpoint;
 use crate::rest::{About, Outgoing, Retries, Temporary};
-use crate::{ChangeConditions, OriginError, RemoteBucket, Written};
+use crate::{ChangeConditions, OriginError, OriginFields, RemoteBucket, Written};
 
 /// The fraction of `throttled_max` that a change may spend in pauses between retries. S3 clients wait a minute for an
 /// answer, so the node must give up before that.
@@ -142,12 +142,12 @@ impl Client {
         ask: &Ask<'_>,
         body: &Bytes,
         root: &'static str,
-    ) -> Result<(Element, Written), OriginError> {
+    ) -> Result<(Element, HeaderMap), OriginError> {
         let mut tries = Tries::begin(self, endpoint, ask).await?;
         loop {
             let refused = match self.change_once(endpoint, about, ask, Outgoing::memory(body.clone())).await {
                 (Ok(response), _) => {
-                    let head = written(response.headers());
+                    let head = response.headers().clone();
                     match self.read_document(about, response, root).await {
                         Ok(document) => return Ok((document, head)),
                         Err(refusal) => (refusal, true),
@@ -167,5 +167,6 @@ pub(super) fn written(head: &HeaderMap) -> Written {
         etag: super::facts::etag(head),
         version: text("x-amz-version-id").filter(|version| version != "null"),
         modified: text("date").and_then(|date| httpdate::parse_http_date(&date).ok()),
+        fields: OriginFields::of_head(head),
     }
 }

@@ -58,12 +58,21 @@ pub(super) struct Ask<'a> {
     pub(super) query: &'a [(&'a str, &'a str)],
     /// Additional headers, with names in lower case. All of them are signed.
     pub(super) headers: Vec<(&'static str, String)>,
+    /// Whether the answer may have `Content-Encoding: gzip`, even if the server would rather unpack the object.
+    pub(super) accepts_gzip: bool,
 }
 
 impl<'a> Ask<'a> {
     /// A GET of the bucket with a query.
     pub(super) fn of_bucket(bucket: &'a BucketName, query: &'a [(&'a str, &'a str)]) -> Self {
-        Self { method: Method::GET, bucket: Some(bucket), key: "", query, headers: Vec::new() }
+        Self {
+            method: Method::GET,
+            bucket: Some(bucket),
+            key: "",
+            query,
+            headers: Vec::new(),
+            accepts_gzip: false,
+        }
     }
 
     /// A GET or HEAD of an object.
@@ -73,7 +82,7 @@ impl<'a> Ask<'a> {
         object: &'a ObjectName,
         headers: Vec<(&'static str, String)>,
     ) -> Self {
-        Self { method, bucket: Some(bucket), key: object.as_str(), query: &[], headers }
+        Self { method, bucket: Some(bucket), key: object.as_str(), query: &[], headers, accepts_gzip: false }
     }
 }
 
@@ -265,8 +274,8 @@ fn request(endpoint: &Endpoint, ask: &Ask<'_>, now: SystemTime) -> Result<Reques
     for (name, value) in headers.iter().chain(&signed) {
         request = request.header(*name, value);
     }
-    if endpoint.decompresses() {
-        // This header is not signed: Google's front end changes it before it checks the signature.
+    if ask.accepts_gzip || endpoint.decompresses() {
+        // This header is not signed: the front ends of Google and Cloudflare change it before the signature is checked.
         request = request.header(http::header::ACCEPT_ENCODING, "gzip");
     }
     request.body(Outgoing::memory(Bytes::new()))

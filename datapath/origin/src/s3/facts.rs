@@ -5,17 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, Response, StatusCode};
 use weir_types::{Checksum, ChecksumKind};
 
+use super::checksums::KINDS;
 use crate::rest::{plain_etag, text};
-use crate::{ContentHeaders, OriginObject};
-
-/// The headers with S3's flexible checksums.
-const CHECKSUMS: [(&str, ChecksumKind); 5] = [
-    ("x-amz-checksum-crc32c", ChecksumKind::Crc32c),
-    ("x-amz-checksum-crc32", ChecksumKind::Crc32),
-    ("x-amz-checksum-crc64nvme", ChecksumKind::Crc64Nvme),
-    ("x-amz-checksum-sha1", ChecksumKind::Sha1),
-    ("x-amz-checksum-sha256", ChecksumKind::Sha256),
-];
+use crate::{ContentHeaders, OriginFields, OriginObject};
 
 /// The metadata in the head of an answer about an object of `size` bytes.
 pub(super) fn object<B>(response: &Response<B>, size: u64) -> OriginObject {
@@ -51,6 +43,7 @@ fn facts(head: &HeaderMap, size: u64) -> OriginObject {
         stated_checksum: stated_checksum(head).or_else(|| md5(head)),
         storage_class: text(head, "x-amz-storage-class"),
         tags: text(head, "x-amz-tagging-count").and_then(|n| n.parse().ok()).unwrap_or(0),
+        fields: OriginFields::of_head(head),
     }
 }
 
@@ -78,7 +71,7 @@ fn user(head: &HeaderMap) -> Vec<(String, String)> {
 /// The first flexible checksum. A composite one is left out if it does not state its number of parts: it
 /// would look like a checksum of the whole object.
 fn stated_checksum(head: &HeaderMap) -> Option<(ChecksumKind, String)> {
-    let (kind, value) = CHECKSUMS.iter().find_map(|(name, kind)| Some((*kind, text(head, name)?)))?;
+    let (kind, value) = KINDS.iter().find_map(|(kind, name, _)| Some((*kind, text(head, name)?)))?;
     (value.contains('-') || !is_composite(head)).then_some((kind, value))
 }
 
@@ -102,7 +95,7 @@ fn checksum(head: &HeaderMap) -> Option<Checksum> {
     if is_composite(head) {
         return None;
     }
-    CHECKSUMS.iter().find_map(|(name, kind)| {
+    KINDS.iter().find_map(|(kind, name, _)| {
         let value = STANDARD.decode(text(head, name)?).ok()?;
         (value.len() == kind.value_bytes()).then_some(Checksum { kind: *kind, value })
     })

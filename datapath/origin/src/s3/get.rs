@@ -1,6 +1,7 @@
 //! HEAD and GET of an object.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use http::header::TRANSFER_ENCODING;
 use http::{Method, Response, StatusCode};
@@ -46,7 +47,10 @@ impl Client {
         Ok(facts::object(&response, size))
     }
 
-    /// Asks for an object, in the version that the bucket names.
+    /// Asks for an object, in the version that the bucket names, and as it is stored.
+    ///
+    /// A front end such as Cloudflare's unpacks a gzip object unless the request accepts gzip, and packs other objects if
+    /// it does. It weakens the ETag of each answer that it has altered. So a weak ETag leads to a second request.
     async fn ask_object(
         &self,
         endpoint: &Endpoint,
@@ -57,7 +61,16 @@ impl Client {
     ) -> Result<Response<Incoming>, OriginError> {
         let version = bucket.version_query();
         let ask = Ask { query: version.as_slice(), ..Ask::of_object(method, &bucket.name, object, headers) };
-        self.ask(endpoint, about, &ask).await
+        let plain = self.ask(endpoint, about, &ask).await?;
+        if !is_weak(&plain) || endpoint.has_weak_etags.load(Ordering::Relaxed) {
+            return Ok(plain);
+        }
+        let packed = self.ask(endpoint, about, &Ask { accepts_gzip: true, ..ask }).await?;
+        if is_weak(&packed) {
+            endpoint.has_weak_etags.store(true, Ordering::Relaxed);
+            return Ok(plain);
+        }
+        Ok(packed)
     }
 
     async fn ask_head(
@@ -184,6 +197,10 @@ fn same(about: About<'_>, expected: Option<String>, got: Option<String>) -> Resu
     }
     let got = format!("two answers with ETags {expected:?} and {got:?}");
     Err(about.protocol("one version of the object", got))
+}
+
+fn is_weak(response: &Response<Incoming>) -> bool {
+    etag(response).is_some_and(|etag| etag.starts_with("W/"))
 }
 
 fn etag(response: &Response<Incoming>) -> Option<String> {

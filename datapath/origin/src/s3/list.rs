@@ -88,7 +88,14 @@ impl Client {
         &self,
         endpoint: &crate::endpoint::Endpoint,
     ) -> Result<Vec<OriginBucket>, OriginError> {
-        let ask = Ask { method: Method::GET, bucket: None, key: "", query: &[], headers: vec![] };
+        let ask = Ask {
+            method: Method::GET,
+            bucket: None,
+            key: "",
+            query: &[],
+            headers: vec![],
+            accepts_gzip: false,
+        };
         let about = About::site(endpoint);
         endpoint.ready(None, self.core.shared.config.throttled_max).await?;
         let root = self.document(endpoint, about, &ask, "ListAllMyBucketsResult").await?;

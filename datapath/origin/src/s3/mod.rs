@@ -2,6 +2,7 @@
 
 mod answer;
 mod change;
+mod checksums;
 mod client;
 mod delete;
 mod facts;
@@ -18,4 +19,5 @@ mod upload;
 mod versions;
 mod xml;
 
+pub(crate) use checksums::RefusedChecksums;
 pub(crate) use client::{Client, Core};

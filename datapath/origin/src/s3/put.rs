@@ -5,11 +5,14 @@ use base64::engine::general_purpose::STANDARD;
 use futures_channel::mpsc;
 use futures_util::SinkExt;
 use http::{HeaderMap, Method};
-use weir_types::ObjectName;
+use weir_types::{Checksum, ObjectName};
 
 use super::change::{Ask, Tries, written};
+use super::checksums::{self, Use};
 use super::client::Client;
 use super::signed;
+use crate::backend::Object;
+use crate::endpoint::Endpoint;
 use crate::rest::{About, Outgoing, Temporary};
 use crate::write::BodySink;
 use crate::{ObjectHeaders, OriginError, PutCall, RemoteBucket, Written};
@@ -25,10 +28,34 @@ impl Client {
         call: &PutCall,
         mut bodies: mpsc::Sender<BodySink>,
     ) -> Result<Written, OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let (endpoint, object) = (self.route(bucket).await?, (bucket, object));
+        // The origin has agreed to the checksum of a part when the upload began.
+        let optional =
+            call.checksum.as_ref().filter(|_| call.part.is_none()).map(|sum| Use::Object(sum.kind));
+        let checksum =
+            call.checksum.as_ref().filter(|_| !optional.is_some_and(|it| endpoint.refused_checksums.has(it)));
+        match (self.put_stating(&endpoint, object, call, checksum, &mut bodies).await, checksum.and(optional))
+        {
+            (Err(error), Some(refused)) if checksums::may_be_unknown(&error) => {
+                let written = self.put_stating(&endpoint, object, call, None, &mut bodies).await?;
+                endpoint.refused_checksums.note(&endpoint.url, refused);
+                Ok(written)
+            }
+            (done, _) => done,
+        }
+    }
+
+    async fn put_stating(
+        &self,
+        endpoint: &Endpoint,
+        (bucket, object): Object<'_>,
+        call: &PutCall,
+        checksum: Option<&Checksum>,
+        bodies: &mut mpsc::Sender<BodySink>,
+    ) -> Result<Written, OriginError> {
         let about = About {
             if_match: call.conditions.if_match.as_deref(),
-            ..About::object(&endpoint, bucket, object.as_str())
+            ..About::object(endpoint, bucket, object.as_str())
         };
         let number = call.part.as_ref().map(|(_, number)| number.to_string()).unwrap_or_default();
         let mut ask = Ask::new(Method::PUT, bucket, object.as_str(), signed::UNSIGNED.to_owned());
@@ -43,13 +70,16 @@ impl Client {
         if let Some(md5) = stated {
             ask.header("content-md5", STANDARD.encode(md5));
         }
-        let mut tries = Tries::begin(self, &endpoint, &ask).await?;
+        if let Some((name, value)) = checksum.and_then(checksums::field) {
+            ask.header(name, value);
+        }
+        let mut tries = Tries::begin(self, endpoint, &ask).await?;
         loop {
             let (sink, chunks) = mpsc::channel(CHUNKS);
             // If the caller has gone, the call is cancelled.
             bodies.send(BodySink(sink)).await.map_err(|_| tries.ended_by(OriginError::Stopped))?;
             let body = Outgoing::stream(chunks, call.bytes, String::new(), String::new());
-            let refused = match self.change_once(&endpoint, about, &ask, body).await {
+            let refused = match self.change_once(endpoint, about, &ask, body).await {
                 (Ok(response), _) if stated.is_some() => return Ok(written(response.headers())),
                 (Ok(response), _) => return checked_by_etag(about, call, response.headers()),
                 (Err(mut refusal), whole) => {
@@ -82,7 +112,7 @@ impl Client {
         let facts = self.head(bucket, object).await.ok()?;
         let is_same =
             facts.size == call.bytes && facts.etag.is_some() && facts.etag == call.md5.get().map(hex::encode);
-        is_same.then_some(Written { etag: facts.etag, version: facts.version, modified: facts.last_modified })
+        is_same.then(|| facts.into())
     }
 }
 
@@ -117,7 +147,7 @@ pub(super) fn describe(ask: &mut Ask<'_>, headers: &ObjectHeaders) {
     for (name, value) in fields {
         value.iter().for_each(|value| ask.header(name, value));
     }
-    headers.encryption.iter().for_each(|(name, value)| ask.header(name, value));
+    headers.encryption.iter().chain(&headers.lock).for_each(|(name, value)| ask.header(name, value));
     headers.acl.into_iter().for_each(|acl| ask.header("x-amz-acl", acl));
     if !headers.tags.is_empty() {
         ask.header("x-amz-tagging", &headers.tags);

@@ -1,23 +1,28 @@
 //! Multipart uploads, and copies and tags of objects.
 
 use bytes::Bytes;
-use http::Method;
+use http::{HeaderMap, Method};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use weir_types::{ChecksumKind, ObjectName};
+use weir_types::{Checksum, ChecksumKind, ObjectName};
 
-use super::change::Ask;
+use super::change::{Ask, written};
+use super::checksums::{self, Use};
 use super::client::Client;
 use super::delete::escaped;
 use super::put::describe;
 use super::signed;
 use super::xml::Element;
-use crate::rest::{About, plain_etag};
-use crate::{ChangeConditions, ObjectHeaders, OriginError, RemoteBucket, Written};
+use crate::backend::Object;
+use crate::endpoint::Endpoint;
+use crate::rest::{About, plain_etag, text};
+use crate::{ChangeConditions, ObjectHeaders, OriginError, RemoteBucket, UploadChecksum, Written};
 
 /// Most abort requests for one upload. A part whose answer was lost may reach the origin after the first abort.
 const ABORTS_MAX: usize = 3;
+/// The header that names the kind of an upload's checksums, in the request and in its answer.
+const ALGORITHM: &str = "x-amz-checksum-algorithm";
 /// The characters that are percent-encoded in the header with the path of a copy's source.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
@@ -29,27 +34,69 @@ impl Client {
         object: &ObjectName,
         headers: &ObjectHeaders,
     ) -> Result<String, OriginError> {
+        Ok(self.begin_stating(&*self.route(bucket).await?, (bucket, object), headers, None).await?.0)
+    }
+
+    /// Begins an upload that keeps this checksum, or else a plain one. Returns its ID, and whether it keeps the checksum.
+    pub(crate) async fn begin_checked_upload(
+        &self,
+        (bucket, object): Object<'_>,
+        headers: &ObjectHeaders,
+        checksum: UploadChecksum,
+    ) -> Result<(String, bool), OriginError> {
         let endpoint = self.route(bucket).await?;
-        let about = About::object(&endpoint, bucket, object.as_str());
+        let begin = |checksum| self.begin_stating(&endpoint, (bucket, object), headers, checksum);
+        if endpoint.refused_checksums.has(Use::Upload(checksum)) {
+            return begin(None).await;
+        }
+        match begin(Some(checksum)).await {
+            Ok((id, true)) => return Ok((id, true)),
+            // It is unknown whether this upload would demand checksums of its parts, or refuse them.
+            Ok((id, false)) => self.abort_upload(bucket, object, &id).await?,
+            Err(error) if checksums::may_be_unknown(&error) => {}
+            Err(error) => return Err(error),
+        }
+        let begun = begin(None).await?;
+        endpoint.refused_checksums.note(&endpoint.url, Use::Upload(checksum));
+        Ok(begun)
+    }
+
+    /// Returns the ID of a new upload, and whether the origin's answer confirms the checksum.
+    async fn begin_stating(
+        &self,
+        endpoint: &Endpoint,
+        (bucket, object): Object<'_>,
+        headers: &ObjectHeaders,
+        checksum: Option<UploadChecksum>,
+    ) -> Result<(String, bool), OriginError> {
+        let about = About::object(endpoint, bucket, object.as_str());
         let mut ask = Ask::new(Method::POST, bucket, object.as_str(), signed::hash(b""));
         ask.query = vec![("uploads", "")];
         describe(&mut ask, headers);
+        let algorithm = checksum.and_then(|checksum| checksums::algorithm(checksum.kind));
+        algorithm.into_iter().for_each(|name| ask.header(ALGORITHM, name));
+        // Servers that do not know this header keep composite checksums.
+        if checksum.is_some_and(|checksum| !checksum.is_composite) {
+            ask.header("x-amz-checksum-type", "FULL_OBJECT");
+        }
         let root = "InitiateMultipartUploadResult";
-        let begun = self.change_by_document(&endpoint, about, &ask, &Bytes::new(), root).await;
-        let (document, _) = self.note(bucket, begun)?;
+        let begun = self.change_by_document(endpoint, about, &ask, &Bytes::new(), root).await;
+        let (document, head) = self.note(bucket, begun)?;
+        let is_confirmed =
+            algorithm.zip(text(&head, ALGORITHM)).is_some_and(|(asked, got)| got.eq_ignore_ascii_case(asked));
         match document.word_of("UploadId") {
             "" => Err(about.protocol("an UploadId", "none")),
-            id => Ok(id.to_owned()),
+            id => Ok((id.to_owned(), is_confirmed)),
         }
     }
 
-    /// Completes an upload from these parts: number and ETag, in order.
+    /// Completes an upload from these parts: number and ETag, in order. `checksums` is empty, or has one for each part.
     pub(crate) async fn complete_upload(
         &self,
         bucket: &RemoteBucket,
         object: &ObjectName,
         upload: &str,
-        parts: &[(u32, String)],
+        (parts, checksums): (&[(u32, String)], &[Checksum]),
         conditions: &ChangeConditions,
     ) -> Result<Written, OriginError> {
         let endpoint = self.route(bucket).await?;
@@ -57,20 +104,19 @@ impl Client {
             if_match: conditions.if_match.as_deref(),
             ..About::object(&endpoint, bucket, object.as_str())
         };
-        let part = |(number, etag): &(u32, String)| {
-            format!(
-                "<Part><PartNumber>{number}</PartNumber><ETag>&quot;{}&quot;</ETag></Part>",
-                escaped(etag)
-            )
+        let part = |(at, (number, etag)): (usize, &(u32, String))| {
+            let (etag, sum) =
+                (escaped(etag), checksums.get(at).and_then(checksums::element).unwrap_or_default());
+            format!("<Part><PartNumber>{number}</PartNumber><ETag>&quot;{etag}&quot;</ETag>{sum}</Part>")
         };
-        let parts_text: String = parts.iter().map(part).collect();
+        let parts_text: String = parts.iter().enumerate().map(part).collect();
         let body = Bytes::from(format!("<CompleteMultipartUpload>{parts_text}</CompleteMultipartUpload>"));
         let mut ask = Ask::new(Method::POST, bucket, object.as_str(), signed::hash(&body));
         ask.query = vec![("uploadId", upload)];
         ask.conditions(conditions);
         let root = "CompleteMultipartUploadResult";
         match self.change_by_document(&endpoint, about, &ask, &body, root).await {
-            Ok((document, head)) => Ok(described(&document, head)),
+            Ok((document, head)) => Ok(described(&document, &head)),
             Err(error) => match self.completed_before(bucket, object, parts, &error).await {
                 Some(written) => Ok(written),
                 None => self.note(bucket, Err(error)),
@@ -97,7 +143,7 @@ impl Client {
         let expected = etag_of(parts).filter(|_| may_be_done)?;
         let facts = self.head(bucket, object).await.ok()?;
         let is_same = facts.etag.as_ref() == Some(&expected);
-        is_same.then_some(Written { etag: facts.etag, version: facts.version, modified: facts.last_modified })
+        is_same.then(|| facts.into())
     }
 
     /// Removes an upload with its parts. It is no error if there is none.
@@ -145,7 +191,7 @@ impl Client {
         }
         let copied = self.change_by_document(&endpoint, about, &ask, &Bytes::new(), "CopyObjectResult").await;
         let (document, head) = self.note(to, copied)?;
-        Ok(described(&document, head))
+        Ok(described(&document, &head))
     }
 
     /// Replaces an object's tags.
@@ -175,7 +221,8 @@ impl Client {
 }
 
 /// The result of a write, from the XML document of its answer. The version comes from the answer's `head`.
-fn described(document: &Element, head: Written) -> Written {
+fn described(document: &Element, head: &HeaderMap) -> Written {
+    let head = written(head);
     let etag = Some(plain_etag(document.word_of("ETag"))).filter(|etag| !etag.is_empty());
     let modified = OffsetDateTime::parse(document.word_of("LastModified"), &Rfc3339).ok().map(Into::into);
     Written { etag, modified: modified.or(head.modified), ..head }

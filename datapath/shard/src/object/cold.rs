@@ -7,7 +7,6 @@ use weir_cluster::Features;
 use weir_disks::committer::now_ns;
 use weir_origin::{OriginObject, OriginStream, OriginsHandle, RemoteBucket};
 use weir_s3::flexible::{FlexibleKind, StoredChecksum};
-use weir_s3::tags::Tags;
 use weir_store::{Attrs, ContentHeaders, Etag, FlightHead, Record, RemoteIdentity, VersionRule};
 use weir_types::{
     Bucket, BucketName, CustomMeta, ObjectName, OriginKind, Provider, RESERVED_META_PREFIX, RangeSpec,
@@ -122,12 +121,6 @@ pub async fn part(
     Ok(origins(shard, place)?.part(&remote_bucket(place), &place.name, number).await?)
 }
 
-/// Replaces the object's tags at its origin.
-pub async fn set_tags(shard: &Shard, place: &Place, tags: &Tags) -> Result<(), Failure> {
-    let tags = tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-    Ok(origins(shard, place)?.set_tags(&remote_bucket(place), &place.name, tags).await?)
-}
-
 /// Whether the origin allows caching the object. Only a web server's `Cache-Control` applies to this node. In
 /// a cloud store, that field is just metadata for the object's readers.
 pub(crate) fn may_keep(place: &Place, head: &FlightHead) -> bool {
@@ -197,6 +190,7 @@ fn custom_of(place: &Place, facts: &OriginObject) -> CustomMeta {
             tracing::debug!(name = %place.name, "metadata of the origin left out: {error}");
         }
     }
+    facts.fields.clone().with_tags(facts.tags as usize).store_in(&mut custom);
     custom
 }
 

@@ -70,8 +70,9 @@ pub async fn keep(shard: &Rc<Shard>, source: Source<'_>, to: &Place, if_absent: 
     put::room(to, Some(source.size())).await?;
     let record = source.record();
     let mut custom = record.custom.clone();
-    // The storage class describes the object at its origin, not the copy.
+    // These describe the object at its origin, not the copy.
     custom.remove(cold::STORAGE_CLASS);
+    weir_origin::OriginFields::default().store_in(&mut custom);
     let attrs =
         Attrs { custom, content: record.content.clone(), etag: record.etag.clone(), ..Attrs::default() };
     let all = source.all();

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use weir_disks::committer::now_ns;
-use weir_origin::OriginError;
+use weir_origin::{OriginError, OriginFields};
 use weir_store::{Change, CustomChange, Durability, Record, StoreError, Terms};
 use weir_types::{Classified, CustomMeta, reserved};
 
@@ -141,7 +141,7 @@ async fn recheck(shard: &Shard, place: &Place, copy: &Record) -> Result<(), Fail
         let asked_ns = now_ns();
         let said = answers::ask(shard, place).await;
         match &said {
-            Ok(there) if cold::is_same(copy, there) => confirm(shard, place, copy, asked_ns).await,
+            Ok(there) if cold::is_same(copy, there) => confirm(shard, place, (copy, there), asked_ns).await,
             Err(error) if !error.is_absence() => {}
             // Each reader tries again below, and gets the error.
             _ => drop(evict(shard, place, copy).await),
@@ -156,23 +156,37 @@ async fn recheck(shard: &Shard, place: &Place, copy: &Record) -> Result<(), Fail
     }
 }
 
-/// Notes in the copy's record when the origin confirmed it. After a failure, the next read asks again.
-async fn confirm(shard: &Shard, place: &Place, copy: &Record, asked_ns: u64) {
-    let mut pair = CustomMeta::default();
-    if max_age(place) == Some(Duration::ZERO) || pair.set(reserved::CONFIRMED, asked_ns.to_string()).is_err()
+/// Notes in the copy's record when the origin confirmed it, and the fields that have changed without a new ETag. After
+/// a failure, the next read asks again.
+async fn confirm(shard: &Shard, place: &Place, (copy, there): (&Record, &Record), asked_ns: u64) {
+    let mut pairs = OriginFields::stored(&there.custom).changes_of(&copy.custom);
+    if max_age(place) != Some(Duration::ZERO) && pairs.set(reserved::CONFIRMED, asked_ns.to_string()).is_err()
     {
         return;
+    }
+    if let Err(error) = amend(shard, place, copy, pairs).await {
+        tracing::debug!(name = %place.name, "the origin's confirmation is not noted: {error}");
+    }
+}
+
+/// Merges pairs into the metadata of the node's copy, if that is still `copy`.
+pub(crate) async fn amend(
+    shard: &Shard,
+    place: &Place,
+    copy: &Record,
+    pairs: CustomMeta,
+) -> Result<(), Failure> {
+    if pairs.is_empty() {
+        return Ok(());
     }
     let change = Change::SetCustom {
         bucket: place.bucket.clone(),
         name: place.name.clone(),
-        change: CustomChange::Merge(pair),
+        change: CustomChange::Merge(pairs),
         terms: Terms { if_unchanged: Some(copy.commit), ..Terms::default() },
         durability: Durability::Relaxed,
     };
-    if let Err(error) = place.change(shard, change).await {
-        tracing::debug!(name = %place.name, "the origin's confirmation is not noted: {error}");
-    }
+    Ok(place.change(shard, change).await.map(drop)?)
 }
 
 /// Makes the read that follows return the version that the origin has now. Fails if the origin lacks the object.

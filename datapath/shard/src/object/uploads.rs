@@ -3,6 +3,7 @@
 use weir_auth::Grant;
 use weir_cluster::hrw;
 use weir_disks::{RingDisk, RingFile};
+use weir_s3::flexible::{ChecksumType, FlexibleKind};
 use weir_store::{
     Attrs, Change, Etag, Outcome, PartChoice, PartInfo, Prepared, Record, StoreError, UploadInfo,
     VersionRule, WriteOptions,
@@ -143,4 +144,10 @@ pub fn completed_attrs(
         version: VersionRule::Next,
         ..Attrs::default()
     })
+}
+
+/// The kind and type of checksum that the client chose when it created an upload with this metadata.
+pub fn checksum_of(custom: &weir_types::CustomMeta) -> Option<(FlexibleKind, ChecksumType)> {
+    let (kind, form) = reserved::value(custom, reserved::UPLOAD_CHECKSUM)?.split_once(':')?;
+    Some((FlexibleKind::parse(kind)?, ChecksumType::parse(form)?))
 }

@@ -18,6 +18,7 @@
 
 mod pass;
 mod send;
+mod tags;
 mod upload;
 
 use std::rc::Rc;
@@ -25,7 +26,7 @@ use std::sync::Arc;
 
 use weir_conn::Conn;
 use weir_disks::{RingDisk, RingFile, relocate};
-use weir_origin::{ChangeConditions, GuardedWrite, ObjectHeaders, OriginError, Written};
+use weir_origin::{ChangeConditions, GuardedWrite, ObjectHeaders, OriginError, OriginFields, Written};
 use weir_store::{
     Access, Attrs, Buffer as _, Change, ContentHeaders, Durability, Etag, Expected, Object, Prepared, Record,
     RemoteIdentity, Terms, VersionRule, WriteOptions, Writer,
@@ -40,6 +41,7 @@ use crate::peers::moves;
 use crate::shard::Shard;
 pub use pass::{Passing, is_passed};
 pub use send::{Outgoing, PartOf};
+pub use tags::set_tags;
 pub use upload::{abort, begin_upload, complete, finish_part, origin_upload, part_of, receive_part};
 
 /// A change of a remote object, from its registration to the client's answer.
@@ -215,6 +217,8 @@ pub struct Through {
     conditions: ChangeConditions,
     /// The MD5 that the client has stated for the body.
     md5: Option<[u8; 16]>,
+    /// The kind of flexible checksum that the origin is to keep.
+    checksum: Option<ChecksumKind>,
     outgoing: Option<send::Outgoing>,
 }
 
@@ -226,7 +230,14 @@ impl Through {
         headers: ObjectHeaders,
         conditions: ChangeConditions,
     ) -> Result<Self, Failure> {
-        Ok(Self { changing: Changing::begin(shard, place)?, headers, conditions, md5: None, outgoing: None })
+        Ok(Self {
+            changing: Changing::begin(shard, place)?,
+            headers,
+            conditions,
+            md5: None,
+            checksum: None,
+            outgoing: None,
+        })
     }
 
     /// Notes the MD5 that the client states. The caller must compare it with the body before the write is finished.
@@ -235,7 +246,14 @@ impl Through {
         Self { md5, ..self }
     }
 
-    /// Step 2: receives the body. A large one is sent on while it arrives, if it goes in parts or its MD5 is stated.
+    /// Passes a flexible checksum on to an S3 origin, unless the object goes there in parts. The caller must have it computed.
+    #[must_use]
+    pub fn with_checksum(self, checksum: Option<ChecksumKind>) -> Self {
+        let is_s3 = self.changing.place.bucket.origin_kind().is_some_and(|kind| kind.has_versions());
+        Self { checksum: checksum.filter(|_| is_s3), ..self }
+    }
+
+    /// Step 2: receives the body. A large one is sent on while it arrives, if it goes in parts or its checksums are known.
     /// `asked` are the checksums that the caller needs.
     pub async fn receive(
         &mut self,
@@ -247,7 +265,7 @@ impl Through {
         let in_parts = body.announced().is_some_and(send::goes_in_parts);
         // Each part has its own MD5. One of the whole would limit the write to the speed of one MD5 on this shard.
         let kinds = if in_parts { put::kinds(place, asked) } else { kinds(place, asked) };
-        let size = streamed(body).filter(|_| self.md5.is_some() || in_parts);
+        let size = streamed(body).filter(|_| self.md5.is_some() && self.checksum.is_none() || in_parts);
         let early = size.map(|size| send::Target::Object {
             size,
             headers: Box::new(self.headers.clone()),
@@ -262,8 +280,9 @@ impl Through {
     pub async fn finish(
         mut self,
         prepared: Prepared<RingFile>,
-        attrs: Attrs,
+        mut attrs: Attrs,
     ) -> Result<Arc<Record>, Failure> {
+        self.headers.fields().store_in(&mut attrs.custom);
         self.changing.prepare_to_send().await?;
         let Changing { shard, place, .. } = &self.changing;
         let written = match self.outgoing.take() {
@@ -271,7 +290,7 @@ impl Through {
             None => {
                 let (headers, conditions) = (Box::new(self.headers), self.conditions);
                 let target = send::Target::Object { size: prepared.size, headers, conditions };
-                send::prepared(shard, place, &prepared, target).await
+                send::prepared(shard, place, &prepared, self.checksum, target).await
             }
         };
         let written = self.changing.answered(written).await?;
@@ -310,6 +329,8 @@ fn as_remote(place: &Place, mut attrs: Attrs, written: Written) -> Attrs {
     // Tags change at the origin without a new ETag, so the copy does not have them.
     attrs.custom.remove(reserved::TAGS);
     attrs.custom.remove(reserved::ORIGIN_UPLOAD);
+    attrs.custom.remove(upload::ORIGIN_CHECKSUM);
+    written.fields.or(&OriginFields::stored(&attrs.custom)).store_in(&mut attrs.custom);
     let modified_ns = written.modified.and_then(cold::since_1970);
     let (etag, version) = (written.etag, written.version);
     Attrs {
@@ -390,6 +411,7 @@ pub fn headers(
         storage_class,
         encryption: Vec::new(),
         acl: None,
+        lock: Vec::new(),
     }
 }
 

@@ -54,6 +54,8 @@ impl Through {
         let call = PutCall {
             bytes: body.announced().ok_or_else(|| Failure::Full(place.fill_in_words()))?,
             md5: md5.clone(),
+            // An origin that refuses it would need the body again.
+            checksum: None,
             headers: self.headers.clone(),
             conditions: self.conditions.clone(),
             part: None,
@@ -106,7 +108,8 @@ impl Passing {
     }
 
     /// Sends the last piece, because the body is correct. Returns the object's metadata.
-    pub async fn finish(self, attrs: Attrs) -> Result<Arc<Record>, Failure> {
+    pub async fn finish(self, mut attrs: Attrs) -> Result<Arc<Record>, Failure> {
+        self.through.headers.fields().store_in(&mut attrs.custom);
         let Self { through: Through { mut changing, .. }, tries, mut sink, last, md5, answer, .. } = self;
         changing.prepare_to_send().await?;
         if let Some(sum) = md5_of(&self.checksums) {

@@ -18,7 +18,7 @@ use weir_origin::{
 };
 use weir_store::{Flight, FlightError, FlightHead, Lead, Prepared, Writer};
 use weir_types::md5::Md5;
-use weir_types::{Bucket, ByteRange, ObjectName, limits};
+use weir_types::{Bucket, ByteRange, Checksum, ChecksumKind, ObjectName, limits};
 
 use crate::fail::Failure;
 use crate::object::cold;
@@ -40,6 +40,8 @@ pub struct PartOf {
     pub(crate) number: u32,
     /// The MD5 that the client has stated for the part.
     pub(super) md5: Option<[u8; 16]>,
+    /// The kind of flexible checksum that the origin demands of each part.
+    pub(super) checksum: Option<ChecksumKind>,
 }
 
 impl PartOf {
@@ -78,7 +80,7 @@ impl Outgoing {
         let (tell, sent) = oneshot::channel();
         let (owner, place) = (shard.clone(), place.clone());
         let sending = async move {
-            let done = send(&owner, &place, &source, md5, target).await;
+            let done = send(&owner, &place, &source, (md5, None), target).await;
             // The receiver has gone if the body was refused.
             let _ = tell.send(done);
         };
@@ -98,11 +100,12 @@ impl Outgoing {
     }
 }
 
-/// Sends a complete body.
+/// Sends a complete body, with its flexible checksum of this kind.
 pub(crate) async fn prepared(
     shard: &Shard,
     place: &Place,
     prepared: &Prepared<RingFile>,
+    checksum: Option<ChecksumKind>,
     target: Target,
 ) -> Result<Written, Failure> {
     let source = match (prepared.content(), prepared.flight()) {
@@ -110,14 +113,15 @@ pub(crate) async fn prepared(
         (None, Some(flight)) => Source::File(flight),
         (None, None) => return Err(FlightError::Abandoned.into()),
     };
-    send(shard, place, &source, super::md5_of(&prepared.checksums), target).await
+    let sums = (super::md5_of(&prepared.checksums), checksum.and_then(|kind| prepared.checksum(kind)));
+    send(shard, place, &source, sums, target).await
 }
 
 async fn send(
     shard: &Shard,
     place: &Place,
     source: &Source,
-    md5: Option<[u8; 16]>,
+    (md5, checksum): (Option<[u8; 16]>, Option<Checksum>),
     target: Target,
 ) -> Result<Written, Failure> {
     let md5 = BodyDigest::new(md5.map(Into::into).unwrap_or_default());
@@ -137,12 +141,12 @@ async fn send(
                     done => return done,
                 }
             }
-            let call = PutCall { bytes: size, md5, headers: *headers, conditions, part: None };
+            let call = PutCall { bytes: size, md5, checksum, headers: *headers, conditions, part: None };
             to.put(source, 0, call, true).await
         }
         Target::Part { size, of } => {
             let part = Some((of.upload, of.number));
-            to.put(source, 0, PutCall { bytes: size, md5, part, ..PutCall::default() }, true).await
+            to.put(source, 0, PutCall { bytes: size, md5, checksum, part, ..PutCall::default() }, true).await
         }
     }
 }

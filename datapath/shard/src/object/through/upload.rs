@@ -1,15 +1,17 @@
 //! Multipart uploads of clients to remote buckets. Each upload exists twice: at the origin, and on this target, where
 //! its parts become the cached copy. The record of the local upload has the ID of the origin's upload.
 
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::future::OptionFuture;
 use weir_conn::Conn;
 use weir_disks::{RingDisk, RingFile};
-use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, Written};
+use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, UploadChecksum, Written};
+use weir_s3::flexible::ChecksumType;
 use weir_store::{Attrs, Etag, PartChoice, Prepared, Record, StoreError, UploadInfo, Writer};
-use weir_types::{ChecksumKind, reserved};
+use weir_types::{Checksum, ChecksumKind, CustomMeta, reserved};
 
 use super::send::{self, Outgoing, PartOf, Target};
 use super::{Changing, receive, streamed};
@@ -20,6 +22,9 @@ use crate::object::place::Place;
 use crate::object::uploads::{self, Seams};
 use crate::shard::Shard;
 
+/// Key of the reserved metadata that marks an upload whose origin keeps the flexible checksum too.
+pub(super) const ORIGIN_CHECKSUM: &str = "weir.origin-checksum";
+
 /// The ID of the upload at the origin. `None` if the bucket has no origin.
 pub fn origin_upload(upload: &UploadInfo) -> Option<String> {
     reserved::value(&upload.record.custom, reserved::ORIGIN_UPLOAD).map(str::to_owned)
@@ -27,7 +32,35 @@ pub fn origin_upload(upload: &UploadInfo) -> Option<String> {
 
 /// The part of the upload at the origin that has this number.
 pub fn part_of(upload: &UploadInfo, number: u32) -> Option<PartOf> {
-    origin_upload(upload).map(|upload| PartOf { upload, number, md5: None })
+    let checksum = kept_at_origin(upload);
+    origin_upload(upload).map(|upload| PartOf { upload, number, md5: None, checksum })
+}
+
+/// The flexible checksum that the client chose when it began the upload.
+fn chosen(custom: &CustomMeta) -> Option<UploadChecksum> {
+    let (kind, form) = uploads::checksum_of(custom)?;
+    Some(UploadChecksum { kind: kind.kind(), is_composite: form == ChecksumType::Composite })
+}
+
+/// The kind of flexible checksum that the upload at the origin keeps.
+fn kept_at_origin(upload: &UploadInfo) -> Option<ChecksumKind> {
+    let custom = &upload.record.custom;
+    custom.get(ORIGIN_CHECKSUM).and(chosen(custom)).map(|checksum| checksum.kind)
+}
+
+/// The flexible checksums of these parts, if the origin demands them.
+async fn checksums_for_origin(
+    shard: &Shard,
+    place: &Place,
+    upload: &UploadInfo,
+    parts: &[(u32, String)],
+) -> Result<Vec<Checksum>, Failure> {
+    let Some(kind) = kept_at_origin(upload) else { return Ok(Vec::new()) };
+    let stored = uploads::parts(shard, place, &upload.id).await?;
+    let sums: HashMap<u32, &Checksum> =
+        stored.iter().filter_map(|part| Some((part.number, part.record.checksum_of(kind)?))).collect();
+    // If a part lacks its checksum, the origin's refusal says so.
+    Ok(parts.iter().map_while(|(number, _)| sums.get(number).copied().cloned()).collect())
 }
 
 /// Begins an upload at the origin and on this target. Returns the ID of the local upload.
@@ -38,8 +71,13 @@ pub async fn begin_upload(
     mut attrs: Attrs,
 ) -> Result<String, Failure> {
     let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
-    let id = origins.begin_upload(&remote, &place.name, headers).await?;
-    let created = match attrs.custom.set(reserved::ORIGIN_UPLOAD, id.clone()) {
+    headers.fields().store_in(&mut attrs.custom);
+    let (id, is_checked) = match chosen(&attrs.custom) {
+        Some(checksum) => origins.begin_checked_upload(&remote, &place.name, headers, checksum).await?,
+        None => (origins.begin_upload(&remote, &place.name, headers).await?, false),
+    };
+    let marked = if is_checked { attrs.custom.set(ORIGIN_CHECKSUM, "1") } else { Ok(()) };
+    let created = match marked.and_then(|()| attrs.custom.set(reserved::ORIGIN_UPLOAD, id.clone())) {
         Ok(()) => uploads::create(shard, place, attrs).await,
         Err(error) => Err(StoreError::from(error).into()),
     };
@@ -49,7 +87,7 @@ pub async fn begin_upload(
     created
 }
 
-/// Receives a part. A large one whose MD5 the client has stated is sent to the origin while it arrives.
+/// Receives a part. A large one whose checksums are known is sent to the origin while it arrives.
 pub async fn receive_part(
     shard: &Rc<Shard>,
     conn: &mut Conn,
@@ -58,8 +96,9 @@ pub async fn receive_part(
     kinds: &[ChecksumKind],
     part: &PartOf,
 ) -> Result<(Writer<RingDisk>, Option<Outgoing>), Failure> {
-    let early =
-        streamed(body).filter(|_| part.md5.is_some()).map(|size| Target::Part { size, of: part.clone() });
+    let early = streamed(body)
+        .filter(|_| part.md5.is_some() && part.checksum.is_none())
+        .map(|size| Target::Part { size, of: part.clone() });
     receive(shard, conn, body, place, &super::kinds(place, kinds.iter().copied()), early, part.md5).await
 }
 
@@ -74,7 +113,16 @@ pub async fn finish_part(
     let id = part.upload.clone();
     let written = match outgoing {
         Some(outgoing) => outgoing.finish().await,
-        None => send::prepared(shard, place, prepared, Target::Part { size: prepared.size, of: part }).await,
+        None => {
+            send::prepared(
+                shard,
+                place,
+                prepared,
+                part.checksum,
+                Target::Part { size: prepared.size, of: part },
+            )
+            .await
+        }
     };
     match written {
         // The completion then misses this part at the origin, and sends the object from the parts on this target.
@@ -93,6 +141,7 @@ pub async fn complete(
     conditions: ChangeConditions,
     attrs: Attrs,
 ) -> Result<Arc<Record>, Failure> {
+    let checksums = checksums_for_origin(shard, place, upload, &parts).await?;
     let mut changing = Changing::begin(shard, place)?;
     changing.prepare_to_send().await?;
     let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
@@ -101,8 +150,15 @@ pub async fn complete(
             |(number, etag): &(u32, String)| PartChoice { number: *number, etag: Some(etag.clone()) };
         parts.iter().map(choose).collect()
     };
-    let complete =
-        || origins.complete_upload(&remote, &place.name, id.clone(), parts.clone(), conditions.clone());
+    let complete = || {
+        origins.complete_checked_upload(
+            &remote,
+            &place.name,
+            id.clone(),
+            (parts.clone(), checksums),
+            conditions.clone(),
+        )
+    };
     let done = OptionFuture::from(remote.completes_on(&conditions).then(complete)).await;
     let done = match done.filter(|done| !done.as_ref().is_err_and(|error| remote.has_lost_parts(error))) {
         Some(done) => done.map(|written| (written, None)).map_err(|error| of_upload(error.into(), id)),
@@ -148,7 +204,7 @@ async fn send_assembled(
     );
     let target = Target::Object { size: prepared.size, headers: Box::new(headers), conditions };
     let origins = cold::origins(shard, place)?;
-    let written = send::prepared(shard, place, &prepared, target).await?;
+    let written = send::prepared(shard, place, &prepared, None, target).await?;
     if let Err(error) = origins.abort_upload(&cold::remote_bucket(place), &place.name, id).await {
         tracing::warn!("an upload is left at its origin: {error}");
     }

@@ -270,23 +270,29 @@ pub async fn have_deleted(
     grant: &Grant,
     there: &There,
     (bucket, name): (&BucketName, &ObjectName),
-    version: Option<&str>,
+    (version, if_match): (Option<&str>, Option<String>),
 ) -> Result<Deleted, Failure> {
     let _turn = shard.links.turn(&there.owner)?;
     let (path, query) = (
         format!("/s3/{bucket}/{}", encoded(name.as_str())),
         format!("versionId={}", encoded(version.unwrap_or_default())),
     );
-    let (link, reply) =
-        ask(shard, grant, there, &Asked { method: Method::Delete, path, query, fields: &[], body_bytes: 0 })
-            .await?;
+    let fields = Vec::from_iter(if_match.map(|etags| ("If-Match", etags)));
+    let (link, reply) = ask(
+        shard,
+        grant,
+        there,
+        &Asked { method: Method::Delete, path, query, fields: &fields, body_bytes: 0 },
+    )
+    .await?;
     let version = field(&link, &reply, "x-amz-version-id").map(str::to_owned);
     let deleted = Deleted { version, is_marker: field(&link, &reply, "x-amz-delete-marker").is_some() };
     match reply.status {
         204 => shard.links.keep_after(link, &reply, Some(0)),
+        412 => return Err(Error::new(Reason::Precondition("If-Match"), "the origin has another ETag").into()),
         status @ (400..=499 | 501) => {
             let why = format!(
-                "the origin refused the delete with status {status}: delete this version alone to see why"
+                "the origin refused the delete with status {status}: delete this object or version alone to see why"
             );
             return Err(Error::new(Reason::ByOrigin { status, code: String::new() }, why).into());
         }
