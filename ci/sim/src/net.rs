@@ -28,6 +28,8 @@ pub(super) struct Net {
     late: RefCell<u64>,
     /// Additional delay of every message.
     slow: RefCell<Duration>,
+    /// A process whose messages to others have a further delay.
+    lagging: RefCell<Option<(Place, Duration)>>,
     /// Number of messages sent so far.
     sent: RefCell<u64>,
 }
@@ -82,6 +84,11 @@ impl Net {
         *self.slow.borrow_mut() = time;
     }
 
+    /// Adds a delay to every message that one process sends.
+    pub(super) fn lag(&self, from: Place, time: Duration) {
+        *self.lagging.borrow_mut() = Some((from, time));
+    }
+
     /// Loses all messages from one process to another.
     pub(super) fn cut(&self, from: Place, to: Place) {
         self.cut.borrow_mut().insert((from, to));
@@ -119,7 +126,8 @@ impl World {
         let takes = Duration::from_nanos(50_000 + self.below(u64::try_from(max.as_nanos()).unwrap_or(1)));
         let lost = self.chance(*self.net.loss.borrow()) || self.net.cut.borrow().contains(&(from, to));
         self.note(if lost { 1 } else { 2 } ^ (from as u64) << 8 ^ (to as u64) << 16);
-        (!lost).then_some(takes + *self.net.slow.borrow())
+        let lag = self.net.lagging.borrow().filter(|(lagging, _)| *lagging == from).unwrap_or_default().1;
+        (!lost).then_some(takes + lag + *self.net.slow.borrow())
     }
 }
 

@@ -43,7 +43,31 @@ pub(super) fn run_back_while_removed(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 3, 2), Cluster::back_while_removed)
 }
 
+/// A target needs more time for each answer than the leader waits for it.
+pub(super) fn run_slow_follower(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 3, 1), Cluster::slow_follower)
+}
+
 impl Cluster {
+    /// The target misses some changes, or so many that it needs a snapshot. It must catch up and stay slow.
+    fn slow_follower(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.rest()?;
+        let target = self.gateways;
+        self.kill(target, false);
+        for _ in 0..[20, 70][self.any(2)] {
+            self.ask();
+        }
+        self.pass(Duration::from_secs(7))?;
+        self.world.net.lag(target, Duration::from_millis(300 + self.world.below(400)));
+        self.rest()?;
+        for _ in 0..20 {
+            self.ask();
+        }
+        self.pass(Duration::from_secs(1))?;
+        self.rest()
+    }
+
     /// The removal may reach the log before the target's return, or after it. The target is off the map in both cases.
     fn back_while_removed(&mut self) -> Result<(), Wrong> {
         self.start_all();

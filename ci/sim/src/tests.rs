@@ -16,7 +16,7 @@ use crate::losses::{
 };
 use crate::scenarios::{
     run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_forgotten_vote,
-    run_mute_then_leading, run_pass_on,
+    run_mute_then_leading, run_pass_on, run_slow_follower,
 };
 use crate::schemes::{run_half_the_slices, run_racks, run_reshaping};
 use crate::spread::run_hot_object;
@@ -131,6 +131,12 @@ fn leadership_passes_by_command_over_a_slow_network() {
 fn a_change_of_the_voters_that_timed_out_is_completed() {
     holds(run_cut_while_voters_change, STORY_SEEDS);
     finds_by(run_cut_while_voters_change, OfAgreement::JointForEver);
+}
+
+#[test]
+fn a_follower_that_answers_after_the_next_heartbeat_catches_up() {
+    holds(run_slow_follower, STORY_SEEDS);
+    finds_by(run_slow_follower, OfAgreement::SlowPeerUnheard);
 }
 
 #[test]

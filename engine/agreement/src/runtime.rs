@@ -180,6 +180,8 @@ pub enum Bug {
     AwayHasNoLease,
     /// A change of the voters that ended after its first step is never completed.
     JointForEver,
+    /// The leader ignores every answer to an append that takes longer than the pause between two heartbeats.
+    SlowPeerUnheard,
     /// A vote is not synced to disk.
     VoteNotSynced,
     /// A target reports that it holds no foreign objects before it has checked.

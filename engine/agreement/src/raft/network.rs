@@ -5,15 +5,19 @@
 //! them.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, Either, select};
+use openraft::LogId;
 use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable};
 use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
+use parking_lot::Mutex;
 use weir_types::limits::PEER_CALL_MILLIS_MAX;
 
 use super::history::note_outdated;
@@ -21,6 +25,9 @@ use super::machine::Published;
 use super::types::{Peer, RaftId, Types, Vote};
 use crate::members::PeersState;
 use crate::peers::{PeerAnswer, PeerCall, PeerError};
+use crate::runtime::{Bug, injected};
+
+const CALL_MAX: Duration = Duration::from_millis(PEER_CALL_MILLIS_MAX);
 
 /// Creates a link to each peer of the membership.
 pub(crate) struct Links {
@@ -34,13 +41,27 @@ pub(crate) struct Link {
     peer: Peer,
     peers: Option<Arc<PeersState>>,
     published: Published,
+    /// The lock only makes the link `Sync`.
+    first: Mutex<Option<Append>>,
+}
+
+/// The first try of an append.
+///
+/// Raft waits for an answer as long as it waits between two heartbeats, and then sends the same entries again. So it would
+/// never hear a slow peer advance. The link lets the first try go on, and its answer counts for a later one.
+struct Append {
+    /// The leader's vote, and the entry before those that are sent.
+    after: (Vote, Option<LogId<RaftId>>),
+    last: Option<LogId<RaftId>>,
+    answer: BoxFuture<'static, Result<PeerAnswer, Broken>>,
 }
 
 impl RaftNetworkFactory<Types> for Links {
     type Network = Link;
 
     async fn new_client(&mut self, target: RaftId, node: &Peer) -> Link {
-        Link { id: target, peer: node.clone(), peers: self.peers.clone(), published: self.published.clone() }
+        let (peers, published) = (self.peers.clone(), self.published.clone());
+        Link { id: target, peer: node.clone(), peers, published, first: Mutex::default() }
     }
 }
 
@@ -87,20 +108,45 @@ impl Broken {
 }
 
 impl Link {
-    async fn call(&self, call: PeerCall, option: &RPCOption) -> Result<PeerAnswer, Broken> {
-        let Some(peers) = &self.peers else {
-            return Err(Broken::unreachable(format!("{}: this process is a cluster by itself", self.peer)));
-        };
+    fn call(&self, call: PeerCall, within: Duration) -> BoxFuture<'static, Result<PeerAnswer, Broken>> {
         let mapped = self.published.views().and_then(|views| {
             let view = views.load();
             view.smap.node(&self.peer.node).map(|node| node.intra_control.authority())
         });
         let endpoint = mapped.unwrap_or_else(|| self.peer.endpoint.clone());
-        if endpoint.is_empty() {
-            return Err(Broken::unreachable(format!("{}: its endpoint is unknown", self.peer)));
-        }
-        let within = option.hard_ttl().min(Duration::from_millis(PEER_CALL_MILLIS_MAX));
-        Ok(peers.peers.call(&endpoint, &self.peer.node, &call, within).await?)
+        let (peers, peer) = (self.peers.clone(), self.peer.clone());
+        Box::pin(async move {
+            let Some(peers) = peers else {
+                return Err(Broken::unreachable(format!("{peer}: this process is a cluster by itself")));
+            };
+            if endpoint.is_empty() {
+                return Err(Broken::unreachable(format!("{peer}: its endpoint is unknown")));
+            }
+            Ok(peers.peers.call(&endpoint, &peer.node, &call, within.min(CALL_MAX)).await?)
+        })
+    }
+
+    /// Sends entries. The answer may be that to an earlier try, which had only the first of them.
+    async fn append(&mut self, rpc: AppendEntriesRequest<Types>) -> Result<PeerAnswer, Broken> {
+        let after = (rpc.vote, rpc.prev_log_id);
+        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        let call = self.call(PeerCall::Append(Box::new(rpc)), CALL_MAX);
+        let first = self.first.get_mut();
+        first.take_if(|first| first.after != after || first.last > last || injected(Bug::SlowPeerUnheard));
+        let (answer, answered) = match first {
+            Some(first) => match select(&mut first.answer, pin!(call)).await {
+                Either::Left((answer, _)) => (answer, first.last),
+                Either::Right((answer, _)) => (answer, last),
+            },
+            None => ((&mut first.insert(Append { after, last, answer: call }).answer).await, last),
+        };
+        *first = None;
+        Ok(match answer? {
+            PeerAnswer::Append(Ok(AppendEntriesResponse::Success)) if answered != last => {
+                PeerAnswer::Append(Ok(AppendEntriesResponse::PartialSuccess(answered)))
+            }
+            answer => answer,
+        })
     }
 
     /// Handles the answer of a peer that has refused the entries of the leader with `vote`, because it has a newer
@@ -124,10 +170,10 @@ impl RaftNetwork<Types> for Link {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftId>, Failed> {
         let vote = rpc.vote;
-        match self.call(PeerCall::Append(Box::new(rpc)), &option).await? {
+        match self.append(rpc).await? {
             PeerAnswer::Append(answer) => answer.map_err(|e| self.remote(e)),
             PeerAnswer::Failed(why) => Err(self.outdated(vote, why).await.into()),
             other => Err(Broken::unexpected(&other).into()),
@@ -140,7 +186,7 @@ impl RaftNetwork<Types> for Link {
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<RaftId>, Failed<InstallSnapshotError>> {
         let vote = rpc.vote;
-        match self.call(PeerCall::Snapshot(Box::new(rpc)), &option).await? {
+        match self.call(PeerCall::Snapshot(Box::new(rpc)), option.hard_ttl()).await? {
             PeerAnswer::Snapshot(answer) => answer.map_err(|e| self.remote(e)),
             PeerAnswer::Failed(why) => Err(self.outdated(vote, why).await.into()),
             other => Err(Broken::unexpected(&other).into()),
@@ -152,7 +198,7 @@ impl RaftNetwork<Types> for Link {
         rpc: VoteRequest<RaftId>,
         option: RPCOption,
     ) -> Result<VoteResponse<RaftId>, Failed> {
-        match self.call(PeerCall::Vote(rpc), &option).await? {
+        match self.call(PeerCall::Vote(rpc), option.hard_ttl()).await? {
             PeerAnswer::Vote(answer) => answer.map_err(|e| self.remote(e)),
             other => Err(Broken::unexpected(&other).into()),
         }

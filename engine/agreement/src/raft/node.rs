@@ -9,7 +9,7 @@ use openraft::error::{ClientWriteError, InitializeError, RaftError};
 use openraft::{Config, SnapshotPolicy};
 use weir_cluster::{ClusterUuid, Lease, Node, NodeFlags, NodeId, Role};
 
-use weir_types::limits::{COMMAND_BYTES_MAX, COMMANDS_PER_REQUEST_MAX};
+use weir_types::limits::{COMMAND_BYTES_MAX, COMMANDS_PER_REQUEST_MAX, PEER_CALL_MILLIS_MAX};
 
 use super::command::{Answer, Applied, Command};
 use super::db::{Db, DbError, key};
@@ -380,6 +380,7 @@ fn raft_config(config: &MemberConfig, enable_elect: bool) -> Result<Arc<Config>,
         election_timeout_min: 900,
         election_timeout_max: 1200,
         max_payload_entries: COMMANDS_PER_REQUEST_MAX,
+        install_snapshot_timeout: PEER_CALL_MILLIS_MAX,
         snapshot_max_chunk_size: SNAPSHOT_PIECE_BYTES,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries.max(1)),
         max_in_snapshot_log_to_keep: ENTRIES_KEPT.min(config.snapshot_entries),
