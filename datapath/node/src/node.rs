@@ -129,8 +129,10 @@ impl Node {
         let disk_manager = disk_manager.run(walker.port.clone())?;
         let origins = origins(&config, plan.sizes)?;
         let doubts = config.dir.join(DOUBTS);
-        let opened = origins.handle().guard().record_doubts_in(&doubts);
-        opened.map_err(|error| NodeError::Io { what: doubts.display().to_string(), error })?;
+        let doubt = Duration::from_secs(limits::ORIGIN_DOUBT_SECONDS);
+        let file = weir_origin::DoubtFile::open(&doubts, doubt, plan.sizes.origin_threads);
+        let file = file.map_err(|error| NodeError::Io { what: doubts.display().to_string(), error })?;
+        origins.handle().guard().record_doubts_in(Box::new(file));
         let left_uploads = origins.handle().note_uploads_in(config.dir.join(UPLOADS));
         let promote = PromoteDirs::new(&config.promote_dirs);
         let transformers = etl::transformers(&config);

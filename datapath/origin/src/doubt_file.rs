@@ -16,14 +16,15 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
+use weir_cache::Doubts;
 use weir_threads::Place;
 use weir_types::{Bucket, ChecksumKind, ObjectName, checksum};
 
-pub(crate) type Slot = u16;
+type Slot = u16;
 
 /// The file, and the doubts that it had when it was opened.
 #[derive(Debug)]
-pub(crate) struct DoubtFile {
+pub struct DoubtFile {
     /// Each write in progress has at most two orders in the queue of its slot's thread. Never empty.
     orders: Vec<Sender<Order>>,
     inherited: HashSet<Slot>,
@@ -39,7 +40,7 @@ enum Order {
 
 impl DoubtFile {
     /// Opens or creates the file. `doubt` is the time for which a write without an answer may still take effect.
-    pub(crate) fn open(path: &Path, doubt: Duration, threads: usize) -> io::Result<Self> {
+    pub fn open(path: &Path, doubt: Duration, threads: usize) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         let mut bytes = Vec::new();
         (&file).take(1 << Slot::BITS).read_to_end(&mut bytes)?;
@@ -65,26 +66,26 @@ impl DoubtFile {
     }
 
     /// Whether a write of an earlier process may still change this object.
-    pub(crate) fn doubts(&self, bucket: &Bucket, name: &ObjectName, now: Instant) -> bool {
+    fn doubts(&self, bucket: &Bucket, name: &ObjectName, now: Instant) -> bool {
         now < self.inherited_until
             && !self.inherited.is_empty()
             && self.inherited.contains(&slot(bucket, name))
     }
 
     /// Adds a mark to the slot. The receiver completes when the file has the mark.
-    pub(crate) fn mark(&self, slot: Slot) -> oneshot::Receiver<()> {
+    fn mark(&self, slot: Slot) -> oneshot::Receiver<()> {
         let (tell, written) = oneshot::channel();
         self.order(Order::Mark(slot, tell));
         written
     }
 
     /// Removes one mark from the slot, because the origin has answered.
-    pub(crate) fn clear(&self, slot: Slot) {
+    fn clear(&self, slot: Slot) {
         self.order(Order::Clear(slot));
     }
 
     /// Removes one mark from the slot when the time of doubt has passed.
-    pub(crate) fn clear_later(&self, slot: Slot) {
+    fn clear_later(&self, slot: Slot) {
         self.order(Order::ClearLater(slot));
     }
 
@@ -95,8 +96,26 @@ impl DoubtFile {
     }
 }
 
+impl Doubts for DoubtFile {
+    fn is_inherited(&self, bucket: &Bucket, name: &ObjectName) -> bool {
+        self.doubts(bucket, name, Instant::now())
+    }
+
+    fn mark(&self, bucket: &Bucket, name: &ObjectName) -> oneshot::Receiver<()> {
+        self.mark(slot(bucket, name))
+    }
+
+    fn clear(&self, bucket: &Bucket, name: &ObjectName) {
+        self.clear(slot(bucket, name));
+    }
+
+    fn clear_later(&self, bucket: &Bucket, name: &ObjectName) {
+        self.clear_later(slot(bucket, name));
+    }
+}
+
 /// The byte of the file that stands for this object.
-pub(crate) fn slot(bucket: &Bucket, name: &ObjectName) -> Slot {
+fn slot(bucket: &Bucket, name: &ObjectName) -> Slot {
     let hash = checksum::of(ChecksumKind::Md5, format!("{bucket}/{name}").as_bytes()).value;
     Slot::from_be_bytes([hash[0], hash[1]])
 }

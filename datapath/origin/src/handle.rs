@@ -62,7 +62,7 @@ impl Origins {
             calls: Arc::new(AtomicUsize::new(0)),
             calls_max,
             gates: Gates::default(),
-            guard: CacheGuard::with_writers(threads.len()),
+            guard: CacheGuard::default(),
             notes: Notes::default(),
             questions: Questions::default(),
         };

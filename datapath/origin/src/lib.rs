@@ -22,7 +22,6 @@ mod error;
 mod fields;
 mod flow;
 mod gcs;
-mod guard;
 mod handle;
 mod hashing;
 mod hdfs;
@@ -39,10 +38,10 @@ mod write;
 mod write_calls;
 
 pub use config::{Credentials, OriginConfig, OriginsConfig};
+pub use doubt_file::DoubtFile;
 pub use error::OriginError;
 pub use fields::OriginFields;
 pub use flow::{Gate, Traffic, Turn};
-pub use guard::{CacheGuard, GuardedDownload, GuardedWrite, KeepPermit};
 pub use handle::{Call, Origins, OriginsHandle};
 pub use hub::masks as hub_masks;
 pub use latest::NewVersion;
@@ -52,6 +51,7 @@ pub use model::{
 };
 pub use stream::{Chunks, OriginStream};
 pub use threads::bind_thread;
+pub use weir_cache::{CacheGuard, GuardedDownload, GuardedWrite, KeepPermit};
 pub use write::{
     BodyDigest, BodySink, BodyTries, ChangeConditions, ObjectHeaders, PutCall, UploadChecksum, Written,
 };

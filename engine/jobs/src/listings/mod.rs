@@ -8,19 +8,13 @@
 //! | `copies` | finds the cluster's copies of the objects on a page |
 //! | `outdated` | drops the copies that a fresh page shows to be old |
 //! | `stored` | answers from stored listings, and fills them |
-//! | `shelf` | the pages of one bucket, and which of them are current |
-//! | `reader` | builds a client's page out of stored ones |
-//! | `names` | the form of a page in memory, on disk and between nodes |
 //! | `inventory` | listings that a user has saved to a disk |
 //! | `calls` | the requests between nodes |
 
 mod calls;
 mod copies;
 mod inventory;
-mod names;
 mod outdated;
-mod reader;
-mod shelf;
 mod stored;
 
 use std::path::Path;
@@ -28,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_agreement::{ControlError, runtime};
+use weir_cache::listing::Names;
 use weir_cluster::{ClusterView, Node, hrw};
 use weir_store::ListQuery;
 use weir_types::Bucket;
@@ -41,7 +36,6 @@ pub(crate) use calls::answer;
 pub use copies::{Copies, Held};
 pub use inventory::Description;
 pub(crate) use inventory::NewInventory;
-use names::Names;
 
 /// Pause between two searches for listings and inventories that no bucket needs.
 const TIDY: Duration = Duration::from_secs(60);

@@ -17,16 +17,14 @@ use futures_util::FutureExt;
 use futures_util::future::{Shared, join_all};
 use parking_lot::Mutex;
 use weir_agreement::{ControlError, runtime};
+use weir_cache::listing::{Demand, Level, Names, Page, Reader, Shelf, span};
 use weir_cluster::{ClusterView, Node, NodeId};
 use weir_store::ListQuery;
 use weir_types::limits::{LISTING_PATIENCE_SECONDS, S3_PAGE_MAX, STORED_LISTINGS_BYTES_MAX};
 use weir_types::{Bucket, Class, Error, OriginWrites, Upstream, WritesCursor};
+use weir_work::RemoteOrigin;
 use weir_work::peer::ListingCall;
-use weir_work::{RemoteOrigin, RemotePage};
 
-use super::names::{Names, after_all};
-use super::reader::{Reader, position_after};
-use super::shelf::{Demand, Level, Page, Shelf};
 use crate::core::Core;
 
 const PATIENCE: Duration = Duration::from_secs(LISTING_PATIENCE_SECONDS);
@@ -242,17 +240,4 @@ impl Listing {
         stored.make_room();
         Ok(())
     }
-}
-
-/// The positions between which an origin's page has all names, and these names.
-pub(super) fn span(query: &ListQuery, page: &RemotePage) -> (Vec<u8>, Vec<u8>, Names) {
-    let (from, end) = (position_after(query, &query.start_after), after_all(&query.prefix));
-    let names = Names::of(page);
-    let until = match page.more {
-        true => position_after(query, names.last_key().unwrap_or_default()).min(end),
-        false => end,
-    };
-    // Some servers ignore the prefix, or repeat the common prefix after which the page begins.
-    let names = names.between(&from, &until).collect();
-    (from, until, names)
 }

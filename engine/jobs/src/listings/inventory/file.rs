@@ -13,13 +13,12 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use weir_cache::listing::{END, Names, Reader, after_one};
 use weir_store::ListQuery;
 use weir_types::checksum::Crc32c;
 use weir_types::limits::{INVENTORY_BYTES_MAX, INVENTORY_FREE_BYTES_MIN};
 
 use super::Description;
-use crate::listings::names::{END, Names, after_one};
-use crate::listings::reader::Reader;
 
 /// The last bytes of the file. The digit is the version of the format.
 const MAGIC: &[u8; 8] = b"weirinv1";

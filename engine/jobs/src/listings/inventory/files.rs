@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 use weir_agreement::{ControlError, runtime};
+use weir_cache::listing::Names;
 use weir_cluster::JobId;
 use weir_store::ListQuery;
 use weir_types::Error;
@@ -14,7 +15,6 @@ use weir_types::limits::INVENTORIES_OPEN_MAX;
 
 use super::Description;
 use super::file::{Inventory, Writer};
-use crate::listings::names::Names;
 
 /// The inventories of this process.
 pub(in crate::listings) struct Inventories(Arc<Directory>);

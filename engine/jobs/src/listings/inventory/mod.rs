@@ -10,6 +10,7 @@ mod files;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use weir_agreement::ControlError;
+use weir_cache::listing::{Names, after_all, span};
 use weir_cluster::{JobId, Node};
 use weir_store::ListQuery;
 use weir_types::{Bucket, Error, Upstream};
@@ -17,8 +18,6 @@ use weir_work::RemotePage;
 use weir_work::peer::ListingCall;
 
 use super::keeper;
-use super::names::{Names, after_all};
-use super::stored::span;
 use crate::core::Core;
 
 pub(super) use files::Inventories;

@@ -7,27 +7,27 @@ use weir_work::{RemoteEntry, RemotePage};
 
 /// An object or a common prefix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Item<'n> {
+pub struct Item<'n> {
     /// The object's name, or the common prefix.
-    pub(super) key: &'n str,
+    pub key: &'n str,
     /// `None` for a common prefix.
     #[serde(borrow)]
-    pub(super) object: Option<Facts<'n>>,
+    pub object: Option<Facts<'n>>,
 }
 
 /// The fields of a [`RemoteEntry`] besides its name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Facts<'n> {
-    pub(super) size: u64,
-    pub(super) etag: Option<&'n str>,
-    pub(super) version: Option<&'n str>,
-    pub(super) modified_ns: Option<u64>,
-    pub(super) storage_class: Option<&'n str>,
+pub struct Facts<'n> {
+    pub(crate) size: u64,
+    pub(crate) etag: Option<&'n str>,
+    pub(crate) version: Option<&'n str>,
+    pub(crate) modified_ns: Option<u64>,
+    pub(crate) storage_class: Option<&'n str>,
 }
 
 /// Items in the byte order of their keys.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Names {
+pub struct Names {
     #[serde(with = "serde_bytes")]
     bytes: Vec<u8>,
     /// The offset of each item.
@@ -36,7 +36,7 @@ pub(super) struct Names {
 
 impl Names {
     /// The objects and common prefixes of a page.
-    pub(super) fn of(page: &RemotePage) -> Self {
+    pub fn of(page: &RemotePage) -> Self {
         let objects = page.entries.iter().map(|entry| Item {
             key: entry.name.as_str(),
             object: Some(Facts {
@@ -54,7 +54,7 @@ impl Names {
     }
 
     /// The page with these items.
-    pub(super) fn page(&self, more: bool) -> RemotePage {
+    pub fn page(&self, more: bool) -> RemotePage {
         let mut page = RemotePage { more, ..RemotePage::default() };
         for Item { key, object } in self.between(b"", END) {
             match object {
@@ -73,27 +73,34 @@ impl Names {
     }
 
     /// Adds an item whose key follows all others.
-    pub(super) fn push(&mut self, item: Item<'_>) {
+    pub fn push(&mut self, item: Item<'_>) {
         self.starts.push(u32::try_from(self.bytes.len()).expect("a page has less than 4 GiB"));
         let bytes = postcard::to_extend(&item, std::mem::take(&mut self.bytes));
         self.bytes = bytes.expect("writing to memory cannot fail");
     }
 
-    pub(super) fn len(&self) -> usize {
+    /// The number of items.
+    pub fn len(&self) -> usize {
         self.starts.len()
     }
 
+    /// Whether there are no items.
+    pub fn is_empty(&self) -> bool {
+        self.starts.is_empty()
+    }
+
     /// The memory that the items take, in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.bytes.capacity() + self.starts.capacity() * size_of::<u32>()
     }
 
-    pub(super) fn last_key(&self) -> Option<&str> {
+    /// The key of the last item.
+    pub fn last_key(&self) -> Option<&str> {
         self.decode(*self.starts.last()?)
     }
 
     /// The items whose keys are at least `from` and less than `end`.
-    pub(super) fn between<'n>(&'n self, from: &[u8], end: &[u8]) -> impl Iterator<Item = Item<'n>> + use<'n> {
+    pub fn between<'n>(&'n self, from: &[u8], end: &[u8]) -> impl Iterator<Item = Item<'n>> + use<'n> {
         let [first, end] = [from, end].map(|bound| {
             let is_before =
                 |start: &u32| self.decode::<&str>(*start).is_none_or(|key| key.as_bytes() < bound);
@@ -119,10 +126,10 @@ impl<'n> FromIterator<Item<'n>> for Names {
 }
 
 /// A position after every name. UTF-8 does not have this byte.
-pub(super) const END: &[u8] = &[u8::MAX];
+pub const END: &[u8] = &[u8::MAX];
 
 /// The first position after all names that begin with `prefix`.
-pub(super) fn after_all(prefix: &str) -> Vec<u8> {
+pub fn after_all(prefix: &str) -> Vec<u8> {
     match prefix.as_bytes().split_last() {
         Some((last, rest)) => [rest, &[last + 1]].concat(),
         None => END.to_vec(),
@@ -130,6 +137,6 @@ pub(super) fn after_all(prefix: &str) -> Vec<u8> {
 }
 
 /// The first position after this name.
-pub(super) fn after_one(name: &str) -> Vec<u8> {
+pub fn after_one(name: &str) -> Vec<u8> {
     [name.as_bytes(), &[0]].concat()
 }

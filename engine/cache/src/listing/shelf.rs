@@ -24,14 +24,14 @@ const WRITE_BYTES: usize = 160;
 /// A kind of listing whose pages fit together. The default is the flat listing of the whole bucket: pages of any
 /// prefix belong to it, and it can answer every query.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Level {
+pub struct Level {
     prefix: String,
     delimiter: String,
 }
 
 impl Level {
     /// The level of the pages that the origin gives for this query.
-    pub(super) fn of(bucket: &Bucket, query: &ListQuery) -> Self {
+    pub fn of(bucket: &Bucket, query: &ListQuery) -> Self {
         let is_flat = bucket.origin_kind().is_some_and(OriginKind::has_flat_names);
         match is_flat && query.delimiter.is_empty() {
             true => Self::default(),
@@ -42,14 +42,15 @@ impl Level {
 
 /// A page of the origin. Its span begins at its key in the map.
 #[derive(Debug)]
-pub(super) struct Page {
+pub struct Page {
     /// The position after the span.
-    pub(super) until: Vec<u8>,
-    pub(super) names: Names,
+    pub until: Vec<u8>,
+    /// The names in the span.
+    pub names: Names,
     /// Tick and time at which the request for the page began.
-    pub(super) asked: (u64, Instant),
+    pub asked: (u64, Instant),
     /// Tick of the last read.
-    pub(super) used: u64,
+    pub used: u64,
 }
 
 impl Page {
@@ -64,18 +65,20 @@ impl Page {
 
 /// A client's request, as far as it decides which pages are current.
 #[derive(Clone, Copy)]
-pub(super) struct Demand {
+pub struct Demand {
     /// Tick of the request's arrival. A page that was asked for later is as good as the origin's own answer.
-    pub(super) tick: u64,
-    pub(super) now: Instant,
-    pub(super) ttl: Duration,
+    pub tick: u64,
+    /// The time of its arrival.
+    pub now: Instant,
+    /// The greatest age of a page.
+    pub ttl: Duration,
 }
 
 type Writes = BTreeMap<Vec<u8>, (u64, WriteOutcome)>;
 
 /// The stored listing of a bucket.
 #[derive(Debug, Default)]
-pub(super) struct Shelf {
+pub struct Shelf {
     /// The spans of one level do not overlap.
     levels: HashMap<Level, BTreeMap<Vec<u8>, Page>>,
     pages_bytes: usize,
@@ -87,12 +90,13 @@ pub(super) struct Shelf {
 }
 
 impl Shelf {
-    pub(super) fn bytes(&self) -> usize {
+    /// The memory that it takes, in bytes.
+    pub fn bytes(&self) -> usize {
         self.pages_bytes + self.writes_bytes
     }
 
     /// Stores a page whose span begins at `from`. Other pages lose that span.
-    pub(super) fn insert(&mut self, level: Level, from: Vec<u8>, page: Page) {
+    pub fn insert(&mut self, level: Level, from: Vec<u8>, page: Page) {
         let pages = self.levels.entry(level).or_default();
         let before_end = pages.range::<[u8], _>((Unbounded, Excluded(page.until.as_slice()))).rev();
         let overlapped = before_end.take_while(|(_, old)| old.until > from);
@@ -113,7 +117,7 @@ impl Shelf {
     }
 
     /// Notes a write that became known at `tick`.
-    pub(super) fn note(&mut self, name: &ObjectName, outcome: WriteOutcome, tick: u64) {
+    pub fn note(&mut self, name: &ObjectName, outcome: WriteOutcome, tick: u64) {
         if self.writes_bytes > LISTING_WRITES_BYTES_MAX {
             (self.writes, self.writes_bytes) = (Writes::new(), 0);
             self.doubt(tick);
@@ -130,12 +134,12 @@ impl Shelf {
     }
 
     /// Notes that writes before `tick` may be unknown.
-    pub(super) fn doubt(&mut self, tick: u64) {
+    pub fn doubt(&mut self, tick: u64) {
         self.doubted_before = tick;
     }
 
     /// Gives the reader pages, as long as there are current ones.
-    pub(super) fn read_current(&mut self, level: &Level, reader: &mut Reader<'_>, demand: Demand) {
+    pub fn read_current(&mut self, level: &Level, reader: &mut Reader<'_>, demand: Demand) {
         while let Some(at) = reader.wants() {
             let is_current = |page: &&mut Page| {
                 let (tick, time) = page.asked;
@@ -150,13 +154,13 @@ impl Shelf {
     }
 
     /// Whether any page covers the position, however old it is.
-    pub(super) fn covers(&mut self, level: &Level, at: &[u8]) -> bool {
+    pub fn covers(&mut self, level: &Level, at: &[u8]) -> bool {
         covering(&mut self.levels, level, at).next().is_some()
     }
 
     /// Gives the reader the newest page that covers its position, with the known writes applied. This is for the time
     /// in which the origin does not answer.
-    pub(super) fn read_expired(&mut self, level: &Level, reader: &mut Reader<'_>, tick: u64) {
+    pub fn read_expired(&mut self, level: &Level, reader: &mut Reader<'_>, tick: u64) {
         let Some(at) = reader.wants() else { return };
         let Some(page) = covering(&mut self.levels, level, at).max_by_key(|page| page.asked.0) else {
             return;
@@ -182,12 +186,12 @@ impl Shelf {
     }
 
     /// The tick of each page's last read.
-    pub(super) fn uses(&self) -> impl Iterator<Item = u64> {
+    pub fn uses(&self) -> impl Iterator<Item = u64> {
         self.levels.values().flat_map(BTreeMap::values).map(|page| page.used)
     }
 
     /// Drops the pages that were last read at `tick` or before. Returns whether any page is left.
-    pub(super) fn drop_unused(&mut self, tick: u64) -> bool {
+    pub fn drop_unused(&mut self, tick: u64) -> bool {
         self.levels.retain(|_, pages| {
             pages.retain(|_, page| page.used > tick);
             !pages.is_empty()

@@ -7,24 +7,33 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::io;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
+use futures_channel::oneshot;
 use parking_lot::Mutex;
 use weir_types::limits::{ORIGIN_DOUBT_SECONDS, ORIGIN_DOUBTS_MAX};
 use weir_types::{Bucket, ObjectName};
-
-use crate::doubt_file::{self, DoubtFile, Slot};
 
 type Key = (Bucket, ObjectName);
 
 const DOUBT: Duration = Duration::from_secs(ORIGIN_DOUBT_SECONDS);
 /// With this many counters, a write outdates one in 65,536 of the answers about other names.
 const WRITE_COUNTS: u64 = 1 << 16;
+
+/// Tells the next process of the node which writes had no answer from their origin.
+pub trait Doubts: Send + Sync + std::fmt::Debug {
+    /// Whether a write of an earlier process may still change this object.
+    fn is_inherited(&self, bucket: &Bucket, name: &ObjectName) -> bool;
+    /// Marks a write. The receiver completes when the mark would survive the process.
+    fn mark(&self, bucket: &Bucket, name: &ObjectName) -> oneshot::Receiver<()>;
+    /// Removes one mark, because the origin has answered.
+    fn clear(&self, bucket: &Bucket, name: &ObjectName);
+    /// Removes one mark after [`ORIGIN_DOUBT_SECONDS`].
+    fn clear_later(&self, bucket: &Bucket, name: &ObjectName);
+}
 
 /// The names with writes or downloads in progress. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -34,9 +43,7 @@ pub struct CacheGuard(Arc<Shared>);
 struct Shared {
     names: Mutex<Names>,
     /// Carries doubts from one process of the node to the next.
-    file: OnceLock<DoubtFile>,
-    /// The number of threads that write the file.
-    writers: usize,
+    file: OnceLock<Box<dyn Doubts>>,
     writes: WriteCounts,
 }
 
@@ -129,16 +136,10 @@ impl Names {
 }
 
 impl CacheGuard {
-    pub(crate) fn with_writers(writers: usize) -> Self {
-        Self(Arc::new(Shared { writers, ..Shared::default() }))
-    }
-
     /// Records writes without an answer in this file, and doubts those that an earlier process left in it. Call this
     /// once, before the first write or download.
-    pub fn record_doubts_in(&self, path: &Path) -> io::Result<()> {
-        let file = DoubtFile::open(path, DOUBT, self.0.writers)?;
+    pub fn record_doubts_in(&self, file: Box<dyn Doubts>) {
         assert!(self.0.file.set(file).is_ok(), "a guard has only one file");
-        Ok(())
     }
 
     /// Registers a write or a deletion. Call this before the first request to the origin.
@@ -152,7 +153,7 @@ impl CacheGuard {
         name.writes += 1;
         name.last = number;
         let overlaps = name.writes > 1;
-        GuardedWrite { guard: self.clone(), key, number, overlaps, unanswered: None }
+        GuardedWrite { guard: self.clone(), key, number, overlaps, is_unanswered: false }
     }
 
     /// A number that changes when a write of the name begins, and again when it ends. An answer of the origin says
@@ -185,7 +186,7 @@ impl CacheGuard {
 
     fn keep(&self, key: &Key, seen: u64, writes: u32) -> Option<KeepPermit> {
         let now = Instant::now();
-        let inherited = self.0.file.get().is_some_and(|file| file.doubts(&key.0, &key.1, now));
+        let inherited = self.0.file.get().is_some_and(|file| file.is_inherited(&key.0, &key.1));
         let admitted = !inherited && self.0.names.lock().admits(key, seen, writes, now);
         admitted.then(|| KeepPermit { guard: self.clone(), key: key.clone() })
     }
@@ -199,8 +200,8 @@ pub struct GuardedWrite {
     key: Key,
     number: u64,
     overlaps: bool,
-    /// The name's slot in the file of doubts, from the time the write is sent until its answer.
-    unanswered: Option<Slot>,
+    /// Set from the time the write is sent until its answer.
+    is_unanswered: bool,
 }
 
 impl GuardedWrite {
@@ -223,19 +224,18 @@ impl GuardedWrite {
     /// Notes that the origin may carry out the write from now on. Unless [`GuardedWrite::answered`] follows,
     /// the node keeps no copy of the name for [`ORIGIN_DOUBT_SECONDS`], even if it restarts.
     pub async fn sent(&mut self) {
-        let slot = doubt_file::slot(&self.key.0, &self.key.1);
-        if self.unanswered.replace(slot).is_none()
+        if !std::mem::replace(&mut self.is_unanswered, true)
             && let Some(file) = self.guard.0.file.get()
         {
             // This fails only if the file's thread has panicked. The write then goes on without a mark.
-            let _ = file.mark(slot).await;
+            let _ = file.mark(&self.key.0, &self.key.1).await;
         }
     }
 
     /// Notes that the origin has answered, so the write cannot take effect later.
     pub fn answered(&mut self) {
-        if let (Some(slot), Some(file)) = (self.unanswered.take(), self.guard.0.file.get()) {
-            file.clear(slot);
+        if let (true, Some(file)) = (std::mem::take(&mut self.is_unanswered), self.guard.0.file.get()) {
+            file.clear(&self.key.0, &self.key.1);
         }
     }
 
@@ -248,12 +248,12 @@ impl GuardedWrite {
 
 impl Drop for GuardedWrite {
     fn drop(&mut self) {
-        if let (Some(slot), Some(file)) = (self.unanswered, self.guard.0.file.get()) {
-            file.clear_later(slot);
+        if let (true, Some(file)) = (self.is_unanswered, self.guard.0.file.get()) {
+            file.clear_later(&self.key.0, &self.key.1);
         }
         self.guard.note_change(&self.key.0, &self.key.1);
         let mut names = self.guard.0.names.lock();
-        if self.unanswered.is_some() {
+        if self.is_unanswered {
             names.doubt(&self.key, Instant::now());
         }
         if let Some(name) = names.names.get_mut(&self.key) {

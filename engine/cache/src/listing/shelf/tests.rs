@@ -6,7 +6,7 @@ use weir_types::{BucketName, Provider};
 use weir_work::{RemoteEntry, RemotePage};
 
 use super::*;
-use crate::listings::stored::span;
+use crate::listing::span;
 
 /// Names with their sizes.
 type Objects = BTreeMap<String, u64>;
