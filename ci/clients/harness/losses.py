@@ -92,7 +92,7 @@ class Losses(Cluster):
         return repeat(f"{method} {target}", lambda: self.attempt(method, target, body, headers, wire), self.during)
 
     def processes(self):
-        return [node.process and node.process.poll() is None and node.pid for node in self.nodes]
+        return [node.runs() and node.pid for node in self.nodes]
 
     def during(self):
         """A process that ends or starts disturbs the cluster until `bring_back` has seen it settle."""

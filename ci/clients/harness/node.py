@@ -45,7 +45,7 @@ class Node:
                  environment=None, origin_fields=None, authority=None, client_auth="none", **more):
         self.base = pathlib.Path(base)
         self.port = free_port()
-        self.process = None
+        self.process = self.killed = None
         self.scheme = "https" if authority else "http"
         CONTEXTS[self.port] = authority and authority.context()
         if authority:
@@ -110,7 +110,12 @@ class Node:
     def log(self, bytes_max=8000):
         return self.log_path.read_bytes()[-bytes_max:].decode(errors="replace") if self.log_path.exists() else ""
 
+    def runs(self):
+        """A killed process closes its sockets long before `poll` reports its end."""
+        return self.process is not None and self.process is not self.killed and self.process.poll() is None
+
     def kill9(self):
+        self.killed = self.process
         self.process.send_signal(signal.SIGKILL)
         self.process.wait()
 
