@@ -1,8 +1,10 @@
 """Versions of an origin's objects through a cluster, compared with the same calls to the origin, which is moto."""
 
+import subprocess
+
 import pytest
 from harness import data
-from harness.node import ORIGIN_KEYS
+from harness.node import ORIGIN_KEYS, binary
 from harness.ports import free_port
 from harness.readers import wait_for
 from harness.wire import metric
@@ -80,6 +82,15 @@ def test_an_old_version_comes_from_the_origin_once(s3, nodes, name, ids):
     assert fetched_by_a_read() > 0
     wait_for(lambda: fetched_by_a_read() == 0, 20)
     assert read(s3, name) == CONTENTS[-1] and fetched_by_a_read() == 0
+
+
+@pytest.mark.parametrize("words", [["s3://kept/{}"], ["-r", "s3://kept/ü"], ["-r", "s3://kept"]], ids=["name", "prefix", "bucket"])
+def test_an_eviction_takes_old_versions(s3, direct, nodes, name, ids, words):
+    assert read(s3, name, VersionId=ids[0]) == CONTENTS[0]
+    direct.delete_object(Bucket="kept", Key=name, VersionId=ids[0])
+    subprocess.run([binary(), "evict", "--endpoint", nodes[0].url, *(word.format(name) for word in words)], check=True)
+    with pytest.raises(s3.exceptions.ClientError, match="NoSuchVersion"):
+        read(s3, name, VersionId=ids[0])
 
 
 def test_markers_and_deleted_versions(s3, direct, name, ids):

@@ -13,9 +13,9 @@ from .readers import lose, wait_for
 
 
 @contextlib.contextmanager
-def minio(scratch: Callable[[str], pathlib.Path]) -> Iterator[str]:
+def minio(scratch: Callable[[str], pathlib.Path], port: int = 0, **variables: str) -> Iterator[str]:
     """Yields the URL of a server that takes `ORIGIN_KEYS`, and can encrypt with the KMS key `test`."""
-    port = free_port()
+    port = port or free_port()
     environment = {
         "MINIO_ROOT_USER": ORIGIN_KEYS["AWS_ACCESS_KEY_ID"],
         "MINIO_ROOT_PASSWORD": ORIGIN_KEYS["AWS_SECRET_ACCESS_KEY"],
@@ -23,6 +23,7 @@ def minio(scratch: Callable[[str], pathlib.Path]) -> Iterator[str]:
         "MINIO_UPDATE": "off",
         "MINIO_BROWSER": "off",
         "HOME": str(scratch("minio-home")),
+        **variables,
     }
     command = [program("minio"), "server", "--quiet", "--address", f"127.0.0.1:{port}", scratch("minio")]
     with subprocess.Popen(command, env=environment) as server:

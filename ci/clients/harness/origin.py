@@ -7,6 +7,7 @@ Runs as a process (`Origin`), so that its CPU is measured apart. Objects are mad
 Further settings: `keep` (0 = uploads are counted and dropped), `rate` (requests/s beyond which it answers 429), `lose` (1 = the
 first answer to each write is lost) and `key_seconds` (life of the keys from `/_/key`; above 0, requests need a valid one).
 `hold` = 1 holds the bodies of new GETs until it is 0; with -1, only those that are held already wait.
+`far_ms` delays every request.
 `total` and `delay_ms` apply to uploads too. Names that end with `.locked` cannot be deleted in bulk.
 `/_/counts` tells, and `/_/reset` forgets, the counts.
 """
@@ -55,7 +56,7 @@ class Object:
 class State:
     def __init__(self):
         self.buckets, self.gets, self.lists, self.heads, self.sent = {}, {}, 0, 0, 0
-        self.conn = self.total = self.delay_ms = 0
+        self.conn = self.total = self.delay_ms = self.far_ms = 0
         self.cut_after = self.stall_after = -1
         self.promise = self.fail = self.hold = 0
         self.free_at = 0.0
@@ -143,6 +144,8 @@ async def answer(state, writer, method, target, headers, body):
         if path.startswith("/_/"):
             raise control(state, path[3:], params)
         state.admit(headers)
+        if state.far_ms:
+            await asyncio.sleep(state.far_ms / 1000)
         bucket, _, key = path[1:].partition("/")
         bucket, key = urllib.parse.unquote(bucket), urllib.parse.unquote(key)
         if method == "GET" and key and "tagging" in params:
@@ -257,7 +260,7 @@ def listing(names, bucket, params):
     after = max(params.get("continuation-token", ""), params.get("start-after", ""), params.get("marker", ""))
     show = (lambda s: urllib.parse.quote(s)) if params.get("encoding-type") == "url" else escape
     entries, prefixes, last, more = [], [], "", False
-    for key in sorted((k for k in names if k.startswith(prefix)), key=lambda k: k.encode()):
+    for key in sorted([k for k in names if k > after and k.startswith(prefix)]):
         cut = key.find(delimiter, len(prefix)) if delimiter else -1
         item = key if cut < 0 else key[: cut + len(delimiter)]
         if item <= after or (cut >= 0 and prefixes and prefixes[-1] == item) or item == last:

@@ -1,4 +1,4 @@
-//! Documents of buckets, and uploads by form.
+//! Documents of buckets, event messages of origins, and uploads by form.
 
 use weir_s3::bucket_documents::{parse, render};
 use weir_s3::form::{Form, Parts};
@@ -41,6 +41,17 @@ pub(crate) fn costly(size: usize) -> Vec<Vec<u8>> {
             ["<LifecycleConfiguration>", rule, "</LifecycleConfiguration>"],
         ],
     )
+}
+
+pub(crate) fn event(body: &[u8]) -> bool {
+    weir_s3::events::changed(body).is_ok()
+}
+
+pub(crate) fn events() -> Vec<Vec<u8>> {
+    crate::texts(&[
+        r#"{"Records":[{"eventName":"ObjectCreated:Put","s3":{"bucket":{"name":"b"},"object":{"key":"a%2Fb+c"}}}]}"#,
+        r#"{"Message":"{\"detail\":{\"bucket\":{\"name\":\"b\"},\"object\":{\"key\":\"k\"}}}"}"#,
+    ])
 }
 
 /// The file of a form whose body arrives in pieces of this size.

@@ -71,6 +71,7 @@ pub const TARGETS: &[Target] = &[
         limits::DOCUMENT_BYTES_MAX,
         documents::costly,
     ),
+    target("event", documents::event, documents::events, limits::CONTROL_BODY_BYTES_MAX, bodies::costly_json),
     target("form", documents::form, documents::forms, STREAM_BYTES, documents::costly_forms),
     target("shard", shards::shard, shards::shards, STREAM_BYTES, shards::costly_shards),
     target("zip", shards::zip, shards::zips, STREAM_BYTES, shards::costly_zips),

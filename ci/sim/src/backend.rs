@@ -12,13 +12,16 @@ use weir_cluster::{DownloadOrder, Job, NodeId, Reach};
 use weir_jobs::{Core, Progress, Web, count_by_pages};
 use weir_replicas::{Named, moves};
 use weir_store::{Change, Counted, ListQuery, ListedObject, Page, Record, Rows, StoreError, Terms, Watch};
-use weir_types::{Bucket, Error, ObjectName, Provider};
+use weir_types::{Bucket, Error, ObjectName, OriginKind, Provider, VersionsPage, VersionsQuery};
 use weir_work::{
-    Backend, CacheTraffic, Cleanup, Contents, CopyCall, CountCall, DiskCounters, EtlHost, Files, Host,
-    LocalPage, MountpathFacts, Mountpaths, NodeLoad, Objects, Place, Remote, Repairs, Upload, unsupported,
+    Backend, CacheTraffic, Cleanup, Contents, CopyCall, CountCall, DiskCounters, EtlHost, FetchReport, Files,
+    Host, LocalPage, MountpathFacts, Mountpaths, NodeLoad, Objects, Place, Remote, RemoteOrigin, RemotePage,
+    RemoteQuery, Repairs, Upload, unsupported,
 };
 
+use crate::cached::Call;
 use crate::content::SCALE;
+use crate::origin;
 use crate::shard::{Op, Shard, found};
 use crate::store::File;
 use crate::target::ThisTarget;
@@ -45,7 +48,7 @@ impl Node {
 
 impl Backend for Node {
     fn remote(&self) -> Result<&dyn Remote, Error> {
-        Err(unsupported("a remote bucket"))
+        Ok(self)
     }
 
     fn contents(&self) -> Result<&dyn Contents, Error> {
@@ -76,6 +79,9 @@ impl Objects for Node {
         self.run(async move |shard| {
             shard.state.has_replicas(&bucket)?;
             let (page, mut rows) = (shard.store.volume.list(&bucket, &query).await?, Rows::default());
+            if bucket.is_remote() {
+                return Ok(LocalPage::at(Place::default(), page));
+            }
             for row in page.rows.iter() {
                 // A sync reads from the size whether an object may have slices.
                 let ListedObject { size, commit, modified_ns, .. } = row.object()?;
@@ -112,13 +118,19 @@ impl Objects for Node {
         self.run(async move |shard| Ok(shard.copy(&from, &to).await?.then_some(1))).await
     }
 
-    async fn evict_object(&self, _: &Bucket, _: &ObjectName) -> Result<bool, Error> {
-        Err(Error::internal("remote buckets are not simulated"))
+    async fn evict_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<bool, Error> {
+        let (bucket, name) = (bucket.clone(), name.clone());
+        self.run(async move |shard| {
+            shard.cache.guard().note_change(Named::new(&bucket, &name).digest);
+            let evicted = shard.store.commit(Change::Evict { bucket, name }, None, runtime::now_ns()).await;
+            Ok(found(evicted)?.is_some())
+        })
+        .await
     }
 
     async fn own_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<u64>, Error> {
         let key = (bucket.clone(), name.clone());
-        self.run(async move |shard| moves::gather(&shard.own_place(&key)?).await).await
+        self.run(async move |shard| moves::take_over(&shard.own_place(&key)?).await).await
     }
 
     async fn own_upload(&self, _: &Bucket, _: &ObjectName, _: &str) -> Result<(), Error> {
@@ -140,6 +152,76 @@ impl Objects for Node {
 
     async fn uploads(&self, _bucket: &Bucket) -> Result<Vec<Upload>, Error> {
         Ok(Vec::new())
+    }
+}
+
+#[async_trait]
+impl Remote for Node {
+    async fn remote_page(&self, _: &Bucket, query: &RemoteQuery) -> Result<RemotePage, Error> {
+        origin::list(query).await
+    }
+
+    async fn remote_versions(
+        &self,
+        _: &Bucket,
+        _: &RemoteOrigin,
+        _: VersionsQuery,
+    ) -> Result<Option<VersionsPage>, Error> {
+        Ok(None)
+    }
+
+    async fn remote_head(&self, _: &Bucket, _: &RemoteOrigin) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn remote_exists(&self, _: &Bucket) -> Result<bool, Error> {
+        Ok(false)
+    }
+
+    async fn remote_setting(
+        &self,
+        _: &Bucket,
+        _: &RemoteOrigin,
+        _: &'static str,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        Ok(None)
+    }
+
+    async fn remote_buckets(&self, _: OriginKind) -> Result<Vec<Bucket>, Error> {
+        Ok(Vec::new())
+    }
+
+    async fn delete_remote(
+        &self,
+        _: &Bucket,
+        _: &RemoteOrigin,
+        _: Vec<ObjectName>,
+    ) -> Result<Vec<Result<(), Error>>, Error> {
+        Err(unsupported("deleting many remote objects"))
+    }
+
+    async fn fetch_objects(&self, _: &Bucket, _: Vec<ObjectName>) -> Result<FetchReport, Error> {
+        Err(unsupported("prefetch"))
+    }
+
+    async fn note_events(&self, bucket: &Bucket, names: Vec<ObjectName>) -> Result<(), Error> {
+        for name in names {
+            let key = (bucket.clone(), name);
+            self.run(async move |shard| shard.serve_remote(&key, Call::Event).await).await?;
+        }
+        Ok(())
+    }
+
+    async fn evict_versions(&self, _: &Bucket, _: &str, _: bool) -> Result<u64, Error> {
+        Ok(0)
+    }
+
+    async fn cluster_map(&self, _: &str) -> Result<Vec<u8>, Error> {
+        Err(unsupported("another cluster"))
+    }
+
+    async fn cluster_buckets(&self, _: &str) -> Result<Vec<Bucket>, Error> {
+        Err(unsupported("another cluster"))
     }
 }
 

@@ -18,6 +18,7 @@ use crate::history::History;
 use crate::ledger::Ledger;
 use crate::net::{Link, Listener};
 use crate::shard::Shard;
+use crate::sights::Sights;
 use crate::store::Disks;
 use crate::trace;
 use crate::world::{NOBODY, Place, World};
@@ -54,6 +55,7 @@ pub(super) struct Cluster {
     pub(super) answered: Arc<Mutex<Answered>>,
     pub(super) history: History,
     pub(super) ledger: Ledger,
+    pub(super) sights: Option<Sights>,
     /// Targets that were removed from the map as lost, with all objects that they held.
     pub(super) forced: BTreeSet<NodeId>,
     pub(super) processes: Vec<Process>,
@@ -79,6 +81,7 @@ pub(super) struct Outcome {
     pub(super) served: u64,
     pub(super) requests: u64,
     pub(super) rebalances: u64,
+    pub(super) confirming_pages: u64,
     pub(super) deeds: u64,
     pub(super) elapsed: Duration,
 }
@@ -92,6 +95,7 @@ impl Outcome {
         self.served += other.served;
         self.requests += other.requests;
         self.rebalances += other.rebalances;
+        self.confirming_pages += other.confirming_pages;
         self.deeds += other.deeds;
         self.elapsed += other.elapsed;
     }
@@ -113,8 +117,10 @@ pub(super) fn story(
     let answered = cluster.answered.lock().buckets.len() as u64;
     let asked = cluster.answered.lock().asked;
     let (requests, served) = cluster.history.count();
+    let of_remote = cluster.sights.as_ref().map_or((0, 0), Sights::count);
     let of_protected = cluster.ledger.count();
-    let (requests, served) = (requests + of_protected.0, served + of_protected.1);
+    let (requests, served) = (requests + of_protected.0 + of_remote.0, served + of_protected.1 + of_remote.1);
+    let confirming_pages = world.origin.borrow().confirming_pages;
     (0..cluster.len()).for_each(|place| cluster.kill(place, false));
     world.end();
     lived.map(|()| Outcome {
@@ -125,6 +131,7 @@ pub(super) fn story(
         served,
         requests,
         rebalances: cluster.seen.rebalances(),
+        confirming_pages,
         deeds: cluster.deeds,
         elapsed: world.elapsed(),
     })
@@ -163,6 +170,7 @@ impl Cluster {
             answered: Arc::default(),
             history: History::default(),
             ledger: Ledger::default(),
+            sights: None,
             forced: BTreeSet::new(),
             processes,
             gateways,
@@ -422,11 +430,12 @@ async fn begin(
         world.net.listen(&config.intra_control.authority(), listener);
     }
     raft.take_turns();
+    raft.guard_state(Arc::new(Node(shard.clone())));
     life.lock().raft = Some(Arc::new(raft.clone()));
     raft.settle(&config, runtime::now_ns()).await?;
     trace(format_args!("opens with the view of index {}", raft.view()?.index));
     shard.open();
-    let core = Core::begin(hub, &config, Default::default(), Arc::new(NoWeb));
+    let core = Core::begin(hub, &config, Default::default(), shard.cache.clone(), Arc::new(NoWeb));
     let mut life = life.lock();
     (life.shard, life.core) = (Some(shard), Some(core));
     Ok(())

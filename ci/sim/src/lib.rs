@@ -1,7 +1,7 @@
 //! Deterministic simulation of a cluster.
 //!
-//! Several processes run in one thread, with the real code of `weir-agreement`, `weir-jobs`, `weir-replicas` and
-//! `weir-store`, including openraft and redb. Their disks and their network are simulated.
+//! Several processes run in one thread, with the real code of `weir-agreement`, `weir-jobs`, `weir-replicas`,
+//! `weir-cache` and `weir-store`, including openraft and redb. Their disks, their network and an origin are simulated.
 //!
 //! One seed decides everything: message delays and losses, network partitions, pauses and deaths of
 //! processes, power losses, and the order of tasks. Nothing else has an influence, so the same seed gives the
@@ -19,6 +19,10 @@
 //! | `shard` | serves the requests of clients |
 //! | `wire` | requests about objects between processes |
 //! | `spread` | hot objects |
+//! | `origin` | the origin of a remote bucket |
+//! | `cached` | serves its objects |
+//! | `readers` | programs that read them while others write to the origin |
+//! | `sights` | judges the answers that those programs get |
 //! | `target` | the target's interface for `weir-replicas` |
 //! | `backend` | the target's interface for jobs |
 //! | `cluster` | the processes and their faults |
@@ -34,6 +38,7 @@
 #![cfg(test)]
 
 mod backend;
+mod cached;
 mod checks;
 mod clients;
 mod cluster;
@@ -43,9 +48,12 @@ mod history;
 mod ledger;
 mod losses;
 mod net;
+mod origin;
+mod readers;
 mod scenarios;
 mod schemes;
 mod shard;
+mod sights;
 mod spread;
 mod store;
 mod target;

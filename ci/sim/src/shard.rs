@@ -1,18 +1,21 @@
 //! Serves the objects of a simulated process. It stands for the HTTP handlers of a node: it finds the owner, and calls
 //! `weir-replicas` and the store in the same order as they do.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use weir_agreement::RaftNode;
 use weir_agreement::runtime;
+use weir_cache::{Cache, Proof};
 use weir_cluster::{ClusterView, NodeId};
 use weir_replicas::moves::{self, Around, Passed};
 use weir_replicas::spread::Heat;
 use weir_replicas::{Arrival, Named, ReplicaState, Target as _};
 use weir_store::sim::SimDisk;
-use weir_store::{Change, CustomChange, Durability, Object, Outcome, Put, StoreError, Terms};
+use weir_store::{Change, CommitId, CustomChange, Durability, Object, Outcome, Put, StoreError, Terms};
 
 use crate::content;
 use crate::history::History;
@@ -55,6 +58,9 @@ pub(super) struct Shard {
     pub(super) state: ReplicaState,
     pub(super) ledger: Ledger,
     pub(super) heat: Heat,
+    pub(super) cache: Arc<Cache>,
+    /// By the commit of the copy.
+    pub(super) proofs: Mutex<BTreeMap<CommitId, Proof>>,
     has_kept: AtomicBool,
     open: AtomicBool,
     pub(super) stop_asked: AtomicBool,
@@ -79,8 +85,10 @@ impl Shard {
             // The previous run of the process may have died during a change.
             state.out_of_sync.mark();
         }
-        let (heat, has_kept, open, stop_asked) = Default::default();
-        Self { raft, disks, store, state, ledger, heat, has_kept, open, stop_asked, history }
+        let cache = Arc::new(Cache::new(runtime::now, runtime::now_ns(), usize::MAX));
+        cache.guard().record_doubts_in(Box::new(disks.unanswered()));
+        let (heat, proofs, has_kept, open, stop_asked) = Default::default();
+        Self { raft, disks, store, state, ledger, heat, cache, proofs, has_kept, open, stop_asked, history }
     }
 
     /// Accepts requests from now on.

@@ -23,6 +23,7 @@ use weir_store::{
 };
 use weir_types::{Bucket, ObjectName};
 
+use crate::cached::Unanswered;
 use crate::checks::Wrong;
 use crate::content::{self, Form};
 use crate::history::History;
@@ -51,6 +52,7 @@ struct OnDisk {
     boots: u8,
     are_known: bool,
     changes: u64,
+    unanswered: Unanswered,
     /// The store of the running process.
     volume: Option<Volume<SimDisk>>,
 }
@@ -142,7 +144,7 @@ impl Disks {
 
     /// Makes the answer to a request update the inventory and the history.
     fn watched(&self, request: Request<File>, history: &History) -> Request<File> {
-        if request.change.key().0.holds_blocks() {
+        if is_of_cache(request.change.key().0) {
             return request;
         }
         let Request { change, combined, now_ns, reply } = request;
@@ -219,6 +221,11 @@ impl Disks {
         !self.0.lock().are_known
     }
 
+    /// The writes to the origin that earlier processes have left without an answer.
+    pub(super) fn unanswered(&self) -> Unanswered {
+        self.0.lock().unanswered.inherited()
+    }
+
     pub(super) fn note_known(&self) {
         self.0.lock().are_known = true;
     }
@@ -254,11 +261,16 @@ impl Store {
     }
 }
 
-/// The record of every object on a disk that can be opened. Extra copies protect nothing, so they are left out.
+/// Extra copies and copies of remote objects protect nothing, so the inventory leaves them out.
+fn is_of_cache(bucket: &Bucket) -> bool {
+    bucket.holds_blocks() || bucket.is_remote()
+}
+
+/// The record of every object on a disk that can be opened.
 async fn inventory(volume: &Volume<SimDisk>) -> BTreeMap<Key, Arc<Record>> {
     let mut all = BTreeMap::new();
     for bucket in volume.buckets().await.expect("the buckets are listed") {
-        if bucket.holds_blocks() {
+        if is_of_cache(&bucket) {
             continue;
         }
         let mut names = volume.names(&bucket).await.expect("the names are listed");

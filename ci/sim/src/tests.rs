@@ -6,6 +6,7 @@ use std::thread;
 
 use parking_lot::Mutex;
 use weir_agreement::runtime::{self, Bug as OfAgreement};
+use weir_cache::Bug as OfCache;
 use weir_replicas::Bug as OfObjects;
 
 use crate::Wrong;
@@ -14,6 +15,7 @@ use crate::losses::{
     run_failure_during_sync, run_half_a_change, run_hand_over, run_last_replica, run_late_messages,
     run_losses, run_new_disk_unheard, run_new_disks, run_paused_owner, run_restarts,
 };
+use crate::readers::run_readers;
 use crate::scenarios::{
     run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_forgotten_vote,
     run_mute_then_leading, run_pass_on, run_slow_follower,
@@ -43,6 +45,12 @@ impl Bug for OfAgreement {
 impl Bug for OfObjects {
     fn inject(self) {
         weir_replicas::inject(Some(self));
+    }
+}
+
+impl Bug for OfCache {
+    fn inject(self) {
+        weir_cache::inject(Some(self));
     }
 }
 
@@ -169,7 +177,7 @@ fn a_target_that_returns_during_its_removal_stays_off_the_map() {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for story in [run, run_losses] {
+    for story in [run, run_losses, run_readers] {
         let outcomes = || [1, 2].map(|seed| story(seed).unwrap());
         let [first, second] = outcomes();
         assert_ne!(first, second);
@@ -318,4 +326,37 @@ injected! {
     run_reshaping:
     finds_slices_that_are_removed_before_others_replace_them OfObjects::LastCopyRemoved,
     finds_a_join_that_moves_more_than_its_share OfObjects::SlicesInOrder,
+}
+
+/// Number of seeds of the simulation with an origin in a normal test run. Each rule has one or two.
+const READER_SEEDS: u64 = 7;
+
+#[test]
+fn programs_see_what_the_origin_had_within_the_bound_and_never_go_back() {
+    let (count, sum) = run_random(run_readers, READER_SEEDS);
+    if count >= READER_SEEDS {
+        assert!(sum.served * 2 > sum.requests && sum.confirming_pages > 0, "{sum:?}");
+    }
+}
+
+#[test]
+fn finds_a_copy_that_never_gets_too_old() {
+    finds_by(run_readers, OfCache::NeverAges);
+}
+
+injected! {
+    run_readers:
+    finds_a_head_from_the_header_of_a_partial_object OfCache::HeaderTrusted,
+    finds_a_head_just_before_the_copy_gets_too_old OfCache::NoMargin,
+    finds_a_demand_that_is_ignored OfCache::DemandIgnored,
+    finds_a_reader_that_joins_an_earlier_check OfCache::EarlierCheckJoined,
+    finds_a_reader_that_trusts_an_earlier_download OfCache::DownloadTrusted,
+    finds_two_versions_in_overlapping_requests OfCache::RivalsIgnored,
+    finds_a_download_that_is_older_than_a_listing OfCache::ListingUnheard,
+    finds_a_listing_that_is_older_than_a_read OfCache::ReadUnlogged,
+    finds_knowledge_from_an_earlier_term OfCache::TermIgnored,
+    finds_a_page_that_confirms_another_version OfCache::MarksIgnored,
+    finds_a_copy_that_outlives_no_cache OfCache::NoCacheIgnored,
+    finds_a_download_that_overlapped_with_a_write OfCache::OverlapKept,
+    finds_a_write_that_takes_effect_late OfCache::LostAnswerForgotten,
 }

@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use weir_agreement::runtime;
 use weir_cluster::NodeId;
-use weir_replicas::moves::Mover;
+use weir_replicas::moves::{self, Mover};
 use weir_replicas::spread::{Part, Supply, Want};
 use weir_replicas::{Arrival, Received, Verdict};
 use weir_store::{Change, CommitId, Durability, Prepared, Record, SlicedRange, StoreError};
 use weir_types::SlicesId;
 use weir_types::limits::CATCH_UP_SECONDS_MAX;
 
+use crate::cached::Call;
 use crate::content;
 use crate::net::{Listener, carry};
+use crate::readers::Served;
 use crate::shard::{BODY_MAX, Op, Place, Shard, Told, found};
 use crate::store::{File, Key, SYNC_MAX};
 use crate::target::ThisTarget;
@@ -39,6 +41,8 @@ struct Question {
 pub(super) enum What {
     /// A client's request, relayed to the owner.
     Request(Op),
+    /// A request for a remote object, relayed to the owner.
+    Remote(Call),
     /// A client's read, relayed by this keeper.
     ReadFor(NodeId),
     /// A keeper asks for the bytes of a hot object.
@@ -64,6 +68,7 @@ pub(super) enum Carried {
 
 pub(super) enum Reply {
     Told(Told),
+    Served(Served),
     Offered(Told, Option<Part>),
     Supplied(Supply<Vec<u8>>),
     Read(Option<u64>),
@@ -156,7 +161,7 @@ impl Shard {
         self.reach(index).await?;
         let place = self.place(&key)?;
         if matches!(what, What::Look | What::Fetch(_) | What::Release(_)) {
-            if place.is_own() {
+            if !moves::may_hand_over(&place.view, place.named()) {
                 return Err(StoreError::Unavailable("the asker knows an older map"));
             }
             // Finish the changes that began here while this target owned the name. Later ones are refused.
@@ -164,6 +169,7 @@ impl Shard {
         }
         let reply = match what {
             What::Request(op) => return Ok(Reply::Told(self.serve(&key, op).await)),
+            What::Remote(call) => return self.serve_remote(&key, call).await.map(Reply::Served),
             What::ReadFor(keeper) => return Ok(Box::pin(place.offer(&keeper)).await),
             What::Want(want) => return Box::pin(place.supply(want)).await.map(Reply::Supplied),
             What::Change { plan, turn, carried } => {
@@ -171,7 +177,10 @@ impl Shard {
             }
             What::Read => Reply::Read(found(place.read().await)?),
             What::Look => {
-                let object = found(place.open_here().await)?;
+                let object = match place.open_here().await {
+                    Err(error) if moves::counts_as_missing(&place.view, place.named(), &error) => None,
+                    opened => found(opened)?,
+                };
                 Reply::Object(object.map(|object| Box::new((Record::clone(object.record()), Vec::new()))))
             }
             What::Fetch(range) => Reply::Object(found(place.give(range).await)?.map(Box::new)),
@@ -184,8 +193,9 @@ impl Shard {
                 }
             }
         };
-        if matches!(reply, Reply::Read(None) | Reply::Object(None)) && version < self.view()?.smap.version {
-            // The object may be at an owner that the sender does not know yet.
+        if matches!(reply, Reply::Read(None) | Reply::Object(None))
+            && !moves::may_deny(&*self.view()?, version)
+        {
             return Err(StoreError::Unavailable("the asker is behind"));
         }
         Ok(reply)

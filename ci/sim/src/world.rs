@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use weir_agreement::runtime::{self, Simulation, Timer};
 
 use crate::net::Net;
+use crate::origin::Origin;
 
 /// The number of a process in the simulation, or [`NOBODY`].
 pub(super) type Place = usize;
@@ -53,6 +54,7 @@ pub(crate) struct World {
     /// Message of the first task that panicked.
     panicked: RefCell<Option<String>>,
     pub(super) net: Net,
+    pub(super) origin: RefCell<Origin>,
 }
 
 struct Task {
@@ -112,6 +114,7 @@ impl World {
             timers_set: Cell::default(),
             panicked: RefCell::default(),
             net: Net::default(),
+            origin: RefCell::default(),
         });
         HERE.set(Some(world.clone()));
         runtime::simulate(Some(world.clone()));

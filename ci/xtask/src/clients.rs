@@ -29,7 +29,9 @@ impl Environment {
         match suite {
             "test_aistore.py" | "test_aistore_remote.py" => &[Self::Newer, Self::Older],
             "test_etl.py" | "test_etl_guide.py" | "test_etl_long.py" => &[Self::Older],
-            "test_training_guide.py" | "test_range_readers.py" => &[Self::Training],
+            "test_training_guide.py" | "test_range_readers.py" | "test_programs_beside_writers.py" => {
+                &[Self::Training]
+            }
             "test_hub.py" | "test_serving_guide.py" => &[Self::Hub],
             "test_cloud_emulators.py" => &[Self::Emulators],
             _ => &[Self::Newer],

@@ -7,6 +7,7 @@ use weir_agreement::{
     AllowedGaps, MemberConfig, Network, OwnKeys, Published, RecoveryError, Restored, Saved,
 };
 use weir_auth::{IntraTls, NodeKey, Opener, PeerKey, PeerTls, PublicKey, SharedDirectory};
+use weir_cache::Cache;
 use weir_cluster::Me;
 use weir_s3::S3Config;
 
@@ -24,6 +25,8 @@ pub struct ControlConfig {
     pub certificate: Option<Arc<dyn Certificate>>,
     /// The limits that follow the hardware.
     pub sizes: weir_types::limits::Sizes,
+    /// What this process knows about the objects at origins. Its shards share it.
+    pub cache: Arc<Cache>,
     /// Region and owner that the S3 API reports.
     pub s3: S3Config,
     /// The directory from which this process's gates read the cluster's users.
@@ -35,15 +38,22 @@ pub struct ControlConfig {
 impl ControlConfig {
     /// Defaults for a cluster of one process.
     pub fn new(member: MemberConfig) -> Self {
+        let sizes = weir_types::limits::Sizes::default();
         Self {
             member,
             peers: None,
             certificate: None,
-            sizes: Default::default(),
+            sizes,
+            cache: Self::new_cache(sizes),
             s3: S3Config::default(),
             users: SharedDirectory::default(),
             openers: Vec::new(),
         }
+    }
+
+    /// An empty cache with these limits, on the clocks of the host.
+    pub fn new_cache(sizes: weir_types::limits::Sizes) -> Arc<Cache> {
+        Arc::new(Cache::new(std::time::Instant::now, weir_agreement::runtime::now_ns(), sizes.spans_bytes))
     }
 
     /// Gives this stopped gateway the state with which its cluster goes on: see [`weir_agreement::restore`].

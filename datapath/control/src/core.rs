@@ -48,7 +48,7 @@ impl ControlCore {
     pub(crate) fn begin(hub: PeerService, config: ControlConfig, users: Arc<Follower>) -> Arc<Self> {
         let downloads = Arc::new(Downloads::default());
         let core = Arc::new(Self {
-            jobs: Core::begin(hub, &config.member, config.sizes, downloads.clone()),
+            jobs: Core::begin(hub, &config.member, config.sizes, config.cache.clone(), downloads.clone()),
             config,
             users,
             downloads,
@@ -58,6 +58,7 @@ impl ControlCore {
             started: Instant::now(),
         });
         runtime::spawn(users::share_seals(core.clone()));
+        crate::cache::events::follow_queues(&core.jobs);
         core
     }
 

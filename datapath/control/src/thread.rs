@@ -164,9 +164,7 @@ async fn begin_company(
     let ids: Vec<String> = identity.me(config.member.roles).ids().map(ToString::to_string).collect();
     let verifier = PeerVerifier::new(peers_config.key.clone(), identity.cluster.as_str(), ids);
     let listener = peers::listen(peers_config.listen).await?;
-    tokio::spawn(raft.clone().stop_if_outdated(backend));
-    tokio::spawn(raft.clone().await_restored_leader());
-    tokio::spawn(raft.clone().sync_commits_forever());
+    raft.guard_state(backend);
     let tls = peers_config.published_tls(raft.published());
     tokio::spawn(peers::serve(listener, verifier, tls, hub.clone(), link.clone(), workers.clone()));
     // A cluster that never encrypts writes no keys to its log, so versions without support for keys can read the log.

@@ -17,7 +17,7 @@ use weir_disks::{CommitError, Disks, HealthBounds, Pass, RingFile, WalkerPort};
 use weir_jobs::union;
 use weir_origin::OriginsHandle;
 use weir_ring::Sender;
-use weir_shard::object::{copies, fetch, promote, transform};
+use weir_shard::object::{copies, fetch, latest, promote, transform};
 use weir_shard::peers::moves;
 use weir_shard::{Inbound, PromoteDirs, PromoteError, ShardMetrics, Task};
 use weir_store::{Change, Counted, Durability, ListQuery, Record, Terms, UploadInfo, Watch};
@@ -25,8 +25,8 @@ use weir_types::{Bucket, Error, ObjectName, OriginKind, Provider};
 use weir_work::{
     Backend, CacheTraffic, Cleanup, ColdObject, Contents, CopyCall, CountCall, DiskCounters, EtlHost,
     FetchReport, Files, Host, LocalPage, MakeCall, MountpathChange, MountpathFacts, Mountpaths, NodeLoad,
-    Objects, PromoteCall, ReadCall, Remote, RemoteOrigin, RemotePage, RemoteQuery, Repairs, TransformCall,
-    Upload, not_configured,
+    Objects, PromoteCall, Queues, ReadCall, Remote, RemoteOrigin, RemotePage, RemoteQuery, Repairs,
+    TransformCall, Upload, not_configured,
 };
 
 use remote::remote_bucket;
@@ -41,6 +41,7 @@ pub(crate) struct NodeBackend {
     pub(crate) walker: WalkerPort,
     pub(crate) disk_manager: DiskManagerPort,
     pub(crate) origins: OriginsHandle,
+    pub(crate) cache: Arc<weir_cache::Cache>,
     pub(crate) metrics: Vec<Arc<ShardMetrics>>,
     pub(crate) ready: Arc<AtomicBool>,
     /// Channels to the shards. `turn` decides which shard gets the next task.
@@ -149,6 +150,10 @@ impl Backend for NodeBackend {
     fn etls(&self) -> Option<&dyn EtlHost> {
         self.etl.as_ref().map(|host| host as &dyn EtlHost)
     }
+
+    fn queues(&self) -> Option<&dyn Queues> {
+        Some(self)
+    }
 }
 
 #[async_trait]
@@ -201,7 +206,7 @@ impl Objects for NodeBackend {
     }
 
     async fn evict_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<bool, Error> {
-        self.origins.guard().note_change(bucket, name);
+        self.cache.guard().note_change(hrw::object_digest(bucket, name.as_str()));
         let change = Change::Evict { bucket: bucket.clone(), name: name.clone() };
         match self.walker.change(change).await {
             Ok(_) => Ok(true),
@@ -384,12 +389,41 @@ impl Remote for NodeBackend {
         self.give(fetch::task(bucket.clone(), names)).await
     }
 
+    async fn note_events(&self, bucket: &Bucket, names: Vec<ObjectName>) -> Result<(), Error> {
+        self.give(latest::note_events(bucket.clone(), names)).await
+    }
+
+    async fn evict_versions(&self, bucket: &Bucket, prefix: &str, is_name: bool) -> Result<u64, Error> {
+        // The eviction of one name has ended the answers about it already.
+        if !is_name {
+            self.cache.forget_answers(bucket, |name| name.starts_with(prefix));
+        }
+        let evicted = self.walker.state().blocks.remove_versions(bucket, prefix, is_name).await;
+        evicted.ok_or_else(|| Error::busy("a disk is too busy"))
+    }
+
     async fn cluster_map(&self, url: &str) -> Result<Vec<u8>, Error> {
         self.origins.cluster_map(url).await.map_err(remote::of_cluster)
     }
 
     async fn cluster_buckets(&self, url: &str) -> Result<Vec<Bucket>, Error> {
         self.origins.cluster_buckets(url).await.map_err(remote::of_cluster)
+    }
+}
+
+#[async_trait]
+impl Queues for NodeBackend {
+    fn urls(&self) -> Vec<String> {
+        self.origins.event_queues()
+    }
+
+    async fn receive(&self, url: &str) -> Result<Vec<(String, String)>, Error> {
+        let messages = self.origins.receive_events(url).await?;
+        Ok(messages.into_iter().map(|message| (message.receipt_handle, message.body)).collect())
+    }
+
+    async fn delete(&self, url: &str, receipts: Vec<String>) -> Result<(), Error> {
+        Ok(self.origins.delete_events(url, receipts).await?)
     }
 }
 

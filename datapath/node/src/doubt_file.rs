@@ -24,7 +24,7 @@ type Slot = u16;
 
 /// The file, and the doubts that it had when it was opened.
 #[derive(Debug)]
-pub struct DoubtFile {
+pub(crate) struct DoubtFile {
     /// Each write in progress has at most two orders in the queue of its slot's thread. Never empty.
     orders: Vec<Sender<Order>>,
     inherited: HashSet<Slot>,
@@ -40,7 +40,7 @@ enum Order {
 
 impl DoubtFile {
     /// Opens or creates the file. `doubt` is the time for which a write without an answer may still take effect.
-    pub fn open(path: &Path, doubt: Duration, threads: usize) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, doubt: Duration, threads: usize) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         let mut bytes = Vec::new();
         (&file).take(1 << Slot::BITS).read_to_end(&mut bytes)?;

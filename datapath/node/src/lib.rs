@@ -13,6 +13,7 @@ mod cluster_https;
 mod config;
 mod config_file;
 mod disk_thread;
+mod doubt_file;
 mod error;
 mod etl;
 mod health;

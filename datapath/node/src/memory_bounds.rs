@@ -8,6 +8,7 @@ use weir_types::limits::{self, Sizes};
 /// Stored listings, answers of origins about single names, and the progress of readers in partial objects, in bytes.
 const REMOTE_FACTS_BYTES_MAX: usize = limits::STORED_LISTINGS_BYTES_MAX
     + limits::ORIGIN_ANSWERS_BYTES_MAX
+    + (limits::CONFIRMATIONS_MAX + limits::SHOWN_SIZES_MAX + limits::SIGNS_MAX) * 100
     + limits::PARTIAL_OBJECTS_FOLLOWED_MAX * (4 << 10);
 
 /// The most memory that each part of a node can use, in bytes.
@@ -25,6 +26,8 @@ pub(crate) struct MemoryBounds {
     pub(crate) hot: usize,
     /// Requests to origins, and the bodies on their way from and to them.
     pub(crate) origins: usize,
+    /// Facts about remote objects, with the pages that confirm copies.
+    pub(crate) remote_facts: usize,
     /// Objects that jobs have in progress.
     pub(crate) jobs: usize,
     /// The tables that reads ask or fill, such as the generations and those of the eviction, summed over all mountpaths.
@@ -45,6 +48,7 @@ impl MemoryBounds {
             journaled: mountpaths * limits::JOURNAL_UNFILED_BYTES_MAX,
             hot: sizes.hot_bytes,
             origins: sizes.origin_bytes + sizes.origin_requests * limits::ORIGIN_REQUEST_BYTES,
+            remote_facts: REMOTE_FACTS_BYTES_MAX + 2 * sizes.spans_bytes,
             jobs: sizes.job_bytes,
             reads: mountpaths
                 * (limits::REMEMBERED_NAMES_MAX * size_of::<u64>() + weir_store::SLOT_TABLES_BYTES),
@@ -64,7 +68,7 @@ impl MemoryBounds {
             + self.origins
             + self.jobs
             + self.reads
-            + REMOTE_FACTS_BYTES_MAX
+            + self.remote_facts
             + limits::MESSAGES_BYTES_MAX
     }
 }
@@ -78,6 +82,7 @@ impl fmt::Display for MemoryBounds {
             journaled,
             hot,
             origins,
+            remote_facts,
             jobs,
             reads,
             connections,
@@ -97,7 +102,7 @@ impl fmt::Display for MemoryBounds {
             origins >> 20,
             jobs >> 20,
             reads >> 20,
-            REMOTE_FACTS_BYTES_MAX >> 20,
+            remote_facts >> 20,
             limits::MESSAGES_BYTES_MAX >> 20,
             connection >> 10,
         )

@@ -102,7 +102,9 @@ impl Node {
         let certificates = config.tls.as_ref().map(Certificates::start).transpose()?;
         let issuers = Issuers::start(&config)?;
         let audit = AuditWriter::start(&config)?;
-        let mut control_config = ControlConfig { sizes: plan.sizes, ..control_config(&config)? };
+        let cache = ControlConfig::new_cache(plan.sizes);
+        let mut control_config =
+            ControlConfig { sizes: plan.sizes, cache: cache.clone(), ..control_config(&config)? };
         control_config.certificate = certificates.as_ref().map(|found| found.keeper.clone() as Arc<_>);
         let (users, peers) = (control_config.users.clone(), control_config.peers.clone());
         if Registry::read_for(&config)?.is_older_than(&config.mountpaths) {
@@ -130,9 +132,9 @@ impl Node {
         let origins = origins(&config, plan.sizes)?;
         let doubts = config.dir.join(DOUBTS);
         let doubt = Duration::from_secs(limits::ORIGIN_DOUBT_SECONDS);
-        let file = weir_origin::DoubtFile::open(&doubts, doubt, plan.sizes.origin_threads);
+        let file = crate::doubt_file::DoubtFile::open(&doubts, doubt, plan.sizes.origin_threads);
         let file = file.map_err(|error| NodeError::Io { what: doubts.display().to_string(), error })?;
-        origins.handle().guard().record_doubts_in(Box::new(file));
+        cache.guard().record_doubts_in(Box::new(file));
         let left_uploads = origins.handle().note_uploads_in(config.dir.join(UPLOADS));
         let promote = PromoteDirs::new(&config.promote_dirs);
         let transformers = etl::transformers(&config);
@@ -145,6 +147,7 @@ impl Node {
             walker: walker.port.clone(),
             disk_manager: disk_manager.port.clone(),
             origins: origins.handle(),
+            cache: cache.clone(),
             metrics: metrics.clone(),
             ready: ready.clone(),
             shards: senders.clone(),
@@ -185,7 +188,7 @@ impl Node {
             audit: audit.as_ref().map(|audit| audit.queue.clone()),
             control: Arc::new(Port(control.clone())),
             origins: origins.handle(),
-            answers: Default::default(),
+            cache,
             partials: Default::default(),
             heat: Default::default(),
             repeats: Default::default(),

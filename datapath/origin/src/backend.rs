@@ -222,7 +222,9 @@ impl Kinds {
     pub(crate) fn check(config: &OriginConfig) -> Result<(), OriginError> {
         match service(config.kind, std::slice::from_ref(config))? {
             Some(_) => Ok(()),
-            None => crate::endpoint::Endpoint::new(config).map(drop),
+            None => {
+                crate::endpoint::Endpoint::new(config).and_then(|_| crate::s3::queue_of(config)).map(drop)
+            }
         }
     }
 
@@ -256,7 +258,7 @@ impl std::fmt::Debug for Kinds {
 
 /// The client for each kind of origin.
 pub(crate) struct Clients {
-    s3: Arc<Client>,
+    pub(crate) s3: Arc<Client>,
     pub(crate) web: Arc<Web>,
     others: BTreeMap<OriginKind, Arc<dyn Backend>>,
 }

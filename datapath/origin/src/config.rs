@@ -91,6 +91,8 @@ pub struct OriginConfig {
     pub project: String,
     /// For a web server: the name of the bucket with the files below `endpoint`. It may be empty.
     pub bucket: String,
+    /// For S3: the URL of the SQS queue with the events of its buckets. It may be empty.
+    pub events: String,
 }
 
 impl OriginConfig {
@@ -108,6 +110,7 @@ impl OriginConfig {
             requester_pays: false,
             project: String::new(),
             bucket: String::new(),
+            events: String::new(),
         }
     }
 

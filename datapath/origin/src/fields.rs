@@ -56,6 +56,11 @@ impl OriginFields {
         self
     }
 
+    /// Whether the object has tags at its origin.
+    pub fn has_tags(&self) -> bool {
+        value_in(&self.0, TAG_COUNT).is_some()
+    }
+
     /// These fields, and those of `earlier` that they lack.
     #[must_use]
     pub fn or(&self, earlier: &Self) -> Self {

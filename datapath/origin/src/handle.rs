@@ -16,13 +16,12 @@ use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec, VersionsPa
 
 use crate::backend::{Accepts, Backend, Clients, Kinds, Listed};
 use crate::flow::Gates;
-use crate::latest::Questions;
 use crate::left::Notes;
 use crate::rest::ignored_variables;
 use crate::threads::{Threads, bind_thread};
 use crate::{
-    CacheGuard, Gate, ListPage, ListQuery, OriginBucket, OriginError, OriginObject, OriginPart, OriginStats,
-    OriginStream, OriginsConfig, RemoteBucket, Traffic,
+    Gate, ListPage, ListQuery, OriginBucket, OriginError, OriginObject, OriginPart, OriginStats,
+    OriginStream, OriginsConfig, QueuedEvent, RemoteBucket, Traffic,
 };
 
 /// The running origin threads. Dropping this value stops them and ends every stream.
@@ -62,9 +61,7 @@ impl Origins {
             calls: Arc::new(AtomicUsize::new(0)),
             calls_max,
             gates: Gates::default(),
-            guard: CacheGuard::default(),
             notes: Notes::default(),
-            questions: Questions::default(),
         };
         Ok(Self { handle: OriginsHandle { shared: Arc::new(shared) }, threads })
     }
@@ -100,9 +97,7 @@ struct Shared {
     calls: Arc<AtomicUsize>,
     calls_max: usize,
     gates: Gates,
-    guard: CacheGuard,
     notes: Notes,
-    questions: Questions,
 }
 
 /// The answer to a call. Dropping it cancels the call.
@@ -261,6 +256,41 @@ impl OriginsHandle {
         })
     }
 
+    /// Reads an object unless it still has this ETag.
+    pub fn get_unless(
+        &self,
+        bucket: &RemoteBucket,
+        object: &ObjectName,
+        etag: String,
+    ) -> Call<Option<OriginStream>> {
+        let (bucket, object) = (bucket.clone(), object.clone());
+        self.at(bucket.kind(), move |origin| async move {
+            match origin.get((&bucket, &object), None, Accepts::Except(etag.clone())).await {
+                Err(OriginError::Denied { status: 304, .. }) => Ok(None),
+                // Some servers ignore the condition.
+                stream => Ok(Some(stream?).filter(|stream| stream.facts.etag.as_ref() != Some(&etag))),
+            }
+        })
+    }
+
+    /// The URLs of the queues with the events of origins.
+    pub fn event_queues(&self) -> Vec<String> {
+        let all = self.shared.kinds.shared.config.origins.iter().map(|origin| origin.events.clone());
+        std::collections::BTreeSet::from_iter(all.filter(|url| !url.is_empty())).into_iter().collect()
+    }
+
+    /// Waits for the next messages of such a queue. There are none if 20 seconds have passed.
+    pub fn receive_events(&self, queue: &str) -> Call<Vec<QueuedEvent>> {
+        let (client, queue) = (self.shared.clients.s3.clone(), queue.to_owned());
+        self.start(|_| async move { client.receive_events(&queue).await })
+    }
+
+    /// Deletes messages that one call has received.
+    pub fn delete_events(&self, queue: &str, receipts: Vec<String>) -> Call<()> {
+        let (client, queue) = (self.shared.clients.s3.clone(), queue.to_owned());
+        self.start(|_| async move { client.delete_events(&queue, &receipts).await })
+    }
+
     /// The gate for this traffic with a bucket, under its name in the cluster. Hold it while the work lasts.
     pub fn gate(&self, bucket: &Bucket, traffic: Traffic) -> Gate {
         self.shared.gates.of(bucket, traffic, &self.shared.kinds.shared.budget)
@@ -269,11 +299,6 @@ impl OriginsHandle {
     /// Whether reads wait because all requests or all memory for origins are in use.
     pub fn is_used_up(&self) -> bool {
         self.shared.kinds.shared.budget.is_used_up()
-    }
-
-    /// Decides which copies of remote objects the node may keep.
-    pub fn guard(&self) -> &CacheGuard {
-        &self.shared.guard
     }
 
     /// Counters since the start of the threads.
@@ -303,11 +328,6 @@ impl OriginsHandle {
     /// The uploads that this node has begun by itself.
     pub(crate) fn notes(&self) -> &Notes {
         &self.shared.notes
-    }
-
-    /// The pending requests that check whether an object has changed.
-    pub(crate) fn questions(&self) -> &Questions {
-        &self.shared.questions
     }
 
     pub(crate) fn start<T, F>(&self, work: impl FnOnce(&Clients) -> F) -> Call<T>

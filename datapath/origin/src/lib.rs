@@ -5,8 +5,7 @@
 //! connections. The [`OriginsHandle`] returns futures that any executor can poll. A body arrives as chunks
 //! over a bounded channel: a slow reader slows the origin down, and a reader that goes away ends the stream.
 //!
-//! This crate knows no shards, disks or caches, and not which clients share a stream. It only remembers which
-//! names are being written or read ([`CacheGuard`]), for callers that keep copies. It connects only to
+//! This crate knows no shards, disks or caches, and not which clients share a stream. It connects only to
 //! endpoints that its configuration allows, and to attached clusters.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -15,7 +14,6 @@ mod azure;
 mod backend;
 mod cluster;
 mod config;
-mod doubt_file;
 mod download;
 mod endpoint;
 mod error;
@@ -26,7 +24,6 @@ mod handle;
 mod hashing;
 mod hdfs;
 mod hub;
-mod latest;
 mod left;
 mod model;
 mod rest;
@@ -38,20 +35,19 @@ mod write;
 mod write_calls;
 
 pub use config::{Credentials, OriginConfig, OriginsConfig};
-pub use doubt_file::DoubtFile;
 pub use error::OriginError;
 pub use fields::OriginFields;
 pub use flow::{Gate, Traffic, Turn};
 pub use handle::{Call, Origins, OriginsHandle};
 pub use hub::masks as hub_masks;
-pub use latest::NewVersion;
 pub use model::{
     ContentHeaders, LentToken, ListEntry, ListPage, ListQuery, OriginBucket, OriginObject, OriginPart,
     OriginStats, RemoteBucket, RemoteBucketName,
 };
+pub use s3::QueuedEvent;
 pub use stream::{Chunks, OriginStream};
 pub use threads::bind_thread;
-pub use weir_cache::{CacheGuard, GuardedDownload, GuardedWrite, KeepPermit};
+
 pub use write::{
     BodyDigest, BodySink, BodyTries, ChangeConditions, ObjectHeaders, PutCall, UploadChecksum, Written,
 };

@@ -36,4 +36,5 @@ pub use shard::{
     Shared, Side, run,
 };
 pub use task::Task;
+pub use weir_cache::Want;
 pub use weir_conn::{KernelTls, Scarce, TlsSettings};

@@ -30,7 +30,6 @@ use crate::accept::{NewConnection, accept, receive};
 use crate::http::audit::AuditQueue;
 use crate::http::routes::Routes;
 use crate::http::serve::Handlers;
-use crate::object::answers::Answers;
 use crate::object::opened::{self, OpenCache};
 use crate::object::partial::Partials;
 use crate::object::promote::PromoteDirs;
@@ -146,8 +145,8 @@ pub struct Shared {
     pub control: Arc<dyn ControlPort>,
     /// Reads from origins, if any are configured.
     pub origins: OriginsHandle,
-    /// The origins' recent answers about single names.
-    pub answers: Answers,
+    /// What the node knows about the objects at origins.
+    pub cache: Arc<weir_cache::Cache>,
     /// How far the readers of partial objects have come.
     pub partials: Partials,
     /// The recent reads that other nodes have brought to this owner.

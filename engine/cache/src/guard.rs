@@ -2,24 +2,27 @@
 //!
 //! A copy must never be older than the origin's object. So each write to an origin is registered here from
 //! its beginning to its end, and so is each download. A copy is kept only if no other write of its name was in
-//! progress meanwhile.
+//! progress meanwhile. If overlapping requests see two versions, only the origin knows the later one: that is a sign.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
-use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
 use parking_lot::Mutex;
+use weir_cluster::hrw;
 use weir_types::limits::{ORIGIN_DOUBT_SECONDS, ORIGIN_DOUBTS_MAX};
 use weir_types::{Bucket, ObjectName};
 
+use crate::cache::{Moment, SECOND, Time};
+use crate::injected::{Bug, injected};
+use crate::signs::Signs;
+
 type Key = (Bucket, ObjectName);
 
-const DOUBT: Duration = Duration::from_secs(ORIGIN_DOUBT_SECONDS);
+const DOUBT: u64 = ORIGIN_DOUBT_SECONDS * SECOND;
 /// With this many counters, a write outdates one in 65,536 of the answers about other names.
 const WRITE_COUNTS: u64 = 1 << 16;
 
@@ -36,11 +39,12 @@ pub trait Doubts: Send + Sync + std::fmt::Debug {
 }
 
 /// The names with writes or downloads in progress. Clones share them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone)]
 pub struct CacheGuard(Arc<Shared>);
 
-#[derive(Debug, Default)]
 struct Shared {
+    time: Time,
+    signs: Signs,
     names: Mutex<Names>,
     /// Carries doubts from one process of the node to the next.
     file: OnceLock<Box<dyn Doubts>>,
@@ -58,21 +62,20 @@ impl Default for WriteCounts {
 }
 
 impl WriteCounts {
-    fn of(&self, bucket: &Bucket, name: &ObjectName) -> &AtomicU64 {
-        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((bucket, name));
-        &self.0[(hash % WRITE_COUNTS) as usize]
+    fn of(&self, digest: u64) -> &AtomicU64 {
+        &self.0[(digest % WRITE_COUNTS) as usize]
     }
 }
 
 #[derive(Debug, Default)]
 struct Names {
-    names: HashMap<Key, Name>,
+    names: BTreeMap<Key, Name>,
     /// Number of the last write that began.
     last: u64,
     /// Number of names in doubt: their last write got no answer and may still take effect.
     doubts: usize,
     /// No copy of any object is kept until this time, because too many names were in doubt.
-    all_until: Option<Instant>,
+    all_until: Option<Moment>,
 }
 
 #[derive(Debug, Default)]
@@ -84,8 +87,14 @@ struct Name {
     keeping: u32,
     /// One flag for each download in progress. Once it is set, new readers must not share the download.
     downloads: Vec<Arc<AtomicBool>>,
-    doubt_until: Option<Instant>,
+    doubt_until: Option<Moment>,
+    /// The version that the last of these requests has seen.
+    seen: Option<u64>,
     waiting: Vec<Waker>,
+}
+
+fn digest((bucket, name): &Key) -> u64 {
+    hrw::object_digest(bucket, name.as_str())
 }
 
 impl Name {
@@ -97,7 +106,7 @@ impl Name {
 impl Names {
     /// Whether a copy may be kept: `seen` must still be the name's last write, exactly `writes` writes must be in
     /// progress, and the name must not be in doubt. If so, the copy counts as being committed.
-    fn admits(&mut self, key: &Key, seen: u64, writes: u32, now: Instant) -> bool {
+    fn admits(&mut self, key: &Key, seen: u64, writes: u32, now: Moment) -> bool {
         let all = self.all_until.is_none_or(|until| until <= now);
         let Some(name) = self.names.get_mut(key) else { return false };
         let sure = name.doubt_until.is_none_or(|until| until <= now);
@@ -106,7 +115,7 @@ impl Names {
         keeps
     }
 
-    fn doubt(&mut self, key: &Key, now: Instant) {
+    fn doubt(&mut self, key: &Key, now: Moment) {
         let until = now + DOUBT;
         let Some(name) = self.names.get_mut(key) else { return };
         self.doubts += usize::from(name.doubt_until.replace(until).is_none());
@@ -117,7 +126,7 @@ impl Names {
 
     /// Removes the doubts that have expired. If too many names are still in doubt, the node keeps no copy of any object
     /// for some time.
-    fn forget_doubts(&mut self, now: Instant) {
+    fn forget_doubts(&mut self, now: Moment) {
         let left = |name: &Name| name.doubt_until.is_some_and(|until| until > now);
         if self.names.values().filter(|name| left(name)).count() > ORIGIN_DOUBTS_MAX / 2 {
             self.all_until = Some(now + DOUBT);
@@ -136,6 +145,45 @@ impl Names {
 }
 
 impl CacheGuard {
+    pub(crate) fn new(time: Time) -> Self {
+        let (signs, names, file, writes) = Default::default();
+        Self(Arc::new(Shared { time, signs, names, file, writes }))
+    }
+
+    pub(crate) fn signs(&self) -> &Signs {
+        &self.0.signs
+    }
+
+    /// Notes a sign for each name with a request in progress, from `first` on. `is_meant` returns `None` after the last name.
+    pub(crate) fn doubt_requests(
+        &self,
+        bucket: &Bucket,
+        first: &str,
+        is_meant: impl Fn(&str) -> Option<bool>,
+    ) {
+        let first = ObjectName::new(first).ok();
+        let names = self.0.names.lock();
+        // A text that is no name has no place in the map, so the search then reads all names.
+        let keys = match &first {
+            Some(first) => names.names.range((bucket.clone(), first.clone())..),
+            None => names.names.range(..),
+        };
+        let keys =
+            keys.map(|(key, _)| key).skip_while(|key| key.0 < *bucket).take_while(|key| key.0 == *bucket);
+        let meant =
+            keys.map_while(|key| Some((key, is_meant(key.1.as_str())?))).filter(|(_, is_meant)| *is_meant);
+        meant.for_each(|(key, _)| self.0.signs.note(digest(key), self.0.time.now()));
+    }
+
+    /// Notes the version that a registered request has seen.
+    fn saw(&self, key: &Key, version: u64) {
+        let mut names = self.0.names.lock();
+        let name = names.names.get_mut(key).expect("the request is registered");
+        if name.seen.replace(version).is_some_and(|other| other != version) && !injected(Bug::RivalsIgnored) {
+            self.0.signs.note(digest(key), self.0.time.now());
+        }
+    }
+
     /// Records writes without an answer in this file, and doubts those that an earlier process left in it. Call this
     /// once, before the first write or download.
     pub fn record_doubts_in(&self, file: Box<dyn Doubts>) {
@@ -145,7 +193,7 @@ impl CacheGuard {
     /// Registers a write or a deletion. Call this before the first request to the origin.
     pub fn write(&self, bucket: &Bucket, name: &ObjectName) -> GuardedWrite {
         let key = (bucket.clone(), name.clone());
-        self.note_change(bucket, name);
+        self.note_change(digest(&key));
         let mut names = self.0.names.lock();
         names.last += 1;
         let number = names.last;
@@ -158,34 +206,33 @@ impl CacheGuard {
 
     /// A number that changes when a write of the name begins, and again when it ends. An answer of the origin says
     /// nothing about the name once this number differs from the one before the question.
-    pub fn writes_of(&self, bucket: &Bucket, name: &ObjectName) -> u64 {
-        self.0.writes.of(bucket, name).load(Ordering::SeqCst)
+    pub(crate) fn writes_of(&self, digest: u64) -> u64 {
+        self.0.writes.of(digest).load(Ordering::SeqCst)
     }
 
     /// Notes that the origin may have another object than the node knew. Earlier answers about the name stop counting.
-    pub fn note_change(&self, bucket: &Bucket, name: &ObjectName) {
-        self.0.writes.of(bucket, name).fetch_add(1, Ordering::SeqCst);
-    }
-
-    /// Whether a download of the name is registered.
-    pub fn has_download(&self, bucket: &Bucket, name: &ObjectName) -> bool {
-        let key = (bucket.clone(), name.clone());
-        self.0.names.lock().names.get(&key).is_some_and(|name| !name.downloads.is_empty())
+    pub fn note_change(&self, digest: u64) {
+        self.0.writes.of(digest).fetch_add(1, Ordering::SeqCst);
     }
 
     /// Registers a download. Call this before the request to the origin. `outdated` is set when a write of the
     /// name has ended: then a reader that arrives must not share the download, because it may bring old bytes.
-    pub fn download(&self, bucket: &Bucket, name: &ObjectName, outdated: Arc<AtomicBool>) -> GuardedDownload {
+    pub(crate) fn download(
+        &self,
+        bucket: &Bucket,
+        name: &ObjectName,
+        outdated: Arc<AtomicBool>,
+    ) -> GuardedDownload {
         let key = (bucket.clone(), name.clone());
         let mut names = self.0.names.lock();
         let name = names.names.entry(key.clone()).or_default();
         name.downloads.push(outdated.clone());
         let (seen, overlaps) = (name.last, name.writes > 0);
-        GuardedDownload { guard: self.clone(), key, seen, overlaps, outdated }
+        GuardedDownload { guard: self.clone(), key, asked: self.0.time.now(), seen, overlaps, outdated }
     }
 
     fn keep(&self, key: &Key, seen: u64, writes: u32) -> Option<KeepPermit> {
-        let now = Instant::now();
+        let now = self.0.time.now();
         let inherited = self.0.file.get().is_some_and(|file| file.is_inherited(&key.0, &key.1));
         let admitted = !inherited && self.0.names.lock().admits(key, seen, writes, now);
         admitted.then(|| KeepPermit { guard: self.clone(), key: key.clone() })
@@ -194,7 +241,6 @@ impl CacheGuard {
 
 /// A write in progress. Drop it after the origin has answered and before answering the client. The drop stops later
 /// readers from sharing downloads that began earlier.
-#[derive(Debug)]
 pub struct GuardedWrite {
     guard: CacheGuard,
     key: Key,
@@ -239,6 +285,10 @@ impl GuardedWrite {
         }
     }
 
+    pub(crate) fn saw(&self, version: u64) {
+        self.guard.saw(&self.key, version);
+    }
+
     /// The permission to commit the written object as the copy. `None` if another write overlapped with this
     /// one: the origin alone knows which of them won.
     pub fn keep(&self) -> Option<KeepPermit> {
@@ -251,34 +301,46 @@ impl Drop for GuardedWrite {
         if let (true, Some(file)) = (self.is_unanswered, self.guard.0.file.get()) {
             file.clear_later(&self.key.0, &self.key.1);
         }
-        self.guard.note_change(&self.key.0, &self.key.1);
+        self.guard.note_change(digest(&self.key));
         let mut names = self.guard.0.names.lock();
         if self.is_unanswered {
-            names.doubt(&self.key, Instant::now());
+            names.doubt(&self.key, self.guard.0.time.now());
         }
         if let Some(name) = names.names.get_mut(&self.key) {
             name.writes -= 1;
-            name.downloads.iter().for_each(|outdated| outdated.store(true, Ordering::Release));
+            name.downloads
+                .iter()
+                .for_each(|outdated| outdated.store(!injected(Bug::OverlapKept), Ordering::Release));
         }
         names.forget_if_idle(&self.key);
     }
 }
 
 /// A download in progress.
-#[derive(Debug)]
-pub struct GuardedDownload {
+pub(crate) struct GuardedDownload {
     guard: CacheGuard,
     key: Key,
+    asked: Moment,
     seen: u64,
     overlaps: bool,
     outdated: Arc<AtomicBool>,
 }
 
 impl GuardedDownload {
+    /// When it was registered.
+    pub(crate) fn asked(&self) -> Moment {
+        self.asked
+    }
+
+    pub(crate) fn saw(&self, version: u64) {
+        self.guard.saw(&self.key, version);
+    }
+
     /// The permission to commit the object as the copy. `None` if the object may have been written since the
     /// download began.
-    pub fn keep(&self) -> Option<KeepPermit> {
-        if self.overlaps { None } else { self.guard.keep(&self.key, self.seen, 0) }
+    pub(crate) fn keep(&self) -> Option<KeepPermit> {
+        let overlaps = self.overlaps && !injected(Bug::OverlapKept);
+        if overlaps { None } else { self.guard.keep(&self.key, self.seen, 0) }
     }
 }
 
@@ -293,7 +355,6 @@ impl Drop for GuardedDownload {
 }
 
 /// The permission to commit a copy. Hold it until the commit is done: a write of the name waits for that.
-#[derive(Debug)]
 pub struct KeepPermit {
     guard: CacheGuard,
     key: Key,
@@ -322,7 +383,7 @@ mod tests {
 
     fn guard() -> (CacheGuard, Bucket, ObjectName) {
         let bucket = Bucket::global(Provider::Aws, BucketName::new("b").unwrap());
-        (CacheGuard::default(), bucket, ObjectName::new("o").unwrap())
+        (CacheGuard::new(Time::new(crate::testing::now, 0)), bucket, ObjectName::new("o").unwrap())
     }
 
     fn flag() -> Arc<AtomicBool> {
@@ -378,7 +439,7 @@ mod tests {
         block_on(write.sent());
         drop(write);
         assert!(guard.download(&b, &o, flag()).keep().is_none());
-        let later = Instant::now() + Duration::from_secs(ORIGIN_DOUBT_SECONDS + 1);
+        let later = guard.0.time.now() + DOUBT + SECOND;
         let seen = guard.0.names.lock().names[&(b.clone(), o.clone())].last;
         assert!(guard.0.names.lock().admits(&(b.clone(), o.clone()), seen, 0, later));
         let mut write = guard.write(&b, &ObjectName::new("p").unwrap());

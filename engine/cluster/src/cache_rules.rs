@@ -16,6 +16,9 @@ use weir_types::{Bucket, hub};
 pub use change::{CacheChange, Edit};
 pub use pins::{PinCount, PinSizes};
 
+/// The `max_age` of names that no other program changes. For earlier releases, too, such a copy never gets old.
+pub const IMMUTABLE: Duration = Duration::MAX;
+
 /// How the cache treats one object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Policy {
@@ -23,7 +26,7 @@ pub struct Policy {
     pub pinned: bool,
     /// No copy of the object is kept.
     pub no_cache: bool,
-    /// The time after which a read asks the origin whether the copy is still current.
+    /// The time after which a read asks the origin whether the copy is still current, or [`IMMUTABLE`].
     pub max_age: Option<Duration>,
 }
 
@@ -50,12 +53,27 @@ const HUB_AGE: Duration = Duration::from_secs(HUB_AGE_SECONDS);
 
 /// The rules of all buckets.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct CacheRules(BTreeMap<Bucket, BucketRules>);
+pub struct CacheRules(
+    BTreeMap<Bucket, BucketRules>,
+    /// See [`CacheRules::default_max_age`]. A snapshot has it in a part of its own.
+    #[serde(skip)]
+    Option<Duration>,
+);
 
 impl CacheRules {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// The greatest age of copies for which no rule states one. `None` in a cluster that an earlier release has created.
+    pub fn default_max_age(&self) -> Option<Duration> {
+        self.1
+    }
+
+    /// Changes [`CacheRules::default_max_age`].
+    pub fn set_default_max_age(&mut self, age: Option<Duration>) {
+        self.1 = age;
     }
 
     /// The buckets that have rules, or a time for their metadata.

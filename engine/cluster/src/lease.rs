@@ -63,6 +63,12 @@ impl Lease {
         self.stale_for(now).or_else(|| has_returned().then_some(Duration::ZERO))
     }
 
+    /// A number that grows whenever the lease is granted after a time without one.
+    #[inline]
+    pub fn resumed(&self) -> u64 {
+        self.0.resumed.load(Ordering::Acquire)
+    }
+
     /// Extends the lease to `until` at the time `now`, unless it lasts longer already.
     pub fn extend(&self, now: Instant, until: Instant) {
         if !self.holds(now) {

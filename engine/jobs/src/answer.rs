@@ -79,7 +79,10 @@ impl PeerService {
                 PeerAnswer::Done
             }
             PeerCall::DropCopies(bucket) => {
-                self.core.core().inspect(|core| core.listings.forget(&bucket));
+                if let Some(core) = self.core.core() {
+                    core.listings.forget(&bucket);
+                    core.cache.forget_answers(&bucket, |_| true);
+                }
                 backend.remove_bucket_data(&bucket).await?;
                 PeerAnswer::Done
             }

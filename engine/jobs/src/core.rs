@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use weir_agreement::{Command, ControlError, Identity, MemberConfig, RaftNode, Refused, runtime};
+use weir_cache::Cache;
 use weir_cluster::{BucketInfo, BucketPropsPatch, ClusterView, DownloadOrder, Job, Reach};
 use weir_store::ListQuery;
 use weir_types::limits::Sizes;
@@ -55,6 +56,8 @@ pub struct Core {
     pub domain: String,
     /// Lookups of remote buckets that are in progress.
     origin_lookups: OriginLookups,
+    /// What this process knows about the objects at origins.
+    pub(crate) cache: Arc<Cache>,
     /// The stored listings of remote buckets.
     pub(crate) listings: Listings,
     /// Parts of jobs that run in this process.
@@ -71,7 +74,13 @@ pub struct Core {
 
 impl Core {
     /// Creates the core and starts its background work. Call this after [`RaftNode::settle`].
-    pub fn begin(hub: PeerService, config: &MemberConfig, sizes: Sizes, web: Arc<dyn Web>) -> Arc<Self> {
+    pub fn begin(
+        hub: PeerService,
+        config: &MemberConfig,
+        sizes: Sizes,
+        cache: Arc<Cache>,
+        web: Arc<dyn Web>,
+    ) -> Arc<Self> {
         let PeerService { raft, backend, removals, core: link } = hub;
         let core = Arc::new(Self {
             raft,
@@ -82,6 +91,7 @@ impl Core {
             sizes,
             domain: config.domain.clone(),
             origin_lookups: OriginLookups::default(),
+            cache,
             listings: Listings::new(&config.state_dir),
             parts: Parts::default(),
             sorts: Sorts::default(),
@@ -95,6 +105,7 @@ impl Core {
         runtime::spawn(core.clone().keep_budgets_forever());
         runtime::spawn(core.clone().count_quotas_forever());
         runtime::spawn(core.clone().tidy_listings_forever());
+        runtime::spawn(core.clone().confirm_copies_forever());
         if core.raft.peers_state().is_some() {
             runtime::spawn(core.clone().remove_forever());
         }

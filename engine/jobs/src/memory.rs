@@ -370,6 +370,14 @@ impl Host for Memory {
 
 #[async_trait]
 impl Remote for Memory {
+    async fn note_events(&self, _: &Bucket, _: Vec<ObjectName>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn evict_versions(&self, _: &Bucket, _: &str, _: bool) -> Result<u64, Error> {
+        Ok(0)
+    }
+
     async fn remote_page(&self, bucket: &Bucket, query: &RemoteQuery) -> Result<RemotePage, Error> {
         self.origin_up()?;
         let origin = self.origin.lock();

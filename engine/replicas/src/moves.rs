@@ -87,12 +87,50 @@ pub fn refuse_new_map(asked: &ClusterView, now: &ClusterView) -> Result<(), Stor
     if now.smap.version == asked.smap.version { Ok(()) } else { Err(StoreError::NotOwner) }
 }
 
+/// Whether a holder may tell about its object, or give it up. A target that owns the name must not: the asker knows an
+/// older map. Afterwards the holder waits for the changes that began while it owned the name.
+pub fn may_hand_over(view: &ClusterView, named: Named<'_>) -> bool {
+    !view.is_own_digest(named.bucket, named.digest)
+}
+
+/// Whether a holder may say that it lacks an object. If the asker's map is older, the object may be at an owner that the
+/// asker does not know yet.
+pub fn may_deny(view: &ClusterView, askers_map: u64) -> bool {
+    askers_map >= view.smap.version
+}
+
+/// Whether a holder answers for a file that it cannot read as if it had none. The owner replaces a missing replica or
+/// slice, whereas an error would stop its sync for ever.
+pub fn counts_as_missing(view: &ClusterView, named: Named<'_>, error: &StoreError) -> bool {
+    error.is_damage()
+        && (view.bmd.protected(named.bucket, named.digest).is_some() || named.bucket.slices_of().is_some())
+}
+
 /// Takes the object from all holders. Call this before every change.
 pub async fn own<M: Mover>(mover: &M) -> Result<(), M::Error> {
     if injected(Bug::ChangeUnasked) || injected(Bug::MovesAnything) {
         return Ok(());
     }
     gather(mover).await.map(drop)
+}
+
+/// The step of a rebalance for one name. Returns the object's size in bytes if it has moved.
+pub async fn take_over<M: Mover>(mover: &M) -> Result<Option<u64>, M::Error> {
+    match mover.place().2.bucket.is_remote() {
+        true => drop_copies(mover).await.map(|()| None),
+        false => gather(mover).await,
+    }
+}
+
+/// Deletes the copies of a remote object on all targets that may hold one. They were made when those targets owned the name.
+pub async fn drop_copies<M: Mover>(mover: &M) -> Result<(), M::Error> {
+    let (_, view, named) = mover.place();
+    for holder in former_owners(view, named) {
+        if let Some(record) = mover.look(holder).await? {
+            mover.release(holder, record.commit).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Takes the object from all holders. Returns its size in bytes if a holder had it.

@@ -205,6 +205,8 @@ pub enum CustomChange {
     Replace(CustomMeta),
     /// Replaces all pairs and all content headers.
     ReplaceAll(CustomMeta, ContentHeaders),
+    /// Like `ReplaceAll`, for the copy of a remote object. It also replaces the time of the last change at the origin.
+    OfOrigin(CustomMeta, ContentHeaders, Option<u64>),
 }
 
 impl CustomChange {
@@ -214,6 +216,10 @@ impl CustomChange {
             Self::Merge(pairs) => pairs.iter().try_for_each(|(k, v)| record.custom.set(k, v))?,
             Self::Replace(pairs) => record.custom = pairs,
             Self::ReplaceAll(pairs, content) => (record.custom, record.content) = (pairs, content),
+            Self::OfOrigin(pairs, content, modified_ns) => {
+                (record.custom, record.content) = (pairs, content);
+                record.remote.iter_mut().for_each(|remote| remote.modified_ns = modified_ns);
+            }
         }
         Ok(())
     }

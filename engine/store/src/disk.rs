@@ -72,6 +72,10 @@ pub struct Space {
     pub used: u64,
     /// Bytes that an unprivileged process can still write.
     pub free: u64,
+    /// Inodes in use.
+    pub files: u64,
+    /// Inodes that are free. Both numbers are 0 if the file system does not count inodes.
+    pub free_files: u64,
 }
 
 impl Space {

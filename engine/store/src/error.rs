@@ -235,7 +235,7 @@ pub enum StoreError {
     Path(#[from] PathError),
     /// A shared download of a remote object failed.
     #[error("cold read failed: {0}")]
-    Flight(crate::FlightError),
+    Flight(#[from] crate::FlightError),
     /// The disk that the change needs is not in service, or is leaving it. Another try may find another disk.
     #[error("the disk cannot take this request: {0}")]
     Unavailable(&'static str),

@@ -118,6 +118,8 @@ pub struct Mountpath<F> {
     acknowledged: Acknowledged,
     used: AtomicU64,
     free: AtomicU64,
+    /// Used and free inodes.
+    files: [AtomicU64; 2],
     /// Objects smaller than this, in bytes, go through the journal.
     small_below: AtomicU64,
     pub(crate) generations: Generations,
@@ -162,6 +164,7 @@ impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
             acknowledged: Acknowledged::default(),
             used: AtomicU64::new(space.used),
             free: AtomicU64::new(space.free),
+            files: [space.files, space.free_files].map(AtomicU64::new),
             small_below: AtomicU64::new(0),
             generations: Generations::new(),
             ready: Mutex::new(VecDeque::new()),
@@ -256,7 +259,13 @@ impl<F> Mountpath<F> {
 
     /// The file system's space when it was last checked.
     pub fn space(&self) -> Space {
-        Space { used: self.used.load(Ordering::Relaxed), free: self.free.load(Ordering::Relaxed) }
+        let [files, free_files] = self.files.each_ref().map(|count| count.load(Ordering::Relaxed));
+        Space {
+            used: self.used.load(Ordering::Relaxed),
+            free: self.free.load(Ordering::Relaxed),
+            files,
+            free_files,
+        }
     }
 
     /// The generation of a slot, for caches of open objects. Read it **before** opening an object. The open
@@ -289,6 +298,8 @@ impl<F> Mountpath<F> {
     pub(crate) fn note_space(&self, space: Space) {
         self.used.store(space.used, Ordering::Relaxed);
         self.free.store(space.free, Ordering::Relaxed);
+        self.files[0].store(space.files, Ordering::Relaxed);
+        self.files[1].store(space.free_files, Ordering::Relaxed);
     }
 
     pub(crate) fn poison(&self, why: &StoreError) {

@@ -44,8 +44,12 @@ impl BlocksId {
 
     /// The prefix that the names of these blocks have, and no other name has.
     pub fn prefix(&self, object: &ObjectName) -> String {
-        let name = object.as_str();
-        format!("{}.{self}.", &name[..name.floor_char_boundary(STEM_BYTES_MAX)])
+        format!("{}.{self}.", Self::stem(object.as_str()))
+    }
+
+    /// The part of an object's name, or of a prefix, with which the names of its blocks begin.
+    pub fn stem(name: &str) -> &str {
+        &name[..name.floor_char_boundary(STEM_BYTES_MAX)]
     }
 
     /// The name of the block with this number, counted from 0.

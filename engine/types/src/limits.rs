@@ -4,6 +4,7 @@
 mod access;
 mod archives;
 mod blocks;
+mod cache;
 mod documents;
 mod etl;
 mod eviction;
@@ -19,6 +20,7 @@ mod tls;
 pub use access::*;
 pub use archives::*;
 pub use blocks::*;
+pub use cache::*;
 pub use documents::*;
 pub use etl::*;
 pub use eviction::*;

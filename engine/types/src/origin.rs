@@ -65,8 +65,8 @@ impl OriginKind {
         }
     }
 
-    /// Whether this node can name a version of an object to it. Only the S3 protocol is spoken that way.
-    pub fn has_versions(self) -> bool {
+    /// Whether this node speaks the S3 protocol with it. Only such origins get versions, locks and flexible checksums.
+    pub fn speaks_s3(self) -> bool {
         matches!(self, Self::Cloud(Provider::Aws | Provider::Oci))
     }
 

@@ -26,8 +26,10 @@ pub const APPEND: &str = "weir.append";
 pub const APPENDED: &str = "weir.appended";
 /// Marks the header of a partial object. Its value is the ID of the object's blocks.
 pub const BLOCKS: &str = "weir.blocks";
-/// When the origin last confirmed a cached copy, in nanoseconds since 1970. Without it, the copy's arrival counts.
+/// The stamp of a cached copy: its origin had this version at this time or later, in nanoseconds since 1970.
 pub const CONFIRMED: &str = "weir.confirmed";
+/// Marks a cached copy whose custom metadata an AIS client has changed. The origin does not have that change.
+pub const PATCHED: &str = "weir.patched";
 /// When the download of a large cached copy began, in nanoseconds since 1970. It names the version for other nodes' extra
 /// copies, before the commit and after it.
 pub const DOWNLOAD: &str = "weir.download";
@@ -59,7 +61,7 @@ pub fn carry_over(from: &CustomMeta, to: &mut CustomMeta) -> Result<(), crate::C
 /// The metadata that stays valid when an object's content changes.
 pub fn without_content(custom: &CustomMeta) -> CustomMeta {
     let mut out = custom.clone();
-    [CHECKSUM, PART_CHECKSUMS, APPENDED, DOWNLOAD].into_iter().for_each(|key| out.remove(key));
+    [CHECKSUM, PART_CHECKSUMS, APPENDED, DOWNLOAD, CONFIRMED].into_iter().for_each(|key| out.remove(key));
     out
 }
 

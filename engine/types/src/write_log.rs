@@ -39,6 +39,9 @@ pub enum WriteOutcome {
         /// Time of the change, nanoseconds since 1970.
         modified_ns: Option<u64>,
     },
+    /// There was no write, but a read has seen this size and this ETag, or that the object is absent. Another program may
+    /// have written it.
+    Seen(Option<(u64, Option<String>)>),
 }
 
 /// The writes that follow a position.
@@ -76,6 +79,11 @@ impl WriteLog {
     pub fn begin(&self, bucket: &Bucket, name: &ObjectName) -> LoggedWrite {
         let (bucket, name) = (bucket.clone(), name.clone());
         LoggedWrite { log: self.clone(), bucket, name, outcome: WriteOutcome::Unknown }
+    }
+
+    /// Adds an entry at once.
+    pub fn note(&self, bucket: &Bucket, name: &ObjectName, outcome: WriteOutcome) {
+        self.logs().push(bucket, name, outcome);
     }
 
     /// The writes to a bucket that have ended since `cursor`. If the bucket has no log yet, `random` identifies its new one.

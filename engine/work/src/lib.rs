@@ -25,5 +25,5 @@ pub use host::{CacheTraffic, DiskCounters, Host, NodeLoad};
 pub use mountpaths::{BY_COMMAND, MountpathAction, MountpathChange, MountpathFacts, Mountpaths, percent};
 pub use objects::{LocalPage, Objects, Place, Read, Upload};
 pub use pieces::{Contents, MakeCall, Missing, ReadCall, ReadWhat};
-pub use remote::{FetchReport, Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
+pub use remote::{FetchReport, Queues, Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
 pub use repairs::Repairs;

@@ -202,6 +202,40 @@ pub enum ListingCall {
     InventoryPage { bid: u64, name: String, part: Part },
     /// Delete a bucket's inventory.
     DestroyInventory { bid: u64 },
+    /// An owner's part of a page that confirms copies. The answer is a `Result`.
+    Span(SpanCall),
+    /// A client is about to get a page of the origin.
+    Listed(PageNews),
+    /// Events say that these objects have changed at their origin.
+    Changed { bucket: Bucket, names: Vec<ObjectName> },
+}
+
+/// Asks for the page of a flat listing that has the names directly after `after`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SpanCall {
+    /// The bucket to list.
+    pub bucket: Bucket,
+    /// The prefix to list.
+    pub prefix: String,
+    /// A name.
+    pub after: String,
+    /// The greatest age of a page that was listed before.
+    pub age_max: Duration,
+    /// The target that asks.
+    pub owner: NodeId,
+}
+
+/// Describes a page of an origin's listing to a target.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PageNews {
+    /// The bucket.
+    pub bucket: Bucket,
+    /// The query.
+    pub part: Part,
+    /// The last name or common prefix, if more follow.
+    pub last: Option<String>,
+    /// If the page is stored: the digests and sizes of the target's objects on it.
+    pub sizes: Option<Vec<(u64, u64)>>,
 }
 
 /// Usage by bucket ID.

@@ -49,11 +49,30 @@ pub trait Remote: Send + Sync {
     /// Downloads objects that this node owns, unless they are here.
     async fn fetch_objects(&self, bucket: &Bucket, names: Vec<ObjectName>) -> Result<FetchReport, Error>;
 
+    /// Checks the copies of objects that this node owns, because events say that they have changed.
+    async fn note_events(&self, bucket: &Bucket, names: Vec<ObjectName>) -> Result<(), Error>;
+
+    /// Evicts the old versions of the objects with a prefix, or of the one with exactly that name. Returns their bytes.
+    async fn evict_versions(&self, bucket: &Bucket, prefix: &str, is_name: bool) -> Result<u64, Error>;
+
     /// The cluster map, in JSON, of another cluster.
     async fn cluster_map(&self, url: &str) -> Result<Vec<u8>, Error>;
 
     /// The `ais://` buckets of another cluster, under their names there.
     async fn cluster_buckets(&self, url: &str) -> Result<Vec<Bucket>, Error>;
+}
+
+/// The queues in which origins leave messages about changed objects.
+#[async_trait]
+pub trait Queues: Send + Sync {
+    /// Their URLs.
+    fn urls(&self) -> Vec<String>;
+
+    /// Waits for the next messages of a queue, and returns the receipt and the body of each. There may be none.
+    async fn receive(&self, url: &str) -> Result<Vec<(String, String)>, Error>;
+
+    /// Deletes messages that one call has received.
+    async fn delete(&self, url: &str, receipts: Vec<String>) -> Result<(), Error>;
 }
 
 impl dyn Remote + '_ {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_cluster::units::{parse_duration, print_duration};
-use weir_cluster::{CacheChange, CacheRule, Edit};
+use weir_cluster::{CacheChange, CacheRule, Edit, IMMUTABLE};
 use weir_http::Method;
 use weir_types::Bucket;
 
@@ -20,6 +20,24 @@ pub enum CacheOp {
     Show(Option<Bucket>),
     /// Change a rule, as the body says ([`CacheOrder`]).
     Set,
+    /// Change the greatest age of the copies for which no rule states one ([`CacheOp::default_in`]).
+    SetDefault,
+    /// Check the objects that an event message of S3 names.
+    Events,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DefaultMsg {
+    max_age: String,
+}
+
+impl CacheOp {
+    /// Reads the body of [`CacheOp::SetDefault`]. The word `none` stands for no limit.
+    pub fn default_in(body: &[u8]) -> Result<Option<Duration>, AisError> {
+        let DefaultMsg { max_age } = json(body)?;
+        (max_age != "none").then(|| duration(&max_age)).transpose()
+    }
 }
 
 /// The body of [`CacheOp::Set`].
@@ -39,12 +57,17 @@ pub struct CacheRuleJson {
     pin: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pinned_bytes: Option<u64>,
+    /// For a pin: the bytes with its prefix that are cached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cached_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     budget: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     no_cache: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     max_age: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    immutable: bool,
 }
 
 impl From<&CacheRule> for CacheRuleJson {
@@ -55,7 +78,9 @@ impl From<&CacheRule> for CacheRuleJson {
             pinned_bytes: (rule.pin == Some(true)).then_some(rule.pinned_bytes),
             budget: rule.budget,
             no_cache: rule.no_cache,
-            max_age: rule.max_age.map(print_duration),
+            cached_bytes: None,
+            max_age: rule.max_age.filter(|age| *age != IMMUTABLE).map(print_duration),
+            immutable: rule.max_age == Some(IMMUTABLE),
         }
     }
 }
@@ -71,6 +96,9 @@ struct RuleMsg {
     budget: Option<Value>,
     no_cache: Option<bool>,
     max_age: Option<String>,
+    /// Takes the place of `max_age`.
+    #[serde(default)]
+    immutable: bool,
     metadata_ttl: Option<String>,
     size: Option<Value>,
     /// Names of the settings to remove.
@@ -83,6 +111,10 @@ pub(crate) fn route(method: Method, rest: &str, query: &Query<'_>) -> Result<Cac
     match (method, rest) {
         (Method::Get, "") => Ok(CacheOp::Show(query.text("bucket").map(|text| bucket(&text)).transpose()?)),
         (Method::Put, "") => Ok(CacheOp::Set),
+        (Method::Put, "default") => Ok(CacheOp::SetDefault),
+        (Method::Post, "events") => Ok(CacheOp::Events),
+        (_, "default") => Err(AisError::Method { method: method.as_str(), allow: "PUT" }),
+        (_, "events") => Err(AisError::Method { method: method.as_str(), allow: "POST" }),
         (_, "") => Err(AisError::Method { method: method.as_str(), allow: "GET, PUT" }),
         _ => Err(AisError::Path { path: format!("/v1/cache/{rest}") }),
     }
@@ -92,7 +124,11 @@ impl CacheOrder {
     /// Reads a request's body.
     pub fn read(body: &[u8]) -> Result<Self, AisError> {
         let msg: RuleMsg = json(body)?;
-        let mut unset = msg.unset;
+        if msg.immutable && msg.max_age.is_some() {
+            return Err(AisError::Bad("expected immutable or max_age, not both".into()));
+        }
+        let same = |name: String| if name == "immutable" { "max_age".to_owned() } else { name };
+        let mut unset = Vec::from_iter(msg.unset.into_iter().map(same));
         let times = |text: Option<String>| text.as_deref().map(duration).transpose();
         let change = CacheChange {
             bucket: bucket(&msg.bucket)?,
@@ -100,13 +136,13 @@ impl CacheOrder {
             pin: edit("pin", msg.pin, &mut unset),
             budget: edit("budget", msg.budget.as_ref().map(size).transpose()?, &mut unset),
             no_cache: edit("no_cache", msg.no_cache, &mut unset),
-            max_age: edit("max_age", times(msg.max_age)?, &mut unset),
+            max_age: edit("max_age", times(msg.max_age)?.or(msg.immutable.then_some(IMMUTABLE)), &mut unset),
             metadata_ttl: edit("metadata_ttl", times(msg.metadata_ttl)?, &mut unset),
             sizes: None,
         };
         if let Some(name) = unset.first() {
             return Err(AisError::Bad(format!(
-                "cannot unset {name:?}: expected pin, budget, no_cache, max_age or metadata_ttl, without a new value"
+                "cannot unset {name:?}: expected pin, budget, no_cache, max_age, immutable or metadata_ttl, without a new value"
             )));
         }
         Ok(Self { change, size: msg.size.as_ref().map(size).transpose()? })
@@ -158,6 +194,7 @@ mod tests {
             r#","pins":true"#,
             r#","budget":-1"#,
             r#","max_age":"5""#,
+            r#","max_age":"5s","immutable":true"#,
             r#","metadata_ttl":"soon""#,
             r#","unset":["size"]"#,
             r#","pin":true,"unset":["pin"]"#,

@@ -19,6 +19,7 @@ mod dates;
 pub mod documents;
 mod encryption;
 mod error;
+pub mod events;
 pub mod flexible;
 pub mod form;
 pub mod lifecycle;

@@ -45,6 +45,8 @@ impl std::ops::AddAssign for Cached {
 /// The result of a count.
 pub(super) struct Count {
     pub(super) buckets: BTreeMap<Bucket, Cached>,
+    /// The cached bytes with the prefix of each pin.
+    pub(super) pins: Vec<(Bucket, String, u64)>,
     /// The bytes that eviction could free, mirrored copies included.
     pub(super) on_disk: u64,
     pub(super) ended: Instant,
@@ -84,22 +86,37 @@ pub(super) async fn look(core: &ControlCore, waits: bool) -> Option<Arc<Count>> 
 
 async fn count_all(backend: &dyn Backend, view: &ClusterView) -> Result<Count, ControlError> {
     let begun = runtime::now();
-    let (mut buckets, mut on_disk) = (BTreeMap::new(), 0);
+    let (mut buckets, mut pins, mut on_disk) = (BTreeMap::new(), Vec::new(), 0);
     for (bucket, _) in view.bmd.iter().filter(|(bucket, _)| bucket.is_remote()) {
-        let (mut cached, whole_on_disk) = whole_objects(backend, bucket).await?;
-        let partial = partial_objects(backend, &bucket.blocks()).await?;
+        let (mut cached, whole_on_disk) = whole_objects(backend, bucket, "").await?;
+        let partial = partial_objects(backend, &bucket.blocks(), "").await?;
         cached += partial;
         on_disk += whole_on_disk + partial.cached_bytes;
         buckets.insert(bucket.clone(), cached);
+        for prefix in
+            view.cache.rules(bucket).iter().filter(|rule| rule.pin == Some(true)).map(|rule| &rule.prefix)
+        {
+            let mut pinned = cached;
+            if !prefix.is_empty() {
+                pinned = whole_objects(backend, bucket, prefix).await?.0;
+                pinned += partial_objects(backend, &bucket.blocks(), BlocksId::stem(prefix)).await?;
+            }
+            pins.push((bucket.clone(), prefix.clone(), pinned.cached_bytes));
+        }
     }
-    Ok(Count { buckets, on_disk, ended: runtime::now(), took: runtime::since(begun) })
+    Ok(Count { buckets, pins, on_disk, ended: runtime::now(), took: runtime::since(begun) })
 }
 
 /// Counts the whole objects of a bucket. Also returns the bytes of all their copies.
-async fn whole_objects(backend: &dyn Backend, bucket: &Bucket) -> Result<(Cached, u64), ControlError> {
+async fn whole_objects(
+    backend: &dyn Backend,
+    bucket: &Bucket,
+    prefix: &str,
+) -> Result<(Cached, u64), ControlError> {
     let (mut cached, mut on_disk, mut next) = (Cached::default(), 0, Some(String::new()));
     while let Some(start_after) = next {
-        let query = CountQuery { prefix: String::new(), start_after, last: None, names_max: PEER_COUNT_MAX };
+        let query =
+            CountQuery { prefix: prefix.to_owned(), start_after, last: None, names_max: PEER_COUNT_MAX };
         let sizes;
         (sizes, next) = backend.count(CountCall { bucket: bucket.clone(), query, counts: None }).await?;
         cached += Cached { cached_objects: sizes.objects, partial_objects: 0, cached_bytes: sizes.bytes };
@@ -109,10 +126,19 @@ async fn whole_objects(backend: &dyn Backend, bucket: &Bucket) -> Result<(Cached
 }
 
 /// Counts the objects that have blocks in a bucket of blocks. A listing has the blocks of one object side by side.
-async fn partial_objects(backend: &dyn Backend, blocks: &Bucket) -> Result<Cached, ControlError> {
+async fn partial_objects(
+    backend: &dyn Backend,
+    blocks: &Bucket,
+    prefix: &str,
+) -> Result<Cached, ControlError> {
     let (mut cached, mut last, mut next) = (Cached::default(), None, Some(String::new()));
     while let Some(start_after) = next {
-        let query = ListQuery { start_after, limit: LIST_PAGE_MAX, ..ListQuery::default() };
+        let query = ListQuery {
+            prefix: prefix.to_owned(),
+            start_after,
+            limit: LIST_PAGE_MAX,
+            ..ListQuery::default()
+        };
         let page = backend.list_page(blocks, &query).await?;
         let count = move || {
             let (blocks, next) = page.read()?;

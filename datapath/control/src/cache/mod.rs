@@ -1,6 +1,7 @@
 //! The figures of the cache, for `weir cache`, the metrics and the live page, and the room that pins may take.
 
 mod cached;
+pub(crate) mod events;
 mod pins;
 mod report;
 

@@ -34,6 +34,8 @@ pub(crate) enum Question {
 pub(crate) struct Report {
     /// Every remote bucket of the cluster.
     pub(crate) buckets: Vec<(Bucket, Figures)>,
+    /// The cached bytes with the prefix of each pin.
+    pins: Vec<(Bucket, String, u64)>,
     /// See [`CacheTraffic::all`].
     pub(crate) all: CacheCounts,
     /// `None` without a count of the cached objects.
@@ -54,6 +56,8 @@ pub(crate) struct Counted {
 #[derive(Debug, Default)]
 pub(crate) struct Sums {
     pub(crate) buckets: BTreeMap<Bucket, Figures>,
+    /// The cached bytes with the prefix of each pin.
+    pub(crate) pins: BTreeMap<(Bucket, String), u64>,
     /// The targets that are away or did not answer.
     pub(crate) missing: Vec<NodeId>,
     /// The targets whose first count of cached objects is still running.
@@ -86,6 +90,7 @@ pub(crate) async fn of_process(core: &ControlCore, question: Question) -> Result
         (bucket, Figures { cached, counts })
     };
     let buckets = traffic.buckets.into_iter().map(figures).collect();
+    let pins = count.as_ref().map(|count| count.pins.clone()).unwrap_or_default();
     let counted = match count {
         Some(count) => Some(Counted {
             seconds_ago: runtime::since(count.ended).as_secs(),
@@ -93,7 +98,7 @@ pub(crate) async fn of_process(core: &ControlCore, question: Question) -> Result
         }),
         None => None,
     };
-    Ok(Report { buckets, all: traffic.all, counted, silent_origins: traffic.silent_origins })
+    Ok(Report { buckets, pins, all: traffic.all, counted, silent_origins: traffic.silent_origins })
 }
 
 /// The space below the low watermark, less the data that eviction cannot remove. Eviction must be able to reach that
@@ -142,6 +147,10 @@ pub(crate) async fn of_cluster(core: &ControlCore, view: &ClusterView, question:
             continue;
         };
         sums.silent_origins.extend(report.silent_origins);
+        for (bucket, prefix, bytes) in report.pins {
+            let sum = sums.pins.entry((bucket, prefix)).or_default();
+            *sum = sum.saturating_add(bytes);
+        }
         for (bucket, figures) in report.buckets {
             let sum = sums.buckets.entry(bucket).or_default();
             sum.cached += figures.cached;

@@ -16,7 +16,7 @@ use super::budget::{Budget, Counted};
 use super::queue::{Ask, Need, Queue, Refusal};
 use super::round::{Freed, Goal, Round};
 use super::survey::{Opened, Part};
-use super::{PARTS, Room, extra, marks, space_now};
+use super::{FILE_BYTES, PARTS, Room, extra, marks, of_files, space_now};
 use crate::background::Walker;
 use crate::set::Disk;
 use crate::state::DiskState;
@@ -157,16 +157,18 @@ impl Evictor {
         let admitted = || queues.iter().fold(0u64, |all, queue| all.wrapping_add(queue.admitted()));
         let (space, admitted_before) = (space_now(&volume).await, admitted());
         let expected = first.room.expected.lock().take().map_or(u64::MAX, |last| last.used(admitted_before));
-        let (used, total) = (space.used.min(expected), space.total());
-        let (marks, [low, ..]) = (marks(&view.config.space, total), view.config.space.marks(total));
-        let asks = queues.iter().flat_map(|queue| queue.open(view.index)).collect();
-        let mut goal = Goal { used, total, end: marks.end, low, kept: 0, asks };
-        if goal.asks.is_empty() || goal.wanted(u64::MAX) <= marks.begin {
+        let asks = Vec::from_iter(queues.iter().flat_map(|queue| queue.open(view.index)));
+        let (used, marks, files) =
+            (space.used.min(expected), marks(&view.config.space, space.total()), of_files(space));
+        let of_inodes = || {
+            let one_each =
+                |(ask, count): &(Ask, u64)| (Ask { bytes: ask.bytes.min(FILE_BYTES), ..*ask }, *count);
+            let goal = goal_of_disk(view, files.used, files.total(), asks.iter().map(one_each).collect());
+            Some(Goal { counts_files: true, ..goal.filter(|_| files.total() > 0)? })
+        };
+        let Some(goal) = goal_of_disk(view, used, space.total(), asks.clone()).or_else(of_inodes) else {
             return false;
-        }
-        if goal.need() == Need::Fill && view.config.space.fill(used, total) < Fill::Out {
-            goal.kept = total / PARTS;
-        }
+        };
         let remote = view.bmd.iter().filter(|(bucket, _)| bucket.is_remote());
         let chosen = remote.filter(|(_, info)| info.props.lru.enabled || goal.need() > Need::Fill);
         // Without the hub's few documents, no cached repository loads while the hub is down.
@@ -188,7 +190,19 @@ impl Evictor {
             || published.closes_by().is_none() && disks.iter().all(|disk| published.load().has(disk.id));
         let expected = Expected { used: used.saturating_sub(bytes), admitted: admitted_before };
         let is_met = freed.as_ref().is_ok_and(|freed| freed.refused_bytes.is_none());
-        while expected.used < space.used && Instant::now() < until && is_in_service() {
+        let is_back = |now| of_files(now).used <= files.used.saturating_sub(bytes / 2);
+        while round.goal.counts_files
+            && !is_back(space_now(&volume).await)
+            && Instant::now() < until
+            && is_in_service()
+        {
+            self.0.volumes.handle().sleep(FREED_LOOK).await;
+        }
+        while !round.goal.counts_files
+            && expected.used < space.used
+            && Instant::now() < until
+            && is_in_service()
+        {
             if space_now(&volume).await.used <= expected.used(admitted()).saturating_add(bytes / 4) {
                 break;
             }
@@ -246,10 +260,22 @@ fn round(
     Arc::new(Round { view: view.clone(), disks: disks.to_vec(), parts, budget, goal })
 }
 
+/// The goal of a round for the bytes or the inodes of a file system, if it needs one.
+fn goal_of_disk(view: &ClusterView, used: u64, total: u64, asks: Vec<(Ask, u64)>) -> Option<Goal> {
+    let (marks, [low, ..]) = (marks(&view.config.space, total), view.config.space.marks(total));
+    let end_of_pins = marks.writes.saturating_sub(2 * (total / PARTS)).max(marks.end);
+    let mut goal = Goal { used, total, end: marks.end, end_of_pins, counts_files: false, low, kept: 0, asks };
+    if goal.need() == Need::Fill && view.config.space.fill(used, total) < Fill::Out {
+        goal.kept = total / PARTS;
+    }
+    (!goal.asks.is_empty() && goal.wanted(u64::MAX) > marks.begin).then_some(goal)
+}
+
 /// The goal of a round for a budget, if it needs one.
 fn goal_of(budget: &Budget, view: &ClusterView) -> Option<Goal> {
     let (used, asks) = (budget.used(), budget.queue.open(view.index));
-    let goal = Goal { used, total: budget.share, end: budget.end(), low: used, kept: 0, asks };
+    let (total, end) = (budget.share, budget.end());
+    let goal = Goal { used, total, end, end_of_pins: end, counts_files: false, low: used, kept: 0, asks };
     (!goal.asks.is_empty() && goal.wanted(u64::MAX) > budget.share).then_some(goal)
 }
 

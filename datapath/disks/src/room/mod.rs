@@ -55,6 +55,9 @@ use stretches::{Position, Stretches};
 /// full.
 const SMALL_WRITE_PARTS: u64 = 1024;
 
+/// Inodes are counted like the bytes of a disk on which each file has this size.
+const FILE_BYTES: u64 = 4096;
+
 /// The state of eviction on one disk. All threads share it.
 pub struct Room {
     /// Identifies the file system. Mountpaths on one file system share their space.
@@ -139,7 +142,8 @@ impl Room {
             }
         }
         let space = self.wait(|| space_now(volume), (&view.config.space, view.index), ask).await;
-        let fits = view.config.space.fill(space.used, space.total()) < Fill::Out && bytes <= space.free;
+        let is_open = |space: Space| view.config.space.fill(space.used, space.total()) < Fill::Out;
+        let fits = is_open(space) && is_open(of_files(space)) && bytes <= space.free;
         if fits {
             self.note_fill(named, bytes, space.total());
         }
@@ -156,10 +160,13 @@ impl Room {
     ) -> bool {
         let space = space_now(volume).await;
         let [_, high, _] = view.config.space.marks(space.total());
-        if space.used.saturating_add(bytes) > marks(&view.config.space, space.total()).begin {
+        if is_due(&view.config.space, space, bytes) {
             self.wake();
         }
-        let fits = self.queue.take(Ask { need: Need::Fill, bytes }, high.checked_sub(space.used));
+        let has_inode = view.config.space.fill(of_files(space).used, of_files(space).total()) == Fill::Room;
+        let fits = self
+            .queue
+            .take(Ask { need: Need::Fill, bytes }, high.checked_sub(space.used).filter(|_| has_inode));
         if fits {
             self.note_fill(named, bytes, space.total());
         }
@@ -185,12 +192,15 @@ impl Room {
                 .for_each(|budget| budget.add(bytes));
             self.note_fill(named, bytes, total);
         }
-        let is_far = seen.used.saturating_add(total / PARTS) <= marks(&view.config.space, total).writes;
-        if is_far && bytes < total / SMALL_WRITE_PARTS {
+        let is_far = |space: Space| {
+            space.used.saturating_add(space.total() / PARTS)
+                <= marks(&view.config.space, space.total()).writes
+        };
+        if is_far(seen) && is_far(of_files(seen)) && bytes < total / SMALL_WRITE_PARTS {
             return seen;
         }
         // Boxed, so that connections do not hold the state of the wait.
-        let ask = Ask { need: Need::Write, bytes };
+        let ask = Ask { need: if named.bucket.is_remote() { Need::Write } else { Need::Store }, bytes };
         Box::pin(self.wait(|| space_now(volume), (&view.config.space, view.index), ask)).await
     }
 
@@ -206,15 +216,15 @@ impl Room {
         loop {
             // Each look has its own marks: the total grows while the blocks that ext4 reserves for root are in use.
             let space = look().await;
-            let marks = marks(watermarks, space.total());
-            let limit = if ask.need == Need::Write { marks.writes } else { marks.fills };
-            if self.queue.take(ask, limit.checked_sub(space.used)) {
-                if space.used.saturating_add(ask.bytes) > marks.begin {
+            let limit_of = |space: Space| marks(watermarks, space.total()).limit(ask.need);
+            let (limit, has_inode) = (limit_of(space), of_files(space).used <= limit_of(of_files(space)));
+            if self.queue.take(ask, limit.checked_sub(space.used).filter(|_| has_inode)) {
+                if is_due(watermarks, space, ask.bytes) {
                     self.wake();
                 }
                 return space;
             }
-            let may_fit = ask.bytes <= if ask.need == Need::Write { space.total() } else { limit };
+            let may_fit = ask.bytes <= if ask.need >= Need::Write { space.total() } else { limit };
             let waiter = waiter.get_or_insert_with(|| self.queue.join(ask));
             if !may_fit || !waiter.pause(index, || self.wake()).await {
                 self.queue.take(ask, Some(u64::MAX));
@@ -256,6 +266,26 @@ struct Marks {
     writes: u64,
 }
 
+impl Marks {
+    /// A request with this need waits above this mark.
+    fn limit(&self, need: Need) -> u64 {
+        if need >= Need::Write { self.writes } else { self.fills }
+    }
+}
+
+/// The inodes of a disk, in the units of [`FILE_BYTES`]. Small objects use them up long before the bytes.
+fn of_files(space: Space) -> Space {
+    let [used, free] = [space.files, space.free_files].map(|count| count.saturating_mul(FILE_BYTES));
+    Space { used, free, ..space }
+}
+
+/// Whether a disk needs an eviction once it has these bytes too.
+fn is_due(watermarks: &weir_cluster::Space, space: Space, bytes: u64) -> bool {
+    let files = of_files(space);
+    space.used.saturating_add(bytes) > marks(watermarks, space.total()).begin
+        || files.used > marks(watermarks, files.total()).begin
+}
+
 fn marks(space: &weir_cluster::Space, total: u64) -> Marks {
     let [_, high, writes] = space.marks(total);
     let begin = high.saturating_sub(total / PARTS);
@@ -291,7 +321,13 @@ mod tests {
     fn a_write_waits_for_the_mark_of_the_disk_without_its_reserve() {
         let looks = RefCell::new([(1060, 0), (970, 30), (900, 100)].into_iter());
         let look = || {
-            std::future::ready(looks.borrow_mut().next().map(|(used, free)| Space { used, free }).unwrap())
+            std::future::ready(
+                looks
+                    .borrow_mut()
+                    .next()
+                    .map(|(used, free)| Space { used, free, ..Space::default() })
+                    .unwrap(),
+            )
         };
         let (room, watermarks) = (Room::new(Path::new("/"), 1000), weir_cluster::Space::default());
         let reactor = Reactor::new(&ReactorConfig { buffers: 0, ..ReactorConfig::default() }).unwrap();

@@ -20,8 +20,10 @@ pub(super) enum Need {
     Fill,
     /// A prefetch makes a copy. It also evicts from buckets without `lru.enabled`.
     Job,
-    /// A user stores data. It evicts every copy that is not pinned.
+    /// A user writes a remote object. It evicts every copy that is not pinned.
     Write,
+    /// A user stores data that no origin has. Even pinned copies give way, after all others.
+    Store,
 }
 
 /// A request for room.
@@ -97,7 +99,7 @@ impl Queue {
         *self.0.lock().waiting.entry(ask).or_default() += 1;
         let seconds = match ask.need {
             Need::Fill => limits::FILL_WAIT_SECONDS_MAX,
-            Need::Job | Need::Write => limits::WRITE_WAIT_SECONDS_MAX,
+            Need::Job | Need::Write | Need::Store => limits::WRITE_WAIT_SECONDS_MAX,
         };
         Waiter { queue: self, ask, until: Instant::now() + Duration::from_secs(seconds) }
     }

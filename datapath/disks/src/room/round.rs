@@ -16,7 +16,7 @@ use super::policy::Rank;
 use super::queue::{Ask, Need};
 use super::stretches::Stretches;
 use super::survey::{Candidate, Opened, Part, Partial, Survey, Tier, on_disk};
-use super::{fetching_since_ms, now_ms};
+use super::{FILE_BYTES, fetching_since_ms, now_ms};
 use crate::background::{Crew, Walker};
 use crate::change::change_by_name;
 use crate::set::Disk;
@@ -39,6 +39,10 @@ pub(super) struct Goal {
     pub(super) total: u64,
     /// The round ends when the used bytes and the requests together are down to this mark.
     pub(super) end: u64,
+    /// Pinned copies go only until this mark is reached, and only for [`Need::Store`].
+    pub(super) end_of_pins: u64,
+    /// Whether the round frees inodes. Each file then counts as [`FILE_BYTES`].
+    pub(super) counts_files: bool,
     /// Idle copies that were not read for `lru.dont_evict_time` go down to this mark.
     pub(super) low: u64,
     /// This much of the copies that were read within `lru.dont_evict_time` stays. So a disk that other data keeps
@@ -79,11 +83,14 @@ impl Round {
         stretches.iter_mut().for_each(Stretches::begin_round);
         let (mut freed, mut bytes_max) = (Freed::default(), u64::MAX);
         let needed = |bytes_max| goal.wanted(bytes_max).saturating_sub(goal.end);
+        let needed_of_pins = |bytes_max| goal.wanted(bytes_max).saturating_sub(goal.end_of_pins);
         let most = needed(u64::MAX).max(goal.used.saturating_sub(goal.low));
         let stale_ms = u64::try_from(self.view.config.lru.dont_evict_time.as_millis()).unwrap_or(u64::MAX);
         let stale_ms = now_ms().saturating_sub(stale_ms);
         while freed.bytes < needed(bytes_max) {
-            let mut candidates = self.survey_all(crew, most - freed.bytes, stretches).await?;
+            let mut candidates = self
+                .survey_all(crew, if goal.counts_files { u64::MAX } else { most - freed.bytes }, stretches)
+                .await?;
             candidates.sort_unstable();
             let mut left: u64 = stretches.iter().map(|stretches| stretches.popularity().bytes()).sum();
             if stretches.iter().all(Stretches::is_one) {
@@ -94,9 +101,14 @@ impl Round {
             let goes = |candidate: &Candidate| {
                 let is_stale = candidate.past.read_ms <= stale_ms || candidate.rank.1 <= Rank::Unwanted;
                 let may_go = is_stale || left > goal.kept || candidate.rank.0 == Tier::Extra;
-                let is_needed = planned < needed(bytes_max) && may_go;
+                let needed = if candidate.rank.0 == Tier::Pinned {
+                    needed_of_pins(bytes_max)
+                } else {
+                    needed(bytes_max)
+                };
+                let is_needed = planned < needed && may_go;
                 let is_useless =
-                    is_stale && candidate.rank.0 != Tier::Last && candidate.rank.1 <= Rank::Idle(u64::MAX);
+                    is_stale && candidate.rank.0 < Tier::Last && candidate.rank.1 <= Rank::Idle(u64::MAX);
                 let goes = is_needed || (is_useless && planned < goal.used.saturating_sub(goal.low));
                 if goes {
                     planned += self.weight(candidate.bytes);
@@ -108,6 +120,9 @@ impl Round {
             let bytes = self.evict_all(crew, candidates).await?;
             freed.bytes += bytes;
             if bytes == 0 && freed.bytes < needed(bytes_max) {
+                if goal.need() == Need::Store && freed.bytes >= needed_of_pins(bytes_max) {
+                    break;
+                }
                 return Ok(Freed { refused_bytes: Some(0), ..freed });
             }
         }
@@ -152,12 +167,17 @@ impl Round {
 
     fn question(&self, bytes: u64) -> Survey<'_> {
         let fetching_ms = fetching_since_ms(&self.view).filter(|_| self.goal.need() < Need::Write);
-        Survey { view: &self.view, parts: &self.parts, held_since_ms: fetching_ms.unwrap_or(u64::MAX), bytes }
+        let (held_since_ms, takes_pins) = (fetching_ms.unwrap_or(u64::MAX), self.goal.need() == Need::Store);
+        Survey { view: &self.view, parts: &self.parts, held_since_ms, takes_pins, bytes }
     }
 
     /// The bytes that an eviction frees: a budget counts sizes, and a file system counts its blocks.
     fn weight(&self, bytes: u64) -> u64 {
-        if self.budget.is_some() { bytes } else { on_disk(bytes) }
+        match self.budget {
+            Some(_) => bytes,
+            None if self.goal.counts_files => FILE_BYTES,
+            None => on_disk(bytes),
+        }
     }
 
     /// The candidates of the next stretch of a disk that has any.
@@ -234,7 +254,8 @@ impl Round {
             _ => past.is_some_and(|past| survey.is_held(past)),
         };
         let object = part.object_of(&candidate.name).unwrap_or_default();
-        if candidate.rank.1 != Rank::Garbage && (is_wanted || view.cache.of(&part.remote, object).pinned) {
+        let is_newly_pinned = candidate.rank.0 != Tier::Pinned && view.cache.of(&part.remote, object).pinned;
+        if candidate.rank.1 != Rank::Garbage && (is_wanted || is_newly_pinned) {
             return false;
         }
         let change = Change::Evict { bucket: part.stored.clone(), name };

@@ -32,6 +32,7 @@ pub(super) enum Tier {
     Extra,
     Usual,
     Last,
+    Pinned,
 }
 
 /// The copies or the blocks of a remote bucket's objects with one prefix, or all extra copies.
@@ -177,6 +178,8 @@ pub(super) struct Survey<'s> {
     pub(super) parts: &'s [Part],
     /// Copies that a job has asked for after this time stay, in milliseconds since 1970.
     pub(super) held_since_ms: u64,
+    /// Whether pinned copies may go.
+    pub(super) takes_pins: bool,
     /// The bytes to find.
     pub(super) bytes: u64,
 }
@@ -256,14 +259,14 @@ impl Survey<'_> {
         let arrived_ms = listed.modified_ns / 1_000_000;
         let known = disk.room.history.past(hrw::object_digest(&part.stored, name));
         let past = known.unwrap_or(Past { read_ms: arrived_ms, reads: 1, state: State::Cached });
-        if rules.pinned || listed.partial().is_some() || self.is_held(past) {
+        if rules.pinned && !self.takes_pins || listed.partial().is_some() || self.is_held(past) {
             return None;
         }
         let past = Past { read_ms: past.read_ms.max(arrived_ms), ..past };
         let rank = if rules.no_cache {
             (Tier::Usual, Rank::Unwanted)
         } else {
-            (part.tier, order.rank(arrived_ms, past))
+            (if rules.pinned { Tier::Pinned } else { part.tier }, order.rank(arrived_ms, past))
         };
         Some((rank, past))
     }

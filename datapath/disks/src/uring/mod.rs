@@ -473,6 +473,6 @@ impl Disk for RingDisk {
 
     async fn space(&self) -> Result<Space, DiskError> {
         let s = sys::statfs(&self.0.root).map_err(|e| at("space", &DiskPath::root(), &e))?;
-        Ok(Space { used: s.used, free: s.free })
+        Ok(Space { used: s.used, free: s.free, files: s.inodes_used, free_files: s.inodes_free })
     }
 }

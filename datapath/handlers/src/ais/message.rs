@@ -80,6 +80,7 @@ impl Ais<'_, '_> {
             AisOp::Document { bucket, kind, of } => {
                 grant.require(kind.need(*of), &view.behind(bucket)).map(drop)
             }
+            AisOp::Cache(weir_ais::CacheOp::Events) => grant.expect_somewhere(Access::GET),
             AisOp::Cache(_) => grant.expect_somewhere(Access::PATCH),
             _ => as_admin(),
         }

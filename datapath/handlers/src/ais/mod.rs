@@ -299,7 +299,12 @@ impl Ais<'_, '_> {
             None => shard.place(bucket, name, permit).await,
         };
         match placed {
-            Ok(place) => Ok(Located::Here(self.at_asked_version(place))),
+            Ok(place) => {
+                if place.bucket.is_remote() && self.request.refuses_caches() {
+                    place.raise(weir_shard::Want::NoCache);
+                }
+                Ok(Located::Here(self.at_asked_version(place)))
+            }
             Err(PlaceError::Elsewhere(there)) => Ok(Located::There(there)),
             Err(PlaceError::Masked) => {
                 let action = self.request.head.method.as_str();

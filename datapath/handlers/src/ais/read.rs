@@ -1,7 +1,5 @@
 //! Reads: GET and both kinds of HEAD.
 
-use std::sync::Arc;
-
 use weir_ais::headers::HeaderSink as _;
 use weir_ais::{AisError, Cname, GetArgs, HeadArgs, Presence};
 use weir_conn::Conn;
@@ -46,6 +44,11 @@ impl Ais<'_, '_> {
         let early = range.map(|range| range.unwrap_or(RangeSpec::From(u64::MAX >> 1, None)));
         let readable = get::open(shard, place, early).await.map_err(named)?;
         let size = readable.record.size;
+        if range.is_some_and(|range| range.is_ok_and(|range| range.resolve(size).is_err())) && place.suspect()
+        {
+            drop(readable);
+            return Box::pin(self.get(conn, place, args)).await;
+        }
         let selected = match range {
             None => ByteRange { start: 0, len: size },
             Some(Ok(range)) => range.resolve(size).map_err(|e| named(e.into()))?,
@@ -112,8 +115,10 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
-        // With `latest`, the comparison below reports a difference.
-        let cached = match self.may_ask_origin(place, args) && !args.latest {
+        place.raise(weir_shard::Want::Opening);
+        // With `latest`, the comparison below reports a difference. As in AIS, `validate_warm_get` is only about reads.
+        let cached = match self.may_ask_origin(place, args) && !args.latest && !latest::is_always_asked(place)
+        {
             true => latest::within_age(shard, place).await,
             false => latest::cached(shard, place).await,
         };
@@ -127,7 +132,7 @@ impl Ais<'_, '_> {
             }
             Cached::Whole((opened, _)) => (opened.object.record().clone(), true),
             _ if !self.may_ask_origin(place, args) => return Err(named(place.absent().into())),
-            _ if args.latest => (Arc::new(latest::at_origin(shard, place).await.map_err(named)?), false),
+            _ if args.latest => (latest::at_origin(shard, place).await.map_err(named)?, false),
             _ => (Box::pin(latest::record(shard, place)).await.map_err(named)?, false),
         };
         if present && args.latest && place.bucket.is_remote() {
@@ -167,10 +172,6 @@ impl Ais<'_, '_> {
 
     /// Makes the read that follows return the version that the origin has now.
     pub(super) async fn refresh(&self, place: &Place) -> Result<(), Refusal> {
-        if latest::is_always_asked(place) {
-            // In this bucket, every read refreshes the object anyway.
-            return Ok(());
-        }
         let refreshed = Box::pin(latest::refresh(self.request.shard, place)).await;
         refreshed.map_err(|failure| about(failure, &self.node(), &place.bucket, &place.name))
     }

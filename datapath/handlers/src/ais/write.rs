@@ -176,7 +176,11 @@ impl Ais<'_, '_> {
             DeleteAction::Evict if !bucket.is_remote() => {
                 return Err(AisError::NotRemote { action: "evict", bucket }.into());
             }
-            DeleteAction::Evict => Change::Evict { bucket, name },
+            DeleteAction::Evict => {
+                let evicted =
+                    Box::pin(weir_shard::object::latest::evict_all(self.request.shard, place)).await;
+                return self.removed(conn, place, evicted).await;
+            }
             DeleteAction::Delete if bucket.is_remote() => {
                 let deleted = through::delete(self.request.shard, place, ChangeConditions::default());
                 Box::pin(deleted).await.map_err(named)?;
@@ -186,8 +190,20 @@ impl Ais<'_, '_> {
                 Change::Delete { bucket, name, terms: Terms::default(), durability: place.durability() }
             }
         };
-        match place.change(self.request.shard, change).await.map_err(Failure::from) {
-            Ok(_) => self.answer(conn, Op::Delete, Answer::new(200)).await,
+        let removed = place.change(self.request.shard, change).await.map(drop);
+        self.removed(conn, place, removed.map_err(Failure::from)).await
+    }
+
+    /// Answers a deletion or an eviction.
+    async fn removed(
+        &self,
+        conn: &mut Conn,
+        place: &Place,
+        result: Result<(), Failure>,
+    ) -> Result<Handled, Refusal> {
+        let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
+        match result {
+            Ok(()) => self.answer(conn, Op::Delete, Answer::new(200)).await,
             Err(failure) if failure.is_not_found() => {
                 let object = Cname::new(&place.bucket, &place.name);
                 Err(AisError::DeleteNotFound { object }.into())
@@ -205,8 +221,13 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
-        let custom = custom_patch(&self.message(conn, body).await?)?;
+        let mut custom = custom_patch(&self.message(conn, body).await?)?;
         reserved::refuse(&custom).map_err(reserved_key)?;
+        if place.bucket.is_remote() {
+            custom
+                .set(reserved::PATCHED, "1")
+                .map_err(|error| named(weir_store::StoreError::from(error).into()))?;
+        }
         if weir_shard::object::get::head(shard, place).await.is_ok_and(|record| record.partial().is_some()) {
             // A partial object counts as not cached: its header is replaced when the object becomes whole.
             return Err(named(place.absent().into()));

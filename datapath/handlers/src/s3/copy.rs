@@ -1,14 +1,16 @@
 //! CopyObject, and its parts that UploadPartCopy shares.
 
 use weir_conn::Conn;
+use weir_origin::OriginFields;
 use weir_s3::flexible::StoredChecksum;
 use weir_s3::op::{CopyObject, CopySource};
 use weir_s3::render;
+use weir_s3::tags::{OBJECT_TAGS_MAX, Tags};
 use weir_shard::Op;
 use weir_shard::http::serve::Handled;
 use weir_shard::object::place::{Located, Place};
 use weir_shard::object::source::{Source, must_be_latest};
-use weir_shard::object::{put, through};
+use weir_shard::object::{cold, put, through};
 use weir_shard::peers::relay::Wanted;
 use weir_types::Access;
 use weir_types::policy::{Action, Need};
@@ -32,9 +34,7 @@ impl S3<'_, '_> {
         }
         self.admit_lock(place, &op.lock)?;
         put::room(place, None).await?;
-        let source = self.source(&op.source, None, place).await?;
-        let facts = Facts::of(source.record());
-        op.source_conditions.check_source(&facts.etag, facts.mtime_ns)?;
+        let (source, facts) = self.source(&op.source, &op.source_conditions, None, place).await?;
         put::room(place, Some(source.size())).await?;
         let all = source.all();
         let kept = facts.checksums.first().map(|sum| sum.kind).or(op.checksum);
@@ -52,6 +52,8 @@ impl S3<'_, '_> {
         }
         if let Some(tags) = op.replace_tags {
             attrs.tags = tags;
+        } else if OriginFields::stored(&source.record().custom).has_tags() {
+            attrs.tags = Box::pin(self.tags_at_origin(&op.source)).await?;
         }
         // The copy does not inherit the source's storage class (S3, CopyObject).
         attrs.storage_class = op.storage_class;
@@ -75,26 +77,66 @@ impl S3<'_, '_> {
         self.answer(conn, Op::Copy, answer).await
     }
 
+    /// The tags of a remote source. Its cached copy has only their number.
+    async fn tags_at_origin(&self, source: &CopySource) -> Result<Tags, Refusal> {
+        let (shard, version) = (self.request.shard, source.version.as_deref());
+        let need = Need::of(Access::GET, Action::GetObject).of_version(version.is_some());
+        let pairs = match self.locate(&source.bucket, &source.key, need).await? {
+            Located::Here(place) => match versions::at_origin(&place.bucket, version)? {
+                Some(version) => cold::tags(shard, &place.at_version(version)).await,
+                None => cold::tags(shard, &place).await,
+            },
+            Located::There(there) => cold::tags_there(shard, &there, &source.key, version).await,
+        };
+        Ok(Tags::new(pairs?, OBJECT_TAGS_MAX)?)
+    }
+
+    /// Opens the source of a copy, and checks its conditions. If a cached copy fails them, the origin's object decides.
+    pub(super) async fn source(
+        &self,
+        source: &CopySource,
+        conditions: &weir_s3::conditions::ReadConditions,
+        range: Option<(u64, u64)>,
+        to: &Place,
+    ) -> Result<(Source<'_>, Facts), Refusal> {
+        let mut is_latest = false;
+        loop {
+            let opened = self.open_source(source, range, to, is_latest).await?;
+            let facts = Facts::of(opened.record());
+            match conditions.check_source(&facts.etag, facts.mtime_ns) {
+                Ok(()) => return Ok((opened, facts)),
+                Err(_) if !is_latest && opened.record().remote.is_some() && !to.bucket.is_remote() => {
+                    is_latest = true
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
     /// Opens the source of a copy to `to`, on whichever node it is, if the caller may read it. If `range` is given,
     /// another node sends only that range (first and last byte, inclusive).
-    pub(super) async fn source(
+    async fn open_source(
         &self,
         source: &CopySource,
         range: Option<(u64, u64)>,
         to: &Place,
+        is_latest: bool,
     ) -> Result<Source<'_>, Refusal> {
         let shard = self.request.shard;
         let need = Need::of(Access::GET, Action::GetObject).of_version(source.version.is_some());
         let opened = match self.locate(&source.bucket, &source.key, need).await? {
             Located::Here(place) => match versions::at_origin(&place.bucket, source.version.as_deref())? {
                 Some(version) => Source::here(shard, &place.at_version(version), &to.bucket).await,
-                None => Source::here(shard, &place, &to.bucket).await,
+                None => {
+                    place.raise(if is_latest { weir_shard::Want::Latest } else { weir_shard::Want::Usual });
+                    Source::here(shard, &place, &to.bucket).await
+                }
             },
             Located::There(there) => {
                 let version = versions::at_origin(&there.bucket, source.version.as_deref())?;
                 let wanted = Wanted {
                     range,
-                    latest: version.is_none() && must_be_latest(&there.bucket, &to.bucket),
+                    latest: version.is_none() && (is_latest || must_be_latest(&there.bucket, &to.bucket)),
                     version,
                 };
                 Source::elsewhere(shard, &self.grant, &there, (&there.bucket, &source.key), wanted).await

@@ -355,6 +355,9 @@ impl<'h> S3<'_, 'h> {
         place: &Place,
         op: ObjectOp,
     ) -> Result<Handled, Refusal> {
+        if place.bucket.is_remote() && self.request.refuses_caches() {
+            place.raise(weir_shard::Want::NoCache);
+        }
         match op {
             ObjectOp::Get(get) => match self.pipeline()? {
                 None => self.get(conn, place, &get).await,

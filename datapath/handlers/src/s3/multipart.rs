@@ -107,9 +107,7 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         put::room(place, None).await?;
         let upload = self.upload(place, &op.upload_id).await?;
-        let source = self.source(&op.source, op.range, place).await?;
-        let facts = Facts::of(source.record());
-        op.source_conditions.check_source(&facts.etag, facts.mtime_ns)?;
+        let (source, _) = self.source(&op.source, &op.source_conditions, op.range, place).await?;
         let range = multipart::resolve_copy_range(op.range, source.size())?;
         put::room(place, Some(range.len)).await?;
         let asked = uploads::checksum_of(&upload.record.custom);

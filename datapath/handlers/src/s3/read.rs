@@ -17,7 +17,7 @@ use weir_shard::object::latest::{self, Cached};
 use weir_shard::object::opened::{self, Dialect};
 use weir_shard::object::place::Place;
 use weir_shard::object::{cold, get, partial, through};
-use weir_shard::{Failure, Op, Shard};
+use weir_shard::{Failure, Op, Shard, Want};
 use weir_store::Record;
 use weir_types::{ByteRange, RangeSpec};
 
@@ -60,6 +60,17 @@ impl S3<'_, '_> {
         };
         let readable = get::open(shard, place, part.as_deref().map(of_part).or(get.range)).await?;
         let mut facts = Facts::of(&readable.record);
+        if place.bucket.is_remote() && !fits(get, &facts, readable.record.size) && place.suspect() {
+            drop(readable);
+            return Box::pin(self.get(conn, place, get)).await;
+        }
+        if let (Some(RangeSpec::From(_, Some(last))), None) = (get.range, &get.conditions.if_match)
+            && latest::is_misled(shard, place, last.saturating_add(1), &readable.record)
+        {
+            let why = "the pre-conditions of this range did not hold: it ends at a size that a stored listing or HEAD has \
+                       shown, and the origin has replaced the object since. List the bucket again";
+            return Err(S3Error::new(S3Code::PreconditionFailed, why).into());
+        }
         facts.part_at_origin = part.map(|part| *part);
         if let Some(opened) = readable.opened().filter(|_| get.part.is_some()) {
             facts.part_sizes = Box::pin(opened.object.parts()).await?;
@@ -96,7 +107,7 @@ impl S3<'_, '_> {
         if is_whole && get.part.is_none() {
             return Ok(None);
         }
-        let record = self.record(place).await?;
+        let record = self.fitting_record(place, |facts, size| fits(get, facts, size)).await?;
         let mut facts = Facts::of(&record);
         self.read_parts(place, get, &record, &mut facts).await?;
         get.conditions.check(&facts.etag, facts.mtime_ns)?;
@@ -134,7 +145,8 @@ impl S3<'_, '_> {
         place: &Place,
         get: &GetObject,
     ) -> Result<Handled, Refusal> {
-        let record = self.record(place).await?;
+        place.raise(Want::Opening);
+        let record = self.fitting_record(place, |facts, size| fits(get, facts, size)).await?;
         let mut facts = Facts::of(&record);
         self.read_parts(place, get, &record, &mut facts).await?;
         get.conditions.check(&facts.etag, facts.mtime_ns)?;
@@ -152,6 +164,18 @@ impl S3<'_, '_> {
     /// The metadata of an object on this node or at its origin.
     pub(super) async fn record(&self, place: &Place) -> Result<Record, Refusal> {
         Ok(Record::clone(&*latest::record(self.request.shard, place).await?))
+    }
+
+    /// Like [`S3::record`]. If a request does not fit the cached metadata, the origin may have the object that it means.
+    async fn fitting_record(
+        &self,
+        place: &Place,
+        fits: impl Fn(&Facts, u64) -> bool,
+    ) -> Result<Record, Refusal> {
+        let record = self.record(place).await?;
+        let asks_again =
+            place.bucket.is_remote() && !fits(&Facts::of(&record), record.size) && place.suspect();
+        if asks_again { self.record(place).await } else { Ok(record) }
     }
 
     /// Reads the parts' sizes from the object's sidecar, if they did not fit into the record.
@@ -214,7 +238,9 @@ impl S3<'_, '_> {
         place: &Place,
         wanted: &GetAttributes,
     ) -> Result<Handled, Refusal> {
-        let record = self.record(place).await?;
+        place.raise(Want::Opening);
+        let fits = |facts: &Facts, _| wanted.conditions.check(&facts.etag, facts.mtime_ns).is_ok();
+        let record = self.fitting_record(place, fits).await?;
         let mut facts = Facts::of(&record);
         self.read_part_sizes(place, &record, &mut facts).await?;
         wanted.conditions.check(&facts.etag, facts.mtime_ns)?;
@@ -288,6 +314,14 @@ async fn cached_bytes(shard: &Shard, place: &Place) -> u64 {
 fn may_send_nothing(get: &GetObject) -> bool {
     let if_match = get.conditions.if_match.clone().filter(|_| get.range.is_some());
     get.part.is_some() || get.conditions != ReadConditions { if_match, ..ReadConditions::default() }
+}
+
+/// Whether an object meets the conditions of a request, and has its range.
+fn fits(get: &GetObject, facts: &Facts, size: u64) -> bool {
+    let has_range = |range: RangeSpec| {
+        get.conditions.range_applies(&facts.etag, facts.mtime_ns) && range.resolve(size).is_ok()
+    };
+    get.conditions.check(&facts.etag, facts.mtime_ns).is_ok() && get.range.is_none_or(has_range)
 }
 
 fn select(get: &GetObject, facts: &Facts, size: u64) -> Result<Selection, Refusal> {

@@ -67,7 +67,7 @@ impl S3<'_, '_> {
     /// Fails if a write asks for a lock that it cannot get. Nobody can lift some locks for years, so the right to write
     /// is not enough for one.
     pub(super) fn admit_lock(&self, place: &Place, lock: &Lock) -> Result<(), Refusal> {
-        if !place.bucket.origin_kind().is_some_and(OriginKind::has_versions) {
+        if !place.bucket.origin_kind().is_some_and(OriginKind::speaks_s3) {
             lock.refuse()?;
         }
         let may_lock = || self.grant.require_below(Access::PATCH, &place.bucket, place.name.as_str()).is_ok();

@@ -22,7 +22,7 @@ const DELETES_TOGETHER_MAX: usize = 32;
 /// The version that the origin must be asked for. `None` if the request means the object as it is.
 pub(super) fn at_origin<'v>(bucket: &Bucket, version: Option<&'v str>) -> Result<Option<&'v str>, S3Error> {
     match version {
-        Some(NULL_VERSION) if !bucket.origin_kind().is_some_and(|kind| kind.has_versions()) => Ok(None),
+        Some(NULL_VERSION) if !bucket.origin_kind().is_some_and(|kind| kind.speaks_s3()) => Ok(None),
         Some(other) if !bucket.is_remote() => Err(absent(other)),
         version => Ok(version),
     }

@@ -2,8 +2,9 @@
 //! (`weir_shard`, `object/through`). The cached copies are deleted first, so no outdated copy is left if the node dies.
 
 use futures_util::{StreamExt, stream};
+use weir_cache::GuardedWrite;
 use weir_disks::CommitError;
-use weir_origin::{GuardedWrite, ListEntry, ListPage, OriginError, OriginObject, RemoteBucket};
+use weir_origin::{ListEntry, ListPage, OriginError, OriginObject, RemoteBucket};
 use weir_store::{Change, Durability, Terms};
 use weir_types::limits::ORIGIN_DELETES_MAX;
 use weir_types::{Bucket, Error, ObjectName, OriginKind, Provider, Reason, VersionsPage, VersionsQuery};
@@ -141,7 +142,7 @@ async fn delete_some(
 ) -> Result<Vec<Deleted>, Error> {
     let origins = node.origin(remote.kind())?;
     let begun = objects.iter().map(|name| {
-        let write = origins.guard().write(bucket, name);
+        let write = node.cache.guard().write(bucket, name);
         async move { delete_copy(node, bucket, name, write).await }
     });
     let begun: Vec<Result<GuardedWrite, Error>> =

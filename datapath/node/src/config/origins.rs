@@ -52,6 +52,8 @@ pub struct OriginConfig {
     pub user: String,
     /// For `ht`: the name of the bucket with the files below `endpoint`.
     pub bucket: String,
+    /// For `s3`: the URL of an SQS queue that gets the event messages of its buckets.
+    pub events: String,
 }
 
 impl OriginConfig {
@@ -75,6 +77,7 @@ impl OriginConfig {
         let client = weir_origin::OriginConfig {
             kind,
             bucket: self.bucket.clone(),
+            events: self.events.clone(),
             region: self.region.clone(),
             credentials,
             profiles: self.profiles.clone(),
@@ -113,6 +116,7 @@ impl OriginConfig {
             ("token", &self.token, !is_cloud),
             ("user", &self.user, kind == OriginKind::Hdfs),
             ("bucket", &self.bucket, kind == OriginKind::Web),
+            ("events", &self.events, kind.speaks_s3()),
             ("access_key", &self.access_key, is_cloud),
             ("credentials", &self.credentials, is_cloud),
             ("key_file", &self.key_file, is_cloud),

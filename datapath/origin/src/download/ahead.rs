@@ -94,7 +94,12 @@ impl Part {
         let read = async move {
             let _request = request;
             let wait_max = version.shared.config.throttled_max;
-            if let Err(error) = version.origin.site().ready(Some(&version.bucket.name), wait_max).await {
+            if let Err(error) = version
+                .origin
+                .site()
+                .ready(Some((&version.bucket.name, version.object.as_str())), wait_max)
+                .await
+            {
                 drop(sender.unbounded_send((Err(error), Instant::now())));
                 return;
             }

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use weir_types::RangeSpec;
 
 use super::{Opened, Opens};
+use crate::OriginError;
 use crate::backend::{Accepts, Object};
 use crate::flow::LATE_MIN;
 use crate::rest::Shared;
-use crate::{OriginError, RemoteBucket};
 
 /// Like [`Opens::open`], with a second request if the first one is late.
 pub(super) async fn open(
@@ -33,7 +33,7 @@ pub(super) async fn open(
             (waited, limit) = (limit, usual.late_after(0));
         }
         if let Some(_request) = shared.budget.spare_request()
-            && may_repeat(shared, origin, object.0).await
+            && may_repeat(shared, origin, object).await
             && let Ok(opened) = ask().await
         {
             return opened;
@@ -48,9 +48,14 @@ pub(super) async fn open(
 }
 
 /// Whether a second request may leave at once. If so, it is counted. An origin that throttles the bucket gets none.
-pub(super) async fn may_repeat(shared: &Shared, origin: &dyn Opens, bucket: &RemoteBucket) -> bool {
+pub(super) async fn may_repeat(
+    shared: &Shared,
+    origin: &dyn Opens,
+    (bucket, object): crate::backend::Object<'_>,
+) -> bool {
     let site = origin.site();
-    let may = site.usual.take_repeat() && site.ready(Some(&bucket.name), Duration::ZERO).await.is_ok();
+    let may = site.usual.take_repeat()
+        && site.ready(Some((&bucket.name, object.as_str())), Duration::ZERO).await.is_ok();
     shared.counters.repeats.fetch_add(may.into(), Ordering::Relaxed);
     may
 }

@@ -167,7 +167,7 @@ impl Reader {
             if timing.waited >= limit
                 && usual.is_overtaken(timing.mark)
                 && let Some(etag) = version.identity()
-                && late::may_repeat(shared, &*version.origin, &version.bucket).await
+                && late::may_repeat(shared, &*version.origin, (&version.bucket, &version.object)).await
             {
                 timing.due = Duration::MAX;
                 if let Some(other) = version.open(*at, *end, etag).await.ok().filter(Body::is_range) {

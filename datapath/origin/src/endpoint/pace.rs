@@ -5,6 +5,8 @@
 //! this growth, and time without a refusal speeds it up. So the rate changes in large steps at first, and then stays
 //! close to the origin's limit. After a `Retry-After`, the node sends no request to the bucket for that time. Other
 //! buckets and cached objects are not affected. A limit ends when no request has had to wait for it for some time.
+//!
+//! S3's rates hold for each prefix. So a limit covers only the directory that all lately refused names have in common.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -41,9 +43,16 @@ const UNUSED_MAX: Duration = Duration::from_secs(10);
 pub(super) struct Paces(Mutex<HashMap<BucketName, Pace>>);
 
 impl Paces {
-    /// Waits until the bucket's rate allows one more request. If the wait would exceed `wait_max`, fails at once and
+    /// Waits until the bucket's rate allows one more request for this name, which may be empty. If the wait would exceed `wait_max`, fails at once and
     /// returns the length of the wait.
-    pub(super) async fn turn(&self, bucket: &BucketName, wait_max: Duration) -> Result<(), Duration> {
+    pub(super) async fn turn(
+        &self,
+        (bucket, name): (&BucketName, &str),
+        wait_max: Duration,
+    ) -> Result<(), Duration> {
+        if !self.with(bucket, |pace| pace.covers(Instant::now(), name)) {
+            return Ok(());
+        }
         let end = Instant::now() + wait_max;
         loop {
             let now = Instant::now();
@@ -59,8 +68,11 @@ impl Paces {
 
     /// Records that the origin refused a request. `after` is the pause that the origin asks for. Returns the time until
     /// the request may be sent again.
-    pub(super) fn refused(&self, bucket: &BucketName, after: Option<Duration>) -> Duration {
-        self.with(bucket, |pace| pace.refuse(Instant::now(), after.unwrap_or_default()))
+    pub(super) fn refused(&self, (bucket, name): (&BucketName, &str), after: Option<Duration>) -> Duration {
+        self.with(bucket, |pace| {
+            pace.cover(Instant::now(), name);
+            pace.refuse(Instant::now(), after.unwrap_or_default())
+        })
     }
 
     /// Records that the origin refused a change of this name. Returns whether it has lately refused no other name: then
@@ -106,6 +118,8 @@ struct Pace {
     busy: Option<(String, Instant)>,
     /// When a request last had to wait for the rate.
     used: Instant,
+    /// The directory of the refused names, with its slash, and the time of the last refusal.
+    scope: Option<(String, Instant)>,
 }
 
 impl Pace {
@@ -122,7 +136,28 @@ impl Pace {
             taken: [0; 2],
             busy: None,
             used: now,
+            scope: None,
         }
+    }
+
+    /// The directory that the limit is for. `None` if there is no limit.
+    fn scope(&self, now: Instant) -> Option<&str> {
+        let lasts = |refused: Instant| now <= self.used.max(self.closed_until).max(refused) + UNUSED_MAX;
+        self.scope.as_ref().filter(|(_, refused)| lasts(*refused)).map(|(scope, _)| scope.as_str())
+    }
+
+    /// Whether a request for this name keeps the pace.
+    fn covers(&self, now: Instant, name: &str) -> bool {
+        self.scope(now).is_none_or(|scope| name.starts_with(scope))
+    }
+
+    /// Widens the limit to a name that was refused.
+    fn cover(&mut self, now: Instant, name: &str) {
+        let before = self.scope(now).unwrap_or(name);
+        let shared = before.bytes().zip(name.bytes()).take_while(|(one, other)| one == other).count();
+        let end =
+            name.as_bytes()[..shared].iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+        self.scope = Some((name[..end].to_owned(), now));
     }
 
     /// Reserves the next turn, and returns the time until then. Returns that time as an error if it exceeds `wait_max`.

@@ -29,7 +29,7 @@ fn is_region(label: &str) -> bool {
 }
 
 /// The region that the host name of an AWS endpoint names.
-pub(super) fn of_host(host: &str) -> Option<&str> {
+pub(crate) fn of_host(host: &str) -> Option<&str> {
     split(host)?.0.last().copied().filter(|label| is_region(label))
 }
 

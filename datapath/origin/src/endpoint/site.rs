@@ -138,10 +138,10 @@ impl Site {
     }
 
     /// Waits until a request for the bucket may leave: until there is a credential, and until the bucket's pace
-    /// allows it. `None` stands for a request without a bucket.
+    /// allows it. `None` stands for a request without a bucket. The text is the name of the object, or empty.
     pub(crate) async fn ready(
         &self,
-        bucket: Option<&BucketName>,
+        bucket: Option<(&BucketName, &str)>,
         wait_max: Duration,
     ) -> Result<(), OriginError> {
         self.renewal.ready().await?;
@@ -152,7 +152,7 @@ impl Site {
     /// Waits until the bucket's pace of changes allows one more. A change calls this after [`Self::ready`].
     pub(crate) async fn ready_to_change(
         &self,
-        bucket: &BucketName,
+        bucket: (&BucketName, &str),
         wait_max: Duration,
     ) -> Result<(), OriginError> {
         self.turn(&self.change_paces, bucket, wait_max).await
@@ -161,10 +161,10 @@ impl Site {
     async fn turn(
         &self,
         paces: &pace::Paces,
-        bucket: &BucketName,
+        (bucket, name): (&BucketName, &str),
         wait_max: Duration,
     ) -> Result<(), OriginError> {
-        paces.turn(bucket, wait_max).await.map_err(|wait| OriginError::Failed {
+        paces.turn((bucket, name), wait_max).await.map_err(|wait| OriginError::Failed {
             place: format!("bucket {bucket} at {}", self.url),
             status: 503,
             got: format!("SlowDown: {:.0} s until the next request may leave", wait.as_secs_f64()),
@@ -180,10 +180,11 @@ impl Site {
 
     /// If `error` asks for fewer requests, lowers the bucket's rate and returns the time until the request may be
     /// repeated. `after` is the answer's `Retry-After`. For any other error, returns `after` unchanged. `changed`
-    /// is the name that the request would have changed, and `None` for a read.
+    /// is the name that the request would have changed, and `None` for a read. `limited` has the request's name if the origin
+    /// has a rate for each prefix.
     pub(crate) fn slow_down(
         &self,
-        bucket: &BucketName,
+        limited: (&BucketName, &str),
         changed: Option<&str>,
         error: &OriginError,
         after: Option<Duration>,
@@ -195,10 +196,12 @@ impl Site {
                     || SLOW_DOWN.iter().any(|known| code.starts_with(known)) =>
             {
                 match changed {
-                    None => Some(self.paces.refused(bucket, after)),
+                    None => Some(self.paces.refused(limited, after)),
                     // Cloudflare R2 and Google take one write a second for each name, and answer 429 to more.
-                    Some(name) if *status == 429 && self.change_paces.is_refused_alone(bucket, name) => after,
-                    Some(_) => Some(self.change_paces.refused(bucket, after)),
+                    Some(name) if *status == 429 && self.change_paces.is_refused_alone(limited.0, name) => {
+                        after
+                    }
+                    Some(_) => Some(self.change_paces.refused(limited, after)),
                 }
             }
             _ => after,

@@ -53,7 +53,7 @@ impl Web {
 
     /// Waits until a request for the bucket may leave.
     pub(crate) async fn ready(&self, site: &Site, about: About<'_>) -> Result<(), OriginError> {
-        site.ready(about.bucket.map(|bucket| &bucket.name), self.shared.config.throttled_max).await
+        site.ready(about.bucket.map(|bucket| (&bucket.name, "")), self.shared.config.throttled_max).await
     }
 
     /// Sends a request until the origin answers with success, or with an error that a retry would not change. Each try
@@ -121,7 +121,7 @@ impl Web {
     ) -> Result<T, OriginError> {
         let patience = self.shared.config.throttled_max.mul_f64(PATIENCE);
         if let Some(bucket) = asked.about.bucket {
-            asked.site.ready_to_change(&bucket.name, patience).await?;
+            asked.site.ready_to_change((&bucket.name, ""), patience).await?;
         }
         let mut retries = Retries::new(patience);
         let (mut unsure, mut hops) = (false, Hops::default());
@@ -270,7 +270,7 @@ impl Web {
         let mut refusal = Refusal::of(about, head.status, &head.headers, said(&head.headers, &body), &body);
         let bucket = about.bucket.map(|bucket| &bucket.name);
         if let (Some(bucket), Some(temporary)) = (bucket, &mut refusal.temporary) {
-            temporary.after = site.slow_down(bucket, changed, &refusal.error, temporary.after);
+            temporary.after = site.slow_down((bucket, ""), changed, &refusal.error, temporary.after);
         }
         if head.status == StatusCode::UNAUTHORIZED && about.bucket.is_none_or(|bucket| bucket.token.is_none())
         {

@@ -34,10 +34,14 @@ pub(crate) fn plain_etag(value: &str) -> String {
 
 /// The size of the whole object, if the head states it.
 pub(crate) fn size<B>(response: &Response<B>) -> Option<u64> {
-    match response.status() {
-        StatusCode::PARTIAL_CONTENT => content_range(response.headers())?.1,
-        _ => length(response.headers()),
-    }
+    if is_partial(response) { content_range(response.headers())?.1 } else { length(response.headers()) }
+}
+
+/// Whether an answer has a part of the object. For the last bytes of an empty one, MinIO sends 206 with an invalid range.
+fn is_partial<B>(response: &Response<B>) -> bool {
+    let is_of_empty =
+        || response.headers().get(header::CONTENT_RANGE).is_some_and(|range| range == "bytes 0--1/0");
+    response.status() == StatusCode::PARTIAL_CONTENT && !is_of_empty()
 }
 
 /// The Range header of a request.
@@ -57,7 +61,7 @@ pub(crate) fn wanted<B>(
     response: &Response<B>,
 ) -> Result<Wanted, OriginError> {
     let head = response.headers();
-    if response.status() != StatusCode::PARTIAL_CONTENT {
+    if !is_partial(response) {
         // A server may ignore the range and send the whole object (RFC 9110, 14.2).
         let all = ByteRange { start: 0, len: size };
         let range = asked.map_or(Ok(all), |asked| asked.resolve(size));

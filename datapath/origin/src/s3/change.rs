@@ -82,7 +82,7 @@ impl<'c> Tries<'c> {
         ask: &Ask<'_>,
     ) -> Result<Self, OriginError> {
         let patience = client.core.shared.config.throttled_max.mul_f64(PATIENCE);
-        endpoint.ready_to_change(&ask.bucket.name, patience).await?;
+        endpoint.ready_to_change((&ask.bucket.name, ask.key), patience).await?;
         Ok(Self { client, retries: Retries::new(patience), unsure: false })
     }
 

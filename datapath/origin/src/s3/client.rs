@@ -47,7 +47,7 @@ impl Core {
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(super) core: Arc<Core>,
-    http: Pool,
+    pub(super) http: Pool,
 }
 
 /// One request before it is signed.
@@ -89,7 +89,8 @@ impl<'a> Ask<'a> {
 impl Client {
     pub(crate) fn new(core: Arc<Core>) -> Result<Self, OriginError> {
         let config = &core.shared.config;
-        let tls = config.bucket_endpoints || core.endpoints.iter().any(|e| e.tls);
+        let tls = config.bucket_endpoints
+            || core.endpoints.iter().any(|e| e.tls || e.config.events.starts_with("https:"));
         let http = Pool::new(config, Some(Reach::Host), tls)
             .map_err(|e| OriginError::Config { place: "certificates".into(), got: e.to_string() })?;
         Ok(Self { core, http })
@@ -204,7 +205,8 @@ impl Client {
         let bucket = about.bucket.map(|bucket| &bucket.name);
         if let (Some(bucket), Some(temporary)) = (bucket, &mut refusal.temporary) {
             let changed = is_change.then_some(about.object);
-            temporary.after = endpoint.slow_down(bucket, changed, &refusal.error, temporary.after);
+            temporary.after =
+                endpoint.slow_down((bucket, about.object), changed, &refusal.error, temporary.after);
         }
         if endpoint.learn(bucket, &signed_for, &head.headers, &refusal.error).await {
             refusal.temporary = Some(Temporary::default());

@@ -23,7 +23,7 @@ impl Client {
         object: &ObjectName,
         conditions: &ChangeConditions,
     ) -> Result<Deleted, OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, object.as_str()).await?;
         let about = About {
             if_match: conditions.if_match.as_deref(),
             ..About::object(&endpoint, bucket, object.as_str())
@@ -56,7 +56,7 @@ impl Client {
         bucket: &RemoteBucket,
         objects: &[ObjectName],
     ) -> Result<Vec<Result<(), OriginError>>, OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, "").await?;
         let about = About::bucket(&endpoint, bucket);
         let named = objects.iter().filter(|name| is_xml(name.as_str()));
         let keys: String =

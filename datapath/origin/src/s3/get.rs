@@ -37,7 +37,7 @@ impl Client {
         bucket: &RemoteBucket,
         object: &ObjectName,
     ) -> Result<OriginObject, OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, object.as_str()).await?;
         let about = About::object(&endpoint, bucket, object.as_str());
         let response = self.note(bucket, self.ask_head(&endpoint, about, bucket, object).await)?;
         let size = match size(&response) {
@@ -95,7 +95,7 @@ impl Client {
     ) -> Result<OriginStream, OriginError> {
         // Wait for the bucket's rate limit before taking one of the limited stream permits, so that other buckets are
         // not held up.
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, object.as_str()).await?;
         let (shared, origin) = (self.core.shared.clone(), Box::new((self.clone(), endpoint)));
         self.note(bucket, download::begin(shared, origin, (bucket, object), range, &accepts).await)
     }

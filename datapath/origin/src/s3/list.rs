@@ -21,7 +21,7 @@ impl Client {
         bucket: &RemoteBucket,
         query: &ListQuery,
     ) -> Result<ListPage, OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, "").await?;
         let about = About::bucket(&endpoint, bucket);
         let mut continuation = query.continuation.clone();
         loop {

@@ -5,6 +5,7 @@ mod change;
 mod checksums;
 mod client;
 mod delete;
+mod events;
 mod facts;
 mod get;
 mod list;
@@ -21,3 +22,5 @@ mod xml;
 
 pub(crate) use checksums::RefusedChecksums;
 pub(crate) use client::{Client, Core};
+pub use events::QueuedEvent;
+pub(crate) use events::queue_of;

@@ -16,7 +16,7 @@ impl Client {
         object: &ObjectName,
         number: u32,
     ) -> Result<Option<OriginPart>, OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, object.as_str()).await?;
         let (about, number) = (About::object(&endpoint, bucket, object.as_str()), number.to_string());
         let query = [("partNumber", number.as_str())];
         let query = Vec::from_iter(query.into_iter().chain(bucket.version_query()));

@@ -28,7 +28,7 @@ impl Client {
         call: &PutCall,
         mut bodies: mpsc::Sender<BodySink>,
     ) -> Result<Written, OriginError> {
-        let (endpoint, object) = (self.route(bucket).await?, (bucket, object));
+        let (endpoint, object) = (self.route(bucket, object.as_str()).await?, (bucket, object));
         // The origin has agreed to the checksum of a part when the upload began.
         let optional =
             call.checksum.as_ref().filter(|_| call.part.is_none()).map(|sum| Use::Object(sum.kind));

@@ -76,10 +76,14 @@ enum Found {
 
 impl Client {
     /// The endpoint to use for `bucket`: its own, the only one, or the one that was found to have it. Waits until a
-    /// credential is ready and the bucket's rate allows a request.
-    pub(super) async fn route(&self, bucket: &RemoteBucket) -> Result<Arc<Endpoint>, OriginError> {
+    /// credential is ready and the bucket's rate allows a request for this name or prefix.
+    pub(super) async fn route(
+        &self,
+        bucket: &RemoteBucket,
+        name: &str,
+    ) -> Result<Arc<Endpoint>, OriginError> {
         let endpoint = self.endpoint_of(bucket).await?;
-        endpoint.ready(Some(&bucket.name), self.core.shared.config.throttled_max).await?;
+        endpoint.ready(Some((&bucket.name, name)), self.core.shared.config.throttled_max).await?;
         Ok(endpoint)
     }
 
@@ -227,7 +231,7 @@ impl Client {
     /// Asks one endpoint whether it has the bucket. Returns the bucket's region if the endpoint states it.
     async fn look(&self, bucket: &RemoteBucket, endpoint: &Endpoint) -> Result<Option<String>, OriginError> {
         let about = About::bucket(endpoint, bucket);
-        endpoint.ready(Some(&bucket.name), self.core.shared.config.throttled_max).await?;
+        endpoint.ready(Some((&bucket.name, "")), self.core.shared.config.throttled_max).await?;
         let head = Ask { method: Method::HEAD, ..Ask::of_bucket(&bucket.name, &[]) };
         match self.ask(endpoint, about, &head).await {
             Ok(response) => {

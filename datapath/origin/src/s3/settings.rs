@@ -27,7 +27,7 @@ impl Client {
         object: Option<&ObjectName>,
         name: &str,
     ) -> Result<Option<Vec<u8>>, OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, object.map_or("", ObjectName::as_str)).await?;
         let key = object.map_or("", ObjectName::as_str);
         let about = About::object(&endpoint, bucket, key);
         let Some((_, root)) = SETTINGS.iter().find(|(known, _)| *known == name) else {

@@ -14,7 +14,7 @@ impl Client {
         bucket: &RemoteBucket,
         object: &ObjectName,
     ) -> Result<Vec<(String, String)>, OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, object.as_str()).await?;
         let about = About::object(&endpoint, bucket, object.as_str());
         let query = Vec::from_iter([("tagging", "")].into_iter().chain(bucket.version_query()));
         let ask = Ask { key: object.as_str(), ..Ask::of_bucket(&bucket.name, &query) };

@@ -34,7 +34,10 @@ impl Client {
         object: &ObjectName,
         headers: &ObjectHeaders,
     ) -> Result<String, OriginError> {
-        Ok(self.begin_stating(&*self.route(bucket).await?, (bucket, object), headers, None).await?.0)
+        Ok(self
+            .begin_stating(&*self.route(bucket, object.as_str()).await?, (bucket, object), headers, None)
+            .await?
+            .0)
     }
 
     /// Begins an upload that keeps this checksum, or else a plain one. Returns its ID, and whether it keeps the checksum.
@@ -44,7 +47,7 @@ impl Client {
         headers: &ObjectHeaders,
         checksum: UploadChecksum,
     ) -> Result<(String, bool), OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, object.as_str()).await?;
         let begin = |checksum| self.begin_stating(&endpoint, (bucket, object), headers, checksum);
         if endpoint.refused_checksums.has(Use::Upload(checksum)) {
             return begin(None).await;
@@ -99,7 +102,7 @@ impl Client {
         (parts, checksums): (&[(u32, String)], &[Checksum]),
         conditions: &ChangeConditions,
     ) -> Result<Written, OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, object.as_str()).await?;
         let about = About {
             if_match: conditions.if_match.as_deref(),
             ..About::object(&endpoint, bucket, object.as_str())
@@ -153,7 +156,7 @@ impl Client {
         object: &ObjectName,
         upload: &str,
     ) -> Result<(), OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, object.as_str()).await?;
         let about = About::object(&endpoint, bucket, object.as_str());
         let mut ask = Ask::new(Method::DELETE, bucket, object.as_str(), signed::hash(b""));
         ask.query = vec![("uploadId", upload)];
@@ -177,7 +180,7 @@ impl Client {
         if_match: Option<&str>,
         headers: Option<&ObjectHeaders>,
     ) -> Result<Written, OriginError> {
-        let endpoint = self.route(to).await?;
+        let endpoint = self.route(to, object.as_str()).await?;
         let about = About { if_match, ..About::object(&endpoint, to, object.as_str()) };
         let mut ask = Ask::new(Method::PUT, to, object.as_str(), signed::hash(b""));
         let path = utf8_percent_encode(source.as_str(), PATH);
@@ -201,7 +204,7 @@ impl Client {
         object: &ObjectName,
         tags: &[(String, String)],
     ) -> Result<(), OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, object.as_str()).await?;
         let about = About::object(&endpoint, bucket, object.as_str());
         let tag = |(key, value): &(String, String)| {
             format!("<Tag><Key>{}</Key><Value>{}</Value></Tag>", escaped(key), escaped(value))

@@ -16,7 +16,7 @@ impl Client {
         bucket: &RemoteBucket,
         query: &VersionsQuery,
     ) -> Result<Option<VersionsPage>, OriginError> {
-        let endpoint = self.route(bucket).await?;
+        let endpoint = self.route(bucket, "").await?;
         let about = About::bucket(&endpoint, bucket);
         let limit = query.limit.clamp(1, endpoint.page.unwrap_or(S3_PAGE_MAX)).to_string();
         let texts = [

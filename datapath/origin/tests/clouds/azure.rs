@@ -4,7 +4,7 @@ use weir_origin::{
     ChangeConditions, ContentHeaders, Credentials, ListQuery, ObjectHeaders, OriginConfig, OriginError,
     PutCall, RemoteBucket,
 };
-use weir_types::{Bucket, Provider, RangeSpec};
+use weir_types::{Provider, RangeSpec};
 
 use super::blobs::Blobs;
 use super::server::{Fault, Reply};
@@ -42,8 +42,7 @@ fn a_blob_is_read_in_one_request() {
     // A stream that breaks goes on with the same version.
     azure.server.fail("GET", Fault::Cut(MIB));
     assert_eq!(read(&handle, &data, "dir/o", None, None).unwrap(), body);
-    let local = Bucket::global(Provider::Azure, data.name.clone());
-    let latest = || run(handle.get_unless(&local, &data, &object("dir/o"), etag.clone())).unwrap();
+    let latest = || run(handle.get_unless(&data, &object("dir/o"), etag.clone())).unwrap();
     assert!(latest().is_none());
     azure.put("data", "dir/o", b"new");
     assert!(latest().is_some());

@@ -4,7 +4,7 @@ use weir_origin::{
     ChangeConditions, ContentHeaders, Credentials, ListQuery, ObjectHeaders, OriginConfig, OriginError,
     PutCall, RemoteBucket,
 };
-use weir_types::{Bucket, Classified, Provider, RangeSpec};
+use weir_types::{Classified, Provider, RangeSpec};
 
 use super::google::{Google, TOKEN};
 use super::server::{Fault, Reply};
@@ -101,16 +101,15 @@ fn an_object_is_sent_again_only_if_it_has_changed() {
     let google = Google::start();
     let (_running, handle) = start(anonymous(&google));
     let (data, name) = (bucket("data"), object("dir/o"));
-    let local = Bucket::global(Provider::Gcp, data.name.clone());
     let old = google.put("data", "dir/o", b"old");
-    let ask = || run(handle.get_unless(&local, &data, &name, old.clone()));
+    let ask = || run(handle.get_unless(&data, &name, old.clone()));
     assert!(ask().unwrap().is_none());
     google.put("data", "dir/o", b"new");
-    let (mut stream, _download) = ask().unwrap().unwrap().take().unwrap();
+    let mut stream = ask().unwrap().unwrap();
     assert_eq!(run(stream.chunks.next_chunk()).unwrap().unwrap(), &b"new"[..]);
     assert_eq!(google.server.asked().len(), 3);
     // An ETag that this origin never gives, such as that of a bucket's former endpoint.
-    assert!(run(handle.get_unless(&local, &data, &name, "md5-1".into())).unwrap().is_some());
+    assert!(run(handle.get_unless(&data, &name, "md5-1".into())).unwrap().is_some());
 }
 
 #[test]

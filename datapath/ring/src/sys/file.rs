@@ -182,6 +182,8 @@ pub struct Space {
     pub free: u64,
     /// Block size in bytes.
     pub block: u32,
+    /// Used inodes; 0 if the file system does not count them.
+    pub inodes_used: u64,
     /// Free inodes; 0 if the file system does not count them.
     pub inodes_free: u64,
     /// Magic number of the file system's type (statfs(2)).
@@ -197,6 +199,7 @@ pub fn statfs(file: &impl AsFd) -> io::Result<Space> {
         used: s.blocks().saturating_sub(s.blocks_free()).saturating_mul(block),
         free: s.blocks_available().saturating_mul(block),
         block: block as u32,
+        inodes_used: s.files().saturating_sub(s.files_free()),
         inodes_free: s.files_free(),
         magic: s.filesystem_type().0,
     })

@@ -17,7 +17,7 @@ use crate::http::routes::{Route, unmarked};
 use crate::http::serve::{Handled, Request};
 use crate::object::opened::{self, Dialect, Opened};
 use crate::object::place::Place;
-use crate::object::{counts, get, latest, room};
+use crate::object::{counts, get, room};
 use crate::peers::fields::KEEPER_HEADER;
 use crate::peers::spread;
 use crate::shard::Side;
@@ -60,7 +60,7 @@ pub fn note(request: &Request<'_>, dialect: Dialect, place: &Place, readable: &g
         && is_plain(request)
         && let Some((target, _)) = unmarked(request.head.target)
         && place.is_current(request.shard)
-        && !latest::may_be_asked(place)
+        && !place.stands_in()
         && !target.contains("versionId")
     {
         request.shard.routes.borrow_mut().note(target, dialect, place);
@@ -91,6 +91,10 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     };
     let opened = opened::find(shard, &route.place)?;
     opened.lines_written(dialect)?;
+    let is_current = || opened.proof.get().holds(&shard.shared.cache, route.place.cached_name(shard));
+    if route.place.bucket.is_remote() && (!is_current() || request.refuses_caches()) {
+        return None;
+    }
     // Other nodes may have to take the readers of a large object.
     if opened.object.size() >= SPREAD_BYTES_MIN
         && (request.head.header(KEEPER_HEADER).is_some() || index == 0 && spread::may_send_on(request))

@@ -124,6 +124,15 @@ impl Request<'_> {
         }
     }
 
+    /// Whether this is a read that wants no stored answer without a check at the origin (RFC 9111, 5.2.1). In a write, the
+    /// field is metadata of the object.
+    pub fn refuses_caches(&self) -> bool {
+        let refuses =
+            |rule: &str| ["no-cache", "max-age=0"].iter().any(|word| rule.trim().eq_ignore_ascii_case(word));
+        matches!(self.head.method, weir_http::Method::Get | weir_http::Method::Head)
+            && self.head.header("cache-control").is_some_and(|rules| rules.split(',').any(refuses))
+    }
+
     /// Whether there is an audit log.
     pub fn is_audited(&self) -> bool {
         self.shard.shared.audit.is_some()
@@ -137,8 +146,8 @@ impl Request<'_> {
     /// Whether the request comes from an owner with an older cluster map than this node's. The object may then have
     /// moved to a new owner that the older map does not show.
     pub(crate) fn asker_is_behind(&self) -> bool {
-        let now = || self.shard.shared.view.load().smap.version;
-        self.held().is_some() && self.asker_map().is_none_or(|version| version < now())
+        let may_deny = |version| weir_replicas::moves::may_deny(&self.shard.shared.view.load(), version);
+        self.held().is_some() && !self.asker_map().is_some_and(may_deny)
     }
 
     /// The map version of the owner that sent the request.

@@ -1,22 +1,24 @@
 //! Asks the origin about a remote object, and turns its answers into the node's own metadata.
 
-use std::sync::Once;
+use std::sync::{Arc, Once};
 use std::time::SystemTime;
 
-use weir_cluster::Features;
+use weir_cache::{Question, Said, read, version};
+use weir_cluster::{BucketProps, ClusterView, Features};
 use weir_disks::committer::now_ns;
-use weir_origin::{OriginObject, OriginStream, OriginsHandle, RemoteBucket};
+use weir_origin::{OriginError, OriginObject, OriginStream, OriginsHandle, RemoteBucket};
 use weir_s3::flexible::{FlexibleKind, StoredChecksum};
-use weir_store::{Attrs, ContentHeaders, Etag, FlightHead, Record, RemoteIdentity, VersionRule};
+use weir_store::{Attrs, ContentHeaders, Etag, FlightError, FlightHead, Record, RemoteIdentity, VersionRule};
 use weir_types::{
     Bucket, BucketName, CustomMeta, ObjectName, OriginKind, Provider, RESERVED_META_PREFIX, RangeSpec,
     limits, reserved,
 };
 
 use crate::fail::Failure;
-use crate::object::answers::{self, Question};
-use crate::object::place::Place;
+use crate::object::asking::Asking;
+use crate::object::place::{Place, There};
 use crate::shard::Shard;
+pub use version::is_same;
 
 /// Key of the reserved metadata that holds the storage class of a remote object, as its origin names it
 /// (`GLACIER`). Absent for `STANDARD`, as `x-amz-storage-class` is.
@@ -50,10 +52,13 @@ pub(crate) fn origins<'s>(shard: &'s Shard, place: &Place) -> Result<&'s Origins
 
 /// The bucket as its origin knows it.
 pub(crate) fn remote_bucket(place: &Place) -> RemoteBucket {
-    let props = &place.info().props;
-    let bucket = RemoteBucket::of(&place.bucket).at(&place.view.origin_address(&place.bucket, props));
     let (token, version) = (place.token.clone(), place.version().map(Into::into));
-    RemoteBucket { token, version, ..bucket.in_region(props.origin().region.unwrap_or_default()) }
+    RemoteBucket { token, version, ..addressed(&place.view, &place.bucket, &place.info().props) }
+}
+
+fn addressed(view: &ClusterView, bucket: &Bucket, props: &BucketProps) -> RemoteBucket {
+    let at = RemoteBucket::of(bucket).at(&view.origin_address(bucket, props));
+    at.in_region(props.origin().region.unwrap_or_default())
 }
 
 /// Finds the remote bucket for an S3 bucket name that the cluster does not know. An access key that may only read
@@ -78,28 +83,65 @@ pub(crate) async fn is_readable(shard: &Shard, bucket: &Bucket, object: &ObjectN
     shard.shared.origins.find_by_object(&RemoteBucket::of(bucket), object).await.is_ok()
 }
 
-/// Reads the object's bytes from its origin, past this node's disks.
+/// Registers a request to the origin. `outdated` is the flag of the flight that it is for.
+pub(crate) fn question(
+    shard: &Shard,
+    place: &Place,
+    outdated: Arc<std::sync::atomic::AtomicBool>,
+) -> Question {
+    place.note_asked();
+    Question::begin(&shard.shared.cache, place.cached_name(shard), outdated)
+}
+
+/// An answer of the origin, in the form that the rules of the cache take.
+pub(crate) fn said(place: &Place, answer: Result<&OriginObject, &OriginError>) -> Said {
+    let facts = answer.map_err(|error| FlightError::of_origin(error.clone()))?;
+    Ok(Arc::new(record_of(place, &head_of(place, facts))))
+}
+
+/// Asks the origin for the object's bytes. `known` is the version that they must be of, and its ETag if that is strong.
 pub(crate) async fn read_origin(
     shard: &Shard,
     place: &Place,
+    question: &Question,
     range: Option<RangeSpec>,
-    if_match: Option<String>,
+    known: Option<(&Record, Option<&str>)>,
 ) -> Result<OriginStream, Failure> {
-    let (origins, question) = (origins(shard, place)?, Question::begin(shard, place));
-    let stream = origins.get(&remote_bucket(place), &place.name, range, if_match).await;
-    match (&stream, question) {
-        (Err(error), Some(question)) => question.end(shard, place, &Err(error.clone())),
-        // The metadata of a version stays true.
-        _ if place.version().is_some() => {}
-        _ => answers::forget(shard, place),
-    }
+    let if_match = known.and_then(|(_, etag)| etag).map(str::to_owned);
+    let stream = origins(shard, place)?.get(&remote_bucket(place), &place.name, range, if_match).await;
+    let (said, known) =
+        (said(place, stream.as_ref().map(|stream| &stream.facts)), known.map(|(record, _)| record));
+    question.answered(&shard.shared.cache, place.cached_name(shard), known, &said);
     Ok(stream?)
 }
 
-/// The object's metadata, as its origin has it now.
-pub async fn head_origin(shard: &Shard, place: &Place) -> Result<Record, Failure> {
-    let facts = origins(shard, place)?.head(&remote_bucket(place), &place.name).await?;
-    Ok(record_of(place, &head_of(place, &facts)))
+/// Reads the object's bytes from its origin, past this node's disks. A copy of another version is dropped.
+pub(crate) async fn read_past_disks(
+    shard: &Shard,
+    place: &Place,
+    range: Option<RangeSpec>,
+) -> Result<OriginStream, Failure> {
+    let question = question(shard, place, Arc::default());
+    let stream = read_origin(shard, place, &question, range, None).await;
+    let answer = match &stream {
+        Ok(stream) => Ok(&stream.facts),
+        Err(Failure::Origin(error)) => Err(error),
+        Err(_) => return stream,
+    };
+    question.settle(&Asking::new(shard, place), &said(place, answer)).await;
+    stream
+}
+
+/// The object's metadata, as its origin has it now. A copy of another version is dropped.
+pub(crate) async fn head_origin(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
+    origins(shard, place)?;
+    Ok(read::ask(&Asking::new(shard, place), None).await?)
+}
+
+/// The metadata of an object that the node has no copy of. It may be a remembered answer.
+pub(crate) async fn metadata(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
+    origins(shard, place)?;
+    read::metadata(&Asking::new(shard, place)).await
 }
 
 /// The object's tags, as its origin has them. They can change there without a new ETag, so the cached copy
@@ -110,6 +152,21 @@ pub async fn tags(shard: &Shard, place: &Place) -> Result<Vec<(String, String)>,
         Err(error) if error.refusal().is_some_and(|(_, code)| code == "NotImplemented") => Ok(Vec::new()),
         tags => Ok(tags?),
     }
+}
+
+/// The tags of an object that another node owns, as its origin has them.
+pub async fn tags_there(
+    shard: &Shard,
+    there: &There,
+    name: &ObjectName,
+    version: Option<&str>,
+) -> Result<Vec<(String, String)>, Failure> {
+    let Some(info) = there.view.bmd.get(&there.bucket) else { return Ok(Vec::new()) };
+    let bucket = RemoteBucket {
+        version: version.map(Into::into),
+        ..addressed(&there.view, &there.bucket, &info.props)
+    };
+    Ok(shard.shared.origins.tags(&bucket, name).await?)
 }
 
 /// Where a part of the object lies, as its origin tells.
@@ -161,10 +218,16 @@ pub(crate) fn head_of(place: &Place, facts: &OriginObject) -> FlightHead {
     FlightHead { size: Some(facts.size), attrs }
 }
 
-/// Like [`head_of`], with the ID of the download if other nodes may keep blocks of it. An object that is made of the
-/// blocks of `header` keeps their ID.
-pub(crate) fn head_of_download(place: &Place, facts: &OriginObject, header: Option<&Record>) -> FlightHead {
+/// Like [`head_of`], with the stamp of the question, and with the ID of the download if other nodes may keep blocks of it.
+/// An object that is made of the blocks of `header` keeps their ID.
+pub(crate) fn head_of_download(
+    place: &Place,
+    question: &Question,
+    facts: &OriginObject,
+    header: Option<&Record>,
+) -> FlightHead {
     let mut head = head_of(place, facts);
+    version::stamp(&mut head.attrs.custom, question.asked());
     // Without an ETag, a read that breaks off cannot continue at the origin.
     if facts.size >= limits::SPREAD_BYTES_MIN && facts.etag.is_some() {
         let earlier = header.and_then(|header| header.custom.get(reserved::DOWNLOAD));
@@ -215,16 +278,6 @@ pub(crate) fn record_of(place: &Place, head: &FlightHead) -> Record {
         name: Some(place.name.clone()),
         ..Record::default()
     }
-}
-
-/// Whether both records are the same version of a remote object.
-pub fn is_same(here: &Record, there: &Record) -> bool {
-    let is_same = |(here, there): (&RemoteIdentity, &RemoteIdentity)| {
-        // Without an ETag, only the time tells versions of one size apart.
-        (&here.etag, &here.version) == (&there.etag, &there.version)
-            && (here.etag.is_some() || here.modified_ns == there.modified_ns)
-    };
-    here.size == there.size && here.remote.as_ref().zip(there.remote.as_ref()).is_some_and(is_same)
 }
 
 pub(crate) fn since_1970(time: SystemTime) -> Option<u64> {

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_channel::oneshot;
+use weir_cache::Question;
 use weir_disks::{RingDisk, RingFile};
-use weir_origin::{GuardedDownload, OriginObject, OriginStream};
+use weir_origin::{OriginObject, OriginStream};
 use weir_store::{
     Change, Condition, Expected, Flight, FlightError, FlightHead, Lead, Outcome, StoreError, Terms, Writer,
 };
@@ -58,7 +59,7 @@ pub(crate) async fn join(shard: &Shard, place: &Place) -> Result<Joined, Failure
 }
 
 /// The whole object from its first byte, with its registration as a download.
-pub(crate) type Begun = (OriginStream, GuardedDownload);
+pub(crate) type Begun = (OriginStream, Question);
 
 /// A flight that this shard leads.
 pub(crate) struct Started {
@@ -121,20 +122,20 @@ enum Source {
 impl Source {
     /// Asks the origin. The blocks of a partial object count only if the origin still has that version. Its HEAD
     /// also tells the checksum of the whole object, which answers to ranges lack.
-    async fn open(shard: &Rc<Shard>, place: &Place) -> Result<Self, Failure> {
+    async fn open(shard: &Rc<Shard>, place: &Place, question: &Question) -> Result<Self, Failure> {
         if let Some(header) = get::head(shard, place).await.ok().filter(|record| record.partial().is_some()) {
             let facts = cold::origins(shard, place)?.head(&cold::remote_bucket(place), &place.name).await;
+            let said = cold::said(place, facts.as_ref());
+            question.answered(&shard.shared.cache, place.cached_name(shard), Some(&header), &said);
             match facts {
-                Ok(facts)
-                    if cold::is_same(&header, &cold::record_of(place, &cold::head_of(place, &facts))) =>
-                {
+                Ok(facts) if said.is_ok_and(|there| cold::is_same(&header, &there)) => {
                     return Ok(Self::Blocks(facts, Remote::of(shard, place, &header)));
                 }
                 Err(error) if !error.is_absence() => return Err(error.into()),
                 _ => latest::evict(shard, place, &header).await?,
             }
         }
-        Ok(Self::Origin(cold::read_origin(shard, place, None, None).await?))
+        Ok(Self::Origin(cold::read_origin(shard, place, question, None, None).await?))
     }
 
     fn facts(&self) -> &OriginObject {
@@ -186,8 +187,7 @@ async fn fill(
     unkept: oneshot::Sender<OriginStream>,
     reason: Reason,
 ) {
-    let guard = shard.shared.origins.guard();
-    let download = guard.download(&place.bucket, &place.name, lead.flight().outdated().clone());
+    let download = cold::question(shard, place, lead.flight().outdated().clone());
     let (source, begun) = match begun {
         Some((stream, begun)) => {
             if begun.keep().is_none() {
@@ -196,13 +196,16 @@ async fn fill(
             }
             (Source::Origin(stream), Some(begun))
         }
-        None => match Source::open(shard, place).await {
+        None => match Source::open(shard, place, &download).await {
             Ok(source) => (source, None),
             Err(failure) => return lead.fail(flight_error(&failure)),
         },
     };
     let header = if let Source::Blocks(_, remote) = &source { Some(&*remote.record) } else { None };
-    let (head, size) = (cold::head_of_download(place, source.facts(), header), source.facts().size);
+    let (head, size) = (
+        cold::head_of_download(place, begun.as_ref().unwrap_or(&download), source.facts(), header),
+        source.facts().size,
+    );
     // After a write that overlapped with the download, these may be the bytes of an older version. The readers get
     // them, because their requests overlapped with the write too.
     let permit = || {

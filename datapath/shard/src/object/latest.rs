@@ -1,30 +1,24 @@
-//! Decides whether the node's copy of a remote object may be served, and asks the origin where a setting demands that.
-//!
-//! | setting | the origin is asked |
-//! |---|---|
-//! | `versioning.validate_warm_get`, `versioning.synchronize`, a request's `latest-ver` | before each read |
-//! | the cache rule `max_age` | before the first read after that time |
-//!
-//! One request to the origin serves all readers that wait for the same object. A copy that turns out to be old is
-//! dropped.
+//! Finds the node's copy of a remote object for a request. [`weir_cache::read`] has the steps, and decides whether the copy
+//! may be served.
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use weir_disks::committer::now_ns;
-use weir_origin::{OriginError, OriginFields};
-use weir_store::{Change, CustomChange, Durability, Record, StoreError, Terms};
-use weir_types::{Classified, CustomMeta, reserved};
+use futures_util::future::join_all;
+use weir_auth::Grant;
+use weir_cache::Want;
+use weir_cache::read::{self, Checked};
+use weir_cache::version::is_same;
+use weir_store::{Change, Record, StoreError};
+use weir_types::{Access, Bucket, Error, ObjectName};
 
 use crate::fail::Failure;
-use crate::object::answers::{self, Purpose};
-use crate::object::fill::{self, Joined};
+use crate::object::asking::Asking;
 use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
 use crate::object::{cold, get, partial, version};
 use crate::shard::Shard;
+use crate::task::Task;
 
 /// The node's part of an object.
 pub enum Cached {
@@ -36,40 +30,61 @@ pub enum Cached {
     Nothing,
 }
 
-/// Whether every read of the bucket's objects asks the origin.
+impl Cached {
+    pub(crate) fn opened(&self) -> Option<&Rc<Opened>> {
+        match self {
+            Self::Whole((opened, _)) | Self::Partial(opened) => Some(opened),
+            Self::Nothing => None,
+        }
+    }
+}
+
+/// Whether the bucket's properties make every read ask the origin.
 pub fn is_always_asked(place: &Place) -> bool {
     place.bucket.is_remote() && place.info().props.versioning.follows_origin()
 }
 
-/// Whether a read of the object may have to ask the origin first.
-pub(crate) fn may_be_asked(place: &Place) -> bool {
-    is_always_asked(place) || place.stands_in() || max_age(place).is_some()
-}
-
-fn max_age(place: &Place) -> Option<Duration> {
-    place.bucket.is_remote().then(|| place.policy().max_age)?
-}
-
-/// Looks for the object on this node before a read of its bytes.
+/// Looks for a copy whose bytes the request may get.
 pub async fn for_read(shard: &Rc<Shard>, place: &Place) -> Result<Cached, Failure> {
-    if is_always_asked(place) {
-        // Boxed: otherwise each connection would hold the state of this future.
-        Box::pin(refresh_copy(shard, place)).await?;
-    }
-    within_age(shard, place).await
+    Ok(current(Asking::for_bytes(shard, place)).await?.0)
 }
 
-/// Looks for the object on this node. A copy past its `max_age` counts only if the origin confirms it.
+/// Looks for a copy whose metadata the request may get.
 pub async fn within_age(shard: &Shard, place: &Place) -> Result<Cached, Failure> {
+    Ok(current(Asking::new(shard, place)).await?.0)
+}
+
+/// The copy, if it may be served. Otherwise the origin's object, if a check has brought its metadata.
+async fn current(asking: Asking<'_>) -> Result<(Cached, Option<Arc<Record>>), Failure> {
+    let (shard, place) = (asking.shard, asking.place);
     let found = cached(shard, place).await?;
-    match &found {
-        Cached::Whole((opened, _)) | Cached::Partial(opened) if is_due(place, opened.object.record()) => {
-            // Boxed: otherwise each connection would hold the state of this future.
-            Box::pin(recheck(shard, place, opened.object.record())).await?;
-            cached(shard, place).await
+    let Some(opened) = found.opened().filter(|_| place.bucket.is_remote()) else { return Ok((found, None)) };
+    let Err(due) = judge(shard, place, opened) else { return Ok((found, None)) };
+    let copy = opened.object.record().clone();
+    // Boxed: otherwise each connection would hold the state of this future.
+    Box::pin(async move {
+        match read::check(&asking, &copy, due).await? {
+            Checked::Current => {
+                // The check may have brought other metadata.
+                let now = cached(shard, place).await.ok();
+                let is_copy =
+                    |now: &Cached| now.opened().is_some_and(|now| is_same(now.object.record(), &copy));
+                Ok((now.filter(is_copy).unwrap_or(found), None))
+            }
+            Checked::Outdated(there) if cold::may_fetch(place) => Ok((Cached::Nothing, there)),
+            Checked::Outdated(_) => Err(place.absent().into()),
         }
-        _ => Ok(found),
+    })
+    .await
+}
+
+/// Whether a copy may be served without a request to the origin.
+pub(crate) fn judge(shard: &Shard, place: &Place, opened: &Opened) -> Result<(), read::Due> {
+    let (cache, name, demand) = (&shard.shared.cache, place.cached_name(shard), place.demand());
+    if demand.want != Want::Usual || !opened.proof.get().holds(cache, name) {
+        opened.proof.set(read::judge(cache, name, demand, opened.object.record())?);
     }
+    Ok(())
 }
 
 /// Looks for the object on this node, and asks no origin. Fails if the object is absent and cannot be fetched.
@@ -96,171 +111,75 @@ pub async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure
     if place.version().is_some() {
         return Box::pin(version::record(shard, place)).await;
     }
-    if is_always_asked(place) {
-        return Ok(Arc::new(at_origin(shard, place).await?));
-    }
-    match within_age(shard, place).await? {
-        Cached::Whole((opened, _)) => Ok(opened.object.record().clone()),
-        Cached::Partial(header) => Ok(Arc::new(partial::shown(header.object.record()))),
-        Cached::Nothing => Box::pin(answers::head(shard, place)).await,
+    match current(Asking::new(shard, place)).await? {
+        (Cached::Whole((opened, _)), _) => Ok(opened.object.record().clone()),
+        (Cached::Partial(header), _) => Ok(Arc::new(partial::shown(header.object.record()))),
+        (Cached::Nothing, Some(there)) => Ok(there),
+        (Cached::Nothing, None) => Box::pin(cold::metadata(shard, place)).await,
     }
 }
 
 /// The metadata that the origin has now. A copy of another version is dropped.
-pub async fn at_origin(shard: &Shard, place: &Place) -> Result<Record, Failure> {
-    let here = get::head(shard, place).await;
-    let there = cold::head_origin(shard, place).await?;
-    answers::forget(shard, place);
-    if let Some(old) = here.ok().filter(|here| !cold::is_same(here, &there)) {
-        evict(shard, place, &old).await?;
-    }
-    Ok(there)
+pub async fn at_origin(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
+    place.raise(Want::Latest);
+    cold::head_origin(shard, place).await
 }
 
-/// Whether the origin has not confirmed this copy within its `max_age`.
-fn is_due(place: &Place, record: &Record) -> bool {
-    max_age(place).is_some_and(|max_age| {
-        let confirmed = reserved::value(&record.custom, reserved::CONFIRMED).and_then(|ns| ns.parse().ok());
-        // If the clock was set back, the age is unknown.
-        let age = now_ns().checked_sub(record.modified_ns.max(confirmed.unwrap_or(0)));
-        age.is_none_or(|ns| Duration::from_nanos(ns) >= max_age)
-    })
-}
-
-/// Has the origin confirm a copy, or drops the copy. With `metadata_ttl`, the copy stays in use while the origin is down.
-async fn recheck(shard: &Shard, place: &Place, copy: &Record) -> Result<(), Failure> {
-    if answers::is_down(shard, place) {
-        return Ok(());
-    }
-    cold::origins(shard, place)?;
-    let ask = async {
-        // Another reader may have had the answer since this one opened the copy.
-        if let Some(now) = get::head(shard, place).await.ok().filter(|now| !is_due(place, now)) {
-            return Ok(now);
-        }
-        let asked_ns = now_ns();
-        let said = answers::ask(shard, place).await;
-        match &said {
-            Ok(there) if cold::is_same(copy, there) => confirm(shard, place, (copy, there), asked_ns).await,
-            Err(error) if !error.is_absence() => {}
-            // Each reader tries again below, and gets the error.
-            _ => drop(evict(shard, place, copy).await),
-        }
-        said
-    };
-    match answers::once(shard, place, Purpose::Recheck, ask).await {
-        Ok(there) if cold::is_same(copy, &there) => Ok(()),
-        Ok(_) => evict(shard, place, copy).await,
-        Err(error) if error.is_temporary() && answers::is_down(shard, place) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Notes in the copy's record when the origin confirmed it, and the fields that have changed without a new ETag. After
-/// a failure, the next read asks again.
-async fn confirm(shard: &Shard, place: &Place, (copy, there): (&Record, &Record), asked_ns: u64) {
-    let mut pairs = OriginFields::stored(&there.custom).changes_of(&copy.custom);
-    if max_age(place) != Some(Duration::ZERO) && pairs.set(reserved::CONFIRMED, asked_ns.to_string()).is_err()
-    {
-        return;
-    }
-    if let Err(error) = amend(shard, place, copy, pairs).await {
-        tracing::debug!(name = %place.name, "the origin's confirmation is not noted: {error}");
-    }
-}
-
-/// Merges pairs into the metadata of the node's copy, if that is still `copy`.
-pub(crate) async fn amend(
-    shard: &Shard,
-    place: &Place,
-    copy: &Record,
-    pairs: CustomMeta,
-) -> Result<(), Failure> {
-    if pairs.is_empty() {
-        return Ok(());
-    }
-    let change = Change::SetCustom {
-        bucket: place.bucket.clone(),
-        name: place.name.clone(),
-        change: CustomChange::Merge(pairs),
-        terms: Terms { if_unchanged: Some(copy.commit), ..Terms::default() },
-        durability: Durability::Relaxed,
-    };
-    Ok(place.change(shard, change).await.map(drop)?)
-}
-
-/// Makes the read that follows return the version that the origin has now. Fails if the origin lacks the object.
+/// Makes the reads that follow at this place return the version that the origin has now. Fails if the origin lacks an object
+/// that is cached.
 pub async fn refresh(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
-    let is_arriving = || shard.shared.origins.guard().has_download(&place.bucket, &place.name);
-    if place.bucket.is_remote()
-        && !place.stands_in()
-        && is_arriving()
-        && let Joined::Follows(flight) = fill::join(shard, place).await?
-    {
-        // A flight without a head has failed, or has made a header.
-        if let Ok(head) = flight.head().await
-            && !cold::is_same(&cold::record_of(place, &head), &cold::head_origin(shard, place).await?)
-        {
-            flight.outdated().store(true, Ordering::Release);
-            // The flight's commit may have begun already.
-            place.wait_for_changes(shard).await?;
-        }
+    place.raise(Want::Latest);
+    match place.bucket.is_remote() && place.version().is_none() {
+        true => for_read(shard, place).await.map(drop),
+        false => Ok(()),
     }
-    refresh_copy(shard, place).await
 }
 
-/// Evicts the cached copy of a remote object if its origin has another version, and begins to download that version.
-/// Fails if the origin lacks the object. The copy then stays, unless the bucket has `versioning.synchronize`.
-async fn refresh_copy(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
-    if !place.bucket.is_remote() || place.stands_in() {
-        return Ok(());
-    }
-    answers::forget(shard, place);
-    // Without a cached copy there is nothing to refresh: the read that follows goes to the origin.
-    let Ok(cached) = get::head(shard, place).await else { return Ok(()) };
-    let asked = match cached.remote.as_ref().and_then(|remote| remote.etag.clone()) {
-        Some(etag) if cached.partial().is_none() => {
-            let remote = cold::remote_bucket(place);
-            cold::origins(shard, place)?.get_unless(&place.bucket, &remote, &place.name, etag).await
-        }
-        // Without an ETag, only the time and the size tell the versions apart. Readers of a partial object want no
-        // download of all its bytes.
-        _ => match at_origin(shard, place).await {
-            Ok(_) => return Ok(()),
-            Err(Failure::Origin(error)) => Err(error),
-            Err(failure) => return Err(failure),
-        },
-    };
-    match asked {
-        Ok(None) => Ok(()),
-        Ok(Some(_)) if !cold::may_fetch(place) => Err(place.absent().into()),
-        Ok(Some(new)) => {
-            evict(shard, place, &cached).await?;
-            if place.keeps_copies()
-                && let Joined::Leads(lead) = fill::join(shard, place).await?
-            {
-                fill::start(shard, place, lead, new.take());
-            }
+/// Whether a range that ends before byte `end` relies on an old size that this cluster has shown.
+pub fn is_misled(shard: &Shard, place: &Place, end: u64, object: &Record) -> bool {
+    place.bucket.is_remote() && read::is_misled(&shard.shared.cache, place.cached_name(shard), end, object)
+}
+
+/// Checks the copies of objects that this target owns, because events say that they have changed.
+pub fn note_events(bucket: Bucket, names: Vec<ObjectName>) -> Task<()> {
+    Task::new(async move |shard, _| {
+        let grant = Grant::of_job("events", [(bucket.clone(), Access::HEAD_OBJECT)]);
+        let one = async |name| {
+            let permit = grant.require(Access::HEAD_OBJECT, &bucket).map_err(Error::busy)?;
+            let place = shard.own_place(shard.view(), &bucket, name, permit).map_err(Error::busy)?;
+            place.raise(Want::Suspicious);
+            // The object may be gone. After any other failure, the next read asks again.
+            drop(read::note_event(&Asking::new(shard, &place)).await);
             Ok(())
-        }
-        Err(error) => {
-            if matches!(error, OriginError::NotFound { .. }) && place.info().props.versioning.synchronize {
-                evict(shard, place, &cached).await?;
-            }
-            Err(error.into())
-        }
-    }
+        };
+        join_all(names.iter().map(one)).await.into_iter().collect()
+    })
 }
 
 /// Drops the node's copy if it is of the same version as `old`. Another reader may have replaced it already.
 pub async fn evict(shard: &Shard, place: &Place, old: &Record) -> Result<(), Failure> {
-    if !get::head(shard, place).await.is_ok_and(|now| cold::is_same(&now, old)) {
+    if !get::head(shard, place).await.is_ok_and(|now| is_same(&now, old)) {
         return Ok(());
     }
     let evict = Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() };
     match place.change(shard, evict).await.map_err(Failure::from) {
         Err(failure) if !failure.is_not_found() => Err(failure),
         _ => Ok(()),
+    }
+}
+
+/// Drops all that the node has of a remote object: its copy, the blocks of its versions, and the origin's answers.
+pub async fn evict_all(shard: &Shard, place: &Place) -> Result<(), Failure> {
+    shard.shared.cache.guard().note_change(place.digest());
+    let evict = Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() };
+    let evicted = place.change(shard, evict).await.map_err(Failure::from);
+    let blocks = &shard.shared.walker.state().blocks;
+    let bytes = blocks.remove_versions(&place.bucket, place.name.as_str(), true).await;
+    match evicted {
+        Err(failure) if !failure.is_not_found() || bytes.unwrap_or(0) == 0 => Err(failure),
+        _ => {
+            bytes.map(drop).ok_or(Failure::Overloaded("a disk is too busy to evict old versions: try again"))
+        }
     }
 }
 

@@ -73,6 +73,8 @@ pub struct Opened {
     first: Option<(DiskId, Option<u64>)>,
     /// Whether every block was verified while it was in the page cache. It may still be there.
     pub(crate) checked: Cell<bool>,
+    /// For a remote object: until when plain reads may get it.
+    pub(crate) proof: Cell<weir_cache::Proof>,
     /// The data that a handler has derived from its content.
     derived: RefCell<Option<Rc<dyn Derived>>>,
     /// Set if the bytes are in blocks and at the origin, with the object's header if it has one. Such a value is never
@@ -91,6 +93,7 @@ impl Opened {
             generation,
             first: None,
             checked: Cell::new(false),
+            proof: Cell::default(),
             derived: RefCell::default(),
             through: None,
             lines: Default::default(),
@@ -371,7 +374,7 @@ pub(crate) fn keep_content(
     let object = opened.object.in_memory(content)?;
     let kept = Opened::new(place, opened.disk, opened.generation, object);
     let derived = opened.derived.clone();
-    let kept = Rc::new(Opened { first: opened.first, derived, ..kept });
+    let kept = Rc::new(Opened { first: opened.first, derived, proof: opened.proof.clone(), ..kept });
     keep(shard, kept.clone());
     Some(kept)
 }

@@ -5,11 +5,13 @@ mod restart;
 mod tags;
 mod there;
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use weir_auth::Permit;
+use weir_cache::{Demand, Want};
 use weir_cluster::{BucketInfo, ClusterError, ClusterView, Fill, NodeId, Policy, Protected, Replicas, hrw};
 use weir_disks::{
     CommitError, Disk, DiskSet, RingDisk, RingFile,
@@ -54,6 +56,10 @@ pub struct Place {
     version: Option<Arc<str>>,
     /// The object's tags, if they have decided that the caller may use it.
     judged_tags: Option<Arc<str>>,
+    /// How current a copy of a remote object must be for the request.
+    demand: Cell<Demand>,
+    /// Whether the request has had the origin asked about the object.
+    has_asked: Cell<bool>,
 }
 
 /// The reason why this node has a place for a name.
@@ -113,6 +119,36 @@ impl Place {
         StoreError::NotFound { bucket: self.bucket.clone(), name: self.name.clone() }
     }
 
+    /// The remote object as the rules of the cache know it.
+    #[inline]
+    pub(crate) fn cached_name<'n>(&'n self, shard: &'n Shard) -> weir_cache::Name<'n> {
+        let Self { view, bucket, name, .. } = self;
+        let (lease, version, stands_in) = (&shard.shared.lease, self.version(), self.stands_in());
+        weir_cache::Name { view, lease, bucket, bid: self.bid, name, digest: self.digest, version, stands_in }
+    }
+
+    pub(crate) fn demand(&self) -> Demand {
+        self.demand.get()
+    }
+
+    /// Makes the reads at this place at least as strict as `want`.
+    pub fn raise(&self, want: Want) {
+        self.demand.update(|demand| Demand { want: demand.want.max(want), ..demand });
+    }
+
+    /// Notes that the request does not fit the object that was found, so the origin may have another version. Returns
+    /// whether to look for the object again.
+    pub fn suspect(&self) -> bool {
+        let may_help =
+            self.bucket.is_remote() && self.demand().want < Want::Suspicious && !self.has_asked.get();
+        self.raise(Want::Suspicious);
+        may_help
+    }
+
+    pub(crate) fn note_asked(&self) {
+        self.has_asked.set(true);
+    }
+
     /// The cache rules for the object.
     pub(crate) fn policy(&self) -> Policy {
         let (bucket, name) = self.object();
@@ -150,6 +186,8 @@ impl Place {
             access: self.access,
             home,
             role: Role::Block(self.clone()),
+            demand: self.demand.clone(),
+            has_asked: Cell::new(false),
             token: None,
             version: None,
             judged_tags: None,
@@ -458,6 +496,7 @@ impl Shard {
         let info = view.bucket(bucket)?;
         let (bid, access) = (info.bid, info.props.access);
         let home = Home::under(&self.volumes, self.disk_set(), digest).ok_or(PlaceError::NoDisk)?;
+        let came = if bucket.is_remote() { self.shared.cache.now() } else { 0 };
         let (slot, bucket, name) = (Slot::of(bucket, name), bucket.clone(), name.clone());
         Ok(Place {
             _permit: permit,
@@ -470,6 +509,8 @@ impl Shard {
             access,
             home,
             role: Role::Holder,
+            demand: Cell::new(Demand { came, want: Want::Usual }),
+            has_asked: Cell::new(false),
             token: None,
             version: None,
             judged_tags: None,

@@ -31,11 +31,8 @@ pub async fn check(shard: &Rc<Shard>, from: &Place, to: &Bucket) -> Result<(), F
 
 /// Makes the read that follows return the origin's current version.
 pub async fn refresh(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
-    match latest::is_always_asked(place) {
-        true => Ok(()),
-        // Boxed: otherwise each connection would hold the state of this future.
-        false => Box::pin(latest::refresh(shard, place)).await,
-    }
+    // Boxed: otherwise each connection would hold the state of this future.
+    Box::pin(latest::refresh(shard, place)).await
 }
 
 /// An open object that is copied.

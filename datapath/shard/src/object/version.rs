@@ -1,56 +1,46 @@
 //! One named version of a remote object.
 //!
 //! The name's copy serves it if that is of this version. Any other version is kept in blocks alone: their names contain
-//! the version, so they need no header, and the name's copy stays what it is. Its metadata is in memory (`answers`).
+//! the version, so they need no header, and the name's copy stays what it is. Its metadata is in memory.
 
 use std::rc::Rc;
 use std::sync::Arc;
 
+use weir_cache::version::{is_of, is_same};
 use weir_store::Record;
-use weir_types::{BlocksId, NULL_VERSION};
+use weir_types::BlocksId;
 
 use crate::fail::Failure;
 use crate::object::latest::{self, Cached};
 use crate::object::opened::Opened;
 use crate::object::place::Place;
-use crate::object::{answers, cold, partial};
+use crate::object::{cold, partial};
 use crate::shard::Shard;
 
-/// Whether a record is of this version.
-pub(crate) fn is_of(record: &Record, version: &str) -> bool {
-    record.remote.as_ref().and_then(|remote| remote.version.as_deref()).unwrap_or(NULL_VERSION) == version
-}
-
-/// The name's copy, if it is of the place's version and may be used without a question to the origin.
-async fn copy(shard: &Shard, place: &Place) -> Result<Cached, Failure> {
+/// The version's metadata, and the name's copy if that is whole and of this version.
+pub(crate) async fn find(
+    shard: &Shard,
+    place: &Place,
+) -> Result<(Arc<Record>, Option<(Rc<Opened>, bool)>), Failure> {
+    let is_wanted = |record: &Record| place.version().is_none_or(|version| is_of(record, version));
     let found = latest::cached(shard, place).await?;
-    let is_usable = |opened: &Opened| {
-        !latest::may_be_asked(place)
-            && place.version().is_some_and(|version| is_of(opened.object.record(), version))
+    let copy = found.opened().filter(|opened| is_wanted(opened.object.record()) && place.keeps_copies());
+    let record = match (&found, copy.filter(|opened| latest::judge(shard, place, opened).is_ok())) {
+        (Cached::Partial(_), Some(header)) => Arc::new(partial::shown(header.object.record())),
+        (_, Some(whole)) => whole.object.record().clone(),
+        _ if copy.is_some() || cold::may_fetch(place) => cold::metadata(shard, place).await?,
+        _ => return Err(place.absent().into()),
     };
-    Ok(match &found {
-        Cached::Whole((opened, _)) | Cached::Partial(opened) if is_usable(opened) => found,
-        _ => Cached::Nothing,
-    })
-}
-
-/// The version's whole copy, if the node has one.
-pub(crate) async fn whole(shard: &Shard, place: &Place) -> Result<Option<(Rc<Opened>, bool)>, Failure> {
-    Ok(if let Cached::Whole(found) = copy(shard, place).await? { Some(found) } else { None })
+    if !is_wanted(&record) {
+        return Err(Failure::Unsupported("this origin gives the current version of an object only"));
+    }
+    let is_usable = copy.is_some_and(|copy| is_same(copy.object.record(), &record));
+    Ok((record, if let (Cached::Whole(whole), true) = (found, is_usable) { Some(whole) } else { None }))
 }
 
 /// The version's metadata.
 pub(crate) async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
-    let record = match copy(shard, place).await? {
-        Cached::Whole((opened, _)) => opened.object.record().clone(),
-        Cached::Partial(header) => Arc::new(partial::shown(header.object.record())),
-        Cached::Nothing if cold::may_fetch(place) => answers::head(shard, place).await?,
-        Cached::Nothing => return Err(place.absent().into()),
-    };
-    match place.version().is_none_or(|version| is_of(&record, version)) {
-        true => Ok(record),
-        false => Err(Failure::Unsupported("this origin gives the current version of an object only")),
-    }
+    Ok(find(shard, place).await?.0)
 }
 
 /// The ID of the blocks of a version. `None` if its ETag does not tell it from all others.

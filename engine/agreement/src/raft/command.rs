@@ -3,6 +3,8 @@
 //! A command carries everything that applying it needs (times, identities), so that every node reaches the
 //! same state. The encoding is postcard: new variants and fields may only be added at the end.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use weir_cluster::{
     BucketInfo, BucketPropsPatch, BudgetsChange, CacheChange, ClusterConfig, ClusterError, ClusterUuid,
@@ -10,6 +12,7 @@ use weir_cluster::{
     UsersChange,
 };
 use weir_types::Bucket;
+use weir_types::limits::MAX_AGE_SECONDS;
 
 use crate::ControlError;
 
@@ -218,6 +221,29 @@ pub enum Command {
     AdmitCache(Box<Node>),
     /// Changes a document of a bucket, or the settings of the S3 API.
     Documents(Box<DocumentsChange>),
+    /// Like [`Command::Form`], for a cluster whose cached copies have a greatest age from the beginning.
+    Create {
+        /// The cluster's UUID.
+        uuid: ClusterUuid,
+        /// Current time, nanoseconds since 1970.
+        now_ns: u64,
+        /// The gateway that leads.
+        primary: Box<Node>,
+        /// The initial configuration.
+        config: Box<ClusterConfig>,
+        /// See [`Command::SetMaxAge`].
+        max_age: Duration,
+    },
+    /// Sets the greatest age of the cached copies for which no rule states one.
+    SetMaxAge(Option<Duration>),
+}
+
+impl Command {
+    /// The command that creates a cluster with the defaults of this release.
+    pub(crate) fn create(uuid: ClusterUuid, now_ns: u64, primary: Node, config: &ClusterConfig) -> Self {
+        let (primary, config) = (Box::new(primary), Box::new(config.clone()));
+        Self::Create { uuid, now_ns, primary, config, max_age: Duration::from_secs(MAX_AGE_SECONDS) }
+    }
 }
 
 /// The result of applying a log entry. It is public because openraft's types must be; nothing outside the

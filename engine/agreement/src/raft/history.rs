@@ -110,8 +110,15 @@ impl RaftNode {
         is_other.then(|| format!("has changes up to entry {} that the gateway lacks", applied.index))
     }
 
+    /// Starts the tasks that keep an old copy of the state from replacing a newer one.
+    pub fn guard_state(&self, backend: Arc<dyn Backend>) {
+        runtime::spawn(self.clone().stop_if_outdated(backend));
+        runtime::spawn(self.clone().await_restored_leader());
+        runtime::spawn(self.clone().sync_commits_forever());
+    }
+
     /// Lets a salvaged process stand for election again after `RESTORE_WAIT`.
-    pub async fn await_restored_leader(self) {
+    async fn await_restored_leader(self) {
         let Some(peers_state) = self.peers_state().filter(|_| self.is_salvaged) else { return };
         runtime::sleep(RESTORE_WAIT).await;
         self.raft().runtime_config().elect(true);
@@ -122,7 +129,7 @@ impl RaftNode {
 
     /// Makes the ID of the last committed entry durable soon after each change. Otherwise a crash would leave the last
     /// entry as uncommitted, and a gateway with an old copy could replace it unnoticed.
-    pub async fn sync_commits_forever(self) {
+    async fn sync_commits_forever(self) {
         let Some(peers_state) = self.peers_state() else { return };
         let mut synced = 0;
         loop {
@@ -136,7 +143,7 @@ impl RaftNode {
     }
 
     /// Stops this process once another one has refused its entries.
-    pub async fn stop_if_outdated(self, backend: Arc<dyn Backend>) {
+    async fn stop_if_outdated(self, backend: Arc<dyn Backend>) {
         let Some(mut outdated) = self.peers_state().map(|state| state.outdated.subscribe()) else { return };
         let Ok(Some(why)) = outdated.wait_for(Option::is_some).await.map(|why| why.clone()) else { return };
         tracing::error!("{why}");

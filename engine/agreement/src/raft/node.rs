@@ -221,13 +221,8 @@ impl RaftNode {
                     "a target or a cache node cannot create a cluster: name a gateway among the seeds".into(),
                 )
             })?;
-            let form = Command::Form {
-                uuid: self.identity.cluster.clone(),
-                now_ns,
-                primary: Box::new(primary),
-                config: Box::new(config.cluster.clone()),
-            };
-            self.write(form).await?;
+            self.write(Command::create(self.identity.cluster.clone(), now_ns, primary, &config.cluster))
+                .await?;
         }
         for mut node in nodes {
             let view = self.view()?;

@@ -78,6 +78,7 @@ impl State {
                 (view.smap.keys.is_empty(), postcard::to_stdvec(&view.smap.keys)?),
                 (view.cache.is_empty(), postcard::to_stdvec(view.cache.as_ref())?),
                 (view.documents.is_empty(), postcard::to_stdvec(view.documents.as_ref())?),
+                (view.cache.default_max_age().is_none(), postcard::to_stdvec(&view.cache.default_max_age())?),
             ];
             let written = parts.iter().rposition(|(is_empty, _)| !is_empty).map_or(0, |last| last + 1);
             bytes.extend(parts.into_iter().take(written).flat_map(|(_, part)| part));
@@ -99,8 +100,9 @@ impl State {
         (domains, replicas.domains) = part(&mut rest)?;
         replicas.is_handing_over = part(&mut rest)?;
         let keys = part(&mut rest)?;
-        let cache: CacheRules = part(&mut rest)?;
+        let mut cache: CacheRules = part(&mut rest)?;
         let documents: Documents = part(&mut rest)?;
+        cache.set_default_max_age(part(&mut rest)?);
         let replicas = Some(replicas).filter(|replicas| *replicas != Replicas::default());
         let bmd = |bmd: Bmd| {
             let mut bmd = bmd.with_removing(removing);
@@ -188,6 +190,10 @@ impl State {
                     me: Arc::default(),
                 });
                 None
+            }
+            (_, Command::Create { uuid, now_ns, primary, config, max_age }) => {
+                self.carry_out(index, Command::Form { uuid, now_ns, primary, config })?;
+                self.carry_out(index, Command::SetMaxAge(Some(max_age)))?
             }
             (None, _) => return Err(Refused::NotFormed),
             (Some(view), Command::Form { .. }) => return Err(Refused::Formed(view.smap.uuid.clone())),
@@ -281,6 +287,10 @@ impl State {
                 let mut budgets = Budgets::clone(&view.budgets);
                 budgets.apply(change, &view.bmd)?;
                 view.budgets = Arc::new(budgets);
+                None
+            }
+            (Some(view), Command::SetMaxAge(age)) => {
+                Arc::make_mut(&mut view.cache).set_default_max_age(age);
                 None
             }
             (Some(view), Command::Cache(change)) => {

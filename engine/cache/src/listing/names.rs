@@ -99,6 +99,13 @@ impl Names {
         self.decode(*self.starts.last()?)
     }
 
+    /// The last item whose key is not after this one.
+    pub(crate) fn up_to(&self, key: &str) -> Option<Item<'_>> {
+        let end =
+            self.starts.partition_point(|start| self.decode::<&str>(*start).is_none_or(|own| own <= key));
+        self.decode(*self.starts.get(end.checked_sub(1)?)?)
+    }
+
     /// The items whose keys are at least `from` and less than `end`.
     pub fn between<'n>(&'n self, from: &[u8], end: &[u8]) -> impl Iterator<Item = Item<'n>> + use<'n> {
         let [first, end] = [from, end].map(|bound| {

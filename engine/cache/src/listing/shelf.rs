@@ -2,7 +2,8 @@
 //! knows no origin, no other node and no clock.
 //!
 //! Each page covers a span of positions, and has every name that the origin had in that span. *Ticks* order the events
-//! of this process: a page is outdated by a write in its span that became known after its request began.
+//! of this process: a page is outdated by a write in its span that became known after its request began. A version that a
+//! read has seen counts as a write, unless the page has it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -14,6 +15,7 @@ use weir_types::{Bucket, ObjectName, OriginKind, WriteOutcome};
 
 use super::names::{Facts, Item, Names};
 use super::reader::Reader;
+use crate::version::opaque;
 
 /// Memory that counts for a page besides its names, in bytes. It covers the keys of the maps, and bounds the number of
 /// small pages.
@@ -58,6 +60,20 @@ impl Page {
         self.names.bytes() + PAGE_BYTES
     }
 
+    /// Whether the page agrees with the size and the ETag that a read has seen, or with a name's absence.
+    fn agrees(&self, name: &str, seen: Option<&(u64, Option<String>)>) -> bool {
+        match (self.names.up_to(name), seen) {
+            (Some(Item { key, object: None }), _) if name.starts_with(key) => true,
+            (Some(Item { key, object: Some(listed) }), seen) if key == name => {
+                seen.is_some_and(|(size, etag)| {
+                    let etags = listed.etag.zip(etag.as_deref());
+                    listed.size == *size && etags.is_none_or(|(listed, seen)| opaque(listed) == opaque(seen))
+                })
+            }
+            (_, seen) => seen.is_none(),
+        }
+    }
+
     fn part(&self, from: &[u8], until: &[u8]) -> Self {
         Self { until: until.to_vec(), names: self.names.between(from, until).collect(), ..*self }
     }
@@ -74,7 +90,17 @@ pub struct Demand {
     pub ttl: Duration,
 }
 
-type Writes = BTreeMap<Vec<u8>, (u64, WriteOutcome)>;
+/// The last news of a name.
+#[derive(Debug)]
+struct Write {
+    /// The tick at which it became known.
+    tick: u64,
+    /// The last tick with news that no page can be compared with: a write, or a second version that reads have seen.
+    changed: u64,
+    outcome: WriteOutcome,
+}
+
+type Writes = BTreeMap<Vec<u8>, Write>;
 
 /// The stored listing of a bucket.
 #[derive(Debug, Default)]
@@ -124,12 +150,17 @@ impl Shelf {
         }
         let known = self.writes.entry(name.as_str().into()).or_insert_with(|| {
             self.writes_bytes += name.as_str().len() + WRITE_BYTES;
-            (tick, WriteOutcome::Unknown)
+            Write { tick, changed: 0, outcome: WriteOutcome::Unknown }
         });
-        known.0 = tick;
+        match (&known.outcome, &outcome) {
+            (WriteOutcome::Seen(before), WriteOutcome::Seen(now)) if before != now => known.changed = tick,
+            (_, WriteOutcome::Seen(_)) => {}
+            _ => known.changed = tick,
+        }
+        known.tick = tick;
         // A write that failed must not hide the one before it.
         if outcome != WriteOutcome::Unknown {
-            known.1 = outcome;
+            known.outcome = outcome;
         }
     }
 
@@ -175,11 +206,20 @@ impl Shelf {
                     let object = Some(Facts { size, etag, modified_ns, ..Facts::default() });
                     items.insert(key, Item { key, object });
                 }
+                WriteOutcome::Seen(Some((size, etag))) => {
+                    let listed = items.get(key).and_then(|item| item.object).unwrap_or_default();
+                    items.insert(
+                        key,
+                        Item { key, object: Some(Facts { size: *size, etag: etag.as_deref(), ..listed }) },
+                    );
+                }
                 // A common prefix stays, because other names may be below it.
-                WriteOutcome::Deleted if items.get(key).is_some_and(|item| item.object.is_some()) => {
+                WriteOutcome::Deleted | WriteOutcome::Seen(None)
+                    if items.get(key).is_some_and(|item| item.object.is_some()) =>
+                {
                     items.remove(key);
                 }
-                WriteOutcome::Deleted | WriteOutcome::Unknown => {}
+                WriteOutcome::Deleted | WriteOutcome::Seen(None) | WriteOutcome::Unknown => {}
             }
         }
         reader.take(&items.into_values().collect(), &page.until);
@@ -220,12 +260,16 @@ fn covering<'s>(
 fn later<'w>(
     writes: &'w Writes,
     at: &[u8],
-    page: &Page,
+    page: &'w Page,
 ) -> impl Iterator<Item = (&'w str, &'w WriteOutcome)> + use<'w> {
     let asked = page.asked.0;
     let within = writes.range::<[u8], _>((Included(at), Excluded(page.until.as_slice())));
-    let later = within.filter(move |(_, (tick, _))| *tick > asked);
-    later.filter_map(|(name, (_, outcome))| Some((std::str::from_utf8(name).ok()?, outcome)))
+    within.filter(move |(_, write)| write.tick > asked).filter_map(move |(name, write)| {
+        let name = std::str::from_utf8(name).ok()?;
+        let is_listed =
+            matches!(&write.outcome, WriteOutcome::Seen(seen) if page.agrees(name, seen.as_ref()));
+        (write.changed > asked || !is_listed).then_some((name, &write.outcome))
+    })
 }
 
 #[cfg(test)]

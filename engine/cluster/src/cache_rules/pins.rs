@@ -58,6 +58,14 @@ impl CacheRules {
         self.0.values().fold(0, |sum, rules| sum.saturating_add(rules.outer_pins_below("")))
     }
 
+    /// The pinned prefixes that lie within no other pin, with their buckets.
+    pub fn outer_pins(&self) -> impl Iterator<Item = (&Bucket, &str)> {
+        self.0.iter().flat_map(|(bucket, all)| {
+            let outer = all.rules.iter().enumerate().filter(|(at, _)| all.is_outer_pin(*at));
+            outer.map(move |(_, rule)| (bucket, rule.prefix.as_str()))
+        })
+    }
+
     /// Fails if the pins do not fit the disks after a change. Pins that do not grow always fit.
     pub(super) fn expect_room(
         &self,

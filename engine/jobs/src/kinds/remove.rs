@@ -22,7 +22,7 @@ const TOGETHER_MIN: usize = 64;
 
 /// Carries out a part.
 pub(crate) async fn objects(share: &Share<'_>, selection: &Selection) {
-    let work = Work { share, is_list: matches!(selection, Selection::Names(_)) };
+    let work = Work { share, selection };
     match selection {
         Selection::Names(names) => work.names(names.iter().cloned()).await,
         Selection::Template(text) => match Template::parse(text) {
@@ -35,14 +35,14 @@ pub(crate) async fn objects(share: &Share<'_>, selection: &Selection) {
                 objects.into_iter().map(|(name, object)| (name, bytes_here(&object))).collect::<Vec<_>>()
             };
             work.all(share.all_stored(query).map(page)).await;
+            work.evict_versions(prefix, false).await;
         }
     }
 }
 
 struct Work<'w> {
     share: &'w Share<'w>,
-    /// Whether the user gave each name. A missing object is then a sign of a wrong name.
-    is_list: bool,
+    selection: &'w Selection,
 }
 
 impl Work<'_> {
@@ -59,12 +59,32 @@ impl Work<'_> {
         window::each(width, 0, wanted, |_| 1, |(name, bytes)| self.remove(name, bytes)).await;
     }
 
+    /// Evicts the old versions of remote objects, which no listing of the copies shows. Returns their bytes.
+    async fn evict_versions(&self, prefix: &str, is_name: bool) -> u64 {
+        let Share { core, bucket, progress, .. } = *self.share;
+        let Some(remote) = core.backend.remote().ok().filter(|_| bucket.is_remote() && self.share.goes_on())
+        else {
+            return 0;
+        };
+        let evicted = remote.evict_versions(bucket, prefix, is_name).await;
+        evicted
+            .inspect_err(|error| progress.omit(prefix, &format!("its old versions stay: {error}")))
+            .unwrap_or(0)
+    }
+
     async fn remove(&self, name: ObjectName, bytes: u64) {
         let Share { bucket, progress, .. } = *self.share;
-        match self.share.step(bucket, &name, What::Remove).await {
+        let outcome = self.share.step(bucket, &name, What::Remove).await;
+        let of_versions = match self.selection {
+            Selection::Prefix(_) => 0,
+            Selection::Names(_) | Selection::Template(_) => self.evict_versions(name.as_str(), true).await,
+        };
+        match outcome {
+            Some(Outcome::Missing) if of_versions > 0 => progress.count(of_versions),
             Some(Outcome::Done(_)) => progress.count(bytes),
             Some(Outcome::Failed(why) | Outcome::NoRoom(why)) => progress.omit(name.as_str(), &why),
-            Some(Outcome::Missing) if self.is_list => {
+            // If the user gave each name, a missing object is a sign of a wrong name.
+            Some(Outcome::Missing) if matches!(self.selection, Selection::Names(_)) => {
                 progress.pass_over(
                     name.as_str(),
                     "the cluster did not have it, or this job had removed it already",

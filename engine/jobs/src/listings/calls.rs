@@ -12,7 +12,7 @@ use weir_types::{Absent, Bucket, Class, Classified, Error, Reason, Upstream};
 use weir_work::no_remote_bucket;
 use weir_work::peer::ListingCall;
 
-use super::stored;
+use super::{spans, stored};
 use crate::core::Core;
 
 /// Concurrent evictions: enough to fill a committer's batch.
@@ -88,6 +88,14 @@ pub(crate) fn answer(
                 let evict = |name| async move { backend.evict_object(bucket, &name).await.map(drop) };
                 stream::iter(names).map(Ok).try_for_each_concurrent(TOGETHER_MAX, evict).await?;
                 encoded(&())
+            }
+            ListingCall::Span(call) => encoded(&spans::marks(&core, call).await),
+            ListingCall::Listed(news) => {
+                core.hear(news);
+                encoded(&())
+            }
+            ListingCall::Changed { bucket, names } => {
+                encoded(&core.backend.remote()?.note_events(&bucket, names).await?)
             }
             ListingCall::Inventories { bid } => encoded(&inventories.described(bid).await?),
             ListingCall::InventoryPage { bid, name, part } => {

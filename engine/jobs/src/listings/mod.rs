@@ -7,6 +7,8 @@
 //! |---|---|
 //! | `copies` | finds the cluster's copies of the objects on a page |
 //! | `outdated` | drops the copies that a fresh page shows to be old |
+//! | `news` | tells owners of a fresh page, and of events |
+//! | `spans` | lists the pages with which owners confirm their copies |
 //! | `stored` | answers from stored listings, and fills them |
 //! | `inventory` | listings that a user has saved to a disk |
 //! | `calls` | the requests between nodes |
@@ -14,7 +16,9 @@
 mod calls;
 mod copies;
 mod inventory;
+mod news;
 mod outdated;
+mod spans;
 mod stored;
 
 use std::path::Path;
@@ -43,12 +47,17 @@ const TIDY: Duration = Duration::from_secs(60);
 /// The stored listings and the inventories of this process.
 pub(crate) struct Listings {
     stored: stored::Stored,
+    held: spans::Held,
     inventories: inventory::Inventories,
 }
 
 impl Listings {
     pub(crate) fn new(state_dir: &Path) -> Self {
-        Self { stored: stored::Stored::default(), inventories: inventory::Inventories::new(state_dir) }
+        Self {
+            stored: stored::Stored::default(),
+            held: spans::Held::default(),
+            inventories: inventory::Inventories::new(state_dir),
+        }
     }
 
     /// Drops the stored listing of a bucket.
@@ -95,6 +104,7 @@ impl Core {
     ) -> Result<(RemotePage, Copies), ControlError> {
         let asked_ns = runtime::now_ns();
         let page = self.origin_page(bucket, self.remote_query(bucket, query.clone())?).await?;
+        self.announce(bucket, query, &page).await?;
         let mut copies = self.copies_on(bucket, query, &page).await?;
         outdated::drop_copies(self, bucket, &page, asked_ns, &mut copies).await;
         Ok((page, copies))
@@ -120,6 +130,8 @@ impl Core {
     pub(crate) async fn tidy_listings_forever(self: Arc<Self>) {
         loop {
             runtime::sleep(TIDY).await;
+            self.cache.tidy();
+            self.listings.held.tidy();
             // Without a lease, the view may lack buckets that exist.
             let has_lease = self.raft.lease().holds(runtime::now());
             let Some(view) = self.view().ok().filter(|_| has_lease) else { continue };

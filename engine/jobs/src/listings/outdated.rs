@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use futures_util::future::{join, join_all};
 use weir_agreement::ControlError;
+use weir_cache::version::opaque;
 use weir_store::{ListQuery, ListedObject};
 use weir_types::limits::LISTING_SAMPLES_MAX;
 use weir_types::{Bucket, ObjectName};
@@ -46,11 +47,6 @@ fn signs(copy: &ListedObject, listed: Option<&RemoteEntry>) -> Signs {
     sign(OTHER_SIZE, copy.size != listed.size)
         | sign(OTHER_ETAG, is_same == Some(false))
         | sign(LATER_TIME, is_later && is_same != Some(true))
-}
-
-/// An ETag without the mark of weakness, which proxies add to the answers of reads.
-fn opaque(etag: &str) -> &str {
-    etag.trim_start_matches("W/").trim_matches('"')
 }
 
 /// Drops the outdated ones of `copies` at their targets, and takes them out of `copies`. The request for `page` began

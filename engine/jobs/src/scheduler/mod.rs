@@ -12,11 +12,13 @@
 //! | `auto_jobs` | decides when a target begins a job by itself |
 //! | `capacity` | decides when to free disk space |
 //! | `expiries` | begins the jobs for lifecycle rules |
+//! | `pins` | begins the jobs that bring pinned objects back |
 
 mod absent;
 mod auto_jobs;
 mod capacity;
 mod expiries;
+mod pins;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -36,6 +38,7 @@ use crate::runner::protection::Comparison;
 use auto_jobs::AutoJob;
 use capacity::Capacity;
 use expiries::Expiries;
+use pins::Pins;
 
 /// Pause between two checks for unfinished parts.
 const LOOK: Duration = Duration::from_millis(100);
@@ -51,6 +54,7 @@ struct OwnJobs {
     room: Capacity,
     comparison: Comparison,
     expiries: Expiries,
+    pins: Pins,
 }
 
 impl Core {
@@ -106,7 +110,7 @@ impl Core {
 
     /// Begins the jobs that this target's disks need.
     async fn begin_own(&self, view: &ClusterView, has_lease: bool, own: &NodeId, jobs: &mut OwnJobs) {
-        let OwnJobs { resilvers, evenings, room, comparison, expiries } = jobs;
+        let OwnJobs { resilvers, evenings, room, comparison, expiries, pins } = jobs;
         self.report_loss(view, has_lease, own).await;
         if view.smap.targets.contains_key(own) && view.smap.domains.stated(own.as_str()) != self.domain {
             // If this fails, the next call tries again.
@@ -119,6 +123,7 @@ impl Core {
         if has_lease {
             comparison.tend(self, view, mark).await;
             expiries.tend(self, view, own).await;
+            pins.tend(self, view).await;
         }
         // `resilver.enabled` affects only these automatic resilvers, not one that a user begins.
         let due = self.backend.mountpath_set().ok().and_then(|set| set.wants_resilver());

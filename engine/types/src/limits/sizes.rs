@@ -36,6 +36,9 @@ pub struct Sizes {
     pub control_workers: usize,
     /// Bytes of the objects that the node's jobs work on at a time.
     pub job_bytes: usize,
+    /// Memory for the pages that confirm cached copies, in bytes. A name takes 8 at its owner. The pages that this node
+    /// lists for others may take as much again.
+    pub spans_bytes: usize,
 }
 
 impl Sizes {
@@ -54,6 +57,7 @@ impl Sizes {
             origin_bytes: part(memory, 32).max(64 << 20),
             control_workers: cores.div_ceil(4),
             job_bytes: part(memory, 64).max(32 << 20),
+            spans_bytes: part(memory, 256),
         }
     }
 }

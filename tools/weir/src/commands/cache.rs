@@ -38,6 +38,12 @@ enum CacheCommand {
     Set(rules::SetArgs),
     /// Remove the rule of a bucket or a prefix, or only some of its settings
     Unset(rules::UnsetArgs),
+    /// Set the --max-age of all objects for which no rule states one. Such copies are served while the origin is down
+    Default {
+        /// As in 1m, which new clusters have. With none, copies never get too old
+        #[arg(value_name = "DURATION")]
+        max_age: String,
+    },
 }
 
 pub(crate) fn run(context: &Context, args: CacheArgs) -> Result<(), ToolError> {
@@ -45,6 +51,17 @@ pub(crate) fn run(context: &Context, args: CacheArgs) -> Result<(), ToolError> {
         (bucket, None) => show(context, bucket),
         (None, Some(CacheCommand::Set(args))) => rules::set(context, &args),
         (None, Some(CacheCommand::Unset(args))) => rules::unset(context, &args),
+        (None, Some(CacheCommand::Default { max_age })) => {
+            let order = serde_json::json!({ "max_age": max_age });
+            let answer =
+                context.client.json(Method::PUT, &format!("{PATH}/default"), Payload::Json(&order))?;
+            context
+                .output
+                .result(&answer, |out| writeln!(out, "{}", default_age(&answer).unwrap_or_default()))
+        }
+        (Some(BucketUri(bucket)), Some(CacheCommand::Default { .. })) => Err(ToolError::Usage(format!(
+            "the default holds for all buckets: for one, use `weir cache set {bucket} --max-age`"
+        ))),
         (Some(BucketUri(bucket)), Some(_)) => {
             Err(ToolError::Usage(format!("expected {bucket} after set or unset")))
         }
@@ -63,10 +80,29 @@ fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
         }
         writeln!(out, "{}", figures(buckets))?;
         let rows = Vec::from_iter(buckets.iter().flat_map(rules::rows));
-        if rows.is_empty() { Ok(()) } else { writeln!(out).and_then(|()| rules::print(out, rows)) }
+        if !rows.is_empty() {
+            writeln!(out)?;
+            rules::print(out, rows)?;
+        }
+        default_age(&answer).map_or(Ok(()), |sentence| writeln!(out, "\n{sentence}"))
     })?;
     context.output.notes(&gaps(&answer));
     Ok(())
+}
+
+/// Says how old copies may get. `None` if the node is of a release that has no such default.
+fn default_age(answer: &Value) -> Option<String> {
+    Some(match answer.get("default_max_age")?.as_str() {
+        Some(age) => format!(
+            "Unless a rule says otherwise, a change at an origin shows after at most {}.",
+            printable(age)
+        ),
+        None => {
+            "Unless a rule says otherwise, copies never get too old. If other programs write to the origins, \
+                 run `weir cache default 1m`."
+                .into()
+        }
+    })
 }
 
 /// The table of the figures of buckets. A bucket without figures has empty cells.

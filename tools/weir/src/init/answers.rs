@@ -21,6 +21,8 @@ pub(super) struct Answers {
     pub(super) bucket: Option<Bucket>,
     /// The endpoint of the origin, if the user has named one.
     pub(super) origin: Option<String>,
+    /// Whether no other program replaces or deletes the objects of the bucket.
+    pub(super) is_immutable: bool,
 }
 
 impl Answers {
@@ -47,10 +49,19 @@ impl Answers {
         }
         let (mut bucket, mut origin) =
             (args.bucket.as_ref().map(|bucket| bucket.0.to_string()), args.origin.clone());
+        let mut is_immutable = args.immutable;
         if args.join.is_none() {
             bucket = or_ask(bucket, "A bucket at the origin, as in s3://datasets [none]:")?;
             if bucket.is_some() {
                 origin = or_ask(origin, "Its S3 endpoint [AWS]:")?;
+                while !is_immutable {
+                    let answer =
+                        ask("Do other programs replace or delete its objects, not through Weir? [yes]:")?;
+                    match answer.map(|answer| answer.to_lowercase()).as_deref() {
+                        None | Some("y" | "yes") => break,
+                        answer => is_immutable = matches!(answer, Some("n" | "no")),
+                    }
+                }
             }
         }
         let bucket = bucket
@@ -64,7 +75,7 @@ impl Answers {
             );
             return Err(ToolError::Usage(text));
         }
-        Ok(Self { disks, host, listen, bucket, origin })
+        Ok(Self { disks, host, listen, bucket, origin, is_immutable })
     }
 
     /// The address for control requests of other nodes.

@@ -53,6 +53,10 @@ pub(crate) struct InitArgs {
     /// configuration. Without them the node uses AWS's roles and profiles
     #[arg(long, value_name = "URL", conflicts_with = "join")]
     origin: Option<String>,
+    /// No other program replaces or deletes the objects of --bucket, so Weir never checks its copies. Otherwise a
+    /// change shows within a minute
+    #[arg(long, requires = "bucket")]
+    immutable: bool,
     /// The first user. Without flags for rights it may read --bucket, or else everything
     #[arg(long, value_name = "NAME", default_value = "reader", conflicts_with = "join")]
     user: String,
@@ -125,7 +129,13 @@ fn first_user(
     let client = Client::trusting(&format!("https://{}", config.listen), token, &files.at(files::AUTHORITY))?;
     logging::start("error");
     let node = node::Running::start(config).map_err(of_node)?;
-    let made = add_user(&client, &args.user, &rights).and_then(|key| Ok((key, cluster::map(&client)?)));
+    let made = add_user(&client, &args.user, &rights).and_then(|key| {
+        if let Some(bucket) = answers.bucket.as_ref().filter(|_| answers.is_immutable) {
+            let rule = json!({ "bucket": bucket.to_string(), "immutable": true });
+            client.json(Method::PUT, "/v1/cache", Payload::Json(&rule))?;
+        }
+        Ok((key, cluster::map(&client)?))
+    });
     node.stop();
     let (key, map) = made?;
     shared.bind_to(cluster::id(&map)?);

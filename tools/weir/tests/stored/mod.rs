@@ -69,6 +69,9 @@ fn opens(archive: &str) {
     };
     compare(&world, "first start");
     assert_eq!(world.origin.count("GET"), 0, "cached objects were read from their origin");
+    let cache: serde_json::Value =
+        serde_json::from_slice(&world.of(0, "GET /v1/cache", &[], b"").body).unwrap();
+    assert_eq!(cache.get("default_max_age"), Some(&serde_json::Value::Null), "its copies have begun to age");
     // Restart, so that the nodes also read the state that this version has written.
     world.restart();
     compare(&world, "second start");

@@ -1,6 +1,6 @@
 //! `/v1/cache`: shows the figures and the rules of the cache, and changes the rules.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::json;
@@ -29,15 +29,26 @@ struct Row {
 }
 
 impl Row {
-    /// A bucket with the rules for the names that the caller may list.
-    fn of(view: &ClusterView, bucket: &Bucket, grant: &Grant) -> Self {
+    /// A bucket with the rules for the names that the caller may list. `pins` has the cached bytes of pins, if they were counted.
+    fn of(
+        view: &ClusterView,
+        bucket: &Bucket,
+        grant: &Grant,
+        pins: &BTreeMap<(Bucket, String), u64>,
+    ) -> Self {
+        let shown = |rule: &CacheRule| {
+            let mut shown = CacheRuleJson::from(rule);
+            shown.cached_bytes =
+                pins.get(&(bucket.clone(), rule.prefix.clone())).copied().filter(|_| rule.pin == Some(true));
+            shown
+        };
         let may_see =
             |rule: &&CacheRule| grant.require_below(Access::LIST_OBJECTS, bucket, &rule.prefix).is_ok();
         Self {
             bucket: bucket.to_string(),
             figures: None,
             metadata_ttl: view.cache.metadata_ttl(bucket).map(print_duration),
-            rules: view.cache.rules(bucket).iter().filter(may_see).map(CacheRuleJson::from).collect(),
+            rules: view.cache.rules(bucket).iter().filter(may_see).map(shown).collect(),
         }
     }
 }
@@ -47,7 +58,26 @@ pub(super) async fn answer(core: &ControlCore, op: CacheOp, asked: &Asked<'_>) -
     match op {
         CacheOp::Show(bucket) => show(core, bucket, asked).await,
         CacheOp::Set => set(core, CacheOrder::read(&asked.body)?, asked).await,
+        CacheOp::SetDefault => {
+            let _permit = asked.grant.require_cluster(Access::ADMIN).map_err(AisError::of)?;
+            let age = CacheOp::default_in(&asked.body)?;
+            core.raft.propose(Command::SetMaxAge(age)).await.map_err(error::of)?;
+            Ok(super::json(&json!({ "default_max_age": age.map(print_duration) })))
+        }
+        CacheOp::Events => events(core, asked).await,
     }
+}
+
+/// Has the objects of an event message checked. A caller who may read an object could ask for that anyway. Other names are
+/// left out without an error, because one webhook gets the events of many buckets.
+async fn events(core: &ControlCore, asked: &Asked<'_>) -> Answer {
+    asked.grant.expect_somewhere(Access::GET).map_err(AisError::of)?;
+    let mut objects = cache::events::objects_of(&core.jobs, &asked.body).map_err(error::of)?;
+    for (bucket, names) in &mut objects {
+        names.retain(|name| asked.grant.require_object(Access::GET, bucket, name.as_str()).is_ok());
+    }
+    core.jobs.note_events(objects).await.map_err(error::of)?;
+    Ok(super::json(&json!({})))
 }
 
 /// Answers another node's question for the figures of this process.
@@ -70,7 +100,7 @@ async fn set(core: &ControlCore, order: CacheOrder, asked: &Asked<'_>) -> Answer
     }
     change.sizes = cache::pin_sizes(core, &change, order.size).await.map_err(error::of)?;
     core.raft.propose(Command::Cache(Box::new(change))).await.map_err(error::of)?;
-    Ok(super::json(&Row::of(&*core.view().map_err(error::of)?, &bucket, &asked.grant)))
+    Ok(super::json(&Row::of(&*core.view().map_err(error::of)?, &bucket, &asked.grant, &BTreeMap::new())))
 }
 
 /// Shows one bucket, or all of which the caller may list something.
@@ -90,10 +120,11 @@ async fn show(core: &ControlCore, bucket: Option<Bucket>, asked: &Asked<'_>) -> 
         let row = |bucket: &Bucket| {
             let figures = sums.buckets.get(bucket).copied().unwrap_or_default();
             let figures = grant.require(Access::LIST_OBJECTS, bucket).is_ok().then(|| figures.into());
-            Row { figures, ..Row::of(&view, bucket, &grant) }
+            Row { figures, ..Row::of(&view, bucket, &grant, &sums.pins) }
         };
         super::json(&json!({
             "buckets": Vec::from_iter(buckets.iter().map(row)),
+            "default_max_age": view.cache.default_max_age().map(print_duration),
             "missing_targets": sums.missing,
             "counting_targets": sums.counting,
             "counted_seconds_ago": sums.counted_seconds_ago,

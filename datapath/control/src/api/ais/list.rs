@@ -54,7 +54,7 @@ pub(super) async fn objects(
     let page = read(core, &bucket, &msg, asked).await?;
     let view = core.view().map_err(error::of)?;
     let limit = msg.page_entries(&bucket);
-    let versions = has_versions(core, &bucket).map_err(error::of)?;
+    let versions = speaks_s3(core, &bucket).map_err(error::of)?;
     on_worker(move || {
         let shown = Shown { version: msg.shown().version && versions, ..msg.shown() };
         let entries = page.entries(&view, &bucket, &msg, &shown, &target)?;
@@ -67,7 +67,7 @@ pub(super) async fn objects(
 
 /// Whether clients see the versions of a bucket's objects. Remote objects always show the version of their
 /// origin.
-fn has_versions(core: &ControlCore, bucket: &Bucket) -> Result<bool, ControlError> {
+fn speaks_s3(core: &ControlCore, bucket: &Bucket) -> Result<bool, ControlError> {
     let view = core.view()?;
     let info = view.bmd.get(bucket).filter(|_| !bucket.is_remote());
     Ok(info.is_none_or(|info| info.props.versioning.enabled))

@@ -24,7 +24,7 @@ pub(super) async fn objects(core: &ControlCore, bucket: &Bucket, caller: &Asked<
         match version.as_deref() {
             None => Ok(name),
             // The shard deletes the versions that an origin keeps. It has not found the bucket if they come here.
-            Some(_) if bucket.origin_kind().is_some_and(|kind| kind.has_versions()) => {
+            Some(_) if bucket.origin_kind().is_some_and(|kind| kind.speaks_s3()) => {
                 Err(S3Code::SlowDown.into())
             }
             Some(NULL_VERSION) => Ok(name),

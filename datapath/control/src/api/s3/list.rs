@@ -50,7 +50,7 @@ pub(super) async fn versions(
     query: &ListVersions,
     asked: &Asked<'_>,
 ) -> Answer {
-    if query.scope.max_keys > 0 && bucket.origin_kind().is_some_and(|kind| kind.has_versions()) {
+    if query.scope.max_keys > 0 && bucket.origin_kind().is_some_and(|kind| kind.speaks_s3()) {
         let origin = RemoteOrigin::of(&*core.view().map_err(S3Error::of)?, bucket);
         let listed =
             core.backend.remote().map_err(S3Error::of)?.remote_versions(bucket, &origin, query.query());

@@ -180,3 +180,18 @@ fn refusals_of_two_names_are_about_the_bucket() {
         refusals.map(|(second, name)| pace.is_refused_alone(begin + Duration::from_secs(second), name));
     assert_eq!(alone, [true, true, false, true]);
 }
+
+#[test]
+fn a_limit_covers_the_directory_that_the_refused_names_share() {
+    let now = Instant::now();
+    let mut pace = Pace::new(now);
+    let mut covered = |refused: &str, at| {
+        pace.cover(at, refused);
+        ["data/hot/1", "data/hotter/1", "data/calm/1", "other"].map(|name| pace.covers(at, name))
+    };
+    assert_eq!(covered("data/hot/é", now), [true, false, false, false]);
+    assert_eq!(covered("data/hot/sub/è", now), [true, false, false, false]);
+    assert_eq!(covered("data/hotter/2", now), [true, true, true, false]);
+    assert_eq!(covered("", now), [true; 4]);
+    assert_eq!(covered("data/calm/2", now + 2 * UNUSED_MAX), [false, false, true, false]);
+}

@@ -9,7 +9,9 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use weir_cache::read;
 use weir_origin::OriginError;
 use weir_store::{FlightError, Record, StoreError};
 use weir_types::{ByteRange, Classified, RangeSpec, limits};
@@ -17,12 +19,13 @@ use weir_types::{ByteRange, Classified, RangeSpec, limits};
 use super::out::Outgoing;
 use super::{Readable, Source, local, of_file};
 use crate::fail::Failure;
+use crate::object::asking::Asking;
 use crate::object::fill::{self, Joined, Started};
 use crate::object::latest::{self, Cached};
 use crate::object::opened::Opened;
 use crate::object::partial::{self, Began, Cursor, Remote, Step};
 use crate::object::place::Place;
-use crate::object::{answers, cold, flight_file, room, version};
+use crate::object::{cold, flight_file, room, version};
 use crate::shard::Shard;
 
 /// How often a request looks at the node's disks again because another request has changed the name. After that it reads
@@ -54,7 +57,7 @@ pub(super) async fn open(
         match look {
             Look::Open(readable) => return Ok(readable.under(header)),
             Look::Unkept => break,
-            Look::Again => match latest::cached(shard, place).await? {
+            Look::Again => match latest::for_read(shard, place).await? {
                 Cached::Whole(found) => return local(shard, place, found).await.map(Readable::after_a_miss),
                 Cached::Partial(found) => header = Some(found),
                 Cached::Nothing => header = None,
@@ -70,19 +73,21 @@ pub(super) async fn open_version(
     place: &Place,
     range: Option<RangeSpec>,
 ) -> Result<Readable, Failure> {
-    if let Some(found) = version::whole(shard, place).await? {
-        room::note_read(shard, place);
-        return local(shard, place, found).await;
-    }
     for _ in 0..LOOKS_MAX {
-        let remote = Remote::of_version(shard, place, &*version::record(shard, place).await?);
+        let (record, whole) = version::find(shard, place).await?;
+        if let Some(found) = whole {
+            room::note_read(shard, place);
+            return local(shard, place, found).await;
+        }
+        let remote = Remote::of_version(shard, place, &record);
         if let Look::Open(readable) =
             in_blocks(remote, range.unwrap_or(RangeSpec::From(0, None)), false).await?
         {
             return Ok(readable);
         }
         // The origin no longer has these bytes. It says so when it is asked for the metadata.
-        answers::forget(shard, place);
+        read::forget(&shard.shared.cache, place.cached_name(shard));
+        place.raise(weir_cache::Want::Suspicious);
     }
     Err(partial::changed())
 }
@@ -112,7 +117,7 @@ async fn by_flight(
 ) -> Result<Look, Failure> {
     cold::origins(shard, place)?;
     if !is_partial {
-        answers::refuse_absent(shard, place)?;
+        read::refuse_absent(&shard.shared.cache, place.cached_name(shard), place.demand())?;
     }
     if !place.keeps_copies() {
         return Ok(Look::Unkept);
@@ -143,9 +148,17 @@ async fn by_flight(
             }
         }
     };
-    match flight.head().await.map_err(Failure::from) {
-        Ok(head) => {
-            let record = Arc::new(cold::record_of(place, &head));
+    let head = flight.head().await.map(|head| Arc::new(cold::record_of(place, &head)));
+    let is_of_origin = matches!(head, Ok(_) | Err(FlightError::NotFound));
+    if unkept.is_none() && is_of_origin && !read::may_follow(&Asking::new(shard, place), head.clone()).await?
+    {
+        flight.outdated().store(true, Ordering::Release);
+        // The flight's commit may have begun already.
+        place.wait_for_changes(shard).await?;
+        return Ok(Look::Again);
+    }
+    match head.map_err(Failure::from) {
+        Ok(record) => {
             Ok(Look::Open(Readable { record, source: Source::Flight(flight, false), is_warm: false }))
         }
         // The flight made a header, or its leader went away.
@@ -175,7 +188,7 @@ async fn unkept(
     {
         return Ok(readable.under(header));
     }
-    match cold::read_origin(shard, place, range, None).await {
+    match cold::read_past_disks(shard, place, range).await {
         Ok(stream) => Ok(Readable::of_remote(&Remote::passing(shard, place, stream))),
         Err(Failure::Origin(OriginError::Range { .. })) => outside(shard, place).await,
         Err(failure) => Err(failure),
@@ -184,7 +197,7 @@ async fn unkept(
 
 /// The object of a range that begins after its end. A failed condition of the request takes precedence over that.
 async fn outside(shard: &Rc<Shard>, place: &Place) -> Result<Readable, Failure> {
-    Ok(Readable::of_remote(&Remote::of(shard, place, &cold::head_origin(shard, place).await?)))
+    Ok(Readable::of_remote(&Remote::of(shard, place, &*cold::head_origin(shard, place).await?)))
 }
 
 /// Sends the part of `range` that is not sent yet from the origin, past this node's disks. Fails if the

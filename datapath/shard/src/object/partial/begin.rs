@@ -38,9 +38,8 @@ pub(crate) async fn begin(
     lead: Lead<RingFile>,
     range: RangeSpec,
 ) -> Result<Began, Failure> {
-    let guard = shard.shared.origins.guard();
-    let guarded = guard.download(&place.bucket, &place.name, lead.flight().outdated().clone());
-    let stream = match cold::read_origin(shard, place, Some(widened(range)), None).await {
+    let guarded = cold::question(shard, place, lead.flight().outdated().clone());
+    let stream = match cold::read_origin(shard, place, &guarded, Some(widened(range)), None).await {
         Ok(stream) => stream,
         // The followers have other ranges. Dropping the lead lets them begin again.
         Err(Failure::Origin(OriginError::Range { .. })) => return Ok(Began::Outside),
@@ -52,7 +51,7 @@ pub(crate) async fn begin(
     if stream.range.len == stream.facts.size {
         return Ok(Began::Whole(fill::start(shard, place, lead, Some((stream, guarded)))));
     }
-    let head = cold::head_of_download(place, &stream.facts, None);
+    let head = cold::head_of_download(place, &guarded, &stream.facts, None);
     let id = id_of(place, &stream).filter(|_| cold::may_keep(place, &head));
     let Some((id, _permit)) = id.and_then(|id| Some((id, guarded.keep()?))) else {
         lead.fail(FlightError::NoSpace);

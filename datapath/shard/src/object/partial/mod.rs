@@ -1,7 +1,7 @@
 //! Partial objects: a range of a remote object is cached in blocks.
 //!
 //! The name of a partial object has a header, which says which version the blocks are of. The header is a copy like
-//! any other: writes and evictions remove it, and [`weir_origin::CacheGuard`] admits it. The blocks need no such care,
+//! any other: writes and evictions remove it, and [`weir_cache::CacheGuard`] admits it. The blocks need no such care,
 //! because their names contain the version.
 //!
 //! | file | job |
@@ -132,13 +132,19 @@ impl Remote {
             let now = cold::record_of(place, &cold::head_of(place, &stream.facts));
             stream.range == range && cold::is_same(&self.record, &now)
         };
-        match cold::read_origin(shard, place, Some(wanted), strong(etag).map(str::to_owned)).await {
+        let question = cold::question(shard, place, Arc::default());
+        match cold::read_origin(shard, place, &question, Some(wanted), Some((&self.record, strong(etag))))
+            .await
+        {
             Ok(stream) if is_same(&stream) => return Ok(Feed::from(stream)),
             Ok(_) | Err(Failure::Origin(OriginError::Changed { .. } | OriginError::Range { .. })) => {}
             Err(failure) if failure.is_not_found() => {}
             Err(failure) => return Err(failure),
         }
-        latest::evict(shard, place, &self.record).await?;
+        // The blocks of a named version say nothing about the name's copy.
+        if place.version().is_none() {
+            latest::evict(shard, place, &self.record).await?;
+        }
         let (place, expected) =
             (format!("{}/{}", place.bucket, place.name), etag.unwrap_or_default().to_owned());
         Err(OriginError::Changed { place, expected }.into())

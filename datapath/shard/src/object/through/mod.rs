@@ -1,16 +1,4 @@
-//! Write-through: a change of a remote object reaches its origin before the client gets its answer.
-//!
-//! The node's copy is the origin's object, or there is none. It is never an older version:
-//!
-//! | step | if it fails, or the node dies, the origin has | and the copy is |
-//! |---|---|---|
-//! | 1. register the change ([`weir_origin::CacheGuard`]) | the old object | the old object |
-//! | 2. receive the body into a work file, and send all but its last piece on | the old object | the old object |
-//! | 3. check length and checksums | the old object | the old object |
-//! | 4. delete all copies in the cluster, durably | the old object | none, or the old object again |
-//! | 5. send the last piece, and wait for the answer | either | none |
-//! | 6. commit the work file under the identity that the origin gave | the new object | none |
-//! | 7. answer the client | the new object | the new object |
+//! Carries out a change of a remote object. [`weir_cache::WriteThrough`] has the table of its steps.
 //!
 //! Each request states the MD5 of its body, so step 2 sends only bytes whose MD5 is known. Step 5 sends the others.
 //!
@@ -24,19 +12,20 @@ mod upload;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use weir_cache::{Answer, Next, WriteThrough, read};
 use weir_conn::Conn;
 use weir_disks::{RingDisk, RingFile, relocate};
-use weir_origin::{ChangeConditions, GuardedWrite, ObjectHeaders, OriginError, OriginFields, Written};
+use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, OriginFields, Written};
 use weir_store::{
     Access, Attrs, Buffer as _, Change, ContentHeaders, Durability, Etag, Expected, Object, Prepared, Record,
     RemoteIdentity, Terms, VersionRule, WriteOptions, Writer,
 };
-use weir_types::{Checksum, ChecksumKind, CustomMeta, Deleted, LoggedWrite, WriteOutcome, limits, reserved};
+use weir_types::{Checksum, ChecksumKind, CustomMeta, Deleted, WriteOutcome, limits, reserved};
 
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
-use crate::object::{answers, cold, put, version};
+use crate::object::{cold, put, version};
 use crate::peers::moves;
 use crate::shard::Shard;
 pub use pass::{Passing, is_passed};
@@ -48,80 +37,51 @@ pub use upload::{abort, begin_upload, complete, finish_part, origin_upload, part
 struct Changing {
     shard: Rc<Shard>,
     place: Place,
-    write: GuardedWrite,
+    write: WriteThrough,
     /// The deleted copy. It is stored again if the origin refuses the change.
     old: Option<Object<RingDisk>>,
-    /// Tells stored listings of the change when this value is dropped. Set once the origin may carry it out.
-    logged: Option<LoggedWrite>,
 }
 
 impl Changing {
     fn begin(shard: &Rc<Shard>, place: &Place) -> Result<Self, Failure> {
-        let write = cold::origins(shard, place)?.guard().write(&place.bucket, &place.name);
-        Ok(Self { shard: shard.clone(), place: place.clone(), write, old: None, logged: None })
+        cold::origins(shard, place)?;
+        let write = WriteThrough::begin(&shard.shared.cache, place.cached_name(shard));
+        Ok(Self { shard: shard.clone(), place: place.clone(), write, old: None })
     }
 
     /// Step 4. Afterwards the origin may carry out the change.
     async fn prepare_to_send(&mut self) -> Result<(), Failure> {
-        self.delete_copies().await?;
-        self.write.sent().await;
-        self.logged = Some(self.place.view.ledger.writes.begin(&self.place.bucket, &self.place.name));
-        Ok(())
-    }
-
-    fn log(&mut self, outcome: WriteOutcome) {
-        if let Some(logged) = &mut self.logged {
-            logged.outcome = outcome;
-        }
-    }
-
-    /// Notes for stored listings that the origin has the new object.
-    fn log_stored(&mut self, size: u64, written: &Written) {
-        let (etag, modified_ns) = (written.etag.clone(), written.modified.and_then(cold::since_1970));
-        self.log(WriteOutcome::Stored { size, etag, modified_ns });
-    }
-
-    async fn delete_copies(&mut self) -> Result<(), Failure> {
-        let (shard, place) = (&self.shard, &self.place);
-        self.write.no_copy_is_made().await;
-        moves::drop_copies(shard, place).await?;
-        let state = shard.shared.walker.state();
-        let old =
-            relocate::find(&shard.volumes, state, &place.bucket, &place.name, Access::Buffered).await.ok();
-        // Without a copy, this only checks that the node still owns the name and has a lease.
-        match place.change(shard, removal(place)).await.map_err(Failure::from) {
-            Ok(_) => self.old = old.filter(|object| is_worth_restoring(object.record())),
-            Err(failure) if failure.is_not_found() => {}
-            Err(failure) => return Err(failure),
-        }
+        let Self { shard, place, write, old } = self;
+        *old =
+            write.prepare(&shard.shared.cache, place.cached_name(shard), delete_copies(shard, place)).await?;
         Ok(())
     }
 
     /// Notes the origin's answer.
     async fn answered<T>(&mut self, answer: Result<T, Failure>) -> Result<T, Failure> {
-        if matches!(answer, Err(Failure::Origin(OriginError::Unsure(_)))) {
-            return answer;
-        }
-        self.write.answered();
-        match &answer {
-            Ok(_) => self.tell_new_owner().await,
-            // Do not restore the copy. After a failed condition, the origin may have a different object. If
-            // the bucket is missing, the origin has no object at all.
-            Err(Failure::Origin(OriginError::Changed { .. } | OriginError::BucketNotFound { .. })) => {}
-            Err(_) => {
-                if let Some(old) = self.old.take()
-                    && let Err(failure) = self.restore(&old).await
-                {
+        let next = self.write.answered(match &answer {
+            Ok(_) => Answer::Done,
+            Err(Failure::Origin(OriginError::Unsure(_))) => Answer::Lost,
+            Err(Failure::Origin(OriginError::Changed { .. } | OriginError::BucketNotFound { .. })) => {
+                Answer::Differs
+            }
+            Err(_) => Answer::Refused,
+        });
+        match (next, self.old.take()) {
+            (Next::TellNewOwner, _) => self.tell_new_owner().await,
+            (Next::Restore, Some(old)) => {
+                if let Err(failure) = self.restore(&old).await {
                     tracing::debug!(name = %self.place.name, "the cached copy is not kept: {failure}");
                 }
             }
+            (Next::Restore, None) | (Next::Fail, _) => {}
         }
         answer
     }
 
     /// Stores the deleted copy again, because the origin has not changed.
     async fn restore(&self, old: &Object<RingDisk>) -> Result<(), Failure> {
-        let Some(_permit) = self.write.keep() else { return Ok(()) };
+        let Some(_permit) = self.write.restore(old.record()) else { return Ok(()) };
         let record = old.record();
         let kinds: Vec<ChecksumKind> = record.checksums.iter().map(|sum| sum.kind).collect();
         let volume = self.place.volume();
@@ -155,6 +115,19 @@ impl Changing {
     }
 }
 
+/// Deletes all copies in the cluster. Returns this node's, if it is worth storing again after a refusal.
+async fn delete_copies(shard: &Shard, place: &Place) -> Result<Option<Object<RingDisk>>, Failure> {
+    moves::drop_copies(shard, place).await?;
+    let state = shard.shared.walker.state();
+    let old = relocate::find(&shard.volumes, state, &place.bucket, &place.name, Access::Buffered).await.ok();
+    // Without a copy, this only checks that the node still owns the name and has a lease.
+    match place.change(shard, removal(place)).await.map_err(Failure::from) {
+        Ok(_) => Ok(old.filter(|object| is_worth_restoring(object.record()))),
+        Err(failure) if failure.is_not_found() => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
 /// Whether to store a deleted copy again after a refusal. The blocks of a partial object are gone by then.
 fn is_worth_restoring(record: &Record) -> bool {
     record.size <= limits::ORIGIN_PUT_BYTES_MAX && record.partial().is_none()
@@ -178,12 +151,12 @@ pub async fn delete(
     place: &Place,
     conditions: ChangeConditions,
 ) -> Result<Deleted, Failure> {
-    if place.version().is_some() && !place.bucket.origin_kind().is_some_and(|kind| kind.has_versions()) {
+    if place.version().is_some() && !place.bucket.origin_kind().is_some_and(|kind| kind.speaks_s3()) {
         return Err(Failure::Unsupported("versions of this kind of origin can be deleted only there"));
     }
     let blocks = place
         .version()
-        .and(answers::last(shard, place))
+        .and(read::last_answer(&shard.shared.cache, place.cached_name(shard)))
         .and_then(|record| version::blocks_id(place, &record));
     let mut changing = Changing::begin(shard, place)?;
     changing.prepare_to_send().await?;
@@ -192,7 +165,7 @@ pub async fn delete(
     let deleted = changing.answered(deleted).await?;
     // Without a version of it, the name may have an older one. Its state then stays unknown to stored listings.
     if place.version().is_none() {
-        changing.log(WriteOutcome::Deleted);
+        changing.write.log(WriteOutcome::Deleted);
     }
     if let Some(id) = blocks {
         shard.shared.walker.state().blocks.remove(&place.bucket, &place.name, id).await;
@@ -207,7 +180,7 @@ pub async fn setting(shard: &Shard, place: &Place, name: &'static str) -> Result
 
 /// Deletes this node's copy, because another target has changed the object at its origin.
 pub(crate) async fn forget(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
-    Changing::begin(shard, place)?.delete_copies().await
+    Changing::begin(shard, place)?.write.delete_copies(delete_copies(shard, place)).await.map(drop)
 }
 
 /// A remote object that is being written.
@@ -249,7 +222,7 @@ impl Through {
     /// Passes a flexible checksum on to an S3 origin, unless the object goes there in parts. The caller must have it computed.
     #[must_use]
     pub fn with_checksum(self, checksum: Option<ChecksumKind>) -> Self {
-        let is_s3 = self.changing.place.bucket.origin_kind().is_some_and(|kind| kind.has_versions());
+        let is_s3 = self.changing.place.bucket.origin_kind().is_some_and(|kind| kind.speaks_s3());
         Self { checksum: checksum.filter(|_| is_s3), ..self }
     }
 
@@ -307,11 +280,11 @@ impl Changing {
         written: Written,
         upload: Option<String>,
     ) -> Arc<Record> {
-        self.log_stored(prepared.size, &written);
-        let attrs = as_remote(&self.place, attrs, written);
+        let mut attrs = as_remote(&self.place, attrs, written);
         let head = weir_store::FlightHead { size: Some(prepared.size), attrs: attrs.clone() };
         let record = Record { checksums: prepared.checksums.clone(), ..cold::record_of(&self.place, &head) };
-        let Some(_permit) = self.write.keep().filter(|_| self.place.keeps_copies()) else {
+        self.write.stored(&record);
+        let Some(_permit) = self.write.keep(&mut attrs) else {
             return Arc::new(record);
         };
         match put::commit(&self.shard, &self.place, prepared, attrs, Terms::default(), upload).await {
@@ -329,6 +302,7 @@ fn as_remote(place: &Place, mut attrs: Attrs, written: Written) -> Attrs {
     // Tags change at the origin without a new ETag, so the copy does not have them.
     attrs.custom.remove(reserved::TAGS);
     attrs.custom.remove(reserved::ORIGIN_UPLOAD);
+    attrs.custom.remove(reserved::PATCHED);
     attrs.custom.remove(upload::ORIGIN_CHECKSUM);
     written.fields.or(&OriginFields::stored(&attrs.custom)).store_in(&mut attrs.custom);
     let modified_ns = written.modified.and_then(cold::since_1970);

@@ -125,9 +125,9 @@ impl Passing {
             written => written,
         };
         let written = changing.answered(written.map_err(Failure::from)).await?;
-        changing.log_stored(self.size, &written);
         let head = FlightHead { size: Some(self.size), attrs: as_remote(&changing.place, attrs, written) };
         let record = cold::record_of(&changing.place, &head);
+        changing.write.stored(&record);
         Ok(Arc::new(Record { checksums: self.checksums, ..record }))
     }
 }

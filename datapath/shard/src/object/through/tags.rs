@@ -2,25 +2,27 @@
 
 use weir_origin::OriginFields;
 use weir_s3::tags::Tags;
+use weir_store::CustomChange;
 
 use crate::fail::Failure;
 use crate::object::place::Place;
-use crate::object::{cold, get, latest};
+use crate::object::{asking, cold, get, latest};
 use crate::shard::Shard;
 
 /// Replaces the object's tags at its origin.
 pub async fn set_tags(shard: &Shard, place: &Place, tags: &Tags) -> Result<(), Failure> {
     let origins = cold::origins(shard, place)?;
     // A download or an answer that overlaps with this change may have the old number.
-    let write = origins.guard().write(&place.bucket, &place.name);
+    let write = shard.shared.cache.guard().write(&place.bucket, &place.name);
     write.no_copy_is_made().await;
     let pairs = tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     origins.set_tags(&cold::remote_bucket(place), &place.name, pairs).await?;
     let Ok(copy) = get::head(shard, place).await else { return Ok(()) };
     let changes = OriginFields::stored(&copy.custom).with_tags(tags.len()).changes_of(&copy.custom);
+    let amended = async {
+        changes.is_empty() || asking::amend(shard, place, &copy, CustomChange::Merge(changes)).await.is_ok()
+    };
     // After two changes at once, only the origin knows the number.
-    match write.keep() {
-        Some(_permit) if latest::amend(shard, place, &copy, changes).await.is_ok() => Ok(()),
-        _ => latest::evict(shard, place, &copy).await,
-    }
+    let permit = write.keep();
+    if permit.is_some() && amended.await { Ok(()) } else { latest::evict(shard, place, &copy).await }
 }

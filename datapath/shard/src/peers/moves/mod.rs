@@ -31,8 +31,7 @@ pub fn claim(bucket: Bucket, name: ObjectName, upload: Option<String>) -> Task<O
         let permit = grant.require(Access::GET, &bucket).map_err(Error::busy)?;
         let place = shard.own_place(shard.view(), &bucket, &name, permit).map_err(Error::busy)?;
         let owned = match &upload {
-            None if bucket.is_remote() => drop_copies(shard, &place).await.map(|()| None),
-            None => moves::gather(&Moving { shard, place: &place }).await,
+            None => moves::take_over(&Moving { shard, place: &place }).await,
             Some(id) => own_upload(shard, &place, id).await.map(|()| None),
         };
         owned.map_err(Error::busy)
@@ -49,17 +48,9 @@ pub async fn own(shard: &Shard, place: &Place) -> Result<(), Failure> {
     moves::own(&Moving { shard, place }).await
 }
 
-/// Deletes the copies of a remote object on all targets that may hold one. They were made when those targets owned
-/// the name.
+/// Deletes the copies of a remote object on all other targets.
 pub(crate) async fn drop_copies(shard: &Shard, place: &Place) -> Result<(), Failure> {
-    for holder in moves::former_owners(&place.view, place.named()) {
-        let there = &place.at(holder);
-        let from = Taking { shard, grant: &own_grant(&place.bucket), there, name: &place.name };
-        if let Some(record) = from.look().await? {
-            from.release(record.commit).await?;
-        }
-    }
-    Ok(())
+    moves::drop_copies(&Moving { shard, place }).await
 }
 
 /// Has another target delete its copy of a remote object.

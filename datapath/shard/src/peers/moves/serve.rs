@@ -7,6 +7,7 @@ use weir_ais::AisOp;
 use weir_conn::{Conn, ConnError};
 use weir_disks::relocate;
 use weir_http::{BodyLength, Method};
+use weir_replicas::moves;
 use weir_store::{Change, CommitId, Record, SlicedRange, StoreError};
 use weir_types::{Access, ByteRange, Classified as _, SlicesId};
 
@@ -61,8 +62,7 @@ async fn held_object(request: &Request<'_>, conn: &Conn, held: &str) -> Result<D
         through::forget(shard, &place).await?;
         return Ok(Done::Is(200));
     }
-    if heeds_maps() && place.is_own() {
-        // The asker knows an older map.
+    if heeds_maps() && !moves::may_hand_over(&place.view, place.named()) {
         return Err(Failure::Behind);
     }
     if let Some(file) = head.header(FILE_HEADER) {
@@ -89,10 +89,7 @@ async fn held_object(request: &Request<'_>, conn: &Conn, held: &str) -> Result<D
             let found = relocate::find(&shard.volumes, state, &bucket, &object, weir_store::Access::Buffered);
             // Boxed: otherwise each connection would hold the state of this future.
             let found = match Box::pin(found).await {
-                // The owner replaces a missing replica or slice. An error would stop its sync for ever.
-                Err(error)
-                    if error.is_damage() && (place.protected().is_some() || bucket.slices_of().is_some()) =>
-                {
+                Err(error) if moves::counts_as_missing(&place.view, place.named(), &error) => {
                     tracing::warn!(%bucket, name = %object, "a damaged replica counts as missing: {error}");
                     return Err(place.absent().into());
                 }

@@ -119,7 +119,7 @@ impl<'s> Fetched<'s> {
         let expected = |what| failed(HttpError::Reply(what).into());
         let record = field(&link, &reply, RECORD_HEADER).and_then(record_of);
         let record = record.ok_or_else(|| expected("expected the object's record"))?;
-        if version.is_some_and(|version| !crate::object::version::is_of(&record, version)) {
+        if version.is_some_and(|version| !weir_cache::version::is_of(&record, version)) {
             return Err(expected("expected the version that was asked for"));
         }
         let left =

@@ -132,9 +132,9 @@ fn formed(
     config: &MemberConfig,
     now_ns: u64,
 ) -> Result<ClusterView, RecoveryError> {
-    let (primary, config) = (Box::new(gateway.clone()), Box::new(config.cluster.clone()));
     let mut state = State::default();
-    let formed = state.apply(0, Command::Form { uuid: sources.cluster.clone(), now_ns, primary, config });
+    let formed =
+        state.apply(0, Command::create(sources.cluster.clone(), now_ns, gateway.clone(), &config.cluster));
     formed.map_err(|e| RecoveryError(e.to_string()))?;
     state.view().cloned().ok_or_else(|| RecoveryError("the cluster was not created".into()))
 }

@@ -170,3 +170,30 @@ fn two_million_names_fit() {
     let names = Names::of(&RemotePage { entries: entries.collect(), ..RemotePage::default() });
     assert!(2000 * (names.bytes() + PAGE_BYTES) < STORED_LISTINGS_BYTES_MAX, "{}", names.bytes());
 }
+
+#[test]
+fn a_version_that_a_read_has_seen_outdates_only_the_pages_that_lack_it() {
+    for delimiter in ["", "/"] {
+        let objects = [("a", 1), ("b/c", 2)].map(|(name, size)| (name.to_owned(), size)).into();
+        let mut world = World { objects, ..World::default() };
+        let query = ListQuery { delimiter: delimiter.into(), limit: 9, ..ListQuery::default() };
+        world.check(&query);
+        let mut read = |name: &str, size: Option<u64>| {
+            world.objects.remove(name);
+            world.objects.extend(size.map(|size| (name.to_owned(), size)));
+            let (tick, before) = (world.tick(), world.requests);
+            world.shelf.note(
+                &ObjectName::new(name).unwrap(),
+                WriteOutcome::Seen(size.map(|size| (size, None))),
+                tick,
+            );
+            world.check(&query);
+            world.requests - before
+        };
+        assert_eq!(
+            [read("a", Some(1)), read("b/c", Some(2)), read("b/absent", None), read("z", None)],
+            [0; 4]
+        );
+        assert_eq!([read("a", Some(5)), read("a", None), read("c/new", Some(1))], [1; 3]);
+    }
+}

@@ -22,7 +22,7 @@ pub(super) struct SetArgs {
     /// A remote bucket, or BUCKET/PREFIX
     #[arg(value_name = "URI", add = ArgValueCompleter::new(complete::uris))]
     uri: Uri,
-    /// Never evict these objects. Refused if they cannot fit. A pin keeps objects that are read; it loads none
+    /// Keep these objects, unless data without an origin needs their room. Refused if they cannot fit. A pin keeps objects that are read; it loads none
     #[arg(long, group = "setting", conflicts_with = "no_pin")]
     pin: bool,
     /// Let these objects be evicted, also within a pinned prefix
@@ -37,9 +37,12 @@ pub(super) struct SetArgs {
     /// Keep copies, also within a prefix with --no-cache
     #[arg(long, group = "setting")]
     cache: bool,
-    /// After this time, the next read asks the origin whether the object has changed. As in 30s, 10m or 24h
+    /// A read shows a change at the origin after at most this time, as in 30s, 10m or 24h. With 0, every read asks
     #[arg(long, group = "setting", value_name = "DURATION")]
     max_age: Option<String>,
+    /// Never ask the origin whether these objects have changed: no other program replaces or deletes them
+    #[arg(long, group = "setting", conflicts_with = "max_age")]
+    immutable: bool,
     /// Cache the listings, HEADs and absent names of the whole bucket for this time
     #[arg(long, group = "setting", value_name = "DURATION")]
     metadata_ttl: Option<String>,
@@ -62,8 +65,8 @@ pub(super) struct UnsetArgs {
     /// Remove --no-cache or --cache
     #[arg(long, alias = "cache")]
     no_cache: bool,
-    /// Remove --max-age
-    #[arg(long)]
+    /// Remove --max-age or --immutable
+    #[arg(long, alias = "immutable")]
     max_age: bool,
     /// Remove --metadata-ttl
     #[arg(long)]
@@ -73,12 +76,21 @@ pub(super) struct UnsetArgs {
 pub(super) fn set(context: &Context, args: &SetArgs) -> Result<(), ToolError> {
     let either = |yes: bool, no: bool| (yes || no).then_some(yes);
     let Uri { bucket, name } = &args.uri;
-    let order = json!({
+    let mut order = json!({
         "bucket": bucket.to_string(), "prefix": name,
         "pin": either(args.pin, args.no_pin), "no_cache": either(args.no_cache, args.cache),
         "budget": args.budget, "max_age": args.max_age, "metadata_ttl": args.metadata_ttl, "size": args.size,
     });
+    // Earlier releases refuse keys that they do not know.
+    if args.immutable {
+        order["immutable"] = true.into();
+    }
     let answer = change(context, &order)?;
+    if let Some(at) = name.find(['*', '?', '{', '[']) {
+        let (name, before) = (printable(name), printable(&name[..at]));
+        let advice = format!("To cover more, unset it and set it for the prefix \"{before}\"");
+        context.output.note(&format!("warning: a rule takes no pattern, so it holds only for names that begin with exactly \"{name}\". {advice}"));
+    }
     if args.pin {
         let place = printable(&format!("{}/{name}", text(&answer, "bucket")));
         context
@@ -139,12 +151,15 @@ pub(super) fn rows(bucket: &Value) -> Vec<[String; 2]> {
 
 /// The settings of a rule, named as the flags that set them.
 fn settings(rule: &Value) -> String {
-    let pin = format!("pin ({})", size(rule["pinned_bytes"].as_u64().unwrap_or(0)));
+    let cached =
+        rule["cached_bytes"].as_u64().map(|bytes| format!(", {} cached", size(bytes))).unwrap_or_default();
+    let pin = format!("pin ({}{cached})", size(rule["pinned_bytes"].as_u64().unwrap_or(0)));
     let all = [
         rule["pin"].as_bool().map(|is_pinned| if is_pinned { pin } else { "no-pin".into() }),
         rule["budget"].as_u64().map(|bytes| format!("budget {}", size(bytes))),
         rule["no_cache"].as_bool().map(|never| if never { "no-cache" } else { "cache" }.into()),
         rule["max_age"].as_str().map(|time| format!("max-age {time}")),
+        (rule["immutable"] == true).then(|| "immutable".into()),
     ];
     Vec::from_iter(all.into_iter().flatten()).join(", ")
 }

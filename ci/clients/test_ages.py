@@ -1,0 +1,135 @@
+"""The requests that the ages of copies cost, and the ways in which a client or an event makes the owner ask."""
+
+import json
+import subprocess
+import time
+
+import pytest
+from harness import data
+from harness.node import ORIGIN_KEYS, binary
+from harness.origin import Origin
+from harness.ports import free_port
+from harness.readers import wait_for
+from harness.tier import Tier, ask
+
+boto3 = pytest.importorskip("boto3")
+
+
+@pytest.fixture(scope="module")
+def origin():
+    server = Origin()
+    yield server
+    server.stop()
+
+
+@pytest.fixture(scope="module")
+def cluster(assemble, origin):
+    return assemble("ages", hosts=2, origins=[origin.url])
+
+
+@pytest.fixture
+def tier(cluster, origin, request):
+    return Tier(cluster.nodes[0].port, origin, request.node.name[5:45].replace("_", "-").strip("-"))
+
+
+def weir(cluster, *arguments):
+    return subprocess.run([binary(), "--endpoint", cluster.url, *arguments], capture_output=True, text=True, check=True).stdout
+
+
+def test_a_new_cluster_has_an_age_of_a_minute_and_says_so(cluster, tier):
+    assert tier.s3("HEAD", "").status == 200
+    assert "shows after at most 1m" in weir(cluster, "cache")
+    assert "weir cache default 1m" in weir(cluster, "cache", "default", "none")
+    assert "shows after at most 1m" in weir(cluster, "cache", "default", "60s")
+
+
+@pytest.mark.parametrize("sign", ["Cache-Control", "If-Match", "Range"])
+def test_a_client_gets_the_present_version_by(cluster, origin, sign):
+    tier = Tier(cluster.nodes[0].port, origin, sign.lower())
+    tier.rule(max_age="1h")
+    tier.make("o", 10, "old")
+    assert tier.s3("GET", "o").body == data.content("old", 10)
+    tier.make("o", 20, "new")
+    assert tier.s3("GET", "o").body == data.content("old", 10)
+    value = {"Cache-Control": "no-cache", "If-Match": '"new"', "Range": "bytes=15-"}[sign]
+    assert tier.s3("GET", "o", **{sign: value}).body == data.content("new", 20)[15 if sign == "Range" else 0:]
+    assert tier.s3("GET", "o").body == data.content("new", 20)
+
+
+def test_immutable_objects_are_never_asked_for(tier):
+    tier.rule(immutable=True)
+    tier.make("small", 10)
+    tier.make("large", 20 * data.MIB)
+    tier.s3("GET", "small")
+    tier.read("large", 0, 10)
+    tier.wait_until_cached("large", data.MIB)
+    with tier.counting() as seen:
+        for name in ("small", "large"):
+            assert tier.s3("HEAD", name, Cache_Control="no-cache").status == 200
+            assert tier.s3("GET", name, Range="bytes=0-9", If_Match='"other"').status == 412
+    assert seen == {"gets": 0, "heads": 0, "bytes": 0}
+
+
+def test_pages_confirm_an_epoch_and_an_idle_cache_asks_nothing(tier, origin):
+    count, age = 3000, 8
+    origin.make(tier.bucket, "train/", 10, count=count, seed="old", etag="old")
+    names = [f"train/{number * 1237 % count:08}" for number in range(count)]
+    tier.rule(max_age=f"{age}s")
+    for name in names:
+        assert tier.s3("GET", name).status == 200
+    tier.make(names[1500], 10, "new")
+    time.sleep(age)
+    origin.reset()
+    changed = [name for name in names if tier.s3("GET", name).body != data.content("old", 10)]
+    counts = origin.counts()
+    assert (changed, counts["bytes"]) == ([names[1500]], 10)
+    assert counts["heads"] + counts["lists"] < count / 20, counts
+    # The pages that the last reads have ordered may still be on their way.
+    time.sleep(age)
+    origin.reset()
+    time.sleep(age)
+    assert [origin.counts()[kind] for kind in ("heads", "lists", "get_total")] == [0, 0, 0]
+
+
+def test_a_new_rule_reaches_existing_copies(tier):
+    for name, rule in [("a", {"no_cache": True}), ("b", {"max_age": "0s"})]:
+        tier.make(name, 10, "old")
+        tier.s3("GET", name)
+        tier.make(name, 10, "new")
+        tier.rule(prefix=name, **rule)
+        assert tier.s3("GET", name).body == data.content("new", 10)
+
+
+def test_events_come_from_a_queue_and_leave_it(start, origin):
+    from moto.server import ThreadedMotoServer
+
+    port = free_port()
+    server = ThreadedMotoServer("127.0.0.1", port, verbose=False)
+    server.start()
+    try:
+        sqs = boto3.client("sqs", endpoint_url=f"http://127.0.0.1:{port}", region_name="us-east-1",
+                           aws_access_key_id=ORIGIN_KEYS["AWS_ACCESS_KEY_ID"], aws_secret_access_key="any")
+        queue = sqs.create_queue(QueueName="events")["QueueUrl"]
+        node = start("queue", origins=[origin.url], origin_fields={"events": queue})
+        tier = Tier(node.port, origin, "queued")
+        tier.rule(max_age="1h")
+        record = {"Records": [{"eventName": "ObjectCreated:Put", "s3": {"bucket": {"name": "queued"}, "object": {"key": "a+b"}}}]}
+        messages = {
+            "of-s3": record,
+            "of-sns": {"Type": "Notification", "Message": json.dumps(record)},
+            "of-eventbridge": {"source": "aws.s3", "detail": {"bucket": {"name": "queued"}, "object": {"key": "a b"}}},
+        }
+        tier.make("a b", 10, "first")
+        assert tier.s3("GET", "a%20b").status == 200
+        for body in ("no JSON", json.dumps({"Event": "s3:TestEvent"})):
+            sqs.send_message(QueueUrl=queue, MessageBody=body)
+        for seed, message in messages.items():
+            tier.make("a b", 10, seed)
+            sqs.send_message(QueueUrl=queue, MessageBody=json.dumps(message))
+            wait_for(lambda seed=seed: tier.s3("GET", "a%20b").body == data.content(seed, 10))
+        counts = ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"]
+        wait_for(lambda: set(sqs.get_queue_attributes(QueueUrl=queue, AttributeNames=counts)["Attributes"].values()) == {"0"})
+        assert ask(node.port, "GET", "/v1/health").status == 200
+        node.stop()
+    finally:
+        server.stop()

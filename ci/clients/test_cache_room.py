@@ -1,0 +1,84 @@
+"""Pins hold when owners change, and no cached copy takes the room of a user's object."""
+
+import contextlib
+import json
+import os
+import subprocess
+
+import pytest
+from harness import data
+from harness.disks import memory
+from harness.node import Node, binary
+from harness.readers import wait_for
+from harness.tier import Tier, ask
+
+
+def weir(url, *arguments):
+    return subprocess.run([binary(), "--endpoint", url, *arguments], capture_output=True, text=True, check=True).stdout
+
+
+@contextlib.contextmanager
+def small_node(base, origin, size):
+    with memory(base / "disk", size) as disk:
+        node = Node(base, mountpath_dirs=[disk / "mp"], origins=[origin.url])
+        node.start()
+        try:
+            assert ask(node.port, "PUT", "/s3/own").status == 200
+            yield node
+        finally:
+            node.stop()
+
+
+def test_copies_give_way_when_they_have_taken_the_inodes(scratch, origin):
+    with small_node(scratch("inodes"), origin, "500m,nr_inodes=800") as node:
+        tier = Tier(node.port, origin, "inodes")
+        origin.make("inodes", "image", 3000, count=1200)
+        for number in range(1200):
+            assert tier.s3("GET", f"image{number:08}").status == 200
+        assert os.statvfs(node.mountpaths[0]).f_ffree < 400
+        for number in range(400):
+            # The node counts inodes at intervals, and the reserve of so small a disk lasts for only a few writes.
+            wait_for(lambda: os.statvfs(node.mountpaths[0]).f_ffree > 40)
+            assert ask(node.port, "PUT", f"/s3/own/{number}", b"x").status == 200
+
+
+def test_writes_below_a_pin_leave_room_for_other_buckets(scratch, origin):
+    with small_node(scratch("pinned"), origin, "220m") as node:
+        tier = Tier(node.port, origin, "pinned")
+        tier.make("first", 1)
+        tier.rule(pin=True)
+        for number in range(15):
+            assert tier.s3("PUT", f"o{number}", bytes(8 * data.MIB)).status == 200
+        for number in range(6):
+            assert ask(node.port, "PUT", f"/s3/own/{number}", bytes(8 * data.MIB)).status == 200
+
+
+@pytest.fixture(scope="module")
+def cluster(assemble, origin):
+    return assemble("pins", targets=2, origins=[origin.url])
+
+
+def test_a_pin_is_cached_again_when_a_target_has_left_and_when_it_has_joined(cluster, origin):
+    port = cluster.gateways[0].port
+    tier = Tier(port, origin, "moving-pins")
+    for prefix in ("pinned/", "other/"):
+        origin.make(tier.bucket, prefix, 5000, count=30)
+    tier.rule(prefix="pinned/", pin=True)
+
+    def cached_bytes():
+        [bucket] = json.loads(ask(port, "GET", f"/v1/cache?bucket=s3://{tier.bucket}").body)["buckets"]
+        return bucket["rules"][0].get("cached_bytes")
+
+    assert cached_bytes() == 0
+    weir(cluster.url, "prefetch", f"s3://{tier.bucket}/pinned/")
+    wait_for(lambda: cached_bytes() == 30 * 5000)
+    target = min(json.loads(ask(port, "GET", "/v1/daemon?what=smap").body)["tmap"])
+    for action in ("start-maintenance", "stop-maintenance"):
+        origin.reset()
+        assert ask(port, "PUT", "/v1/cluster", json.dumps({"action": action, "value": {"sid": target}}).encode()).status == 200
+        wait_for(lambda: origin.counts()["get_total"] and ask(port, "GET", "/v1/cluster?what=running_all", b"{}").body in (b"[]", b"null"))
+        assert all("/pinned/" in name for name in origin.counts()["gets"])
+        with tier.counting() as seen:
+            for number in range(30):
+                assert tier.s3("GET", f"pinned/{number:08}").status == 200
+        assert seen["gets"] == 0

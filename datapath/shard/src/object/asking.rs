@@ -1,0 +1,161 @@
+//! A request for a remote object as [`weir_cache`] uses it: with this shard's disks, origins and timers.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_cache::{Cache, Demand, Moment, Name, Owner, Question, Said, Want, version};
+use weir_origin::OriginFields;
+use weir_store::{Change, CustomChange, Durability, FlightError, Record, Terms};
+use weir_types::{CustomMeta, OriginKind, reserved};
+
+use crate::fail::Failure;
+use crate::object::fill::{self, Joined};
+use crate::object::flight_file::flight_error;
+use crate::object::place::Place;
+use crate::object::{cold, get, latest};
+use crate::shard::Shard;
+
+pub(crate) struct Asking<'a> {
+    pub(crate) shard: &'a Shard,
+    pub(crate) place: &'a Place,
+    /// Set if the request wants the bytes. A check may then begin the download of a new version.
+    downloads: Option<&'a Rc<Shard>>,
+}
+
+impl<'a> Asking<'a> {
+    pub(crate) fn new(shard: &'a Shard, place: &'a Place) -> Self {
+        Self { shard, place, downloads: None }
+    }
+
+    pub(crate) fn for_bytes(shard: &'a Rc<Shard>, place: &'a Place) -> Self {
+        Self { shard, place, downloads: Some(shard) }
+    }
+
+    /// Asks for the bytes of any other version than the copy's, and begins their download (decision 40).
+    async fn download_unless(&self, shard: &Rc<Shard>, copy: &Record, etag: String) -> Result<Said, Failure> {
+        let (place, (cache, name, _)) = (self.place, Owner::place(self));
+        let question = Question::begin(cache, name, Arc::default());
+        let stream = match cold::origins(shard, place)?
+            .get_unless(&cold::remote_bucket(place), &place.name, etag)
+            .await
+        {
+            Ok(Some(stream)) => stream,
+            Ok(None) => return Ok(Ok(Arc::new(copy.clone()))),
+            Err(error) => return Ok(Err(FlightError::of_origin(error))),
+        };
+        let said = cold::said(place, Ok(&stream.facts));
+        question.answered(cache, name, Some(copy), &said);
+        latest::evict(shard, place, copy).await?;
+        if place.keeps_copies()
+            && let Joined::Leads(lead) = fill::join(shard, place).await?
+        {
+            fill::start(shard, place, lead, Some((stream, question)));
+        }
+        Ok(said)
+    }
+}
+
+impl Owner for Asking<'_> {
+    type Error = Failure;
+
+    fn place(&self) -> (&Cache, Name<'_>, Demand) {
+        (&self.shard.shared.cache, self.place.cached_name(self.shard), self.place.demand())
+    }
+
+    async fn here(&self) -> Option<Arc<Record>> {
+        get::head(self.shard, self.place).await.ok()
+    }
+
+    async fn ask(&self, copy: Option<&Record>) -> Said {
+        let (shard, place) = (self.shard, self.place);
+        place.note_asked();
+        // The answer "not modified" has no metadata, so only AIS's ways to read the latest version use it. Readers of a
+        // partial object want no download of all its bytes.
+        let is_of_ais = latest::is_always_asked(place) || place.demand().want == Want::Latest;
+        let whole = copy.filter(|copy| is_of_ais && copy.partial().is_none() && cold::may_fetch(place));
+        let etag = whole.and_then(|copy| copy.remote.as_ref()?.etag.clone());
+        let said = match (self.downloads, whole, etag) {
+            (Some(shard), Some(copy), Some(etag)) => self.download_unless(shard, copy, etag).await,
+            _ => match cold::origins(shard, place) {
+                Ok(origins) => Ok(cold::said(
+                    place,
+                    origins.head(&cold::remote_bucket(place), &place.name).await.as_ref(),
+                )),
+                Err(failure) => Err(failure),
+            },
+        };
+        said.map_err(|failure| flight_error(&failure))?
+    }
+
+    async fn remove(&self, old: &Record) -> Result<(), Failure> {
+        latest::evict(self.shard, self.place, old).await
+    }
+
+    async fn amend(&self, copy: &Record, there: &Record, stamp: Option<Moment>) {
+        // Other origins change the ETag with the metadata, or state other headers for a HEAD than for a GET.
+        let is_s3 = self.place.bucket.origin_kind().is_some_and(OriginKind::speaks_s3);
+        let (mut custom, like) =
+            if is_s3 { (described(copy, there), there) } else { (copy.custom.clone(), copy) };
+        stamp.into_iter().for_each(|asked| version::stamp(&mut custom, asked));
+        let is_as_it_was = BTreeMap::from_iter(custom.iter()) == BTreeMap::from_iter(copy.custom.iter());
+        if is_as_it_was && (&like.content, modified_ns(like)) == (&copy.content, modified_ns(copy)) {
+            return;
+        }
+        let change = CustomChange::OfOrigin(custom, like.content.clone(), modified_ns(like));
+        if let Err(error) = amend(self.shard, self.place, copy, change).await {
+            tracing::debug!(name = %self.place.name, "the copy keeps its metadata: {error}");
+        }
+    }
+
+    async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
+        self.shard.handle.timeout(time, work).await.ok()
+    }
+}
+
+fn modified_ns(record: &Record) -> Option<u64> {
+    record.remote.as_ref()?.modified_ns
+}
+
+/// The custom metadata of a copy after its origin has described the same bytes anew. Pairs that do not fit are left out.
+fn described(copy: &Record, there: &Record) -> CustomMeta {
+    let mut custom = copy.custom.clone();
+    if custom.get(reserved::PATCHED).is_none() || modified_ns(copy) != modified_ns(there) {
+        reserved::visible(&copy.custom).iter().for_each(|(key, _)| custom.remove(key));
+        custom.remove(reserved::PATCHED);
+        reserved::visible(&there.custom).iter().for_each(|(key, value)| drop(custom.set(key, value)));
+    }
+    OriginFields::stored(&there.custom).store_in(&mut custom);
+    custom.remove(cold::STORAGE_CLASS);
+    there
+        .custom
+        .get(cold::STORAGE_CLASS)
+        .into_iter()
+        .for_each(|class| drop(custom.set(cold::STORAGE_CLASS, class)));
+    // A checksum of the same bytes stays true, even if the origin has none.
+    if let Some(checksum) =
+        there.custom.get(reserved::CHECKSUM).filter(|sum| Some(*sum) != custom.get(reserved::CHECKSUM))
+    {
+        custom.remove(reserved::PART_CHECKSUMS);
+        drop(custom.set(reserved::CHECKSUM, checksum));
+    }
+    custom
+}
+
+/// Changes the metadata of the node's copy, if that is still `copy`.
+pub(crate) async fn amend(
+    shard: &Shard,
+    place: &Place,
+    copy: &Record,
+    change: CustomChange,
+) -> Result<(), Failure> {
+    let change = Change::SetCustom {
+        bucket: place.bucket.clone(),
+        name: place.name.clone(),
+        change,
+        terms: Terms { if_unchanged: Some(copy.commit), ..Terms::default() },
+        durability: Durability::Relaxed,
+    };
+    Ok(place.change(shard, change).await.map(drop)?)
+}

@@ -1,0 +1,155 @@
+//! The knowledge of one process about origins. It is all in memory, and a restart loses it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use weir_cluster::{ClusterView, Lease};
+use weir_types::{Bucket, ObjectName};
+
+use crate::answers::Answers;
+use crate::checks::Checks;
+use crate::guard::CacheGuard;
+use crate::injected::{Bug, injected};
+use crate::outages::Outages;
+use crate::sizes::Sizes;
+use crate::spans::Spans;
+
+/// A time in nanoseconds since 1970, on a clock that never jumps while the process runs.
+pub type Moment = u64;
+
+pub(crate) const SECOND: u64 = 1_000_000_000;
+
+/// A length of time in nanoseconds.
+pub(crate) fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Time {
+    now: fn() -> Instant,
+    began: (Instant, Moment),
+}
+
+impl Time {
+    pub(crate) fn new(now: fn() -> Instant, now_ns: u64) -> Self {
+        Self { now, began: (now(), now_ns) }
+    }
+
+    pub(crate) fn now(&self) -> Moment {
+        self.began.1 + nanos((self.now)().saturating_duration_since(self.began.0))
+    }
+}
+
+/// A remote object at its owner, under the view with which a request came.
+#[derive(Clone, Copy)]
+pub struct Name<'n> {
+    /// That view.
+    pub view: &'n ClusterView,
+    /// The lease of this process.
+    pub lease: &'n Lease,
+    /// The object's bucket.
+    pub bucket: &'n Bucket,
+    /// The ID of the bucket.
+    pub bid: u64,
+    /// The object's name.
+    pub name: &'n ObjectName,
+    /// The digest of bucket and name.
+    pub digest: u64,
+    /// The version that the request names.
+    pub version: Option<&'n str>,
+    /// Whether this process reads for an owner that is away. Writes do not pass it, so it may remember nothing.
+    pub stands_in: bool,
+}
+
+/// The knowledge of one process about origins. All its threads share it.
+pub struct Cache {
+    time: Time,
+    term: Term,
+    pub(crate) guard: CacheGuard,
+    pub(crate) answers: Answers,
+    pub(crate) checks: Checks,
+    pub(crate) outages: Outages,
+    pub(crate) sizes: Sizes,
+    pub(crate) spans: Spans,
+}
+
+/// A time in which this process has run with one cluster map, and without losing its lease. Outside of it, other
+/// processes may have shown clients a newer version of its names.
+#[derive(Default)]
+struct Term {
+    began: AtomicU64,
+    map_version: AtomicU64,
+    lease_resumed: AtomicU64,
+    change: Mutex<()>,
+}
+
+impl Cache {
+    /// An empty cache. `now` reads a steady clock, and `now_ns` is the time of day. The pages that confirm copies may take
+    /// `spans_bytes` of memory.
+    pub fn new(now: fn() -> Instant, now_ns: u64, spans_bytes: usize) -> Self {
+        let time = Time::new(now, now_ns);
+        let (answers, checks, outages, sizes) = Default::default();
+        let term = Term { began: now_ns.into(), ..Term::default() };
+        let (guard, spans) = (CacheGuard::new(time), Spans::new(spans_bytes));
+        Self { time, term, guard, answers, checks, outages, sizes, spans }
+    }
+
+    /// The time.
+    pub fn now(&self) -> Moment {
+        self.time.now()
+    }
+
+    /// The requests to origins that are in progress.
+    pub fn guard(&self) -> &CacheGuard {
+        &self.guard
+    }
+
+    /// The beginning of the present term, or a later time.
+    pub(crate) fn term_began(&self, name: Name<'_>) -> Moment {
+        let (term, order) = (&self.term, Ordering::SeqCst);
+        let known =
+            [(&term.map_version, name.view.smap.version), (&term.lease_resumed, name.lease.resumed())];
+        let is_new = || known.iter().any(|(known, now)| known.load(order) < *now);
+        if is_new() {
+            let _alone = term.change.lock();
+            if is_new() {
+                term.began.store(self.now(), order);
+                known.iter().for_each(|(known, now)| _ = known.fetch_max(*now, order));
+            }
+        }
+        if injected(Bug::TermIgnored) { 0 } else { term.began.load(order) }
+    }
+
+    /// Notes that a client is about to get a page of the origin's listing, which tells about the names from `first` on for
+    /// which `is_within` holds. `sizes` are those of this owner's objects by digest, if the page is stored.
+    ///
+    /// The caller compares the page with the copies on the disks afterwards. This call covers all other knowledge.
+    pub fn note_listing(
+        &self,
+        bucket: &Bucket,
+        first: &str,
+        is_within: impl Fn(&str) -> Option<bool>,
+        sizes: Option<&[(u64, u64)]>,
+    ) {
+        if injected(Bug::ListingUnheard) {
+            return;
+        }
+        self.guard.doubt_requests(bucket, first, &is_within);
+        if let Some(sizes) = sizes {
+            self.forget_answers(bucket, |name| name >= first && is_within(name) == Some(true));
+            sizes.iter().for_each(|(digest, size)| self.sizes.note(*digest, *size));
+        }
+    }
+
+    /// Forgets what the origin said about some names of a bucket, and about their versions.
+    pub fn forget_answers(&self, bucket: &Bucket, is_meant: impl Fn(&str) -> bool) {
+        self.answers.forget_all(bucket, is_meant);
+    }
+}
+
+impl std::fmt::Debug for Cache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Cache").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,50 @@
+//! Injected bugs, which prove that the simulation finds such bugs. They exist only in builds with debug assertions.
+
+use std::cell::Cell;
+
+/// A bug that breaks one rule of the cache.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Bug {
+    /// A copy never gets too old.
+    NeverAges,
+    /// A HEAD of a partial object is answered from its header.
+    HeaderTrusted,
+    /// A HEAD is answered from a copy that is about to get too old.
+    NoMargin,
+    /// `Cache-Control: no-cache` and a failed condition do not make the owner ask.
+    DemandIgnored,
+    /// A reader takes the answer to a request that left before it came.
+    EarlierCheckJoined,
+    /// A reader takes the bytes of a download without judging its age.
+    DownloadTrusted,
+    /// Two versions that overlapping requests have seen are no sign of a change.
+    RivalsIgnored,
+    /// A client's listing says nothing about the downloads in its span.
+    ListingUnheard,
+    /// A stored listing does not learn of the versions that reads have seen.
+    ReadUnlogged,
+    /// Copies count as before after a restart, a new map, or a time without a lease.
+    TermIgnored,
+    /// A page confirms every copy in its span, whichever version it has.
+    MarksIgnored,
+    /// The rule `no_cache` leaves existing copies in use.
+    NoCacheIgnored,
+    /// A download leaves a copy although a write of its name overlapped with it.
+    OverlapKept,
+    /// A write without an answer counts as refused.
+    LostAnswerForgotten,
+}
+
+thread_local! {
+    static OF_THREAD: Cell<Option<Bug>> = const { Cell::new(None) };
+}
+
+/// Injects a bug into everything that runs on this thread.
+pub fn inject(bug: Option<Bug>) {
+    OF_THREAD.set(bug);
+}
+
+#[inline]
+pub(crate) fn injected(bug: Bug) -> bool {
+    cfg!(debug_assertions) && OF_THREAD.get() == Some(bug)
+}

@@ -1,0 +1,151 @@
+//! Decides how young the owner's knowledge about a name must be for a request. Pure functions.
+//!
+//! | the request or the rule | the origin must have had this version |
+//! |---|---|
+//! | `latest-ver`, `versioning.validate_warm_get`, a `max_age` of 0 | after the request came |
+//! | `immutable`, or a commit of the hub | at any time. No row below applies |
+//! | `Cache-Control: no-cache`, a failed condition, an event | after the request came |
+//! | a HEAD of a partial object, or of a large one that ages | after the request came |
+//! | a HEAD of another object | within five sixths of its `max_age` |
+//! | any read | within its `max_age` |
+//!
+//! A HEAD is stricter so that the ranges that follow it are still of its version.
+
+use std::time::Duration;
+
+use weir_cluster::IMMUTABLE;
+use weir_store::Record;
+use weir_types::limits::OPENED_UNASKED_BYTES_MAX;
+use weir_types::{NULL_VERSION, OriginKind, hub};
+
+use crate::cache::{Moment, Name, nanos};
+use crate::injected::{Bug, injected};
+
+/// The wishes of a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Demand {
+    /// When the request came.
+    pub came: Moment,
+    /// Its kind.
+    pub want: Want,
+}
+
+/// The kinds of requests, from the most lenient to the strictest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Want {
+    /// A read.
+    #[default]
+    Usual,
+    /// A HEAD, with which a program begins to read an object in ranges.
+    Opening,
+    /// The request or an event suggests that the origin has another version.
+    Suspicious,
+    /// The client has sent `Cache-Control: no-cache`.
+    NoCache,
+    /// The client has sent `latest-ver`, or the bytes are about to be written to an origin.
+    Latest,
+}
+
+/// How old the knowledge about a name may get.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Age {
+    /// Nobody changes the name at its origin.
+    Immutable,
+    /// There is no limit, as in clusters that a release before 0.4.0 has created. Signs of a change still count.
+    Unlimited,
+    /// This many nanoseconds.
+    Max(u64),
+}
+
+/// The settings of the cluster, the bucket and the prefix for one name.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rule {
+    pub(crate) age: Age,
+    /// Whether a copy is served past its age while the origin is down.
+    outlives_outage: bool,
+    /// Whether every read asks by the bucket's properties, as in AIS.
+    pub(crate) follows_origin: bool,
+    /// Whether such a read evicts a copy whose object is gone.
+    pub(crate) synchronizes: bool,
+    pub(crate) no_cache: bool,
+    /// For how many nanoseconds an answer about a name without a copy counts. `None` if none is remembered.
+    pub(crate) answers_last: Option<u64>,
+    /// Whether the bucket has stored listings.
+    pub(crate) stores_listings: bool,
+}
+
+/// The earliest times at which the origin must have had a version.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Need {
+    /// For a read without a request to the origin.
+    pub(crate) unasked: Moment,
+    /// For a read while the origin is down.
+    pub(crate) in_outage: Moment,
+}
+
+impl Rule {
+    pub(crate) fn of(name: Name<'_>) -> Self {
+        let Name { view, bucket, .. } = name;
+        let (policy, ttl) = (view.cache.of(bucket, name.name.as_str()), view.cache.metadata_ttl(bucket));
+        let versioning = view.bmd.get(bucket).map(|info| &info.props.versioning);
+        let follows_origin = versioning.is_some_and(|versioning| versioning.follows_origin());
+        let usual = if is_of_commit(name) { Some(IMMUTABLE) } else { view.cache.default_max_age() };
+        let age = match policy.max_age.or(usual) {
+            _ if follows_origin => Age::Max(0),
+            Some(IMMUTABLE) => Age::Immutable,
+            Some(age) if !injected(Bug::NeverAges) => Age::Max(nanos(age)),
+            _ => Age::Unlimited,
+        };
+        // The bytes of a named version never change, but the origin may purge it.
+        let last = match name.version.filter(|version| *version != NULL_VERSION) {
+            Some(_) => policy.max_age.or(usual).or(Some(Duration::MAX)),
+            None => ttl.map(|ttl| policy.max_age.map_or(ttl, |age| ttl.min(age))),
+        };
+        Self {
+            age,
+            outlives_outage: !follows_origin && (policy.max_age.is_none() || ttl.is_some()),
+            follows_origin,
+            synchronizes: versioning.is_some_and(|versioning| versioning.synchronize),
+            no_cache: policy.no_cache && !injected(Bug::NoCacheIgnored),
+            answers_last: last.filter(|_| !name.stands_in && !follows_origin).map(nanos),
+            stores_listings: ttl.is_some(),
+        }
+    }
+
+    /// The need of a request that would get this copy.
+    pub(crate) fn need(&self, demand: Demand, copy: &Record) -> Need {
+        let is_long = matches!(self.age, Age::Max(_)) && copy.size > OPENED_UNASKED_BYTES_MAX;
+        let is_read_in_ranges = is_long || copy.partial().is_some() && !injected(Bug::HeaderTrusted);
+        let age = if let Age::Max(age) = self.age { age } else { u64::MAX };
+        let margin = if demand.want == Want::Opening && !injected(Bug::NoMargin) { age / 6 } else { 0 };
+        let in_outage = if self.outlives_outage { 0 } else { demand.came.saturating_sub(age) };
+        let unasked = demand.came.saturating_sub(age - margin);
+        self.for_want(demand, is_read_in_ranges, Need { unasked, in_outage })
+    }
+
+    /// The need of a request that would get a remembered answer.
+    pub(crate) fn need_of_answer(&self, demand: Demand, object: Option<&Record>) -> Need {
+        let unasked = demand.came.saturating_sub(self.answers_last.unwrap_or(0));
+        let is_long = object.is_some_and(|object| object.size > OPENED_UNASKED_BYTES_MAX);
+        self.for_want(demand, is_long, Need { unasked, in_outage: 0 })
+    }
+
+    fn for_want(&self, Demand { came, want }: Demand, is_read_in_ranges: bool, usual: Need) -> Need {
+        match want {
+            Want::Latest => Need { unasked: came, in_outage: came },
+            _ if self.age == Age::Immutable => usual,
+            Want::NoCache | Want::Suspicious if injected(Bug::DemandIgnored) => usual,
+            Want::NoCache => Need { unasked: came, in_outage: came },
+            Want::Suspicious => Need { unasked: came, ..usual },
+            Want::Opening if is_read_in_ranges => Need { unasked: came, ..usual },
+            Want::Opening | Want::Usual => usual,
+        }
+    }
+}
+
+/// Whether the name belongs to a commit of the hub. Of the hub's documents, the rules give those an age that may change.
+fn is_of_commit(Name { bucket, name, .. }: Name<'_>) -> bool {
+    let revision = || name.as_str().split_once('@').and_then(|(_, rest)| rest.split('/').next());
+    bucket.origin_kind() == Some(OriginKind::Hub)
+        && (bucket.is_guarded() || revision().is_some_and(hub::is_commit))
+}

@@ -1,0 +1,94 @@
+//! A cache with a clock that tests move, and a bucket with numbered names.
+
+use std::cell::Cell;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+use weir_cluster::{
+    Bmd, CacheRules, ClusterUuid, ClusterView, Lease, NetInfo, Node, NodeId, Role, Smap, hrw,
+};
+use weir_store::{Record, RemoteIdentity};
+use weir_types::{Bucket, BucketName, ObjectName, Provider};
+
+use crate::cache::{Cache, Name, SECOND};
+
+thread_local! {
+    static PASSED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+pub(crate) fn now() -> Instant {
+    static BEGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    *BEGIN + PASSED.get()
+}
+
+pub(crate) fn pass(seconds: f64) {
+    PASSED.set(PASSED.get() + Duration::from_secs_f64(seconds));
+}
+
+/// A copy without a stamp.
+pub(crate) fn record(size: u64) -> Record {
+    let remote =
+        RemoteIdentity { provider: Provider::Aws, etag: Some("e".into()), version: None, modified_ns: None };
+    Record { size, remote: Some(remote), ..Record::default() }
+}
+
+pub(crate) struct Rig {
+    pub(crate) cache: Cache,
+    pub(crate) bucket: Bucket,
+    /// In rising order, with their digests.
+    pub(crate) names: Vec<(ObjectName, u64)>,
+    view: ClusterView,
+    lease: Lease,
+}
+
+impl Rig {
+    pub(crate) fn new() -> Self {
+        Self::of(3, usize::MAX)
+    }
+
+    /// A bucket with this many names, in a cluster whose copies may be a minute old.
+    pub(crate) fn of(names: usize, spans_bytes: usize) -> Self {
+        let bucket = Bucket::global(Provider::Aws, BucketName::new("b").unwrap());
+        let name = |number| {
+            let name = format!("team/{:04}/{number:07}.jpg", number / 50);
+            (ObjectName::new(name.as_str()).unwrap(), hrw::object_digest(&bucket, &name))
+        };
+        let (uuid, mut rules) = (ClusterUuid::generate(Default::default()), CacheRules::default());
+        rules.set_default_max_age(Some(Duration::from_secs(60)));
+        let gateway = Node::new(NodeId::new("gateway0").unwrap(), Role::Gateway, NetInfo::new("h", 1));
+        let view = ClusterView {
+            index: 1,
+            smap: Arc::new(Smap::new(uuid.clone(), 0, gateway)),
+            bmd: Arc::new(Bmd::new(uuid)),
+            cache: Arc::new(rules),
+            config: Arc::default(),
+            config_version: 1,
+            config_updated_ns: 0,
+            jobs: Arc::default(),
+            etls: Arc::default(),
+            moving: None,
+            users: Arc::default(),
+            budgets: Arc::default(),
+            documents: Arc::default(),
+            me: Arc::default(),
+            ledger: Arc::default(),
+        };
+        let (cache, names) =
+            (Cache::new(now, 1_700_000_000 * SECOND, spans_bytes), (0..names).map(name).collect());
+        Self { cache, bucket, names, view, lease: Lease::forever(now()) }
+    }
+
+    pub(crate) fn name(&self, number: usize) -> Name<'_> {
+        let ((name, digest), view, lease) = (&self.names[number], &self.view, &self.lease);
+        Name {
+            view,
+            lease,
+            bucket: &self.bucket,
+            bid: 1,
+            name,
+            digest: *digest,
+            version: None,
+            stands_in: false,
+        }
+    }
+}

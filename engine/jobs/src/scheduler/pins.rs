@@ -1,0 +1,84 @@
+//! Prefetches the pinned prefixes after targets or disks have changed. Copies do not move with their names, and nobody
+//! knows which ones a lost disk had.
+//!
+//! Every target notes the same pins, and derives the same ID for each job. So a job begins once, whichever target fails.
+
+use std::time::{Duration, Instant};
+
+use weir_agreement::runtime;
+use weir_cluster::{ClusterView, JobId, JobOrder, NodeId, PrefetchKind, PrefetchOrder, Selection, hrw};
+use weir_types::Bucket;
+
+use crate::core::Core;
+use crate::runner::parts::start_as;
+
+/// Pause after a job could not be begun.
+const ASK_AGAIN: Duration = Duration::from_secs(5);
+/// The pins wait while this many prefetches run.
+const RUNNING_MAX: usize = 4;
+
+#[derive(Default)]
+pub(super) struct Pins {
+    /// The log index of the last view, its targets in service, and its last resilver.
+    seen: Option<(u64, Vec<NodeId>, Option<JobId>)>,
+    due: Vec<(JobId, Bucket, String)>,
+    not_before: Option<Instant>,
+}
+
+impl Pins {
+    /// Notes a change of the targets or disks, and begins the next job that is due.
+    pub(super) async fn tend(&mut self, core: &Core, view: &ClusterView) {
+        self.follow(view);
+        self.due.retain(|(id, ..)| view.jobs.get(id.as_str()).is_none());
+        let running = || {
+            view.jobs.iter().filter(|job| job.runs() && matches!(job.order, JobOrder::Prefetch(_))).count()
+        };
+        if self.due.is_empty()
+            || running() >= RUNNING_MAX
+            || self.not_before.is_some_and(|then| runtime::now() < then)
+        {
+            return;
+        }
+        let Some((id, bucket, prefix)) = self.due.pop() else { return };
+        let Some(info) = view.bmd.get(&bucket).filter(|_| view.cache.of(&bucket, &prefix).pinned) else {
+            return;
+        };
+        let order = PrefetchOrder {
+            as_what: PrefetchKind::Objects,
+            bucket: bucket.clone(),
+            bid: info.bid,
+            selection: Selection::Prefix(prefix.clone()),
+            flat: false,
+            latest: false,
+            workers: 0,
+        };
+        if let Err(error) = start_as(core, id.clone(), JobOrder::Prefetch(Box::new(order))).await {
+            tracing::debug!(%bucket, "cannot prefetch the pinned objects yet: {error}");
+            self.not_before = Some(runtime::now() + ASK_AGAIN);
+            self.due.push((id, bucket, prefix));
+        }
+    }
+
+    fn follow(&mut self, view: &ClusterView) {
+        if self.seen.as_ref().is_some_and(|(index, ..)| *index == view.index) {
+            return;
+        }
+        let targets = Vec::from_iter(view.smap.active_targets().map(|target| target.id.clone()));
+        let resilvers = view.jobs.iter().filter(|job| matches!(job.order, JobOrder::Resilver { .. }));
+        let resilver = resilvers.max_by_key(|job| job.started_ns).map(|job| job.id.clone());
+        let is_new = |(_, before, last): &(u64, Vec<NodeId>, Option<JobId>)| {
+            *before != targets || resilver.is_some() && *last != resilver
+        };
+        if self.seen.as_ref().is_some_and(is_new) {
+            let version = view.moving.as_ref().map_or(view.smap.version, |moving| moving.version);
+            let job = |(bucket, prefix): (&Bucket, &str)| {
+                let digest = hrw::digest(format!("{version} {resilver:?} {bucket}/{prefix}").as_bytes());
+                let entropy = std::array::from_fn(|at| hrw::mix(digest.wrapping_add(at as u64)) as u8);
+                (JobId::generate(entropy), bucket.clone(), prefix.to_owned())
+            };
+            let pins = view.cache.outer_pins().filter(|(bucket, prefix)| bucket.is_listed_by_origin(prefix));
+            self.due = pins.map(job).collect();
+        }
+        self.seen = Some((view.index, targets, resilver));
+    }
+}

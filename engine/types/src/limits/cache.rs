@@ -1,0 +1,24 @@
+//! Limits of the rules that decide when an owner asks an origin about a cached copy.
+
+/// The greatest age of a copy in a new cluster, in seconds, unless a rule states another.
+pub const MAX_AGE_SECONDS: u64 = 60;
+/// A HEAD of a larger object always asks the origin, in bytes. Clients read such objects in many ranges, over a long time.
+pub const OPENED_UNASKED_BYTES_MAX: u64 = 8 << 20;
+/// Seconds that a read waits for the origin if its copy may be served without an answer.
+pub const CHECK_PATIENCE_SECONDS: u64 = 5;
+/// Seconds for which an origin counts as down after it has failed.
+pub const OUTAGE_SECONDS: u64 = 5;
+/// From this greatest age on, in seconds, the record of a copy gets each confirmation. Memory does not hold them that long.
+pub const RECORDED_AGE_SECONDS_MIN: u64 = 600;
+/// Confirmations of single names that a node keeps in memory. Each takes about 100 bytes.
+pub const CONFIRMATIONS_MAX: usize = 1 << 19;
+/// Sizes of objects that an owner remembers as shown by stored listings and answers. Each takes about 100 bytes.
+pub const SHOWN_SIZES_MAX: usize = 1 << 20;
+/// Names for which an owner remembers when it last saw a sign of a change. With more, it checks some other copies too.
+pub const SIGNS_MAX: usize = 1 << 19;
+/// Pages that an owner has listed at a time to confirm the copies of one bucket.
+pub const SPAN_LISTINGS_MAX: usize = 128;
+/// Pages that an owner has listed beyond the last one that a read has used.
+pub const SPANS_AHEAD_MAX: u32 = 8;
+/// Names of one message with events that a node checks. S3 and MinIO send one.
+pub const EVENT_NAMES_MAX: usize = 1000;
