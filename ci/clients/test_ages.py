@@ -56,6 +56,28 @@ def test_a_client_gets_the_present_version_by(cluster, origin, sign):
     assert tier.s3("GET", "o").body == data.content("new", 20)
 
 
+@pytest.mark.parametrize("size", [3 * data.MIB, 20 * data.MIB])
+@pytest.mark.parametrize("first", ["HEAD", "GET"])
+def test_a_query_of_a_partial_object_begins_with_the_present_version(cluster, origin, size, first):
+    tier, name = Tier(cluster.nodes[0].port, origin, "queries"), f"{first}-{size}"
+    tier.make(name, size, "old")
+    tier.read(name, 0, 10, "old")
+    assert tier.s3("GET", name, Range="bytes=-10").status == 206
+    tier.make(name, size, "new")
+    assert tier.s3(first, name, Range="bytes=-10").header("etag") == '"new"'
+    tier.read(name, 0, 10, "new")
+
+
+@pytest.mark.parametrize("flag", ["--latest", "--sync"])
+def test_a_copy_of_the_latest_versions_takes_the_changed_objects(cluster, origin, flag):
+    tier = Tier(cluster.nodes[0].port, origin, f"from{flag}")
+    tier.make("o", 10, "old")
+    assert tier.s3("GET", "o").status == 200
+    tier.make("o", 20, "new")
+    weir(cluster, "cp", flag, f"s3://{tier.bucket}", f"ais://to{flag}")
+    assert ask(tier.port, "GET", f"/s3/to{flag}/o").body == data.content("new", 20)
+
+
 def test_immutable_objects_are_never_asked_for(tier):
     tier.rule(immutable=True)
     tier.make("small", 10)

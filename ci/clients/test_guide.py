@@ -29,6 +29,7 @@ CACHE = {
     "Bringing data in": "copied",
     "A full tier": r"lru\.enabled +true",
     "Rules": "pin",
+    "Changes by other programs": "immutable.*after at most 1m",
     "A remote bucket behind an AIS bucket": r"shard-002\.bin",
 }
 ACCESS = {

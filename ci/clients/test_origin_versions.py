@@ -1,6 +1,7 @@
 """Versions of an origin's objects through a cluster, compared with the same calls to the origin, which is moto."""
 
 import subprocess
+import time
 
 import pytest
 from harness import data
@@ -91,6 +92,17 @@ def test_an_eviction_takes_old_versions(s3, direct, nodes, name, ids, words):
     subprocess.run([binary(), "evict", "--endpoint", nodes[0].url, *(word.format(name) for word in words)], check=True)
     with pytest.raises(s3.exceptions.ClientError, match="NoSuchVersion"):
         read(s3, name, VersionId=ids[0])
+
+
+def test_a_read_of_a_later_version_outdates_the_copy(s3, direct, name, ids):
+    def later_version():
+        version = direct.put_object(Bucket="kept", Key=name, Body=b"later")["VersionId"]
+        return direct.head_object(Bucket="kept", Key=name)["LastModified"] > cached and version
+
+    cached = s3.get_object(Bucket="kept", Key=name)["LastModified"]
+    while not (version := later_version()):
+        time.sleep(0.3)
+    assert [read(s3, name, VersionId=version), read(s3, name)] == [b"later"] * 2
 
 
 def test_markers_and_deleted_versions(s3, direct, name, ids):

@@ -72,6 +72,7 @@ def test_100_readers_of_a_footer_cost_one_small_request(cluster, origin, form, c
     tiers = [Tier(node.port, origin, "footers") for node in cluster.nodes]
     tiers[0].make(name, size)
     assert once(tiers[0].port, "HEAD", "/s3/footers").status == 200
+    tiers[0].rule(immutable=True)
     headers = {"Range": form, **({"If_Match": f'"{name}"'} if condition else {})}
     origin.set(delay_ms=50)
     with tiers[0].counting() as cold:
@@ -89,6 +90,7 @@ def test_100_readers_of_a_footer_cost_one_small_request(cluster, origin, form, c
 
 
 def test_readers_of_the_same_missing_blocks_share_one_request(tier):
+    tier.rule(immutable=True)
     tier.make("o", GIB)
     tier.read("o", 0, 1)
     tier.origin.set(delay_ms=50)
@@ -228,6 +230,7 @@ def test_a_change_through_weir_removes_the_blocks(node, tier, change):
 
 
 def test_blocks_survive_a_kill_and_need_no_origin(node, tier):
+    tier.rule(immutable=True)
     tier.make("o", GIB)
     tier.read("o", 5 * MIB, 3 * MIB)
     node.kill9()

@@ -138,7 +138,7 @@ impl fmt::Display for Failed {
 
 impl Classified for Failed {
     fn class(&self) -> Class {
-        Class::Origin(self.0.clone())
+        Class::Origin(self.0)
     }
 }
 

@@ -49,11 +49,11 @@ pub(super) enum Rule {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Faults {
     /// The origin fails for a while, and loses answers.
-    OfOrigin,
+    Origin,
     /// The same, and processes die, pause, and are cut off.
-    OfProcesses,
+    Processes,
     /// Targets join, leave and return.
-    OfOwners,
+    Owners,
 }
 
 pub(super) fn bucket() -> Bucket {
@@ -63,8 +63,7 @@ pub(super) fn bucket() -> Bucket {
 pub(super) fn run_readers(seed: u64) -> Result<Outcome, Wrong> {
     use Rule::{Always, Default, Immutable, MaxAge, NoCache, Stored};
     let rule = [Default, Stored, Immutable, Always, MaxAge, Stored, NoCache][(seed % 7) as usize];
-    let faults =
-        [Faults::OfOrigin, Faults::OfProcesses, Faults::OfOrigin, Faults::OfOwners][(seed % 4) as usize];
+    let faults = [Faults::Origin, Faults::Processes, Faults::Origin, Faults::Owners][(seed % 4) as usize];
     story(seed, |world| Cluster::of(world, 1, 3), |cluster| cluster.readers(rule, faults))
         .map_err(|wrong| format!("{rule:?}, {faults:?}: {wrong}"))
 }
@@ -85,7 +84,7 @@ impl Cluster {
         }
         origin::with(|origin, now| {
             // The doubts of a target do not pass to a new owner.
-            origin.lost_writes = if faults == Faults::OfOwners { 0 } else { 40 };
+            origin.lost_writes = if faults == Faults::Owners { 0 } else { 40 };
             for name in NAMES {
                 let write = origin.new_write();
                 origin.set(&ObjectName::new(name).unwrap(), Some(write), now);
@@ -152,18 +151,18 @@ impl Cluster {
     fn fault(&mut self, faults: Faults) {
         let any = self.any(self.len());
         match (faults, self.world.below(8)) {
-            (Faults::OfOrigin, _) => {}
-            (Faults::OfOwners, _) => {
+            (Faults::Origin, _) => {}
+            (Faults::Owners, _) => {
                 self.bring_back();
                 self.change_members();
             }
-            (Faults::OfProcesses, 0 | 1) => {
+            (Faults::Processes, 0 | 1) => {
                 self.kill(any, self.world.chance(500));
                 self.bring_back();
             }
-            (Faults::OfProcesses, 2) => self.world.stand(any, true),
-            (Faults::OfProcesses, 3) => self.cut_off(any),
-            (Faults::OfProcesses, _) => self.make_peace(),
+            (Faults::Processes, 2) => self.world.stand(any, true),
+            (Faults::Processes, 3) => self.cut_off(any),
+            (Faults::Processes, _) => self.make_peace(),
         }
     }
 

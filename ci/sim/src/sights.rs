@@ -2,7 +2,7 @@
 //!
 //! | promise | it does not hold |
 //! |---|---|
-//! | an answer is one that the origin gave within the greatest age | under the default, while the origin is down |
+//! | an answer is one that the origin gave within the greatest age | under the default, while the origin is down. For a stored listing, also while a target hangs |
 //! | no answer goes back behind one that a client has got, or behind an event | while the origin is down, at an owner without a lease, and between two owners at the moment of a change |
 //! | a listing and an event count as such answers | while targets cannot be reached |
 //! | a HEAD and its ranges are of one version, unless the origin changed meanwhile | for a small object that another request has refreshed |
@@ -148,7 +148,7 @@ impl Sights {
         let seen = &mut *self.0.lock();
         let of_name = seen.names.entry(name.clone()).or_default();
         of_name.queries_ended += 1;
-        let is_alone = alone_as == Some(of_name.queries_begun) && seen.faults == Faults::OfOrigin;
+        let is_alone = alone_as == Some(of_name.queries_begun) && seen.faults == Faults::Origin;
         let asks = origin::is_large(&name) || origin::is_read_in_ranges(&name) && seen.rule != Rule::Stored;
         let is_mixed = answers.iter().any(|(state, _)| answers[0].0.is_some() && *state != answers[0].0);
         let is_promised = origin::with(|origin, now| {
@@ -186,7 +186,7 @@ impl Seen {
     /// How long before its request the origin must have had the state of an answer.
     fn age(&self, Sight { kind, begun, .. }: Sight, was_down: bool) -> Duration {
         match (kind, self.rule) {
-            (Kind::Listing, Rule::Stored) if was_down => Duration::MAX,
+            (Kind::Listing, Rule::Stored) if was_down || self.faults == Faults::Processes => Duration::MAX,
             (Kind::Listing, Rule::Stored) => AGE,
             (Kind::Listing | Kind::Write | Kind::Event | Kind::Read(Want::Latest), _) => Duration::ZERO,
             (_, Rule::Immutable) => Duration::MAX,
@@ -194,7 +194,7 @@ impl Seen {
             (Kind::Read(Want::Suspicious), _) if !was_down => Duration::ZERO,
             (_, Rule::MaxAge) => AGE,
             _ if was_down => Duration::MAX,
-            _ if self.unkept_since.is_some_and(|since| since < begun) && self.faults == Faults::OfOrigin => {
+            _ if self.unkept_since.is_some_and(|since| since < begun) && self.faults == Faults::Origin => {
                 Duration::ZERO
             }
             _ => AGE,
@@ -213,6 +213,6 @@ impl Seen {
         let is_of_earlier_map = self.maps.get(&sight.map).is_some_and(|began| floor.ended < *began);
         !was_down
             && (floor.map == sight.map || is_of_earlier_map)
-            && (!is_by_message || self.faults == Faults::OfOrigin)
+            && (!is_by_message || self.faults == Faults::Origin)
     }
 }

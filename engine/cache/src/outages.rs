@@ -33,7 +33,8 @@ impl Outage {
 impl Outages {
     pub(crate) fn note_failure(&self, name: Name<'_>, now: Moment) {
         let mut all = self.all.lock();
-        all.retain(|_, outage| now < outage.until);
+        // A reader that has met one failure finds the next one only when its patience ends.
+        all.retain(|_, outage| now < outage.until + CHECK_PATIENCE_SECONDS * SECOND);
         let is_only = all.get(&name.bid).is_none_or(|outage| outage.only == Some(name.digest));
         let (until, next_try) = (now + OUTAGE_SECONDS * SECOND, now + SECOND);
         all.insert(name.bid, Outage { only: is_only.then_some(name.digest), until, next_try });
@@ -91,5 +92,13 @@ mod tests {
         assert_eq!(spared(60 * SECOND), [false; 3], "nobody has asked for long");
         outages.note_answer(rig.name(2), 6 * SECOND);
         assert_eq!(spared(6 * SECOND), [false; 3]);
+    }
+
+    #[test]
+    fn a_single_reader_finds_out_that_the_origin_hangs() {
+        let (rig, outages, second) = (Rig::new(), Outages::default(), CHECK_PATIENCE_SECONDS * SECOND + 1);
+        outages.note_failure(rig.name(0), 0);
+        outages.note_failure(rig.name(1), second);
+        assert!(outages.spares(rig.name(2), second));
     }
 }

@@ -115,7 +115,9 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
         }
         known = known.max(listed);
     }
-    let sign = signs.after(name.digest, known).filter(|_| rule.age != Age::Immutable);
+    // An immutable name still changes by writes through the cluster, and a download may be older than one of them.
+    let may_change = || rule.age != Age::Immutable || cache.guard.writes_of(name.digest) > 0;
+    let sign = signs.after(name.digest, known).filter(|_| may_change());
     need.unasked = need.unasked.max(term).max(sign.unwrap_or(0).min(came));
     if known < need.unasked {
         known = known.max(cache.answers.confirmed(name.digest, version::id(Some(copy))));
@@ -216,6 +218,14 @@ pub fn refuse_absent(cache: &Cache, name: Name<'_>, demand: Demand) -> Result<()
 /// The metadata that the origin gave last, however old it is.
 pub fn last_answer(cache: &Cache, name: Name<'_>) -> Option<Arc<Record>> {
     remembered(cache, name, Demand::default())?.0.ok()
+}
+
+/// Notes that a client gets a named version of an object whose copy is this one. A later version is a sign of a change.
+pub fn note_version(cache: &Cache, name: Name<'_>, copy: &Record, version: &Record) {
+    let modified = |record: &Record| record.remote.as_ref()?.modified_ns;
+    if !is_same(copy, version) && modified(version) > modified(copy) {
+        cache.guard.signs().note(name.digest, cache.now());
+    }
 }
 
 /// Drops the answer about a name, because it has turned out to be wrong.

@@ -5,11 +5,11 @@
 //! | `latest-ver`, `versioning.validate_warm_get`, a `max_age` of 0 | after the request came |
 //! | `immutable`, or a commit of the hub | at any time. No row below applies |
 //! | `Cache-Control: no-cache`, a failed condition, an event | after the request came |
-//! | a HEAD of a partial object, or of a large one that ages | after the request came |
+//! | a HEAD of a partial or large object that has a `max_age` | after the request came |
 //! | a HEAD of another object | within five sixths of its `max_age` |
 //! | any read | within its `max_age` |
 //!
-//! A HEAD is stricter so that the ranges that follow it are still of its version.
+//! A HEAD is stricter so that the ranges that follow it are still of its version. A read of a footer counts as a HEAD.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub enum Want {
     /// A read.
     #[default]
     Usual,
-    /// A HEAD, with which a program begins to read an object in ranges.
+    /// A HEAD, or a read of the last bytes. With one of these, a program begins to read an object in ranges.
     Opening,
     /// The request or an event suggests that the origin has another version.
     Suspicious,
@@ -114,8 +114,8 @@ impl Rule {
 
     /// The need of a request that would get this copy.
     pub(crate) fn need(&self, demand: Demand, copy: &Record) -> Need {
-        let is_long = matches!(self.age, Age::Max(_)) && copy.size > OPENED_UNASKED_BYTES_MAX;
-        let is_read_in_ranges = is_long || copy.partial().is_some() && !injected(Bug::HeaderTrusted);
+        let is_partial = copy.partial().is_some() && !injected(Bug::HeaderTrusted);
+        let is_read_in_ranges = is_partial || copy.size > OPENED_UNASKED_BYTES_MAX;
         let age = if let Age::Max(age) = self.age { age } else { u64::MAX };
         let margin = if demand.want == Want::Opening && !injected(Bug::NoMargin) { age / 6 } else { 0 };
         let in_outage = if self.outlives_outage { 0 } else { demand.came.saturating_sub(age) };
@@ -137,7 +137,9 @@ impl Rule {
             Want::NoCache | Want::Suspicious if injected(Bug::DemandIgnored) => usual,
             Want::NoCache => Need { unasked: came, in_outage: came },
             Want::Suspicious => Need { unasked: came, ..usual },
-            Want::Opening if is_read_in_ranges => Need { unasked: came, ..usual },
+            Want::Opening if is_read_in_ranges && self.age != Age::Unlimited => {
+                Need { unasked: came, ..usual }
+            }
             Want::Opening | Want::Usual => usual,
         }
     }

@@ -97,8 +97,7 @@ struct RuleMsg {
     no_cache: Option<bool>,
     max_age: Option<String>,
     /// Takes the place of `max_age`.
-    #[serde(default)]
-    immutable: bool,
+    immutable: Option<bool>,
     metadata_ttl: Option<String>,
     size: Option<Value>,
     /// Names of the settings to remove.
@@ -124,7 +123,12 @@ impl CacheOrder {
     /// Reads a request's body.
     pub fn read(body: &[u8]) -> Result<Self, AisError> {
         let msg: RuleMsg = json(body)?;
-        if msg.immutable && msg.max_age.is_some() {
+        if msg.immutable == Some(false) {
+            return Err(AisError::Bad(
+                r#"immutable cannot be false: expected a max_age, or "unset": ["immutable"]"#.into(),
+            ));
+        }
+        if msg.immutable.is_some() && msg.max_age.is_some() {
             return Err(AisError::Bad("expected immutable or max_age, not both".into()));
         }
         let same = |name: String| if name == "immutable" { "max_age".to_owned() } else { name };
@@ -136,7 +140,7 @@ impl CacheOrder {
             pin: edit("pin", msg.pin, &mut unset),
             budget: edit("budget", msg.budget.as_ref().map(size).transpose()?, &mut unset),
             no_cache: edit("no_cache", msg.no_cache, &mut unset),
-            max_age: edit("max_age", times(msg.max_age)?.or(msg.immutable.then_some(IMMUTABLE)), &mut unset),
+            max_age: edit("max_age", times(msg.max_age)?.or(msg.immutable.and(Some(IMMUTABLE))), &mut unset),
             metadata_ttl: edit("metadata_ttl", times(msg.metadata_ttl)?, &mut unset),
             sizes: None,
         };
@@ -195,6 +199,7 @@ mod tests {
             r#","budget":-1"#,
             r#","max_age":"5""#,
             r#","max_age":"5s","immutable":true"#,
+            r#","immutable":false"#,
             r#","metadata_ttl":"soon""#,
             r#","unset":["size"]"#,
             r#","pin":true,"unset":["pin"]"#,

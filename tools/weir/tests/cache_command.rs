@@ -57,7 +57,14 @@ fn refused(output: Output, words: &str) {
 fn shown(cluster: &Cluster, node: usize, token: Option<&str>) -> Value {
     let output = run(cluster, node, token, "cache --json");
     assert!(output.status.success(), "{output:?}");
-    serde_json::from_slice(&output.stdout).unwrap()
+    let mut shown: Value = serde_json::from_slice(&output.stdout).unwrap();
+    // A pin has this figure only once its targets have counted.
+    for bucket in shown["buckets"].as_array_mut().unwrap() {
+        for rule in bucket["rules"].as_array_mut().unwrap() {
+            rule.as_object_mut().unwrap().remove("cached_bytes");
+        }
+    }
+    shown
 }
 
 #[test]

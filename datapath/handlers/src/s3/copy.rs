@@ -36,7 +36,8 @@ impl S3<'_, '_> {
         put::room(place, None).await?;
         let (source, facts) = self.source(&op.source, &op.source_conditions, None, place).await?;
         put::room(place, Some(source.size())).await?;
-        let all = source.all();
+        let (all, has_tags_at_origin) =
+            (source.all(), OriginFields::stored(&source.record().custom).has_tags());
         let kept = facts.checksums.first().map(|sum| sum.kind).or(op.checksum);
         let flexible = op.checksum.or(kept).map(|kind| kind.kind());
         let kinds = match place.bucket.is_remote() {
@@ -52,7 +53,7 @@ impl S3<'_, '_> {
         }
         if let Some(tags) = op.replace_tags {
             attrs.tags = tags;
-        } else if OriginFields::stored(&source.record().custom).has_tags() {
+        } else if has_tags_at_origin {
             attrs.tags = Box::pin(self.tags_at_origin(&op.source)).await?;
         }
         // The copy does not inherit the source's storage class (S3, CopyObject).

@@ -6,6 +6,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use weir_cache::read;
 use weir_cache::version::{is_of, is_same};
 use weir_store::Record;
 use weir_types::BlocksId;
@@ -33,6 +34,9 @@ pub(crate) async fn find(
     };
     if !is_wanted(&record) {
         return Err(Failure::Unsupported("this origin gives the current version of an object only"));
+    }
+    if let Some(opened) = found.opened() {
+        read::note_version(&shard.shared.cache, place.cached_name(shard), opened.object.record(), &record);
     }
     let is_usable = copy.is_some_and(|copy| is_same(copy.object.record(), &record));
     Ok((record, if let (Cached::Whole(whole), true) = (found, is_usable) { Some(whole) } else { None }))

@@ -110,7 +110,7 @@ fn bucket(
     let body = json!({ "action": "copy-bck", "value": value });
     // Count before the job begins, because a job with `--latest` replaces cached objects.
     let copies_cached = !origin && from.bucket != to.bucket && has_origin(context, &from.bucket);
-    let left_out = copies_cached.then(|| uncached(context, from)).flatten();
+    let left_out = copies_cached.then(|| uncached(context, from, follow)).flatten();
     let job = context.client.begin(Method::POST, &target, &body)?;
     if let Some(left_out) = left_out {
         context.output.note(&format!("{}; --all copies them too", printable(&left_out)));
@@ -126,11 +126,13 @@ fn has_origin(context: &Context, bucket: &Bucket) -> bool {
 }
 
 /// Says how many objects below a prefix are not cached. `None` if all are.
-fn uncached(context: &Context, from: &Uri) -> Option<String> {
+fn uncached(context: &Context, from: &Uri, follow: Follow) -> Option<String> {
+    // Any other listing would drop the changed copies, which the job is to bring up to date.
+    let compares = if follow.latest || follow.sync { ListAsk::DIFF } else { 0 };
     let ask = ListAsk {
         prefix: from.name.clone(),
         props: "name,size".into(),
-        flags: ListAsk::NO_DIRS,
+        flags: ListAsk::NO_DIRS | compares,
         ..ListAsk::default()
     };
     let mut entries = context.client.objects(&from.bucket, ask);

@@ -146,6 +146,9 @@ pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) ->
     if place.version().is_some() {
         return Box::pin(remote::open_version(shard, place, range)).await;
     }
+    if matches!(range, Some(RangeSpec::Last(_))) {
+        place.raise(weir_cache::Want::Opening);
+    }
     let cached = latest::for_read(shard, place).await?;
     open_cached(shard, place, cached, range).await
 }

@@ -89,7 +89,9 @@ pub(super) fn set(context: &Context, args: &SetArgs) -> Result<(), ToolError> {
     if let Some(at) = name.find(['*', '?', '{', '[']) {
         let (name, before) = (printable(name), printable(&name[..at]));
         let advice = format!("To cover more, unset it and set it for the prefix \"{before}\"");
-        context.output.note(&format!("warning: a rule takes no pattern, so it holds only for names that begin with exactly \"{name}\". {advice}"));
+        context.output.note(&format!(
+            "a rule takes no pattern, so it holds only for names that begin with exactly \"{name}\". {advice}"
+        ));
     }
     if args.pin {
         let place = printable(&format!("{}/{name}", text(&answer, "bucket")));
