@@ -25,7 +25,7 @@ pub struct ControlConfig {
     pub certificate: Option<Arc<dyn Certificate>>,
     /// The limits that follow the hardware.
     pub sizes: weir_types::limits::Sizes,
-    /// What this process knows about the objects at origins. Its shards share it.
+    /// The knowledge of this process about the objects at origins. Its shards share it.
     pub cache: Arc<Cache>,
     /// Region and owner that the S3 API reports.
     pub s3: S3Config,

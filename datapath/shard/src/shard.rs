@@ -145,7 +145,7 @@ pub struct Shared {
     pub control: Arc<dyn ControlPort>,
     /// Reads from origins, if any are configured.
     pub origins: OriginsHandle,
-    /// What the node knows about the objects at origins.
+    /// The knowledge of the node about the objects at origins.
     pub cache: Arc<weir_cache::Cache>,
     /// How far the readers of partial objects have come.
     pub partials: Partials,

@@ -56,7 +56,7 @@ pub struct Core {
     pub domain: String,
     /// Lookups of remote buckets that are in progress.
     origin_lookups: OriginLookups,
-    /// What this process knows about the objects at origins.
+    /// The knowledge of this process about the objects at origins.
     pub(crate) cache: Arc<Cache>,
     /// The stored listings of remote buckets.
     pub(crate) listings: Listings,

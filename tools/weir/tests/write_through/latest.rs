@@ -41,11 +41,15 @@ fn a_read_of_the_latest_version_costs_one_request() {
 #[test]
 fn an_object_that_is_gone_at_the_origin_is_not_found() {
     let world = World::start();
-    world.cached("o", b"old");
-    world.origin.remove("o");
-    assert_eq!(latest(&world, "o", &[]).status, 404);
-    // Only reads that ask for the latest version notice that the object is gone.
-    assert_eq!(ask(world.port, "GET /s3/remote/o", &[], b"").unwrap().body, b"old");
+    // Without an age, only reads that ask for the latest version notice that the object is gone, as in AIS.
+    for (age, status) in [("1m", 404), ("none", 200)] {
+        let order = format!(r#"{{"max_age":"{age}"}}"#);
+        world.cached(age, b"old");
+        assert_eq!(ask(world.port, "PUT /v1/cache/default", &[], order.as_bytes()).unwrap().status, 200);
+        world.origin.remove(age);
+        assert_eq!(latest(&world, age, &[]).status, 404);
+        assert_eq!(ask(world.port, &format!("GET /s3/remote/{age}"), &[], b"").unwrap().status, status);
+    }
 }
 
 #[test]
