@@ -60,6 +60,8 @@ pub(super) struct Cluster {
     pub(super) forced: BTreeSet<NodeId>,
     pub(super) processes: Vec<Process>,
     pub(super) gateways: usize,
+    /// Whether processes run the tasks of `RaftNode::guard_state`, as nodes do. One of these syncs their views.
+    pub(super) guards_state: bool,
     link: Link,
     /// How many of 1000 possible faults occur.
     trouble: u64,
@@ -174,6 +176,7 @@ impl Cluster {
             forced: BTreeSet::new(),
             processes,
             gateways,
+            guards_state: true,
             link: Link { seeds },
             trouble: 1000,
             renewed: 0,
@@ -281,10 +284,11 @@ impl Cluster {
         let life = Arc::new(Mutex::new(Life::default()));
         process.life = Some(life.clone());
         let (config, open, disks) = (process.config.clone(), process.disk.open(), process.disks.clone());
-        let link = self.link.clone();
+        let (link, guards_state) = (self.link.clone(), self.guards_state);
         let happened = (self.history.clone(), self.ledger.clone());
         self.world.spawn_at(place, async move {
-            if let Err(error) = begin(place, config, link, open, (disks, happened), &life).await {
+            if let Err(error) = begin(place, config, link, open, (disks, happened), guards_state, &life).await
+            {
                 life.lock().ended = Some(error.to_string());
             }
         });
@@ -418,6 +422,7 @@ async fn begin(
     link: Link,
     open: Open,
     (disks, happened): (Disks, (History, Ledger)),
+    guards_state: bool,
     life: &Mutex<Life>,
 ) -> Result<(), ControlError> {
     let db = Db::over(open)?;
@@ -430,7 +435,9 @@ async fn begin(
         world.net.listen(&config.intra_control.authority(), listener);
     }
     raft.take_turns();
-    raft.guard_state(Arc::new(Node(shard.clone())));
+    if guards_state {
+        raft.guard_state(Arc::new(Node(shard.clone())));
+    }
     life.lock().raft = Some(Arc::new(raft.clone()));
     raft.settle(&config, runtime::now_ns()).await?;
     trace(format_args!("opens with the view of index {}", raft.view()?.index));

@@ -187,6 +187,8 @@ impl Cluster {
     }
 
     fn new_disk_unheard(&mut self) -> Result<(), Wrong> {
+        // The power must fail before the view with the bucket is synced.
+        self.guards_state = false;
         self.start_all();
         self.create_protected(2, None)?;
         (0..NAMES).for_each(|name| self.request_at(0, name, Op::Put));

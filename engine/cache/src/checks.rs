@@ -20,10 +20,13 @@ type Told = Shared<oneshot::Receiver<Said>>;
 
 /// Runs `work`, or takes the result of a caller that began it at `earliest` or later. If an earlier one is in progress,
 /// waits for its end first: all who came meanwhile then share the next. Callers on both sides of a write share nothing.
+///
+/// `known` gives the result of a check that has ended since the caller looked, if that is late enough.
 pub(crate) async fn once(
     cache: &Cache,
     name: Name<'_>,
     earliest: Moment,
+    known: impl Fn() -> Option<Said>,
     work: impl Future<Output = Said>,
 ) -> Said {
     assert!(earliest <= cache.now(), "no check could be late enough");
@@ -34,6 +37,9 @@ pub(crate) async fn once(
             match running.get(&subject) {
                 Some(running) => running.clone(),
                 None => {
+                    if let Some(said) = known() {
+                        return said;
+                    }
                     let (tell, told) = oneshot::channel();
                     running.insert(subject.clone(), (cache.now(), told.shared()));
                     break tell;
@@ -85,7 +91,7 @@ mod tests {
             std::future::poll_fn(|_| if is_open.get() { ().into() } else { std::task::Poll::Pending }).await;
             Ok(Arc::new(record(size)))
         };
-        let reader = || Box::pin(once(&rig.cache, rig.name(0), rig.cache.now(), ask()));
+        let reader = || Box::pin(once(&rig.cache, rig.name(0), rig.cache.now(), || None, ask()));
         let size =
             |reader: &mut (dyn Future<Output = Said> + Unpin)| Some(reader.now_or_never()?.unwrap().size);
         let mut first = reader();

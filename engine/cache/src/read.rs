@@ -147,12 +147,14 @@ pub async fn check<O: Owner>(owner: &O, copy: &Record, due: Due) -> Result<Check
     if rule.no_cache {
         return owner.remove(copy).await.map(|()| Checked::Outdated(None));
     }
-    let asked = once(cache, name, need.unasked, async {
-        if is_listable {
-            cache.spans.note_check(name);
-        }
-        ask(owner, Some(copy)).await
-    });
+    let is_confirmed = || cache.answers.confirmed(name.digest, version::id(Some(copy))) >= need.unasked;
+    let asked =
+        once(cache, name, need.unasked, || is_confirmed().then(|| Ok(Arc::new(copy.clone()))), async {
+            if is_listable {
+                cache.spans.note_check(name);
+            }
+            ask(owner, Some(copy)).await
+        });
     match unless_down(owner, known >= need.in_outage, asked).await {
         None => Ok(Checked::Current),
         Some(Ok(there)) if is_same(copy, &there) => Ok(Checked::Current),
@@ -178,7 +180,7 @@ pub async fn may_follow<O: Owner>(owner: &O, head: Said) -> Result<bool, O::Erro
             if is_absent(&error) && (Rule::of(name).age != Age::Immutable || demand.want == Want::Latest) =>
         {
             refuse_absent(cache, name, demand)?;
-            Ok(once(cache, name, demand.came, ask(owner, None)).await.map(|_| false)?)
+            Ok(once(cache, name, demand.came, || None, ask(owner, None)).await.map(|_| false)?)
         }
         Err(error) => Err(error.into()),
     }
@@ -191,15 +193,17 @@ pub async fn metadata<O: Owner>(owner: &O) -> Result<Arc<Record>, O::Error> {
     if rule.answers_last.is_none() {
         return Ok(ask(owner, None).await?);
     }
+    let young = || Some(remembered(cache, name, demand).filter(|(_, asked, need)| *asked >= need.unasked)?.0);
     let said = match remembered(cache, name, demand) {
         Some((said, asked, need)) if asked >= need.unasked => said,
         Some((said, asked, need)) => {
-            let new = once(cache, name, need.unasked, ask(owner, None));
+            let new = once(cache, name, need.unasked, young, ask(owner, None));
             unless_down(owner, asked >= need.in_outage, new).await.unwrap_or(said)
         }
         None => {
             let earliest = earliest_answer(cache, name, demand, rule.need_of_answer(demand, None), 0).unasked;
-            once(cache, name, earliest.max(cache.term_began(name).min(demand.came)), ask(owner, None)).await
+            once(cache, name, earliest.max(cache.term_began(name).min(demand.came)), young, ask(owner, None))
+                .await
         }
     }?;
     if name.version.is_none() && rule.age != Age::Immutable {

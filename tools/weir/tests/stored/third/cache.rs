@@ -91,7 +91,9 @@ pub(super) fn check_blocks(world: &World, node: usize) {
 }
 
 fn check_rules(world: &World, node: usize) {
-    let shown = json_of(world, node, "GET /v1/cache?bucket=s3://ruled", "");
+    let mut shown = json_of(world, node, "GET /v1/cache?bucket=s3://ruled", "");
+    // This figure of a pin is no part of the stored rule.
+    shown["buckets"][0]["rules"][4].as_object_mut().unwrap().remove("cached_bytes");
     assert_eq!(shown["buckets"][0]["rules"], json!(rules()));
 
     let keeps_a_copy = |name: &str| {
