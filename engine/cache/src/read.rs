@@ -115,9 +115,7 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
         }
         known = known.max(listed);
     }
-    // An immutable name still changes by writes through the cluster, and a download may be older than one of them.
-    let may_change = || rule.age != Age::Immutable || cache.guard.writes_of(name.digest) > 0;
-    let sign = signs.after(name.digest, known).filter(|_| may_change());
+    let sign = signs.after(name.digest, known).filter(|_| may_change(cache, name, rule));
     need.unasked = need.unasked.max(term).max(sign.unwrap_or(0).min(came));
     if known < need.unasked {
         known = known.max(cache.answers.confirmed(name.digest, version::id(Some(copy))));
@@ -130,6 +128,11 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     let until = watch.map_or(ends, |wish| wish.next_look(known).min(ends));
     // A sign after this request concerns the next one.
     Ok(Proof { until: if sign.is_some_and(|sign| sign > known) { 0 } else { until }, ..proof })
+}
+
+/// Even an immutable name changes by writes through the cluster, and a download may be older than one of them.
+fn may_change(cache: &Cache, name: Name<'_>, rule: Rule) -> bool {
+    rule.age != Age::Immutable || cache.guard.writes_of(name.digest) > 0
 }
 
 /// The result of a check.
@@ -177,7 +180,8 @@ pub async fn may_follow<O: Owner>(owner: &O, head: Said) -> Result<bool, O::Erro
         },
         // The object may have appeared since that request, and a listing may have shown it.
         Err(error)
-            if is_absent(&error) && (Rule::of(name).age != Age::Immutable || demand.want == Want::Latest) =>
+            if is_absent(&error)
+                && (may_change(cache, name, Rule::of(name)) || demand.want == Want::Latest) =>
         {
             refuse_absent(cache, name, demand)?;
             Ok(once(cache, name, demand.came, || None, ask(owner, None)).await.map(|_| false)?)
