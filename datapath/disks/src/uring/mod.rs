@@ -189,9 +189,17 @@ impl Disk for RingDisk {
     }
 
     async fn open(&self, path: &DiskPath, access: Access) -> Result<RingFile, DiskError> {
-        let flags = libc::O_RDONLY;
-        let direct = access == Access::Direct;
-        let mut file = self.open_as(path, flags, direct).await.map_err(|e| at("open", path, &e))?;
+        // A new access time can make the shard wait for the disk when it submits a read.
+        let (mut flags, direct) = (libc::O_RDONLY | libc::O_NOATIME, access == Access::Direct);
+        let mut file = loop {
+            match self.open_as(path, flags, direct).await {
+                // Only the file's owner may use the flag.
+                Err(e) if e.raw_os_error() == Some(libc::EPERM) && flags != libc::O_RDONLY => {
+                    flags = libc::O_RDONLY
+                }
+                opened => break opened.map_err(|e| at("open", path, &e))?,
+            }
+        };
         // The inode of an open file is in memory, so this never waits for the disk.
         let stat = sys::fstat(&file.fd).map_err(|e| at("open", path, &e))?;
         if stat.kind == sys::FileKind::Directory {

@@ -267,7 +267,12 @@ pub fn fadvise_dont_need(file: &impl AsFd, offset: u64, len: u64) -> io::Result<
 pub fn set_direct_io(file: &impl AsFd, direct: bool) -> io::Result<()> {
     use nix::fcntl::{FcntlArg, OFlag, fcntl};
     note("set_direct_io");
-    fcntl(file, FcntlArg::F_SETFL(if direct { OFlag::O_DIRECT } else { OFlag::empty() }))?;
+    let flags = if direct { OFlag::O_DIRECT } else { OFlag::empty() };
+    // Reads must not change the access time, but only the file's owner may ask for that.
+    match fcntl(file, FcntlArg::F_SETFL(flags | OFlag::O_NOATIME)) {
+        Err(nix::errno::Errno::EPERM) => fcntl(file, FcntlArg::F_SETFL(flags))?,
+        set => set?,
+    };
     Ok(())
 }
 
