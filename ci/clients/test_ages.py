@@ -1,25 +1,16 @@
 """The requests that the ages of copies cost, and the ways in which a client or an event makes the owner ask."""
 
 import json
-import subprocess
 import time
 
 import pytest
 from harness import data
-from harness.node import ORIGIN_KEYS, binary
-from harness.origin import Origin
+from harness.node import ORIGIN_KEYS, weir
 from harness.ports import free_port
 from harness.readers import wait_for
 from harness.tier import Tier, ask
 
 boto3 = pytest.importorskip("boto3")
-
-
-@pytest.fixture(scope="module")
-def origin():
-    server = Origin()
-    yield server
-    server.stop()
 
 
 @pytest.fixture(scope="module")
@@ -32,15 +23,11 @@ def tier(cluster, origin, request):
     return Tier(cluster.nodes[0].port, origin, request.node.name[5:45].replace("_", "-").strip("-"))
 
 
-def weir(cluster, *arguments):
-    return subprocess.run([binary(), "--endpoint", cluster.url, *arguments], capture_output=True, text=True, check=True).stdout
-
-
 def test_a_new_cluster_has_an_age_of_a_minute_and_says_so(cluster, tier):
     assert tier.s3("HEAD", "").status == 200
-    assert "shows after at most 1m" in weir(cluster, "cache")
-    assert "weir cache default 1m" in weir(cluster, "cache", "default", "none")
-    assert "shows after at most 1m" in weir(cluster, "cache", "default", "60s")
+    assert "shows after at most 1m" in weir(cluster.url, "cache")
+    assert "weir cache default 1m" in weir(cluster.url, "cache", "default", "none")
+    assert "shows after at most 1m" in weir(cluster.url, "cache", "default", "60s")
 
 
 @pytest.mark.parametrize("sign", ["Cache-Control", "If-Match", "Range"])
@@ -74,7 +61,7 @@ def test_a_copy_of_the_latest_versions_takes_the_changed_objects(cluster, origin
     tier.make("o", 10, "old")
     assert tier.s3("GET", "o").status == 200
     tier.make("o", 20, "new")
-    weir(cluster, "cp", flag, f"s3://{tier.bucket}", f"ais://to{flag}")
+    weir(cluster.url, "cp", flag, f"s3://{tier.bucket}", f"ais://to{flag}")
     assert ask(tier.port, "GET", f"/s3/to{flag}/o").body == data.content("new", 20)
 
 

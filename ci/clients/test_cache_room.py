@@ -3,18 +3,13 @@
 import contextlib
 import json
 import os
-import subprocess
 
 import pytest
 from harness import data
 from harness.disks import memory
-from harness.node import Node, binary
+from harness.node import Node, weir
 from harness.readers import wait_for
 from harness.tier import Tier, ask
-
-
-def weir(url, *arguments):
-    return subprocess.run([binary(), "--endpoint", url, *arguments], capture_output=True, text=True, check=True).stdout
 
 
 @contextlib.contextmanager

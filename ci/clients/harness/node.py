@@ -22,6 +22,11 @@ def binary():
     return os.environ.get("WEIR_BIN") or str(ROOT / "target" / "release" / "weir")
 
 
+def weir(url: str, *words: object) -> str:
+    """The output of a `weir` command that must succeed."""
+    return subprocess.run([binary(), *map(str, words), "--endpoint", url], capture_output=True, text=True, check=True).stdout
+
+
 def toml(value):
     """A value as TOML; strings as literal-safe basic strings, tables in one line."""
     if isinstance(value, bool):
