@@ -34,7 +34,8 @@ def test_copies_give_way_when_they_have_taken_the_inodes(scratch, origin):
         for number in range(400):
             # The node counts inodes at intervals, and the reserve of so small a disk lasts for only a few writes.
             wait_for(lambda: os.statvfs(node.mountpaths[0]).f_ffree > 40)
-            assert ask(node.port, "PUT", f"/s3/own/{number}", b"x").status == 200
+            # A smaller object would wait in the journal, and take its inode only later.
+            assert ask(node.port, "PUT", f"/s3/own/{number}", bytes(70_000)).status == 200
 
 
 def test_writes_below_a_pin_leave_room_for_other_buckets(scratch, origin):
