@@ -113,7 +113,11 @@ class Node:
             return False
 
     def log(self, bytes_max=8000):
-        return self.log_path.read_bytes()[-bytes_max:].decode(errors="replace") if self.log_path.exists() else ""
+        """The end of the log. An earlier panic stands before it, because that is the cause of what follows."""
+        whole = self.log_path.read_bytes() if self.log_path.exists() else b""
+        panic = whole.find(b"panicked at", 0, max(len(whole) - bytes_max, 0))
+        cause = whole[panic:panic + 500] + b"\n[...]\n" if panic >= 0 else b""
+        return (cause + whole[-bytes_max:]).decode(errors="replace")
 
     def runs(self):
         """A killed process closes its sockets long before `poll` reports its end."""

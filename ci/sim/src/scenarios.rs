@@ -48,7 +48,24 @@ pub(super) fn run_slow_follower(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 3, 1), Cluster::slow_follower)
 }
 
+/// A new target is slow from its start on, while the gateway commits changes.
+pub(super) fn run_slow_newcomer(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 1, 1), Cluster::slow_newcomer)
+}
+
 impl Cluster {
+    /// The leader sends heartbeats to a target of whose log it knows nothing yet. The log stays short, so Raft sends it
+    /// from its first entry on.
+    fn slow_newcomer(&mut self) -> Result<(), Wrong> {
+        self.world.net.lag(self.gateways, Duration::from_millis(260 + self.world.below(200)));
+        self.start_all();
+        for _ in 0..15 {
+            self.ask();
+            self.pass(Duration::from_millis(100 + self.world.below(200)))?;
+        }
+        self.rest()
+    }
+
     /// The target misses some changes, or so many that it needs a snapshot. It must catch up and stay slow.
     fn slow_follower(&mut self) -> Result<(), Wrong> {
         self.start_all();

@@ -18,7 +18,7 @@ use crate::losses::{
 use crate::readers::run_readers;
 use crate::scenarios::{
     run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_forgotten_vote,
-    run_mute_then_leading, run_pass_on, run_slow_follower,
+    run_mute_then_leading, run_pass_on, run_slow_follower, run_slow_newcomer,
 };
 use crate::schemes::{run_half_the_slices, run_racks, run_reshaping};
 use crate::spread::run_hot_object;
@@ -145,6 +145,12 @@ fn a_change_of_the_voters_that_timed_out_is_completed() {
 fn a_follower_that_answers_after_the_next_heartbeat_catches_up() {
     holds(run_slow_follower, STORY_SEEDS);
     finds_by(run_slow_follower, OfAgreement::SlowPeerUnheard);
+}
+
+#[test]
+fn a_late_answer_to_a_heartbeat_confirms_no_entries() {
+    holds(run_slow_newcomer, STORY_SEEDS);
+    finds_by(run_slow_newcomer, OfAgreement::HeartbeatIsFirstTry);
 }
 
 #[test]

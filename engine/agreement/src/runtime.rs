@@ -182,6 +182,8 @@ pub enum Bug {
     JointForEver,
     /// The leader ignores every answer to an append that takes longer than the pause between two heartbeats.
     SlowPeerUnheard,
+    /// The late answer to a heartbeat counts for the entries that are sent after it.
+    HeartbeatIsFirstTry,
     /// A vote is not synced to disk.
     VoteNotSynced,
     /// A target reports that it holds no foreign objects before it has checked.

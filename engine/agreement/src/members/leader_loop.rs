@@ -62,10 +62,9 @@ impl RaftNode {
 
     /// The term in which this process leads; `None` if it does not lead.
     pub(super) fn term_led(&self) -> Option<u64> {
-        let metrics = self.raft().metrics();
+        let (runs, metrics) = (self.stopped().is_none(), self.raft().metrics());
         let m = metrics.borrow();
-        (m.running_state.is_ok() && m.state == ServerState::Leader && m.current_leader == Some(m.id))
-            .then_some(m.current_term)
+        (runs && m.state == ServerState::Leader && m.current_leader == Some(m.id)).then_some(m.current_term)
     }
 
     /// While this process leads: lets a majority confirm the leadership, and extends this process's own

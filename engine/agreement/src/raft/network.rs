@@ -127,10 +127,16 @@ impl Link {
     }
 
     /// Sends entries. The answer may be that to an earlier try, which had only the first of them.
+    ///
+    /// A heartbeat goes past that try. It must not replace it, and its answer says nothing about entries.
     async fn append(&mut self, rpc: AppendEntriesRequest<Types>) -> Result<PeerAnswer, Broken> {
         let after = (rpc.vote, rpc.prev_log_id);
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        let is_heartbeat = rpc.entries.is_empty();
         let call = self.call(PeerCall::Append(Box::new(rpc)), CALL_MAX);
+        if is_heartbeat && !injected(Bug::HeartbeatIsFirstTry) {
+            return call.await;
+        }
         let first = self.first.get_mut();
         first.take_if(|first| first.after != after || first.last > last || injected(Bug::SlowPeerUnheard));
         let (answer, answered) = match first {

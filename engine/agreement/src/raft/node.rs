@@ -305,7 +305,7 @@ impl RaftNode {
 
     /// Raft's progress, for metrics and leases.
     pub fn progress(&self) -> Progress {
-        let metrics = self.raft.metrics();
+        let (runs, metrics) = (self.stopped().is_none(), self.raft.metrics());
         let m = metrics.borrow();
         let configs = m.membership_config.membership().get_joint_config();
         Progress {
@@ -314,10 +314,16 @@ impl RaftNode {
             last_log: m.last_log_index.unwrap_or(0),
             applied: m.last_applied.map_or(0, |id| id.index),
             snapshot: m.snapshot.map_or(0, |id| id.index),
-            // After a storage error Raft commits nothing, but its last metrics stay unchanged. So check that
-            // it runs.
-            leads: m.running_state.is_ok() && m.current_leader == Some(m.id),
+            leads: runs && m.current_leader == Some(m.id),
         }
+    }
+
+    /// Why Raft has stopped, if it has. It then commits nothing, but its last metrics may still say that it leads.
+    pub(crate) fn stopped(&self) -> Option<String> {
+        let metrics = self.raft.metrics();
+        let error = metrics.borrow().running_state.as_ref().err().map(ToString::to_string);
+        // A panic only closes the channel.
+        error.or_else(|| metrics.has_changed().is_err().then(|| "its task has panicked".into()))
     }
 
     /// Stops Raft. Every acknowledged change is on disk already.
