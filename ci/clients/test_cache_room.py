@@ -24,18 +24,17 @@ def small_node(base, origin, size):
             node.stop()
 
 
-def test_copies_give_way_when_they_have_taken_the_inodes(scratch, origin):
-    with small_node(scratch("inodes"), origin, "500m,nr_inodes=800") as node:
-        tier = Tier(node.port, origin, "inodes")
-        origin.make("inodes", "image", 3000, count=1200)
+# The smaller objects wait in the journal, and take their inodes only later.
+@pytest.mark.parametrize("size", [100, 70_000])
+def test_copies_give_way_when_they_have_taken_the_inodes(scratch, origin, size):
+    with small_node(scratch(f"inodes-{size}"), origin, "500m,nr_inodes=800") as node:
+        tier = Tier(node.port, origin, f"inodes-{size}")
+        origin.make(tier.bucket, "image", 3000, count=1200)
         for number in range(1200):
             assert tier.s3("GET", f"image{number:08}").status == 200
         assert os.statvfs(node.mountpaths[0]).f_ffree < 400
         for number in range(400):
-            # The node counts inodes at intervals, and the reserve of so small a disk lasts for only a few writes.
-            wait_for(lambda: os.statvfs(node.mountpaths[0]).f_ffree > 40)
-            # A smaller object would wait in the journal, and take its inode only later.
-            assert ask(node.port, "PUT", f"/s3/own/{number}", bytes(70_000)).status == 200
+            assert ask(node.port, "PUT", f"/s3/own/{number}", bytes(size)).status == 200
 
 
 def test_writes_below_a_pin_leave_room_for_other_buckets(scratch, origin):

@@ -58,6 +58,9 @@ const SMALL_WRITE_PARTS: u64 = 1024;
 /// Inodes are counted like the bytes of a disk on which each file has this size.
 const FILE_BYTES: u64 = 4096;
 
+/// More files than a disk can make before the committer has a new figure of its inodes.
+const FILES_UNSEEN_MAX: u64 = 1 << 16;
+
 /// The state of eviction on one disk. All threads share it.
 pub struct Room {
     /// Identifies the file system. Mountpaths on one file system share their space.
@@ -163,7 +166,8 @@ impl Room {
         if is_due(&view.config.space, space, bytes) {
             self.wake();
         }
-        let has_inode = view.config.space.fill(of_files(space).used, of_files(space).total()) == Fill::Room;
+        let files = of_files(space);
+        let has_inode = view.config.space.fill(files.used, files.total()) == Fill::Room;
         let fits = self
             .queue
             .take(Ask { need: Need::Fill, bytes }, high.checked_sub(space.used).filter(|_| has_inode));
@@ -192,11 +196,13 @@ impl Room {
                 .for_each(|budget| budget.add(bytes));
             self.note_fill(named, bytes, total);
         }
-        let is_far = |space: Space| {
-            space.used.saturating_add(space.total() / PARTS)
+        let is_far = |space: Space, least: u64| {
+            space.used.saturating_add((space.total() / PARTS).max(least))
                 <= marks(&view.config.space, space.total()).writes
         };
-        if is_far(seen) && is_far(of_files(seen)) && bytes < total / SMALL_WRITE_PARTS {
+        let files = of_files(with_journal(volume, seen));
+        let has_inodes = files.total() == 0 || is_far(files, FILES_UNSEEN_MAX * FILE_BYTES);
+        if is_far(seen, 0) && has_inodes && bytes < total / SMALL_WRITE_PARTS {
             return seen;
         }
         // Boxed, so that connections do not hold the state of the wait.
@@ -217,7 +223,8 @@ impl Room {
             // Each look has its own marks: the total grows while the blocks that ext4 reserves for root are in use.
             let space = look().await;
             let limit_of = |space: Space| marks(watermarks, space.total()).limit(ask.need);
-            let (limit, has_inode) = (limit_of(space), of_files(space).used <= limit_of(of_files(space)));
+            let files = of_files(space);
+            let (limit, has_inode) = (limit_of(space), files.used <= limit_of(files));
             if self.queue.take(ask, limit.checked_sub(space.used).filter(|_| has_inode)) {
                 if is_due(watermarks, space, ask.bytes) {
                     self.wake();
@@ -301,7 +308,13 @@ fn fetching_since_ms(view: &ClusterView) -> Option<u64> {
 
 /// Asks the file system, which answers from memory. The committer's figure may be a second old.
 async fn space_now(volume: &Volume<RingDisk>) -> Space {
-    volume.disk().space().await.unwrap_or_else(|_| volume.mountpath().space())
+    with_journal(volume, volume.disk().space().await.unwrap_or_else(|_| volume.mountpath().space()))
+}
+
+/// The space once the small objects that wait in the journal have taken their inodes.
+fn with_journal(volume: &Volume<RingDisk>, space: Space) -> Space {
+    let waiting = space.free_files.min(volume.mountpath().acknowledged().len() as u64);
+    Space { files: space.files + waiting, free_files: space.free_files - waiting, ..space }
 }
 
 fn now_ms() -> u64 {
