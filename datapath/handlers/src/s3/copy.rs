@@ -129,7 +129,9 @@ impl S3<'_, '_> {
             Located::Here(place) => match versions::at_origin(&place.bucket, source.version.as_deref())? {
                 Some(version) => Source::here(shard, &place.at_version(version), &to.bucket).await,
                 None => {
-                    place.raise(if is_latest { weir_shard::Want::Latest } else { weir_shard::Want::Usual });
+                    if is_latest {
+                        place.raise(weir_shard::Want::Latest);
+                    }
                     Source::here(shard, &place, &to.bucket).await
                 }
             },

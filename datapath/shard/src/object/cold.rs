@@ -147,7 +147,15 @@ pub(crate) async fn metadata(shard: &Shard, place: &Place) -> Result<Arc<Record>
 /// The object's tags, as its origin has them. They can change there without a new ETag, so the cached copy
 /// does not know them.
 pub async fn tags(shard: &Shard, place: &Place) -> Result<Vec<(String, String)>, Failure> {
-    match origins(shard, place)?.tags(&remote_bucket(place), &place.name).await {
+    tags_of(origins(shard, place)?, &remote_bucket(place), &place.name).await
+}
+
+async fn tags_of(
+    origins: &OriginsHandle,
+    bucket: &RemoteBucket,
+    name: &ObjectName,
+) -> Result<Vec<(String, String)>, Failure> {
+    match origins.tags(bucket, name).await {
         // With this error code, the origin says that it does not support tags.
         Err(error) if error.refusal().is_some_and(|(_, code)| code == "NotImplemented") => Ok(Vec::new()),
         tags => Ok(tags?),
@@ -166,7 +174,7 @@ pub async fn tags_there(
         version: version.map(Into::into),
         ..addressed(&there.view, &there.bucket, &info.props)
     };
-    Ok(shard.shared.origins.tags(&bucket, name).await?)
+    tags_of(&shard.shared.origins, &bucket, name).await
 }
 
 /// Where a part of the object lies, as its origin tells.
