@@ -103,3 +103,12 @@ def test_a_wrong_answer_leaves_no_file(hosts, wrong, right, cause):
     done = hosts[0].shell(FIRST.splitlines()[0].replace(right, wrong))
     assert done.returncode == 1 and cause in done.stderr, done.stderr
     assert not [path for path in hosts[0].base.rglob("*") if path.is_file()]
+
+
+def test_init_tells_how_to_undo_an_immutable_bucket(hosts):
+    first = hosts[0]
+    said = first.run(FIRST.splitlines()[0] + " --immutable\nsystemctl enable --now weir\n")
+    [undo] = [line for line in said.splitlines() if "--immutable" in line]
+    assert "immutable" in first.as_administrator("weir cache")
+    first.as_administrator(undo)
+    assert "immutable" not in first.as_administrator("weir cache")

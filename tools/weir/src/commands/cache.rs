@@ -75,10 +75,10 @@ fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
     let answer = context.client.json(Method::GET, &target, Payload::None)?;
     let buckets = answer["buckets"].as_array().map(Vec::as_slice).unwrap_or_default();
     context.output.result(&answer, |out| {
-        if buckets.is_empty() {
-            return writeln!(out, "no remote bucket is in use");
+        match buckets.is_empty() {
+            true => writeln!(out, "no remote bucket is in use")?,
+            false => writeln!(out, "{}", figures(buckets))?,
         }
-        writeln!(out, "{}", figures(buckets))?;
         let rows = Vec::from_iter(buckets.iter().flat_map(rules::rows));
         if !rows.is_empty() {
             writeln!(out)?;

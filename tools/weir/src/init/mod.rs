@@ -165,6 +165,12 @@ fn next_steps(answers: &Answers, files: &Files, user: Option<&Value>) -> String 
         shell_word(&endpoint),
         shell_word(&files.state.to_string_lossy()),
     );
+    if let Some(bucket) = answers.bucket.as_ref().filter(|_| answers.is_immutable) {
+        text += &format!(
+            "\nWeir never checks its copies of {bucket}. If other programs begin to change its objects:\n  \
+             weir cache unset {bucket} --immutable\n"
+        );
+    }
     if let Some(user) = user {
         let bucket =
             answers.bucket.as_ref().map(|bucket| format!(" s3://{}", bucket.name)).unwrap_or_default();
