@@ -68,9 +68,14 @@ pub(super) fn run_readers(seed: u64) -> Result<Outcome, Wrong> {
         .map_err(|wrong| format!("{rule:?}, {faults:?}: {wrong}"))
 }
 
+/// A program opens an object that changed long ago, just before its copy gets too old.
+pub(super) fn run_late_opening(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 1, 1), Cluster::late_opening)
+}
+
 impl Cluster {
-    fn readers(&mut self, rule: Rule, faults: Faults) -> Result<(), Wrong> {
-        let sights = Sights::new(rule, faults);
+    /// Starts the cluster, and gives it the bucket with its objects.
+    fn begin_remote(&mut self, rule: Rule, faults: Faults) -> Result<Sights, Wrong> {
         self.start_all();
         self.rest()?;
         self.agree(Command::AddRemoteBucket { bucket: bucket(), now_ns: runtime::now_ns() })?;
@@ -91,6 +96,26 @@ impl Cluster {
             }
         });
         self.pass(Duration::from_millis(10))?;
+        Ok(Sights::new(rule, faults))
+    }
+
+    fn late_opening(&mut self) -> Result<(), Wrong> {
+        let sights = self.begin_remote(Rule::Default, Faults::Origin)?;
+        let (name, read_at) = (ObjectName::new(NAMES[0]).unwrap(), self.world.elapsed());
+        self.begin_program(sights.clone(), name.clone(), Call::Get(Want::Usual));
+        self.pass(AGE / 3)?;
+        origin::with(|origin, now| {
+            let write = origin.new_write();
+            origin.set(&name, Some(write), now)
+        });
+        self.pass(read_at + AGE - Duration::from_millis(self.world.below(200)) - self.world.elapsed())?;
+        self.begin_program(sights.clone(), name, Call::Head(Want::Opening));
+        self.pass(AGE / 3)?;
+        sights.judge()
+    }
+
+    fn readers(&mut self, rule: Rule, faults: Faults) -> Result<(), Wrong> {
+        let sights = self.begin_remote(rule, faults)?;
         let (begun, has_outage, pause) =
             (self.world.elapsed(), self.world.chance(300), [20, 60][self.any(2)]);
         let mut next_fault = Duration::ZERO;
@@ -188,6 +213,10 @@ impl Cluster {
             28..45 => Call::Head(Want::Opening),
             _ => Call::Get(Want::Usual),
         };
+        self.begin_program(sights, name, call);
+    }
+
+    fn begin_program(&self, sights: Sights, name: ObjectName, call: Call) {
         let shards = self.shards();
         if let Some((place, shard)) = shards.get(self.any(shards.len().max(1))).cloned() {
             self.world.spawn_at(place, program(shard, sights, name, call));

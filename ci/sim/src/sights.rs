@@ -189,6 +189,8 @@ impl Seen {
             (Kind::Listing, Rule::Stored) if was_down || self.faults == Faults::Processes => Duration::MAX,
             (Kind::Listing, Rule::Stored) => AGE,
             (Kind::Listing | Kind::Write | Kind::Event | Kind::Read(Want::Latest), _) => Duration::ZERO,
+            // Every writer goes through the owner, so only a download that is shared may be a moment old.
+            (_, Rule::Immutable) if self.faults == Faults::Origin => AGE / 6,
             (_, Rule::Immutable) => Duration::MAX,
             (Kind::Read(Want::NoCache), _) | (_, Rule::Always) => Duration::ZERO,
             (Kind::Read(Want::Suspicious), _) if !was_down => Duration::ZERO,

@@ -15,7 +15,7 @@ use crate::losses::{
     run_failure_during_sync, run_half_a_change, run_hand_over, run_last_replica, run_late_messages,
     run_losses, run_new_disk_unheard, run_new_disks, run_paused_owner, run_restarts,
 };
-use crate::readers::run_readers;
+use crate::readers::{run_late_opening, run_readers};
 use crate::scenarios::{
     run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_forgotten_vote,
     run_mute_then_leading, run_pass_on, run_slow_follower, run_slow_newcomer,
@@ -346,6 +346,12 @@ fn programs_see_what_the_origin_had_within_the_bound_and_never_go_back() {
 }
 
 #[test]
+fn a_head_just_before_the_copy_gets_too_old_fits_its_ranges() {
+    holds(run_late_opening, STORY_SEEDS);
+    finds_by(run_late_opening, OfCache::NoMargin);
+}
+
+#[test]
 fn finds_a_copy_that_never_gets_too_old() {
     finds_by(run_readers, OfCache::NeverAges);
 }
@@ -353,7 +359,6 @@ fn finds_a_copy_that_never_gets_too_old() {
 injected! {
     run_readers:
     finds_a_head_from_the_header_of_a_partial_object OfCache::HeaderTrusted,
-    finds_a_head_just_before_the_copy_gets_too_old OfCache::NoMargin,
     finds_a_demand_that_is_ignored OfCache::DemandIgnored,
     finds_a_reader_that_joins_an_earlier_check OfCache::EarlierCheckJoined,
     finds_a_reader_that_trusts_an_earlier_download OfCache::DownloadTrusted,
