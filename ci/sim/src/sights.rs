@@ -5,7 +5,7 @@
 //! | an answer is one that the origin gave within the greatest age | under the default, while the origin is down. For a stored listing, also while a target hangs |
 //! | no answer goes back behind one that a client has got, or behind an event | while the origin is down, at an owner without a lease, and between two owners at the moment of a change |
 //! | a listing and an event count as such answers | while targets cannot be reached |
-//! | a HEAD and its ranges are of one version, unless the origin changed meanwhile | for a small object that another request has refreshed |
+//! | a HEAD and its ranges are of one version, unless the origin changed meanwhile | for a small object that another request has refreshed. A remembered answer may be older than the ranges |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -150,7 +150,9 @@ impl Sights {
         of_name.queries_ended += 1;
         let is_alone = alone_as == Some(of_name.queries_begun) && seen.faults == Faults::Origin;
         let asks = origin::is_large(&name) || origin::is_read_in_ranges(&name) && seen.rule != Rule::Stored;
-        let is_mixed = answers.iter().any(|(state, _)| answers[0].0.is_some() && *state != answers[0].0);
+        let may_be_remembered = seen.rule == Rule::Stored && !asks;
+        let alike = answers.get(usize::from(may_be_remembered)..).unwrap_or_default();
+        let is_mixed = alike.iter().any(|(state, _)| alike[0].0.is_some() && *state != alike[0].0);
         let is_promised = origin::with(|origin, now| {
             let is_calm = origin.during(&name, begun..=now).len() == 1 && !origin.was_down(begun);
             let has_one_map = answers.iter().all(|(_, map)| *map == answers[0].1);
