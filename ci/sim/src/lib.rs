@@ -22,6 +22,7 @@
 //! | `origin` | the origin of a remote bucket |
 //! | `cached` | serves its objects |
 //! | `readers` | programs that read them while others write to the origin |
+//! | `races` | fixed orders of their requests |
 //! | `sights` | judges the answers that those programs get |
 //! | `target` | the target's interface for `weir-replicas` |
 //! | `backend` | the target's interface for jobs |
@@ -49,6 +50,7 @@ mod ledger;
 mod losses;
 mod net;
 mod origin;
+mod races;
 mod readers;
 mod scenarios;
 mod schemes;

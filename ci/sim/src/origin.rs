@@ -32,6 +32,8 @@ pub(super) struct Origin {
     states: BTreeMap<ObjectName, Vec<(Duration, State)>>,
     writes: u64,
     pub(super) is_down: bool,
+    /// How many of 1000 writes are refused.
+    pub(super) refused_writes: u64,
     /// How many of 1000 writes get no answer.
     pub(super) lost_writes: u64,
     /// The times at which a node found that the origin does not answer.
@@ -170,7 +172,7 @@ pub(super) async fn list(query: &RemoteQuery) -> Result<RemotePage, Error> {
 pub(super) async fn change(name: &ObjectName, state: State) -> Answer {
     let (tell, told) = futures_channel::oneshot::channel();
     let (world, name) = (World::here().expect("a simulation runs"), name.clone());
-    let is_refused = world.chance(100) || world.origin.borrow().is_down;
+    let is_refused = world.chance(world.origin.borrow().refused_writes) || world.origin.borrow().is_down;
     let (is_lost, is_late) = (world.chance(world.origin.borrow().lost_writes), world.chance(500));
     let late = LATE_MAX.mul_f64(world.below(1000) as f64 / 1000.0);
     world.spawn_at(NOBODY, async move {

@@ -25,7 +25,7 @@ use crate::world::World;
 /// The greatest age of copies, answers and stored listings.
 pub(super) const AGE: Duration = Duration::from_secs(3);
 const LASTS: Duration = Duration::from_secs(20);
-const NAMES: [&str; 12] =
+pub(super) const NAMES: [&str; 12] =
     ["a/0", "a/1", "a/2.parquet", "a/3.tar", "a/4", "a/5", "a/6", "a/7", "a/8", "b/0", "b/1", "b/2.parquet"];
 /// The first names get half of the requests and most of the changes.
 const HOT: usize = 4;
@@ -68,14 +68,9 @@ pub(super) fn run_readers(seed: u64) -> Result<Outcome, Wrong> {
         .map_err(|wrong| format!("{rule:?}, {faults:?}: {wrong}"))
 }
 
-/// A program opens an object that changed long ago, just before its copy gets too old.
-pub(super) fn run_late_opening(seed: u64) -> Result<Outcome, Wrong> {
-    story(seed, |world| Cluster::of(world, 1, 1), Cluster::late_opening)
-}
-
 impl Cluster {
     /// Starts the cluster, and gives it the bucket with its objects.
-    fn begin_remote(&mut self, rule: Rule, faults: Faults) -> Result<Sights, Wrong> {
+    pub(super) fn begin_remote(&mut self, rule: Rule, faults: Faults) -> Result<Sights, Wrong> {
         self.start_all();
         self.rest()?;
         self.agree(Command::AddRemoteBucket { bucket: bucket(), now_ns: runtime::now_ns() })?;
@@ -88,6 +83,7 @@ impl Cluster {
             Rule::Default | Rule::NoCache => {}
         }
         origin::with(|origin, now| {
+            origin.refused_writes = 100;
             // The doubts of a target do not pass to a new owner.
             origin.lost_writes = if faults == Faults::Owners { 0 } else { 40 };
             for name in NAMES {
@@ -97,21 +93,6 @@ impl Cluster {
         });
         self.pass(Duration::from_millis(10))?;
         Ok(Sights::new(rule, faults))
-    }
-
-    fn late_opening(&mut self) -> Result<(), Wrong> {
-        let sights = self.begin_remote(Rule::Default, Faults::Origin)?;
-        let (name, read_at) = (ObjectName::new(NAMES[0]).unwrap(), self.world.elapsed());
-        self.begin_program(sights.clone(), name.clone(), Call::Get(Want::Usual));
-        self.pass(AGE / 3)?;
-        origin::with(|origin, now| {
-            let write = origin.new_write();
-            origin.set(&name, Some(write), now)
-        });
-        self.pass(read_at + AGE - Duration::from_millis(self.world.below(200)) - self.world.elapsed())?;
-        self.begin_program(sights.clone(), name, Call::Head(Want::Opening));
-        self.pass(AGE / 3)?;
-        sights.judge()
     }
 
     fn readers(&mut self, rule: Rule, faults: Faults) -> Result<(), Wrong> {
@@ -216,7 +197,7 @@ impl Cluster {
         self.begin_program(sights, name, call);
     }
 
-    fn begin_program(&self, sights: Sights, name: ObjectName, call: Call) {
+    pub(super) fn begin_program(&self, sights: Sights, name: ObjectName, call: Call) {
         let shards = self.shards();
         if let Some((place, shard)) = shards.get(self.any(shards.len().max(1))).cloned() {
             self.world.spawn_at(place, program(shard, sights, name, call));
@@ -246,7 +227,7 @@ async fn program(shard: Arc<Shard>, sights: Sights, name: ObjectName, call: Call
 }
 
 /// Lists the page that begins with a name.
-async fn list(core: Arc<Core>, sights: Sights, first: ObjectName) {
+pub(super) async fn list(core: Arc<Core>, sights: Sights, first: ObjectName) {
     let prefix = &first.as_str()[..2];
     let names =
         NAMES.iter().filter(|name| name.starts_with(prefix)).map(|name| ObjectName::new(*name).unwrap());

@@ -15,7 +15,8 @@ use crate::losses::{
     run_failure_during_sync, run_half_a_change, run_hand_over, run_last_replica, run_late_messages,
     run_losses, run_new_disk_unheard, run_new_disks, run_paused_owner, run_restarts,
 };
-use crate::readers::{run_late_opening, run_readers};
+use crate::races::{run_late_opening, run_refusal_beside_listing, run_write_of_earlier_process};
+use crate::readers::run_readers;
 use crate::scenarios::{
     run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_forgotten_vote,
     run_mute_then_leading, run_pass_on, run_slow_follower, run_slow_newcomer,
@@ -349,6 +350,18 @@ fn programs_see_what_the_origin_had_within_the_bound_and_never_go_back() {
 fn a_head_just_before_the_copy_gets_too_old_fits_its_ranges() {
     holds(run_late_opening, STORY_SEEDS);
     finds_by(run_late_opening, OfCache::NoMargin);
+}
+
+#[test]
+fn a_refused_write_brings_back_no_copy_that_a_listing_has_outdated() {
+    holds(run_refusal_beside_listing, STORY_SEEDS);
+    finds_by(run_refusal_beside_listing, OfCache::OutdatedRestored);
+}
+
+#[test]
+fn an_immutable_name_does_not_go_back_behind_the_write_of_an_earlier_process() {
+    holds(run_write_of_earlier_process, STORY_SEEDS);
+    finds_by(run_write_of_earlier_process, OfCache::InheritedWriteIgnored);
 }
 
 #[test]

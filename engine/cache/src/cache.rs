@@ -142,6 +142,14 @@ impl Cache {
         }
     }
 
+    /// Notes that a listing has shown the copy of a name to be outdated. Call this before its removal: a write may have
+    /// taken the copy just then, and stores it again if the origin refuses.
+    pub fn note_outdated(&self, digest: u64) {
+        if !injected(Bug::OutdatedRestored) {
+            self.guard.signs().note(digest, self.now());
+        }
+    }
+
     /// Forgets what the origin said about some names of a bucket, and about their versions.
     pub fn forget_answers(&self, bucket: &Bucket, is_meant: impl Fn(&str) -> bool) {
         self.answers.forget_all(bucket, is_meant);

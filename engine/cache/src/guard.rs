@@ -231,10 +231,15 @@ impl CacheGuard {
         GuardedDownload { guard: self.clone(), key, asked: self.0.time.now(), seen, overlaps, outdated }
     }
 
+    /// Whether an earlier process has sent a write of the name that may still take effect.
+    pub(crate) fn is_inherited(&self, bucket: &Bucket, name: &ObjectName) -> bool {
+        self.0.file.get().is_some_and(|file| file.is_inherited(bucket, name))
+    }
+
     fn keep(&self, key: &Key, seen: u64, writes: u32) -> Option<KeepPermit> {
         let now = self.0.time.now();
-        let inherited = self.0.file.get().is_some_and(|file| file.is_inherited(&key.0, &key.1));
-        let admitted = !inherited && self.0.names.lock().admits(key, seen, writes, now);
+        let admitted =
+            !self.is_inherited(&key.0, &key.1) && self.0.names.lock().admits(key, seen, writes, now);
         admitted.then(|| KeepPermit { guard: self.clone(), key: key.clone() })
     }
 }

@@ -33,6 +33,10 @@ pub enum Bug {
     OverlapKept,
     /// A write without an answer counts as refused.
     LostAnswerForgotten,
+    /// A copy that a listing has shown to be outdated is only removed, so a refused write can store it again.
+    OutdatedRestored,
+    /// An immutable name counts as unchanged although an earlier process has sent a write of it.
+    InheritedWriteIgnored,
 }
 
 thread_local! {

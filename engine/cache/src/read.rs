@@ -16,7 +16,7 @@
 //! | the owner learns by | a copy | a request in progress | a remembered answer | a stored listing |
 //! |---|---|---|---|---|
 //! | an answer of the origin | is removed | gets a sign, if it sees another version | is replaced | reads the write log |
-//! | a client's listing | is removed by the lister | gets a sign | is forgotten | is replaced |
+//! | a client's listing | gets a sign, and is removed by the lister | gets a sign | is forgotten | is replaced |
 //! | an event | gets a sign, and is checked | gets a sign | is forgotten | reads the write log |
 //! | a write through Weir | is removed | leaves no copy | is forgotten | reads the write log |
 //! | a new term | is checked | is checked | is forgotten | is read again |
@@ -132,7 +132,9 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
 
 /// Even an immutable name changes by writes through the cluster, and a download may be older than one of them.
 fn may_change(cache: &Cache, name: Name<'_>, rule: Rule) -> bool {
-    rule.age != Age::Immutable || cache.guard.writes_of(name.digest) > 0
+    let is_inherited =
+        || cache.guard.is_inherited(name.bucket, name.name) && !injected(Bug::InheritedWriteIgnored);
+    rule.age != Age::Immutable || cache.guard.writes_of(name.digest) > 0 || is_inherited()
 }
 
 /// The result of a check.
@@ -255,12 +257,17 @@ pub async fn note_event<O: Owner>(owner: &O) -> Result<(), O::Error> {
     assert_eq!(demand.want, Want::Suspicious);
     name.view.ledger.writes.note(name.bucket, name.name, WriteOutcome::Unknown);
     cache.guard.note_change(name.digest);
+    let writes = cache.guard.writes_of(name.digest);
     // A download is registered until its copy is there. So one of these two steps finds it.
     cache.guard.doubt_requests(name.bucket, name.name.as_str(), |other| {
         (other == name.name.as_str()).then_some(true)
     });
-    let Some(copy) = owner.here().await else { return Ok(()) };
-    cache.guard.signs().note(name.digest, demand.came);
+    let copy = owner.here().await;
+    // A write that has begun meanwhile may have taken the copy, and stores it again if the origin refuses.
+    if copy.is_some() || cache.guard.writes_of(name.digest) != writes {
+        cache.guard.signs().note(name.digest, demand.came);
+    }
+    let Some(copy) = copy else { return Ok(()) };
     match judge(cache, name, demand, &copy) {
         Ok(_) => Ok(()),
         Err(due) => check(owner, &copy, due).await.map(drop),

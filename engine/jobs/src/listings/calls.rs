@@ -85,6 +85,9 @@ pub(crate) fn answer(
             }
             ListingCall::Evict { bucket, names } => {
                 let (backend, bucket) = (&core.backend, &bucket);
+                for name in &names {
+                    core.cache.note_outdated(weir_cluster::hrw::object_digest(bucket, name.as_str()));
+                }
                 let evict = |name| async move { backend.evict_object(bucket, &name).await.map(drop) };
                 stream::iter(names).map(Ok).try_for_each_concurrent(TOGETHER_MAX, evict).await?;
                 encoded(&())
