@@ -5,7 +5,7 @@
 //! | an answer is one that the origin gave within the greatest age | under the default, while the origin is down. For a stored listing, also while a target hangs |
 //! | no answer goes back behind one that a client has got, or behind an event | while the origin is down, at an owner without a lease, and between two owners at the moment of a change |
 //! | a listing and an event count as such answers | while targets cannot be reached |
-//! | a HEAD and its ranges are of one version, unless the origin changed meanwhile | for a small object that another request has refreshed. A remembered answer may be older than the ranges |
+//! | a HEAD and its ranges are of one version, unless the origin or the rule changed meanwhile | for a small object that another request has refreshed. A remembered answer may be older than the ranges |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -156,7 +156,8 @@ impl Sights {
         let is_promised = origin::with(|origin, now| {
             let is_calm = origin.during(&name, begun..=now).len() == 1 && !origin.was_down(begun);
             let has_one_map = answers.iter().all(|(_, map)| *map == answers[0].1);
-            is_calm && has_one_map && is_alone && (asks || now - begun < AGE / 6)
+            let has_one_rule = seen.unkept_since.is_none_or(|since| since < begun);
+            is_calm && has_one_map && has_one_rule && is_alone && (asks || now - begun < AGE / 6)
         });
         if is_mixed && is_promised && seen.rule != Rule::Immutable {
             seen.wrong.get_or_insert(format!("{name}: the query from {begun:?} on has mixed {answers:?}"));
