@@ -122,6 +122,14 @@ impl Cluster {
         }
         self.make_peace();
         self.rest()?;
+        if rule == Rule::Immutable && faults != Faults::Owners {
+            self.pass(LASTS / 2)?;
+            sights.note_rest();
+            for name in NAMES {
+                self.begin_program(sights.clone(), ObjectName::new(name).unwrap(), Call::Get(Want::Usual));
+            }
+            self.pass(AGE)?;
+        }
         self.sights = Some(sights.clone());
         sights.judge()
     }

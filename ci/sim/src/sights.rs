@@ -4,6 +4,7 @@
 //! |---|---|
 //! | an answer is one that the origin gave within the greatest age | under the default, while the origin is down. For a stored listing, also while a target hangs |
 //! | no answer goes back behind one that a client has got, or behind an event | while the origin is down, at an owner without a lease, and between two owners at the moment of a change |
+//! | once all writes have ended, the copy of an immutable name is the origin's object | if the owners have changed |
 //! | a listing and an event count as such answers | while targets cannot be reached |
 //! | a HEAD and its ranges are of one version, unless the origin or the rule changed meanwhile | for a small object that another request has refreshed. A remembered answer may be older than the ranges |
 
@@ -82,6 +83,8 @@ struct Seen {
     maps: BTreeMap<u64, Duration>,
     /// When the rule `no_cache` was acknowledged.
     unkept_since: Option<Duration>,
+    /// Whether all writes and downloads have ended.
+    is_at_rest: bool,
     answered: u64,
     failed: u64,
     wrong: Option<Wrong>,
@@ -89,8 +92,9 @@ struct Seen {
 
 impl Sights {
     pub(super) fn new(rule: Rule, faults: Faults) -> Self {
-        let (names, maps, unkept_since, answered, failed, wrong) = Default::default();
-        Self(Arc::new(Mutex::new(Seen { rule, faults, names, maps, unkept_since, answered, failed, wrong })))
+        let (names, maps, unkept_since, is_at_rest, answered, failed, wrong) = Default::default();
+        let seen = Seen { rule, faults, names, maps, unkept_since, is_at_rest, answered, failed, wrong };
+        Self(Arc::new(Mutex::new(seen)))
     }
 
     pub(super) fn judge(&self) -> Result<(), Wrong> {
@@ -113,6 +117,10 @@ impl Sights {
 
     pub(super) fn keeps_nothing(&self) -> bool {
         self.0.lock().unkept_since.is_some()
+    }
+
+    pub(super) fn note_rest(&self) {
+        self.0.lock().is_at_rest = true;
     }
 
     pub(super) fn note_failure(&self) {
@@ -192,8 +200,7 @@ impl Seen {
             (Kind::Listing, Rule::Stored) if was_down || self.faults == Faults::Processes => Duration::MAX,
             (Kind::Listing, Rule::Stored) => AGE,
             (Kind::Listing | Kind::Write | Kind::Event | Kind::Read(Want::Latest), _) => Duration::ZERO,
-            // Every writer goes through the owner, so only a download that is shared may be a moment old.
-            (_, Rule::Immutable) if self.faults == Faults::Origin => AGE / 6,
+            (_, Rule::Immutable) if self.is_at_rest => Duration::ZERO,
             (_, Rule::Immutable) => Duration::MAX,
             (Kind::Read(Want::NoCache), _) | (_, Rule::Always) => Duration::ZERO,
             (Kind::Read(Want::Suspicious), _) if !was_down => Duration::ZERO,
