@@ -3,6 +3,7 @@
 import collections
 import random
 import time
+import zlib
 
 import pytest
 from harness import data
@@ -108,11 +109,12 @@ def test_with_an_age_of_0_all_answers_equal_those_of_the_origin(site, seed):
     for bucket in (model, cached):
         direct.create_bucket(Bucket=bucket)
     team.weir("cache", "set", f"s3://{cached}", "--max-age", "0")
-    nodes, statuses, last = [team.s3("root", node) for node in (0, 1)], collections.Counter(), collections.deque(maxlen=12)
+    nodes, statuses = [team.s3("root", node) for node in (0, 1)], collections.Counter()
     for _ in range(CALLS):
         turn = calls.random.randrange(10)
         call, arguments = calls.change() if turn < 3 else calls.read()
-        last.append((turn, call, {name: value for name, value in arguments.items() if name != "Body"}))
+        # A failure shows these lines.
+        print("direct" if turn < 2 else "weir", call, arguments | ({"Body": zlib.crc32(arguments["Body"])} if "Body" in arguments else {}))
         expected = send(direct, model, call, arguments)
         got = send(direct if turn < 2 else calls.random.choice(nodes), cached, call, arguments)
         is_refused_first = expected["status"] == 416 and got["status"] in (304, 412) and arguments.keys() & {"IfMatch", "IfNoneMatch"}
@@ -120,11 +122,26 @@ def test_with_an_age_of_0_all_answers_equal_those_of_the_origin(site, seed):
             continue
         if expected.pop("last-modified", None):
             # The two buckets were written at different times.
-            assert got.pop("last-modified") == answer(direct, "head_object", Bucket=cached, Key=arguments["Key"])["last-modified"], last
-        assert got == expected, last
+            assert got.pop("last-modified") == answer(direct, "head_object", Bucket=cached, Key=arguments["Key"])["last-modified"]
+        assert got == expected
         calls.etags += [expected["ETag"]] if expected.get("ETag") else []
         statuses[expected["status"]] += 1
     assert {200, 204, 206, 404, 412, 416} <= set(statuses), statuses
+
+
+def test_a_copy_has_the_metadata_that_its_source_has_now(site):
+    """The ETag stays when the same bytes are written again. Some of the pairs have one owner, and some have two."""
+    team, direct = site
+    direct.create_bucket(Bucket="sources")
+    s3 = team.s3("root")
+    for name in map(str, range(12)):
+        source = {"Bucket": "sources", "Key": name}
+        direct.put_object(**source, Body=b"the same", Metadata={"state": "draft"})
+        s3.get_object(**source)["Body"].read()
+        direct.put_object(**source, Body=b"the same", Metadata={"state": "final"}, ContentType="text/csv")
+        s3.copy_object(Bucket="sources", Key=f"copy/{name}", CopySource=source)
+        copy = direct.head_object(Bucket="sources", Key=f"copy/{name}")
+        assert (copy["Metadata"], copy["ContentType"]) == ({"state": "final"}, "text/csv")
 
 
 @pytest.mark.parametrize("stores_listings", [False, True])

@@ -183,7 +183,7 @@ pub async fn may_follow<O: Owner>(owner: &O, head: Said) -> Result<bool, O::Erro
         // The object may have appeared since that request, and a listing may have shown it.
         Err(error)
             if is_absent(&error)
-                && (may_change(cache, name, Rule::of(name)) || demand.want == Want::Latest) =>
+                && (may_change(cache, name, Rule::of(name)) || demand.want >= Want::Latest) =>
         {
             refuse_absent(cache, name, demand)?;
             Ok(once(cache, name, demand.came, || None, ask(owner, None)).await.map(|_| false)?)
@@ -404,7 +404,7 @@ impl Question {
         }
         // As in AIS, such a request leaves a copy whose object is gone. With a greatest age, the next read removes it.
         let stays =
-            there.is_none() && !rule.synchronizes && (rule.follows_origin || demand.want == Want::Latest);
+            there.is_none() && !rule.synchronizes && (rule.follows_origin || demand.want >= Want::Latest);
         if stays && rule.age == Age::Unlimited {
             return;
         }

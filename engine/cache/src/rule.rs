@@ -2,7 +2,7 @@
 //!
 //! | the request or the rule | the origin must have had this version |
 //! |---|---|
-//! | `latest-ver`, `versioning.validate_warm_get`, a `max_age` of 0 | after the request came |
+//! | `latest-ver`, the source of a write to an origin, `versioning.validate_warm_get`, a `max_age` of 0 | after the request came |
 //! | `immutable`, or a commit of the hub | at any time. No row below applies |
 //! | `Cache-Control: no-cache`, a failed condition, an event | after the request came |
 //! | a HEAD of a partial or large object that has a `max_age` | after the request came |
@@ -42,8 +42,10 @@ pub enum Want {
     Suspicious,
     /// The client has sent `Cache-Control: no-cache`.
     NoCache,
-    /// The client has sent `latest-ver`, or the bytes are about to be written to an origin.
+    /// The client has sent `latest-ver`.
     Latest,
+    /// The object is about to be written to an origin, so its metadata must be the latest too.
+    Source,
 }
 
 /// How old the knowledge about a name may get.
@@ -132,7 +134,7 @@ impl Rule {
 
     fn for_want(&self, Demand { came, want }: Demand, is_read_in_ranges: bool, usual: Need) -> Need {
         match want {
-            Want::Latest => Need { unasked: came, in_outage: came },
+            Want::Latest | Want::Source => Need { unasked: came, in_outage: came },
             _ if self.age == Age::Immutable => usual,
             Want::NoCache | Want::Suspicious if injected(Bug::DemandIgnored) => usual,
             Want::NoCache => Need { unasked: came, in_outage: came },

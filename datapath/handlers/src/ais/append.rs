@@ -22,7 +22,7 @@ use weir_shard::http::serve::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::through::{self, Through};
 use weir_shard::object::uploads::Seams;
-use weir_shard::object::{get, latest, put, uploads};
+use weir_shard::object::{get, put, uploads};
 use weir_shard::{Failure, Op};
 use weir_store::{Attrs, Change, Expected, PartChoice, PartInfo, Prepared, StoreError, Terms, UploadInfo};
 use weir_types::checksum::Hasher;
@@ -159,10 +159,8 @@ impl Ais<'_, '_> {
     async fn begin(&self, place: &Place) -> Result<AppendHandle, Failure> {
         let shard = self.request.shard;
         let open = async {
-            if place.bucket.is_remote() {
-                // The flush replaces the origin's object, so the append must not start from an outdated copy.
-                Box::pin(latest::refresh(shard, place)).await?;
-            }
+            // The flush replaces the origin's object, so the append must not start from an outdated copy.
+            weir_shard::object::source::check(shard, place, &place.bucket).await?;
             get::open_whole(shard, place).await
         };
         let present = match open.await {

@@ -170,8 +170,12 @@ impl Ais<'_, '_> {
         }
     }
 
-    /// Makes the read that follows return the version that the origin has now.
+    /// Makes the read that follows return the version that the origin has now. With `Cache-Control: no-cache`, that
+    /// includes its metadata.
     pub(super) async fn refresh(&self, place: &Place) -> Result<(), Refusal> {
+        if self.request.refuses_caches() {
+            place.raise(weir_shard::Want::Source);
+        }
         let refreshed = Box::pin(latest::refresh(self.request.shard, place)).await;
         refreshed.map_err(|failure| about(failure, &self.node(), &place.bucket, &place.name))
     }

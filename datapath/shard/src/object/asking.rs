@@ -73,7 +73,8 @@ impl Owner for Asking<'_> {
         place.note_asked();
         // The answer "not modified" has no metadata, so only AIS's ways to read the latest version use it. Readers of a
         // partial object want no download of all its bytes.
-        let is_of_ais = latest::is_always_asked(place) || place.demand().want == Want::Latest;
+        let want = place.demand().want;
+        let is_of_ais = want == Want::Latest || want < Want::Latest && latest::is_always_asked(place);
         let whole = copy.filter(|copy| is_of_ais && copy.partial().is_none() && cold::may_fetch(place));
         let etag = whole.and_then(|copy| copy.remote.as_ref()?.etag.clone());
         let said = match (self.downloads, whole, etag) {

@@ -23,10 +23,11 @@ pub fn must_be_latest(from: &Bucket, to: &Bucket) -> bool {
 
 /// Makes the read that follows fit for a write to the bucket `to`: see [`must_be_latest`].
 pub async fn check(shard: &Rc<Shard>, from: &Place, to: &Bucket) -> Result<(), Failure> {
-    match must_be_latest(&from.bucket, to) && from.version().is_none() {
-        true => refresh(shard, from).await,
-        false => Ok(()),
+    if !must_be_latest(&from.bucket, to) || from.version().is_some() {
+        return Ok(());
     }
+    from.raise(weir_cache::Want::Source);
+    refresh(shard, from).await
 }
 
 /// Makes the read that follows return the origin's current version.

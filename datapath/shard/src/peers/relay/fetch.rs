@@ -42,7 +42,7 @@ pub struct Fetched<'s> {
 pub struct Wanted<'v> {
     /// The first and the last byte. `None` for all.
     pub range: Option<(u64, u64)>,
-    /// Whether the owner must first compare its cached copy with the origin.
+    /// Whether the owner must first compare its cached copy with the origin, and its metadata too.
     pub latest: bool,
     /// The version of a remote object. `None` for the current one.
     pub version: Option<&'v str>,
@@ -99,6 +99,7 @@ impl<'s> Fetched<'s> {
         let turn = shard.links.turn(&there.owner)?;
         let mut fields = vec![(RECORD_HEADER, "1".to_owned())];
         fields.extend(range.map(|(first, last)| ("Range", format!("bytes={first}-{last}"))));
+        fields.extend(latest.then(|| ("Cache-Control", "no-cache".to_owned())));
         fields.extend(version.map(|version| (VERSION_HEADER, version.to_owned())));
         let asked = Asked {
             method: Method::Get,
