@@ -53,7 +53,32 @@ pub(super) fn run_slow_newcomer(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 1), Cluster::slow_newcomer)
 }
 
+/// Many changes are asked for at once, while each commit takes long.
+pub(super) fn run_flood_of_changes(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 3, 1), Cluster::flood_of_changes)
+}
+
 impl Cluster {
+    /// Only a few of the changes may wait in Raft, and each is made.
+    fn flood_of_changes(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.rest()?;
+        let (_, leader) = self.leader()?;
+        self.world.net.slow(Duration::from_millis(30));
+        (0..40).for_each(|_| self.ask());
+        let until = self.world.elapsed() + Duration::from_secs(3);
+        while self.world.elapsed() < until {
+            self.step()?;
+            let waiting = leader.progress().last_log - leader.progress().applied;
+            if waiting > 10 {
+                return Err(format!("{waiting} changes wait in the leader's log"));
+            }
+        }
+        self.rest()?;
+        let made = self.answered.lock().buckets.len();
+        if made < 40 { Err(format!("only {made} changes were made")) } else { Ok(()) }
+    }
+
     /// The leader sends heartbeats to a target of whose log it knows nothing yet. The log stays short, so Raft sends it
     /// from its first entry on.
     fn slow_newcomer(&mut self) -> Result<(), Wrong> {

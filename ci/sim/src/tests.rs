@@ -18,8 +18,8 @@ use crate::losses::{
 use crate::races::{run_late_opening, run_refusal_beside_listing, run_write_of_earlier_process};
 use crate::readers::run_readers;
 use crate::scenarios::{
-    run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_forgotten_vote,
-    run_mute_then_leading, run_pass_on, run_slow_follower, run_slow_newcomer,
+    run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_flood_of_changes,
+    run_forgotten_vote, run_mute_then_leading, run_pass_on, run_slow_follower, run_slow_newcomer,
 };
 use crate::schemes::{run_half_the_slices, run_racks, run_reshaping};
 use crate::spread::run_hot_object;
@@ -152,6 +152,12 @@ fn a_follower_that_answers_after_the_next_heartbeat_catches_up() {
 fn a_late_answer_to_a_heartbeat_confirms_no_entries() {
     holds(run_slow_newcomer, STORY_SEEDS);
     finds_by(run_slow_newcomer, OfAgreement::HeartbeatIsFirstTry);
+}
+
+#[test]
+fn a_flood_of_changes_waits_outside_of_raft() {
+    holds(run_flood_of_changes, STORY_SEEDS);
+    finds_by(run_flood_of_changes, OfAgreement::ProposalsUnbounded);
 }
 
 #[test]

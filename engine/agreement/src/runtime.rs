@@ -184,6 +184,8 @@ pub enum Bug {
     SlowPeerUnheard,
     /// The late answer to a heartbeat counts for the entries that are sent after it.
     HeartbeatIsFirstTry,
+    /// The leader hands every proposal to Raft at once.
+    ProposalsUnbounded,
     /// A vote is not synced to disk.
     VoteNotSynced,
     /// A target reports that it holds no foreign objects before it has checked.

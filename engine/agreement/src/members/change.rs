@@ -23,7 +23,7 @@ const LEADER_LOOK: Duration = Duration::from_millis(50);
 const ASK_MAX: Duration = Duration::from_secs(1);
 /// Pause before a failed request is repeated.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// How long Raft may take to commit a change.
+/// How long a change may wait for its turn, and how long Raft may then take to commit it.
 const AGREE_MAX: Duration = Duration::from_secs(4);
 
 impl RaftNode {
@@ -72,14 +72,20 @@ impl RaftNode {
     /// Commits a command on the leader, and waits for all lease holders to apply it.
     pub(crate) async fn propose_leading(&self, command: Command) -> Proposed {
         let Some(peers_state) = self.peers_state() else { return Proposed::NotLeader };
-        let can_begin = self.leads() && peers_state.leading.lock().as_ref().is_some_and(|l| !l.handing_over);
-        if !can_begin {
-            return Proposed::NotLeader;
+        if let Some(refusal) = self.refusal_to_begin(peers_state) {
+            return refusal;
         }
-        if self.lease().over_for(runtime::now()).is_some_and(|over| !over.is_zero()) {
-            return Proposed::Unknown("this gateway led, and has lost its majority".into());
+        let turn = runtime::timeout(AGREE_MAX, peers_state.turns.acquire()).await;
+        if let Some(refusal) = self.refusal_to_begin(peers_state) {
+            return refusal;
         }
-        match runtime::timeout(AGREE_MAX, self.write(command)).await {
+        let Ok(turn) = turn else {
+            return Proposed::Unknown("too many changes wait at the leader; this one was not made".into());
+        };
+        let turn = Some(turn).filter(|_| !injected(Bug::ProposalsUnbounded));
+        let written = runtime::timeout(AGREE_MAX, self.write(command)).await;
+        drop(turn);
+        match written {
             Ok(Ok(applied)) => match self.wait_applied(peers_state, applied.index).await {
                 true => Proposed::Applied(applied),
                 false => {
@@ -92,6 +98,16 @@ impl RaftNode {
                 Proposed::Unknown("no majority agreed in time; the change may still take effect".into())
             }
         }
+    }
+
+    /// Why this process can begin no change now.
+    fn refusal_to_begin(&self, peers_state: &PeersState) -> Option<Proposed> {
+        let can_begin = self.leads() && peers_state.leading.lock().as_ref().is_some_and(|l| !l.handing_over);
+        if !can_begin {
+            return Some(Proposed::NotLeader);
+        }
+        let has_lost = self.lease().over_for(runtime::now()).is_some_and(|over| !over.is_zero());
+        has_lost.then(|| Proposed::Unknown("this gateway led, and has lost its majority".into()))
     }
 
     /// Waits until every process that may hold a lease has applied the log up to `index`. Returns `false` if

@@ -5,13 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use weir_cluster::Node;
 
 use super::LeaderState;
 use crate::peers::Peers;
 use crate::raft::db::Db;
 use crate::runtime;
+
+/// Proposals that the leader hands to Raft at once. Raft writes them one by one, and confirms the leadership only after
+/// them. With many more, a slow leader would lose its lease, and each proposal would come again after its timeout.
+const PROPOSALS_AT_ONCE_MAX: usize = 4;
 
 /// The other processes of the cluster, and this process's own standing among them.
 pub struct PeersState {
@@ -39,6 +43,8 @@ pub struct PeersState {
     pub(super) adding: tokio::sync::Mutex<()>,
     /// Held while a node is taken off the map or returns to it, so that no return follows the removal in the log.
     pub(crate) removing: tokio::sync::Mutex<()>,
+    /// A proposal holds one of these while it waits for Raft.
+    pub(super) turns: Semaphore,
     /// Whether a change of the voters is in progress.
     pub(super) voting: AtomicBool,
     /// Notified when a lease arrives.
@@ -65,6 +71,7 @@ impl PeersState {
             admitting: Mutex::default(),
             adding: tokio::sync::Mutex::default(),
             removing: tokio::sync::Mutex::default(),
+            turns: Semaphore::new(PROPOSALS_AT_ONCE_MAX),
             voting: AtomicBool::new(false),
             lent: Notify::new(),
             refused: Mutex::default(),
