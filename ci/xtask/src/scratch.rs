@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 use crate::schedule::Test;
 use crate::steps::{Steps, program, runs, say};
 
-/// The used percent of a file system that suit the tests. The upper end is `space.lowwm`, and leaves room for their data.
-const USED_PERCENT: RangeInclusive<u64> = 2..=75;
+/// The used percent of a file system that suit the tests. With their data it must stay below `space.lowwm`, where the room
+/// for pins ends.
+const USED_PERCENT: RangeInclusive<u64> = 2..=68;
 /// The size of a file system of our own. Its image is sparse, so it takes only the room that the tests fill.
 const IMAGE_SIZE: &str = "64G";
 /// A file system in memory that every user may write. It has the extended attributes that nodes need from Linux 6.6 on.
