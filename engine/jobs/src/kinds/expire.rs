@@ -1,11 +1,12 @@
 //! Carries out the lifecycle rules of a bucket: removes expired objects, and drops expired uploads.
 //!
 //! The rows of the index have the size, time and tags of each object, so the job opens no file to choose. It removes an
-//! object only if it still has the commit ID of its row. So one that was written or tagged meanwhile stays.
+//! object only if it still has the commit ID of its row. So one that was written meanwhile stays.
+//! New tags and a sync of replicas give an object a new commit ID too, so the job then judges its new row.
 
 use futures_util::StreamExt;
 use weir_agreement::runtime::now_ns;
-use weir_store::{CommitId, ListQuery, ListedObject};
+use weir_store::{ListQuery, ListedObject};
 use weir_types::limits::JOB_OBJECTS_OF_DISK;
 use weir_types::{Aging, ExpiryRule, ObjectName};
 use weir_work::peer::{Outcome, What};
@@ -16,6 +17,11 @@ use crate::runner::window;
 
 /// Fewest removals at a time while no client suffers: enough to fill a committer's batch.
 const TOGETHER_MIN: usize = 64;
+
+/// How often the job tries to remove an object whose commit ID changes.
+const TRIES_MAX: usize = 4;
+
+type Row = (ObjectName, ListedObject);
 
 /// Carries out a part.
 pub(crate) async fn run(share: &Share<'_>) {
@@ -43,11 +49,11 @@ fn prefixes(rules: &[ExpiryRule]) -> Vec<String> {
 }
 
 /// The objects of a page that have expired by the rules as they are now. So a removed rule stops the job.
-fn expired(share: &Share<'_>, page: Vec<(ObjectName, ListedObject)>) -> Vec<(ObjectName, CommitId, u64)> {
+fn expired(share: &Share<'_>, page: Vec<Row>) -> Vec<Row> {
     let Ok(view) = share.core.view() else { return Vec::new() };
     let (rules, day, now) =
         (view.documents.expiry(share.bucket), view.documents.settings.day_seconds, now_ns() / 1_000_000_000);
-    let has_ended = |(name, object): &(ObjectName, ListedObject)| {
+    let has_ended = |(name, object): &Row| {
         let aging = Aging {
             name: name.as_str(),
             size: object.size,
@@ -56,15 +62,27 @@ fn expired(share: &Share<'_>, page: Vec<(ObjectName, ListedObject)>) -> Vec<(Obj
         };
         aging.end(rules, day).is_some_and(|(end, _)| end <= now)
     };
-    page.into_iter().filter(has_ended).map(|(name, object)| (name, object.commit, object.size)).collect()
+    page.into_iter().filter(has_ended).collect()
 }
 
-async fn remove(share: &Share<'_>, (name, commit, bytes): (ObjectName, CommitId, u64)) {
-    match share.step(share.bucket, &name, What::RemoveUnchanged(commit)).await {
-        Some(Outcome::Done(_)) => share.progress.count(bytes),
-        Some(Outcome::Failed(why) | Outcome::NoRoom(why)) => share.progress.omit(name.as_str(), &why),
-        _ => {}
+async fn remove(share: &Share<'_>, (name, mut object): Row) {
+    for _ in 0..TRIES_MAX {
+        match share.step(share.bucket, &name, What::RemoveUnchanged(object.commit)).await {
+            Some(Outcome::Done(_)) => return share.progress.count(object.size),
+            Some(Outcome::Failed(why) | Outcome::NoRoom(why)) => {
+                return share.progress.omit(name.as_str(), &why);
+            }
+            Some(Outcome::Needless) => {}
+            _ => return,
+        }
+        let query = ListQuery { prefix: name.as_str().into(), limit: 1, ..ListQuery::default() };
+        let row = share.stored(&mut Some(query)).await.and_then(|page| expired(share, page).pop());
+        match row.filter(|(found, now)| *found == name && now.modified_ns == object.modified_ns) {
+            Some((_, now)) => object = now,
+            None => return,
+        }
     }
+    share.progress.omit(name.as_str(), "it changed again and again");
 }
 
 async fn uploads(share: &Share<'_>, rules: &[ExpiryRule], day_seconds: u32) {
