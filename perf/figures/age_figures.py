@@ -17,6 +17,7 @@ from harness.origin import Origin
 
 pytestmark = pytest.mark.timeout(3600)
 NAMES, SIZE, SECONDS = 100_000, 1024, int(os.environ.get("WEIR_EPOCH_SECONDS", "300"))
+TURN_SECONDS = 3
 
 
 def weir(*words):
@@ -30,36 +31,42 @@ def origin():
     server.stop()
 
 
-def read(node, names, size, seconds):
+def read(node, names, size, seconds, seed):
     """Reads objects in random order. Returns their number, and the node's CPU time for one in microseconds."""
     before = node.cpu_seconds()
     report = json.loads(weir(
         "load", "get", "--api", "s3", "--endpoint", node.url, "--bucket", "epoch", "--name-prefix", "train/", "--names", names,
-        "--size", size, "--connections", 64, "--order", "uniform", "--duration", f"{seconds}s", "--warmup", "0s", "--quiet", "--json", "-"))
+        "--size", size, "--connections", 64, "--order", "uniform", "--seed", seed, "--duration", f"{seconds}s", "--warmup", "0s",
+        "--quiet", "--json", "-"))
     assert report["errors"] == 0, report
     return report["requests"], (node.cpu_seconds() - before) / report["requests"] * 1e6
 
 
 def test_epoch(start, origin):
+    """Two nodes take short turns, so that changes in the host's speed reach both."""
     origin.make("epoch", "train/", SIZE, count=NAMES)
-    node = start("epoch", origins=[origin.url])
-    weir("prefetch", "s3://epoch/train/", "--endpoint", node.url)
+    nodes = {rule: start(rule, origins=[origin.url]) for rule in ("default", "immutable")}
+    weir("cache", "set", "s3://epoch", "--immutable", "--endpoint", nodes["immutable"].url)
+    for node in nodes.values():
+        weir("prefetch", "s3://epoch/train/", "--endpoint", node.url)
     origin.set(far_ms=50)
-    rates = {}
-    # Under the first rule, all copies grow older than the default allows.
-    for rule, change in (("immutable", "set"), ("default", "unset")):
-        weir("cache", change, "s3://epoch", "--immutable", "--endpoint", node.url)
-        origin.reset()
-        reads, cost = read(node, NAMES, SIZE, SECONDS)
-        counts = origin.counts()
-        asked, rates[rule] = counts["heads"] + counts["lists"], reads / SECONDS
-        figures = {"reads/s": rates[rule], "CPU µs a read": cost, "HEADs": counts["heads"], "pages": counts["lists"],
-                   "requests for 100 reads": asked * 100 / reads}
-        for what, value in figures.items():
-            say(f"{rule}: {what}", value)
-        assert counts["bytes"] == 0 and asked * 100 <= reads
-    say("default / immutable", rates["default"] / rates["immutable"])
-    node.stop()
+    origin.reset()
+    reads, cpu = dict.fromkeys(nodes, 0), dict.fromkeys(nodes, 0.0)
+    for turn in range(SECONDS // TURN_SECONDS // 2):
+        for rule in list(nodes)[:: 1 if turn % 2 else -1]:
+            count, cost = read(nodes[rule], NAMES, SIZE, TURN_SECONDS, turn)
+            reads[rule], cpu[rule] = reads[rule] + count, cpu[rule] + count * cost
+    for rule, node in nodes.items():
+        say(f"{rule}: reads/s", reads[rule] / SECONDS * 2)
+        say(f"{rule}: CPU µs a read", cpu[rule] / reads[rule])
+        node.stop()
+    counts = origin.counts()
+    asked = counts["heads"] + counts["lists"]
+    figures = {"HEADs": counts["heads"], "pages": counts["lists"], "requests for 100 reads": asked * 100 / reads["default"],
+               "default / immutable": reads["default"] / reads["immutable"]}
+    for what, value in figures.items():
+        say(what, value)
+    assert counts["bytes"] == 0 and asked * 100 <= reads["default"]
 
 
 @pytest.mark.skipif("WEIR_OLD" not in os.environ, reason="WEIR_OLD names no older program")
@@ -72,7 +79,7 @@ def test_hot_gets(start, origin, monkeypatch):
     costs = {node: [] for node in nodes}
     for turn in range(10):
         for node in nodes[:: 1 if turn % 2 else -1]:
-            costs[node].append(read(node, 100, 4096, 2)[1])
+            costs[node].append(read(node, 100, 4096, 2, turn)[1])
     # The first round fills the caches.
     new, old = (costs[node][1:] for node in nodes)
     say("CPU µs of a hot GET", new)
