@@ -8,34 +8,21 @@ The tests print their figures, and assert only counts and bytes. perf/README.md 
 
 import json
 import os
-import subprocess
 
 import pytest
 from harness.figures import say
-from harness.node import binary
-from harness.origin import Origin
+from harness.node import weir
 
 pytestmark = pytest.mark.timeout(3600)
 NAMES, SIZE, SECONDS = 100_000, 1024, int(os.environ.get("WEIR_EPOCH_SECONDS", "300"))
 TURN_SECONDS = 3
 
 
-def weir(*words):
-    return subprocess.run([binary(), *map(str, words)], capture_output=True, text=True, check=True).stdout
-
-
-@pytest.fixture
-def origin():
-    server = Origin()
-    yield server
-    server.stop()
-
-
-def read(node, names, size, seconds, seed):
+def read(node, bucket, names, size, seconds, seed):
     """Reads objects in random order. Returns their number, and the node's CPU time for one in microseconds."""
     before = node.cpu_seconds()
     report = json.loads(weir(
-        "load", "get", "--api", "s3", "--endpoint", node.url, "--bucket", "epoch", "--name-prefix", "train/", "--names", names,
+        node.url, "load", "get", "--api", "s3", "--bucket", bucket, "--name-prefix", "train/", "--names", names,
         "--size", size, "--connections", 64, "--order", "uniform", "--seed", seed, "--duration", f"{seconds}s", "--warmup", "0s",
         "--quiet", "--json", "-"))
     assert report["errors"] == 0, report
@@ -46,15 +33,15 @@ def test_epoch(start, origin):
     """Two nodes take short turns, so that changes in the host's speed reach both."""
     origin.make("epoch", "train/", SIZE, count=NAMES)
     nodes = {rule: start(rule, origins=[origin.url]) for rule in ("default", "immutable")}
-    weir("cache", "set", "s3://epoch", "--immutable", "--endpoint", nodes["immutable"].url)
+    weir(nodes["immutable"].url, "cache", "set", "s3://epoch", "--immutable")
     for node in nodes.values():
-        weir("prefetch", "s3://epoch/train/", "--endpoint", node.url)
+        weir(node.url, "prefetch", "s3://epoch/train/")
     origin.set(far_ms=50)
     origin.reset()
     reads, cpu = dict.fromkeys(nodes, 0), dict.fromkeys(nodes, 0.0)
     for turn in range(SECONDS // TURN_SECONDS // 2):
         for rule in list(nodes)[:: 1 if turn % 2 else -1]:
-            count, cost = read(nodes[rule], NAMES, SIZE, TURN_SECONDS, turn)
+            count, cost = read(nodes[rule], "epoch", NAMES, SIZE, TURN_SECONDS, turn)
             reads[rule], cpu[rule] = reads[rule] + count, cpu[rule] + count * cost
     for rule, node in nodes.items():
         say(f"{rule}: reads/s", reads[rule] / SECONDS * 2)
@@ -71,7 +58,7 @@ def test_epoch(start, origin):
 
 @pytest.mark.skipif("WEIR_OLD" not in os.environ, reason="WEIR_OLD names no older program")
 def test_hot_gets(start, origin, monkeypatch):
-    origin.make("epoch", "train/", 4096, count=100)
+    origin.make("hot", "train/", 4096, count=100)
     nodes = [start("new", mountpaths=1, origins=[origin.url])]
     with monkeypatch.context() as patch:
         patch.setenv("WEIR_BIN", os.environ["WEIR_OLD"])
@@ -79,7 +66,7 @@ def test_hot_gets(start, origin, monkeypatch):
     costs = {node: [] for node in nodes}
     for turn in range(10):
         for node in nodes[:: 1 if turn % 2 else -1]:
-            costs[node].append(read(node, 100, 4096, 2, turn)[1])
+            costs[node].append(read(node, "hot", 100, 4096, 2, turn)[1])
     # The first round fills the caches.
     new, old = (costs[node][1:] for node in nodes)
     say("CPU µs of a hot GET", new)
