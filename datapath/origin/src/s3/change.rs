@@ -148,7 +148,7 @@ impl Client {
             let refused = match self.change_once(endpoint, about, ask, Outgoing::memory(body.clone())).await {
                 (Ok(response), _) => {
                     let head = response.headers().clone();
-                    match self.read_document(about, response, root).await {
+                    match self.read_document(about, response, root).await.map(|(root, ())| root) {
                         Ok(document) => return Ok((document, head)),
                         Err(refusal) => (refusal, true),
                     }

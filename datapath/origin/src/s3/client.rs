@@ -18,7 +18,7 @@ use weir_types::{BucketName, ObjectName, Provider, Reach};
 use super::answer::Refusal;
 use super::route::Routes;
 use super::sign::{self, Signing};
-use super::xml::Element;
+use super::xml::{Element, Rows};
 use crate::endpoint::{Endpoint, SignedFor};
 use crate::rest::{About, Outgoing, Pool, Retries, Shared, Temporary, chain};
 use crate::{OriginConfig, OriginError};
@@ -121,6 +121,17 @@ impl Client {
         ask: &Ask<'_>,
         root: &'static str,
     ) -> Result<Element, OriginError> {
+        self.document_with_rows(endpoint, about, ask, root).await.map(|(root, ())| root)
+    }
+
+    /// Like [`Self::document`], for a long document.
+    pub(super) async fn document_with_rows<R: Rows>(
+        &self,
+        endpoint: &Endpoint,
+        about: About<'_>,
+        ask: &Ask<'_>,
+        root: &'static str,
+    ) -> Result<(Element, R), OriginError> {
         let mut retries = Retries::of_read(self.core.shared.config.throttled_max);
         loop {
             let came = match self.ask_once(endpoint, about, ask).await {
@@ -217,24 +228,25 @@ impl Client {
         Err(refusal)
     }
 
-    pub(super) async fn read_document(
+    pub(super) async fn read_document<R: Rows>(
         &self,
         about: About<'_>,
         response: Response<Incoming>,
         root: &'static str,
-    ) -> Result<Element, Refusal> {
+    ) -> Result<(Element, R), Refusal> {
         let (head, body) = response.into_parts();
         let body = self.read(body).await.map_err(|got| Refusal {
             error: about.protocol("a whole answer", got),
             temporary: Some(Temporary::default()),
         })?;
         let lasting = |error| Refusal { error, temporary: None };
-        let document = Element::parse(&body).map_err(|got| lasting(about.protocol(root, got)))?;
+        let (document, rows) =
+            Element::parse_rows(&body).map_err(|got| lasting(about.protocol(root, got)))?;
         match document.name.as_str() {
-            name if name == root => Ok(document),
+            name if name == root => Ok((document, rows)),
             // Some servers, such as moto, end the root element's name with `Response` instead of `Result`.
             name if name.strip_suffix("Response").is_some_and(|n| root.strip_suffix("Result") == Some(n)) => {
-                Ok(document)
+                Ok((document, rows))
             }
             "Error" => Err(Refusal::of_document(about, &document, &head.headers)),
             name => Err(lasting(

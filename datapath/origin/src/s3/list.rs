@@ -10,7 +10,7 @@ use weir_types::limits::S3_PAGE_MAX;
 use weir_types::{BucketName, ObjectName, Provider};
 
 use super::client::{Ask, Client};
-use super::xml::Element;
+use super::xml::{Element, Rows};
 use crate::backend::Listed;
 use crate::rest::{About, plain_etag};
 use crate::{ListEntry, ListPage, ListQuery, OriginBucket, OriginError, RemoteBucket};
@@ -35,8 +35,8 @@ impl Client {
                 None => {}
             }
             let ask = Ask::of_bucket(&bucket.name, &pairs);
-            let root = self.document(&endpoint, about, &ask, "ListBucketResult").await;
-            let mut page = page(about, &self.note(bucket, root)?)?;
+            let document = self.document_with_rows(&endpoint, about, &ask, "ListBucketResult").await;
+            let mut page = page(about, self.note(bucket, document)?)?;
             // S3 returns the common prefix `dir/` again for the names that follow `dir/`. The caller has seen
             // it already.
             page.common_prefixes.retain(|p| *p != query.start_after);
@@ -119,13 +119,40 @@ impl Client {
     }
 }
 
-fn page(about: About<'_>, root: &Element) -> Result<ListPage, OriginError> {
-    let contents: Vec<_> = root.all("Contents").map(|c| (c.text_of("Key"), c)).collect();
+/// An object of a page. Only the page's end tells whether its key is encoded.
+struct Row {
+    key: String,
+    /// The error has the text that is no size.
+    size: Result<u64, String>,
+    etag: Option<String>,
+    last_modified: Option<SystemTime>,
+    storage_class: Option<String>,
+}
+
+impl Rows for Vec<Row> {
+    fn take(&mut self, child: &Element) -> bool {
+        if child.name != "Contents" {
+            return false;
+        }
+        let size = child.word_of("Size");
+        self.push(Row {
+            key: child.text_of("Key").to_owned(),
+            size: size.parse().map_err(|_| size.to_owned()),
+            etag: Some(plain_etag(child.word_of("ETag"))).filter(|e| !e.is_empty()),
+            last_modified: instant(child.word_of("LastModified")),
+            storage_class: Some(child.word_of("StorageClass").to_owned()).filter(|c| !c.is_empty()),
+        });
+        true
+    }
+}
+
+fn page(about: About<'_>, (root, rows): (Element, Vec<Row>)) -> Result<ListPage, OriginError> {
     let prefixes: Vec<_> = root.all("CommonPrefixes").map(|c| c.text_of("Prefix")).collect();
     // Some servers confirm `encoding-type=url` and then send names that are not encoded.
     let encoded = root.word_of("EncodingType") == "url"
-        && contents.iter().map(|(k, _)| *k).chain(prefixes.iter().copied()).all(is_encoded);
-    let name = |text: &str| if encoded { decode(text) } else { Some(text.to_owned()) };
+        && rows.iter().map(|row| row.key.as_str()).chain(prefixes.iter().copied()).all(is_encoded);
+    let has_escapes = |text: &str| encoded && text.bytes().any(|b| b == b'%' || b == b'+');
+    let name = |text: String| if has_escapes(&text) { decode(&text) } else { Some(text) };
 
     let mut page =
         ListPage { more: root.word_of("IsTruncated").eq_ignore_ascii_case("true"), ..ListPage::default() };
@@ -133,21 +160,15 @@ fn page(about: About<'_>, root: &Element) -> Result<ListPage, OriginError> {
     if page.more && page.continuation.is_none() {
         return Err(about.protocol("NextContinuationToken in a truncated page", "none"));
     }
-    for (key, entry) in contents {
-        let size = entry.word_of("Size").parse();
-        let size = size.map_err(|_| about.protocol("a Size in bytes", entry.word_of("Size")))?;
+    page.entries.reserve(rows.len());
+    for Row { key, size, etag, last_modified, storage_class } in rows {
+        let size = size.map_err(|text| about.protocol("a Size in bytes", text))?;
         match name(key).and_then(|key| ObjectName::new(key).ok()) {
-            Some(name) => page.entries.push(ListEntry {
-                name,
-                size,
-                etag: Some(plain_etag(entry.word_of("ETag"))).filter(|e| !e.is_empty()),
-                last_modified: instant(entry.word_of("LastModified")),
-                storage_class: Some(entry.word_of("StorageClass").to_owned()).filter(|c| !c.is_empty()),
-            }),
+            Some(name) => page.entries.push(ListEntry { name, size, etag, last_modified, storage_class }),
             None => page.refused += 1,
         }
     }
-    page.common_prefixes = prefixes.into_iter().filter_map(name).collect();
+    page.common_prefixes = prefixes.into_iter().map(str::to_owned).filter_map(name).collect();
     Ok(page)
 }
 
@@ -173,7 +194,7 @@ mod tests {
     fn read(body: &str) -> Result<ListPage, OriginError> {
         let xml = format!("<ListBucketResult>{body}</ListBucketResult>");
         let about = About { endpoint: "http://h", bucket: None, object: "", if_match: None };
-        page(about, &Element::parse(xml.as_bytes()).unwrap())
+        page(about, Element::parse_rows(xml.as_bytes()).unwrap())
     }
 
     fn check(body: &str, expected: Result<(&[&str], &[&str], bool), ()>) {
@@ -221,6 +242,14 @@ mod tests {
         check("", None, None);
         check("<ETag/><StorageClass/>", None, None);
         check("<ETag>&#34;e-2&#34;</ETag><StorageClass>GLACIER</StorageClass>", Some("e-2"), Some("GLACIER"));
+    }
+
+    #[test]
+    fn a_row_inherits_nothing_from_the_one_before() {
+        let full = "<Contents><Key>a</Key><Owner><ID>o</ID></Owner><Size>1</Size><ETag>e</ETag></Contents>";
+        let page = read(&format!("{full}<Contents><Size>2</Size><Key>b</Key></Contents>{full}")).unwrap();
+        let rows = Vec::from_iter(page.entries.iter().map(|e| (e.name.as_str(), e.size, e.etag.as_deref())));
+        assert_eq!(rows, [("a", 1, Some("e")), ("b", 2, None), ("a", 1, Some("e"))]);
     }
 
     #[test]

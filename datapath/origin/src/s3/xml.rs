@@ -15,25 +15,49 @@ pub(super) struct Element {
     pub(super) children: Vec<Element>,
 }
 
+/// Takes the rows of a long document while it is parsed, so that they never fill a tree.
+pub(super) trait Rows: Default {
+    /// Looks at a child of the root. Returns whether it was a row, which the tree then lacks.
+    fn take(&mut self, child: &Element) -> bool;
+}
+
+impl Rows for () {
+    fn take(&mut self, _: &Element) -> bool {
+        false
+    }
+}
+
 impl Element {
     /// Parses a document. The error says what is wrong with it.
     pub(super) fn parse(xml: &[u8]) -> Result<Self, String> {
-        let mut reader = Reader::from_reader(xml);
+        Self::parse_rows(xml).map(|(root, ())| root)
+    }
+
+    /// Like [`Self::parse`], for a document with rows.
+    pub(super) fn parse_rows<R: Rows>(xml: &[u8]) -> Result<(Self, R), String> {
+        let (mut reader, mut rows) = (Reader::from_reader(xml), R::default());
+        reader.config_mut().expand_empty_elements = true;
         // `open[0]` stands for the document itself. The others are the elements that have not ended yet.
         let mut open = vec![Self::default()];
+        // The next row reuses the memory of the last one.
+        let mut spare = Vec::<Self>::new();
         loop {
             match reader.read_event().map_err(|e| e.to_string())? {
-                Event::Start(tag) if open.len() > DEPTH_MAX => {
-                    return Err(format!(
-                        "{:?} nested deeper than {DEPTH_MAX}",
-                        local(tag.local_name().as_ref())
-                    ));
+                Event::Start(tag) => {
+                    let (name, mut element) = (tag.local_name(), spare.pop().unwrap_or_default());
+                    element.name.push_str(&String::from_utf8_lossy(name.as_ref()));
+                    if open.len() > DEPTH_MAX {
+                        return Err(format!("{:?} nested deeper than {DEPTH_MAX}", element.name));
+                    }
+                    open.push(element);
                 }
-                Event::Start(tag) => open.push(Self::named(tag.local_name().as_ref())),
-                Event::Empty(tag) => top(&mut open)?.children.push(Self::named(tag.local_name().as_ref())),
                 Event::End(_) => {
                     let element = open.pop().ok_or("an end without a start")?;
-                    top(&mut open)?.children.push(element);
+                    if open.len() == 2 && rows.take(&element) {
+                        element.empty_into(&mut spare);
+                    } else {
+                        top(&mut open)?.children.push(element);
+                    }
                 }
                 Event::Text(text) => {
                     top(&mut open)?.text.push_str(&text.decode().map_err(|e| e.to_string())?)
@@ -41,16 +65,13 @@ impl Element {
                 Event::CData(text) => {
                     top(&mut open)?.text.push_str(&text.decode().map_err(|e| e.to_string())?)
                 }
-                Event::GeneralRef(name) => {
-                    let text = reference(&name)?;
-                    top(&mut open)?.text.push_str(&text);
-                }
+                Event::GeneralRef(name) => push_reference(&mut top(&mut open)?.text, &name)?,
                 Event::Eof => break,
-                Event::Decl(_) | Event::PI(_) | Event::Comment(_) | Event::DocType(_) => {}
+                Event::Empty(_) | Event::Decl(_) | Event::PI(_) | Event::Comment(_) | Event::DocType(_) => {}
             }
         }
         match (open.len(), open.pop().and_then(|mut document| document.children.pop())) {
-            (1, Some(root)) => Ok(root),
+            (1, Some(root)) => Ok((root, rows)),
             (1, None) => Err("no element".into()),
             _ => Err("an element without its end".into()),
         }
@@ -77,27 +98,28 @@ impl Element {
         self.text_of(name).trim()
     }
 
-    fn named(name: &[u8]) -> Self {
-        Self { name: local(name), ..Self::default() }
+    fn empty_into(mut self, spare: &mut Vec<Self>) {
+        self.children.drain(..).rev().for_each(|child| child.empty_into(spare));
+        self.name.clear();
+        self.text.clear();
+        spare.push(self);
     }
-}
-
-fn local(name: &[u8]) -> String {
-    String::from_utf8_lossy(name).into_owned()
 }
 
 fn top(open: &mut [Element]) -> Result<&mut Element, String> {
     open.last_mut().ok_or_else(|| "an end without a start".into())
 }
 
-/// The text that `&name;` stands for: one of XML's five entities, or a character by its number.
-fn reference(name: &quick_xml::events::BytesRef<'_>) -> Result<String, String> {
+/// Adds the text that `&name;` stands for: one of XML's five entities, or a character by its number.
+fn push_reference(text: &mut String, name: &quick_xml::events::BytesRef<'_>) -> Result<(), String> {
     if let Some(c) = name.resolve_char_ref().map_err(|e| e.to_string())? {
-        return Ok(c.into());
+        text.push(c);
+        return Ok(());
     }
     let name = name.decode().map_err(|e| e.to_string())?;
-    let text = quick_xml::escape::resolve_predefined_entity(&name);
-    text.map(str::to_owned).ok_or_else(|| format!("an unknown entity &{name};"))
+    let entity = quick_xml::escape::resolve_predefined_entity(&name);
+    text.push_str(entity.ok_or_else(|| format!("an unknown entity &{name};"))?);
+    Ok(())
 }
 
 #[cfg(test)]
