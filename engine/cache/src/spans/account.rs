@@ -3,7 +3,8 @@
 //! A page costs the origin about as much as twelve HEADs, and the node much more. It pays only where many of its names are
 //! read. So pages are bought with credit, which the copies earn that they confirm. Checks of single names earn a little too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Included, Unbounded};
 
 use weir_types::limits::SPAN_LISTINGS_MAX;
 
@@ -26,8 +27,8 @@ const FAILURE_PAUSE: u64 = 2 * SECOND;
 #[derive(Default)]
 pub(super) struct Account {
     credit: u64,
-    /// The names after which pages are being listed.
-    listing: BTreeSet<String>,
+    /// The names after which pages are being listed, each with the number of pages that will follow.
+    listing: BTreeMap<String, u32>,
     /// The digests of names that have wanted a page, and when the first of them did.
     wanted: (BTreeSet<u64>, Moment),
     next_trial: Moment,
@@ -58,8 +59,8 @@ impl Account {
     }
 
     /// Buys the page after a name, and returns the prefix to list. `inside` is a name of the wanted directory.
-    pub(super) fn buy(&mut self, after: &str, inside: &str, now: Moment) -> Option<String> {
-        let is_busy = self.listing.len() >= SPAN_LISTINGS_MAX || self.listing.contains(after);
+    pub(super) fn buy(&mut self, after: &str, inside: &str, ahead: u32, now: Moment) -> Option<String> {
+        let is_busy = self.listing.len() >= SPAN_LISTINGS_MAX || self.listing.contains_key(after);
         if is_busy || self.credit < PAGE || now < self.paused_until {
             return None;
         }
@@ -68,13 +69,19 @@ impl Account {
             depth => &inside[..=inside.match_indices('/').nth(depth - 1)?.0],
         };
         self.credit -= PAGE;
-        self.listing.insert(after.to_owned());
+        self.listing.insert(after.to_owned(), ahead);
         Some(prefix.to_owned())
+    }
+
+    /// The last listing in progress that begins at this name or before it, and the number of pages that will follow it.
+    pub(super) fn listing_before(&self, name: &str) -> Option<(&str, u32)> {
+        let (after, ahead) = self.listing.range::<str, _>((Unbounded, Included(name))).next_back()?;
+        Some((after, *ahead))
     }
 
     /// Notes that the listing after a name has ended.
     pub(super) fn end(&mut self, after: &str) {
-        assert!(self.listing.remove(after), "only a page that was bought is listed");
+        assert!(self.listing.remove(after).is_some(), "only a page that was bought is listed");
     }
 
     pub(super) fn note_failure(&mut self, now: Moment) {

@@ -91,6 +91,11 @@ impl Terms {
         known >= self.term && now < self.renewal(known)
     }
 
+    /// Whether half of the time is left that a renewal has.
+    fn can_wait(&self, known: Moment, now: Moment) -> bool {
+        known >= self.term && now < self.renewal(known).saturating_add(self.age / 6)
+    }
+
     fn renewal(&self, known: Moment) -> Moment {
         known.saturating_add(self.age / 3 * 2)
     }
@@ -142,6 +147,17 @@ struct All {
 struct Watch {
     pages: SpanMap<Page>,
     account: Mutex<Account>,
+}
+
+impl Watch {
+    /// Whether a listing in progress will go on to this span. Pages that follow each other do not overlap, but pages that
+    /// are renewed each from its own beginning keep the overlaps of their first, random order.
+    fn is_coming(&self, account: &Account, span: &Span) -> bool {
+        let Some((after, ahead)) = account.listing_before(&span.after) else { return false };
+        let page = |after: &str| self.pages.following(after).map(|(span, _)| span);
+        let chain = std::iter::successors(page(after), |span| page(span.last.as_deref()?));
+        chain.take(ahead as usize + 1).any(|coming| coming.after == span.after)
+    }
 }
 
 struct Page {
@@ -213,7 +229,7 @@ impl Spans {
             account.earn(0, u64::from(earned.unwrap_or(0)) * u64::from(targets));
             if is_young {
                 self.order_ahead((&watch.pages, &mut account), of.bucket, terms, span, ahead, now);
-            } else {
+            } else if !(terms.can_wait(page.asked, now) && watch.is_coming(&account, span)) {
                 account.want(of.digest, now);
                 self.order(&mut account, of.bucket, terms, (&span.after, name), ahead, now);
             }
@@ -255,7 +271,7 @@ impl Spans {
         ahead: u32,
         now: Moment,
     ) {
-        let Some(prefix) = account.buy(after, inside, now) else { return };
+        let Some(prefix) = account.buy(after, inside, ahead, now) else { return };
         let age_max = Duration::from_nanos((terms.age / 2).min(now.saturating_sub(terms.term)));
         let (bucket, after) = (bucket.clone(), after.to_owned());
         // The receiver is gone while the process stops.

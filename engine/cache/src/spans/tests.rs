@@ -64,10 +64,10 @@ fn run(rig: &Rig, seconds: f64, each: u64, allowed: &str, pick: impl Fn(u64) -> 
 }
 
 #[test]
-fn a_shuffled_epoch_costs_less_than_two_pages_for_a_thousand_names_in_each_period() {
+fn a_shuffled_epoch_loses_the_overlaps_of_its_first_pages() {
     for allowed in ["", "team/"] {
         let costs = run(&Rig::of(100_000, usize::MAX), 130.0, 20, allowed, mix);
-        assert!(costs.checks < 300 && costs.pages < 4 * 200, "{costs:?}");
+        assert!(costs.checks < 300 && costs.pages < 200 + 3 * 150, "{costs:?}");
     }
 }
 
