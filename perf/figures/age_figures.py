@@ -38,6 +38,7 @@ def test_epoch(start, origin):
         weir(node.url, "prefetch", "s3://epoch/train/")
     origin.set(far_ms=50)
     origin.reset()
+    origin_cpu = origin.cpu_seconds()
     reads, cpu = dict.fromkeys(nodes, 0), dict.fromkeys(nodes, 0.0)
     for turn in range(SECONDS // TURN_SECONDS // 2):
         for rule in list(nodes)[:: 1 if turn % 2 else -1]:
@@ -50,6 +51,7 @@ def test_epoch(start, origin):
     counts = origin.counts()
     asked = counts["heads"] + counts["lists"]
     figures = {"HEADs": counts["heads"], "pages": counts["lists"], "requests for 100 reads": asked * 100 / reads["default"],
+               "CPU seconds of the origin": origin.cpu_seconds() - origin_cpu,
                "default / immutable": reads["default"] / reads["immutable"]}
     for what, value in figures.items():
         say(what, value)

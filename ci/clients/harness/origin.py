@@ -14,9 +14,11 @@ first answer to each write is lost) and `key_seconds` (life of the keys from `/_
 
 import argparse
 import asyncio
+import bisect
 import collections
 import datetime
 import hashlib
+import itertools
 import json
 import pathlib
 import re
@@ -51,6 +53,31 @@ class Object:
 
     def bytes(self, at, n):
         return self.body[at : at + n] if self.seed is None else data.content(self.seed, n, at)
+
+
+class Names(dict):
+    """The objects of a bucket. Their order is kept between changes, or each page of a large bucket would sort it again."""
+
+    order = None
+
+    def __setitem__(self, key, value):
+        self.order = None
+        super().__setitem__(key, value)
+
+    def pop(self, *arguments):
+        self.order = None
+        return super().pop(*arguments)
+
+    def update(self, more):
+        self.order = None
+        super().update(more)
+
+    def following(self, after, prefix):
+        if self.order is None:
+            self.order = sorted(self)
+        start = max(bisect.bisect_right(self.order, after), bisect.bisect_left(self.order, prefix))
+        keys = (self.order[at] for at in range(start, len(self.order)))
+        return itertools.takewhile(lambda key: key.startswith(prefix), keys)
 
 
 class State:
@@ -166,7 +193,7 @@ async def answer(state, writer, method, target, headers, body):
 
 def control(state, what, params):
     if what == "make":
-        names = state.buckets.setdefault(params["bucket"], {})
+        names = state.buckets.setdefault(params["bucket"], Names())
         if "name" in params:
             name = params["name"]
             made = Object(int(params["size"]), params.get("seed", name), version=params.get("version"), etag=params.get("etag"))
@@ -193,7 +220,7 @@ def bucket_or_put(state, method, bucket, key, params, headers, body):
         return Reply(200, body="<ListAllMyBucketsResult><Owner><ID>o</ID></Owner><Buckets>"
                                f"{names}</Buckets></ListAllMyBucketsResult>")
     if method == "PUT" and not key:
-        state.buckets.setdefault(bucket, {})
+        state.buckets.setdefault(bucket, Names())
         return Reply(200)
     if bucket not in state.buckets:
         return Reply(404, "NoSuchBucket")
@@ -260,7 +287,7 @@ def listing(names, bucket, params):
     after = max(params.get("continuation-token", ""), params.get("start-after", ""), params.get("marker", ""))
     show = (lambda s: urllib.parse.quote(s)) if params.get("encoding-type") == "url" else escape
     entries, prefixes, last, more = [], [], "", False
-    for key in sorted([k for k in names if k > after and k.startswith(prefix)]):
+    for key in names.following(after, prefix):
         cut = key.find(delimiter, len(prefix)) if delimiter else -1
         item = key if cut < 0 else key[: cut + len(delimiter)]
         if item <= after or (cut >= 0 and prefixes and prefixes[-1] == item) or item == last:
