@@ -44,7 +44,7 @@ pub enum Unreadable {
     #[error("encrypted")]
     Encrypted,
     /// A file of a zip archive with an unknown method of compression.
-    #[error("compressed by another method than deflate")]
+    #[error("compressed by another method than deflate, such as Deflate64 or LZMA: pack it again with zip")]
     Method,
 }
 

@@ -1,7 +1,7 @@
 //! Reads all frames of an lz4 file and all members of a gzip file, as the programs `lz4` and `gzip` do.
 //!
-//! The end of the bytes proves that the input was complete and matched its checksums. Zeros after a frame or a
-//! member are padding. Any other bytes there are an error, because they may be a damaged frame.
+//! The end of the bytes proves that the input was complete and matched its checksums. Zeros and line ends after a
+//! frame or a member are padding. Any other bytes there are an error, because they may be a damaged frame.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, Read};
@@ -155,14 +155,31 @@ fn truncated() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the input ends within an lz4 frame")
 }
 
-/// Leaves out zeros. Returns whether other bytes follow.
+/// Leaves out zeros, and the line ends that some servers and editors add. Returns whether other bytes follow.
 pub(crate) fn skip_padding(input: &mut impl BufRead) -> io::Result<bool> {
     loop {
         let bytes = input.fill_buf()?;
-        let (zeros, is_end) = (bytes.iter().take_while(|byte| **byte == 0).count(), bytes.is_empty());
-        if zeros == 0 {
+        let (padding, is_end) =
+            (bytes.iter().take_while(|byte| b"\0\r\n".contains(byte)).count(), bytes.is_empty());
+        if padding == 0 {
             return Ok(!is_end);
         }
-        input.consume(zeros);
+        input.consume(padding);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn line_ends_are_padding_and_other_bytes_are_not() {
+        let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        packer.write_all(b"content").unwrap();
+        let packed = packer.finish().unwrap();
+        let unpacked = |end: &[u8]| Gzip::new(&[&packed, end].concat()[..]).read_to_end(&mut Vec::new()).ok();
+        assert_eq!([&b"\r\n"[..], b"\0\0\n", b"\nmore"].map(unpacked), [Some(7), Some(7), None]);
     }
 }

@@ -109,6 +109,7 @@ fn a_conversion_that_would_lose_values_is_refused() {
         assert!(refused.starts_with("the field \"f"), "{record}: {refused}");
     }
     for (record, hex) in [
+        ("{f: 1700000061.25}", "81 a166 cb41d954fc4f500000"),
         ("{f: 1e300}", "81 a166 cb7e37e43c8800759c"),
         ("{f: [16777217, 0.5]}", "81 a166 92 ce01000001 ca3f000000"),
     ] {

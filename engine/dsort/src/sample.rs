@@ -154,13 +154,21 @@ fn is_of_system(path: &str) -> bool {
     name.starts_with("._") || matches!(name, ".DS_Store" | "Thumbs.db" | "desktop.ini")
 }
 
+/// The name of a file of records without the extensions of its format. Other dots stay, because the number of a file
+/// may follow them, as in `train.tfrecord-00001-of-00004`.
+fn without_format(shard: &str) -> &str {
+    let unpacked = shard.strip_suffix(".gz").unwrap_or(shard);
+    let is_format = |extension: &str| extension.bytes().all(|byte| byte.is_ascii_alphabetic());
+    unpacked.rsplit_once('.').filter(|(_, extension)| is_format(extension)).map_or(unpacked, |(name, _)| name)
+}
+
 /// Makes a sample of each record of a file, also of records with equal keys. A record without a key is named after its
 /// shard and its position there.
 pub fn records(shard: &Arc<InputShard>, records: Vec<Member>) -> Grouped {
     let (mut grouped, mut names) = (Grouped::default(), HashSet::new());
     for (place, mut record) in records.into_iter().enumerate() {
         if record.name.is_empty() {
-            record.name = format!("{}/{place:08}", stem(&shard.name));
+            record.name = format!("{}/{place:08}", without_format(&shard.name));
         } else if !names.insert(record.name.clone()) {
             grouped
                 .duplicates
@@ -174,6 +182,12 @@ pub fn records(shard: &Arc<InputShard>, records: Vec<Member>) -> Grouped {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_of_records_keep_their_numbers() {
+        let shards = ["d/a-1.tfrecord.gz", "a.1.msgpack", "a.tfrecord-00001-of-00002"];
+        assert_eq!(shards.map(without_format), ["d/a-1", "a.1", "a.tfrecord-00001-of-00002"]);
+    }
 
     #[test]
     fn paths_without_extensions() {

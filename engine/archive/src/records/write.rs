@@ -157,7 +157,8 @@ pub fn convert(from: Records, record: &[u8], name: &str, to: Records) -> Result<
 }
 
 /// Appends a field as a feature. If the field has both integers and floats, the integers become floats.
-/// TensorFlow's floats have 32 bits, so floats of 64 bits are rounded.
+/// TensorFlow's floats have 32 bits, so floats of 64 bits are rounded. A time or an ID that would change by 1 or
+/// more is refused.
 fn put_feature(out: &mut Vec<u8>, field: &Field<'_>) -> Result<(), ArchiveError> {
     let (mut bytes, mut integers, mut floats, mut fit_floats) = (0, 0, 0, true);
     field.values(|value| match value {
@@ -169,7 +170,10 @@ fn put_feature(out: &mut Vec<u8>, field: &Field<'_>) -> Result<(), ArchiveError>
         Scalar::Single(_) => floats += 1,
         Scalar::Double(number) => {
             floats += 1;
-            fit_floats &= (number as f32).is_finite() == number.is_finite();
+            let single = number as f32;
+            let has_same_digits = || single.to_string().parse() == Ok(number);
+            fit_floats &=
+                !number.is_finite() || (f64::from(single) - number).abs() < 1.0 || has_same_digits();
         }
     })?;
     let of = match (bytes, integers, floats) {

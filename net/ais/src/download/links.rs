@@ -87,7 +87,8 @@ pub(super) fn whole(link: &str) -> Result<String, AisError> {
 pub fn name_of_link(link: &str) -> Option<String> {
     let path = link.split(['?', '#']).next()?.split_once("://")?.1;
     let (_, name) = path.trim_end_matches('/').rsplit_once('/')?;
-    Some(percent_decode(name).ok()?.into_owned())
+    // A browser leaves a lone `%`, and escapes that are no UTF-8, as they are.
+    Some(percent_decode(name).unwrap_or(name.into()).into_owned())
 }
 
 pub(super) fn name_of(link: &str) -> Result<String, AisError> {
@@ -100,6 +101,13 @@ pub(super) fn name_of(link: &str) -> Result<String, AisError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_that_cannot_be_decoded_stays() {
+        for (last, name) in [("a%20b", "a b"), ("100%.jpg", "100%.jpg"), ("caf%E9", "caf%E9")] {
+            assert_eq!(name_of_link(&format!("http://h/d/{last}?x")).as_deref(), Some(name));
+        }
+    }
 
     #[test]
     fn messages_have_no_secrets() {
