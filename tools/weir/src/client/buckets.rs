@@ -22,6 +22,8 @@ pub(crate) struct ListAsk {
     pub(crate) flags: u64,
     /// A layout of Go for the times of the entries. Empty for the default.
     pub(crate) time_format: &'static str,
+    /// Whether the origin of a remote bucket must answer, and no stored listing.
+    pub(crate) is_fresh: bool,
 }
 
 impl ListAsk {
@@ -228,7 +230,9 @@ impl Objects {
             "pagesize": 0,
         });
         let body = json!({ "action": "list", "name": "", "value": message });
-        let answer = self.client.json(Method::GET, &bucket_target(&self.bucket), Payload::Json(&body))?;
+        let (target, headers) =
+            (bucket_target(&self.bucket), Vec::from_iter(self.ask.is_fresh.then(super::no_cache)));
+        let answer = self.client.json_with(Method::GET, &target, &headers, Payload::Json(&body))?;
         let text = |key: &str| answer.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
         let entries = answer.get("entries").and_then(Value::as_array);
         self.page.extend(entries.into_iter().flatten().filter_map(Entry::read));

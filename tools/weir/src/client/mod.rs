@@ -65,6 +65,11 @@ pub(crate) enum Payload<'a> {
 /// Headers of a request.
 pub(crate) type Headers<'a> = &'a [(&'a str, String)];
 
+/// The header field that has the origin of a remote bucket answer a read.
+fn no_cache() -> (&'static str, String) {
+    ("cache-control", "no-cache".to_owned())
+}
+
 impl Client {
     /// A client of the node at `endpoint`. This sends no request yet.
     pub(crate) fn new(endpoint: &str, token: Option<String>) -> Result<Self, ToolError> {
@@ -132,8 +137,18 @@ impl Client {
         target: &str,
         payload: Payload<'_>,
     ) -> Result<Value, ToolError> {
+        self.json_with(method, target, &[], payload)
+    }
+
+    fn json_with(
+        &self,
+        method: Method,
+        target: &str,
+        headers: Headers<'_>,
+        payload: Payload<'_>,
+    ) -> Result<Value, ToolError> {
         let what = format!("{method} {target}");
-        let mut response = self.send(method, target, &[], payload)?;
+        let mut response = self.send(method, target, headers, payload)?;
         let answer = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_json();
         answer.map_err(|e| ToolError::Protocol { what, expected: "JSON", got: e.to_string() })
     }

@@ -103,6 +103,14 @@ impl Client {
         Ok(Facts::read(response.headers()))
     }
 
+    /// Whether an object exists. For a remote one, its origin answers.
+    pub(crate) fn exists_now(&self, uri: &ObjectUri) -> Result<bool, ToolError> {
+        match self.send(Method::HEAD, &uri.target(), &[super::no_cache()], Payload::None) {
+            Err(error) if error.is_missing_object() => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    }
+
     /// Starts to read an object, or a range of it (the value of a Range header). Returns when the answer's head has
     /// arrived.
     pub(crate) fn open(&self, uri: &ObjectUri, range: Option<&str>) -> Result<Download, ToolError> {
@@ -120,6 +128,7 @@ impl Client {
     pub(crate) fn put(
         &self,
         uri: &ObjectUri,
+        headers: super::Headers<'_>,
         open: &mut dyn FnMut() -> io::Result<Box<dyn Read>>,
         size: Option<u64>,
         progress: &Progress,
@@ -130,7 +139,7 @@ impl Client {
             let counted = Counted { inner: open()?, progress: progress.clone(), hasher, bytes: 0 };
             Ok(Box::new(Source { counted, sums: sums.clone() }))
         };
-        let response = self.send(Method::PUT, &uri.target(), &[], Payload::Open(&mut source, size))?;
+        let response = self.send(Method::PUT, &uri.target(), headers, Payload::Open(&mut source, size))?;
         let kept = Facts::read(response.headers()).checksum();
         let sent = sums.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
         let (bytes, sum) = sent.unwrap_or((0, Hasher::new(ChecksumKind::XxHash2).finish()));

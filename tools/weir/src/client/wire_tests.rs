@@ -114,7 +114,7 @@ fn bodies_are_sent_whole_and_their_checksum_compared() {
         let headers = format!("Ais-Checksum-Type: xxhash2\r\nAis-Checksum-Value: {kept}\r\n");
         let (client, asked) = node(vec![answer("200 OK", &headers, "")]);
         let mut open = || -> std::io::Result<Box<dyn Read>> { Ok(Box::new(&b"hello"[..])) };
-        let put = client.put(&object(), &mut open, Some(5), &Progress::start("", 0, false));
+        let put = client.put(&object(), &[], &mut open, Some(5), &Progress::start("", 0, false));
         assert_eq!(put.is_ok(), good, "{put:?}");
         let question = asked.recv().unwrap();
         assert!(question.starts_with("PUT /v1/objects/b/dir/o%201?provider=aws HTTP/1.1\r\n"), "{question}");
@@ -134,7 +134,7 @@ fn large_bodies_wait_for_consent_and_follow_redirects() {
     let (client, asked) = node(vec![away, busy, answer("200 OK", "", "")]);
     let size = 2 << 20;
     let mut open = || -> std::io::Result<Box<dyn Read>> { Ok(Box::new(std::io::repeat(b'x').take(size))) };
-    let bytes = client.put(&object(), &mut open, Some(size), &Progress::start("", 0, false)).unwrap();
+    let bytes = client.put(&object(), &[], &mut open, Some(size), &Progress::start("", 0, false)).unwrap();
     assert_eq!(bytes, size);
     let first = asked.recv().unwrap();
     assert!(first.to_lowercase().contains("expect: 100-continue"));
@@ -148,7 +148,7 @@ fn large_bodies_wait_for_consent_and_follow_redirects() {
 fn a_stream_of_unknown_size_is_chunked() {
     let (client, asked) = node(vec![answer("200 OK", "", "")]);
     let mut open = || -> std::io::Result<Box<dyn Read>> { Ok(Box::new(&b"hello"[..])) };
-    client.put(&object(), &mut open, None, &Progress::start("", 0, false)).unwrap();
+    client.put(&object(), &[], &mut open, None, &Progress::start("", 0, false)).unwrap();
     let question = asked.recv().unwrap();
     assert!(
         question.to_lowercase().contains("transfer-encoding: chunked") && question.contains("hello"),

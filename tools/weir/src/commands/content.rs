@@ -6,14 +6,32 @@
 //! | a larger file | from the file, in the length that it had when it was opened | from its beginning |
 //! | a larger pipe or device | as it comes, in chunks | only while nothing of it is sent |
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, Chain, Cursor, Read, Seek};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
+
+use weir_types::ChecksumKind;
+use weir_types::checksum::Hasher;
 
 /// Content up to this size in bytes is read into memory before it is sent. Files in `/proc` report a wrong length, and
 /// small files may change while they are read. The object gets exactly the bytes that were read.
 const SMALL: usize = 1 << 20;
+
+/// The facts of a file that each write changes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Stamp {
+    inode: u64,
+    size: u64,
+    changed: (i64, i64),
+}
+
+impl Stamp {
+    pub(super) fn of(meta: &Metadata) -> Self {
+        Self { inode: meta.ino(), size: meta.len(), changed: (meta.ctime(), meta.ctime_nsec()) }
+    }
+}
 
 /// Content to store.
 pub(super) enum Content {
@@ -65,7 +83,8 @@ impl Content {
             Self::Memory(bytes) => Box::new(Cursor::new(bytes.clone())),
             Self::File { file, size } => {
                 (&**file).rewind()?;
-                Box::new(Exactly { file: file.clone(), left: *size })
+                let (stamp, sum) = (Stamp::of(&file.metadata()?), Hasher::new(ChecksumKind::XxHash2));
+                Box::new(Exactly { file: file.clone(), size: *size, left: *size, stamp, sum })
             }
             Self::Stream(stream) if lock(stream).is_begun => {
                 return Err(io::Error::other("a stream can be sent once: store it in a file first"));
@@ -76,10 +95,34 @@ impl Content {
 }
 
 /// Reads exactly the announced length of a file. Bytes that are appended meanwhile are left out. A file that becomes
-/// shorter is an error, because the request would wait for the missing bytes forever.
+/// shorter is an error, because the request would wait for the missing bytes forever. So is one whose bytes
+/// change, because the object would be a mixture.
 struct Exactly {
     file: Arc<File>,
+    size: u64,
     left: u64,
+    stamp: Stamp,
+    /// Of the bytes so far.
+    sum: Hasher,
+}
+
+impl Exactly {
+    /// Whether the file still has the bytes that were read. It is read again only if something has written to it.
+    fn is_unchanged(&self) -> io::Result<bool> {
+        if Stamp::of(&self.file.metadata()?) == self.stamp {
+            return Ok(true);
+        }
+        let (mut again, mut buf) = (Hasher::new(ChecksumKind::XxHash2), vec![0; SMALL]);
+        for at in (0..self.size).step_by(SMALL) {
+            let piece = &mut buf[..(self.size - at).min(SMALL as u64) as usize];
+            match self.file.read_exact_at(piece, at) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(false),
+                read => read?,
+            }
+            again.update(piece);
+        }
+        Ok(again.finish() == self.sum.clone().finish())
+    }
 }
 
 impl Read for Exactly {
@@ -91,6 +134,11 @@ impl Read for Exactly {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
         }
         self.left -= read as u64;
+        self.sum.update(&buf[..read]);
+        // Without its last bytes, the request stores nothing.
+        if read > 0 && self.left == 0 && !self.is_unchanged()? {
+            return Err(io::Error::other("it changed while it was read: nothing was stored"));
+        }
         Ok(read)
     }
 }
@@ -131,6 +179,21 @@ mod tests {
         assert!(read(&content).unwrap() == bytes && read(&content).unwrap() == bytes);
         file.set_len(1000).unwrap();
         assert_eq!(read(&content).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+    }
+
+    #[test]
+    fn a_file_may_grow_while_it_is_sent_but_not_change() {
+        let check = |written_at: u64, is_sent: bool| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(file.path(), vec![7; 3 * SMALL]).unwrap();
+            let mut reader = Content::open(file.path()).unwrap().reader().unwrap();
+            reader.read_exact(&mut [0; 100]).unwrap();
+            file.as_file().write_all_at(b"new", written_at).unwrap();
+            file.as_file().set_len(4 * SMALL as u64).unwrap();
+            assert_eq!(reader.read_to_end(&mut Vec::new()).is_ok(), is_sent, "{written_at}");
+        };
+        check(50, false);
+        check(3 * SMALL as u64, true);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Sets, shows and removes the documents of buckets, in the JSON that `aws s3api` has for them.
 
+mod json;
 mod xml;
 
 use std::io::Read as _;
@@ -89,10 +90,16 @@ pub(crate) fn run(context: &Context, kind: DocumentKind, command: &DocumentComma
         DocumentCommand::Set(args) => {
             let body = body(kind, &args.document)?;
             let mut open = || Ok(Box::new(std::io::Cursor::new(body.clone())) as _);
-            context
-                .client
-                .send(Method::PUT, &target, &[], Payload::Open(&mut open, Some(body.len() as u64)))
-                .map(|_| "set")
+            let answer = context.client.send(
+                Method::PUT,
+                &target,
+                &[],
+                Payload::Open(&mut open, Some(body.len() as u64)),
+            )?;
+            let warnings =
+                answer.headers().get_all("weir-warning").iter().filter_map(|text| text.to_str().ok());
+            warnings.for_each(|text| context.output.note(text));
+            Ok("set")
         }
     }?;
     context.output.result(&json!({ "bucket": bucket.to_string(), done: kind.as_str() }), |out| {
@@ -117,24 +124,36 @@ fn show(context: &Context, text: &str, absent: &str) -> Result<(), ToolError> {
 /// The body for the node: a policy as it is, and any other document in XML.
 fn body(kind: DocumentKind, arguments: &[String]) -> Result<String, ToolError> {
     let pairs: Option<Vec<_>> =
-        arguments.iter().map(|text| text.split_once('=').filter(|_| !text.starts_with(['{', '<']))).collect();
+        arguments.iter().map(|text| text.split_once('=').filter(|_| !is_inline(text))).collect();
     let json = match (kind, pairs, arguments) {
         (DocumentKind::Tags, Some(pairs), _) => {
             json!({ "TagSet": Vec::from_iter(pairs.into_iter().map(|(key, value)| json!({ "Key": key, "Value": value }))) })
         }
         (DocumentKind::PublicAccessBlock, Some(pairs), _) => pairs.into_iter().collect(),
         (_, _, [source]) => match read(source)? {
-            text if kind == DocumentKind::Policy || text.trim_start().starts_with('<') => return Ok(text),
-            text => serde_json::from_str(&text)
-                .map_err(|error| ToolError::Usage(format!("{source}: invalid JSON: {error}")))?,
+            text if kind == DocumentKind::Policy => return Ok(unwrapped_policy(text)),
+            text if text.trim_start().starts_with('<') => return Ok(text),
+            text => json::parse(&text).map_err(|why| ToolError::Usage(format!("{source}: {why}")))?,
         },
         _ => return Err(ToolError::Call("expected one file, or one text of JSON in quotes".into())),
     };
-    Ok(xml::of_json(names(kind).1, &json))
+    json::to_xml(names(kind).1, json).map_err(ToolError::Usage)
+}
+
+/// Whether an argument is a document itself.
+fn is_inline(argument: &str) -> bool {
+    argument.trim_start().starts_with(['{', '[', '<'])
+}
+
+/// `aws s3api get-bucket-policy` prints a policy as a text within JSON.
+fn unwrapped_policy(text: String) -> String {
+    let json = json::parse(&text).unwrap_or_default();
+    let is_wrapper = json.as_object().is_some_and(|members| members.len() == 1);
+    json["Policy"].as_str().filter(|_| is_wrapper).map_or(text, str::to_owned)
 }
 
 fn read(source: &str) -> Result<String, ToolError> {
-    if source.trim_start().starts_with(['{', '<']) {
+    if is_inline(source) {
         return Ok(source.to_owned());
     }
     let (path, mut bytes) = (PathBuf::from(source.strip_prefix("file://").unwrap_or(source)), Vec::new());

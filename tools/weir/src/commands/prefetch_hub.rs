@@ -22,7 +22,7 @@ const ANSWER_BYTES_MAX: u64 = weir_types::limits::HUB_DOCUMENT_BYTES_MAX as u64;
 pub(super) fn revision(uri: &Uri) -> Option<Revision> {
     let (id, name) = uri.name.split_once('@').unwrap_or((&uri.name, "main"));
     let is_repository =
-        uri.bucket.origin_kind() == Some(OriginKind::Hub) && uri.name.matches('/').count() == 1;
+        uri.bucket.origin_kind() == Some(OriginKind::Hub) && uri.name.matches('/').count() <= 1;
     Revision::new(uri.bucket.name.as_str(), id, &percent_decode_str(name).decode_utf8_lossy())
         .filter(|_| is_repository)
 }
@@ -48,11 +48,16 @@ pub(super) fn run(
     let mut answer = get(&format!("api/{kind}/{id}/revision/{}", utf8_percent_encode(name, QUERY)))?;
     let info = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_json::<Value>();
     let info = info.map_err(|error| unexpected("JSON", error.to_string()))?;
+    let asked_id = id;
     let (Some(id), Some(commit)) = (info["id"].as_str(), info["sha"].as_str()) else {
         return Err(unexpected("an ID and a commit", "none".into()));
     };
     // This has the cluster cache the tree, without which the repository would not load while the hub is down.
     get(&format!("api/{kind}/{id}/tree/{commit}"))?;
+    if id != asked_id {
+        // Clients go on with the old name that they know.
+        get(&format!("api/{kind}/{asked_id}/tree/{commit}"))?;
+    }
     context.output.note(&printable(&format!("{id} at {name} is commit {commit}")));
 
     if info["private"] != true && !info["gated"].is_string() && info["gated"] != true {

@@ -6,6 +6,7 @@ use percent_encoding::utf8_percent_encode;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
+use weir_types::Namespace;
 
 use super::{Context, env};
 use crate::error::ToolError;
@@ -29,6 +30,13 @@ pub(crate) struct PresignArgs {
 }
 
 pub(crate) fn run(context: &Context, args: &PresignArgs) -> Result<(), ToolError> {
+    if args.uri.bucket.namespace != Namespace::default() {
+        let bucket = &args.uri.bucket;
+        return Err(ToolError::Usage(format!(
+            "links use the S3 API, which has no namespaces: it would take {bucket} for another bucket named {}",
+            bucket.name
+        )));
+    }
     let path = format!("/s3/{}/{}", args.uri.bucket.name, utf8_percent_encode(args.uri.name.as_str(), PATH));
     let link =
         signed(context.client.endpoint(), if args.put { "PUT" } else { "GET" }, &path, args.expires_in);

@@ -11,6 +11,7 @@ use super::content::Content;
 use super::filter::Filter;
 use super::walk::{Found, Local, Walk};
 use super::{Context, parallel};
+use crate::client::Headers;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::printable;
@@ -90,6 +91,7 @@ fn one(context: &Context, args: &PutArgs, source: &Path, uri: &Uri) -> Result<Pl
             source.display()
         )));
     }
+    args.filter.expect_relative(source)?;
     let mut found = Walk::below(source, "", !args.no_follow_symlinks, &args.filter);
     if found.files.is_empty() && found.failed.is_empty() {
         return Err(ToolError::Usage(format!("{} holds no files", source.display())));
@@ -119,6 +121,7 @@ fn several(context: &Context, args: &PutArgs, sources: &[PathBuf], uri: &Uri) ->
                 plan.push(Ok(Local { path: source.clone(), name, bytes: meta.len() }));
             }
             Ok(_) if args.recursive => {
+                args.filter.expect_relative(source)?;
                 let found = Walk::below(source, &format!("{name}/"), !args.no_follow_symlinks, &args.filter);
                 plan.extend(planned(context, found));
             }
@@ -204,7 +207,7 @@ fn store(context: &Context, args: &PutArgs, uri: &Uri, plan: Plan) -> Result<par
     let progress = Progress::start(&title, bytes, context.progress);
     let total = parallel::run(args.jobs, plan.into_iter().map(Ok), |planned| {
         let Local { path, name, .. } = planned?;
-        file(context, &path, &ObjectUri::new(&uri.bucket, &name).map_err(ToolError::Usage)?, &progress)
+        file(context, &path, &ObjectUri::new(&uri.bucket, &name).map_err(ToolError::Usage)?, &[], &progress)
     });
     progress.end();
     total
@@ -215,6 +218,7 @@ pub(super) fn file(
     context: &Context,
     path: &Path,
     uri: &ObjectUri,
+    headers: Headers<'_>,
     progress: &Progress,
 ) -> Result<u64, ToolError> {
     let failed = |error| ToolError::File { path: path.to_owned(), error };
@@ -223,7 +227,7 @@ pub(super) fn file(
         false => Content::open(path),
     };
     let content = content.map_err(failed)?;
-    match context.client.put(uri, &mut || content.reader(), content.size(), progress) {
+    match context.client.put(uri, headers, &mut || content.reader(), content.size(), progress) {
         Err(ToolError::Source(error)) => Err(failed(error)),
         stored => stored,
     }

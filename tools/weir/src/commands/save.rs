@@ -43,7 +43,7 @@ pub(super) fn save(
 }
 
 /// Writes a temporary file in the directory of `path`, and renames it to `path`.
-fn replace(
+pub(super) fn replace(
     path: &Path,
     old: Option<&Metadata>,
     write: impl FnOnce(&File) -> Result<u64, ToolError>,

@@ -1,20 +1,21 @@
 //! `weir sync`: makes the objects below a prefix equal to the files of a directory, or the other way round.
 //!
-//! A file is stored if its size differs from the object's, or if it was changed after the object. An object is read if
-//! its size or its time differs from the file's, and the file then gets that time.
+//! It copies first, and deletes only if all copies have succeeded. Only files that are in the way of a copy go earlier.
+
+mod directory;
+mod state;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
+use super::content::Stamp;
 use super::filter::Filter;
 use super::get::below;
-use super::save::save;
 use super::walk::Walk;
 use super::{Context, parallel, put};
 use crate::client::ListAsk;
@@ -23,6 +24,11 @@ use crate::error::ToolError;
 use crate::output::{printable, size};
 use crate::progress::Progress;
 use crate::uri::{ObjectUri, Uri};
+use directory::Directory;
+use state::State;
+
+/// How often a file is stored that changes each time.
+const TRIES_MAX: usize = 3;
 
 #[derive(Args, Debug)]
 pub(crate) struct SyncArgs {
@@ -45,8 +51,6 @@ pub(crate) struct SyncArgs {
     jobs: usize,
 }
 
-/// The size of a file or an object in bytes, and the time of its last change if that is known.
-type State = (u64, Option<SystemTime>);
 /// By names relative to the directory or the prefix.
 type Tree = BTreeMap<String, State>;
 
@@ -61,14 +65,19 @@ struct Sides<'s> {
 
 pub(crate) fn run(context: &Context, args: &SyncArgs) -> Result<(), ToolError> {
     let sides = Sides::of(context, args)?;
-    let ((files, unreadable), objects) = (sides.files(&args.filter)?, sides.objects(&args.filter)?);
+    args.filter.expect_relative(sides.dir)?;
+    let objects = sides.objects(args)?;
+    let (files, unreadable) = sides.files(&args.filter, &objects)?;
     let (source, dest) = if sides.is_upload { (&files, &objects) } else { (&objects, &files) };
-    let differs =
-        |(name, new): &(&String, &State)| dest.get(*name).is_none_or(|old| sides.is_outdated(*old, **new));
+    let outdates = if sides.is_upload { State::outdates_object } else { State::outdates_file };
+    let differs = |(name, new): &(&String, &State)| dest.get(*name).is_none_or(|old| outdates(**new, *old));
     let copies: Vec<(&String, &State)> = source.iter().filter(differs).collect();
+    let mut surplus: Vec<&String> =
+        dest.keys().filter(|name| args.delete && !source.contains_key(*name)).collect();
     // A file that cannot be read is missing in the tree, so its object must not count as surplus.
-    let deletes = args.delete && unreadable.is_empty();
-    let surplus: Vec<&String> = dest.keys().filter(|name| deletes && !source.contains_key(*name)).collect();
+    if !unreadable.is_empty() {
+        tell_kept(context, &std::mem::take(&mut surplus));
+    }
     if source.is_empty() && !surplus.is_empty() {
         let text =
             format!("{} is empty, so --delete would delete everything: is it right?", args.source.display());
@@ -82,15 +91,19 @@ pub(crate) fn run(context: &Context, args: &SyncArgs) -> Result<(), ToolError> {
         })?;
         return unreadable.into_iter().next().map_or(Ok(()), Err);
     }
-    let progress = Progress::start("sync", copies.iter().map(|(_, state)| state.0).sum(), context.progress);
+    let (in_the_way, surplus): (Vec<_>, Vec<_>) =
+        surplus.into_iter().partition(|name| !sides.is_upload && is_in_the_way(name, source));
+    let deleted_first = sides.delete_all(args.jobs, &in_the_way)?;
+    let progress =
+        Progress::start("sync", copies.iter().map(|(_, state)| state.size).sum(), context.progress);
     let items = unreadable.into_iter().map(Err).chain(copies.iter().map(Ok)).map(Ok);
     let copied = parallel::run(args.jobs, items, |item| {
-        item.and_then(|(name, state)| sides.copy(name, state.1, &progress))
+        let (name, state) = item?;
+        if sides.is_upload { sides.upload(name, &progress) } else { sides.download(name, state, &progress) }
     });
     progress.end();
-    let copied = copied?;
-    let deleted =
-        parallel::run(args.jobs, surplus.iter().map(Ok), |name| sides.delete(name).map(|()| 0))?.objects;
+    let copied = copied.inspect_err(|_| tell_kept(context, &surplus))?;
+    let deleted = deleted_first + sides.delete_all(args.jobs, &surplus)?;
     let same = source.len() - copied.objects;
     let result =
         json!({ "copied": copied.objects, "bytes": copied.bytes, "deleted": deleted, "unchanged": same });
@@ -102,6 +115,20 @@ pub(crate) fn run(context: &Context, args: &SyncArgs) -> Result<(), ToolError> {
             size(copied.bytes)
         )
     })
+}
+
+fn tell_kept(context: &Context, surplus: &[&String]) {
+    if let Some(first) = surplus.first() {
+        let (count, first) = (surplus.len(), printable(first));
+        context.output.note(&format!("not deleted, because of the failures: {count}, such as {first}"));
+    }
+}
+
+/// Whether the source has a directory with the name of this file, or an object with that of a directory above it.
+fn is_in_the_way(file: &str, source: &Tree) -> bool {
+    let directory = format!("{file}/");
+    source.range(directory.clone()..).next().is_some_and(|(name, _)| name.starts_with(&directory))
+        || file.match_indices('/').any(|(slash, _)| source.contains_key(&file[..slash]))
 }
 
 impl<'s> Sides<'s> {
@@ -124,63 +151,140 @@ impl<'s> Sides<'s> {
     }
 
     /// The chosen files, and the errors of those that cannot be stored.
-    fn files(&self, filter: &Filter) -> Result<(Tree, Vec<ToolError>), ToolError> {
+    fn files(&self, filter: &Filter, objects: &Tree) -> Result<(Tree, Vec<ToolError>), ToolError> {
         if !self.is_upload && !self.dir.exists() {
             return Ok(Default::default());
         }
         fs::read_dir(self.dir).map_err(ToolError::file(self.dir))?;
         // In a destination, a link may lead to files that are not its own.
-        let found = Walk::below(self.dir, "", self.is_upload, filter);
-        self.context.output.notes(&found.left_out);
+        let mut found = Walk::below(self.dir, "", self.is_upload, filter);
+        // A file whose name no object can have is no failure in a destination.
+        let unnamed =
+            found.failed.extract_if(.., |error| !self.is_upload && matches!(error, ToolError::Usage(_)));
+        found.left_out.extend(unnamed.map(|error| format!("left out: {error}")));
+        let links = found.links.iter().filter(|name| filter.takes(name) && !objects.contains_key(*name));
+        let links = links
+            .map(|name| format!("left out: {} is a link", printable(&self.dir.join(name).to_string_lossy())));
+        let remarks = if self.is_upload {
+            found.remarks()
+        } else {
+            found.left_out.iter().cloned().chain(links).collect()
+        };
+        self.context.output.notes(&remarks);
         let changed = |path: &Path| path.metadata().and_then(|meta| meta.modified()).ok();
         let files =
-            found.files.into_iter().map(|file| (file.name, (file.bytes, changed(&file.path)))).collect();
-        Ok((files, found.failed))
+            found.files.into_iter().map(|file| (file.name, State::of_file(file.bytes, changed(&file.path))));
+        Ok((files.collect(), found.failed))
     }
 
-    /// The chosen objects, without the marks of directories.
-    fn objects(&self, filter: &Filter) -> Result<Tree, ToolError> {
-        let ask = ListAsk { prefix: self.uri.name.clone(), flags: ListAsk::NO_DIRS, ..ListAsk::with_times() };
-        let mut objects = Tree::new();
-        for entry in self.context.client.objects(&self.uri.bucket, ask) {
+    /// The chosen objects, without the marks of directories. For a remote bucket, these are the origin's.
+    fn objects(&self, args: &SyncArgs) -> Result<Tree, ToolError> {
+        let Uri { bucket, name: prefix } = &self.uri;
+        if args.delete && bucket.is_remote() && !bucket.is_listed_by_origin(prefix) {
+            let text = format!(
+                "the origin of {bucket}/{prefix} has no listing, so --delete cannot know what it lacks"
+            );
+            return Err(ToolError::Usage(text));
+        }
+        let ask = ListAsk {
+            prefix: prefix.clone(),
+            flags: ListAsk::NO_DIRS,
+            is_fresh: true,
+            ..ListAsk::with_times()
+        };
+        let (mut objects, mut is_empty) = (Tree::new(), true);
+        for entry in self.context.client.objects(bucket, ask) {
             let entry = entry?;
-            let name = entry.name.strip_prefix(&self.uri.name).unwrap_or(&entry.name);
-            if !(entry.name.ends_with('/') && entry.size == 0) && filter.takes(name) {
-                objects.insert(name.into(), (entry.size, entry.modified()));
+            let name = entry.name.strip_prefix(prefix).unwrap_or(&entry.name);
+            if !(entry.name.ends_with('/') && entry.size == 0) && args.filter.takes(name) {
+                objects.insert(name.into(), State::of_object(&entry));
             }
+            is_empty = false;
+        }
+        if is_empty && !self.is_upload {
+            self.explain_empty_source()?;
         }
         Ok(objects)
     }
 
-    fn is_outdated(&self, (old_size, old_time): State, (size, time): State) -> bool {
-        old_size != size
-            || old_time.zip(time).is_none_or(|(old, new)| if self.is_upload { new > old } else { new != old })
+    fn explain_empty_source(&self) -> Result<(), ToolError> {
+        let Uri { bucket, name } = &self.uri;
+        match ObjectUri::new(bucket, name.trim_end_matches('/')) {
+            Ok(object) if self.context.client.exists_now(&object).unwrap_or(false) => Err(ToolError::Usage(
+                format!("{object} is one object, and no prefix: read it with `weir get`"),
+            )),
+            _ => {
+                self.context.output.note(&printable(&format!("{bucket}/{name} has no objects")));
+                Ok(())
+            }
+        }
     }
 
     fn object(&self, name: &str) -> Result<ObjectUri, ToolError> {
         ObjectUri::new(&self.uri.bucket, &format!("{}{name}", self.uri.name)).map_err(ToolError::Usage)
     }
 
-    fn copy(&self, name: &str, changed: Option<SystemTime>, progress: &Progress) -> Result<u64, ToolError> {
+    /// Stores a file. If it changes before the answer comes, the object may be newer than the file and yet differ. So it
+    /// is stored again.
+    fn upload(&self, name: &str, progress: &Progress) -> Result<u64, ToolError> {
         let (path, object) = (below(self.dir, name)?, self.object(name)?);
-        if self.is_upload {
-            return put::file(self.context, &path, &object, progress);
+        let mut before = path.metadata().map_err(ToolError::file(&path))?;
+        for _ in 0..TRIES_MAX {
+            let time = Vec::from_iter(before.modified().ok().and_then(state::field));
+            let stored = put::file(self.context, &path, &object, &time, progress);
+            // Without a file, the next sync has nothing to compare.
+            let Ok(after) = path.metadata() else { return stored };
+            match stored {
+                _ if Stamp::of(&after) == Stamp::of(&before) => return stored,
+                // The next sync sees that by the size.
+                Ok(bytes) if after.len() > bytes => {
+                    self.context.output.note(&format!(
+                        "{} is still growing: {} are stored",
+                        printable(name),
+                        size(bytes)
+                    ));
+                    return stored;
+                }
+                Ok(_) | Err(ToolError::File { .. }) => before = after,
+                Err(error) => return Err(error),
+            }
         }
-        let parent = path.parent().unwrap_or(self.dir);
-        fs::create_dir_all(parent).map_err(ToolError::file(parent))?;
-        let download = self.context.client.open(&object, None)?;
-        save(&path, |file| {
-            let bytes = download.copy(file, true, progress)?;
-            changed.map_or(Ok(()), |time| file.set_modified(time)).map_err(ToolError::Output)?;
+        let path = printable(&path.to_string_lossy());
+        Err(ToolError::Usage(format!(
+            "{path} changed during each of {TRIES_MAX} uploads: sync again when it is complete"
+        )))
+    }
+
+    fn download(&self, name: &str, state: &State, progress: &Progress) -> Result<u64, ToolError> {
+        let object = self.object(name)?;
+        Directory(self.dir).write(name, |file| {
+            let bytes = self.context.client.open(&object, None)?.copy(file, true, progress)?;
+            state.time.map_or(Ok(()), |time| file.set_modified(time)).map_err(ToolError::Output)?;
             Ok(bytes)
         })
+    }
+
+    /// Deletes these names in the destination, and returns their number.
+    fn delete_all(&self, jobs: usize, names: &[&String]) -> Result<usize, ToolError> {
+        let deleted = parallel::run(jobs, names.iter().map(Ok), |name| self.delete(name).map(|()| 0));
+        if !self.is_upload {
+            names.iter().for_each(|name| Directory(self.dir).prune(name));
+        }
+        Ok(deleted?.objects)
     }
 
     fn delete(&self, name: &str) -> Result<(), ToolError> {
         if self.is_upload {
             return self.context.client.delete(&self.object(name)?);
         }
-        let path = below(self.dir, name)?;
-        fs::remove_file(&path).map_err(ToolError::file(path))
+        // An origin's listing may be incomplete, or lag behind its objects.
+        if let Some(object) = self.object(name).ok().filter(|object| object.bucket.is_remote())
+            && self.context.client.exists_now(&object)?
+        {
+            return Err(ToolError::Usage(format!(
+                "{object} exists, although its origin has not listed it: its file stays"
+            )));
+        }
+        Directory(self.dir).remove(name)
     }
 }

@@ -26,6 +26,8 @@ pub(crate) struct Found {
     pub(crate) failed: Vec<ToolError>,
     /// Notes about skipped entries: those without content to store, and links that form a cycle.
     pub(crate) left_out: Vec<String>,
+    /// The names of the links that were not followed.
+    pub(crate) links: Vec<String>,
     /// Number of empty directories. Many trees have hundreds, so they are not listed one by one.
     pub(crate) empty: usize,
 }
@@ -104,7 +106,7 @@ impl<'f> Walk<'f> {
         let path = entry.path();
         let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
         if is_link && !self.follow {
-            return;
+            return self.found.links.push(format!("{prefix}{}", entry.file_name().display()));
         }
         let (meta, relative) =
             (path.metadata(), format!("{}{}", &prefix[self.prefix_bytes..], entry.file_name().display()));

@@ -115,7 +115,7 @@ fn store_sample(client: &Client) -> Result<(), ToolError> {
         let uri = ObjectUri::new(&bucket, &sample::name(n)).map_err(ToolError::Node)?;
         let content = sample::content(n);
         let mut open = || Ok(Box::new(Cursor::new(content.clone())) as _);
-        client.put(&uri, &mut open, Some(sample::SHARD_BYTES), &progress)
+        client.put(&uri, &[], &mut open, Some(sample::SHARD_BYTES), &progress)
     });
     stored.map(drop)
 }
@@ -133,7 +133,7 @@ fn store_files(client: &Client, root: &Path) -> Result<(), ToolError> {
         parallel::run(JOBS, files, |file: walk::Local| {
             let uri = ObjectUri::new(&bucket, &file.name).map_err(ToolError::Node)?;
             let mut open = || fs::File::open(&file.path).map(|file| Box::new(file) as _);
-            client.put(&uri, &mut open, Some(file.bytes), &progress)
+            client.put(&uri, &[], &mut open, Some(file.bytes), &progress)
         })?;
     }
     Ok(())

@@ -1,12 +1,12 @@
-//! Converts between the XML of S3's documents and the JSON that `aws s3api` has for them.
+//! Converts the XML of S3's documents to the JSON that `aws s3api` has for them.
 
 use quick_xml::Reader;
-use quick_xml::escape::{escape, unescape};
+use quick_xml::escape::unescape;
 use quick_xml::events::Event;
 use serde_json::{Map, Value, json};
 
 /// The name of each list in JSON, and that of its repeated element.
-const LISTS: [(&str, &str); 9] = [
+pub(super) const LISTS: [(&str, &str); 9] = [
     ("Rules", "Rule"),
     ("Tags", "Tag"),
     ("Transitions", "Transition"),
@@ -20,21 +20,6 @@ const LISTS: [(&str, &str); 9] = [
 
 /// The elements whose text stays a text, even if it looks like a number.
 const TEXTS: [&str; 6] = ["ID", "Prefix", "Key", "Value", "AllowedHeader", "ExposeHeader"];
-
-/// The XML of a value. Names that S3 does not have stay, so that the node can refuse them.
-pub(super) fn of_json(name: &str, value: &Value) -> String {
-    let element = LISTS.iter().find(|(list, _)| *list == name).map_or(name, |(_, element)| element);
-    let inside = match value {
-        Value::Array(items) if name == "TagSet" => items.iter().map(|item| of_json("Tag", item)).collect(),
-        Value::Array(items) => return items.iter().map(|item| of_json(element, item)).collect(),
-        Value::Object(members) => members.iter().map(|(name, value)| of_json(name, value)).collect(),
-        // `aws` takes a day without a time.
-        Value::String(day) if name == "Date" && !day.contains('T') => format!("{}T00:00:00Z", escape(day)),
-        Value::String(text) => escape(text).replace('\r', "&#13;"),
-        other => other.to_string(),
-    };
-    format!("<{0}>{inside}</{0}>", escape(element))
-}
 
 /// The JSON of a document.
 pub(super) fn to_json(xml: &str) -> Result<Value, String> {
