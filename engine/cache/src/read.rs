@@ -72,15 +72,26 @@ pub struct Proof {
     lease_resumed: u64,
     signs: u64,
     until: Moment,
+    /// When the knowledge about the copy is too old. From `until` on, reads look for newer knowledge.
+    ends: Moment,
 }
 
 impl Proof {
     /// Whether the copy may still be served. This takes no lock, and writes nothing.
     #[inline]
     pub fn holds(&self, cache: &Cache, name: Name<'_>) -> bool {
+        self.reaches(self.until, cache, name)
+    }
+
+    /// Whether the copy will pass [`judge`] again, unless something changes meanwhile.
+    pub fn is_renewable(&self, cache: &Cache, name: Name<'_>) -> bool {
+        self.until != 0 && self.reaches(self.ends, cache, name)
+    }
+
+    #[inline]
+    fn reaches(&self, end: Moment, cache: &Cache, name: Name<'_>) -> bool {
         let now = (name.view.index, name.lease.resumed(), cache.guard.signs().count(name.digest));
-        (self.view, self.lease_resumed, self.signs) == now
-            && (self.until == Moment::MAX || cache.now() < self.until)
+        (self.view, self.lease_resumed, self.signs) == now && (end == Moment::MAX || cache.now() < end)
     }
 }
 
@@ -99,7 +110,7 @@ pub struct Due {
 pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Result<Proof, Due> {
     let (rule, signs, came) = (Rule::of(name), cache.guard.signs(), demand.came);
     let (view, lease_resumed) = (name.view.index, name.lease.resumed());
-    let proof = Proof { view, lease_resumed, signs: signs.count(name.digest), until: Moment::MAX };
+    let proof = Proof { view, lease_resumed, signs: signs.count(name.digest), ..Proof::default() };
     let mut need = rule.need(demand, copy);
     let age = if let Age::Max(age) = rule.age { Some(age) } else { None };
     let term = age.map_or(0, |_| cache.term_began(name).min(came));
@@ -127,7 +138,7 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     let ends = age.map_or(Moment::MAX, |age| known.saturating_add(age));
     let until = watch.map_or(ends, |wish| wish.next_look(known).min(ends));
     // A sign after this request concerns the next one.
-    Ok(Proof { until: if sign.is_some_and(|sign| sign > known) { 0 } else { until }, ..proof })
+    Ok(Proof { until: if sign.is_some_and(|sign| sign > known) { 0 } else { until }, ends, ..proof })
 }
 
 /// Even an immutable name changes by writes through the cluster, and a download may be older than one of them.

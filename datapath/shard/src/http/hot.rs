@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use weir_auth::{GRANT_HEADER, Grant, INDEX_HEADER, PEER_HEADER};
+use weir_cache::{Demand, Want, read};
 use weir_conn::{Conn, ConnError};
 use weir_disks::RingFile;
 use weir_http::{BodyLength, Framing, Head, Method, ResponseHead};
@@ -72,6 +73,8 @@ struct Hit {
     opened: Rc<Opened>,
     /// When lifecycle rules end the object. Only then a hit allocates.
     expiration: Option<String>,
+    /// Whether the bucket has CORS rules, so that another site would get another answer.
+    varies: bool,
     /// The file to send, which was completely in the page cache when checked. `None` if the bytes are in memory.
     file: Option<RingFile>,
 }
@@ -91,8 +94,10 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     };
     let opened = opened::find(shard, &route.place)?;
     opened.lines_written(dialect)?;
-    let is_current = || opened.proof.get().holds(&shard.shared.cache, route.place.cached_name(shard));
-    if route.place.bucket.is_remote() && (!is_current() || request.refuses_caches()) {
+    let (cache, name, is_remote) =
+        (&shard.shared.cache, route.place.cached_name(shard), route.place.bucket.is_remote());
+    let is_due = is_remote && !opened.proof.get().holds(cache, name);
+    if is_remote && request.refuses_caches() || is_due && !opened.proof.get().is_renewable(cache, name) {
         return None;
     }
     // Other nodes may have to take the readers of a large object.
@@ -109,6 +114,11 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     if !is_permitted(&grant, &route) {
         return None;
     }
+    // In an epoch, each object is due once in each period. A judgement may order pages, so it follows the admission.
+    if is_due {
+        let demand = Demand { came: cache.now(), want: Want::Usual };
+        opened.proof.set(read::judge(cache, name, demand, opened.object.record()).ok()?);
+    }
     shard.metrics.record_hit();
     room::note_read(shard, &route.place);
     if route.place.bucket.is_remote() {
@@ -116,7 +126,10 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     }
     let expiration =
         (dialect != Dialect::Ais).then(|| route.place.expiration(opened.object.record())).flatten();
-    Some(Hit { dialect, opened, expiration, file })
+    let documents = &route.place.view.documents;
+    let is_of_client = dialect != Dialect::Ais && request.side == Side::Public;
+    let varies = documents.has_cors() && is_of_client && !documents.cors(&route.place.bucket).is_empty();
+    Some(Hit { dialect, opened, expiration, varies, file })
 }
 
 fn is_plain(request: &Request<'_>) -> bool {
@@ -184,6 +197,9 @@ fn write_head(out: &mut Vec<u8>, request: &Request<'_>, hit: &Hit) {
     }
     if let Some(expiration) = &hit.expiration {
         let _ = head.header(weir_s3::lifecycle::EXPIRATION, expiration);
+    }
+    if hit.varies {
+        let _ = head.header("Vary", "Origin");
     }
     head.finish(BodyLength::Length(hit.opened.object.size()), request.keep);
 }
