@@ -203,3 +203,45 @@ def test_weir_sets_and_shows_each_document_in_the_form_of_the_aws_command(team, 
     team.weir("bucket", "tags", "set", "ais://shown", "team=größe", "cost=a=b")
     assert {tag["Key"]: tag["Value"] for tag in s3.get_bucket_tagging(Bucket="shown")["TagSet"]} == {"team": "größe", "cost": "a=b"}
     assert "größe" in team.weir("bucket", "tags", "show", "ais://shown")
+
+
+def test_every_answer_of_a_bucket_with_rules_varies_by_site(team, s3):
+    s3.put_object(Bucket="forms", Key="image", Body=b"x")
+    s3.put_bucket_cors(Bucket="forms", CORSConfiguration={"CORSRules": [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}]})
+    # Later reads take the path for hot objects.
+    for node in [0, 1, 2] * 4:
+        assert [value for field, value in team.must("GET", "/s3/forms/image", node=node).headers if field == "vary"] == ["Origin"]
+    asked = [("Origin", SITE), ("Access-Control-Request-Method", "GET"), ("Access-Control-Request-Headers", ",".join("a" * 5000))]
+    assert team.ask(None, "OPTIONS", "/s3/forms/image", headers=asked).status == 400
+
+
+def test_the_name_of_a_file_reaches_every_field(team, s3):
+    form = team.s3("labeller").generate_presigned_post("forms", "in/${filename}", {"x-amz-meta-was": "${filename}"},
+                                                       [["starts-with", "$x-amz-meta-was", ""]])
+    assert post(form, b"x", "cat.jpg").status_code == 204
+    assert s3.head_object(Bucket="forms", Key="in/cat.jpg")["Metadata"] == {"was": "cat.jpg"}
+    assert post(form, b"x", "directory/").status_code == 400
+
+
+def test_the_query_of_a_link_counts_like_its_headers(team, s3):
+    from botocore.auth import S3SigV4QueryAuth
+    from botocore.awsrequest import AWSRequest
+    from botocore.credentials import Credentials
+
+    def put(node, **parameters):
+        request = AWSRequest("PUT", f"{team.nodes[node].url}/forms/in/linked", params={
+            name.replace("_", "-"): value for name, value in parameters.items()})
+        S3SigV4QueryAuth(Credentials(*team.keys["labeller"]), "s3", "us-east-1").add_auth(request)
+        return requests.put(request.url, data=b"cat", timeout=60).status_code
+
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::forms/*",
+            "Condition": {"StringEquals": {"s3:x-amz-storage-class": "GLACIER"}}}
+    s3.put_bucket_policy(Bucket="forms", Policy=json.dumps({"Statement": [deny]}))
+    for node in range(3):
+        # AWS's SDK for JavaScript adds the checksum of an empty body.
+        assert put(node, x_amz_meta_label=f"cat {node}", x_amz_storage_class="STANDARD_IA", x_amz_tagging="a=b",
+                   x_amz_checksum_crc32="AAAAAA==", x_amz_sdk_checksum_algorithm="CRC32") == 200
+        head = s3.head_object(Bucket="forms", Key="in/linked")
+        assert (head["Metadata"], head["StorageClass"]) == ({"label": f"cat {node}"}, "STANDARD_IA")
+        assert s3.get_object_tagging(Bucket="forms", Key="in/linked")["TagSet"] == [{"Key": "a", "Value": "b"}]
+        assert (put(node, x_amz_storage_class="GLACIER"), put(node, x_amz_checksum_crc32="AQIDBA==")) == (403, 400)

@@ -104,7 +104,9 @@ def needs_of(rows):
 @pytest.mark.parametrize("denied", [[GET], [PUT], [DELETE], sorted(set(needs_of(ON_OBJECTS)) - {GET, PUT, DELETE})], ids=min)
 def test_a_denial_stops_the_routes_of_its_actions_on_its_names(team, denied):
     def is_permitted(row):
-        return not (row.needs | {GUARDS.get(need) for need in row.needs}) & set(denied)
+        # A job gives its copies the tags of their sources.
+        tags = {"PutObjectTagging"} if row.name == "copy-listrange" and PUT in row.needs else set()
+        return not (row.needs | tags | {GUARDS.get(need) for need in row.needs}) & set(denied)
 
     enact(team, statement("Deny", "owner", denied, "data/closed/*"))
     stopped = [row for row in ON_OBJECTS if not is_permitted(row)]

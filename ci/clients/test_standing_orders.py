@@ -1,4 +1,4 @@
-"""A state that may be old deletes no object after a restore. The command names each setting that it holds back."""
+"""A standing order acts only while it stands. After a restore, the command names each setting that it holds back."""
 
 import json
 import re
@@ -6,6 +6,7 @@ import shutil
 import subprocess
 
 import pytest
+from harness.files import found
 from harness.node import binary
 from harness.readers import wait_for
 from harness.wire import once
@@ -117,3 +118,68 @@ def test_a_current_state_keeps_its_orders(ordered):
     node.start()
     assert {bucket: rules(node, bucket) for bucket in RULES} == before
     assert (evicts(node), day_seconds(node)) == (True, 60)
+
+
+def test_a_restore_opens_no_bucket_until_the_operator_says_so(start):
+    node = start("openings")
+    weir(node, "create", "ais://open")
+    weir(node, "s3", "set", "anonymous=true", "signature_v2=true")
+    statements = [{"Effect": effect, "Principal": "*", "Action": action, "Resource": "arn:aws:s3:::open/*"}
+                  for effect, action in (("Allow", "s3:GetObject"), ("Deny", "s3:PutObject"))]
+    weir(node, "bucket", "policy", "set", "ais://open", json.dumps({"Statement": statements}))
+    weir(node, "cluster", "backup", node.base / "backup")
+    node.stop()
+    shutil.rmtree(node.state)
+    node.state.mkdir()
+    said = run("cluster", "restore", "--config", node.config, node.base / "backup")
+    node.start()
+
+    def is_public():
+        return b">true<" in once(node.port, "GET", "/open?policyStatus").body
+
+    assert "the policy of ais://open allows nothing" in said and "allows nothing after a restore" in weir(node, "top", "--json")
+    assert not is_public() and once(node.port, "PUT", "/open/x", b"x").status == 403
+    assert weir(node, "s3", "show").count("false") == 2
+    for command in re.findall(r"`weir ([^`]*=[^`]*)`", said):
+        weir(node, *command.split())
+    weir(node, "bucket", "policy", "set", "ais://open", weir(node, "bucket", "policy", "show", "ais://open"))
+    assert is_public() and "false" not in weir(node, "s3", "show")
+
+
+def expire_all(node, bucket):
+    weir(node, "bucket", "lifecycle", "set", f"ais://{bucket}", json.dumps(RULES["by-date"]))
+
+
+def count(node, bucket):
+    return len(weir(node, "ls", f"ais://{bucket}/o").splitlines())
+
+
+def expiries(node):
+    return [job for job in json.loads(once(node.port, "GET", "/v1/cluster?what=running_all", b"{}").body) or [] if job.startswith("expire")]
+
+
+def test_an_expiry_acts_only_while_its_order_stands(assemble):
+    """The jobs of two unprotected buckets wait for a target. Their orders are withdrawn before it returns."""
+    cluster = assemble("withdrawn", hosts=3, shards=1)
+    node, away = cluster.nodes[0], cluster.nodes[2]
+    weir(node, "create", "ais://removed", "ais://read-only", "ais://unguarded")
+    weir(node, "create", "ais://safe", "-p", "ec.enabled=true", "-p", "ec.parity_slices=1", "-p", "ec.objsize_limit=-1")
+    wait_for(lambda: once(node.port, "GET", "/v1/cluster?what=running_all", b"{}").body in (b"null", b"[]"))
+    for bucket in ("removed", "read-only", "unguarded", "safe"):
+        assert all(once(node.port, "PUT", f"/{bucket}/o{n}", b"x").status == 200 for n in range(30))
+    theirs = {bucket: len(found(away.mountpaths, f"@ais/{bucket}/%ob/o*")) for bucket in ("removed", "read-only")}
+    away.kill9()
+    wait_for(lambda: "away" in weir(node, "top", "--json"))
+    for bucket in theirs:
+        expire_all(node, bucket)
+    wait_for(lambda: len(expiries(node)) == 2)
+    expire_all(node, "safe")
+    wait_for(lambda: b"<Key>" not in (page := once(node.port, "GET", "/safe")).body and page.status == 200)
+    weir(node, "bucket", "lifecycle", "rm", "ais://removed")
+    weir(node, "bucket", "props", "set", "ais://read-only", "access=ro")
+    wait_for(lambda: not expiries(node))
+    away.launch()
+    cluster.wait()
+    expire_all(node, "unguarded")
+    wait_for(lambda: b"<Key>" not in (page := once(node.port, "GET", "/unguarded")).body and page.status == 200)
+    assert all(0 < objects <= count(node, bucket) for bucket, objects in theirs.items())

@@ -2,12 +2,14 @@
 //! replicated state, in postcard: new variants may only be added at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 use weir_types::limits::ALL_DOCUMENTS_BYTES_MAX;
 use weir_types::policy::{Key, Policies, Policy};
-use weir_types::{Bucket, CorsRule, DAY_SECONDS, Document, DocumentKind, ExpiryRule, PublicAccessBlock};
+use weir_types::{
+    Access, Bucket, BucketName, CorsRule, DAY_SECONDS, Document, DocumentKind, ExpiryRule, PublicAccessBlock,
+};
 
 use crate::{Bmd, ClusterError, ClusterView};
 
@@ -74,7 +76,21 @@ pub struct Documents {
     /// The header fields and query parameters that some policy tests. `None` if there is no policy.
     tested: Option<BTreeSet<String>>,
     has_cors: bool,
+    #[serde(skip)]
+    remote_policies: RemotePolicies,
 }
+
+/// The remote buckets that have a policy, by their names. It is derived when it is first needed.
+#[derive(Clone, Debug, Default)]
+struct RemotePolicies(OnceLock<BTreeMap<BucketName, Vec<Bucket>>>);
+
+impl PartialEq for RemotePolicies {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for RemotePolicies {}
 
 impl Documents {
     /// Whether nothing is set.
@@ -87,10 +103,35 @@ impl Documents {
         self.buckets.get(bucket)?.documents.get(&kind).map(Arc::as_ref)
     }
 
+    /// All documents, with their buckets.
+    pub fn iter(&self) -> impl Iterator<Item = (&Bucket, &Document)> {
+        self.buckets
+            .iter()
+            .flat_map(|(bucket, of)| of.documents.values().map(move |document| (bucket, &**document)))
+    }
+
     /// The policy of a bucket.
     pub fn policy(&self, bucket: &Bucket) -> Option<&Policy> {
         let Document::Policy(policy) = self.get(bucket, DocumentKind::Policy)? else { return None };
         Some(policy)
+    }
+
+    /// The other buckets with a policy that [may have the same objects](Bucket::may_be_same).
+    pub fn guarded_names(&self, bucket: &Bucket) -> impl Iterator<Item = &Bucket> {
+        let by_name = self.remote_policies.0.get_or_init(|| {
+            let mut by_name = BTreeMap::<_, Vec<_>>::new();
+            for bucket in
+                self.buckets.keys().filter(|bucket| bucket.is_remote() && self.policy(bucket).is_some())
+            {
+                by_name.entry(bucket.name.clone()).or_default().push(bucket.clone());
+            }
+            by_name
+        });
+        by_name
+            .get(&bucket.name)
+            .into_iter()
+            .flatten()
+            .filter(move |other| *other != bucket && other.may_be_same(bucket))
     }
 
     /// The public access block of a bucket. Without one, all switches are off.
@@ -154,6 +195,19 @@ impl Documents {
             Some((bucket.clone(), std::mem::take(rules)))
         };
         self.buckets.iter_mut().filter_map(disable).collect()
+    }
+
+    /// Takes the effect from all statements that allow something. The texts stay, so a client can set them again.
+    /// Returns the buckets that had such statements.
+    pub fn suspend_leaves(&mut self) -> Vec<Bucket> {
+        let suspend = |(bucket, of): (&Bucket, &mut OfBucket)| {
+            let document = Arc::make_mut(of.documents.get_mut(&DocumentKind::Policy)?);
+            let Document::Policy(policy) = document else { return None };
+            let before = policy.statements.len();
+            policy.statements.retain(|statement| !statement.allows);
+            (policy.statements.len() < before).then(|| bucket.clone())
+        };
+        self.buckets.iter_mut().filter_map(suspend).collect()
     }
 
     /// Applies a change. If it fails, nothing has changed.
@@ -220,6 +274,7 @@ impl Documents {
         self.buckets.retain(|bucket, of| {
             !of.documents.is_empty() && (bucket.is_remote() || buckets.get(bucket).is_some())
         });
+        self.remote_policies = RemotePolicies::default();
         self.has_cors = self.buckets.values().any(|of| of.documents.contains_key(&DocumentKind::Cors));
         let mut policies = self.buckets.keys().filter_map(|bucket| self.policy(bucket)).peekable();
         let name = |key: &Key| match key {
@@ -237,6 +292,31 @@ fn with_rules_disabled(xml: &str) -> String {
     Vec::from_iter(parts).join("<")
 }
 
+impl ClusterView {
+    /// Whether a bucket states an endpoint or a profile that `other` does not have. It then counts as another bucket,
+    /// although only the namespaces differ.
+    pub fn is_at_other_origin(&self, bucket: &Bucket, other: &Bucket) -> bool {
+        let stated = |bucket| {
+            let origin = self.bmd.get(bucket).map(|info| info.props.origin());
+            origin.map_or((None, None), |origin| (origin.endpoint, origin.profile))
+        };
+        stated(bucket) != (None, None) && stated(bucket) != stated(other)
+    }
+
+    /// Whether the lifecycle rules of a bucket may remove objects.
+    pub fn may_expire(&self, bucket: &Bucket) -> bool {
+        let may_delete =
+            self.bmd.get(bucket).is_some_and(|info| info.props.access.allows(Access::DELETE_OBJECT));
+        may_delete && self.bmd.behind(bucket).is_none() && !self.documents.expiry(bucket).is_empty()
+    }
+
+    /// Whether the running job for the lifecycle rules of a bucket may go on. It may not once the rules have been
+    /// replaced, because it has chosen objects by the old ones. Another job then begins.
+    pub fn expiry_stands(&self, bucket: &Bucket) -> bool {
+        self.may_expire(bucket) && self.documents.buckets.get(bucket).is_some_and(|of| of.expired_ns != 0)
+    }
+}
+
 impl Policies for ClusterView {
     fn policy(&self, bucket: &Bucket, is_public: bool) -> Option<&Policy> {
         let documents = &self.documents;
@@ -245,6 +325,12 @@ impl Policies for ClusterView {
                 || documents.block(bucket).restrict_public_buckets && policy.is_public()
         };
         documents.policy(bucket).filter(|policy| !is_public || !is_closed(policy))
+    }
+
+    fn of_other_names(&self, bucket: &Bucket) -> Vec<&Policy> {
+        let guarded =
+            self.documents.guarded_names(bucket).filter(|other| !self.is_at_other_origin(bucket, other));
+        guarded.filter_map(|other| self.documents.policy(other)).collect()
     }
 
     fn any_with_policy(&self, test: &dyn Fn(&Bucket) -> bool) -> bool {

@@ -28,10 +28,10 @@ impl Size {
         let number = upper.trim_end_matches(|c: char| c.is_ascii_alphabetic());
         let unit: u64 = match upper.get(number.len()..)? {
             "" | "B" => 1,
-            "K" | "KB" | "KIB" => 1 << 10,
-            "M" | "MB" | "MIB" => 1 << 20,
-            "G" | "GB" | "GIB" => 1 << 30,
-            "T" | "TB" | "TIB" => 1 << 40,
+            "K" | "KB" | "KI" | "KIB" => 1 << 10,
+            "M" | "MB" | "MI" | "MIB" => 1 << 20,
+            "G" | "GB" | "GI" | "GIB" => 1 << 30,
+            "T" | "TB" | "TI" | "TIB" => 1 << 40,
             _ => return None,
         };
         let number = number.trim();

@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::BUCKET_NAME_BYTES_MAX;
 
+/// The beginning of the ID of each sort.
+pub const SORT_ID_PREFIX: &str = "srt-";
+const SORTS_NAMESPACE: &str = "sys-dsort";
+
 /// The system that holds the authoritative copy of a bucket's objects.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub enum Provider {
@@ -134,6 +138,31 @@ impl Bucket {
     /// A bucket of the global namespace.
     pub fn global(provider: Provider, name: BucketName) -> Self {
         Self { provider, namespace: Namespace::default(), name }
+    }
+
+    /// The bucket in which the sort with this ID keeps its runs.
+    pub fn of_sort(id: BucketName) -> Self {
+        let namespace = Namespace { uuid: String::new(), name: SORTS_NAMESPACE.into() };
+        Self { provider: Provider::Ais, namespace, name: id }
+    }
+
+    /// Whether nodes keep pieces of other buckets' objects in it. The policies of those do not guard it, so no client
+    /// may reach it.
+    #[inline]
+    pub fn is_internal(&self) -> bool {
+        let is_of_sort = || {
+            self.namespace.name == SORTS_NAMESPACE
+                && !self.is_remote()
+                && self.name.as_str().starts_with(SORT_ID_PREFIX)
+        };
+        !self.namespace.name.is_empty() && (self.slices_of().is_some() || self.holds_blocks() || is_of_sort())
+    }
+
+    /// Whether both may be names for the same objects. Only clusters have namespaces, so other origins ignore them.
+    pub fn may_be_same(&self, other: &Self) -> bool {
+        let ignores_namespaces = self.origin_kind().is_some_and(|kind| kind != crate::OriginKind::Cluster);
+        self.name == other.name
+            && (self == other || ignores_namespaces && self.origin_kind() == other.origin_kind())
     }
 
     /// The name that placement hashes: `ais/@#/bucket/object` (AIS `cmn.Bck.MakeUname`).

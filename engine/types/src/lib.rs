@@ -42,7 +42,7 @@ mod write_log;
 
 pub use access::Access;
 pub use blocks::{BlocksId, block_count, blocks_of_bytes, bytes_of_blocks};
-pub use bucket::{Bucket, BucketName, BucketNameError, Namespace, Provider};
+pub use bucket::{Bucket, BucketName, BucketNameError, Namespace, Provider, SORT_ID_PREFIX};
 pub use cache_counts::{CacheCounts, CacheTally};
 pub use checksum::{Checksum, ChecksumKind};
 pub use class::{Absent, Class, Classified, Error, Reason, Upstream};

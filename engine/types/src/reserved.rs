@@ -21,6 +21,8 @@ pub const UPLOADER: &str = "weir.uploader";
 /// Marks an upload that appends to an object. Its value is the number of parts that hold the object's old
 /// content.
 pub const APPEND: &str = "weir.append";
+/// In the upload of an append: when the object's old content was written, in nanoseconds since 1970.
+pub const APPEND_BASE: &str = "weir.append-base";
 /// Marks an object that the flush of an append wrote. Its value identifies the appended data, so that the server can
 /// recognise a repeated flush.
 pub const APPENDED: &str = "weir.appended";

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use weir_types::policy::{Need, Policies, Policy};
+use weir_types::policy::{Action, Need, Policies, Policy};
 use weir_types::{Access, Bucket, BucketName};
 
-use crate::policy::{Case, Facts, Truth};
+use crate::policy::{Case, Facts, NewTags, Step, Tested, Truth};
 use crate::rights::{Rights, Touched};
 use crate::{BodyRule, Denied, TokenDigest};
 
@@ -68,6 +68,10 @@ pub struct Grant {
 struct Judged {
     policies: Arc<dyn Policies>,
     facts: Facts,
+    tested: Tested,
+    /// Each node reads these two from the request, so they are not passed on.
+    step: Step,
+    new_tags: NewTags,
 }
 
 impl std::fmt::Debug for Judged {
@@ -83,9 +87,11 @@ impl std::fmt::Debug for Judged {
 pub struct Permit {
     access: Access,
     proviso: Option<Arc<Proviso>>,
+    /// Set for a write under a policy.
+    at_commit: Option<Arc<Proviso>>,
 }
 
-/// The part of a decision that waits for the tags of an object.
+/// The part of a decision that waits for tags: those that an object has, or those that a write gives it.
 #[derive(Debug)]
 pub struct Proviso {
     grant: Grant,
@@ -99,6 +105,26 @@ impl Proviso {
         self.grant
             .permit(self.need, touched, self.grant.decide(self.need, touched, Some(tags)) == Truth::Yes)
             .map(drop)
+    }
+
+    /// Whether the decision may depend on the tags that the object has.
+    pub fn tests_object_tags(&self, bucket: &Bucket) -> bool {
+        self.grant.policy(bucket).is_some_and(Policy::tests_object_tags)
+    }
+
+    /// Fails unless the write may replace an object with the tags `old` by one with the tags `new`. `None` for `new`
+    /// says that the write extends the object, which keeps its tags.
+    pub fn check_write(
+        &self,
+        bucket: &Bucket,
+        name: &str,
+        old: Option<&str>,
+        new: Option<&str>,
+    ) -> Result<(), Denied> {
+        let (mut grant, touched) = (self.grant.clone(), Touched::Object(bucket, name));
+        let need = self.need.guarded(Action::PutObjectTagging, new.is_some_and(|tags| !tags.is_empty()));
+        grant.set_new_tags(|| NewTags::These(new.unwrap_or_default().to_owned()));
+        grant.permit(need, touched, grant.decide(need, touched, old) == Truth::Yes).map(drop)
     }
 }
 
@@ -123,6 +149,11 @@ impl Permit {
     pub fn take_proviso(&mut self) -> Option<Arc<Proviso>> {
         self.proviso.take()
     }
+
+    /// The check that the commit of a write must pass. A write may inherit tags that its request did not show.
+    pub fn at_commit(&self) -> Option<&Proviso> {
+        self.at_commit.as_deref()
+    }
 }
 
 impl Grant {
@@ -144,14 +175,21 @@ impl Grant {
     /// The same grant, subject to the policies of buckets. The server must call this for each request of a client.
     #[must_use]
     pub fn under(self, policies: Arc<dyn Policies>, facts: Facts) -> Self {
-        Self { judged: Some(Arc::new(Judged { policies, facts })), ..self }
+        let (tested, step, new_tags) = Default::default();
+        Self { judged: Some(Arc::new(Judged { policies, facts, tested, step, new_tags })), ..self }
     }
 
-    /// Tells the policies which tags the request gives its object, form-encoded. `None` says that the object's
-    /// attributes are judged in another step.
-    pub fn set_request_tags(&mut self, tags: impl FnOnce() -> Option<String>) {
+    /// Tells the policies which tags the request gives its object.
+    pub fn set_new_tags(&mut self, tags: impl FnOnce() -> NewTags) {
         if let Some(judged) = &mut self.judged {
-            Arc::make_mut(judged).facts.set_tags(tags());
+            Arc::make_mut(judged).new_tags = tags();
+        }
+    }
+
+    /// Tells the policies which part the request has in a write.
+    pub fn set_step(&mut self, step: Step) {
+        if let Some(judged) = &mut self.judged {
+            Arc::make_mut(judged).step = step;
         }
     }
 
@@ -202,29 +240,37 @@ impl Grant {
     /// and the policy for these names alone.
     pub fn require_for_job<'p>(
         &self,
-        needed: Access,
+        needed: impl Into<Need>,
         bucket: &Bucket,
         prefixes: impl Iterator<Item = &'p str>,
     ) -> Result<Permit, Denied> {
-        let (need, whole) = (Need::from(needed), Touched::Names(bucket, ""));
+        let (need, whole) = (needed.into(), Touched::Names(bucket, ""));
         let own = self.rights.access(whole);
-        let allows = |prefix| {
-            self.case(Touched::Names(bucket, prefix), None)
-                .is_some_and(|case| case.decide(need, own) == Truth::Yes)
-        };
-        self.permit(
-            need,
-            whole,
-            self.decide(need, whole, None) == Truth::Yes || prefixes.into_iter().all(allows),
-        )
+        let allows = |prefix| self.judge(need, own, Touched::Names(bucket, prefix), None) == Truth::Yes;
+        self.permit(need, whole, allows("") || prefixes.into_iter().all(allows))
     }
 
     /// Permits to delete or rename a bucket. Rules give these rights on the cluster, and the bucket's policy has a say.
     pub fn require_to_remove(&self, needed: impl Into<Need>, bucket: &Bucket) -> Result<Permit, Denied> {
         let (need, own) = (needed.into(), self.rights.access(Touched::Cluster));
-        let by_policy =
-            self.case(Touched::Names(bucket, ""), None).map(|case| case.decide(need, own) == Truth::Yes);
-        self.permit(need, Touched::Cluster, by_policy.unwrap_or(own.allows(need.access)))
+        if bucket.is_internal() {
+            return Err(self.denial(need.access));
+        }
+        self.permit(
+            need,
+            Touched::Cluster,
+            self.judge(need, own, Touched::Names(bucket, ""), None) == Truth::Yes,
+        )
+    }
+
+    /// Fails if a policy may deny `access` to a name with this prefix. It is for an effect that another right
+    /// allows: a denial holds on every path.
+    pub fn expect_no_denial(&self, access: Access, bucket: &Bucket, prefix: &str) -> Result<(), Denied> {
+        let touched = Touched::Names(bucket, prefix);
+        match self.judge(access.into(), Access::ALL, touched, None) {
+            Truth::Yes => Ok(()),
+            Truth::Maybe | Truth::No => Err(Denied::ByPolicy(access, self.principal.clone())),
+        }
     }
 
     /// Like [`Self::require`], for an operation on one object.
@@ -246,10 +292,9 @@ impl Grant {
     ) -> Result<Permit, Denied> {
         let (need, touched) = (needed.into(), Touched::Object(bucket, name));
         match self.decide(need, touched, None) {
-            Truth::Maybe if self.policy(bucket).is_some_and(Policy::tests_object_tags) => Ok(Permit {
-                access: need.access,
-                proviso: Some(Arc::new(Proviso { grant: self.clone(), need })),
-            }),
+            Truth::Maybe if self.policy(bucket).is_some_and(Policy::tests_object_tags) => {
+                Ok(Permit { proviso: Some(self.proviso(need)), ..self.permit(need, touched, true)? })
+            }
             result => self.permit(need, touched, result == Truth::Yes),
         }
     }
@@ -292,7 +337,8 @@ impl Grant {
     /// Whether a bucket may be in a list of buckets for the caller.
     pub fn may_see(&self, bucket: &Bucket) -> bool {
         let everywhere = self.rights.access(Touched::Cluster);
-        (everywhere | self.rights.access(Touched::Some(bucket))).allows(Access::LIST_BUCKETS)
+        !bucket.is_internal()
+            && (everywhere | self.rights.access(Touched::Some(bucket))).allows(Access::LIST_BUCKETS)
     }
 
     /// The rights that the caller's own rules give on a whole bucket.
@@ -319,30 +365,56 @@ impl Grant {
         self.judged.as_ref()?.policies.policy(bucket, self.principal == Principal::Public)
     }
 
-    fn case<'c>(&'c self, touched: Touched<'c>, object_tags: Option<&'c str>) -> Option<Case<'c>> {
-        let (facts, policy) = (self.facts()?, self.policy(touched.bucket()?)?);
-        Some(Case { policy, caller: &self.principal, rights: &self.rights, facts, touched, object_tags })
+    fn proviso(&self, need: Need) -> Arc<Proviso> {
+        Arc::new(Proviso { grant: self.clone(), need })
     }
 
-    /// Every decision about a bucket: by the caller's rules, and by the policy if the bucket has one.
+    /// Whether any policy has a say about the objects of a bucket.
+    fn is_under_policy(&self, bucket: &Bucket) -> bool {
+        let of_others = |judged: &Arc<Judged>| !judged.policies.of_other_names(bucket).is_empty();
+        self.policy(bucket).is_some() || self.judged.as_ref().is_some_and(of_others)
+    }
+
     fn decide(&self, need: Need, touched: Touched<'_>, object_tags: Option<&str>) -> Truth {
-        let own = self.rights.access(touched);
-        self.case(touched, object_tags)
-            .map_or_else(|| own.allows(need.access).into(), |case| case.decide(need, own))
+        self.judge(need, self.rights.access(touched), touched, object_tags)
+    }
+
+    /// Every decision about a bucket: by the access `own` of the caller's rules, by the bucket's policy, and by the
+    /// denials of its other names.
+    fn judge(&self, need: Need, own: Access, touched: Touched<'_>, object_tags: Option<&str>) -> Truth {
+        let by_rules = own.allows(need.access).into();
+        let (Some(judged), Some(bucket)) = (&self.judged, touched.bucket()) else { return by_rules };
+        let Judged { policies, facts, tested, step, new_tags } = &**judged;
+        let (caller, rights) = (&self.principal, &self.rights);
+        let case = |policy| Case {
+            policy,
+            caller,
+            rights,
+            facts,
+            tested,
+            step: *step,
+            new_tags,
+            touched,
+            object_tags,
+        };
+        let result = self.policy(bucket).map_or(by_rules, |policy| case(policy).decide(need, own));
+        let others = policies.of_other_names(bucket).into_iter();
+        others.fold(result, |result, policy| result.min(case(policy).decide(need, Access::ALL)))
     }
 
     fn certain(&self, need: Need, touched: Touched<'_>) -> Result<Permit, Denied> {
         self.permit(need, touched, self.decide(need, touched, None) == Truth::Yes)
     }
 
-    fn permit(
-        &self,
-        Need { access, .. }: Need,
-        touched: Touched<'_>,
-        is_permitted: bool,
-    ) -> Result<Permit, Denied> {
+    fn permit(&self, need: Need, touched: Touched<'_>, is_permitted: bool) -> Result<Permit, Denied> {
+        let access = need.access;
         match is_permitted {
-            true => Ok(Permit { access, proviso: None }),
+            true => {
+                let writes = access.allows(Access::PUT) || access.allows(Access::APPEND);
+                let is_judged_again =
+                    writes && touched.bucket().is_some_and(|bucket| self.is_under_policy(bucket));
+                Ok(Permit { access, proviso: None, at_commit: is_judged_again.then(|| self.proviso(need)) })
+            }
             false if self.rights.access(touched).allows(access) => {
                 Err(Denied::ByPolicy(access, self.principal.clone()))
             }

@@ -37,7 +37,7 @@ pub use grant::{Grant, Permit, Principal, Proviso};
 pub use issuers::TokenIssuers;
 pub use peer::{NOT_KNOWN, PEER_HEADER, Peer, PeerDenied, PeerKey, PeerVerifier, Statement, sender_of};
 pub use peer_tls::{IntraTls, NodeCertificate, NodeKey, PeerTls, PublicKey};
-pub use policy::Facts;
+pub use policy::{Facts, NewTags, Step};
 pub use sealed::{Opener, SecretsKey, generate_access_key};
 pub use secret::Secret;
 pub use shares::{Share, Shares};

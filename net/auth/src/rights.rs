@@ -113,6 +113,7 @@ impl Rights {
     pub(crate) fn access(&self, touched: Touched<'_>) -> Access {
         match self {
             Self::Everywhere(access) => evaluate(&[Rule::everywhere(*access)], touched),
+            Self::Ruled(_) if touched.bucket().is_some_and(Bucket::is_internal) => Access(0),
             Self::Ruled(ruled) | Self::Listed(ruled) => {
                 let of_key = ruled.key.as_deref().map_or(Access::ALL, |rules| evaluate(rules, touched));
                 evaluate(&ruled.user, touched) & of_key
@@ -122,12 +123,13 @@ impl Rights {
 }
 
 /// The access that the rules give: every right that some rule allows and no rule denies. An administrator of the
-/// cluster has every right on its buckets.
+/// cluster has every right on its buckets. An internal bucket must be named, as only jobs do.
 fn evaluate(rules: &[Rule], touched: Touched<'_>) -> Access {
     let (mut allowed, mut denied) = (Access(0), Access(0));
     for rule in rules.iter().filter(|rule| applies(rule, touched)) {
         let is_everywhere = rule.scope == Scope::Cluster && !matches!(touched, Touched::Cluster);
         match rule.allows {
+            true if is_everywhere && touched.bucket().is_some_and(Bucket::is_internal) => {}
             true if is_everywhere && rule.access.allows(Access::ADMIN) => return Access::ALL,
             true if is_everywhere && touched.bucket().is_some_and(Bucket::is_guarded) => {}
             true => allowed = allowed | rule.access,

@@ -226,7 +226,7 @@ fn rights(claims: &Claims, cluster_uuid: &str) -> Result<Rights, Denied> {
     let cluster = own.or_else(|| of("")).map_or(Ok(Access(0)), |c| access(&c.perm))?;
     let mut buckets = Vec::new();
     for claim in &claims.buckets {
-        if let Some(bucket) = bucket(&claim.bck, cluster_uuid) {
+        if let Some(bucket) = bucket(&claim.bck, cluster_uuid).filter(|bucket| !bucket.is_internal()) {
             buckets.push((bucket, access(&claim.perm)?));
         }
     }

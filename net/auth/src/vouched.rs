@@ -108,7 +108,7 @@ impl Vouching {
 
     /// The header fields that a request carries to the node that will answer it.
     pub fn fields(&self, grant: &Grant, passed: &RelayedRequest<'_>) -> [(&'static str, String); 3] {
-        let text = encode(grant);
+        let text = encode(grant, grant.facts());
         let proof = self.sign(passed, &content(&text, passed.index));
         [(PEER_HEADER, proof), (GRANT_HEADER, text), (INDEX_HEADER, passed.index.to_string())]
     }
@@ -116,7 +116,8 @@ impl Vouching {
     /// The voucher: a query parameter that the client carries to the target of a redirect. It is valid only for this
     /// request at this target, and expires after the allowed clock skew (`PEER_SKEW_SECONDS_MAX`).
     pub fn voucher(&self, grant: &Grant, passed: &RelayedRequest<'_>) -> String {
-        let text = encode(grant);
+        // The target sees the client's request, and gathers its facts itself.
+        let text = encode(grant, None);
         let proof = self.sign(passed, &content(&text, passed.index));
         format!("{VOUCHER}={}.{text}", BASE64.encode(proof))
     }
@@ -209,7 +210,7 @@ fn content(text: &str, index: u64) -> Vec<u8> {
     format!("grant {text} {index}").into_bytes()
 }
 
-fn encode(grant: &Grant) -> String {
+fn encode(grant: &Grant, facts: Option<&Facts>) -> String {
     let (principal, key) = match grant.principal() {
         Principal::Anonymous => (WirePrincipal::Anonymous, None),
         Principal::Public => (WirePrincipal::Public, None),
@@ -233,7 +234,7 @@ fn encode(grant: &Grant) -> String {
     // Encoding plain values to memory cannot fail. If it fails all the same, the text is empty, and no node
     // admits it.
     let wire = Wire { principal, cluster, buckets };
-    let bytes = match grant.facts() {
+    let bytes = match facts {
         Some(facts) => postcard::to_stdvec(&(wire, more, source, Some(facts))),
         None => postcard::to_stdvec(&(wire, more, source)),
     };
@@ -320,7 +321,7 @@ mod tests {
             (ann, ruled(vec![Rule::everywhere(Access::ALL)], Some(vec![below])), None),
         ] {
             let sent = Grant::new(principal, rights, BodyRule::Plain).with_token(token);
-            let got = decode(&encode(&sent), BodyRule::Plain).unwrap().0;
+            let got = decode(&encode(&sent, None), BodyRule::Plain).unwrap().0;
             assert_eq!((got.principal(), got.token()), (sent.principal(), sent.token()));
             for touched in [
                 Touched::Cluster,
@@ -358,7 +359,7 @@ mod tests {
     /// Nodes of earlier versions send and read only the [`Wire`] part of an encoded grant, without [`More`].
     #[test]
     fn earlier_versions_understand_each_other() {
-        let bytes = BASE64.decode(encode(&grant())).unwrap();
+        let bytes = BASE64.decode(encode(&grant(), None)).unwrap();
         let (wire, rest): (Wire, _) = postcard::take_from_bytes(&bytes).unwrap();
         assert!(!rest.is_empty());
         assert_eq!((wire.cluster, wire.buckets.len()), (Access::GET, 1));
@@ -397,8 +398,8 @@ mod tests {
     fn nothing_else_is() {
         let good = request("0123456789abcdef");
         let forged =
-            encode(&Grant::new(Principal::Anonymous, Rights::Everywhere(Access::ALL), BodyRule::Plain));
-        let wider = good.replace(&encode(&grant()), &forged);
+            encode(&Grant::new(Principal::Anonymous, Rights::Everywhere(Access::ALL), BodyRule::Plain), None);
+        let wider = good.replace(&encode(&grant(), None), &forged);
         assert_ne!(wider, good);
         for (request, now) in [
             (request("another secret..."), NOW),

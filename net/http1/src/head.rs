@@ -141,6 +141,15 @@ impl<'b> Head<'b> {
         OwnedHead { spans: self.spans.iter().filter(stays).copied().collect(), ..self.to_owned() }
     }
 
+    /// Whether this is a read that wants no stored answer without a check at the origin (RFC 9111, 5.2.1). In a write, the
+    /// field is metadata of the object.
+    pub fn refuses_caches(&self) -> bool {
+        let refuses =
+            |rule: &str| ["no-cache", "max-age=0"].iter().any(|word| rule.trim().eq_ignore_ascii_case(word));
+        matches!(self.method, Method::Get | Method::Head)
+            && self.header("cache-control").is_some_and(|rules| rules.split(',').any(refuses))
+    }
+
     /// A copy with one more header line at its end. The line cannot change framing or connection, because
     /// both were decided when the head was parsed.
     pub fn with_field(&self, name: &str, value: &str) -> Result<OwnedHead, HttpError> {

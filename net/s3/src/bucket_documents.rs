@@ -31,6 +31,26 @@ pub fn parse(kind: DocumentKind, body: &[u8], bucket: &str) -> Result<Document> 
     }
 }
 
+/// One sentence for each part of a document that probably does not do what its author wants. `is_user` knows the names
+/// of the cluster's users.
+pub fn doubts(document: &Document, is_remote: bool, is_user: &dyn Fn(&str) -> bool) -> Vec<String> {
+    match document {
+        Document::Policy(policy) => policy::effect::doubts(policy, is_remote, is_user),
+        Document::Cors(rules) => cors::doubts(rules),
+        Document::Lifecycle { rules, .. } => {
+            let odd = rules.iter().filter(|rule| rule.prefix.contains('*') || rule.prefix.starts_with('/'));
+            odd.map(|rule| {
+                format!(
+                    "the lifecycle rule {:?} is only for names that begin with exactly {:.100?}",
+                    rule.id, rule.prefix
+                )
+            })
+            .collect()
+        }
+        Document::PublicAccessBlock(_) | Document::Tags(_) => Vec::new(),
+    }
+}
+
 fn block(body: &[u8]) -> Result<PublicAccessBlock> {
     let root = Node::parse(body, BLOCK)?;
     root.expect_only(&SWITCHES)?;

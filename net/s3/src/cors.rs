@@ -3,7 +3,7 @@
 //! A rule only lets a page send a request and read its answer. The request still needs a credential of its own.
 
 use weir_types::CorsRule;
-use weir_types::limits::CORS_RULES_MAX;
+use weir_types::limits::{CORS_RULES_MAX, HEADERS_MAX};
 
 use crate::error::{Result, S3Code, S3Error};
 use crate::request::RequestHead;
@@ -56,6 +56,22 @@ fn rule(node: &Node) -> Result<CorsRule> {
     }
 }
 
+/// One sentence for each site that no browser sends. S3 accepts such sites.
+pub(crate) fn doubts(rules: &[CorsRule]) -> Vec<String> {
+    let is_never_sent = |origin: &&String| match origin.split_once("://") {
+        // Browsers leave out the usual port.
+        Some((scheme, host)) => {
+            host.contains('/') || host.ends_with(if scheme == "https" { ":443" } else { ":80" })
+        }
+        None => origin.ends_with('/') || !origin.contains('*') && *origin != "null",
+    };
+    let odd = rules.iter().flat_map(|rule| &rule.origins).filter(is_never_sent);
+    odd.map(|origin| {
+        format!("the CORS origin {origin:.100?} matches no site: expected the form https://example.com")
+    })
+    .collect()
+}
+
 /// Writes a `CORSConfiguration`.
 pub(crate) fn render(rules: &[CorsRule]) -> Vec<u8> {
     let mut w = Writer::new("CORSConfiguration");
@@ -84,9 +100,13 @@ pub fn preflight<H: RequestHead + ?Sized>(rules: &[CorsRule], head: &H) -> Resul
     };
     let asked = head.header("access-control-request-headers").unwrap_or_default();
     let headers: Vec<&str> = asked.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
+    if headers.len() > HEADERS_MAX {
+        let text = format!("the preflight names {} headers: a request may have {HEADERS_MAX}", headers.len());
+        return Err(S3Error::new(S3Code::BadRequest, text));
+    }
     let has_headers =
         |rule: &&CorsRule| headers.iter().all(|name| rule.headers.iter().any(|allowed| fits(allowed, name)));
-    let Some(rule) = rules.iter().filter(has_headers).find(|rule| allows(rule, origin, method)) else {
+    let Some(rule) = rules.iter().filter(|rule| allows(rule, origin, method)).find(has_headers) else {
         let text = "no CORS rule of the bucket allows this site with this method and these headers: see `weir bucket cors`";
         return Err(S3Error::new(S3Code::AccessForbidden, text));
     };
@@ -131,9 +151,9 @@ fn of_rule(rule: &CorsRule, origin: &str, method: &str) -> Fields {
 
 /// Whether a text fits a pattern with at most one `*`, in any case.
 fn fits(pattern: &str, text: &str) -> bool {
-    let (pattern, text) = (pattern.to_ascii_lowercase(), text.to_ascii_lowercase());
-    match pattern.split_once('*') {
-        Some((start, end)) => text.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
-        None => pattern == text,
-    }
+    let Some((start, end)) = pattern.split_once('*') else { return pattern.eq_ignore_ascii_case(text) };
+    let Some((head, rest)) = text.as_bytes().split_at_checked(start.len()) else { return false };
+    let tail = rest.len().checked_sub(end.len()).map(|at| &rest[at..]);
+    head.eq_ignore_ascii_case(start.as_bytes())
+        && tail.is_some_and(|tail| tail.eq_ignore_ascii_case(end.as_bytes()))
 }

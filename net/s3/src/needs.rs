@@ -48,8 +48,7 @@ impl BucketOp {
             Self::Create(_) | Self::DeleteAbsent(_) => Action::Other,
         };
         // A listing of versions shows every name, so a denial of listings must hold for it.
-        let guard = (action == Action::ListBucketVersions).then_some(Action::ListBucket);
-        Need { guard, ..Need::of(self.access(), action) }
+        Need::of(self.access(), action).guarded(Action::ListBucket, action == Action::ListBucketVersions)
     }
 }
 
@@ -74,9 +73,11 @@ impl ObjectOp {
             Self::ListParts(_) => Action::ListMultipartUploadParts,
             Self::Absent(setting, _) => of_setting(*setting),
         };
-        let guard = self.tags().filter(|tags| !tags.is_empty()).map(|_| Action::PutObjectTagging);
-        let guard = guard.or(matches!(self, Self::GetAttributes(_)).then_some(Action::GetObjectAttributes));
-        Need { guard, ..Need::of(self.access(), action) }.of_version(has_version)
+        Need::of(self.access(), action)
+            .guarded(Action::PutObjectTagging, self.tags().is_some_and(|tags| !tags.is_empty()))
+            .guarded(Action::PutObjectAcl, self.acl_of_write().is_some_and(|acl| acl != Acl::Private))
+            .guarded(Action::GetObjectAttributes, matches!(self, Self::GetAttributes(_)))
+            .of_version(has_version)
     }
 
     /// The tags that the head of a write gives its object.
@@ -87,12 +88,15 @@ impl ObjectOp {
         self.attrs().map(|attrs| &attrs.tags)
     }
 
-    /// Whether the object's attributes are in another request of the upload, or in the body.
-    pub fn has_attributes_elsewhere(&self) -> bool {
-        matches!(
-            self,
-            Self::UploadPart(_) | Self::UploadPartCopy(_) | Self::CompleteUpload(_) | Self::PutTagging(_)
-        )
+    /// Whether the object's tags are not in the head: they are in the body, in the upload, or those of a source.
+    pub fn has_tags_elsewhere(&self) -> bool {
+        let is_of_upload =
+            matches!(self, Self::UploadPart(_) | Self::UploadPartCopy(_) | Self::CompleteUpload(_));
+        is_of_upload || matches!(self, Self::PutTagging(_) | Self::Copy(_)) && self.tags().is_none()
+    }
+
+    fn acl_of_write(&self) -> Option<Acl> {
+        if let Self::Copy(copy) = self { Some(copy.acl) } else { self.attrs().map(|attrs| attrs.acl) }
     }
 
     fn attrs(&self) -> Option<&crate::attrs::ObjectAttrs> {
@@ -110,8 +114,7 @@ impl S3Op {
         let acl = match self {
             Self::Bucket { op: BucketOp::PutAcl(acl, _), .. }
             | Self::Object { op: ObjectOp::PutAcl(acl, _), .. } => Some(*acl),
-            Self::Object { op: ObjectOp::Copy(copy), .. } => Some(copy.acl),
-            Self::Object { op, .. } => op.attrs().map(|attrs| attrs.acl),
+            Self::Object { op, .. } => op.acl_of_write(),
             Self::Bucket { .. } | Self::ListBuckets(_) => None,
         };
         matches!(acl, Some(Acl::PublicRead | Acl::PublicReadWrite | Acl::AuthenticatedRead))

@@ -2,14 +2,21 @@
 //! serve clients has applied it.
 
 use weir_agreement::Command;
+use weir_auth::Grant;
 use weir_cluster::{ClusterView, DocumentsChange};
 use weir_s3::{S3Code, S3Error, Setting, bucket_documents, render};
 use weir_types::policy::Policy;
-use weir_types::{Bucket, BucketName, Document, DocumentKind, DocumentUse};
+use weir_types::{Access, Bucket, BucketName, Document, DocumentKind, DocumentUse, ExpiryRule, Provider};
 
+use super::Asked;
 use super::s3::setting_at_origin;
 use crate::ControlResponse;
 use crate::core::ControlCore;
+
+/// The header field of an answer for each doubt about the document that was set.
+const WARNING_HEADER: &str = "Weir-Warning";
+/// Most such fields in one answer.
+const WARNINGS_MAX: usize = 10;
 
 /// A permitted use of a document.
 pub(super) struct Use<'u> {
@@ -26,7 +33,7 @@ impl Use<'_> {
     pub(super) async fn carry_out(
         &self,
         core: &ControlCore,
-        body: &[u8],
+        asked: &Asked<'_>,
     ) -> Result<Option<ControlResponse>, S3Error> {
         let Self { bucket, bid, named, kind, of } = *self;
         let answer = |status| match kind {
@@ -42,16 +49,37 @@ impl Use<'_> {
                 .map(|xml| text((render::CONTENT_TYPE, xml))));
         }
         let view = core.view().map_err(S3Error::of)?;
+        let mut warnings = Vec::new();
         let change = match of {
             DocumentUse::Get => {
                 return Ok(view.documents.get(bucket, kind).map(bucket_documents::render).map(text));
             }
             DocumentUse::Delete => DocumentsChange::Remove { bucket: bucket.clone(), kind },
             DocumentUse::Put => {
-                let document = bucket_documents::parse(kind, body, named.as_str())?;
-                if let Document::Policy(policy) = &document {
-                    expect_enforced(&view, bucket, policy)?;
+                let document = bucket_documents::parse(kind, &asked.body, named.as_str())?;
+                match &document {
+                    Document::Policy(policy) => expect_enforced(&view, bucket, policy)?,
+                    Document::Lifecycle { rules, .. } => expect_no_denial(&asked.grant, bucket, rules)?,
+                    Document::PublicAccessBlock(_) | Document::Cors(_) | Document::Tags(_) => {}
                 }
+                let own = Bucket::global(Provider::Ais, named.clone());
+                if *named != bucket.name || view.bmd.behind(&own).as_ref() == Some(bucket) {
+                    warnings.push(format!(
+                        "{own} stands for {bucket}. The document holds for {bucket} under all its names, also after {own} is removed"
+                    ));
+                }
+                let is_free =
+                    |other: &&Bucket| other.may_be_same(bucket) && view.is_at_other_origin(other, bucket);
+                let free = view
+                    .bmd
+                    .iter()
+                    .map(|(other, _)| other)
+                    .filter(is_free)
+                    .filter(|_| kind == DocumentKind::Policy);
+                warnings.extend(free.map(|other| {
+                    format!("the policy does not bind {other}, which has another endpoint or profile")
+                }));
+                warnings.extend(doubts(&view, bucket, &document));
                 DocumentsChange::Set { bucket: bucket.clone(), bid, document }
             }
         };
@@ -60,8 +88,38 @@ impl Use<'_> {
             core.raft.propose(Command::Documents(Box::new(change))).await.map_err(S3Error::of)?;
         }
         let is_204 = of == DocumentUse::Delete || matches!(kind, DocumentKind::Policy | DocumentKind::Tags);
-        Ok(Some(answer(if is_204 { 204 } else { 200 })))
+        let ascii = |text: &String| text.replace(|c: char| !c.is_ascii() || c.is_control(), "?");
+        let warnings = warnings.iter().take(WARNINGS_MAX).map(ascii);
+        Ok(Some(
+            warnings.fold(answer(if is_204 { 204 } else { 200 }), |answer, text| {
+                answer.with(WARNING_HEADER, text)
+            }),
+        ))
     }
+}
+
+/// One sentence for each part of a document that probably does not do what its author wants.
+pub(crate) fn doubts(view: &ClusterView, bucket: &Bucket, document: &Document) -> Vec<String> {
+    let mut doubts =
+        bucket_documents::doubts(document, bucket.is_remote(), &|name| view.users.user(name).is_ok());
+    if matches!(document, Document::Lifecycle { rules, .. } if !rules.is_empty())
+        && view.bmd.get(bucket).is_some_and(|info| !info.props.access.allows(Access::DELETE_OBJECT))
+    {
+        doubts.push("the lifecycle rules rest, because the property access allows no deletion".into());
+    }
+    doubts
+}
+
+/// Refuses lifecycle rules that would delete objects which the caller may not delete. A caller who may change the policy
+/// could lift that denial anyway, and often wants objects to go by their age alone.
+fn expect_no_denial(grant: &Grant, bucket: &Bucket, rules: &[ExpiryRule]) -> Result<(), S3Error> {
+    if grant.require(DocumentKind::Policy.need(DocumentUse::Put), bucket).is_ok() {
+        return Ok(());
+    }
+    let mut deleting = rules.iter().filter(|rule| rule.objects.is_some());
+    deleting
+        .try_for_each(|rule| grant.expect_no_denial(Access::DELETE_OBJECT, bucket, &rule.prefix))
+        .map_err(S3Error::of)
 }
 
 /// Refuses a policy that must not or cannot take effect in this bucket.

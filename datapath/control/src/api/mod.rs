@@ -12,6 +12,7 @@ pub(crate) mod tests;
 use std::net::SocketAddr;
 
 pub(crate) use ais::{told, told_change};
+pub(crate) use documents::doubts;
 pub(crate) use map_json::map_json;
 
 use bytes::Bytes;

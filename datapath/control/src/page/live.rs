@@ -23,6 +23,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// Maximum number of ended jobs that the page shows besides the running ones.
 const ENDED_MAX: usize = 20;
 
+/// Most doubts about documents that the page shows.
+const DOUBTS_MAX: usize = 20;
+
 /// All data that the page shows. Programs read it too, so the field names must not change.
 #[derive(Serialize, Default, Debug)]
 pub(super) struct Live {
@@ -37,6 +40,9 @@ pub(super) struct Live {
     /// Each remote bucket that an `ais://` bucket of its name hides from S3 clients. The page shows them among the problems.
     #[serde(skip)]
     pub(super) hidden: Vec<Bucket>,
+    /// The doubts about the documents of buckets. The page shows them among the problems.
+    #[serde(skip)]
+    pub(super) doubts: Vec<(Bucket, String)>,
     pub(super) history: Series,
     pub(super) problems: Vec<Problem>,
 }
@@ -159,11 +165,21 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
         cache,
         silent_origins,
         hidden: hidden(&view.bmd),
+        doubts: doubts(&view),
         history: core.figures.history.series(),
         problems: Vec::new(),
     };
     live.problems = problems::find(&live);
     live
+}
+
+fn doubts(view: &ClusterView) -> Vec<(Bucket, String)> {
+    let of_document = |(bucket, document): (&Bucket, _)| {
+        Vec::from_iter(
+            crate::api::doubts(view, bucket, document).into_iter().map(|doubt| (bucket.clone(), doubt)),
+        )
+    };
+    view.documents.iter().flat_map(of_document).take(DOUBTS_MAX).collect()
 }
 
 fn hidden(bmd: &Bmd) -> Vec<Bucket> {

@@ -55,6 +55,12 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
             format!("If its objects belong there, copy them with weir cp {own} {remote}. Then rename it with weir mv, or remove it"),
         )
     }));
+    found.extend(live.doubts.iter().map(|(bucket, doubt)| {
+        warning(
+            format!("In {bucket}, {doubt}"),
+            "Show the document with weir bucket, correct it, and set it again",
+        )
+    }));
     found.extend(room_for_loss(live));
     jobs(live, &mut found);
     errors(live, &mut found);

@@ -9,6 +9,8 @@
 //!
 //! The digest leaves out the object's old content, because the caller may have no right to read it.
 //!
+//! The old content keeps its tags, which a policy may guard it by, even if the object is replaced before the flush.
+//!
 //! The object remembers the flushed handle. A client that missed the answer may repeat the flush, and the handle
 //! distinguishes that retry from a flush of another append.
 
@@ -27,7 +29,7 @@ use weir_shard::{Failure, Op};
 use weir_store::{Attrs, Change, Expected, PartChoice, PartInfo, Prepared, StoreError, Terms, UploadInfo};
 use weir_types::checksum::Hasher;
 use weir_types::limits::PARTS_MAX;
-use weir_types::{ByteRange, Checksum, ChecksumKind, reserved};
+use weir_types::{Access, ByteRange, Checksum, ChecksumKind, reserved};
 
 use super::Ais;
 use super::errors::{Refusal, about};
@@ -100,11 +102,11 @@ impl Ais<'_, '_> {
             return Err(AisError::Bad(text).into());
         }
         put::room(place, None).await.map_err(named)?;
-        let old_parts = match self.appending(place, &handle).await {
+        let (old_parts, upload) = match self.appending(place, &handle).await {
             // A missing upload is no error if this handle was already flushed: the client may have missed the answer.
             Err(refusal) if !self.is_flushed(place, &handle).await => return Err(refusal),
             Err(_) => return self.answer(conn, Op::Put, Answer::new(200)).await,
-            Ok(old_parts) => old_parts,
+            Ok(begun) => begun,
         };
         let parts = self.acknowledged(place, &handle, old_parts).await?;
         if let Some(stated) = stated {
@@ -120,7 +122,8 @@ impl Ais<'_, '_> {
             .collect();
         let prepared =
             uploads::assemble(shard, place, &handle.upload, choice, Seams::Forgotten).await.map_err(named)?;
-        let mut attrs = attrs_now(self, place).await.map_err(named)?;
+        let mut attrs = attrs_now(self, place, &upload).await.map_err(named)?;
+        let place = &place.extending();
         if place.bucket.is_remote() {
             Box::pin(flush_through(self, place, handle, prepared, attrs)).await.map_err(named)?;
             return self.answer(conn, Op::Put, Answer::new(200)).await;
@@ -141,12 +144,12 @@ impl Ais<'_, '_> {
     }
 
     /// Checks that the handle belongs to an upload that an append created. First takes that upload from other targets
-    /// that may hold it. Returns the number of parts with the object's old content.
-    async fn appending(&self, place: &Place, handle: &AppendHandle) -> Result<u32, Refusal> {
+    /// that may hold it. Returns the number of parts with the object's old content, and the upload.
+    async fn appending(&self, place: &Place, handle: &AppendHandle) -> Result<(u32, UploadInfo), Refusal> {
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         let upload = uploads::info(self.request.shard, place, &handle.upload).await.map_err(named)?;
         match parts_at_first(&upload) {
-            Some(first) if handle.parts >= first => Ok(first),
+            Some(first) if handle.parts >= first => Ok((first, upload)),
             Some(first) => Err(AisError::Bad(format!(
                 "invalid append handle \"{handle}\": expected one of {first} parts or more"
             ))
@@ -170,15 +173,21 @@ impl Ais<'_, '_> {
             }
             opened => Some(opened?).filter(|object| object.record().size > 0),
         };
+        let mut attrs = uploads::of_user(Attrs::default(), &self.grant)?;
         let present = match present {
             Some(object) => {
+                let base = object.record();
+                attrs
+                    .custom
+                    .set(reserved::APPEND_BASE, base.modified_ns.to_string())
+                    .map_err(StoreError::from)?;
+                set_tags(&mut attrs, base.custom.tags())?;
                 let all = ByteRange { start: 0, len: object.record().size };
                 put::room(place, Some(all.len)).await?;
                 Some(put::copy_in(&object, all, place, &[DIGESTED]).await?)
             }
             None => None,
         };
-        let mut attrs = uploads::of_user(Attrs::default(), &self.grant)?;
         let first = u32::from(present.is_some()).to_string();
         attrs.custom.set(reserved::APPEND, first).map_err(StoreError::from)?;
         let upload = uploads::create(shard, place, attrs).await?;
@@ -314,20 +323,36 @@ async fn check_whole(
     if got == *stated {
         return Ok(());
     }
-    let (expected, got) = (stated.hex(), got.hex());
+    // The checksum tells about the old content, and a caller who may only list must not choose its kind.
+    let may_read = ais.grant.require_object(Access::GET, &place.bucket, place.name.as_str()).is_ok();
+    let (expected, got) = (stated.hex(), if may_read { got.hex() } else { "another".into() });
     Err(StoreError::ChecksumMismatch { kind: stated.kind, expected, got }.into())
 }
 
-/// The object's current metadata, which an append does not change.
-async fn attrs_now(ais: &Ais<'_, '_>, place: &Place) -> Result<Attrs, Failure> {
+/// The object's current metadata, which an append does not change. If the object is no longer the one that the upload
+/// began with, the tags are those of that one.
+async fn attrs_now(ais: &Ais<'_, '_>, place: &Place, upload: &UploadInfo) -> Result<Attrs, Failure> {
     // `open_whole` downloads a remote object again if it was evicted after the first append.
-    match get::open_whole(ais.request.shard, place).await.map(|whole| whole.record().clone()) {
-        Ok(record) => Ok(Attrs {
-            custom: reserved::without_content(&record.custom),
-            content: record.content.clone(),
-            ..Attrs::default()
-        }),
-        Err(error) if error.is_not_found() => not_moved(ais, place).map(|()| Attrs::default()),
-        Err(error) => Err(error),
+    let (mut attrs, written) =
+        match get::open_whole(ais.request.shard, place).await.map(|whole| whole.record().clone()) {
+            Ok(record) => {
+                let (custom, content) = (reserved::without_content(&record.custom), record.content.clone());
+                (Attrs { custom, content, ..Attrs::default() }, record.modified_ns)
+            }
+            Err(error) if error.is_not_found() => not_moved(ais, place).map(|()| (Attrs::default(), 0))?,
+            Err(error) => return Err(error),
+        };
+    let begun = &upload.record.custom;
+    if reserved::value(begun, reserved::APPEND_BASE).is_some_and(|base| base != written.to_string()) {
+        set_tags(&mut attrs, begun.tags())?;
     }
+    Ok(attrs)
+}
+
+fn set_tags(attrs: &mut Attrs, tags: &str) -> Result<(), StoreError> {
+    attrs.custom = attrs.custom.without_tags();
+    if !tags.is_empty() {
+        attrs.custom.set(reserved::TAGS, tags)?;
+    }
+    Ok(())
 }

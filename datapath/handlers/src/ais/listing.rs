@@ -12,7 +12,7 @@ use weir_ais::{
 use weir_archive::Format;
 use weir_auth::Grant;
 use weir_shard::http::answer::Answer;
-use weir_types::{Access, Bucket, ObjectName};
+use weir_types::{Bucket, ObjectName};
 
 use super::Ais;
 use super::batch::{Mode, Sources, Unread, Why};
@@ -47,8 +47,7 @@ impl Ais<'_, '_> {
     pub(super) async fn add_members(&self, wanted: WithMembers, page: Answer) -> Result<Answer, AisError> {
         let unreadable = || AisError::Internal("a page of a listing is not readable".into());
         let objects = LsoRes::read(&page.body).ok_or_else(unreadable)?;
-        let grant = Grant::of_job("list-archives", [(wanted.bucket.clone(), Access::GET)]);
-        let page = self.page_with_members(&wanted, &grant, objects).await?;
+        let page = self.page_with_members(&wanted, &self.grant, objects).await?;
         let accept = self.request.head.header("accept").unwrap_or_default();
         Ok(match accepts_msgpack(accept) {
             true => Answer::new(200).body(CONTENT_MSGPACK, page.msgpack()),
@@ -135,7 +134,8 @@ impl Ais<'_, '_> {
     }
 }
 
-/// The encoded files of an archive. `None` if it is damaged or gone: it is then listed like any object. A passing
+/// The encoded files of an archive. `None` if it is damaged or gone, or if the caller may not read it: it is
+/// then listed like any object. A passing
 /// failure ends the listing, because the archive would look as if it had no members.
 fn files_of(archive: &LsoEntry, read: Result<Vec<u8>, Unread>) -> Result<Option<Vec<u8>>, AisError> {
     match read {

@@ -283,6 +283,7 @@ pub(crate) async fn commit(
     how: Commit<'_>,
 ) -> Result<Arc<Record>, Failure> {
     let record = how.old.map(|old| old.whole.record());
+    let place = &place.extending();
     let mut custom = record.map(|record| kept::metadata(&record.custom)).unwrap_or_default();
     if let Some(job) = how.made_by {
         let appends = how.old.is_some() || how.must_be_new;

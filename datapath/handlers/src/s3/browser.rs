@@ -1,4 +1,4 @@
-//! The steps before the gate that browsers and presigned URLs need: CORS, and the fields of Signature Version 2.
+//! The steps around the gate that browsers and presigned URLs need: CORS, and the header fields that a URL has in its query.
 
 use weir_auth::stands_for_field;
 use weir_conn::{Conn, ConnError};
@@ -10,16 +10,35 @@ use weir_shard::http::serve::{Handled, Request};
 use weir_shard::{Op, Side};
 use weir_types::Bucket;
 
-use super::{admit_and_serve, form, identified, refuse};
+use super::{admit_and_serve, form, identified, refuse, serve_admitted};
+
+/// Most parameters of a URL that stand for header fields.
+const FIELDS_MAX: usize = 64;
+
+/// The parameters of a URL of Signature Version 4 that say nothing about the operation, after `x-amz-`.
+const OF_SIGNER: [&str; 10] = [
+    "algorithm",
+    "content-sha256",
+    "credential",
+    "date",
+    "expires",
+    "sdk-checksum-algorithm",
+    "security-token",
+    "signature",
+    "signedheaders",
+    "user-agent",
+];
 
 /// Whether a client's request may need one of these steps.
 pub(super) fn claims(request: &Request<'_>) -> bool {
-    let head = &request.head;
+    let (head, view) = (&request.head, request.shard.view());
+    // Over plain HTTP, nothing marks a browser's request for an image. Its answer needs `Vary` all the same.
+    let has_rules = || bucket(request).is_some_and(|bucket| !view.documents.cors(&bucket).is_empty());
     request.side == Side::Public
         && (matches!(head.method, Method::Options | Method::Post)
             || head.query.contains("AWSAccessKeyId=")
-            || request.shard.view().documents.has_cors()
-                && (head.header("origin").is_some() || head.header("sec-fetch-mode").is_some()))
+            || head.query.contains("X-Amz-Signature=")
+            || view.documents.has_cors() && has_rules())
 }
 
 pub(super) async fn serve(
@@ -49,10 +68,17 @@ pub(super) async fn serve(
     if let Some(bucket) = weir_s3::form::bucket(head, &request.shard.s3) {
         return form::serve(request, conn, body, &bucket).await;
     }
-    match with_fields_of_query(request) {
-        Ok(None) => admit_and_serve(request, conn, body).await,
-        Ok(Some(whole)) => admit_and_serve(&Request { head: whole.head(), ..*request }, conn, body).await,
-        Err(error) => refuse(request, conn, Op::Control, error.into()).await,
+    let is_version_2 = head.query.contains("AWSAccessKeyId=");
+    let whole = match with_fields_of_query(request, is_version_2) {
+        Ok(None) => return admit_and_serve(request, conn, body).await,
+        Ok(Some(whole)) => whole,
+        Err(error) => return refuse(request, conn, Op::Control, error.into()).await,
+    };
+    let whole = &Request { head: whole.head(), ..*request };
+    // Version 2 signs these parameters as fields, and Version 4 as a part of the query.
+    match if is_version_2 { whole.admit() } else { request.admit() } {
+        Ok(grant) => serve_admitted(whole, whole.under_policies(grant), conn, body).await,
+        Err(denied) => refuse(request, conn, Op::Control, S3Error::of(denied).into()).await,
     }
 }
 
@@ -60,22 +86,34 @@ fn bucket(request: &Request<'_>) -> Option<Bucket> {
     request.shard.bucket_by_name(&weir_s3::bucket_of(&request.head, &request.shard.s3)?).ok()?
 }
 
-/// The head with the fields that a presigned URL of Signature Version 2 has in its query. `None` if it has none.
-fn with_fields_of_query(request: &Request<'_>) -> Result<Option<OwnedHead>, S3Error> {
-    const FIELDS_MAX: usize = 64;
+/// Whether a parameter of a URL of Signature Version 4 stands for a header field. AWS's SDK for JavaScript signs the
+/// checksum of an empty body, because it does not know the real one.
+fn is_hoisted(name: &str, value: &str) -> bool {
+    let of_nothing = (name, value) == ("x-amz-checksum-crc32", "AAAAAA==");
+    name.strip_prefix("x-amz-").is_some_and(|rest| !OF_SIGNER.contains(&rest)) && !of_nothing
+}
+
+/// The head with the fields that a presigned URL has in its query. `None` if it has none.
+fn with_fields_of_query(request: &Request<'_>, is_version_2: bool) -> Result<Option<OwnedHead>, S3Error> {
     let (head, mut whole) = (request.head, None::<OwnedHead>);
-    if !head.query.contains("AWSAccessKeyId=") {
-        return Ok(None);
-    }
-    let fields = query_pairs(head.query)
-        .flatten()
-        .filter(|(name, _)| stands_for_field(name) && head.header(name).is_none());
-    // The signature of a URL with more of them fails, so none is lost.
-    for (name, value) in fields.take(FIELDS_MAX) {
-        let longer = whole.as_ref().map_or(head, OwnedHead::head).with_field(&name, &value);
-        whole = Some(
-            longer.map_err(|error| S3Error::new(S3Code::InvalidArgument, format!("{name:.64}: {error}")))?,
-        );
+    let is_field = |name: &str, value: &str| match is_version_2 {
+        true => stands_for_field(name),
+        false => head.query.contains("X-Amz-Signature=") && is_hoisted(&name.to_ascii_lowercase(), value),
+    };
+    let fields = query_pairs(head.query).flatten().filter(|(name, value)| is_field(name, value));
+    for (number, (name, value)) in fields.enumerate() {
+        let refused = |why: String| S3Error::new(S3Code::InvalidArgument, format!("{name:.64}: {why}"));
+        match head.header(&name) {
+            _ if number == FIELDS_MAX => {
+                return Err(refused(format!("a URL may have {FIELDS_MAX} such parameters")));
+            }
+            Some(field) if is_version_2 || field == value => {}
+            Some(_) => return Err(refused("the URL and the header have different values".into())),
+            None => {
+                let longer = whole.as_ref().map_or(head, OwnedHead::head).with_field(&name, &value);
+                whole = Some(longer.map_err(|error| refused(error.to_string()))?);
+            }
+        }
     }
     Ok(whole)
 }

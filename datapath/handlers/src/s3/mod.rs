@@ -15,7 +15,7 @@ mod versions;
 mod write;
 
 use weir_ais::Pipeline;
-use weir_auth::{BodyRule, ChunkSigner, Grant, Permit};
+use weir_auth::{BodyRule, ChunkSigner, Grant, NewTags, Permit, Step};
 use weir_conn::{Conn, ConnError};
 use weir_s3::body::{BodyPlan, Framing};
 use weir_s3::chunked::{ChunkVerifier, ChunkedBody, Unverified};
@@ -81,8 +81,10 @@ async fn serve_admitted(
     };
     request.trail.note_action(op.name());
     if let S3Op::Object { op, .. } = &op {
-        grant.set_request_tags(|| {
-            (!op.has_attributes_elsewhere()).then(|| op.tags().map(Tags::to_text).unwrap_or_default())
+        grant.set_step(step(op));
+        grant.set_new_tags(|| match op.has_tags_elsewhere() {
+            true => NewTags::Later,
+            false => NewTags::These(op.tags().map(Tags::to_text).unwrap_or_default()),
         });
     }
     let s3 = S3 { request, grant };
@@ -436,6 +438,15 @@ impl<'h> S3<'_, 'h> {
 
     async fn answer(&self, conn: &Conn, op: Op, answer: Answer) -> Result<Handled, Refusal> {
         Ok(self.request.answer(conn, op, identified(self.request, answer)).await?)
+    }
+}
+
+fn step(op: &ObjectOp) -> Step {
+    match op {
+        ObjectOp::CreateUpload(_) => Step::Begin,
+        ObjectOp::UploadPart(_) | ObjectOp::UploadPartCopy(_) => Step::Part,
+        ObjectOp::CompleteUpload(_) => Step::Complete,
+        _ => Step::Whole,
     }
 }
 

@@ -98,7 +98,7 @@ impl S3<'_, '_> {
         let tags = weir_s3::documents::parse_tagging(&document, OBJECT_TAGS_MAX)?;
         // A policy may test the new tags, which are known only now.
         let mut grant = self.grant.clone();
-        grant.set_request_tags(|| Some(tags.to_text()));
+        grant.set_new_tags(|| weir_auth::NewTags::These(tags.to_text()));
         let permit = S3 { grant, ..*self }.permit(
             Need::of(Access::UPDATE_OBJECT, Action::PutObjectTagging),
             &place.bucket,

@@ -124,13 +124,9 @@ impl Request<'_> {
         }
     }
 
-    /// Whether this is a read that wants no stored answer without a check at the origin (RFC 9111, 5.2.1). In a write, the
-    /// field is metadata of the object.
+    /// Whether this is a read that wants no stored answer without a check at the origin.
     pub fn refuses_caches(&self) -> bool {
-        let refuses =
-            |rule: &str| ["no-cache", "max-age=0"].iter().any(|word| rule.trim().eq_ignore_ascii_case(word));
-        matches!(self.head.method, weir_http::Method::Get | weir_http::Method::Head)
-            && self.head.header("cache-control").is_some_and(|rules| rules.split(',').any(refuses))
+        self.head.refuses_caches()
     }
 
     /// Whether there is an audit log.

@@ -64,7 +64,7 @@ async fn copy(shard: &Rc<Shard>, call: &CopyCall) -> Result<Option<u64>, Failure
     Ok(Some(size))
 }
 
-/// Stores a copy of an object, with its metadata, at a place.
+/// Stores a copy of an object, with its metadata, at a place. Only the rename of a bucket sets `if_absent`.
 pub async fn keep(shard: &Rc<Shard>, source: Source<'_>, to: &Place, if_absent: bool) -> Result<(), Failure> {
     crate::peers::moves::own(shard, to).await?;
     put::room(to, Some(source.size())).await?;
@@ -73,8 +73,10 @@ pub async fn keep(shard: &Rc<Shard>, source: Source<'_>, to: &Place, if_absent: 
     // These describe the object at its origin, not the copy.
     custom.remove(cold::STORAGE_CLASS);
     weir_origin::OriginFields::default().store_in(&mut custom);
-    let attrs =
-        Attrs { custom, content: record.content.clone(), etag: record.etag.clone(), ..Attrs::default() };
+    // Lifecycle rules and syncs take the time for the age of the content, which a rename does not change.
+    let (content, etag, modified_ns) =
+        (record.content.clone(), record.etag.clone(), if_absent.then_some(record.modified_ns));
+    let attrs = Attrs { custom, content, etag, modified_ns, ..Attrs::default() };
     let all = source.all();
     if to.bucket.is_remote() {
         let prepared = source.copy_in(all, to, &through::kinds(to, None)).await?;

@@ -38,7 +38,7 @@ const CATCH_UP_TICK: Duration = Duration::from_millis(5);
 /// place. So no handler can touch an object before the gate has admitted the request.
 #[derive(Clone)]
 pub struct Place {
-    _permit: Permit,
+    permit: Permit,
     pub(crate) view: Arc<ClusterView>,
     /// Its bucket.
     pub bucket: Bucket,
@@ -56,6 +56,8 @@ pub struct Place {
     version: Option<Arc<str>>,
     /// The object's tags, if they have decided that the caller may use it.
     judged_tags: Option<Arc<str>>,
+    /// Whether a write adds to the object, which keeps its tags.
+    extends: bool,
     /// How current a copy of a remote object must be for the request.
     demand: Cell<Demand>,
     /// Whether the request has had the origin asked about the object.
@@ -176,7 +178,7 @@ impl Place {
         let digest = hrw::object_digest(blocks, name.as_str());
         let home = Home::under(&shard.volumes, shard.disk_set(), digest).ok_or(PlaceError::NoDisk)?;
         Ok(Self {
-            _permit: self._permit.clone(),
+            permit: self.permit.clone(),
             view: self.view.clone(),
             slot: Slot::of(blocks, &name),
             bucket: blocks.clone(),
@@ -191,6 +193,7 @@ impl Place {
             token: None,
             version: None,
             judged_tags: None,
+            extends: false,
         })
     }
 
@@ -499,7 +502,7 @@ impl Shard {
         let came = if bucket.is_remote() { self.shared.cache.now() } else { 0 };
         let (slot, bucket, name) = (Slot::of(bucket, name), bucket.clone(), name.clone());
         Ok(Place {
-            _permit: permit,
+            permit,
             view,
             bucket,
             name,
@@ -514,6 +517,7 @@ impl Shard {
             token: None,
             version: None,
             judged_tags: None,
+            extends: false,
         })
     }
 

@@ -139,6 +139,9 @@ pub async fn commit(
     terms: Terms,
     upload: Option<String>,
 ) -> Result<Committed, Failure> {
+    if !place.bucket.is_remote() {
+        place.confirm_write(shard, attrs.custom.tags()).await?;
+    }
     // Check the quota again: the bucket may have grown since admission, and this object's size may have been unknown.
     within_quota(place, prepared.size).await?;
     let put = Put {

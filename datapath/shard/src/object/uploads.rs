@@ -133,6 +133,7 @@ pub fn completed_attrs(
     let mut custom = upload.custom.clone();
     custom.remove(reserved::UPLOAD_CHECKSUM);
     custom.remove(reserved::APPEND);
+    custom.remove(reserved::APPEND_BASE);
     custom.remove(reserved::UPLOADER);
     if let Some(text) = checksum {
         custom.set(reserved::CHECKSUM, text).map_err(StoreError::from)?;

@@ -2,6 +2,7 @@
 //!
 //! The rows of the index have the size, time and tags of each object, so the job opens no file to choose. It removes an
 //! object only if it still has the commit ID of its row. So one that was written meanwhile stays.
+//! The job ends when its rules are replaced or removed, or when the bucket refuses deletions.
 //! New tags and a sync of replicas give an object a new commit ID too, so the job then judges its new row.
 
 use futures_util::StreamExt;
@@ -27,16 +28,24 @@ type Row = (ObjectName, ListedObject);
 pub(crate) async fn run(share: &Share<'_>) {
     let Ok(view) = share.core.view() else { return };
     let rules = view.documents.expiry(share.bucket);
-    if view.me.target.as_ref() == Some(share.of) && rules.iter().any(|rule| rule.upload_days.is_some()) {
+    if stands(share)
+        && view.me.target.as_ref() == Some(share.of)
+        && rules.iter().any(|rule| rule.upload_days.is_some())
+    {
         uploads(share, rules, view.documents.settings.day_seconds).await;
     }
     let pace = &share.core.parts.pace;
     let width = || pace.width((pace.disks() * JOB_OBJECTS_OF_DISK).max(TOGETHER_MIN));
     for prefix in prefixes(rules) {
         let pages = share.all_stored(ListQuery { prefix, limit: PAGE, ..ListQuery::default() });
+        let pages = pages.take_while(|_| std::future::ready(stands(share)));
         window::each(width, 0, pages.map(|page| expired(share, page)), |_| 1, |object| remove(share, object))
             .await;
     }
+}
+
+fn stands(share: &Share<'_>) -> bool {
+    share.core.view().is_ok_and(|view| view.expiry_stands(share.bucket))
 }
 
 /// The fewest prefixes that have all names of the rules for objects.
@@ -48,7 +57,7 @@ fn prefixes(rules: &[ExpiryRule]) -> Vec<String> {
     prefixes
 }
 
-/// The objects of a page that have expired by the rules as they are now. So a removed rule stops the job.
+/// The objects of a page that have expired by the rules and the length of a day as they are now.
 fn expired(share: &Share<'_>, page: Vec<Row>) -> Vec<Row> {
     let Ok(view) = share.core.view() else { return Vec::new() };
     let (rules, day, now) =
@@ -65,7 +74,9 @@ fn expired(share: &Share<'_>, page: Vec<Row>) -> Vec<Row> {
     page.into_iter().filter(has_ended).collect()
 }
 
-async fn remove(share: &Share<'_>, (name, mut object): Row) {
+async fn remove(share: &Share<'_>, row: Row) {
+    // Pages are read ahead, so the row may have been chosen long ago.
+    let Some((name, mut object)) = expired(share, vec![row]).pop().filter(|_| stands(share)) else { return };
     for _ in 0..TRIES_MAX {
         match share.step(share.bucket, &name, What::RemoveUnchanged(object.commit)).await {
             Some(Outcome::Done(_)) => return share.progress.count(object.size),
@@ -88,7 +99,8 @@ async fn remove(share: &Share<'_>, (name, mut object): Row) {
 async fn uploads(share: &Share<'_>, rules: &[ExpiryRule], day_seconds: u32) {
     let now = now_ns() / 1_000_000_000;
     let has_ended = |name: &str, begun_ns| {
-        rules.iter().filter_map(|rule| rule.end_of_upload(name, begun_ns, day_seconds)).any(|end| end <= now)
+        let mut ends = rules.iter().filter_map(|rule| rule.end_of_upload(name, begun_ns, day_seconds));
+        ends.any(|end| end <= now) && stands(share)
     };
     match async { share.core.backend.cleanup()?.drop_uploads(share.bucket, &has_ended).await }.await {
         Ok(dropped) => (0..dropped).for_each(|_| share.progress.count(0)),

@@ -97,7 +97,7 @@ impl Core {
     }
 
     /// A page from the origin, and the current copies in its span. The outdated ones are gone when this returns.
-    async fn fresh_page(
+    pub async fn fresh_page(
         &self,
         bucket: &Bucket,
         query: &ListQuery,

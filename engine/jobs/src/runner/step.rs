@@ -98,6 +98,10 @@ async fn carry_out(core: &Core, Step { job, bucket, name, what }: &Step) -> Resu
         What::Copy(as_name) => copy(core, job, name, as_name).await?.map_or(Outcome::Missing, Outcome::Done),
         What::Remove if bucket.is_remote() => removed(backend.evict_object(bucket, name).await)?,
         What::Remove => removed(backend.delete_object(bucket, name, &Terms::default()).await)?,
+        // Only expiries take this step. It may have waited long, so the owner looks at the order last.
+        What::RemoveUnchanged(_) if !core.view().is_ok_and(|view| view.expiry_stands(bucket)) => {
+            Outcome::Missing
+        }
         What::RemoveUnchanged(commit) => {
             let terms = Terms { if_unchanged: Some(*commit), ..Terms::default() };
             removed(backend.delete_object(bucket, name, &terms).await)?

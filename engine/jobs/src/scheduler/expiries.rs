@@ -1,13 +1,16 @@
 //! Begins the job for the lifecycle rules of each bucket: after each midnight, and when the rules have changed.
+//!
+//! Jobs that must wait for a target have a limit of their own, so they take no place from those that can end.
 
 use std::time::{Duration, Instant};
 
-use weir_agreement::runtime;
-use weir_cluster::{ClusterView, JobId, JobOrder, NodeId};
+use weir_agreement::{Command, runtime};
+use weir_cluster::{ClusterView, Job, JobId, JobOrder, NodeId};
 use weir_types::Bucket;
 use weir_types::limits::EXPIRIES_RUNNING_MAX;
 
 use crate::core::Core;
+use crate::gather::may_hold;
 use crate::runner::parts::start_as;
 
 /// Pause after a job could not be begun.
@@ -27,16 +30,30 @@ impl Expiries {
         if !is_first || self.not_before.is_some_and(|then| runtime::now() < then) {
             return;
         }
-        let expires = |order: &&JobOrder| matches!(order, JobOrder::Expire { .. });
-        let orders = view.jobs.iter().filter(|job| job.runs()).map(|job| &job.order);
-        let running: Vec<&Bucket> = orders.filter(expires).filter_map(JobOrder::bucket).collect();
+        let expires = |job: &&Job| job.runs() && matches!(job.order, JobOrder::Expire { .. });
+        let jobs = view.jobs.iter().map(|job| -> &Job { job }).filter(expires);
+        let running: Vec<(&Job, &Bucket)> = jobs.filter_map(|job| Some((job, job.order.bucket()?))).collect();
+        let is_withdrawn = |(job, bucket): &&(&Job, &Bucket)| {
+            job.stopped.is_none() && !view.expiry_stands(bucket) && must_wait(view, bucket)
+        };
+        if let Some((job, bucket)) = running.iter().find(is_withdrawn) {
+            let stop =
+                Command::StopJob { id: job.id.clone(), why: "its lifecycle rules were changed".into() };
+            if let Err(error) = core.raft.propose(stop).await {
+                tracing::debug!(%bucket, "cannot stop the job for the old lifecycle rules yet: {error}");
+                self.not_before = Some(runtime::now() + ASK_AGAIN);
+            }
+            return;
+        }
         let is_free = |(bucket, _): &(&Bucket, u64)| {
-            !running.contains(bucket)
+            let waits = must_wait(view, bucket);
+            running.iter().filter(|(_, other)| must_wait(view, other) == waits).count() < EXPIRIES_RUNNING_MAX
+                && running.iter().all(|(_, other)| other != bucket)
                 && view.bmd.takes_objects(bucket).is_ok()
-                && view.bmd.behind(bucket).is_none()
+                && view.may_expire(bucket)
         };
         let due = view.documents.due(runtime::now_ns()).filter(is_free).min_by_key(|(_, last_ns)| *last_ns);
-        let Some((bucket, _)) = due.filter(|_| running.len() < EXPIRIES_RUNNING_MAX) else { return };
+        let Some((bucket, _)) = due else { return };
         let Some(info) = view.bmd.get(bucket) else { return };
         let order = JobOrder::Expire { bucket: bucket.clone(), bid: info.bid };
         if let Err(error) = start_as(core, JobId::generate(runtime::random()), order).await {
@@ -44,4 +61,9 @@ impl Expiries {
             self.not_before = Some(runtime::now() + ASK_AGAIN);
         }
     }
+}
+
+/// Whether a target that is away may have objects of the bucket.
+fn must_wait(view: &ClusterView, bucket: &Bucket) -> bool {
+    view.smap.targets.values().any(|target| !target.is_here() && may_hold(view, bucket, target))
 }

@@ -3,6 +3,9 @@
 /// Largest policy in bytes, as in S3.
 pub const POLICY_BYTES_MAX: usize = 20 << 10;
 
+/// Most question marks in a policy. Unlike other wildcards, they make a match cost more than the length of the text.
+pub const POLICY_QUESTION_MARKS_MAX: usize = 256;
+
 /// Largest document of another kind, in bytes.
 pub const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 

@@ -47,6 +47,11 @@ impl Action {
         self != Self::Other && (self as u8) < Self::Buckets as u8
     }
 
+    /// Whether it lists names, so that its request can have a prefix.
+    pub fn is_listing(self) -> bool {
+        matches!(self, Self::ListBucket | Self::ListBucketVersions | Self::ListBucketMultipartUploads)
+    }
+
     /// The action that does the same to a named version.
     fn of_version(self) -> Self {
         match self {
@@ -88,6 +93,12 @@ impl Actions {
         Self(!self.0)
     }
 
+    /// The actions of the set that a policy can name, with their names.
+    pub fn named(self) -> impl Iterator<Item = (Action, &'static str)> {
+        let all = if self.0 == 0 { &[] } else { Action::NAMED };
+        all.iter().copied().filter(move |(action, _)| self.has(*action))
+    }
+
     /// Whether the set has an action.
     pub fn has(self, action: Action) -> bool {
         self.0 >> action as u8 & 1 == 1
@@ -101,8 +112,8 @@ pub struct Need {
     pub access: Access,
     /// The action of an S3 operation. Without it, each right stands for the actions of its row in `OF_RIGHTS`.
     pub action: Option<Action>,
-    /// A further action that the policy must not deny.
-    pub guard: Option<Action>,
+    /// Further actions that the policy must not deny.
+    pub guards: Actions,
     /// Whether the operation names a version. Its actions are then those for versions, and the plain ones are guards.
     pub has_version: bool,
 }
@@ -131,7 +142,7 @@ const OF_RIGHTS: [(Access, Action, bool); 16] = [
 impl Need {
     /// The need of an S3 operation.
     pub fn of(access: Access, action: Action) -> Self {
-        Self { access, action: Some(action), guard: None, has_version: false }
+        Self { access, action: Some(action), guards: Actions::default(), has_version: false }
     }
 
     /// The need of the same operation on a named version. A denial of the plain action holds for it too.
@@ -140,20 +151,26 @@ impl Need {
         Self { has_version, ..self }
     }
 
+    /// The same need, for an operation that also has the effect of this action if `has_effect` is set.
+    #[must_use]
+    pub fn guarded(self, action: Action, has_effect: bool) -> Self {
+        Self { guards: if has_effect { self.guards.with(action) } else { self.guards }, ..self }
+    }
+
     /// The actions to judge. Each comes with the rights that it stands for, and whether a policy can give these.
     pub fn parts(self) -> impl Iterator<Item = (Access, Action, bool)> {
         let named = move |action: Action| if self.has_version { action.of_version() } else { action };
         let of_s3 = self.action.map(|action| (self.access, named(action), action != Action::Other));
         let is_needed = move |(right, ..): &(Access, _, _)| of_s3.is_none() && self.access.allows(*right);
-        let plain =
-            [self.action, self.guard].into_iter().flatten().filter(move |action| named(*action) != *action);
-        let guards = self.guard.map(named).into_iter().chain(plain).map(|action| (Access(0), action, false));
+        let guards = move || self.guards.named().map(|(action, _)| action);
+        let plain = self.action.into_iter().chain(guards()).filter(move |action| named(*action) != *action);
+        let guards = guards().map(named).chain(plain).map(|action| (Access(0), action, false));
         of_s3.into_iter().chain(OF_RIGHTS.into_iter().filter(is_needed)).chain(guards)
     }
 }
 
 impl From<Access> for Need {
     fn from(access: Access) -> Self {
-        Self { access, action: None, guard: None, has_version: false }
+        Self { access, action: None, guards: Actions::default(), has_version: false }
     }
 }

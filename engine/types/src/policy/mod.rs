@@ -14,6 +14,9 @@ use crate::Bucket;
 pub use action::{Action, Actions, Need};
 pub use pattern::{Pattern, Piece};
 
+/// The name in [`Key::S3Field`] that stands for `s3:ObjectCreationOperation`. No header field is read for it.
+pub const CREATES_OBJECT: &str = "objectcreationoperation";
+
 /// The policy of one bucket.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Policy {
@@ -121,6 +124,9 @@ pub enum Test {
 pub trait Policies: Send + Sync {
     /// The policy that judges a caller in a bucket. `is_public` says that the caller has no credential.
     fn policy(&self, bucket: &Bucket, is_public: bool) -> Option<&Policy>;
+
+    /// The policies of the other names that the bucket's objects [may have](Bucket::may_be_same). Only their denials count.
+    fn of_other_names(&self, bucket: &Bucket) -> Vec<&Policy>;
 
     /// Whether a bucket with a policy passes a test.
     fn any_with_policy(&self, test: &dyn Fn(&Bucket) -> bool) -> bool;

@@ -53,9 +53,14 @@ impl Pattern {
         self.0.iter().all(|piece| matches!(piece, Piece::Text(_)))
     }
 
+    /// Its only text, if it has no wildcard and no variable.
+    pub fn fixed(&self) -> Option<&str> {
+        if let [Piece::Text(text)] = self.0.as_slice() { Some(text) } else { None }
+    }
+
     /// Whether it matches a whole text. `user` is the caller's name, if it has one.
     pub fn matches(&self, text: &str, user: Option<&str>) -> bool {
-        // After a mismatch the last `*` takes one more character. Earlier ones need never take more.
+        // After a mismatch the last `*` takes more characters. Earlier ones need never take more.
         let (mut pieces, mut rest, mut star) = (self.0.as_slice(), text, None);
         loop {
             let next = match pieces.split_first() {
@@ -70,7 +75,8 @@ impl Pattern {
                 None => None,
             };
             let longer = || {
-                star = star.and_then(|(later, from)| Some((later, without_first(from)?)));
+                star = star
+                    .and_then(|(later, from)| Some((later, next_start(later, without_first(from)?, user)?)));
                 star
             };
             let Some(next) = next.or_else(longer) else { return false };
@@ -97,6 +103,15 @@ impl Pattern {
             rest = after;
         }
         rest.is_empty()
+    }
+}
+
+/// The longest rest of a text at which these pieces may begin. A search is linear, unlike a try at each character.
+fn next_start<'t>(pieces: &[Piece], text: &'t str, user: Option<&str>) -> Option<&'t str> {
+    match (pieces.first().and_then(|piece| piece.text(user)), pieces.len()) {
+        (None, _) => Some(text),
+        (Some(end), 1) => text.get(text.strip_suffix(end)?.len()..),
+        (Some(start), _) => text.get(text.find(start)?..),
     }
 }
 

@@ -4,18 +4,11 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use weir_http::{Head, query_pairs};
-use weir_types::policy::Key;
 
 use crate::Arrival;
 
-/// The field with the tags of a write.
-const TAGS: &str = "x-amz-tagging";
-
 /// The header fields that count in both APIs. The AIS API ignores S3's fields, so they must satisfy no condition there.
 const OF_BOTH_APIS: [&str; 2] = ["referer", "user-agent"];
-
-/// The header fields that each request of an upload has for itself.
-const OF_EACH_STEP: [&str; 2] = ["x-amz-copy-source", "x-amz-content-sha256"];
 
 /// The query parameters that conditions can test.
 const PARAMETERS: [&str; 3] = ["delimiter", "max-keys", "versionId"];
@@ -28,8 +21,8 @@ pub struct Facts {
     /// Seconds since 1970.
     pub(super) now: u64,
     pub(super) is_s3: bool,
-    /// Whether the attributes of the write are judged in another step: at the start of an upload, or with the body.
-    has_attributes_elsewhere: bool,
+    /// Never set. It keeps the form that earlier releases read.
+    unused: bool,
     /// Header fields and query parameters.
     texts: Vec<(String, String)>,
 }
@@ -59,31 +52,10 @@ impl Facts {
             Some((name.clone(), value.into_owned()))
         };
         let (peer, texts) = (arrival.peer.to_canonical(), tested.into_iter().filter_map(text).collect());
-        Self { peer, is_secure, now: arrival.now, is_s3, has_attributes_elsewhere: false, texts }
-    }
-
-    /// Sets the tags that the request gives its object, form-encoded. `None` says that its attributes are judged in
-    /// another step.
-    pub(crate) fn set_tags(&mut self, tags: Option<String>) {
-        self.has_attributes_elsewhere = tags.is_none();
-        self.texts.retain(|(name, _)| name != TAGS);
-        self.texts.extend(tags.map(|tags| (TAGS.to_owned(), tags)));
-    }
-
-    pub(super) fn is_judged_elsewhere(&self, key: &Key) -> bool {
-        self.has_attributes_elsewhere
-            && match key {
-                Key::RequestTag(_) | Key::RequestTagKeys => true,
-                Key::S3Field(name) => !OF_EACH_STEP.contains(&name.as_str()),
-                _ => false,
-            }
+        Self { peer, is_secure, now: arrival.now, is_s3, unused: false, texts }
     }
 
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.texts.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
-    }
-
-    pub(super) fn tags(&self) -> &str {
-        self.text(TAGS).unwrap_or_default()
     }
 }

@@ -6,6 +6,7 @@
 
 mod condition;
 mod facts;
+mod step;
 
 use std::ops::Not;
 
@@ -15,7 +16,9 @@ use weir_types::policy::{Action, Need, Pattern, Policy, Statement, Who};
 use crate::Principal;
 use crate::rights::{Rights, Touched};
 
+pub(crate) use condition::Tested;
 pub use facts::Facts;
+pub use step::{NewTags, Step};
 
 /// The result of a test. `min` is "and", and `max` is "or".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -50,6 +53,9 @@ pub(crate) struct Case<'c> {
     pub(crate) caller: &'c Principal,
     pub(crate) rights: &'c Rights,
     pub(crate) facts: &'c Facts,
+    pub(crate) tested: &'c Tested,
+    pub(crate) step: Step,
+    pub(crate) new_tags: &'c NewTags,
     /// The names that the request touches.
     pub(crate) touched: Touched<'c>,
     /// The tags of the object, form-encoded, if they are known.
@@ -95,9 +101,11 @@ impl Case<'_> {
             statement.allows == allows && statement.actions.has(action) && self.is_named(statement)
         };
         let applies = |statement: &Statement| {
-            let conditions =
-                statement.conditions.iter().map(|condition| self.holds(condition, allows, action));
-            conditions.fold(self.is_on(statement, action), Truth::min)
+            let and = |so_far: Truth, condition| match so_far {
+                Truth::No => Truth::No,
+                _ => so_far.min(self.holds(condition, allows, action)),
+            };
+            statement.conditions.iter().fold(self.is_on(statement, action), and)
         };
         self.policy.statements.iter().filter(is_about).map(applies).max().unwrap_or(Truth::No)
     }

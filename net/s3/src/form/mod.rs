@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 use percent_encoding::utf8_percent_encode;
 use weir_types::BucketName;
-use weir_types::limits::OBJECT_BYTES_MAX;
+use weir_types::limits::{OBJECT_BYTES_MAX, OBJECT_NAME_BYTES_MAX};
 
 use crate::address::{Address, S3Config, address};
 use crate::attrs::ContentHeaders;
@@ -20,6 +20,9 @@ use crate::tags::OBJECT_TAGS_MAX;
 use crate::xml::{KEY_ENCODED, URL_ENCODED, Writer};
 
 pub use parts::Parts;
+
+/// This text stands for the file's name in every field.
+const FILE_NAME: &str = "${filename}";
 
 /// The fields that become header fields of the PUT begin with one of these.
 const PASSED: [&str; 8] = [
@@ -50,7 +53,7 @@ pub fn bucket<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Option<Bu
 /// The fields of a form.
 #[derive(Debug)]
 pub struct Form {
-    /// With names in lower case. `key` has the file's name in it, and `bucket` is that of the request.
+    /// With names in lower case. Their values have the file's name in them, and `bucket` is that of the request.
     fields: Vec<(String, String)>,
 }
 
@@ -77,19 +80,27 @@ impl Form {
         if let Some(two) = fields.windows(2).find(|two| two[0].0 == two[1].0) {
             return Err(S3Error::argument("field", &two[0].0, "the form has a field twice"));
         }
-        match fields.iter_mut().find(|(name, _)| name == "key") {
-            Some((_, key)) if key.matches("${filename}").count() < 2 => {
-                *key = key.replace("${filename}", &file)
-            }
-            _ => {
+        for (name, value) in fields.iter_mut().filter(|(_, value)| value.contains(FILE_NAME)) {
+            if file.is_empty() && name == "key" {
                 return Err(S3Error::argument(
                     "key",
-                    "",
-                    "the form needs a field named key, before its file",
+                    &*value,
+                    "the key needs the file's name, and the file has none",
                 ));
             }
+            if value.matches(FILE_NAME).count() > 1 || file.len() > OBJECT_NAME_BYTES_MAX {
+                return Err(S3Error::argument(
+                    "field",
+                    name,
+                    "a field may have the file's name once, with at most 1024 bytes",
+                ));
+            }
+            *value = value.replace(FILE_NAME, &file);
         }
         let form = Self { fields };
+        if form.field("key").is_none() {
+            return Err(S3Error::argument("key", "", "the form needs a field named key, before its file"));
+        }
         if form.field("key") == Some("") {
             Err(S3Code::UserKeyMustBeSpecified.into())
         } else {

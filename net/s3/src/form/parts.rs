@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use memchr::memmem;
+use percent_encoding::percent_decode_str;
 use weir_types::limits::FORM_FIELDS_BYTES_MAX;
 
 use crate::error::{Result, S3Code, S3Error};
@@ -19,9 +20,8 @@ fn parameter<'t>(value: &'t str, wanted: &str) -> Option<&'t str> {
     let mut rest = value.split_once(';')?.1;
     loop {
         let (name, after) = rest.split_once('=')?;
-        // Browsers send a quotation mark as `%22`, and a backslash as it is.
         let (value, after) = match after.strip_prefix('"') {
-            Some(quoted) => quoted.split_once('"')?,
+            Some(quoted) => split_quoted(quoted)?,
             None => after.split_once(';').unwrap_or((after, "")),
         };
         if name.trim_matches([';', ' ', '\t']).eq_ignore_ascii_case(wanted) {
@@ -29,6 +29,25 @@ fn parameter<'t>(value: &'t str, wanted: &str) -> Option<&'t str> {
         }
         rest = after;
     }
+}
+
+/// Splits a text at the quotation mark that ends a value. Go and curl write one within the value as `\"`. Browsers
+/// write `%22`, and leave a backslash as it is, also at the end.
+fn split_quoted(text: &str) -> Option<(&str, &str)> {
+    let mut parts = text.match_indices('"').map(|(at, _)| (&text[..at], &text[at + 1..]));
+    let mut ends =
+        parts.clone().filter(|(value, _)| (value.len() - value.trim_end_matches('\\').len()) % 2 == 0);
+    ends.next().or(parts.next_back())
+}
+
+/// The name of a form's file, without its directories. `filename*` is that of RFC 8187, which .NET sends.
+fn file_name(disposition: &str) -> String {
+    let encoded = parameter(disposition, "filename*").and_then(|value| value.splitn(3, '\'').nth(2));
+    let path = match encoded.and_then(|text| percent_decode_str(text).decode_utf8().ok()) {
+        Some(path) => path.into_owned(),
+        None => parameter(disposition, "filename").unwrap_or_default().replace("\\\"", "\""),
+    };
+    path.rsplit(['/', '\\']).next().unwrap_or_default().to_owned()
 }
 
 /// A form's body while it arrives.
@@ -114,9 +133,7 @@ impl Parts {
             let name = parameter(disposition, "name").ok_or_else(|| malformed("a field has no name"))?;
             rest = &rest[end + 4..];
             if name.eq_ignore_ascii_case("file") {
-                let file =
-                    parameter(disposition, "filename").and_then(|path| path.rsplit(['/', '\\']).next());
-                return Ok(Some(((fields, file.unwrap_or_default().to_owned()), rest.len())));
+                return Ok(Some(((fields, file_name(disposition)), rest.len())));
             }
             open = Some(name.to_ascii_lowercase());
         }
@@ -166,5 +183,24 @@ impl Parts {
     /// Whether [`Parts::file`] has given the whole file.
     pub fn has_ended(&self) -> bool {
         self.has_ended
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_names_are_read_as_each_client_writes_them() {
+        for (parameters, name) in [
+            (r#"filename="a;b.jpg""#, "a;b.jpg"),
+            (r#"filename="5\" wide\"; x.jpg"; other="y""#, r#"5" wide"; x.jpg"#),
+            (r#"filename="C:\dir\a.jpg""#, "a.jpg"),
+            (r#"filename="dir\""#, ""),
+            ("filename*=UTF-8''gr%C3%B6%C3%9Fe.txt", "größe.txt"),
+            (r#"filename="=?utf-8?B?w7Y=?="; filename*=utf-8''%C3%B6"#, "ö"),
+        ] {
+            assert_eq!(file_name(&format!(r#"form-data; name="file"; {parameters}"#)), name, "{parameters}");
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use weir_types::policy::{Condition, Key, Test};
+use weir_types::policy::{CREATES_OBJECT, Condition, Key, Test};
 
 use super::json::Json;
 use super::{Read, pattern};
@@ -38,6 +38,16 @@ pub(super) fn read(json: &Json) -> Read<Vec<Condition>> {
 }
 
 fn condition(operator: &str, name: &str, values: &[&str]) -> Read<Condition> {
+    // AWS's guide denies old versions of TLS in this way. A node accepts no such connection.
+    if name.eq_ignore_ascii_case("s3:TlsVersion") && operator == "NumericLessThan" && values == ["1.2"] {
+        let (key, test) = (Key::SecureTransport, Test::Always(false));
+        return Ok(Condition { key, test, is_negated: false, of_all: false, if_absent: false });
+    }
+    // The same guide exempts the services of AWS from a denial of plain HTTP. No caller here is one.
+    if name.eq_ignore_ascii_case("aws:PrincipalIsAWSService") && operator == "Bool" && values.len() == 1 {
+        let (key, test) = (Key::SecureTransport, Test::Always(!flag(values[0])?));
+        return Ok(Condition { key, test, is_negated: false, of_all: false, if_absent: false });
+    }
     let (set, base) = operator.split_once(':').unwrap_or(("", operator));
     let (base, if_exists) = base.strip_suffix("IfExists").map_or((base, false), |base| (base, true));
     let is_negated = matches!(
@@ -68,7 +78,7 @@ fn condition(operator: &str, name: &str, values: &[&str]) -> Read<Condition> {
         "StringEqualsIgnoreCase" if !values.iter().any(|value| value.contains("${")) => {
             Test::InLowerCase(values.iter().map(|value| value.to_lowercase()).collect())
         }
-        "Bool" if key == Key::SecureTransport => {
+        "Bool" if key == Key::SecureTransport || key == Key::S3Field(CREATES_OBJECT.into()) => {
             Test::InLowerCase(each(values, |value| Ok(flag(value)?.to_string()))?)
         }
         "IpAddress" if key == Key::SourceIp => Test::InNetwork(each(values, network)?),
@@ -87,7 +97,7 @@ fn each<T>(values: &[&str], read: impl Fn(&str) -> Read<T>) -> Read<Vec<T>> {
     values.iter().map(|value| read(value)).collect()
 }
 
-/// The names of keys may have any case. Those of tags may not.
+/// The names of keys may have any case.
 fn key(name: &str) -> Option<Key> {
     let (name, tag) = name.split_once('/').map_or((name, None), |(name, tag)| (name, Some(tag.to_owned())));
     Some(match (name.to_ascii_lowercase().as_str(), tag) {
@@ -101,6 +111,7 @@ fn key(name: &str) -> Option<Key> {
         ("aws:currenttime" | "aws:epochtime", _) => Key::Time,
         ("aws:referer", _) => Key::Field("referer".into()),
         ("aws:useragent", _) => Key::Field("user-agent".into()),
+        ("s3:objectcreationoperation", _) => Key::S3Field(CREATES_OBJECT.into()),
         ("s3:prefix", _) => Key::Prefix,
         ("s3:delimiter", _) => Key::Parameter("delimiter".into()),
         ("s3:max-keys", _) => Key::Parameter("max-keys".into()),

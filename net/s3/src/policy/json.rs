@@ -75,7 +75,7 @@ impl<'de> Visitor<'de> for Values {
     type Value = Json;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a text, a whole number, a list or an object")
+        f.write_str("a text, a number, a list or an object")
     }
 
     fn visit_bool<E>(self, value: bool) -> Result<Json, E> {
@@ -87,6 +87,11 @@ impl<'de> Visitor<'de> for Values {
     }
 
     fn visit_u64<E>(self, value: u64) -> Result<Json, E> {
+        Ok(Json::Text(value.to_string()))
+    }
+
+    /// A whole number gets no point and no exponent.
+    fn visit_f64<E>(self, value: f64) -> Result<Json, E> {
         Ok(Json::Text(value.to_string()))
     }
 

@@ -2,9 +2,10 @@
 //! closes what nobody meant.
 
 mod conditions;
+pub(crate) mod effect;
 pub(crate) mod json;
 
-use weir_types::limits::POLICY_BYTES_MAX;
+use weir_types::limits::{POLICY_BYTES_MAX, POLICY_QUESTION_MARKS_MAX};
 use weir_types::policy::{Action, Actions, Chosen, Pattern, Piece, Policy, Statement, Who};
 
 use crate::error::{S3Code, S3Error};
@@ -44,7 +45,19 @@ const WITHOUT_REQUESTS: [&str; 24] = [
 /// Reads the policy for a bucket with this name.
 pub(crate) fn parse(body: &[u8], bucket: &str) -> Result<Policy, S3Error> {
     read(body, bucket)
+        .and_then(expect_effect)
         .map_err(|why| S3Error::new(S3Code::MalformedPolicy, format!("the policy is refused: {why:.400}")))
+}
+
+/// Refuses a new policy with a statement that can never apply, as S3 does.
+fn expect_effect(policy: Policy) -> Read<Policy> {
+    if policy.text.matches('?').count() > POLICY_QUESTION_MARKS_MAX {
+        return Err(format!("expected at most {POLICY_QUESTION_MARKS_MAX} question marks: use * instead"));
+    }
+    let idle = (1..).zip(&policy.statements).find_map(|(number, statement)| {
+        Some(format!("statement {number} {}", effect::never_applies(statement, &policy.bucket)?))
+    });
+    idle.map_or(Ok(policy), Err)
 }
 
 fn read(body: &[u8], bucket: &str) -> Read<Policy> {

@@ -25,6 +25,12 @@ pub(super) async fn set(
     }
     let remote = after.backend_bck.bucket()?.map(|remote| view.behind(&remote).into_owned());
     if let Some(remote) = &remote {
+        if view.documents.policy(bucket).is_some() {
+            return Err(AisError::Bad(format!(
+                "backend_bck: the policy of {bucket} would end, because only that of {remote} would count. Set its \
+                 statements there, and run `weir bucket policy rm {bucket}`"
+            )));
+        }
         if remote.origin_kind() == Some(OriginKind::Cluster) {
             // Ask even if the remote bucket is known: the other cluster may have made it stand for a bucket
             // of this cluster meanwhile, which would form a cycle.

@@ -42,8 +42,7 @@ pub(super) async fn list(core: &ControlCore, query: &BucketQuery, name: String, 
     on_worker(move || {
         let known = view.bmd.iter().map(|(b, _)| b).filter(|_| query.presence != Presence::ExistsOutside);
         let is_named = |b: &Bucket| name.is_empty() || b.name.as_str() == name;
-        let admits =
-            |b: &&Bucket| query.scope.admits(b) && is_named(b) && grant.may_see(b) && b.slices_of().is_none();
+        let admits = |b: &&Bucket| query.scope.admits(b) && is_named(b) && grant.may_see(b);
         json(&known.chain(&unknown).filter(admits).map(BckJson::from).collect::<Vec<_>>())
     })
     .await
@@ -100,6 +99,12 @@ pub(super) async fn create(
     asked: &Asked<'_>,
 ) -> Answer {
     on_cluster(asked, Access::CREATE_BUCKET)?;
+    if bucket.is_internal() {
+        return Err(AisError::Bad(format!(
+            "\"{bucket}\" is reserved for the nodes' own data: choose another namespace"
+        )));
+    }
+    expect_guards_kept(core, &bucket, &props, asked)?;
     mirror::settable(core, &bucket, &props).await?;
     if !bucket.is_remote() {
         return create_own(core, bucket, props).await;
@@ -123,6 +128,25 @@ pub(super) async fn create(
         core.raft.propose(set).await.map_err(error::of)?;
     }
     Ok(ControlResponse::new(200))
+}
+
+/// An endpoint or a profile frees a bucket from the policies of its other names, so only an administrator may set one.
+fn expect_guards_kept(
+    core: &ControlCore,
+    bucket: &Bucket,
+    props: &BucketPropsPatch,
+    asked: &Asked<'_>,
+) -> Result<(), AisError> {
+    let view = core.view().map_err(error::of)?;
+    let names_origin = props.iter().any(|(name, _)| name.to_ascii_lowercase().starts_with("extra."));
+    match view.documents.guarded_names(bucket).next() {
+        Some(other) if names_origin && on_cluster(asked, Access::ADMIN).is_err() => {
+            Err(AisError::Forbidden(format!(
+                "{bucket} may be another name of {other}, which has a policy: only an administrator may set its origin"
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Creates an `ais://` bucket. It may stand for a remote one from the beginning.
@@ -149,6 +173,7 @@ pub(super) async fn patch(core: &ControlCore, bucket: Bucket, asked: &Asked<'_>)
             if props.iter().any(|(name, _)| name.eq_ignore_ascii_case("access")) {
                 on_bucket(asked, Access::SET_BUCKET_ACL, &bucket)?;
             }
+            expect_guards_kept(core, &bucket, &props, asked)?;
             mirror::settable(core, &bucket, &props).await?;
             if backing::set(core, &bucket, &props).await? {
                 return Ok(ControlResponse::new(200));

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use weir_agreement::runtime;
 use weir_ais::AisError;
+use weir_auth::NewTags;
 use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, ClusterView, CopyOrder, JobOrder};
 use weir_jobs::begin_rebalance;
+use weir_types::policy::{Action, Need};
 use weir_types::{Access, Bucket};
 
 use super::{Answer, error, jobs, on_cluster, on_mask, on_removal, on_selection};
@@ -23,7 +25,7 @@ pub(super) async fn begin(core: &ControlCore, order: CopyOrder, asked: &Asked<'_
         allow_rename(core, &order, asked).await?;
         at_owners(core).await?;
     } else {
-        allow(core, &order, asked).await?;
+        allow(core, &order, Made::Copies, asked).await?;
     }
     jobs::start_for(core, JobOrder::CopyObjects(Box::new(order)), asked).await
 }
@@ -56,18 +58,34 @@ pub(super) fn writable_destination(
 /// destination also needs the rights for a copy, or the rename would give it access to the source's objects.
 async fn allow_rename(core: &ControlCore, order: &CopyOrder, asked: &Asked<'_>) -> Result<(), AisError> {
     on_removal(asked, Access::MOVE_BUCKET, &order.from)?;
+    // The objects leave their names, and a new bucket could fill these with other bytes.
+    asked.grant.expect_no_denial(Access::DELETE_OBJECT, &order.from, "").map_err(AisError::of)?;
     let mut uses =
         [Access::GET, Access::HEAD_OBJECT, Access::LIST_OBJECTS, Access::PUT, Access::DELETE_OBJECT]
             .into_iter();
     if uses.any(|right| asked.grant.require_some(right, &order.to).is_ok()) {
-        return allow(core, order, asked).await;
+        return allow(core, order, Made::Copies, asked).await;
     }
     let from = core.bucket(&order.from, false).await.map_err(error::of)?;
     on_mask(asked, Access::GET | Access::LIST_OBJECTS, &order.from, &from, "COPY-BUCKET")
 }
 
+/// The objects that a job writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Made {
+    /// They get the tags of their sources, unless those are remote.
+    Copies,
+    /// They have no tags.
+    Transformed,
+}
+
 /// Fails unless the client may read the source and write to the destination.
-pub(super) async fn allow(core: &ControlCore, order: &CopyOrder, asked: &Asked<'_>) -> Result<(), AisError> {
+pub(super) async fn allow(
+    core: &ControlCore,
+    order: &CopyOrder,
+    made: Made,
+    asked: &Asked<'_>,
+) -> Result<(), AisError> {
     jobs::bounded(&order.selection)?;
     let needed = Access::GET | Access::LIST_OBJECTS;
     on_selection(asked, needed, &order.from, &order.selection)?;
@@ -80,7 +98,12 @@ pub(super) async fn allow(core: &ControlCore, order: &CopyOrder, asked: &Asked<'
         false => order.prepend.clone(),
     });
     let written: Vec<String> = written.collect();
-    let permit = asked.grant.require_for_job(changes, &order.to, written.iter().map(String::as_str));
+    let (mut grant, has_tags) = (asked.grant.clone(), made == Made::Copies && !order.from.is_remote());
+    if has_tags {
+        grant.set_new_tags(|| NewTags::Any);
+    }
+    let need = Need::from(changes).guarded(Action::PutObjectTagging, has_tags);
+    let permit = grant.require_for_job(need, &order.to, written.iter().map(String::as_str));
     let _permit = permit.map_err(AisError::of)?;
     let from = core.bucket(&order.from, false).await.map_err(error::of)?;
     on_mask(asked, needed, &order.from, &from, "COPY-BUCKET")?;

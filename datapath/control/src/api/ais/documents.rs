@@ -22,9 +22,8 @@ pub(super) async fn answer(
     let _permit = asked.grant.require(need, &bucket).map_err(AisError::of)?;
     let info = core.bucket(&bucket, false).await.map_err(error::of)?;
     on_mask(asked, need.access, &bucket, &info, kind.as_str())?;
-    let done = Use { bucket: &bucket, bid: info.bid, named: &named.name, kind, of }
-        .carry_out(core, &asked.body)
-        .await;
+    let done =
+        Use { bucket: &bucket, bid: info.bid, named: &named.name, kind, of }.carry_out(core, asked).await;
     Ok(done.map_err(refusal)?.unwrap_or_else(|| ControlResponse::new(204)))
 }
 

@@ -280,7 +280,7 @@ pub(super) async fn begin(core: &ControlCore, order: EtlOrder, asked: &Asked<'_>
     if core.backend.etls().is_none() {
         return Err(AisError::KubernetesRequired);
     }
-    copy::allow(core, &order.copy, asked).await?;
+    copy::allow(core, &order.copy, copy::Made::Transformed, asked).await?;
     for name in &order.stages {
         let etl = find(core, name)?;
         if etl.stage != EtlStage::Running {

@@ -139,6 +139,11 @@ async fn read(
         (None, Some(name)) if has(LsoFlags::INVENTORY) => {
             return Err(AisError::InventoryNotFound { bucket: bucket.clone(), name: name.to_owned() });
         }
+        (None, _) if asked.head.refuses_caches() => core
+            .fresh_page(bucket, &query)
+            .await
+            .map(|(page, copies)| (page, Some(copies)))
+            .map_err(error::of)?,
         (None, _) => core.jobs.client_page(bucket, &query).await.map_err(error::of)?,
     };
     let copies = match copies {

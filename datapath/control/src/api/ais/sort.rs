@@ -14,7 +14,7 @@ use weir_cluster::{
 use weir_dsort::OutputNames;
 use weir_jobs::of_sort;
 use weir_types::limits::TEMPLATE_NAMES_MAX;
-use weir_types::{Access, Bucket, BucketName, Namespace, Provider, Template};
+use weir_types::{Access, Bucket, BucketName, Template};
 
 use super::{Answer, error, jobs, json, on_bucket, on_cluster, on_mask, others, own_jobs};
 use crate::ControlResponse;
@@ -23,8 +23,6 @@ use crate::core::ControlCore;
 
 /// Prefix of the request body by which a node asks a target for its part of a job. The job's ID follows.
 const MARK: &[u8] = b"\0sorts ";
-/// The namespace of the jobs' own buckets, so that they are apart from those of users.
-const WORK_NAMESPACE: &str = "sys-dsort";
 
 /// Answers a request.
 pub(super) async fn answer(core: &Arc<ControlCore>, op: SortOp, asked: &Asked<'_>) -> Answer {
@@ -61,7 +59,7 @@ pub(super) async fn answer(core: &Arc<ControlCore>, op: SortOp, asked: &Asked<'_
 
 async fn start(core: &ControlCore, asked: &Asked<'_>) -> Answer {
     let spec = SortSpec::read(&asked.body)?;
-    let id = own_jobs::new_id("srt-", asked)?;
+    let id = own_jobs::new_id(weir_types::SORT_ID_PREFIX, asked)?;
     let order = checked(core, spec, &id, asked).await?;
     jobs::start_as(core, id.clone(), JobOrder::Sort(Box::new(order))).await?;
     Ok(ControlResponse::new(200).body("text/plain; charset=utf-8", id.to_string()))
@@ -127,8 +125,7 @@ async fn checked(
     if let (SortKey::Random { seed }, false) = (&mut algorithm.key, spec.has_seed) {
         *seed = u64::from_le_bytes(runtime::random());
     }
-    let namespace = Namespace { uuid: String::new(), name: WORK_NAMESPACE.into() };
-    let work = Bucket { provider: Provider::Ais, namespace, name: BucketName::new(id.as_str())? };
+    let work = Bucket::of_sort(BucketName::new(id.as_str())?);
     Ok(SortOrder {
         from_bid: info.bid,
         from,

@@ -44,7 +44,7 @@ pub(super) async fn answer(
         None => {
             let view = core.view().map_err(error::of)?;
             let admitted =
-                view.bmd.iter().map(|(b, _)| b).filter(|b| query.scope.admits(b) && b.slices_of().is_none());
+                view.bmd.iter().map(|(b, _)| b).filter(|b| query.scope.admits(b) && !b.is_internal());
             admitted.filter(|b| asked.grant.require(Access::LIST_OBJECTS, b).is_ok()).cloned().collect()
         }
     };

@@ -104,9 +104,8 @@ async fn on_bucket(core: &Arc<ControlCore>, name: BucketName, op: BucketOp, aske
             Ok(ControlResponse::new(200))
         }
         BucketOp::Document(kind, of, _) => {
-            let done = Use { bucket: &bucket, bid: info.bid, named: &name, kind, of }
-                .carry_out(core, &asked.body)
-                .await?;
+            let done =
+                Use { bucket: &bucket, bid: info.bid, named: &name, kind, of }.carry_out(core, asked).await?;
             done.ok_or_else(|| bucket_documents::absent(kind))
         }
         BucketOp::GetPolicyStatus => {

@@ -101,7 +101,11 @@ impl From<MemberError> for Unread {
             _ if error.is_elsewhere() => Why::Elsewhere,
             Class::Absent(Absent::Object(_)) => Why::Missing,
             Class::Refused(Reason::Range(_)) => Why::Range,
-            Class::Refused(Reason::Forbidden | Reason::ByOrigin { status: 401 | 403, .. }) => Why::Forbidden,
+            Class::Refused(
+                Reason::Forbidden
+                | Reason::Credential { status: 403, .. }
+                | Reason::ByOrigin { status: 401 | 403, .. },
+            ) => Why::Forbidden,
             Class::Refused(Reason::Invalid | Reason::ByOrigin { .. }) | Class::Damaged => Why::Damaged,
             // A job may leave out an item for the reasons above. It must not for any other.
             _ => Why::Failed,

@@ -203,6 +203,7 @@ impl Through {
         headers: ObjectHeaders,
         conditions: ChangeConditions,
     ) -> Result<Self, Failure> {
+        place.confirm_tags(None, &headers.tags)?;
         Ok(Self {
             changing: Changing::begin(shard, place)?,
             headers,

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | a bucket is being removed, or a job runs | drops the order |
 //! | objects expire, or a full disk evicts them | has the setting switched off |
+//! | a policy or a setting lets callers in | has it switched off |
 //! | nothing of a bucket or a target | has it |
 //! | each object is at its owner | any target may hold any object, until a rebalance has ended |
 //! | these targets have the current replicas | the greatest commit counts, until a sync has ended |
@@ -152,12 +153,13 @@ impl Work<'_> {
         match self.sources.newest {
             None => self.gaps.push(
                 "no state was left: users, access keys, revocations of tokens, settings, quotas, rates, cache rules, \
-                 transformers, attached clusters, jobs, empty buckets and targets without a file are not recovered"
+                 policies, transformers, attached clusters, jobs, empty buckets and targets without a file are not recovered"
                     .into(),
             ),
             Some((name, file, _)) if !self.sources.is_current() => self.gaps.push(format!(
                 "not every target has kept its state, so changes after that of {name} (saved {}) are not recovered. \
-                 Users, keys and tokens that were revoked later are valid again: see `weir user ls` and `weir key ls`",
+                 Users, keys and tokens that were revoked later are valid again: see `weir user ls` and `weir key ls`. \
+                 Later denials are missing in the policies of buckets",
                 rfc3339(file.made_ns)
             )),
             Some(_) => {}

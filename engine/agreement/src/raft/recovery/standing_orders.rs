@@ -1,5 +1,5 @@
-//! Switches off the settings by which a cluster deletes objects on its own. A state that may be old can have such a
-//! setting although the operator has withdrawn it, and it would then delete objects that were written later.
+//! Switches off the settings by which a cluster deletes objects on its own, or opens buckets. A state that may be old
+//! can have such a setting although the operator has withdrawn it. It would then act on objects that were written later.
 //!
 //! Settings that only drop cached copies stay, because the origin has those objects.
 
@@ -10,7 +10,7 @@ use weir_types::DAY_SECONDS;
 
 /// Switches them off. Returns one sentence for each, which says how to switch it on again.
 pub(super) fn hold_back(view: &mut ClusterView) -> Result<Vec<String>, ClusterError> {
-    Ok([expiry(view), short_days(view).into_iter().collect(), eviction(view)?].concat())
+    Ok([expiry(view), short_days(view).into_iter().collect(), eviction(view)?, openings(view)].concat())
 }
 
 /// One sentence for each bucket that stands for a remote one. It deletes nothing on its own, so it stays as it is.
@@ -35,6 +35,23 @@ fn expiry(view: &mut ClusterView) -> Vec<String> {
         )
     });
     sentences.collect()
+}
+
+fn openings(view: &mut ClusterView) -> Vec<String> {
+    let documents = Arc::make_mut(&mut view.documents);
+    let of_policies = documents.suspend_leaves().into_iter().map(|bucket| {
+        format!(
+            "the policy of {bucket} allows nothing, because it may have been withdrawn. Its denials hold. If it is still \
+             right, run `weir bucket policy show {bucket} | weir bucket policy set {bucket} -`"
+        )
+    });
+    let settings = &mut documents.settings;
+    let switches = [("anonymous", &mut settings.anonymous), ("signature_v2", &mut settings.signature_v2)];
+    let of_switches = switches.into_iter().filter_map(|(name, is_on)| {
+        std::mem::take(is_on)
+            .then(|| format!("the setting {name} is off. If it still holds, run `weir s3 set {name}=true`"))
+    });
+    of_switches.chain(of_policies).collect()
 }
 
 /// With the short days of a trial, a rule that is enabled again would delete at once.

@@ -89,7 +89,7 @@ pub fn restore(
     Ok(restored)
 }
 
-/// For a node whose directory is an old copy. Refuses its state if that has orders to delete objects, and no other
+/// For a node whose directory is an old copy. Refuses its state if that has orders that delete or open, and no other
 /// gateway could bring a newer one. A restore holds such orders back.
 pub fn refuse_old_orders(config: &MemberConfig) -> Result<(), RecoveryError> {
     let (state, _) = replayed(&open(config)?).map_err(|e| unusable(config, &e))?;
@@ -100,7 +100,7 @@ pub fn refuse_old_orders(config: &MemberConfig) -> Result<(), RecoveryError> {
     }
     Err(RecoveryError(format!(
         "the node's directory is an older copy than its disks, and has lifecycle rules or settings that delete \
-         objects. They may have been withdrawn, so {PROCEDURE}"
+         objects or open buckets. They may have been withdrawn, so {PROCEDURE}"
     )))
 }
 
