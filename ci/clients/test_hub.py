@@ -99,11 +99,12 @@ def test_32_cold_clients_cost_the_hub_each_file_once(site, hub):
     clients = [lambda n=n: site.download("org/crowd", n, directory=directories[n], revision=commit) for n in range(32)]
     assert together(clients) == [files] * 32
     assert +hub.sent == {path: len(body) for path, body in files.items() if body}
-    assert len([path for path in hub.requests if path.startswith("/api/")]) <= 3, hub.requests
+    assert len([path for path in hub.requests if path.startswith("/api/") and "/revision/" not in path]) == 1, hub.requests
     hub.reset()
     time.sleep(1.1)
     assert [site.download("org/crowd", node, revision=commit) for node in range(3)] == [files] * 3
-    assert hub.requests == []
+    # Only the gate of the commit has an age.
+    assert set(hub.requests) <= {f"/api/models/org/crowd/revision/{commit}"}
 
 
 def test_a_download_keeps_its_commit_while_the_branch_moves(site, hub):
@@ -214,10 +215,75 @@ def test_a_bucket_may_have_any_name_of_these_routes(site):
         assert once(port, "GET", f"/{bucket}/org/x/resolve/main/y").body == b"own"
 
 
+@pytest.mark.parametrize("before, after", [(None, {"hf_ann"}), ({"hf_ann"}, None)], ids=["gated later", "opened later"])
+def test_the_gate_of_a_commit_ages(site, hub, before, after):
+    name = f"org/turning-{bool(before)}"
+    repository = hub.add(name, files := own(name), tokens=before)
+    target = f"{name}/resolve/{repository.branches['main']}/config.json"
+    assert site.download(name, token="hf_ann") == files and site.get(target, "hf_ann").status == 200
+    repository.tokens = after
+    wait_for(lambda: [site.get(target, node=node).status for node in range(3)] == [401 if after else 200] * 3)
+    assert site.download(name, token="hf_ann" if after else False) == files
+    wait_for(lambda: bool(site.api(0, "hf_ann").model_info(name).gated) == bool(after))
+
+
+def test_the_limit_of_one_token_is_passed_on_and_stops_no_other(site, hub):
+    hub.add("org/limited", files := own("limited"), tokens={"hf_eager", "hf_calm"})
+    hub.limited = {"hf_eager"}
+    for node in range(3):
+        answer = site.get("org/limited/resolve/main/config.json", "hf_eager", node=node)
+        assert answer.status == 429 and 100 < int(answer.header("retry-after")) <= 201, answer
+        assert answer.header("ratelimit") == f'"api";r=0;t={answer.header("retry-after")}'
+    assert site.download("org/limited", token="hf_calm") == files
+
+
+def test_the_calls_of_other_clients(site, hub):
+    commit = hub.add("org/kernel", FILES, kind="kernels").branches["main"]
+    assert site.get(f"kernels/org/kernel/raw/{commit}/config.json").body == b"{}"
+    assert site.get("kernels/org/kernel/raw/main/weights.bin").body.endswith(b"\nsize 5242880\n")
+    assert site.get("kernels/org/kernel/raw/main/absent", method="HEAD").status == 404
+    empty = site.get(f"kernels/org/kernel/resolve/{commit}/empty", headers=[("Range", "bytes=0-0")])
+    assert (empty.status, empty.header("content-range")) == (200, "bytes */0")
+    for body, status, found in [(b'{"paths": ["empty", "absent"], "expand": true}', 200, 1), (b'{"paths": "empty"}', 200, 1),
+                                (b'{"paths": 1}', 400, 0), (b'["empty"]', 400, 0)]:
+        answer = once(site.cluster.nodes[0].port, "POST", "/v1/hf/api/kernels/org/kernel/paths-info/main", body)
+        assert (answer.status, answer.body.count(b'"path"')) == (status, found), body
+
+
+def test_a_login_takes_a_token_of_the_hub_or_of_weir(site, hub):
+    hub.accounts = {"hf_ann": "ann", "hf_bob": "bob"}
+    for node, (token, name) in enumerate(hub.accounts.items()):
+        account = site.api(node, token).whoami()
+        assert (account["name"], account["auth"]["accessToken"]["role"], "email" in account) == (name, "read", False)
+    assert site.api(0, site.admin).whoami() == site.api(0, f"hf_{site.admin}").whoami()
+    assert site.get("api/whoami-v2", "hf_wrong").status == site.get("api/whoami-v2").status == 401
+
+
+def test_a_mirror_need_not_know_expand(site, hub):
+    hub.add("org/mirrored", files := own("mirrored"))
+    hub.knows_expand = False
+    try:
+        assert site.download("org/mirrored") == files
+    finally:
+        hub.knows_expand = True
+
+
+def test_a_denial_binds_administrators_on_these_routes(site, hub):
+    hub.add("org/banned", FILES)
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::models/org/banned/*"}
+    site.weir("bucket", "policy", "set", "hf://models", json.dumps({"Statement": [deny]}))
+    for path, status in (("org/banned/resolve/main/empty", 403), ("api/models/org/banned", 403), ("api/models/first/use", 200)):
+        assert site.get(path, site.admin).status == site.get(path).status == status, path
+    site.weir("bucket", "policy", "rm", "hf://models")
+
+
 @pytest.mark.parametrize("failure", ["down", 429])
 def test_a_prefetched_repository_loads_without_the_hub(site, hub, failure):
     name = f"org/kept-{failure}"
     hub.add(name, files := own(name))
+    # Old names have no owner.
+    name = f"old-{failure}"
+    hub.repositories["models", name] = hub.repositories["models", f"org/kept-{failure}"]
     site.weir("prefetch", f"hf://models/{name}")
     assert +hub.sent == {path: len(body) for path, body in files.items() if body}
     hub.failure = failure
@@ -228,6 +294,6 @@ def test_a_prefetched_repository_loads_without_the_hub(site, hub, failure):
             site.cluster.wait()
         time.sleep(2.1)
         assert [site.download(name, node) for node in range(3)] == [files] * 3
-        assert site.get("api/models/org/never-seen").status in (502, 503)
+        assert site.get("api/models/org/never-seen").status in ((429,) if failure == 429 else (502, 503))
     finally:
         hub.failure = None

@@ -14,7 +14,7 @@ import urllib.parse
 
 LARGE_BYTES_MIN = 100_000
 PAGE_ROWS = 1000
-ROUTE = re.compile(r"/(api/)?(?:(models|datasets|spaces)/)?((?:[^/]+/)??[^/]+)"
+ROUTE = re.compile(r"/(api/)?(?:(models|datasets|kernels|spaces)/)?((?:[^/]+/)??[^/]+)"
                    r"(?:/(resolve|revision|tree|refs|auth-check)(?:/([^/]+)(?:/(.*))?)?)?")
 
 
@@ -88,6 +88,14 @@ class Handler(http.server.BaseHTTPRequestHandler):
                 self.close_connection = True
             elif hub.failure:
                 self.reply(hub.failure, Retry_After=30, RateLimit='"api";r=0;t=30')
+            elif (token := self.headers.get("Authorization", "").removeprefix("Bearer ")) in hub.limited:
+                self.reply(429, RateLimit='"api";r=0;t=200')
+            elif "expand=" in query and not hub.knows_expand:
+                self.reply(404)
+            elif path == "/api/whoami-v2":
+                auth = {"type": "access_token", "accessToken": {"displayName": "a token", "role": "read"}}
+                account = {"type": "user", "name": hub.accounts.get(token), "email": "private", "orgs": [], "auth": auth}
+                self.reply(*((200, account) if token in hub.accounts else (401,)))
             elif path.startswith("/storage/"):
                 self.send_file(*hub.signed[path])
             else:
@@ -145,14 +153,17 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 
 class Hub(http.server.ThreadingHTTPServer):
-    """`failure` is "down", or the status of every answer. `sent` has the bytes of each file by its path."""
+    """`failure` is "down", or the status of every answer. `sent` has the bytes of each file by its path.
+
+    `accounts` has the names of users by their tokens, and `limited` the tokens that have reached their limit.
+    """
 
     request_queue_size = 256
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url, self.lock, self.failure = f"http://127.0.0.1:{self.server_port}", threading.Lock(), None
-        self.repositories, self.signed = {}, {}
+        self.repositories, self.signed, self.accounts, self.limited, self.knows_expand = {}, {}, {}, set(), True
         self.reset()
         threading.Thread(target=self.serve_forever, daemon=True).start()
 

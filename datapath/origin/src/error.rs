@@ -92,6 +92,14 @@ pub enum OriginError {
         /// The origin's code, such as `SlowDown`. Empty if it sent none.
         code: String,
     },
+    /// The hub takes no more requests with this token for a time that is too long to wait. Its clients wait themselves.
+    #[error("{place}: the hub limits the rate of requests with this token: try again in {seconds} s")]
+    Limited {
+        /// The bucket or object.
+        place: String,
+        /// The time until the limit ends.
+        seconds: u32,
+    },
     /// The origin's answer does not follow the S3 protocol.
     #[error("{place}: expected {expected}, the origin sent {got}")]
     Protocol {
@@ -236,6 +244,7 @@ impl Classified for OriginError {
             Self::Range { size, .. } => Reason::Range(RangeError::Unsatisfiable { size: *size }).into(),
             Self::NotConfigured { .. } => Reason::Unsupported.into(),
             Self::Busy { .. } => Class::Busy,
+            Self::Limited { seconds, .. } => Class::Limited { retry_s: *seconds },
             Self::Changed { .. } => Upstream::Changed.into(),
             Self::Unreachable { .. } | Self::Broken { .. } | Self::Failed { .. } | Self::Unsure(_) => {
                 Upstream::Down.into()

@@ -1,5 +1,6 @@
 //! Values of the interface: remote buckets, object metadata, listings and counters.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -100,6 +101,13 @@ impl RemoteBucket {
     pub fn canonical(&self) -> String {
         Bucket { provider: self.provider, namespace: self.namespace.clone(), name: self.name.clone() }
             .to_string()
+    }
+
+    /// The name under which its requests keep a pace. The hub has a limit for each token.
+    pub(crate) fn paced(&self) -> Cow<'_, BucketName> {
+        let of_token =
+            |token: &LentToken| BucketName::new(format!("{}.{:.48}", self.name, token.digest())).ok();
+        self.token.as_ref().and_then(of_token).map_or(Cow::Borrowed(&self.name), Cow::Owned)
     }
 
     /// The bucket in this cluster.

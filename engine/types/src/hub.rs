@@ -2,7 +2,7 @@
 //!
 //! | bucket | names | has |
 //! |---|---|---|
-//! | `hf://models`, `datasets`, `spaces` | `ID[@REVISION]/PATH` | files |
+//! | `hf://models`, `datasets`, `spaces`, `kernels` | `ID[@REVISION]/PATH` | files |
 //! | `hf://gated` | `KIND/ID@COMMIT/PATH` | files of gated and private repositories |
 //! | `hf://api` | `KIND/ID@REVISION/SUBJECT[.CALLER]` | [`Document`]s about repositories |
 
@@ -11,7 +11,7 @@ use std::fmt;
 use crate::{Bucket, BucketName, OriginKind};
 
 /// The kinds of repositories. Each is the name of a bucket.
-pub const KINDS: [&str; 3] = ["datasets", "models", "spaces"];
+pub const KINDS: [&str; 4] = ["datasets", "kernels", "models", "spaces"];
 /// The bucket with the files that not everybody may read.
 pub const GATED: &str = "gated";
 /// The bucket with the documents.
@@ -97,10 +97,12 @@ pub enum Subject {
     Refs,
     /// It exists if the caller's token may read the repository.
     Access,
+    /// The account of the caller's token, in JSON. The document's revision has no meaning.
+    Account,
 }
 
 impl Subject {
-    const ALL: [Self; 5] = [Self::Head, Self::Info, Self::Tree, Self::Refs, Self::Access];
+    const ALL: [Self; 6] = [Self::Head, Self::Info, Self::Tree, Self::Refs, Self::Access, Self::Account];
 
     fn as_str(self) -> &'static str {
         match self {
@@ -109,6 +111,7 @@ impl Subject {
             Self::Tree => "tree",
             Self::Refs => "refs",
             Self::Access => "access",
+            Self::Account => "account",
         }
     }
 }
@@ -139,9 +142,16 @@ impl Document {
         })
     }
 
-    /// Whether the hub's answer may change.
+    /// The document about the account of the token with this digest.
+    pub fn of_account(caller: String) -> Self {
+        let of = Revision { kind: "models", id: "-".into(), name: "main".into() };
+        Self { of, subject: Subject::Account, caller: Some(caller) }
+    }
+
+    /// Whether the hub's answer may change. The head of a commit does, because the owner may gate or rename the repository.
+    /// The information stays, because only an accepted token could fetch that of a gated repository again.
     pub fn may_change(&self) -> bool {
-        matches!(self.subject, Subject::Refs | Subject::Access) || !is_commit(&self.of.name)
+        !matches!(self.subject, Subject::Info | Subject::Tree) || !is_commit(&self.of.name)
     }
 }
 
@@ -161,6 +171,17 @@ pub enum Readers {
     Accepted,
     /// The members of its owner.
     Members,
+}
+
+impl Readers {
+    /// The readers of a repository with these settings.
+    pub fn of(is_private: bool, is_gated: bool) -> Self {
+        match (is_private, is_gated) {
+            (true, _) => Self::Members,
+            (false, true) => Self::Accepted,
+            (false, false) => Self::All,
+        }
+    }
 }
 
 /// The commit that a revision stands for.

@@ -2,8 +2,10 @@
 //!
 //! | repository | the caller needs |
 //! |---|---|
-//! | public | Weir's right to read it in `hf://models`, `datasets` or `spaces` |
+//! | public | Weir's right to read it in the bucket of its kind, such as `hf://models` |
 //! | gated or private | that right, and a token that the hub accepts for it. Or Weir's right to read it in `hf://gated` |
+//!
+//! A denial in either bucket holds, whatever else the caller has.
 
 use weir_auth::Principal;
 use weir_origin::LentToken;
@@ -20,6 +22,9 @@ impl Hub<'_, '_> {
         let head = self.head(revision).await?;
         // The hub may know the repository under another ID.
         self.expect_right(&head.commit)?;
+        if head.readers != Readers::All {
+            self.expect_no_denial(hub::GATED, &format!("{}/{}", head.commit.kind, head.commit.id))?;
+        }
         if head.readers == Readers::All || self.is_trusted_with(&head.commit) {
             return Ok(head);
         }
@@ -54,8 +59,15 @@ impl Hub<'_, '_> {
         let bucket = hub::bucket(revision.kind).ok_or_else(|| absent(revision))?;
         match self.grant.require_below(Access::GET, &bucket, &format!("{}@", revision.id)) {
             Err(denied) if !self.is_trusted_with(revision) => Err(HubError::of(denied)),
-            _ => Ok(()),
+            _ => self.expect_no_denial(revision.kind, &revision.id),
         }
+    }
+
+    /// Fails if a denial may concern a file of the repository. The names of files may have a revision or not.
+    fn expect_no_denial(&self, bucket: &str, repository: &str) -> Result<(), HubError> {
+        let Some(bucket) = hub::bucket(bucket) else { return Ok(()) };
+        let expect = |end| self.grant.expect_no_denial(Access::GET, &bucket, &format!("{repository}{end}"));
+        expect('@').and_then(|()| expect('/')).map_err(HubError::of)
     }
 
     /// Whether Weir's own rules let the caller read a gated repository. A node without credentials has no such rules.

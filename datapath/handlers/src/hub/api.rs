@@ -1,13 +1,16 @@
 //! Answers the calls about a repository, from the documents about its commit.
 
 use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
 use weir_conn::Conn;
 use weir_http::query_pairs;
 use weir_shard::Op;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::{HUB_PATH, Handled};
-use weir_types::hub::{Document, Head, NO_ENTRY, Revision, Subject, TREE_TOO_LARGE};
+use weir_types::Access;
+use weir_types::hub::{Document, Head, NO_ENTRY, Readers, Revision, Subject, TREE_TOO_LARGE};
 use weir_types::limits::{HUB_DOCUMENT_BYTES_MAX, HUB_PAGE_ROWS_MAX};
 
 use super::Hub;
@@ -20,6 +23,9 @@ const JSON: &str = "application/json";
 /// The body of a request for paths, in bytes: about 10,000 of them.
 const PATHS_BYTES_MAX: usize = 1 << 20;
 
+/// The longest information that each request reads, in bytes: that of about 1,000 files.
+const CORRECTED_BYTES_MAX: usize = 256 << 10;
+
 impl Hub<'_, '_> {
     pub(super) async fn api(
         &self,
@@ -31,33 +37,58 @@ impl Hub<'_, '_> {
         let mut message = Message::empty();
         let answer = Answer::new(200).header(COMMIT_HEADER, &head.commit.name);
         let answer = match call {
-            Call::Info => answer.body(JSON, self.about(head, Subject::Info).await?),
+            Call::Info => {
+                answer.body(JSON, with_present_gate(self.about(head, Subject::Info).await?, head.readers))
+            }
             Call::Refs => answer.body(JSON, self.about(head, Subject::Refs).await?),
             Call::Tree(directory) => self.page(head, &directory, answer).await?,
             Call::Paths => {
                 message = Message::receive(conn, body, &self.grant, PATHS_BYTES_MAX, || Ok(()))
                     .await
                     .map_err(unread)?;
-                let lines = self.tree(head).await?;
-                let form = query_pairs(std::str::from_utf8(&message).unwrap_or_default()).flatten();
-                let paths = form.filter(|(name, _)| name == "paths");
+                let (paths, lines) = (paths_in(&message)?, self.tree(head).await?);
                 answer.body(
                     JSON,
-                    array(paths.filter_map(|(_, path)| Tree(&lines).find(path.trim_matches('/')))),
+                    array(paths.iter().filter_map(|path| Tree(&lines).find(path.trim_matches('/')))),
                 )
             }
-            Call::Access | Call::File(_) => answer,
+            Call::Access | Call::File(_) | Call::Raw(_) => answer,
         };
         message.hold_answer(conn, &self.grant, &answer.body)?;
         Ok(self.request.answer(conn, Op::Control, answer).await?)
     }
 
+    /// Answers the call with which clients check a token before they store it.
+    pub(super) async fn account(&self, conn: &mut Conn) -> Result<Handled, Refusal> {
+        self.grant.expect_somewhere(Access::GET).map_err(HubError::of)?;
+        let invalid = || HubError::new(401, "", "Invalid user token: expected a token of the hub or of Weir");
+        let account = match &self.token {
+            Some(token) => {
+                let account = self.document(Document::of_account(token.digest()), Some(token)).await;
+                account.map_err(|error| if error.code == NO_ENTRY { invalid() } else { error })?
+            }
+            None if self.request.head.header("authorization").is_none() => return Err(invalid().into()),
+            None => {
+                let auth = json!({ "type": "access_token", "accessToken": { "displayName": "weir", "role": "read" } });
+                json!({ "type": "user", "name": self.grant.principal().name(), "orgs": [], "auth": auth })
+                    .to_string()
+                    .into()
+            }
+        };
+        Ok(self.request.answer(conn, Op::Control, Answer::new(200).body(JSON, account)).await?)
+    }
+
     async fn about(&self, head: &Head, subject: Subject) -> Result<Bytes, HubError> {
-        let mut of = head.commit.clone();
-        if subject == Subject::Refs {
-            of.name = "main".into();
+        let (document, lent) = (document_about(head, subject), self.lent_for(head));
+        match (self.document(document.clone(), lent).await, &self.token) {
+            // The origin's own token has reached its limit. The caller's has another one.
+            (Err(error), Some(token))
+                if error.status == 429 && lent.is_none() && head.readers == Readers::All =>
+            {
+                self.document(document, Some(token)).await.map_err(|_| error)
+            }
+            (content, _) => content,
         }
-        self.document(Document { of, subject, caller: None }, self.lent_for(head)).await
     }
 
     /// The lines of a commit's tree.
@@ -95,6 +126,64 @@ impl Hub<'_, '_> {
             "<{scheme}://{host}{HUB_PATH}api/{kind}/{id}/tree/{name}/{directory}?{query}>; rel=\"next\""
         );
         Ok(answer.header("Link", link))
+    }
+}
+
+/// The document that all callers share who may read the commit.
+pub(super) fn document_about(head: &Head, subject: Subject) -> Document {
+    let mut of = head.commit.clone();
+    if subject == Subject::Refs {
+        of.name = "main".into();
+    }
+    Document { of, subject, caller: None }
+}
+
+/// The facts in a repository's information that its owner can change without a commit.
+#[derive(Deserialize)]
+struct Gate {
+    #[serde(default)]
+    gated: Value,
+    #[serde(default)]
+    private: bool,
+}
+
+/// The information about a commit is cached for ever. This corrects its gate, unless the text is too long to read.
+fn with_present_gate(info: Bytes, readers: Readers) -> Bytes {
+    let corrected = || {
+        let Gate { gated, private } = serde_json::from_slice(&info).ok()?;
+        if Readers::of(private, !matches!(gated, Value::Null | Value::Bool(false))) == readers {
+            return None;
+        }
+        let mut fields: Map<String, Value> = serde_json::from_slice(&info).ok()?;
+        fields.insert(
+            "gated".into(),
+            if readers == Readers::Accepted { "manual".into() } else { false.into() },
+        );
+        fields.insert("private".into(), (readers == Readers::Members).into());
+        Some(Value::Object(fields).to_string().into())
+    };
+    (info.len() <= CORRECTED_BYTES_MAX).then(corrected).flatten().unwrap_or(info)
+}
+
+/// The paths that a body names. The client for Python sends a form, and those for JavaScript and Rust send JSON.
+fn paths_in(body: &[u8]) -> Result<Vec<String>, HubError> {
+    let invalid =
+        || HubError::new(400, "", "expected a form with paths, or JSON as {\"paths\": [\"config.json\"]}");
+    let text = std::str::from_utf8(body).map_err(|_| invalid())?;
+    if text.trim_start().starts_with('{') {
+        return match serde_json::from_str::<Value>(text).map_err(|_| invalid())?["paths"].take() {
+            Value::String(path) => Ok(vec![path]),
+            paths => serde_json::from_value(paths).map_err(|_| invalid()),
+        };
+    }
+    let fields = query_pairs(text).collect::<Result<Vec<_>, _>>().map_err(|_| invalid())?;
+    let paths =
+        Vec::from_iter(fields.iter().filter(|(name, _)| name == "paths").map(|(_, path)| path.to_string()));
+    // An empty list of paths leaves no trace in a form.
+    if paths.is_empty() && fields.iter().any(|(name, _)| name != "expand") {
+        Err(invalid())
+    } else {
+        Ok(paths)
     }
 }
 

@@ -17,8 +17,10 @@ use super::errors::HubError;
 
 /// Time for which memory has a document that may change, or an error. It adds to the age of the owner's copy.
 const SHORT: Duration = Duration::from_secs(1);
-/// The same for a document about a commit. After it, the node notices that an operator has evicted the document.
+/// The same for a document that does not change. After it, the node notices that an operator has evicted the document.
 const LONG: Duration = Duration::from_secs(300);
+/// Time for which files are served without a tree that the hub has failed to list. Each try costs all its pages again.
+const AFTER_FAILURE: Duration = Duration::from_secs(30);
 /// Memory of an entry besides its content, in bytes.
 const ENTRY_BYTES: usize = 1024;
 
@@ -34,9 +36,9 @@ struct Kept {
 }
 
 impl Kept {
-    /// Whether it answers a caller with this token. The hub may accept one token after it has refused another.
+    /// Whether it answers a caller with this token. The hub refuses and limits each token by itself.
     fn counts_for(&self, token: Option<&LentToken>) -> bool {
-        let is_refusal = self.content.as_ref().is_err_and(|error| error.status == 403);
+        let is_refusal = self.content.as_ref().is_err_and(|error| matches!(error.status, 403 | 429));
         Instant::now() < self.until && (!is_refusal || self.asker == token.map(LentToken::digest))
     }
 }
@@ -69,6 +71,15 @@ impl Memory {
             (name, entry.clone()),
         );
     }
+}
+
+/// Whether the hub has lately failed to send a document.
+pub(super) fn has_failed(document: &Document) -> bool {
+    let is_failure = |kept: &Kept| {
+        kept.content.as_ref().is_err_and(|error| error.status == 502)
+            && Instant::now() < kept.until + AFTER_FAILURE
+    };
+    MEMORY.entry(&document.to_string()).try_lock().is_some_and(|kept| kept.as_ref().is_some_and(is_failure))
 }
 
 impl Hub<'_, '_> {

@@ -10,6 +10,7 @@ pub(super) const GATED: &str = "GatedRepo";
 pub(super) const COMMIT_HEADER: &str = "X-Repo-Commit";
 const CODE_HEADER: &str = "X-Error-Code";
 const MESSAGE_HEADER: &str = "X-Error-Message";
+const RETRY_HEADER: &str = "Retry-After";
 /// Characters of a message that its header field repeats.
 const MESSAGE_CHARS_MAX: usize = 1000;
 
@@ -51,7 +52,7 @@ impl HubError {
             },
             _ => {
                 let error = AisError::of(Error::new(class, &message));
-                let field = error.retry_after_s().map(|seconds| ("Retry-After", seconds.to_string()));
+                let field = error.retry_after_s().map(|seconds| (RETRY_HEADER, seconds.to_string()));
                 Self { field, ..Self::new(error.status(), "", message) }
             }
         }
@@ -64,7 +65,10 @@ impl HubError {
             [CODE_HEADER, MESSAGE_HEADER].map(|name| field(name).map(|(_, value)| value.as_str()));
         let code = [NO_ENTRY, NO_REVISION].into_iter().find(|known| code == Some(known)).unwrap_or_default();
         match message {
-            Some(message) => Self::new(answer.status, code, message),
+            Some(message) => Self {
+                field: field(RETRY_HEADER).map(|(_, seconds)| (RETRY_HEADER, seconds.clone())),
+                ..Self::new(answer.status, code, message)
+            },
             None => Self::new(
                 503,
                 "",
@@ -80,7 +84,10 @@ impl HubError {
         let message: String = self.message.chars().take(MESSAGE_CHARS_MAX).map(printable).collect();
         let code = Some((CODE_HEADER, self.code.to_owned())).filter(|_| !self.code.is_empty());
         let answer = Answer::new(self.status).body("application/json", body.to_string());
-        let fields = code.into_iter().chain(self.field.clone());
+        // The hub's clients wait for the time in this field.
+        let limit = self.field.as_ref().filter(|(name, _)| self.status == 429 && *name == RETRY_HEADER);
+        let limit = limit.map(|(_, seconds)| ("RateLimit", format!("\"api\";r=0;t={seconds}")));
+        let fields = code.into_iter().chain(self.field.clone()).chain(limit);
         fields.fold(answer.header(MESSAGE_HEADER, message.trim()), |answer, (name, value)| {
             answer.header(name, value)
         })

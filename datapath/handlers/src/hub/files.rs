@@ -10,11 +10,12 @@ use weir_shard::Op;
 use weir_shard::http::answer::{Answer, write_head};
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::{HUB_PATH, Handled};
-use weir_types::hub::{Head, Revision};
+use weir_types::hub::{Head, Revision, Subject};
 
 use super::Hub;
-use super::api::no_entry;
-use super::errors::{COMMIT_HEADER, Refusal};
+use super::api::{document_about, no_entry};
+use super::documents::has_failed;
+use super::errors::{COMMIT_HEADER, HubError, Refusal};
 use super::tree::{Tree, encoded};
 
 /// How long a request waits for a tree. A large one takes many requests to the hub, and a file needs only one.
@@ -37,7 +38,32 @@ struct Large {
     oid: String,
 }
 
+impl Entry {
+    fn of_file(tree: &[u8], head: &Head, path: &str) -> Result<Self, HubError> {
+        let found = Tree(tree).find(path).and_then(|row| serde_json::from_slice::<Self>(row.json).ok());
+        found.filter(|entry| entry.r#type == "file").ok_or_else(|| no_entry(head, path))
+    }
+}
+
 impl Hub<'_, '_> {
+    /// Answers with a file as git has it.
+    pub(super) async fn raw(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        (asked, head): (&Revision, &Head),
+        path: &str,
+    ) -> Result<Handled, Refusal> {
+        let Entry { size, lfs: Some(Large { oid }), .. } =
+            Entry::of_file(&self.tree(head).await?, head, path)?
+        else {
+            return self.file(conn, body, (asked, head), path).await;
+        };
+        let pointer = format!("version https://git-lfs.github.com/spec/v1\noid sha256:{oid}\nsize {size}\n");
+        let answer = Answer::new(200).header(COMMIT_HEADER, &head.commit.name).body("text/plain", pointer);
+        Ok(self.request.answer(conn, Op::Get, answer).await?)
+    }
+
     pub(super) async fn file(
         &self,
         conn: &mut Conn,
@@ -46,10 +72,10 @@ impl Hub<'_, '_> {
         path: &str,
     ) -> Result<Handled, Refusal> {
         let mut entry = None;
-        if let Ok(Ok(lines)) = self.request.shard.handle.timeout(TREE_WAIT_MAX, self.tree(head)).await {
-            let found =
-                Tree(&lines).find(path).and_then(|row| serde_json::from_slice::<Entry>(row.json).ok());
-            entry = Some(found.filter(|entry| entry.r#type == "file").ok_or_else(|| no_entry(head, path))?);
+        if !has_failed(&document_about(head, Subject::Tree))
+            && let Ok(Ok(lines)) = self.request.shard.handle.timeout(TREE_WAIT_MAX, self.tree(head)).await
+        {
+            entry = Some(Entry::of_file(&lines, head, path)?);
         }
         let Revision { kind, id, name: commit } = &head.commit;
         if asked.name != *commit {
@@ -59,11 +85,20 @@ impl Hub<'_, '_> {
             let answer = Answer::new(307).header("Location", location).header(COMMIT_HEADER, commit);
             return Ok(self.request.answer(conn, Op::Head, answer).await?);
         }
-        match entry.filter(|_| self.request.head.method == Method::Head) {
-            Some(Entry { size, oid, lfs, .. }) => {
+        match entry {
+            // The client for JavaScript asks for the first byte of each file, and takes the size from this field.
+            Some(Entry { size: 0, oid, .. }) if self.request.head.header("range") == Some("bytes=0-0") => {
+                conn.send_two(
+                    &self.file_head(200, (commit, &oid), Some("bytes */0"), BodyLength::Length(0)),
+                    &[],
+                )
+                .await?;
+                Ok(Handled { op: Op::Get, status: 200, broken: false })
+            }
+            Some(Entry { size, oid, lfs, .. }) if self.request.head.method == Method::Head => {
                 self.describe(conn, commit, &lfs.map_or(oid, |large| large.oid), size).await
             }
-            None => self.send_file(conn, body, head, path).await,
+            _ => self.send_file(conn, body, head, path).await,
         }
     }
 
@@ -75,14 +110,14 @@ impl Hub<'_, '_> {
         etag: &str,
         size: u64,
     ) -> Result<Handled, Refusal> {
-        let is_hubs_client =
-            self.request.head.header("user-agent").is_some_and(|agent| agent.contains("hf_hub/"));
-        // The client then takes the size from its GET.
-        let length = if is_hubs_client && size > SHOWN_BYTES_MAX {
-            BodyLength::Absent
-        } else {
-            BodyLength::Length(size)
-        };
+        let version = self.request.head.header("user-agent").and_then(|agent| agent.split_once("hf_hub/"));
+        // The client then takes the size from its GET. Its versions before 1.0 refuse a file without a size.
+        let length =
+            if version.is_some_and(|(_, version)| !version.starts_with("0.")) && size > SHOWN_BYTES_MAX {
+                BodyLength::Absent
+            } else {
+                BodyLength::Length(size)
+            };
         conn.send_two(&self.file_head(200, (commit, etag), None, length), &[]).await?;
         Ok(Handled { op: Op::Head, status: 200, broken: false })
     }

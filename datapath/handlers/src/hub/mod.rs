@@ -73,15 +73,31 @@ async fn admit_and_answer(
     }
     // Clients have one place for a token. The gate must not see one that is meant for the hub.
     let bearer = request.head.header("authorization").and_then(|value| value.strip_prefix("Bearer "));
-    let token = bearer.filter(|token| !token.starts_with(JWT)).map(LentToken::new);
-    let head = request.head.without_field(if token.is_some() { "authorization" } else { LENT_HEADER });
+    // Some clients send only tokens that begin like the hub's. Those have no dots.
+    let disguised = bearer
+        .and_then(|token| token.strip_prefix("hf_"))
+        .filter(|own| own.starts_with(JWT) && own.contains('.'));
+    let token = bearer.filter(|token| !token.starts_with(JWT) && disguised.is_none()).map(LentToken::new);
+    let mut head = request.head.without_field(if token.is_some() { "authorization" } else { LENT_HEADER });
+    if let Some(own) = disguised {
+        let with_own = head
+            .head()
+            .without_field("authorization")
+            .head()
+            .with_field("authorization", &format!("Bearer {own}"));
+        head = with_own.map_err(|error| HubError::new(400, "", error.to_string()))?;
+    }
     let request = &Request { head: head.head(), ..*request };
     let hub = Hub { request, grant: request.admit().map_err(HubError::of)?, token };
     let path = request.head.path.strip_prefix(HUB_PATH).unwrap_or_default();
+    if path == "api/whoami-v2" {
+        return hub.account(conn).await;
+    }
     let (revision, call) = route(request.head.method, path)?;
     let head = hub.readable(&revision).await?;
     match call {
         Call::File(path) => hub.file(conn, body, (&revision, &head), &path).await,
+        Call::Raw(path) => hub.raw(conn, body, (&revision, &head), &path).await,
         call => hub.api(conn, body, &head, call).await,
     }
 }

@@ -6,7 +6,7 @@ use weir_types::hub::{NO_REPOSITORY, Revision};
 use super::errors::HubError;
 
 /// The words that may follow the ID of a repository.
-const VERBS: [&str; 6] = ["resolve", "revision", "tree", "paths-info", "refs", "auth-check"];
+const VERBS: [&str; 7] = ["resolve", "raw", "revision", "tree", "paths-info", "refs", "auth-check"];
 
 /// A request about a revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,6 +23,8 @@ pub enum Call {
     Access,
     /// A file.
     File(String),
+    /// A file as git has it. For a large file, that is a pointer.
+    Raw(String),
 }
 
 /// The meaning of a path after `/v1/hf/`.
@@ -30,7 +32,7 @@ pub fn route(method: Method, path: &str) -> Result<(Revision, Call), HubError> {
     let parts: Vec<&str> = path.split('/').collect();
     let (is_api, kind, parts) = match &parts[..] {
         ["api", kind, rest @ ..] => (true, *kind, rest),
-        [kind @ ("datasets" | "spaces"), rest @ ..] => (false, *kind, rest),
+        [kind @ ("datasets" | "kernels" | "spaces"), rest @ ..] => (false, *kind, rest),
         rest => (false, "models", rest),
     };
     let has_verb = |at: usize| parts.get(at).is_some_and(|part| VERBS.contains(part));
@@ -52,6 +54,7 @@ pub fn route(method: Method, path: &str) -> Result<(Revision, Call), HubError> {
     let call = match (method, is_api, verb) {
         (Method::Post, true, "paths-info") => Call::Paths,
         (Method::Get | Method::Head, false, "resolve") => Call::File(inner),
+        (Method::Get | Method::Head, false, "raw") => Call::Raw(inner),
         (Method::Get | Method::Head, true, "" | "revision") if !id.is_empty() => Call::Info,
         (Method::Get | Method::Head, true, "tree") => Call::Tree(inner.trim_matches('/').to_owned()),
         (Method::Get | Method::Head, true, "refs") => Call::Refs,
@@ -105,7 +108,7 @@ mod tests {
             );
         }
         for (method, path, status) in [
-            (Method::Get, "api/whoami-v2", 501),
+            (Method::Get, "api/collections", 501),
             (Method::Get, "api/models", 501),
             (Method::Get, "api/models/a/b/commits/main", 501),
             (Method::Get, "a/%2E%2E/resolve/main/c", 404),

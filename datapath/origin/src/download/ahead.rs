@@ -97,7 +97,7 @@ impl Part {
             if let Err(error) = version
                 .origin
                 .site()
-                .ready(Some((&version.bucket.name, version.object.as_str())), wait_max)
+                .ready(Some((&version.bucket.paced(), version.object.as_str())), wait_max)
                 .await
             {
                 drop(sender.unbounded_send((Err(error), Instant::now())));

@@ -55,7 +55,7 @@ pub(super) async fn may_repeat(
 ) -> bool {
     let site = origin.site();
     let may = site.usual.take_repeat()
-        && site.ready(Some((&bucket.name, object.as_str())), Duration::ZERO).await.is_ok();
+        && site.ready(Some((&bucket.paced(), object.as_str())), Duration::ZERO).await.is_ok();
     shared.counters.repeats.fetch_add(may.into(), Ordering::Relaxed);
     may
 }

@@ -75,6 +75,11 @@ impl Paces {
         })
     }
 
+    /// The rest of the pause that the origin has asked for.
+    pub(super) fn pause_left(&self, bucket: &BucketName) -> Duration {
+        self.with(bucket, |pace| pace.closed_until.saturating_duration_since(Instant::now()))
+    }
+
     /// Records that the origin refused a change of this name. Returns whether it has lately refused no other name: then
     /// the limit is probably that of the name, and not that of the bucket.
     pub(super) fn is_refused_alone(&self, bucket: &BucketName, name: &str) -> bool {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use weir_types::{BucketName, Provider, Reach};
+use weir_types::{BucketName, OriginKind, Provider, Reach};
 
 use super::pace;
 use crate::config::{Keys, Renewal};
 use crate::flow::Usual;
-use crate::{OriginConfig, OriginError};
+use crate::{OriginConfig, OriginError, RemoteBucket};
 
 /// Codes of answers that ask for fewer requests: those of S3, then Google's and Azure's.
 const SLOW_DOWN: [&str; 6] = [
@@ -170,6 +170,22 @@ impl Site {
             got: format!("SlowDown: {:.0} s until the next request may leave", wait.as_secs_f64()),
             code: "SlowDown".into(),
         })
+    }
+
+    /// Replaces the error of a request that could not wait for the end of the hub's limit.
+    pub(crate) fn unless_limited(&self, bucket: Option<&RemoteBucket>, error: OriginError) -> OriginError {
+        let may_be_limited =
+            matches!(error, OriginError::Failed { status: 429 | 503, .. } | OriginError::Unreachable { .. });
+        let Some(bucket) = bucket.filter(|bucket| may_be_limited && bucket.kind() == OriginKind::Hub) else {
+            return error;
+        };
+        match self.paces.pause_left(&bucket.paced()) {
+            Duration::ZERO => error,
+            left => {
+                let seconds = u32::try_from(left.as_secs() + 1).unwrap_or(u32::MAX);
+                OriginError::Limited { place: format!("{} at {}", bucket.canonical(), self.url), seconds }
+            }
+        }
     }
 
     /// Looks for another credential, because the origin refuses the current one. Returns whether the same request may

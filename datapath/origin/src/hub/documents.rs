@@ -36,26 +36,41 @@ impl Hub {
     pub(super) async fn make(&self, web: &Web, about: About<'_>) -> Result<Vec<u8>, OriginError> {
         let document = Document::parse(about.object).ok_or_else(|| about.absent())?;
         let lent = about.bucket.and_then(|bucket| bucket.token.as_ref());
-        let needs_token = document.caller.is_some() || document.subject == Subject::Access;
+        let needs_token =
+            document.caller.is_some() || matches!(document.subject, Subject::Access | Subject::Account);
         if needs_token && (lent.is_none() || document.caller != lent.map(LentToken::digest)) {
             return Err(about.forbidden("this document needs the token that its name stands for"));
         }
         let Revision { kind, id, name } = &document.of;
         let (repository, revision) = (format!("/api/{kind}/{id}"), utf8_percent_encode(name, QUERY));
-        let small = async |target: String| {
+        let small_by = async |said, target: String| {
             let patience = Duration::from_secs(HUB_PATIENCE_SECONDS);
-            let answer = tokio::time::timeout(patience, self.api(web, about, &target)).await;
-            let got = format!("no answer within {patience:?}, or it limits the rate of requests");
-            Ok(answer.map_err(|_| OriginError::Unreachable { endpoint: self.site.url.clone(), got })??.1)
+            let answer =
+                tokio::time::timeout(patience, self.api(web, Asked { said, ..self.asked(about) }, &target))
+                    .await;
+            let got = format!("no answer within {patience:?}");
+            let silent = OriginError::Unreachable { endpoint: self.site.url.clone(), got };
+            Ok(answer.map_err(|_| self.site.unless_limited(about.bucket, silent))??.1)
         };
+        let small =
+            async |target: String| small_by(said_of_api as fn(&HeaderMap, &[u8]) -> Said, target).await;
+        let of_api = Asked { said: said_of_api, ..self.asked(about) };
         match document.subject {
             Subject::Head => {
                 let gated = if *kind == "spaces" { "" } else { "&expand=gated" };
+                let whole = format!("{repository}/revision/{revision}");
                 let answer =
-                    small(format!("{repository}/revision/{revision}?expand=sha&expand=private{gated}"))
-                        .await?;
-                head(about, kind, &answer)
+                    match small_by(said_of_expand, format!("{whole}?expand=sha&expand=private{gated}")).await
+                    {
+                        Err(OriginError::Denied { status: 400 | 404, .. }) => small(whole).await,
+                        answer => answer,
+                    };
+                head(about, kind, &answer?)
             }
+            Subject::Account => match small("/api/whoami-v2".into()).await {
+                Err(OriginError::Denied { status: 401 | 403, .. }) => Err(about.absent()),
+                answer => account(about, &answer?),
+            },
             Subject::Refs => small(format!("{repository}/refs?include_prs=1")).await,
             Subject::Access => match small(format!("{repository}/auth-check")).await {
                 // An earlier permission is then dropped.
@@ -65,36 +80,33 @@ impl Hub {
             Subject::Info => {
                 let _turn = self.large.acquire().await;
                 let (_, info) =
-                    self.api(web, about, &format!("{repository}/revision/{revision}?blobs=true")).await?;
+                    self.api(web, of_api, &format!("{repository}/revision/{revision}?blobs=true")).await?;
                 expect_hashes(about, Subject::Info, &info)?;
                 Ok(info)
             }
-            Subject::Tree => self.whole_tree(web, about, &format!("{repository}/tree/{revision}")).await,
+            Subject::Tree => self.whole_tree(web, of_api, &format!("{repository}/tree/{revision}")).await,
         }
     }
 
     async fn api(
         &self,
         web: &Web,
-        about: About<'_>,
+        asked: Asked<'_>,
         target: &str,
     ) -> Result<(HeaderMap, Vec<u8>), OriginError> {
+        let about = asked.about;
         web.ready(&self.site, about).await?;
         let build = || rest::for_bytes(self.request(about, target), None);
-        let answer = web.large_document(
-            Asked { said: said_of_api, ..self.asked(about) },
-            HUB_DOCUMENT_BYTES_MAX,
-            build,
-        );
+        let answer = web.large_document(asked, HUB_DOCUMENT_BYTES_MAX, build);
         let (head, body) = answer.await?.into_parts();
         Ok((head.headers, body))
     }
 
-    async fn whole_tree(&self, web: &Web, about: About<'_>, target: &str) -> Result<Vec<u8>, OriginError> {
-        let _turn = self.large.acquire().await;
+    async fn whole_tree(&self, web: &Web, asked: Asked<'_>, target: &str) -> Result<Vec<u8>, OriginError> {
+        let (_turn, about) = (self.large.acquire().await, asked.about);
         let (mut lines, mut bytes, mut next) = (Vec::new(), 0, Some("recursive=true".to_owned()));
         while let Some(query) = next {
-            let (head, body) = self.api(web, about, &format!("{target}?{query}")).await?;
+            let (head, body) = self.api(web, asked, &format!("{target}?{query}")).await?;
             let rows: Vec<Map<String, Value>> = about.json(&body)?;
             next = next_query(&head).filter(|_| !rows.is_empty());
             for mut row in rows {
@@ -132,14 +144,26 @@ fn expect_hashes(about: About<'_>, subject: Subject, content: &[u8]) -> Result<(
 
 fn head(about: About<'_>, kind: &str, answer: &[u8]) -> Result<Vec<u8>, OriginError> {
     let Info { id, sha, gated, private } = about.json(answer)?;
-    let readers = match gated {
-        _ if private => Readers::Members,
-        Value::Null | Value::Bool(false) => Readers::All,
-        _ => Readers::Accepted,
-    };
+    let readers = Readers::of(private, !matches!(gated, Value::Null | Value::Bool(false)));
     let commit = Revision::new(kind, &id, &sha).filter(|_| is_commit(&sha));
     let commit = commit.ok_or_else(|| about.protocol("an ID and a commit", format!("{id:?} and {sha:?}")))?;
     Ok(Head { commit, readers }.to_string().into_bytes())
+}
+
+/// The parts of an account that clients need for a login. The document is stored, so it leaves out the mail address.
+fn account(about: About<'_>, answer: &[u8]) -> Result<Vec<u8>, OriginError> {
+    let mut account: Map<String, Value> = about.json(answer)?;
+    account.retain(|name, _| ["auth", "name", "orgs", "type"].contains(&name.as_str()));
+    for group in account.get_mut("orgs").and_then(Value::as_array_mut).into_iter().flatten() {
+        *group = serde_json::json!({ "name": group["name"] });
+    }
+    Ok(Value::Object(account).to_string().into_bytes())
+}
+
+/// Some mirrors answer 404 without a code to the parameter `expand`. That says nothing about the repository.
+fn said_of_expand(head: &HeaderMap, body: &[u8]) -> Said {
+    let said = said_of_api(head, body);
+    Said { is_inconclusive: said.code.is_empty(), ..said }
 }
 
 /// A repository that is absent or hidden has no documents. Another status than 404 keeps the code for a revision.

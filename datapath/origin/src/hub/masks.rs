@@ -23,7 +23,7 @@ pub fn is_masked(hash: &str) -> bool {
 pub fn has_hashes(subject: Subject) -> bool {
     match subject {
         Subject::Info | Subject::Tree => true,
-        Subject::Head | Subject::Refs | Subject::Access => false,
+        Subject::Head | Subject::Refs | Subject::Access | Subject::Account => false,
     }
 }
 
@@ -41,7 +41,7 @@ pub fn has_masked_hash(subject: Subject, content: &[u8]) -> bool {
             let row = |line: &str| serde_json::from_str::<Value>(line.split_once(' ')?.1).ok();
             text.lines().filter(may_have).filter_map(row).any(hides)
         }
-        Subject::Head | Subject::Refs | Subject::Access => false,
+        Subject::Head | Subject::Refs | Subject::Access | Subject::Account => false,
     }
 }
 

@@ -1,4 +1,4 @@
-//! The Hugging Face hub. It has the buckets `datasets`, `models` and `spaces`, which can only be read. An object's name
+//! The Hugging Face hub. It has the buckets `datasets`, `kernels`, `models` and `spaces`, which can only be read. An object's name
 //! is `OWNER/NAME[@REVISION]/PATH`, as in the hub's own `hf://` URLs. [`weir_types::hub`] describes two more buckets.
 //!
 //! The identity of a file is the hash of its content: SHA-256 for large files, and git's for the others. The hub

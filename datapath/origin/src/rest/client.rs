@@ -53,7 +53,9 @@ impl Web {
 
     /// Waits until a request for the bucket may leave.
     pub(crate) async fn ready(&self, site: &Site, about: About<'_>) -> Result<(), OriginError> {
-        site.ready(about.bucket.map(|bucket| (&bucket.name, "")), self.shared.config.throttled_max).await
+        let paced = about.bucket.map(|bucket| bucket.paced());
+        let ready = site.ready(paced.as_deref().map(|bucket| (bucket, "")), self.shared.config.throttled_max);
+        ready.await.map_err(|error| site.unless_limited(about.bucket, error))
     }
 
     /// Sends a request until the origin answers with success, or with an error that a retry would not change. Each try
@@ -268,9 +270,10 @@ impl Web {
         // The body only adds detail to the error. If it cannot be read, the status alone must do.
         let body = self.read(body, ORIGIN_XML_BYTES_MAX).await.unwrap_or_default();
         let mut refusal = Refusal::of(about, head.status, &head.headers, said(&head.headers, &body), &body);
-        let bucket = about.bucket.map(|bucket| &bucket.name);
+        let bucket = about.bucket.map(|bucket| bucket.paced());
         if let (Some(bucket), Some(temporary)) = (bucket, &mut refusal.temporary) {
-            temporary.after = site.slow_down((bucket, ""), changed, &refusal.error, temporary.after);
+            temporary.after = site.slow_down((&bucket, ""), changed, &refusal.error, temporary.after);
+            refusal.error = site.unless_limited(about.bucket, refusal.error);
         }
         if head.status == StatusCode::UNAUTHORIZED && about.bucket.is_none_or(|bucket| bucket.token.is_none())
         {
