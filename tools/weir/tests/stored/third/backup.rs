@@ -37,6 +37,7 @@ pub(crate) fn check(dir: &Path, recorded: &[Recorded]) {
     assert!(found.is_empty(), "after the restore: {} differences:\n{}", found.len(), found.join("\n"));
     for node in ENTRIES {
         cache::check_blocks(&world, node);
+        documents::confirm_policy(&world, node);
         documents::check_policies(&world, node);
         documents::check_disabled_lifecycle(&world, node);
     }

@@ -100,6 +100,16 @@ pub(super) fn check(world: &World, node: usize) {
     }
 }
 
+/// After a restore, the policy allows nothing until it is set again.
+pub(super) fn confirm_policy(world: &World, node: usize) {
+    if node == ALONE {
+        assert_eq!(world.ask_with(&key(), node, "GET /shared/for-ann", &[], b"").unwrap().status, 403);
+    }
+    let stored = world.of(node, "GET /shared?policy", &[], b"").text();
+    assert_eq!(world.of(node, "PUT /v1/s3", &[], br#"{"anonymous": true}"#).status, 200);
+    assert_eq!(world.of(node, "PUT /shared?policy", &[], stored.as_bytes()).status, 204);
+}
+
 /// Checks the denial of the policy, and on the node with credentials also the rights of `ann`.
 pub(super) fn check_policies(world: &World, node: usize) {
     assert_eq!(world.of(node, "DELETE /shared/ann/old", &[], b"").status, 403);
