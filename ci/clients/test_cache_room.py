@@ -48,6 +48,21 @@ def test_writes_below_a_pin_leave_room_for_other_buckets(scratch, origin):
             assert ask(node.port, "PUT", f"/s3/own/{number}", bytes(8 * data.MIB)).status == 200
 
 
+@pytest.mark.parametrize("disk, rule", [("200m", None), ("500m", "20MiB")], ids=["full disk", "budget"])
+def test_blocks_that_come_ahead_of_their_reader_are_not_evicted_before_it(scratch, origin, disk, rule):
+    with small_node(scratch(f"ahead-{disk}"), origin, disk) as node:
+        tier, size = Tier(node.port, origin, f"ahead-{disk}"), 200 * data.MIB
+        tier.make("large", size)
+        if rule:
+            tier.rule(budget=rule)
+        tier.read("large", 0, 100)
+        for _ in range(2):
+            with tier.counting() as sent:
+                for start in range(0, size, 2 * data.MIB):
+                    tier.read("large", start, 2 * data.MIB)
+            assert sent["bytes"] <= 1.3 * size
+
+
 @pytest.fixture(scope="module")
 def cluster(assemble, origin):
     return assemble("pins", targets=2, origins=[origin.url])

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use weir_cluster::ClusterView;
@@ -16,6 +16,7 @@ use super::policy::Trend;
 use super::queue::{Ask, Queue};
 use super::stretches::Stretches;
 use super::survey::Part;
+use super::tally::Tally;
 use crate::set::DiskId;
 
 pub(super) struct Budget {
@@ -23,7 +24,7 @@ pub(super) struct Budget {
     pub(super) parts: [Part; 2],
     /// The bytes that this target may keep.
     pub(super) share: u64,
-    used: AtomicU64,
+    pub(super) tally: Mutex<Tally>,
     pub(super) trend: Trend,
     pub(super) queue: Queue,
     pub(super) stretches: Mutex<HashMap<DiskId, Stretches>>,
@@ -61,8 +62,8 @@ impl Budget {
     }
 
     fn new(parts: [Part; 2], share: u64) -> Self {
-        let (used, trend, queue, stretches, counted, has_round) = Default::default();
-        Self { parts, share, used, trend, queue, stretches, counted, has_round }
+        let (tally, trend, queue, stretches, counted, has_round) = Default::default();
+        Self { parts, share, tally, trend, queue, stretches, counted, has_round }
     }
 
     /// Whether the copy or block of this name counts towards the budget.
@@ -71,11 +72,10 @@ impl Budget {
     }
 
     /// Adds the bytes of a new copy, and waits for the evictor if they do not fit. Returns whether they fit.
-    pub(super) async fn take(&self, ask: Ask, index: u64, wake: impl Fn()) -> bool {
+    async fn take(&self, digest: u64, ask: Ask, index: u64, wake: impl Fn()) -> bool {
         let limit = self.share.saturating_add(self.share / BUDGET_PARTS);
-        let added = |used: u64| used.checked_add(ask.bytes).filter(|used| *used <= limit);
         let mut waiter = None;
-        while self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, added).is_err() {
+        while !self.tally.lock().reserve(digest, ask.bytes, limit) {
             let waiter = waiter.get_or_insert_with(|| self.queue.join(ask));
             if ask.bytes > self.share || !waiter.pause(index, &wake).await {
                 return false;
@@ -94,17 +94,47 @@ impl Budget {
     }
 
     pub(super) fn used(&self) -> u64 {
-        self.used.load(Ordering::Relaxed)
+        self.tally.lock().used()
+    }
+}
+
+/// The bytes that budgets hold for a copy on its way. They go back, unless [`Reserved::keep`] is called.
+#[derive(Default)]
+pub struct Reserved {
+    budgets: Vec<Arc<Budget>>,
+    digest: u64,
+    bytes: u64,
+    is_stored: bool,
+}
+
+impl Reserved {
+    /// Reserves the bytes of a new copy in each budget, and waits for the evictor where they do not fit.
+    pub(super) async fn take(
+        budgets: impl Iterator<Item = &Arc<Budget>>,
+        (digest, ask): (u64, Ask),
+        index: u64,
+        wake: impl Fn(),
+    ) -> Option<Self> {
+        let mut reserved = Self { budgets: Vec::new(), digest, bytes: ask.bytes, is_stored: false };
+        for budget in budgets {
+            if !budget.take(digest, ask, index, &wake).await {
+                return None;
+            }
+            reserved.budgets.push(budget.clone());
+        }
+        Some(reserved)
     }
 
-    pub(super) fn add(&self, bytes: u64) {
-        self.correct(0, bytes);
+    /// Says that the copy is on its disk.
+    pub fn keep(mut self) {
+        self.is_stored = true;
     }
+}
 
-    /// Replaces `old` of the used bytes by `new`.
-    pub(super) fn correct(&self, old: u64, new: u64) {
-        let corrected = |used: u64| Some(used.saturating_sub(old).saturating_add(new));
-        // The closure never refuses.
-        let _ = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, corrected);
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        for budget in &self.budgets {
+            budget.tally.lock().settle(self.digest, self.bytes, self.is_stored);
+        }
     }
 }

@@ -223,16 +223,17 @@ impl Evictor {
         let attempt = Attempt::begin(&queues);
         let last = *budget.counted.lock();
         if last.is_none_or(|last| last.ended.elapsed() >= last.took * REST_FACTOR) {
-            let (before, commits) = (budget.used(), commits(&self.0.volumes.disks().load().disks));
+            let commits = commits(&self.0.volumes.disks().load().disks);
+            budget.tally.lock().begin_count();
             let count = |disk: &Disk| {
                 let budget = budget.clone();
-                let count = move |disk: Opened| async move { disk.count(&budget.parts).await };
+                let count = move |disk: Opened| async move { disk.count(&budget).await };
                 Opened::on_walker(&self.0.state.crew, disk.clone(), count)
             };
-            match try_join_all(disks.iter().map(count)).await {
-                Ok(counts) => budget.correct(before, counts.into_iter().sum()),
-                Err(error) => tracing::debug!("the bytes under a budget are not counted: {error}"),
-            }
+            let counts = try_join_all(disks.iter().map(count))
+                .await
+                .inspect_err(|error| tracing::debug!("the bytes under a budget are not counted: {error}"));
+            budget.tally.lock().end_count(counts.ok().map(|counts| counts.into_iter().sum()));
             *budget.counted.lock() =
                 Some(Counted { ended: Instant::now(), took: attempt.began.elapsed(), commits });
         }

@@ -7,9 +7,11 @@
 //! | file | its part |
 //! |---|---|
 //! | `history` | remembers the reads of names |
+//! | `awaited` | the blocks that were downloaded ahead of their readers |
 //! | `policy` | decides the order of eviction |
 //! | `queue` | the fills and writes that wait for room |
 //! | `budget` | this target's share of a rule's budget |
+//! | `tally` | the bytes under a budget |
 //! | `evictor` | decides when to evict, and how much |
 //! | `round` | frees a number of bytes |
 //! | `survey` | finds the copies that go first |
@@ -17,6 +19,7 @@
 //! | `partial` | finds blocks without a header, and headers without blocks |
 //! | `extra` | removes the extra copies of objects that are no longer hot |
 
+mod awaited;
 mod budget;
 pub(crate) mod evictor;
 mod extra;
@@ -29,6 +32,7 @@ mod round;
 mod simulation;
 mod stretches;
 mod survey;
+mod tally;
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -45,7 +49,9 @@ use weir_types::limits::{self, EVICTION_PARTS as PARTS};
 
 use crate::committer::now_ns;
 use crate::uring::RingDisk;
+use awaited::Awaited;
 use budget::Budget;
+pub use budget::Reserved;
 use history::{History, State};
 use policy::Trend;
 use queue::{Ask, Need, Queue};
@@ -68,6 +74,7 @@ pub struct Room {
     /// When the disk was attached, in milliseconds since 1970.
     attached_ms: u64,
     history: History,
+    awaited: Awaited,
     trend: Trend,
     queue: Queue,
     /// The budgets of the target. All disks have the same.
@@ -90,6 +97,7 @@ impl Room {
             device: std::fs::metadata(path).ok().map(|found| found.dev()),
             history: History::new(names.clamp(limits::REMEMBERED_NAMES_MIN, limits::REMEMBERED_NAMES_MAX)),
             attached_ms: now_ms(),
+            awaited: Awaited::default(),
             trend: Trend::default(),
             queue: Queue::default(),
             budgets: ArcSwap::default(),
@@ -121,36 +129,42 @@ impl Room {
         self.history.prefetch(digest, now_ms());
     }
 
+    /// Notes that a block is downloaded ahead of its reader. It stays for some seconds, unless a write needs its space.
+    pub fn note_ahead(&self, digest: u64) {
+        self.awaited.add(digest, now_ms());
+    }
+
+    /// Notes that a reader has reached a block, which may have come ahead of it.
+    pub fn note_reached(&self, digest: u64) {
+        self.awaited.remove(digest);
+    }
+
     /// The time of the name's last read in nanoseconds since 1970, if this process remembers one.
     pub fn last_read_ns(&self, digest: u64) -> Option<u64> {
         self.history.past(digest).map(|past| past.read_ms.saturating_mul(1_000_000))
     }
 
-    /// Whether a copy of `bytes` may be stored. Waits for the evictor if that is behind.
+    /// Room for a copy of `bytes`, if it may be stored. Waits for the evictor if that is behind.
     pub async fn for_copy(
         &self,
         volume: &Volume<RingDisk>,
         view: &ClusterView,
         named: Named<'_>,
         bytes: u64,
-    ) -> bool {
+    ) -> Option<Reserved> {
         let is_for_job = self.history.past(named.digest).is_some_and(|past| past.state == State::Prefetched)
             && fetching_since_ms(view).is_some();
         let ask = Ask { need: if is_for_job { Need::Job } else { Need::Fill }, bytes };
-        for budget in
-            self.budgets.load_full().iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()))
-        {
-            if !budget.take(ask, view.index, || self.wake()).await {
-                return false;
-            }
-        }
+        let budgets = self.budgets.load_full();
+        let covering = budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
+        let reserved = Reserved::take(covering, (named.digest, ask), view.index, || self.wake()).await?;
         let space = self.wait(|| space_now(volume), (&view.config.space, view.index), ask).await;
         let is_open = |space: Space| view.config.space.fill(space.used, space.total()) < Fill::Out;
         let fits = is_open(space) && is_open(of_files(space)) && bytes <= space.free;
         if fits {
             self.note_fill(named, bytes, space.total());
         }
-        fits
+        fits.then_some(reserved)
     }
 
     /// Whether a block of an extra copy may be stored. It never waits, and never takes the disk above `space.highwm`.
@@ -193,7 +207,7 @@ impl Room {
                 .load()
                 .iter()
                 .filter(|budget| budget.covers(named.bucket, named.name.as_str()))
-                .for_each(|budget| budget.add(bytes));
+                .for_each(|budget| budget.tally.lock().add(named.digest, bytes));
             self.note_fill(named, bytes, total);
         }
         let is_far = |space: Space, least: u64| {

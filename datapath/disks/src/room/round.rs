@@ -166,9 +166,10 @@ impl Round {
     }
 
     fn question(&self, bytes: u64) -> Survey<'_> {
-        let fetching_ms = fetching_since_ms(&self.view).filter(|_| self.goal.need() < Need::Write);
+        let keeps_awaited = self.goal.need() < Need::Write;
+        let fetching_ms = fetching_since_ms(&self.view).filter(|_| keeps_awaited);
         let (held_since_ms, takes_pins) = (fetching_ms.unwrap_or(u64::MAX), self.goal.need() == Need::Store);
-        Survey { view: &self.view, parts: &self.parts, held_since_ms, takes_pins, bytes }
+        Survey { view: &self.view, parts: &self.parts, held_since_ms, keeps_awaited, takes_pins, bytes }
     }
 
     /// The bytes that an eviction frees: a budget counts sizes, and a file system counts its blocks.
@@ -267,7 +268,7 @@ impl Round {
         let name = &candidate.name;
         let budgets = room.budgets.load();
         let covering = budgets.iter().filter(|budget| budget.covers(&part.stored, name));
-        covering.for_each(|budget| budget.correct(candidate.bytes, 0));
+        covering.for_each(|budget| budget.tally.lock().subtract(candidate.bytes));
         true
     }
 }

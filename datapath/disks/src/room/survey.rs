@@ -10,6 +10,7 @@ use weir_cluster::{ClusterView, hrw};
 use weir_store::{ListQuery, ListedObject, StoreError, Volume};
 use weir_types::{BlocksId, Bucket, limits};
 
+use super::budget::Budget;
 use super::history::{Past, State};
 use super::now_ms;
 use super::policy::{Order, Rank};
@@ -154,12 +155,13 @@ impl Opened {
         }
     }
 
-    /// The bytes of all copies and blocks of these parts.
-    pub(super) async fn count(&self, parts: &[Part]) -> Result<u64, StoreError> {
+    /// The bytes of the copies and blocks under a budget, without those that its tally adds itself.
+    pub(super) async fn count(&self, budget: &Budget) -> Result<u64, StoreError> {
         let mut bytes = 0u64;
-        for part in parts {
+        for part in &budget.parts {
+            let is_known = |name: &str| budget.tally.lock().knows(hrw::object_digest(&part.stored, name));
             let add = |name: &str, listed: &ListedObject| {
-                if listed.partial().is_none() && part.object_of(name).is_some() {
+                if listed.partial().is_none() && part.object_of(name).is_some() && !is_known(name) {
                     bytes = bytes.saturating_add(listed.size);
                 }
                 ControlFlow::Continue(())
@@ -178,6 +180,8 @@ pub(super) struct Survey<'s> {
     pub(super) parts: &'s [Part],
     /// Copies that a job has asked for after this time stay, in milliseconds since 1970.
     pub(super) held_since_ms: u64,
+    /// Whether the blocks stay that a reader awaits.
+    pub(super) keeps_awaited: bool,
     /// Whether pinned copies may go.
     pub(super) takes_pins: bool,
     /// The bytes to find.
@@ -257,7 +261,11 @@ impl Survey<'_> {
     ) -> Option<((Tier, Rank), Past)> {
         let rules = self.view.cache.of(&part.remote, part.object_of(name)?);
         let arrived_ms = listed.modified_ns / 1_000_000;
-        let known = disk.room.history.past(hrw::object_digest(&part.stored, name));
+        let digest = hrw::object_digest(&part.stored, name);
+        if self.keeps_awaited && part.has_blocks() && disk.room.awaited.has(digest, now_ms()) {
+            return None;
+        }
+        let known = disk.room.history.past(digest);
         let past = known.unwrap_or(Past { read_ms: arrived_ms, reads: 1, state: State::Cached });
         if rules.pinned && !self.takes_pins || listed.partial().is_some() || self.is_held(past) {
             return None;

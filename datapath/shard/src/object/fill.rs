@@ -212,7 +212,7 @@ async fn fill(
         let is_current = begun.as_ref().is_none_or(|begun| begun.keep().is_some());
         download.keep().filter(|_| is_current && cold::may_keep(place, &head))
     };
-    if !room::for_copy(shard, place, size).await {
+    let Some(reserved) = room::for_copy(place, size).await else {
         let Source::Origin(stream) = source else { return lead.fail(FlightError::NoSpace) };
         let is_huge = size > place.volume().mountpath().space().total() / 2;
         match partial::id_of(place, &stream).filter(|_| is_huge).and_then(|id| Some((id, permit()?))) {
@@ -225,7 +225,7 @@ async fn fill(
             }
         }
         return;
-    }
+    };
     drop(unkept);
     let (checksums, blocks) = (source.checksums(place), blocks_of(&source));
     let kinds = put::kinds(place, checksums.iter().map(|sum| sum.kind));
@@ -252,7 +252,11 @@ async fn fill(
     let terms = Terms { if_match: header.map(|etag| Condition::Etags(vec![etag])), ..Terms::default() };
     let is_committed = flight_file::commit(shard, (place, lead), prepared, head.attrs.clone(), terms).await;
     drop(permit);
-    if let Some(id) = blocks.filter(|_| is_committed) {
+    if !is_committed {
+        return;
+    }
+    reserved.keep();
+    if let Some(id) = blocks {
         shard.shared.walker.state().blocks.remove(&place.bucket, &place.name, id).await;
     }
 }

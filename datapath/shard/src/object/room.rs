@@ -1,6 +1,7 @@
 //! Tells the evictor ([`weir_disks::room`]) of reads, fills and writes, and waits for it where a disk is full.
 
 use weir_cluster::Fill;
+use weir_disks::room::Reserved;
 use weir_replicas::Named;
 use weir_store::{DiskError, DiskErrorKind, StoreError};
 
@@ -8,9 +9,12 @@ use crate::fail::Failure;
 use crate::object::place::Place;
 use crate::shard::Shard;
 
-/// Whether to keep `bytes` more at this place. If not, the reader gets them straight from the origin.
-pub(crate) async fn for_copy(_shard: &Shard, place: &Place, bytes: u64) -> bool {
-    place.keeps_copies() && place.disk().room.for_copy(place.volume(), &place.view, named(place), bytes).await
+/// Room for `bytes` more at this place. Without it, the reader gets them straight from the origin.
+pub(crate) async fn for_copy(place: &Place, bytes: u64) -> Option<Reserved> {
+    if !place.keeps_copies() {
+        return None;
+    }
+    place.disk().room.for_copy(place.volume(), &place.view, named(place), bytes).await
 }
 
 /// Whether to keep a block of an extra copy.
@@ -47,6 +51,16 @@ pub(crate) fn note_read(_shard: &Shard, place: &Place) {
 /// Notes that a job wants a copy of the object. The evictor keeps it while the job runs.
 pub(crate) fn note_prefetch(place: &Place) {
     place.disk().room.note_prefetch(place.digest());
+}
+
+/// Notes that a block is downloaded ahead of its reader.
+pub(crate) fn note_ahead(block: &Place) {
+    block.disk().room.note_ahead(block.digest());
+}
+
+/// Notes that a reader has reached a block that it did not find cached.
+pub(crate) fn note_reached(block: &Place) {
+    block.disk().room.note_reached(block.digest());
 }
 
 fn named(place: &Place) -> Named<'_> {

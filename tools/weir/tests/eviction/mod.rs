@@ -117,11 +117,13 @@ fn a_prefix_stays_within_its_budget_on_all_targets() {
     };
     tier.read(&free);
     tier.read(&shuffled(&bound, 0));
+    until("all copies are stored", || (tier.bytes("/bound/") == 2 * BUDGET).then_some(()));
     // The rule applies to the copies that are there already, and to later ones.
     tier.rule("bound/", json!({ "budget": BUDGET }));
     is_within(BUDGET);
     let misses = tier.read(&shuffled(&bound, 1));
-    assert!(tier.bytes("/bound/") <= BUDGET / 100 * 105);
+    let used = tier.bytes("/bound/");
+    assert!(used <= BUDGET / 100 * 105, "{used} of {BUDGET}");
     assert!(misses * 100 / bound.len() <= 70, "{misses} of {}", bound.len());
     is_within(BUDGET);
     assert_eq!(tier.read(&free), 0);

@@ -136,7 +136,7 @@ async fn by_flight(
             if super::head(shard, place).await.is_ok() {
                 return Ok(Look::Again);
             }
-            if place.is_out_of_space() && !room::for_copy(shard, place, limits::CACHE_BLOCK_BYTES).await {
+            if place.is_out_of_space() && room::for_copy(place, limits::CACHE_BLOCK_BYTES).await.is_none() {
                 // Without room, a request for whole blocks would only cost the origin more bytes.
                 lead.fail(FlightError::NoSpace);
                 return Ok(Look::Unkept);

@@ -203,6 +203,9 @@ impl Cursor {
         if self.is_clients && is_hit {
             room::note_read(&remote.shard, &block);
         }
+        if !is_hit {
+            room::note_reached(&block);
+        }
         if let Some(ahead) = ahead.filter(|ahead| !ahead.is_empty()) {
             Box::pin(download::request(remote, None, ahead)).await;
         }
@@ -226,6 +229,7 @@ impl Cursor {
     /// The source for a block that is not on its disk.
     async fn missing(&self, at: u64, block: Place) -> Result<Stretch, Failure> {
         let (remote, number) = (&self.remote, at / CACHE_BLOCK_BYTES);
+        room::note_reached(&block);
         if let Some(whole) = self.whole().await {
             return Ok(whole);
         }

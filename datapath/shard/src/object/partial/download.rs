@@ -7,8 +7,9 @@ use std::rc::Rc;
 use futures_util::future::join_all;
 use weir_cluster::hrw;
 use weir_disks::RingFile;
+use weir_disks::room::Reserved;
 use weir_replicas::NameGuard;
-use weir_store::{Attrs, Expected, FlightError, FlightHead, Lead, Terms};
+use weir_store::{Attrs, Expected, FlightError, FlightHead, Lead};
 use weir_types::bytes_of_blocks;
 use weir_types::limits::BLOCKS_OF_REQUEST_MAX;
 
@@ -26,6 +27,7 @@ pub(crate) struct Claimed {
     pub(crate) number: u64,
     pub(crate) place: Place,
     pub(crate) lead: Lead<RingFile>,
+    pub(crate) reserved: Reserved,
 }
 
 impl Claimed {
@@ -36,7 +38,7 @@ impl Claimed {
         size: u64,
         next: impl AsyncFnMut() -> Result<Option<B>, Failure>,
     ) -> Result<(), Failure> {
-        let Self { place, lead, .. } = self;
+        let Self { place, lead, reserved, .. } = self;
         let written = async {
             let head = FlightHead { size: Some(size), attrs: Attrs::default() };
             let writer = flight_file::write(shard, (&place, &lead), head, &[], false, next).await?;
@@ -44,8 +46,10 @@ impl Claimed {
         };
         match written.await {
             Ok(prepared) => {
-                flight_file::commit(shard, (&place, lead), prepared, Attrs::default(), Terms::default())
-                    .await;
+                let (attrs, terms) = Default::default();
+                if flight_file::commit(shard, (&place, lead), prepared, attrs, terms).await {
+                    reserved.keep();
+                }
                 Ok(())
             }
             Err(failure) => {
@@ -72,6 +76,10 @@ pub(super) async fn request(remote: &Rc<Remote>, needed: Option<u64>, ahead: Ran
     {
         return None;
     }
+    claimed
+        .iter()
+        .filter(|block| needed != Some(block.number))
+        .for_each(|block| room::note_ahead(&block.place));
     while let Some(first) = claimed.first().map(|block| block.number) {
         let is_next = |(block, number): &(&Claimed, u64)| block.number == *number;
         let neighbours = claimed.iter().zip(first..first + BLOCKS_OF_REQUEST_MAX).take_while(is_next).count();
@@ -107,11 +115,12 @@ async fn claim(remote: &Remote, needed: Option<u64>, ahead: Range<u64>) -> (Vec<
         let joined = match joined {
             Joined::Leads(lead) => {
                 let bytes = bytes_of_blocks(number..number + 1, remote.record.size).len;
-                has_room = has_room && room::for_copy(shard, &place, bytes).await;
+                let reserved = if has_room { room::for_copy(&place, bytes).await } else { None };
+                has_room = reserved.is_some();
                 let flight = lead.flight().clone();
-                match has_room {
-                    true => claimed.push(Claimed { number, place, lead }),
-                    false => lead.fail(FlightError::NoSpace),
+                match reserved {
+                    Some(reserved) => claimed.push(Claimed { number, place, lead, reserved }),
+                    None => lead.fail(FlightError::NoSpace),
                 }
                 Joined::Follows(flight)
             }
