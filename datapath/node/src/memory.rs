@@ -8,6 +8,8 @@ pub(crate) fn bytes_max() -> Option<u64> {
     let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let hierarchies = [
         (group_of(&own), "/sys/fs/cgroup", "memory.max"),
+        // Above this limit the kernel slows the node down.
+        (group_of(&own), "/sys/fs/cgroup", "memory.high"),
         (memory_group_of(&own), "/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
     ];
     let groups =

@@ -15,7 +15,7 @@ pub struct Wishes {
     pub shards: usize,
     /// Physical cores that are kept for the service threads. With 0 they share the cores of the shards.
     pub service_cores: usize,
-    /// Whether threads are bound to CPUs at all.
+    /// Whether threads may be bound to CPUs at all.
     pub pin: bool,
 }
 
@@ -68,7 +68,10 @@ impl Plan {
         // Surplus shards share CPUs with each other. They join the control thread only on a small host.
         let beside_control = control.iter().filter(|_| !spares_one);
         let shards = free.iter().chain(beside_control).copied().cycle().take(count).collect();
-        Ok(Self { topology, pin: wishes.pin, shards, control, service })
+        // Containers with a quota share their CPUs. If each bound its threads, all would take the first cores.
+        let cpus: usize = topology.cores.iter().map(|core| core.cpus.len()).sum();
+        let pin = wishes.pin && topology.quota >= cpus;
+        Ok(Self { topology, pin, shards, control, service })
     }
 
     /// The number of shards.

@@ -144,6 +144,7 @@ fn a_container_keeps_to_its_cpus_and_its_quota() {
     );
     let quota = Plan::new(EPYC.within(&Vec::from_iter(0..128), 4), DEFAULT).unwrap();
     assert_eq!((quota.shards(), quota.cores()), (3, 4));
+    assert_eq!((quota.cpus(Place::Shard(0)), quota.shards_may_spin()), (vec![], false));
     let without_sysfs = Topology::read(Path::new("/none"), &[0, 1, 2], 3);
     assert_eq!(shard_cpus(&Plan::new(without_sysfs, DEFAULT).unwrap()), [0, 1]);
 }
