@@ -1,5 +1,6 @@
 """The commands for production in docs/guide/start.md as printed, on hosts that are directories and loopback addresses."""
 
+import contextlib
 import os
 import pathlib
 import re
@@ -98,11 +99,30 @@ def test_from_a_bucket_and_disks_to_a_cluster(hosts, origin):
     ("--disk /disks/0", "--disk /disks/1", "twice"),
     ("s3://datasets --user 'a b'", "s3://datasets", "a b"),
     ("--host 192.0.2.1", "--host weir1.example.com", "listen on 192.0.2.1"),
+    ("--host https://weir1.example.com", "--host weir1.example.com", "without a scheme or a port"),
+    ("--host weir1.example.com:8080", "--host weir1.example.com", "without a scheme or a port"),
 ])
 def test_a_wrong_answer_leaves_no_file(hosts, wrong, right, cause):
     done = hosts[0].shell(FIRST.splitlines()[0].replace(right, wrong))
     assert done.returncode == 1 and cause in done.stderr, done.stderr
     assert not [path for path in hosts[0].base.rglob("*") if path.is_file()]
+
+
+@pytest.mark.parametrize("disks", ["{0}/0, '{0}/1'", "{0}/0,{0}/1", "{0}/*", "~/disks/0 ~/disks/[1-9]"])
+def test_init_takes_disks_as_people_type_them_and_asks_again(hosts, disks):
+    host, (terminal, end) = hosts[0], os.openpty()
+    answers = ['"/open', f"{host.base}/absent", "/ /", disks.format(host.base / "disks"), f"https://{host.address}", host.address, "gs://b", ""]
+    os.write(terminal, "".join(f"{answer}\n" for answer in answers).encode())
+    command = [binary(), *shlex.split(host.localized("weir init"))[1:]]
+    done = subprocess.run(command, stdin=end, stderr=end, stdout=subprocess.PIPE, env=os.environ | {"HOME": str(host.base)}, check=False)
+    os.close(end)
+    shown = b""
+    with open(terminal, "rb", buffering=0) as screen, contextlib.suppress(OSError):
+        while more := screen.read(4096):
+            shown += more
+    assert done.returncode == 0, shown
+    assert all(cause in shown for cause in (b"quotation mark", b"mount the disk", b"twice", b"without a scheme", b"expected an s3://")), shown
+    assert re.findall(r"/disks/(\d)", (host.base / "etc/weir/weir.toml").read_text()) == ["0", "1"]
 
 
 def test_init_tells_how_to_undo_an_immutable_bucket(hosts):

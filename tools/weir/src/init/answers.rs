@@ -5,13 +5,11 @@ use std::path::PathBuf;
 
 use weir_types::{Bucket, Provider};
 
-use super::InitArgs;
+use super::{InitArgs, disks};
 use crate::error::ToolError;
 use crate::output::Output;
 use crate::uri::BucketUri;
 
-/// The directories that a node makes on each of its disks at its first start.
-pub(super) const OF_NODE: [&str; 2] = [".weir", "%wk"];
 const LOOPBACK: &str = "127.0.0.1";
 
 pub(super) struct Answers {
@@ -28,53 +26,42 @@ pub(super) struct Answers {
 impl Answers {
     /// Asks only if no disk is given, so that a complete command never waits.
     pub(super) fn gather(args: &InitArgs, output: Output) -> Result<Self, ToolError> {
-        let ask = |question: &str| if args.disks.is_empty() { output.line(question) } else { Ok(None) };
-        let disks = match ask("Directories on the disks, separated by spaces:")? {
-            Some(line) => line.split_whitespace().map(PathBuf::from).collect(),
-            None => args.disks.clone(),
-        };
-        let disks = checked(&disks)?;
-        let or_ask = |given: Option<String>, question: &str| {
-            given.map_or_else(|| ask(question), |given| Ok(Some(given)))
-        };
-        let host =
-            or_ask(args.host.clone(), &format!("Name or address of this host for clients [{LOOPBACK}]:"))?;
-        let host = host.as_deref().unwrap_or(LOOPBACK).trim_matches(['[', ']']).to_owned();
-        let listen = SocketAddr::new(args.address.map_or_else(|| address_of(&host), Ok)?, args.port);
+        let dialogue = Dialogue(args.disks.is_empty().then_some(output));
+        let disks = dialogue.until_valid("Directories on the disks, separated by spaces:", |line| {
+            disks::checked(&line.map_or_else(|| Ok(args.disks.clone()), disks::in_line)?)
+        })?;
+        let question = format!("Name or address of this host for clients [{LOOPBACK}]:");
+        let (host, address) = dialogue.unless_given(args.host.as_deref(), &question, |host| {
+            let host = bare_host(host.unwrap_or(LOOPBACK))?;
+            Ok((host.to_owned(), args.address.map_or_else(|| address_of(host), Ok)?))
+        })?;
+        let listen = SocketAddr::new(address, args.port);
         if listen.ip().is_unspecified() {
             return Err(ToolError::Usage(format!(
                 "{}: expected one address, which other nodes can call",
                 listen.ip()
             )));
         }
-        let (mut bucket, mut origin) =
-            (args.bucket.as_ref().map(|bucket| bucket.0.to_string()), args.origin.clone());
-        let mut is_immutable = args.immutable;
-        if args.join.is_none() {
-            bucket = or_ask(bucket, "A bucket at the origin, as in s3://datasets [none]:")?;
-            if bucket.is_some() {
-                origin = or_ask(origin, "Its S3 endpoint [AWS]:")?;
-                while !is_immutable {
-                    let answer =
-                        ask("Do other programs replace or delete its objects, not through Weir? [yes]:")?;
-                    match answer.map(|answer| answer.to_lowercase()).as_deref() {
-                        None | Some("y" | "yes") => break,
-                        answer => is_immutable = matches!(answer, Some("n" | "no")),
-                    }
+        let dialogue = Dialogue(dialogue.0.filter(|_| args.join.is_none()));
+        let given = args.bucket.as_ref().map(|bucket| bucket.0.to_string());
+        let question = "A bucket at the origin, as in s3://datasets [none]:";
+        let bucket =
+            dialogue.unless_given(given.as_deref(), question, |text| text.map(s3_bucket).transpose())?;
+        let dialogue = Dialogue(dialogue.0.filter(|_| bucket.is_some()));
+        let origin =
+            dialogue.unless_given(args.origin.as_deref(), "Its S3 endpoint [AWS]:", |url| match url {
+                Some(url) if !url.contains("://") => {
+                    Err(ToolError::Usage(format!("{url}: expected a URL, as in https://{url}")))
                 }
-            }
-        }
-        let bucket = bucket
-            .map(|text| text.parse::<BucketUri>())
-            .transpose()
-            .map_err(ToolError::Usage)?
-            .map(|uri| uri.0);
-        if let Some(other) = bucket.as_ref().filter(|bucket| bucket.provider != Provider::Aws) {
-            let text = format!(
-                "{other}: expected an s3:// bucket. Add other origins to the configuration afterwards"
-            );
-            return Err(ToolError::Usage(text));
-        }
+                url => Ok(url.map(str::to_owned)),
+            })?;
+        let question = "Do other programs replace or delete its objects, not through Weir? [yes]:";
+        let is_immutable = args.immutable
+            || dialogue.until_valid(question, |answer| match answer.map(str::to_lowercase).as_deref() {
+                None | Some("y" | "yes") => Ok(false),
+                Some("n" | "no") => Ok(true),
+                Some(_) => Err(ToolError::Usage("expected yes or no".into())),
+            })?;
         Ok(Self { disks, host, listen, bucket, origin, is_immutable })
     }
 
@@ -92,22 +79,55 @@ impl Answers {
     }
 }
 
-/// The absolute paths of disks that exist and belong to no node.
-fn checked(disks: &[PathBuf]) -> Result<Vec<PathBuf>, ToolError> {
-    if disks.is_empty() {
-        return Err(ToolError::Call("expected at least one --disk".into()));
+/// The questions to a person. It asks none without an output.
+struct Dialogue(Option<Output>);
+
+impl Dialogue {
+    /// Asks again until `read` accepts the answer. `read` gets `None` for an empty line, and if nobody is asked.
+    fn until_valid<T>(
+        &self,
+        question: &str,
+        read: impl Fn(Option<&str>) -> Result<T, ToolError>,
+    ) -> Result<T, ToolError> {
+        let Some(output) = self.0 else { return read(None) };
+        loop {
+            let line = output.line(question)?;
+            match read(line.as_deref()) {
+                Err(error) if line.is_some() => output.note(&error.to_string()),
+                read => return read,
+            }
+        }
     }
-    let check = |disk: &PathBuf| {
-        let refused = |why: &str| Err(ToolError::Usage(format!("--disk {}: {why}", disk.display())));
-        if !disk.is_dir() {
-            return refused("expected a directory: mount the disk first");
-        }
-        if OF_NODE.iter().any(|name| disk.join(name).exists()) {
-            return refused("it is a disk of a node already");
-        }
-        std::path::absolute(disk).map_err(ToolError::file(disk))
-    };
-    disks.iter().map(check).collect()
+
+    /// Asks only if no flag has given the answer.
+    fn unless_given<T>(
+        &self,
+        given: Option<&str>,
+        question: &str,
+        read: impl Fn(Option<&str>) -> Result<T, ToolError>,
+    ) -> Result<T, ToolError> {
+        if given.is_some() { read(given) } else { self.until_valid(question, read) }
+    }
+}
+
+fn s3_bucket(text: &str) -> Result<Bucket, ToolError> {
+    match text.parse().map_err(ToolError::Usage)? {
+        BucketUri(bucket) if bucket.provider == Provider::Aws => Ok(bucket),
+        BucketUri(other) => Err(ToolError::Usage(format!(
+            "{other}: expected an s3:// bucket. Add other origins to the configuration afterwards"
+        ))),
+    }
+}
+
+/// A name or an address, without the brackets of IPv6.
+fn bare_host(text: &str) -> Result<&str, ToolError> {
+    let host = text.trim_matches(['[', ']']);
+    match host.contains([':', '/']) && host.parse::<IpAddr>().is_err() {
+        true => Err(ToolError::Usage(format!(
+            "--host {text}: expected only a name or an address, without a scheme or a port: --port sets the port"
+        ))),
+        false => Ok(host),
+    }
 }
 
 fn address_of(host: &str) -> Result<IpAddr, ToolError> {

@@ -11,8 +11,9 @@ use serde_json::json;
 use toml::{Table, Value};
 use weir_node::Location;
 
-use super::answers::{Answers, OF_NODE};
+use super::answers::Answers;
 use super::certificates::Pair;
+use super::disks::OF_NODE;
 use super::joining::Joining;
 use crate::commands::env;
 use crate::commands::user::text;

@@ -5,6 +5,7 @@
 
 mod answers;
 mod certificates;
+mod disks;
 mod files;
 mod joining;
 
