@@ -1,5 +1,6 @@
 """The routes of the hub, with its own client: `HF_ENDPOINT` names a cluster in front of a hub that the test runs."""
 
+import base64
 import io
 import json
 import os
@@ -140,7 +141,7 @@ def test_errors_are_those_of_the_hub(site, hub):
     with pytest.raises(errors.RepositoryNotFoundError):
         api.model_info("org/absent")
     for revision in ("absent", "0" * 40):
-        with pytest.raises(errors.RevisionNotFoundError):
+        with pytest.raises(errors.RevisionNotFoundError, match=f"first/use has no branch, tag or commit {revision}"):
             api.model_info("first/use", revision=revision)
     with pytest.raises(errors.EntryNotFoundError):
         api.hf_hub_download("first/use", "absent", cache_dir=site.directory())
@@ -257,6 +258,16 @@ def test_a_login_takes_a_token_of_the_hub_or_of_weir(site, hub):
         assert (account["name"], account["auth"]["accessToken"]["role"], "email" in account) == (name, "read", False)
     assert site.api(0, site.admin).whoami() == site.api(0, f"hf_{site.admin}").whoami()
     assert site.get("api/whoami-v2", "hf_wrong").status == site.get("api/whoami-v2").status == 401
+
+
+def test_a_token_may_be_the_password_of_the_url(site, hub):
+    hub.accounts = {"hf_ann": "ann", "of-a-proxy": "nobody"}
+    for pair, status in [("any:hf_ann", 200), (f":{site.admin}", 200), (f"any:hf_{site.admin}", 200), ("any:hf_wrong", 401),
+                         (f"any:{site.admin}x", 401), ("hf_ann", 401), ("any:", 401), ("any:of-a-proxy", 401),
+                         ("any:hf_ann\r\nX: y", 401)]:
+        basic = [("Authorization", f"Basic {base64.b64encode(pair.encode()).decode()}")]
+        assert site.get("api/whoami-v2", headers=basic).status == status, pair
+    assert site.get("api/whoami-v2", headers=[("Authorization", "bearer hf_ann")]).status == 200
 
 
 def test_a_mirror_need_not_know_expand(site, hub):

@@ -178,8 +178,8 @@ class Hub(http.server.ThreadingHTTPServer):
         repository.commit(files)
         return repository
 
-    def name_in(self, *nodes):
+    def name_in(self, *nodes, token=None):
         """Makes this hub an origin of nodes that have not started yet."""
         for node in nodes:
             with node.config.open("a") as config:
-                config.write(f'[[origins]]\nprovider = "hf"\nendpoint = "{self.url}"\n')
+                config.write(f'[[origins]]\nprovider = "hf"\nendpoint = "{self.url}"\n' + (f'token = "{token}"\n' if token else ""))

@@ -32,7 +32,7 @@ impl Environment {
             "test_training_guide.py" | "test_range_readers.py" | "test_programs_beside_writers.py" => {
                 &[Self::Training]
             }
-            "test_hub.py" | "test_serving_guide.py" => &[Self::Hub],
+            "test_hub.py" | "test_hub_programs.py" | "test_serving_guide.py" => &[Self::Hub],
             "test_cloud_emulators.py" => &[Self::Emulators],
             _ => &[Self::Newer],
         }

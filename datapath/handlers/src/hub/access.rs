@@ -86,7 +86,14 @@ impl Hub<'_, '_> {
             }
             (line, _) => line,
         };
-        let line = line.map_err(|error| if error.code == NO_ENTRY { absent(revision) } else { error })?;
+        let line = line.map_err(|error| match error.code {
+            NO_ENTRY => absent(revision),
+            hub::NO_REVISION => {
+                let message = format!("{} has no branch, tag or commit {}", revision.id, revision.name);
+                HubError { message, ..error }
+            }
+            _ => error,
+        })?;
         let head = std::str::from_utf8(&line).ok().and_then(Head::parse);
         head.ok_or_else(|| {
             HubError::new(500, "", format!("the cached commit of {} is not valid", revision.top()))

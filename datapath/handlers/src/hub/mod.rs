@@ -16,6 +16,7 @@
 
 mod access;
 mod api;
+mod credential;
 mod documents;
 mod errors;
 mod files;
@@ -34,9 +35,6 @@ use weir_shard::{Op, Side};
 use errors::{HubError, Refusal};
 pub use route::{Call, route};
 pub use tree::Tree;
-
-/// The beginning of every token in the form of a JWT, as Weir's own tokens are.
-const JWT: &str = "eyJ";
 
 /// A request, with the rights that its caller has in Weir and its token for the hub.
 struct Hub<'r, 'h> {
@@ -71,22 +69,7 @@ async fn admit_and_answer(
         let hub = Hub { request, grant: request.admit().map_err(HubError::of)?, token };
         return hub.send_to_peer(conn).await;
     }
-    // Clients have one place for a token. The gate must not see one that is meant for the hub.
-    let bearer = request.head.header("authorization").and_then(|value| value.strip_prefix("Bearer "));
-    // Some clients send only tokens that begin like the hub's. Those have no dots.
-    let disguised = bearer
-        .and_then(|token| token.strip_prefix("hf_"))
-        .filter(|own| own.starts_with(JWT) && own.contains('.'));
-    let token = bearer.filter(|token| !token.starts_with(JWT) && disguised.is_none()).map(LentToken::new);
-    let mut head = request.head.without_field(if token.is_some() { "authorization" } else { LENT_HEADER });
-    if let Some(own) = disguised {
-        let with_own = head
-            .head()
-            .without_field("authorization")
-            .head()
-            .with_field("authorization", &format!("Bearer {own}"));
-        head = with_own.map_err(|error| HubError::new(400, "", error.to_string()))?;
-    }
+    let (head, token) = credential::sorted(&request.head)?;
     let request = &Request { head: head.head(), ..*request };
     let hub = Hub { request, grant: request.admit().map_err(HubError::of)?, token };
     let path = request.head.path.strip_prefix(HUB_PATH).unwrap_or_default();
