@@ -133,7 +133,18 @@ def test_a_call_that_cannot_mean_what_it_says_is_refused(node, tmp_path):
     assert "weir get" in weir(node, "sync", "ais://local/single", tmp_path, status=1).stderr
     assert "has no objects" in weir(node, "sync", "ais://local/mistyped", tmp_path).stderr
     assert "'./results/*'" in weir(node, "sync", "ais://local", tmp_path, "--exclude", tmp_path / "results/*", status=2).stderr
-    assert "no namespaces" in weir(node, "presign", "ais://#team/local/single", status=1).stderr
+
+
+def test_no_link_leads_to_another_bucket(node, monkeypatch):
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "id")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
+    weir(node, "ls", "s3://remote")
+    weir(node, "create", "ais://alias", "-p", "backend_bck=s3://remote")
+    for bucket, cause in [("ais://#team/local", "no namespaces"), ("s3://local", "local is ais://local"),
+                          ("ais://remote", "remote is s3://remote"), ("s3://alias", "alias is s3://remote")]:
+        assert cause in weir(node, "presign", f"{bucket}/x", status=1).stderr
+    for bucket in ("ais://local", "s3://remote", "ais://alias", "ais://later"):
+        assert f"/s3/{bucket.split('//')[1]}/x?" in weir(node, "presign", f"{bucket}/x").stdout
 
 
 def test_a_renamed_bucket_keeps_the_times_of_its_objects(node):

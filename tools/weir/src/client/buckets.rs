@@ -178,6 +178,13 @@ impl Client {
         })
     }
 
+    /// The bucket that has the objects of this name in the S3 API. `None` if the node does not say so at once.
+    pub(crate) fn bucket_in_s3(&self, name: &str) -> Option<String> {
+        let url = format!("{}/s3/{name}", self.endpoint);
+        let response = self.send_once(&Method::HEAD, &url, &[], &mut Payload::None).ok()?;
+        Some(response.headers().get("weir-bucket")?.to_str().ok()?.to_owned())
+    }
+
     /// Iterates over the objects of a bucket in order, and fetches each page when it is needed.
     pub(crate) fn objects(&self, bucket: &Bucket, ask: ListAsk) -> Objects {
         let first = Cursor { uuid: String::new(), token: String::new() };
@@ -191,7 +198,8 @@ impl Client {
     }
 }
 
-fn bucket(value: &Value) -> Option<Bucket> {
+/// Reads a bucket in the form of the AIS API.
+pub(crate) fn bucket(value: &Value) -> Option<Bucket> {
     let text =
         |value: &Value, key: &str| value.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
     let namespace = value.get("namespace").unwrap_or(&Value::Null);

@@ -21,7 +21,7 @@ use serde_json::Value;
 use ureq::http::{Method, Request, Response, StatusCode};
 use ureq::{Agent, Body, SendBody};
 
-pub(crate) use buckets::{Entry, ListAsk};
+pub(crate) use buckets::{Entry, ListAsk, bucket};
 pub(crate) use jobs::{Part, Status, Tally, Which};
 
 use crate::error::ToolError;

@@ -1,4 +1,4 @@
-//! `weir presign`: prints a link that reads or writes one object without a credential. It contacts no node.
+//! `weir presign`: prints a link that reads or writes one object without a credential. It works without a node.
 
 use clap::Args;
 use hmac::{Hmac, Mac};
@@ -6,9 +6,10 @@ use percent_encoding::utf8_percent_encode;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
-use weir_types::Namespace;
+use weir_types::{Bucket, Namespace};
 
 use super::{Context, env};
+use crate::client;
 use crate::error::ToolError;
 use crate::uri::{ObjectUri, PATH};
 
@@ -30,17 +31,31 @@ pub(crate) struct PresignArgs {
 }
 
 pub(crate) fn run(context: &Context, args: &PresignArgs) -> Result<(), ToolError> {
-    if args.uri.bucket.namespace != Namespace::default() {
-        let bucket = &args.uri.bucket;
-        return Err(ToolError::Usage(format!(
-            "links use the S3 API, which has no namespaces: it would take {bucket} for another bucket named {}",
-            bucket.name
-        )));
-    }
+    expect_own_name(context, &args.uri.bucket)?;
     let path = format!("/s3/{}/{}", args.uri.bucket.name, utf8_percent_encode(args.uri.name.as_str(), PATH));
     let link =
         signed(context.client.endpoint(), if args.put { "PUT" } else { "GET" }, &path, args.expires_in);
     print(context, &link.ok_or_else(no_key)?)
+}
+
+/// Fails if the S3 API would take the bucket's name for another bucket, as far as the node says.
+fn expect_own_name(context: &Context, bucket: &Bucket) -> Result<(), ToolError> {
+    let (client, name) = (context.client.hurried(), &bucket.name);
+    if bucket.namespace != Namespace::default() {
+        return Err(ToolError::Usage(format!(
+            "links use the S3 API, which has no namespaces: it would take {bucket} for another bucket named {name}"
+        )));
+    }
+    let Some(other) = client.bucket_in_s3(name.as_str()).filter(|found| *found != bucket.to_string()) else {
+        return Ok(());
+    };
+    let backend = client.bucket_props(bucket).ok().and_then(|props| client::bucket(&props["backend_bck"]));
+    match backend.is_some_and(|backend| backend.to_string() == other) {
+        true => Ok(()),
+        false => {
+            Err(ToolError::Usage(format!("links use the S3 API, where {name} is {other}, and not {bucket}")))
+        }
+    }
 }
 
 /// Prints a link to the live page. It is signed if the node needs a credential.

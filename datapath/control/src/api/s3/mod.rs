@@ -42,11 +42,14 @@ pub(crate) fn from_view(core: &ControlCore, op: &S3Op, grant: &Grant) -> Option<
     let (named, _) = view.bmd.by_name(name).ok()??;
     let bucket = view.behind(named);
     permitted(&bucket, view.bmd.get(&bucket)?, op, grant).ok()?;
-    Some(head(core))
+    Some(head(core, &bucket))
 }
 
-fn head(core: &ControlCore) -> ControlResponse {
-    ControlResponse::new(200).with("x-amz-bucket-region", core.config.s3.region.as_str())
+/// The answer to HeadBucket. It names the bucket with the objects, because several providers can have one name.
+fn head(core: &ControlCore, bucket: &Bucket) -> ControlResponse {
+    ControlResponse::new(200)
+        .with("x-amz-bucket-region", core.config.s3.region.as_str())
+        .with("Weir-Bucket", bucket.to_string())
 }
 
 /// The response to a refused request. The shard adds the headers that identify it (`x-amz-request-id`,
@@ -90,7 +93,7 @@ async fn on_bucket(core: &Arc<ControlCore>, name: BucketName, op: BucketOp, aske
     match op {
         BucketOp::Create(_) => Err(S3Code::InternalError.into()),
         BucketOp::Delete => bucket::delete(core, bucket, &info).await,
-        BucketOp::Head => Ok(head(core)),
+        BucketOp::Head => Ok(head(core, &bucket)),
         BucketOp::GetLocation => Ok(document(render::location(&core.config.s3.region))),
         BucketOp::GetVersioning => Ok(document(render::versioning(None))),
         BucketOp::PutVersioning(_) => bucket::put_versioning(&asked.body),
