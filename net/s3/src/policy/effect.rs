@@ -155,6 +155,13 @@ mod tests {
     }
 
     #[test]
+    fn an_allow_that_can_never_apply_is_named() {
+        let text = r#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::b"}}"#;
+        let policy = super::super::parse(text.as_bytes(), "b").unwrap();
+        assert!(doubts(&policy, false, &|_| true).concat().contains("can never apply"));
+    }
+
+    #[test]
     fn a_doubtful_denial_is_named_and_a_sound_one_is_not() {
         for (members, named) in [
             (r#""Principal": {"AWS": "Ann"}, "Action": "s3:*", "Resource": "@/*""#, "\"Ann\""),

@@ -49,13 +49,15 @@ pub(crate) fn parse(body: &[u8], bucket: &str) -> Result<Policy, S3Error> {
         .map_err(|why| S3Error::new(S3Code::MalformedPolicy, format!("the policy is refused: {why:.400}")))
 }
 
-/// Refuses a new policy with a statement that can never apply, as S3 does.
+/// Refuses a new policy with a denial that can never apply, as S3 does.
 fn expect_effect(policy: Policy) -> Read<Policy> {
     if policy.text.matches('?').count() > POLICY_QUESTION_MARKS_MAX {
         return Err(format!("expected at most {POLICY_QUESTION_MARKS_MAX} question marks: use * instead"));
     }
     let idle = (1..).zip(&policy.statements).find_map(|(number, statement)| {
-        Some(format!("statement {number} {}", effect::never_applies(statement, &policy.bucket)?))
+        // An Allow without effect leaves nothing open, and Ceph accepts it. It gets a warning.
+        let why = effect::never_applies(statement, &policy.bucket).filter(|_| !statement.allows)?;
+        Some(format!("statement {number} {why}"))
     });
     idle.map_or(Ok(policy), Err)
 }
