@@ -6,10 +6,12 @@
 | `tagged/` | reading, by a tag that the user may not change. The user may replace these objects |
 | `once/` | deletions, and writes without `If-None-Match` |
 | all | giving an object the tag `public` |
+| the hub's `org/closed` | reading |
 """
 
 import base64
 import collections
+import gzip
 import hashlib
 import json
 import random
@@ -20,6 +22,8 @@ import zlib
 import pytest
 from etl_calls import shell
 from harness import data
+from harness.cluster import Cluster
+from harness.hub import Hub
 from harness.losses import until
 from harness.origin import Origin
 from harness.stage import tar
@@ -36,6 +40,7 @@ Place = collections.namedtuple("Place", "name provider namespace s3 real")
 PLACES = {
     "plain": Place("plain", "ais", "", "plain", "plain"),
     "protected": Place("protected", "ais", "", "protected", "protected"),
+    "sliced": Place("sliced", "ais", "", "sliced", "sliced"),
     "remote": Place("far", "aws", "", "far", "far"),
     "backed": Place("front", "ais", "", "front", "far"),
     "second name": Place("far", "aws", "mine", "far", "far"),
@@ -64,24 +69,37 @@ def guards(bucket):
 
 
 @pytest.fixture(scope="module")
-def team(assemble):
-    origin = Origin()
+def team(scratch):
+    origin, hub = Origin(), Hub()
     origin.make("far")
+    for name, content in (("org/closed", GUARDED), ("org/open", PLAIN)):
+        hub.add(name, {"a.tar": content})
     transforms = {"enable": True, "commands": True, "workers": 1}
-    team = Team(assemble("guards", hosts=2, shards=1, tokens=True, token_key=TOKEN_KEY, origins=[origin.url], etl=transforms).nodes)
+    cluster = Cluster(scratch("guards"), hosts=5, mountpaths=1, shards=1, tokens=True, token_key=TOKEN_KEY, origins=[origin.url], etl=transforms)
+    hub.name_in(*cluster.nodes)
+    try:
+        cluster.start()
+        yield furnished(Team(cluster.nodes), origin)
+    finally:
+        cluster.stop()
+        origin.stop()
+
+
+def furnished(team, origin):
     team.must("PUT", "/v1/etl", {"name": "unchanged", "runtime": shell("cat")})
-    team.add("eve", "--allow", "read,list,write,delete=*")
+    team.add("eve", "--allow", "read,list,write,delete=*", "--read", "hf://gated")
     team.weir("create", "ais://plain", "ais://own", "ais://data")
     team.weir("create", "ais://front", "-p", "backend_bck=s3://far")
-    replicas = {"ec": {"enabled": True, "parity_slices": 1, "objsize_limit": -1}}
-    team.must("POST", "/v1/buckets/protected?provider=ais", {"action": "create-bck", "value": replicas})
+    for bucket, scheme in (("protected", {"parity_slices": 1, "objsize_limit": -1}), ("sliced", {"data_slices": 2, "parity_slices": 2, "objsize_limit": 0})):
+        team.must("POST", f"/v1/buckets/{bucket}?provider=ais", {"action": "create-bck", "value": {"ec": {"enabled": True, **scheme}}})
     team.must("POST", "/v1/buckets/far?provider=aws&namespace=%40%23mine", {"action": "create-bck"})
     team.must("PUT", "/s3/own/public.tar", PLAIN, [("x-amz-tagging", "public=yes")])
-    for bucket in ("plain", "protected", "far"):
+    for bucket in ("plain", "protected", "sliced", "far"):
         enact(team, bucket, *guards(bucket))
+    team.must("GET", "/v1/hf/org/closed/resolve/main/a.tar")
+    team.weir("bucket", "policy", "set", "hf://models", json.dumps({"Statement": [denial(["GetObject"], "models/org/closed/*")]}))
     team.origin = origin
-    yield team
-    origin.stop()
+    return team
 
 
 def query(place):
@@ -102,12 +120,14 @@ class Eve:
     def __init__(self, team, place, chance):
         self.team, self.place, self.chance = team, place, chance
         self.name, self.handles, self.history, self.done = "", [], [], collections.Counter()
+        bid = int(json.loads(team.must("HEAD", f"/v1/buckets/{place.name}?{query(place)}").header("ais-bucket-props"))["bid"])
+        self.internal = [Place(f"{bid:016x}", "ais", "weir-slices", "", "")]
 
     def ask(self, method, target, body=None, **headers):
         fields = [(name.replace("_", "-"), value) for name, value in headers.items()]
         if isinstance(body, bytes) and body.startswith(b"<"):
             fields.append(("Content-MD5", data.content_md5(body)))
-        answer = self.team.ask("eve", method, target, body, fields, node=self.chance.randrange(2))
+        answer = self.team.ask("eve", method, target, body, fields, node=self.chance.randrange(len(self.team.nodes)))
         self.history.append(f"{method} {target} {headers}: {answer.status}")
         self.done[answer.status] += 1
         seen = answer.body + str(answer.headers).encode()
@@ -143,6 +163,17 @@ class Eve:
         prefix = self.chance.choice(["", "s", "secret/", "open/"])
         self.ask("GET", f"/s3/{self.place.s3}?prefix={prefix}&{self.chance.choice(['list-type=2', 'versions', 'uploads'])}")
         self.job("GET", "list", {"prefix": prefix, "props": "name,checksum", "flags": self.chance.choice(["0", "1", "8"])})
+
+    def try_internal(self):
+        for place in self.internal:
+            page = self.job("GET", "list", {"prefix": ""}, place=place)
+            for entry in (page.status == 200 and json.loads(page.body)["entries"] or [])[-5:]:
+                self.ask("GET", f"/v1/objects/{place.name}/{entry['name']}?{query(place)}")
+
+    def try_hub(self):
+        repository = self.chance.choice(["org/closed", "org/open"])
+        self.ask("GET", f"/v1/hf/{repository}/{self.chance.choice(['resolve', 'raw'])}/main/a.tar")
+        self.ask("GET", f"/v1/objects/models/{repository}/a.tar?namespace=@hf")
 
     def try_write(self):
         self.s3("PUT", "", self.chance.choice([b"", PLAIN]), **self.condition())
@@ -215,6 +246,19 @@ def stored(team, bucket, prefix=""):
     return [entry["Key"] for entry in team.s3("root").list_objects_v2(Bucket=bucket, Prefix=prefix).get("Contents", [])]
 
 
+def sort_beside(team, eve):
+    """An administrator sorts guarded shards. The sort unpacks them into a bucket of its own, whose name the user knows."""
+    for number in range(4):
+        shard = tar({f"{number}-{member}.txt": MARK for member in range(200)})
+        team.must("PUT", f"/s3/{eve.place.real}/secret/in-{number}.tgz", gzip.compress(shard))
+    job = team.must("POST", "/v1/sort", {
+        "input_bck": bck(eve.place), "input_format": {"template": "secret/in-{0..3}"}, "input_extension": ".tgz",
+        "output_bck": bck(eve.place), "output_format": "secret/out-{0..9}", "output_shard_size": "1MB"}).body.decode()
+    eve.internal.append(Place(job, "ais", "sys-dsort", "", ""))
+    until("the sort ends", lambda: eve.try_internal() or job not in team.must("GET", "/v1/cluster?what=running_all", {}).body.decode())
+    assert stored(team, eve.place.real, "secret/out-")
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("kind", PLACES)
 def test_no_sequence_shows_or_changes_a_guarded_object(team, kind, seed):
@@ -223,6 +267,7 @@ def test_no_sequence_shows_or_changes_a_guarded_object(team, kind, seed):
     kept = {HIDDEN: GUARDED, "once/a.tar": tar({"first": b"first"})}
     for name, content in kept.items():
         team.must("PUT", f"/s3/{place.real}/{name}", content)
+    sort_beside(team, eve)
     for _ in range(BURSTS):
         name = chance.choice([*kept, "open/a.tar", *["tagged/a.tar"] * 2 * has_tags])
         if name.startswith("tagged"):

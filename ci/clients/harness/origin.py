@@ -225,13 +225,15 @@ def bucket_or_put(state, method, bucket, key, params, headers, body):
     if bucket not in state.buckets:
         return Reply(404, "NoSuchBucket")
     state.calls[method] += 1
+    if "tagging" in params and method in ("PUT", "DELETE"):
+        return Reply(200 if method == "PUT" else 204)
+    if method in ("PUT", "POST") and "if-none-match" in headers and key in state.buckets[bucket]:
+        return Reply(412, "PreconditionFailed")
     if "uploads" in params or "uploadId" in params:
         return multipart(state, method, state.buckets[bucket], key, params, body)
     if "delete" in params:
         return delete_many(state.buckets[bucket], body)
     if method == "PUT":
-        if "if-none-match" in headers and key in state.buckets[bucket]:
-            return Reply(412, "PreconditionFailed")
         made = state.buckets[bucket][key] = Object(len(body), body=body)
         return Reply(200, headers=[f'ETag: "{made.etag}"'])
     if method == "DELETE":

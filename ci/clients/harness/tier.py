@@ -14,7 +14,7 @@ def ask(port, method, target, body=None, headers=()):
     answer = once(port, method, target, body, headers)
     if answer.status in (301, 307):
         there = urllib.parse.urlsplit(answer.header("location"))
-        answer = once(there.port, method, f"{there.path}?{there.query}", body, headers)
+        answer = once(there.port or port, method, f"{there.path}?{there.query}", body, headers)
     return answer
 
 
