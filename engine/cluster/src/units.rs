@@ -58,6 +58,8 @@ const GO: [(&str, u64); 8] = [
     ("m", 60_000_000_000),
     ("h", 3_600_000_000_000),
 ];
+/// Go has no such unit, so it is read and never printed.
+const DAY: (&str, u64) = ("d", 24 * GO[7].1);
 
 /// Prints a duration as Go does, but without the zero seconds that AIS drops: `10s`, `100ms`, `10m`, `2h0m`,
 /// `1h30m`, `1m30s`.
@@ -97,8 +99,8 @@ pub fn print_duration(d: Duration) -> String {
     }
 }
 
-/// Parses a Go duration (`1h30m`, `1.5s`, `0`). A bare number is in nanoseconds, as in Go's JSON. Negative
-/// durations are refused, because they are meaningless in every setting.
+/// Parses a Go duration (`1h30m`, `1.5s`, `0`), or one with days. A bare number is in nanoseconds, as in Go's JSON.
+/// Negative durations are refused, because they are meaningless in every setting.
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let mut rest = text.trim();
     if let Ok(ns) = rest.parse::<u64>() {
@@ -110,7 +112,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
         let (number, tail) = rest.split_at_checked(digits)?;
         let suffix = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
         let (suffix, tail) = tail.split_at_checked(suffix)?;
-        let (_, unit) = GO.iter().find(|(name, _)| *name == suffix)?;
+        let (_, unit) = GO.iter().chain([&DAY]).find(|(name, _)| *name == suffix)?;
         let ns = match number.parse::<u64>() {
             Ok(whole) => whole.checked_mul(*unit)?,
             Err(_) => {
@@ -221,6 +223,8 @@ mod tests {
             assert_eq!(print_duration(Duration::from_nanos(ns)), text);
         }
         assert_eq!(parse_duration("1h0m0s"), Some(Duration::from_secs(3600)));
+        assert_eq!(parse_duration("1d12h"), parse_duration("1.5d"));
+        assert_eq!(parse_duration("7d").map(print_duration).as_deref(), Some("168h0m"));
         assert_eq!(parse_duration("30000000000"), Some(Duration::from_secs(30)));
         assert_eq!(parse_duration("10"), Some(Duration::from_nanos(10)));
         for bad in ["", "s", "-1s", "5x", "1h-2m", "1.2.3s", "999999999h"] {
