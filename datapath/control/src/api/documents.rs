@@ -68,17 +68,9 @@ impl Use<'_> {
                         "{own} stands for {bucket}. The document holds for {bucket} under all its names, also after {own} is removed"
                     ));
                 }
-                let is_free =
-                    |other: &&Bucket| other.may_be_same(bucket) && view.is_at_other_origin(other, bucket);
-                let free = view
-                    .bmd
-                    .iter()
-                    .map(|(other, _)| other)
-                    .filter(is_free)
-                    .filter(|_| kind == DocumentKind::Policy);
-                warnings.extend(free.map(|other| {
-                    format!("the policy does not bind {other}, which has another endpoint or profile")
-                }));
+                if kind == DocumentKind::Policy {
+                    warnings.extend(unbound(&view, bucket));
+                }
                 warnings.extend(doubts(&view, bucket, &document));
                 DocumentsChange::Set { bucket: bucket.clone(), bid, document }
             }
@@ -96,6 +88,13 @@ impl Use<'_> {
             }),
         ))
     }
+}
+
+/// One sentence for each bucket of the same name that a policy of this bucket does not bind.
+fn unbound(view: &ClusterView, bucket: &Bucket) -> impl Iterator<Item = String> {
+    let all = view.bmd.iter().map(|(other, _)| other);
+    all.filter(|other| other.may_be_same(bucket) && view.is_at_other_origin(other, bucket))
+        .map(|other| format!("the policy does not bind {other}, which has another endpoint or profile"))
 }
 
 /// One sentence for each part of a document that probably does not do what its author wants.

@@ -300,7 +300,7 @@ impl Ais<'_, '_> {
         };
         match placed {
             Ok(place) => {
-                if place.bucket.is_remote() && self.request.refuses_caches() {
+                if place.bucket.is_remote() && self.request.head.refuses_caches() {
                     place.raise(weir_shard::Want::NoCache);
                 }
                 Ok(Located::Here(self.at_asked_version(place)))

@@ -173,7 +173,7 @@ impl Ais<'_, '_> {
     /// Makes the read that follows return the version that the origin has now. With `Cache-Control: no-cache`, that
     /// includes its metadata.
     pub(super) async fn refresh(&self, place: &Place) -> Result<(), Refusal> {
-        if self.request.refuses_caches() {
+        if self.request.head.refuses_caches() {
             place.raise(weir_shard::Want::Source);
         }
         let refreshed = Box::pin(latest::refresh(self.request.shard, place)).await;

@@ -29,6 +29,22 @@ const OF_SIGNER: [&str; 10] = [
     "user-agent",
 ];
 
+/// The version of the signature in a URL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Presigned {
+    Version2,
+    Version4,
+}
+
+impl Presigned {
+    fn of(query: &str) -> Option<Self> {
+        match query.contains("AWSAccessKeyId=") {
+            true => Some(Self::Version2),
+            false => query.contains("X-Amz-Signature=").then_some(Self::Version4),
+        }
+    }
+}
+
 /// Whether a client's request may need one of these steps.
 pub(super) fn claims(request: &Request<'_>) -> bool {
     let (head, view) = (&request.head, request.shard.view());
@@ -36,8 +52,7 @@ pub(super) fn claims(request: &Request<'_>) -> bool {
     let has_rules = || bucket(request).is_some_and(|bucket| !view.documents.cors(&bucket).is_empty());
     request.side == Side::Public
         && (matches!(head.method, Method::Options | Method::Post)
-            || head.query.contains("AWSAccessKeyId=")
-            || head.query.contains("X-Amz-Signature=")
+            || Presigned::of(head.query).is_some()
             || view.documents.has_cors() && has_rules())
 }
 
@@ -68,7 +83,8 @@ pub(super) async fn serve(
     if let Some(bucket) = weir_s3::form::bucket(head, &request.shard.s3) {
         return form::serve(request, conn, body, &bucket).await;
     }
-    let is_version_2 = head.query.contains("AWSAccessKeyId=");
+    let Some(version) = Presigned::of(head.query) else { return admit_and_serve(request, conn, body).await };
+    let is_version_2 = version == Presigned::Version2;
     let whole = match with_fields_of_query(request, is_version_2) {
         Ok(None) => return admit_and_serve(request, conn, body).await,
         Ok(Some(whole)) => whole,
@@ -98,7 +114,7 @@ fn with_fields_of_query(request: &Request<'_>, is_version_2: bool) -> Result<Opt
     let (head, mut whole) = (request.head, None::<OwnedHead>);
     let is_field = |name: &str, value: &str| match is_version_2 {
         true => stands_for_field(name),
-        false => head.query.contains("X-Amz-Signature=") && is_hoisted(&name.to_ascii_lowercase(), value),
+        false => is_hoisted(&name.to_ascii_lowercase(), value),
     };
     let fields = query_pairs(head.query).flatten().filter(|(name, value)| is_field(name, value));
     for (number, (name, value)) in fields.enumerate() {

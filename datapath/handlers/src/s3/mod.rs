@@ -357,7 +357,7 @@ impl<'h> S3<'_, 'h> {
         place: &Place,
         op: ObjectOp,
     ) -> Result<Handled, Refusal> {
-        if place.bucket.is_remote() && self.request.refuses_caches() {
+        if place.bucket.is_remote() && self.request.head.refuses_caches() {
             place.raise(weir_shard::Want::NoCache);
         }
         match op {

@@ -97,7 +97,7 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     let (cache, name, is_remote) =
         (&shard.shared.cache, route.place.cached_name(shard), route.place.bucket.is_remote());
     let is_due = is_remote && !opened.proof.get().holds(cache, name);
-    if is_remote && request.refuses_caches() || is_due && !opened.proof.get().is_renewable(cache, name) {
+    if is_remote && request.head.refuses_caches() || is_due && !opened.proof.get().is_renewable(cache, name) {
         return None;
     }
     // Other nodes may have to take the readers of a large object.

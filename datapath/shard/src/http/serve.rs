@@ -124,11 +124,6 @@ impl Request<'_> {
         }
     }
 
-    /// Whether this is a read that wants no stored answer without a check at the origin.
-    pub fn refuses_caches(&self) -> bool {
-        self.head.refuses_caches()
-    }
-
     /// Whether there is an audit log.
     pub fn is_audited(&self) -> bool {
         self.shard.shared.audit.is_some()

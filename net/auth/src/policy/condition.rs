@@ -109,6 +109,6 @@ impl Case<'_> {
 
 /// The values of a tag. Its name is a part of a condition's key, and so has no case.
 fn tag<'t>(tags: &'t str, name: &str) -> Values<'t> {
-    let lower = |text: &str| text.to_lowercase();
-    tag_pairs(tags).filter(|(key, _)| lower(key) == lower(name)).map(|(_, value)| value).collect()
+    let name = name.to_lowercase();
+    tag_pairs(tags).filter(|(key, _)| key.to_lowercase() == name).map(|(_, value)| value).collect()
 }
