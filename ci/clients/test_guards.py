@@ -75,7 +75,8 @@ def team(scratch):
     for name, content in (("org/closed", GUARDED), ("org/open", PLAIN)):
         hub.add(name, {"a.tar": content})
     transforms = {"enable": True, "commands": True, "workers": 1}
-    cluster = Cluster(scratch("guards"), hosts=5, mountpaths=1, shards=1, tokens=True, token_key=TOKEN_KEY, origins=[origin.url], etl=transforms)
+    cluster = Cluster(scratch("guards"), hosts=5, mountpaths=1, shards=1, tokens=True, token_key=TOKEN_KEY,
+                      origins=[origin.url], etl=transforms)
     hub.name_in(*cluster.nodes)
     try:
         cluster.start()
@@ -90,7 +91,8 @@ def furnished(team, origin):
     team.add("eve", "--allow", "read,list,write,delete=*", "--read", "hf://gated")
     team.weir("create", "ais://plain", "ais://own", "ais://data")
     team.weir("create", "ais://front", "-p", "backend_bck=s3://far")
-    for bucket, scheme in (("protected", {"parity_slices": 1, "objsize_limit": -1}), ("sliced", {"data_slices": 2, "parity_slices": 2, "objsize_limit": 0})):
+    replicas, slices = {"parity_slices": 1, "objsize_limit": -1}, {"data_slices": 2, "parity_slices": 2, "objsize_limit": 0}
+    for bucket, scheme in (("protected", replicas), ("sliced", slices)):
         team.must("POST", f"/v1/buckets/{bucket}?provider=ais", {"action": "create-bck", "value": {"ec": {"enabled": True, **scheme}}})
     team.must("POST", "/v1/buckets/far?provider=aws&namespace=%40%23mine", {"action": "create-bck"})
     team.must("PUT", "/s3/own/public.tar", PLAIN, [("x-amz-tagging", "public=yes")])

@@ -111,7 +111,8 @@ def test_a_wrong_answer_leaves_no_file(hosts, wrong, right, cause):
 @pytest.mark.parametrize("disks", ["{0}/0, '{0}/1'", "{0}/0,{0}/1", "{0}/*", "~/disks/0 ~/disks/[1-9]"])
 def test_init_takes_disks_as_people_type_them_and_asks_again(hosts, disks):
     host, (terminal, end) = hosts[0], os.openpty()
-    answers = ['"/open', f"{host.base}/absent", "/ /", disks.format(host.base / "disks"), f"https://{host.address}", host.address, "gs://b", ""]
+    answers = ['"/open', f"{host.base}/absent", "/ /", disks.format(host.base / "disks"),
+               f"https://{host.address}", host.address, "gs://b", ""]
     os.write(terminal, "".join(f"{answer}\n" for answer in answers).encode())
     command = [binary(), *shlex.split(host.localized("weir init"))[1:]]
     done = subprocess.run(command, stdin=end, stderr=end, stdout=subprocess.PIPE, env=os.environ | {"HOME": str(host.base)}, check=False)
@@ -121,7 +122,8 @@ def test_init_takes_disks_as_people_type_them_and_asks_again(hosts, disks):
         while more := screen.read(4096):
             shown += more
     assert done.returncode == 0, shown
-    assert all(cause in shown for cause in (b"quotation mark", b"mount the disk", b"twice", b"without a scheme", b"expected an s3://")), shown
+    for cause in (b"quotation mark", b"mount the disk", b"twice", b"without a scheme", b"expected an s3://"):
+        assert cause in shown
     assert re.findall(r"/disks/(\d)", (host.base / "etc/weir/weir.toml").read_text()) == ["0", "1"]
 
 
