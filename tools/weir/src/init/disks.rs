@@ -26,10 +26,9 @@ pub(super) fn checked(words: &[PathBuf]) -> Result<Vec<PathBuf>, ToolError> {
         if OF_NODE.iter().any(|name| disk.join(name).exists()) {
             return refused("it is a disk of a node already");
         }
-        if !seen.insert(disk.canonicalize().map_err(ToolError::file(&disk))?) {
-            return refused("the list has this directory twice");
-        }
-        std::path::absolute(&disk).map_err(ToolError::file(&disk))
+        // The node's own check finds other paths to one disk, and names both.
+        let path = std::path::absolute(&disk).map_err(ToolError::file(&disk))?;
+        if seen.insert(path.clone()) { Ok(path) } else { refused("the list has this directory twice") }
     };
     match words.iter().flat_map(|word| expanded(word)).map(check).collect::<Result<Vec<_>, _>>()? {
         disks if disks.is_empty() => Err(ToolError::Call("expected at least one --disk".into())),
