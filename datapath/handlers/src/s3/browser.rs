@@ -15,6 +15,8 @@ use super::{admit_and_serve, form, identified, refuse, serve_admitted};
 /// Most parameters of a URL that stand for header fields.
 const FIELDS_MAX: usize = 64;
 
+const PREFIX: &str = "x-amz-";
+
 /// The parameters of a URL of Signature Version 4 that say nothing about the operation, after `x-amz-`.
 const OF_SIGNER: [&str; 10] = [
     "algorithm",
@@ -29,7 +31,7 @@ const OF_SIGNER: [&str; 10] = [
     "user-agent",
 ];
 
-/// The version of the signature in a URL.
+/// The version of the signature in a URL whose parameters may stand for header fields.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Presigned {
     Version2,
@@ -38,10 +40,14 @@ enum Presigned {
 
 impl Presigned {
     fn of(query: &str) -> Option<Self> {
-        match query.contains("AWSAccessKeyId=") {
-            true => Some(Self::Version2),
-            false => query.contains("X-Amz-Signature=").then_some(Self::Version4),
+        if query.contains("AWSAccessKeyId=") {
+            return Some(Self::Version2);
         }
+        // Most URLs have only the signer's parameters. That shows without decoding them.
+        let mut pairs = query_pairs(query);
+        let may_be_field = |(name, _): (&str, &str)| name.contains('%') || is_beside_signature(name);
+        (query.contains("X-Amz-Signature=") && std::iter::from_fn(|| pairs.next_raw()).any(may_be_field))
+            .then_some(Self::Version4)
     }
 }
 
@@ -105,8 +111,15 @@ fn bucket(request: &Request<'_>) -> Option<Bucket> {
 /// Whether a parameter of a URL of Signature Version 4 stands for a header field. AWS's SDK for JavaScript signs the
 /// checksum of an empty body, because it does not know the real one.
 fn is_hoisted(name: &str, value: &str) -> bool {
-    let of_nothing = (name, value) == ("x-amz-checksum-crc32", "AAAAAA==");
-    name.strip_prefix("x-amz-").is_some_and(|rest| !OF_SIGNER.contains(&rest)) && !of_nothing
+    let of_nothing = name.eq_ignore_ascii_case("x-amz-checksum-crc32") && value == "AAAAAA==";
+    is_beside_signature(name) && !of_nothing
+}
+
+/// Whether this is a parameter with `x-amz-` that is not the signer's.
+fn is_beside_signature(name: &str) -> bool {
+    name.split_at_checked(PREFIX.len()).is_some_and(|(start, rest)| {
+        start.eq_ignore_ascii_case(PREFIX) && !OF_SIGNER.iter().any(|own| own.eq_ignore_ascii_case(rest))
+    })
 }
 
 /// The head with the fields that a presigned URL has in its query. `None` if it has none.
@@ -114,7 +127,7 @@ fn with_fields_of_query(request: &Request<'_>, is_version_2: bool) -> Result<Opt
     let (head, mut whole) = (request.head, None::<OwnedHead>);
     let is_field = |name: &str, value: &str| match is_version_2 {
         true => stands_for_field(name),
-        false => is_hoisted(&name.to_ascii_lowercase(), value),
+        false => is_hoisted(name, value),
     };
     let fields = query_pairs(head.query).flatten().filter(|(name, value)| is_field(name, value));
     for (number, (name, value)) in fields.enumerate() {
