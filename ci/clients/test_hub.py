@@ -267,7 +267,8 @@ def test_a_token_may_be_the_password_of_the_url(site, hub):
                          ("any:hf_ann\r\nX: y", 401)]:
         basic = [("Authorization", f"Basic {base64.b64encode(pair.encode()).decode()}")]
         assert site.get("api/whoami-v2", headers=basic).status == status, pair
-    assert site.get("api/whoami-v2", headers=[("Authorization", "bearer hf_ann")]).status == 200
+    for field in ("bearer hf_ann", "Bearer  hf_ann", f"Bearer   {site.admin}"):
+        assert site.get("api/whoami-v2", headers=[("Authorization", field)]).status == 200, field
 
 
 def test_a_mirror_need_not_know_expand(site, hub):

@@ -324,6 +324,11 @@ fn unseen(head: &Head<'_>) -> Denied {
     }
 }
 
+/// The token in the value of `Authorization`, if its scheme is `Bearer`.
+pub fn bearer_token(value: &str) -> Option<&str> {
+    scheme(value).filter(|(scheme, _)| *scheme == "bearer").map(|(_, token)| token)
+}
+
 /// Splits `Authorization` into a known scheme and the text after it.
 fn scheme(value: &str) -> Option<(&'static str, &str)> {
     let (scheme, rest) = value.split_once(' ')?;

@@ -32,7 +32,7 @@ mod vouched;
 pub use body::BodyRule;
 pub use denied::{AuthError, Denied};
 pub use directory::{Directory, SharedDirectory, TokenDigest, UserKey, token_digest};
-pub use gate::{Arrival, Credentials, Gate};
+pub use gate::{Arrival, Credentials, Gate, bearer_token};
 pub use grant::{Grant, Permit, Principal, Proviso};
 pub use issuers::TokenIssuers;
 pub use peer::{NOT_KNOWN, PEER_HEADER, Peer, PeerDenied, PeerKey, PeerVerifier, Statement, sender_of};

@@ -16,13 +16,8 @@ const OF_HUB: &str = "hf_";
 
 /// The head as the gate must see it, and the token for the hub. The gate never sees that token.
 pub(super) fn sorted(head: &Head<'_>) -> Result<(OwnedHead, Option<LentToken>), HubError> {
-    let (scheme, value) =
-        head.header(AUTHORIZATION).and_then(|field| field.split_once(' ')).unwrap_or_default();
-    let token = match scheme.to_ascii_lowercase().as_str() {
-        "bearer" => Some(value.to_owned()),
-        "basic" => token_in_password(value),
-        _ => None,
-    };
+    let field = head.header(AUTHORIZATION).unwrap_or_default();
+    let token = weir_auth::bearer_token(field).map(str::to_owned).or_else(|| token_in_password(field));
     let Some(token) = token else { return Ok((head.without_field(LENT_HEADER), None)) };
     let bare = head.without_field(AUTHORIZATION);
     // Some clients send only tokens that begin like the hub's. Those have no dots.
@@ -36,8 +31,9 @@ pub(super) fn sorted(head: &Head<'_>) -> Result<(OwnedHead, Option<LentToken>), 
 }
 
 /// The password of the endpoint's URL, if it has the form of a token. llama.cpp sends a token of Weir in no other way.
-fn token_in_password(basic: &str) -> Option<String> {
-    let pair = String::from_utf8(STANDARD.decode(basic).ok()?).ok()?;
+fn token_in_password(field: &str) -> Option<String> {
+    let (_, basic) = field.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
+    let pair = String::from_utf8(STANDARD.decode(basic.trim_start_matches(' ')).ok()?).ok()?;
     let (_, password) = pair.split_once(':')?;
     // Another password may be that of a proxy, and must not reach the hub.
     let is_token = [OF_HUB, JWT].iter().any(|start| password.starts_with(start));
