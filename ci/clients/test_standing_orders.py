@@ -167,7 +167,11 @@ def test_an_expiry_acts_only_while_its_order_stands(assemble):
     wait_for(lambda: once(node.port, "GET", "/v1/cluster?what=running_all", b"{}").body in (b"null", b"[]"))
     for bucket in ("removed", "read-only", "unguarded", "safe"):
         assert all(once(node.port, "PUT", f"/{bucket}/o{n}", b"x").status == 200 for n in range(30))
+    # A small object has its file only after the journal is written back.
+    disks = [path for each in cluster.nodes for path in each.mountpaths]
+    wait_for(lambda: all(len(found(disks, f"@ais/{bucket}/%ob/o*")) == 30 for bucket in ("removed", "read-only")))
     theirs = {bucket: len(found(away.mountpaths, f"@ais/{bucket}/%ob/o*")) for bucket in ("removed", "read-only")}
+    assert all(theirs.values())
     away.kill9()
     wait_for(lambda: "away" in weir(node, "top", "--json"))
     for bucket in theirs:
@@ -182,4 +186,5 @@ def test_an_expiry_acts_only_while_its_order_stands(assemble):
     cluster.wait()
     expire_all(node, "unguarded")
     wait_for(lambda: b"<Key>" not in (page := once(node.port, "GET", "/unguarded")).body and page.status == 200)
-    assert all(0 < objects <= count(node, bucket) for bucket, objects in theirs.items())
+    for bucket, objects in theirs.items():
+        assert objects <= count(node, bucket), bucket
