@@ -3,6 +3,7 @@
 import collections
 import itertools
 import json
+import re
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -102,7 +103,8 @@ def test_a_rolling_restart_fails_no_call(hosts, s3):
             stop.set()
     print(f"\ncalls by their number of retries: {sorted(retries.items())}")
     assert errors == []
-    assert all("expect this target to stop" in node.log(1 << 20) for node in hosts.nodes)
+    for log in (node.log(1 << 20) for node in hosts.nodes):
+        assert "expect this target to stop" in log, [line for line in log.splitlines() if re.search("lead|handing", line)]
     assert any("leads in place of this gateway" in node.log(1 << 20) for node in hosts.nodes)
     for bucket, names in stored.items():
         for name in names:

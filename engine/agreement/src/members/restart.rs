@@ -40,7 +40,10 @@ impl RaftNode {
             let Some(peers_state) = node.peers_state() else { return };
             peers_state.stopping.store(true, Ordering::Relaxed);
             let _ = runtime::timeout(LEAD_MAX, node.pass_the_lead()).await;
-            let _ = runtime::timeout(NAMES_MAX, node.announce_stop(peers_state)).await;
+            let announced = runtime::timeout(NAMES_MAX, node.announce_stop(peers_state)).await;
+            if let Err(why) = announced.unwrap_or(Err("the leader needs too long")) {
+                tracing::info!("this target stops without handing its names over: {why}");
+            }
             // Without the mark, ordinary keepalives keep the lease for the drain, also with a leader of an earlier release.
             let is_marked = node.view().is_ok_and(|view| own_target(&view).is_some_and(Node::is_restarting));
             peers_state.announcing.store(is_marked, Ordering::Relaxed);
@@ -66,24 +69,31 @@ impl RaftNode {
         }
     }
 
-    async fn announce_stop(&self, peers_state: &PeersState) {
+    /// Fails with the reason why the other nodes do not expect the stop.
+    async fn announce_stop(&self, peers_state: &PeersState) -> Result<(), &'static str> {
         let mut failures = 0;
         while let Ok(view) = self.view() {
-            let Some(target) = own_target(&view) else { return };
+            let Some(target) = own_target(&view) else { return Ok(()) };
             let has_names = view.bmd.replicas().is_some_and(|replicas| replicas.has_all(target.id.as_str()));
             if target.is_restarting() && !has_names {
-                return tracing::info!("the other nodes expect this target to stop");
+                tracing::info!("the other nodes expect this target to stop");
+                return Ok(());
             }
-            let is_possible = target.is_restarting() || may_restart(&view, target);
-            if !is_possible || failures >= FAILURES_MAX || self.leads() || !self.lease().holds(runtime::now())
-            {
-                return;
+            match () {
+                () if !target.is_restarting() && !may_restart(&view, target) => {
+                    return Err("the cluster's state allows no restart");
+                }
+                () if failures >= FAILURES_MAX => return Err("no leader takes the announcement"),
+                () if self.leads() => return Err("no other gateway has taken the lead"),
+                () if !self.lease().holds(runtime::now()) => return Err("it has no lease"),
+                () => {}
             }
             peers_state.announcing.store(true, Ordering::Relaxed);
             // Each keepalive also tells the leader how far this process has applied the log, which step 4 needs.
             self.say_hello(peers_state, &mut failures).await;
             runtime::sleep(EAGER).await;
         }
+        Ok(())
     }
 
     /// Step 3, in the background.
