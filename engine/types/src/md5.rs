@@ -2,20 +2,20 @@
 //! MD5 as the ETag.
 //!
 //! The steps of one MD5 depend on each other, so one stream leaves most of a core idle in any implementation.
-//! Sixteen streams side by side take only 2.5 times as long as one.
+//! Eight streams side by side take hardly longer than one.
 
 use std::array::from_fn;
 use std::num::Wrapping;
 use std::ops::{Add, BitAnd, BitOr, BitXor, Not};
 
 use fearless_simd::prelude::*;
-use fearless_simd::{Level, dispatch, u32x16};
+use fearless_simd::{Level, dispatch, u32x4, u32x8, u32x16};
 
 const BLOCK: usize = 64;
 /// Streams that are hashed side by side.
 pub const LANES: usize = 16;
-/// Fewest streams that are hashed side by side. With fewer it is faster to hash one after the other.
-pub const LANES_MIN: usize = 3;
+/// Fewest streams that are hashed side by side.
+pub const LANES_MIN: usize = 2;
 
 const START: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
 /// Element `i` is the integer part of 2^32 |sin(i + 1)|.
@@ -110,15 +110,13 @@ pub fn update_together<'b>(streams: &mut [(&mut Md5, &'b [u8])]) {
         open.sort_unstable_by_key(|(_, blocks)| std::cmp::Reverse(blocks.len()));
         let count = open.len().min(LANES);
         let common = open[count - 1].1.len();
-        // Unused lanes repeat the first stream.
-        let lane = |lane: usize| if lane < count { open[lane] } else { open[0] };
-        let states: [[u32; 4]; LANES] = from_fn(|l| streams[lane(l).0].0.state);
-        let blocks: [&[[u8; BLOCK]]; LANES] = from_fn(|l| &lane(l).1[..common]);
-        let states = dispatch!(level, simd => lanes(simd, states, blocks));
-        for ((index, blocks), state) in open.iter_mut().zip(states).take(count) {
-            streams[*index].0.state = state;
-            *blocks = &blocks[common..];
-        }
+        let together = &mut open[..count];
+        // A narrower vector takes less time, because it has fewer words to sort into its lanes.
+        dispatch!(level, simd => match count {
+            ..=4 => lanes::<_, u32x4<_>, 4>(simd, streams, together, common),
+            5..=8 => lanes::<_, u32x8<_>, 8>(simd, streams, together, common),
+            _ => lanes::<_, u32x16<_>, LANES>(simd, streams, together, common),
+        });
         open.retain(|(_, blocks)| !blocks.is_empty());
     }
     for (index, blocks) in open {
@@ -150,16 +148,21 @@ impl Word for Wrapping<u32> {
     }
 }
 
-impl<S: Simd> Word for u32x16<S> {
-    #[inline(always)]
-    fn plus(self, number: u32) -> Self {
-        self + number
-    }
-    #[inline(always)]
-    fn rotated(self, by: u32) -> Self {
-        (self << by) | (self >> (32 - by))
-    }
+macro_rules! word_of_lanes {
+    ($($vector:ident),*) => {$(
+        impl<S: Simd> Word for $vector<S> {
+            #[inline(always)]
+            fn plus(self, number: u32) -> Self {
+                self + number
+            }
+            #[inline(always)]
+            fn rotated(self, by: u32) -> Self {
+                (self << by) | (self >> (32 - by))
+            }
+        }
+    )*};
 }
+word_of_lanes!(u32x4, u32x8, u32x16);
 
 /// The state after one more block.
 #[inline(always)]
@@ -236,46 +239,53 @@ fn one(state: &mut [u32; 4], blocks: &[[u8; BLOCK]]) {
     *state = now.map(|word| word.0);
 }
 
-/// Hashes the same number of blocks in each lane: as many as the first lane has.
+/// Hashes the first `common` blocks of each of the `open` streams, in a vector with `N` lanes, and drops these blocks.
 #[inline(always)]
-fn lanes<S: Simd>(simd: S, states: [[u32; 4]; LANES], blocks: [&[[u8; BLOCK]]; LANES]) -> [[u32; 4]; LANES] {
+fn lanes<S: Simd, V: Word + SimdBase<S, Element = u32>, const N: usize>(
+    simd: S,
+    streams: &mut [(&mut Md5, &[u8])],
+    open: &mut [(usize, &[[u8; BLOCK]])],
+    common: usize,
+) {
     simd.vectorize(
         #[inline(always)]
         || {
-            let mut now = across(simd, &states);
-            let mut words = [[0; 16]; LANES];
-            for at in 0..blocks[0].len() {
-                for (words, blocks) in words.iter_mut().zip(blocks) {
-                    for (word, bytes) in words.iter_mut().zip(blocks[at].as_chunks().0) {
-                        *word = u32::from_le_bytes(*bytes);
+            // Unused lanes repeat the first stream.
+            let lanes: [_; N] = from_fn(|lane| *open.get(lane).unwrap_or(&open[0]));
+            let mut now = from_fn(|word| V::from_fn(simd, |lane| streams[lanes[lane].0].0.state[word]));
+            let blocks = lanes.map(|(_, blocks)| &blocks[..common]);
+            let (mut words, mut rows) = ([now[0]; 16], [now[0]; N]);
+            for at in 0..common {
+                for (part, words) in words.as_chunks_mut::<N>().0.iter_mut().enumerate() {
+                    for (row, blocks) in rows.iter_mut().zip(blocks) {
+                        let mut own = [0; N];
+                        for (word, bytes) in own.iter_mut().zip(&blocks[at].as_chunks().0[part * N..]) {
+                            *word = u32::from_le_bytes(*bytes);
+                        }
+                        *row = V::from_slice(simd, &own);
                     }
+                    *words = across(rows);
                 }
-                now = block(now, &across(simd, &words));
+                now = block(now, &words);
             }
-            let words: [[u32; LANES]; 4] = now.map(Into::into);
-            let mut states = [[0; 4]; LANES];
-            for (lane, state) in states.iter_mut().enumerate() {
-                for (word, lanes) in state.iter_mut().zip(&words) {
-                    *word = lanes[lane];
-                }
+            for (lane, (index, blocks)) in open.iter_mut().enumerate() {
+                streams[*index].0.state = now.map(|word| word[lane]);
+                *blocks = &blocks[common..];
             }
-            states
         },
-    )
+    );
 }
 
-/// Transposes the words: vector `n` holds word `n` of every lane.
+/// Transposes the words: vector `n` then holds word `n` of every row.
 #[inline(always)]
-fn across<S: Simd, const N: usize>(simd: S, words: &[[u32; N]; LANES]) -> [u32x16<S>; N] {
-    let mut vectors = [u32x16::splat(simd, 0); N];
-    for (word, vector) in vectors.iter_mut().enumerate() {
-        let mut row = [0; LANES];
-        for (to, lane) in row.iter_mut().zip(words) {
-            *to = lane[word];
+fn across<S: Simd, V: SimdBase<S>, const N: usize>(mut rows: [V; N]) -> [V; N] {
+    for _ in 0..N.ilog2() {
+        let before = rows;
+        for pair in 0..N / 2 {
+            (rows[2 * pair], rows[2 * pair + 1]) = before[pair].interleave(before[pair + N / 2]);
         }
-        *vector = u32x16::from_slice(simd, &row);
     }
-    vectors
+    rows
 }
 
 #[cfg(test)]
@@ -306,7 +316,7 @@ mod tests {
 
     #[test]
     fn parallel_digests_equal_single_digests() {
-        for count in [0, 1, 2, 3, 5, 16, 17, 40] {
+        for count in [0, 1, 2, 3, 4, 5, 8, 9, 16, 17, 40] {
             let contents: Vec<Vec<u8>> = (0..count).map(|n| content(n * 331 % 7000 + n)).collect();
             let mut streams = vec![Md5::default(); count];
             for third in 0..3 {
