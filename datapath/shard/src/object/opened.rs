@@ -165,6 +165,13 @@ impl Opened {
     }
 }
 
+/// Notes a read of an object from byte `start` on. Returns whether this shard remembers an earlier one.
+pub(crate) fn is_read_again(shard: &Shard, opened: &Opened, start: u64) -> bool {
+    // The product spreads the offsets over the table. It is never 0, which would give the digest of the name.
+    let offset = ((start + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)).rotate_left(32);
+    shard.opened.borrow_mut().seen.again(opened.key.0 ^ offset)
+}
+
 /// Opens an object: from the cache, or from its disk. Also returns whether this shard remembers an earlier read of it.
 /// A partial object counts as absent.
 pub async fn open(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {

@@ -404,6 +404,9 @@ pub fn choose_way_of(shard: &Shard, opened: &Opened, again: bool, range: ByteRan
     reading::through_cache(opened, known.residency == Residency::Whole || known.promote)
 }
 
+/// A range of this many bytes enters the page cache only if the same range was read before.
+const ONCE_RANGE_BYTES_MIN: u64 = 1 << 20;
+
 fn facts(shard: &Shard, opened: &Opened, again: bool, range: ByteRange) -> Facts {
     let in_memory = opened.object.content().is_some();
     let residency = match opened.object.file() {
@@ -418,6 +421,11 @@ fn facts(shard: &Shard, opened: &Opened, again: bool, range: ByteRange) -> Facts
         shard.promotion.found();
     }
     let evicted = residency == Residency::Evicted;
+    // A client that reads an object once may ask for its name often: with a HEAD, and for each range. Smaller ranges
+    // share their blocks, so for them the name is enough.
+    let is_large = range.len > limits::HOT_OBJECT_BYTES_MAX
+        && (range.len >= ONCE_RANGE_BYTES_MIN || range.start + range.len == opened.object.size());
+    let again = if is_large { opened::is_read_again(shard, opened, range.start) } else { again };
     let candidate = again && !in_memory && residency != Residency::Whole;
     Facts {
         bytes: range.len,
