@@ -36,24 +36,38 @@ impl<'c> Chunks<'c> {
     }
 
     pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        if self.gathered.len() + bytes.len() > GATHER_BYTES {
-            self.flush().await?;
+        if self.gathered.len() + bytes.len() >= GATHER_BYTES {
+            return self.send_with(bytes).await;
         }
         self.gathered.extend_from_slice(bytes);
-        if self.gathered.len() >= GATHER_BYTES { self.flush().await } else { Ok(()) }
+        Ok(())
     }
 
     async fn flush(&mut self) -> Result<(), Failure> {
-        if !self.gathered.is_empty() {
-            self.begin_chunk(self.gathered.len() as u64);
-            self.conn.send_two(&self.before, &self.gathered).await?;
-            self.sent.fetch_add(self.gathered.len() as u64, Ordering::Relaxed);
-            self.before.clear();
+        self.send_with(&[]).await
+    }
+
+    /// Sends the gathered bytes and then `bytes`, as one chunk. Only the shorter of the two is copied.
+    async fn send_with(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        let len = (self.gathered.len() + bytes.len()) as u64;
+        if len > 0 {
+            self.begin_chunk(len);
+        }
+        let body = if bytes.len() > self.gathered.len() {
+            self.before.extend_from_slice(&self.gathered);
+            bytes
+        } else {
+            self.gathered.extend_from_slice(bytes);
+            &self.gathered
+        };
+        if !self.before.is_empty() || len > 0 {
+            self.conn.send_two(&self.before, body).await?;
+        }
+        self.sent.fetch_add(len, Ordering::Relaxed);
+        self.before.clear();
+        self.gathered.clear();
+        if len > 0 {
             self.end_chunk();
-            self.gathered.clear();
-        } else if !self.before.is_empty() {
-            self.conn.send_two(&self.before, &[]).await?;
-            self.before.clear();
         }
         Ok(())
     }
