@@ -10,6 +10,7 @@ mod disks;
 mod documents;
 mod origins;
 mod peers;
+mod records;
 mod requests;
 mod shards;
 mod sorts;
@@ -48,6 +49,7 @@ const STREAM_BYTES: usize = 8 << 20;
 
 /// All targets.
 pub const TARGETS: &[Target] = &[
+    target("tls", records::records, records::seeds, 256 << 10, records::costly),
     target("head", requests::head, requests::heads, limits::HEAD_BYTES_MAX, requests::costly_heads),
     target("chunks", requests::chunks, requests::chunked_bodies, STREAM_BYTES, requests::costly_chunks),
     target("credential", credentials::head, credentials::heads, limits::HEAD_BYTES_MAX, credentials::costly),

@@ -183,9 +183,6 @@ impl Conn {
             spare::give_back(inbox);
             (self.start, self.end) = (0, 0);
         }
-        if let Some(tls) = &self.tls {
-            tls.rest();
-        }
     }
 
     /// Puts back bytes that were received after a head. Nothing else may be pending.
@@ -233,7 +230,8 @@ impl Conn {
         }
     }
 
-    /// Receives directly into `buf[at..at + len]`. The inbox must be empty.
+    /// Receives directly into `buf[at..at + len]`. The inbox must be empty. The bytes of `buf` behind the received
+    /// ones may be overwritten, also beyond `len`.
     pub async fn recv(
         &self,
         buf: Buf,
@@ -282,14 +280,15 @@ impl Conn {
         }
     }
 
-    /// Sends all of `buf[range]`. Fails if the reader pauses for longer than [`Conn::allow`] says.
-    pub async fn send(&self, buf: Buf, range: std::ops::Range<usize>) -> Result<Buf, ConnError> {
+    /// Sends all of `buf[range]`. Fails if the reader pauses for longer than [`Conn::allow`] says. The bytes in
+    /// `range` may be overwritten.
+    pub async fn send(&self, mut buf: Buf, range: std::ops::Range<usize>) -> Result<Buf, ConnError> {
         if buf.pooled() {
             self.holds(Scarce::Buffers);
         }
         match &self.tls {
             Some(tls) => {
-                tls.send(self, buf.get(range).unwrap_or_default(), false).await?;
+                tls.send_in_place(self, &mut buf, range).await?;
                 Ok(buf)
             }
             None => self.send_plain(buf, range, false).await,
@@ -380,11 +379,14 @@ impl Conn {
     /// Sends a head and its body without copying them first. Copies only the bytes that the socket does not
     /// accept at once.
     pub async fn send_two(&self, head: &[u8], body: &[u8]) -> Result<(), ConnError> {
+        if let Some(tls) = &self.tls {
+            return tls.send(self, head, body, false).await;
+        }
         let sent = self.send_now(head, body, false)?;
         if sent < head.len() + body.len() {
             let left = self.left(head, body, sent);
             let len = left.len();
-            self.send(left, 0..len).await?;
+            spare::give_back(self.send(left, 0..len).await?);
         }
         Ok(())
     }
@@ -393,8 +395,11 @@ impl Conn {
     /// connections. A peer then wakes up once for all of them.
     pub async fn send_in_turn(&self, head: &[u8], body: &[u8]) -> Result<(), ConnError> {
         let len = head.len() + body.len();
-        if self.tls.is_some() || len > spare::BYTES_MAX {
+        if len > spare::SMALL_BYTES_MAX {
             return self.send_two(head, body).await;
+        }
+        if let Some(tls) = &self.tls {
+            return tls.send_in_turn(self, head, body).await;
         }
         let mut buf = spare::take(len);
         buf[..head.len()].copy_from_slice(head);
@@ -406,7 +411,7 @@ impl Conn {
     pub fn left(&self, head: &[u8], body: &[u8], sent: usize) -> Buf {
         let head_left = head.get(sent..).unwrap_or_default();
         let body_left = body.get(sent.saturating_sub(head.len())..).unwrap_or_default();
-        let mut buf = self.handle.buffers().heap(head_left.len() + body_left.len());
+        let mut buf = spare::take(head_left.len() + body_left.len());
         buf.set_len(head_left.len() + body_left.len());
         let (first, second) = buf.split_at_mut(head_left.len());
         first.copy_from_slice(head_left);
@@ -464,7 +469,7 @@ impl Conn {
 
     async fn send_copy(&self, bytes: &[u8], more: bool) -> Result<(), ConnError> {
         if let Some(tls) = &self.tls {
-            return tls.send(self, bytes, more).await;
+            return tls.send(self, bytes, &[], more).await;
         }
         let mut buf = self.handle.buffers().heap(bytes.len());
         buf.set_len(bytes.len());

@@ -8,7 +8,7 @@ mod conn;
 mod host;
 mod pace;
 mod pause;
-mod spare;
+pub mod spare;
 mod splice;
 mod tls;
 mod zero_copy;

@@ -22,7 +22,7 @@ impl Conn {
     /// [`Conn::end_zero_copy`] after the last piece.
     pub async fn send_zero_copy(&self, buf: Buf, range: Range<usize>) -> Result<bool, ConnError> {
         if self.is_encrypted() {
-            // Encryption copies the bytes anyway, so a send without copying would save nothing.
+            // The records lie in many pieces, which only a normal send takes.
             return self.send(buf, range).await.map(|_| false);
         }
         self.holds(Scarce::Buffers);

@@ -19,13 +19,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
-use rustls::{CipherSuite, InconsistentKeys, RootCertStore, ServerConfig};
+use rustls::{InconsistentKeys, RootCertStore, ServerConfig};
 use weir_control::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};
 use weir_shard::TlsSettings;
 use weir_threads::Place;
 use weir_types::limits;
 
-use crate::config::{ClientAuth, KernelUse, TlsVersion};
+use crate::config::{ClientAuth, TlsVersion};
 use crate::{NodeError, TlsConfig, owner};
 
 /// How often the node repeats a warning about its certificate.
@@ -185,7 +185,7 @@ fn stamps(config: &TlsConfig) -> Stamps {
 
 /// Makes the settings of new connections from the files.
 fn load(config: &TlsConfig) -> Result<(ServerConfig, CertificateFacts), NodeError> {
-    let provider = Arc::new(provider());
+    let provider = Arc::new(weir_tls::fastest_ciphers());
     let chain = certificates(&config.certificate)?;
     let first = chain.first().map(AsRef::as_ref).unwrap_or_default();
     let facts = facts(first).ok_or_else(|| refused(&config.certificate, "its certificate is malformed"))?;
@@ -215,25 +215,12 @@ fn load(config: &TlsConfig) -> Result<(ServerConfig, CertificateFacts), NodeErro
     settings.alpn_protocols = vec![b"http/1.1".to_vec()];
     // Clients list the ciphers by their nominal strength. The server prefers the fastest.
     settings.ignore_client_order = true;
-    settings.enable_secret_extraction = config.kernel != KernelUse::Never;
+    // The shard or the kernel takes the keys after the handshake.
+    settings.enable_secret_extraction = true;
     // Use session tickets. The client then stores the session's state, so any shard can resume the session.
     settings.ticketer = ring::Ticketer::new()
         .map_err(|error| NodeError::Config { place: "tls".into(), got: error.to_string() })?;
     Ok((settings, facts))
-}
-
-/// The cipher suites of the `ring` crate, with AES-128 first. AES-128 is as safe here as AES-256, and a third faster.
-fn provider() -> CryptoProvider {
-    let mut provider = ring::default_provider();
-    provider.cipher_suites.sort_by_key(|suite| match suite.suite() {
-        CipherSuite::TLS13_AES_128_GCM_SHA256 => 0,
-        CipherSuite::TLS13_AES_256_GCM_SHA384 => 1,
-        CipherSuite::TLS13_CHACHA20_POLY1305_SHA256 => 2,
-        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256
-        | CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 => 3,
-        _ => 4,
-    });
-    provider
 }
 
 /// Checks the certificates of clients; `None` if they need none.

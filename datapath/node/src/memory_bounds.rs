@@ -14,7 +14,7 @@ const REMOTE_FACTS_BYTES_MAX: usize = limits::STORED_LISTINGS_BYTES_MAX
 /// The most memory that each part of a node can use, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct MemoryBounds {
-    /// I/O buffers of all shards and walkers.
+    /// I/O buffers of all shards and walkers, with the spare ones of connections.
     pub(crate) io_buffers: usize,
     /// Indexes for listings.
     pub(crate) indexes: usize,
@@ -42,7 +42,8 @@ impl MemoryBounds {
     /// The limits of a node with this number of shards, buffers per shard, and mountpaths.
     pub(crate) fn of(shards: usize, buffers: usize, mountpaths: usize, sizes: Sizes) -> Self {
         Self {
-            io_buffers: (shards * buffers + mountpaths * WALKER_BUFFERS) * limits::IO_BUFFER_BYTES,
+            io_buffers: (shards * buffers + mountpaths * WALKER_BUFFERS) * limits::IO_BUFFER_BYTES
+                + shards * weir_shard::spare::KEPT_BYTES_MAX,
             indexes: limits::LIST_INDEX_BYTES_MAX,
             to_commit: mountpaths * limits::COMMIT_BODIES_BYTES_MAX,
             journaled: mountpaths * limits::JOURNAL_UNFILED_BYTES_MAX,

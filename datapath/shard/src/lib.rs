@@ -37,4 +37,4 @@ pub use shard::{
 };
 pub use task::Task;
 pub use weir_cache::Want;
-pub use weir_conn::{KernelTls, Scarce, TlsSettings};
+pub use weir_conn::{KernelTls, Scarce, TlsSettings, spare};

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use rustls::client::Resumption;
-use rustls::crypto::ring::{default_provider, sign::any_eddsa_type};
+use rustls::crypto::ring::sign::any_eddsa_type;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
@@ -123,7 +123,8 @@ impl PeerTls {
         let ids = ids.into_iter().map(|id| id.to_string()).collect();
         let certificate = CertificateDer::from(NodeCertificate { key: own.public, ids }.sign(shared));
         let own = Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate], own.private.clone())));
-        let (provider, verifier) = (Arc::new(default_provider()), Arc::new(Verifier(shared.clone())));
+        let (provider, verifier) =
+            (Arc::new(weir_tls::fastest_ciphers()), Arc::new(Verifier(shared.clone())));
         let mut client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has TLS 1.3")
@@ -140,6 +141,9 @@ impl PeerTls {
         client.resumption = Resumption::disabled();
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
+        // Shards take the keys after the handshake. Nodes of older releases offer AES-256 first.
+        (client.enable_secret_extraction, server.enable_secret_extraction) = (true, true);
+        server.ignore_client_order = true;
         let (client, server) = (Arc::new(client), Arc::new(server));
         Self { mode, shared: shared.clone(), mapped: Arc::new(mapped), client, server }
     }

@@ -3,14 +3,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::net::Shutdown;
-use std::rc::Rc;
 use std::time::Duration;
 
 use weir_ring::{Fd, sys};
 use weir_types::limits;
 
 use super::session::Session;
-use super::stream::{Scratch, Tls};
+use super::stream::Tls;
 use super::{KernelTls, Offloaded, TlsSettings};
 use crate::conn::{Conn, ConnError};
 
@@ -26,11 +25,10 @@ pub enum Spoken {
     Http,
 }
 
-/// The TLS state of one shard: its settings, its shared buffers and the handshakes in progress.
+/// The TLS state of one shard: its settings and the handshakes in progress.
 pub struct Handshakes {
     settings: TlsSettings,
     kernel: Option<KernelTls>,
-    scratch: Rc<RefCell<Scratch>>,
     /// The number and the socket of each handshake in progress, the oldest first.
     open: RefCell<VecDeque<(u64, Fd)>>,
     begun: Cell<u64>,
@@ -46,15 +44,10 @@ impl Drop for Turn<'_> {
 }
 
 impl Handshakes {
-    /// Starts with no handshakes. Each handshake uses the settings that are current when it begins. With
-    /// `kernel`, the settings must allow the extraction of secrets.
+    /// Starts with no handshakes. Each handshake uses the settings that are current when it begins. They
+    /// must allow the extraction of secrets.
     pub fn new(settings: TlsSettings, kernel: Option<KernelTls>) -> Self {
-        Self { settings, kernel, scratch: Rc::default(), open: RefCell::default(), begun: Cell::new(0) }
-    }
-
-    /// The buffers that its connections share.
-    pub(super) fn scratch(&self) -> Rc<RefCell<Scratch>> {
-        self.scratch.clone()
+        Self { settings, kernel, open: RefCell::default(), begun: Cell::new(0) }
     }
 
     /// Begins a handshake. If there are too many, the oldest one ends: a client that takes that long is slow,
@@ -76,22 +69,35 @@ impl Handshakes {
     /// Makes the handshake. After it `conn` is encrypted, unless its client speaks plain HTTP. The caller
     /// limits the whole time; `within` limits each wait for the client.
     pub async fn shake_hands(&self, conn: &mut Conn, within: Duration) -> Result<Spoken, ConnError> {
+        let Some(session) = self.session(conn, within).await? else { return Ok(Spoken::Http) };
+        let suite = session.state().negotiated_cipher_suite();
+        // The kernel may refuse a socket, for example if the client has closed its side. The shard then encrypts.
+        let is_taken = |kernel: &KernelTls| {
+            suite.is_some_and(|suite| kernel.has(suite)) && sys::attach_tls(&conn.sock).is_ok()
+        };
+        match (self.kernel.filter(is_taken), session) {
+            (Some(kernel), Session::Server(tls)) => conn.offload(Offloaded::new(tls, &conn.sock, &kernel)?),
+            (_, session) => conn.encrypt(Tls::new(session.into_records()?)),
+        }
+        Ok(Spoken::Tls)
+    }
+
+    /// Like [`Handshakes::shake_hands`], but leaves the keys in the session. `None` if the client speaks plain HTTP.
+    pub(super) async fn session(
+        &self,
+        conn: &mut Conn,
+        within: Duration,
+    ) -> Result<Option<Session>, ConnError> {
         // Silent clients count too, or they could take all connections of the shard.
         let _turn = self.begin(&conn.sock);
         // Wait without a buffer, because many clients connect long before they speak, or never do.
         conn.handle.poll_readable(&conn.sock).await?;
         conn.more(within, HELLO_BYTES).await?;
         if conn.pending().first().is_some_and(u8::is_ascii_alphabetic) {
-            return Ok(Spoken::Http);
+            return Ok(None);
         }
-        let tls = Tls::new(Session::server(self.settings.load_full())?, self.scratch(), conn.take_inbox());
-        tls.shake_hands(conn, within).await?;
-        // The kernel may refuse a socket, for example if the client has closed its side. The session then goes on.
-        let kernel = self.kernel.filter(|kernel| tls.suits(kernel) && sys::attach_tls(&conn.sock).is_ok());
-        match kernel {
-            Some(kernel) => conn.offload(Offloaded::new(tls.into_server()?, &conn.sock, &kernel)?),
-            None => conn.encrypt(tls),
-        }
-        Ok(Spoken::Tls)
+        let mut session = Session::server(self.settings.load_full())?;
+        session.shake_hands(conn, within).await?;
+        Ok(Some(session))
     }
 }

@@ -1,17 +1,16 @@
-//! TLS with clients and with other nodes. The shard runs rustls on its own buffers, because rustls needs no socket.
+//! TLS with clients and with other nodes. The shard runs it on its own buffers.
 //!
 //! * [`Handshakes`] makes the handshakes with new clients, of which only some are in progress at a time.
 //! * [`PeerConns`] opens and accepts the connections between nodes.
-//! * `Tls` moves records between the socket and the session. A connection calls it in place of the socket.
-//! * `Session` turns records into bytes and bytes into records. It does no I/O.
-//! * `Offloaded` takes the place of both after the handshake with a client, if [`KernelTls`] can encrypt.
+//! * `Session` is the handshake of one connection, by rustls.
+//! * `Tls` gets the keys after it, and moves records between the socket and the connection's buffers.
+//! * `Offloaded` takes the place of `Tls` for a client, if [`KernelTls`] can encrypt.
 //!
 //! [Decision 36](../../../../docs/decisions/0036-tls.md) has the reasons.
 
 mod handshake;
 mod kernel;
 mod offloaded;
-mod outbox;
 mod peers;
 mod session;
 mod stream;

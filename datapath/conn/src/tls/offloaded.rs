@@ -10,13 +10,11 @@ use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::{AlertDescription, Error, ProtocolVersion};
 use weir_ring::sys::{self, TlsRecord};
 use weir_ring::{Buf, Fd};
+use weir_tls::{CONTENT_BYTES_MAX, KEY_UPDATE};
 
 use super::kernel::{KernelTls, key};
-use super::session::RECORD_BYTES_MAX;
 use crate::conn::{Conn, ConnError};
 
-/// A KeyUpdate message that asks for no update in return (RFC 8446, 4.6.3). A last byte of 1 asks for one.
-const KEY_UPDATE: [u8; 5] = [24, 0, 0, 1, 0];
 /// The alerts that a node sends: a level and a description (RFC 8446, 6).
 const CLOSE_NOTIFY: [u8; 2] = [1, 0];
 const UNEXPECTED_MESSAGE: [u8; 2] = [2, 10];
@@ -135,7 +133,7 @@ impl Offloaded {
     /// although the send has succeeded, and drops the record on close. Once the socket has room, the kernel has passed
     /// that record on and can accept one more.
     pub(crate) async fn flush(&self, conn: &Conn) -> Result<(), ConnError> {
-        if self.unflushed.get() >= RECORD_BYTES_MAX {
+        if self.unflushed.get() >= CONTENT_BYTES_MAX {
             conn.has_room().await?;
             self.unflushed.set(0);
         }
@@ -161,5 +159,5 @@ impl Offloaded {
 }
 
 fn records(bytes: usize) -> u64 {
-    bytes.div_ceil(RECORD_BYTES_MAX) as u64
+    bytes.div_ceil(CONTENT_BYTES_MAX) as u64
 }

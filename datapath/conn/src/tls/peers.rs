@@ -10,7 +10,7 @@ use weir_types::limits;
 
 use super::session::Session;
 use super::stream::Tls;
-use super::{Handshakes, Spoken, TlsSettings};
+use super::{Handshakes, TlsSettings};
 use crate::conn::{Conn, ConnError};
 
 /// A shard's end of the connections between nodes. The default value does not encrypt.
@@ -34,17 +34,18 @@ impl PeerConns {
         // If the system refuses this, the connection is only slower.
         let _ = sys::nodelay(&sock, true);
         let mut conn = Conn::new(handle.clone(), sock);
-        if let Some((tls, handshakes)) = &self.tls
+        if let Some((tls, _)) = &self.tls
             && let Some((settings, name)) = tls.client()
         {
-            let tls = Tls::new(Session::client(settings, name)?, handshakes.scratch(), conn.take_inbox());
             let within = Duration::from_secs(limits::HANDSHAKE_SECONDS_MAX);
             // Box the handshake. Otherwise its state would enlarge the future of every relayed request, even in
             // clusters without TLS between nodes.
-            let handshake = Box::pin(tls.shake_hands(&conn, within));
+            let handshake = Box::pin(async {
+                let mut session = Session::client(settings, name)?;
+                session.shake_hands(&mut conn, within).await?;
+                encrypt(&mut conn, session, tls)
+            });
             handle.timeout(within, handshake).await.map_err(|_| ConnError::Stalled(within))??;
-            conn.encrypt(tls);
-            self.note_certificate(&mut conn)?;
             self.check(&conn, id)?;
         }
         Ok(conn)
@@ -52,10 +53,10 @@ impl PeerConns {
 
     /// Makes the handshake if the other end begins one. The caller limits the whole time; `within` limits each wait.
     pub async fn accept(&self, conn: &mut Conn, within: Duration) -> Result<(), ConnError> {
-        if let Some((_, handshakes)) = &self.tls
-            && handshakes.shake_hands(conn, within).await? == Spoken::Tls
+        if let Some((tls, handshakes)) = &self.tls
+            && let Some(session) = handshakes.session(conn, within).await?
         {
-            self.note_certificate(conn)?;
+            encrypt(conn, session, tls)?;
         }
         Ok(())
     }
@@ -64,13 +65,15 @@ impl PeerConns {
     pub fn check(&self, conn: &Conn, id: &str) -> Result<(), PeerDenied> {
         self.tls.as_ref().map_or(Ok(()), |(tls, _)| tls.check(certificate(conn), id))
     }
+}
 
-    fn note_certificate(&self, conn: &mut Conn) -> Result<(), PeerDenied> {
-        if let (Some((settings, _)), Some(tls)) = (&self.tls, conn.tls.as_mut()) {
-            tls.node = Some(tls.with_state(|state| settings.certificate(state))?);
-        }
-        Ok(())
-    }
+/// Encrypts a connection after its handshake, and notes the certificate of the other node.
+fn encrypt(conn: &mut Conn, session: Session, settings: &PeerTls) -> Result<(), ConnError> {
+    let node = settings.certificate(session.state())?;
+    let mut tls = Tls::new(session.into_records()?);
+    tls.node = Some(node);
+    conn.encrypt(tls);
+    Ok(())
 }
 
 fn certificate(conn: &Conn) -> Option<&NodeCertificate> {

@@ -1,269 +1,160 @@
-//! The state of one TLS connection: turns received records into bytes, and bytes into records. It does no I/O.
+//! The handshake of one connection, by rustls. It ends with the connection's keys.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
+use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
-use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
-use rustls::unbuffered::{ConnectionState, EncodeError, EncryptError, UnbufferedStatus, WriteTraffic};
-use rustls::{ClientConfig, CommonState, Error, ProtocolVersion, ServerConfig};
-use weir_types::limits;
+use rustls::server::UnbufferedServerConnection;
+use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
+use rustls::{ClientConfig, CommonState, Error, ServerConfig};
+use weir_tls::{HEADER_BYTES, Records, record_bytes};
 
-use super::outbox::Outbox;
+use crate::conn::{Conn, ConnError, full};
 
-/// Content of a full record, in bytes.
-pub(super) const RECORD_BYTES_MAX: usize = 16 << 10;
+/// Size of the receive buffer for messages that do not fit into the first one, in bytes. Messages stay in the buffer
+/// until they are complete, and rustls allows 64 KiB.
+const RECEIVE_BYTES_MAX: usize = 72 << 10;
 
-/// The content that a connection wants to send.
-pub(super) enum Send<'b> {
-    /// No content: the session only handles the records that have arrived.
-    Nothing,
-    /// These pieces, each in records of its own.
-    Pieces(&'b [&'b [u8]]),
-    /// TLS's `close_notify` alert, which tells the client that nothing follows.
-    Close,
-}
-
-/// The result of a call of [`Session::run`].
-#[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Done {
-    /// Received bytes that are used up.
-    pub(super) used: usize,
-    /// Decrypted bytes given to the caller.
-    pub(super) read: usize,
-}
-
-/// The state of one TLS connection.
-pub(super) struct Session {
-    end: End,
-    progress: Progress,
-}
-
-/// The rustls connection, by the role of this process: server or client.
-enum End {
+/// The rustls connection, by the role of this process. Its settings must allow the extraction of secrets.
+pub(super) enum Session {
     Server(UnbufferedServerConnection),
     Client(UnbufferedClientConnection),
-}
-
-/// The methods that rustls has on both server and client connections, without a common trait.
-trait Records {
-    type Data;
-    fn process<'c, 'i>(&'c mut self, received: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data>;
-    fn has_records_to_send(&self) -> bool;
-}
-
-impl Records for UnbufferedServerConnection {
-    type Data = ServerConnectionData;
-    fn process<'c, 'i>(&'c mut self, received: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
-        self.process_tls_records(received)
-    }
-    fn has_records_to_send(&self) -> bool {
-        self.wants_write()
-    }
-}
-
-impl Records for UnbufferedClientConnection {
-    type Data = ClientConnectionData;
-    fn process<'c, 'i>(&'c mut self, received: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data> {
-        self.process_tls_records(received)
-    }
-    fn has_records_to_send(&self) -> bool {
-        self.wants_write()
-    }
-}
-
-/// The progress of the session in both directions.
-#[derive(Default)]
-struct Progress {
-    /// Decrypted bytes. The connection has not yet read those from index `taken` on. They are the rest of a record, or
-    /// arrived while the connection was sending.
-    plain: Vec<u8>,
-    taken: usize,
-    /// Records encrypted so far.
-    records: u64,
-    /// Whether the other end has said that nothing follows.
-    ended: bool,
-    /// The error that has ended the session. It is kept because rustls would process the invalid record again, and send
-    /// another alert.
-    failure: Option<Error>,
 }
 
 impl Session {
     /// The session of a connection that was accepted.
     pub(super) fn server(settings: Arc<ServerConfig>) -> Result<Self, Error> {
-        Ok(Self {
-            end: End::Server(UnbufferedServerConnection::new(settings)?),
-            progress: Progress::default(),
-        })
+        UnbufferedServerConnection::new(settings).map(Self::Server)
     }
 
     /// The session of a connection that this process has opened.
     pub(super) fn client(settings: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Self, Error> {
-        let end = End::Client(UnbufferedClientConnection::new(settings, name)?);
-        Ok(Self { end, progress: Progress::default() })
+        UnbufferedClientConnection::new(settings, name).map(Self::Client)
     }
 
     /// The state of the handshake.
     pub(super) fn state(&self) -> &CommonState {
-        match &self.end {
-            End::Server(tls) => tls,
-            End::Client(tls) => tls,
+        match self {
+            Self::Server(tls) => tls,
+            Self::Client(tls) => tls,
         }
     }
 
-    /// rustls's part of an accepted connection.
-    pub(super) fn into_server(self) -> Result<UnbufferedServerConnection, Error> {
-        match self.end {
-            End::Server(tls) => Ok(tls),
-            End::Client(_) => Err(Error::General("this end is the client".into())),
+    /// Makes the handshake, beginning with the pending bytes of `conn`. It receives one record at a time, so the records
+    /// that follow the handshake stay in the socket, for whatever gets the keys.
+    pub(super) async fn shake_hands(&mut self, conn: &mut Conn, within: Duration) -> Result<(), ConnError> {
+        let (mut received, mut end) = conn.take_inbox();
+        let mut tail = end;
+        loop {
+            // rustls overwrites complete records, so find the incomplete one first.
+            let missing;
+            (tail, missing) = incomplete_record(&received[end.saturating_sub(tail)..end]);
+            let mut out = Vec::new();
+            let used = self.run(&mut received[..end], &mut out);
+            // After an error, the records tell the other end the reason.
+            let sent = if out.is_empty() { Ok(()) } else { conn.send_bytes(&out).await };
+            let used = used?;
+            sent?;
+            received.copy_within(used..end, 0);
+            end -= used;
+            if !self.state().is_handshaking() {
+                return if end == 0 { Ok(()) } else { Err(Error::HandshakeNotComplete.into()) };
+            }
+            if end + missing > RECEIVE_BYTES_MAX {
+                return Err(Error::PeerSentOversizedRecord.into());
+            }
+            if end + missing > received.len() {
+                let mut larger = full(conn.handle.buffers().heap(RECEIVE_BYTES_MAX));
+                larger[..end].copy_from_slice(&received[..end]);
+                received = larger;
+            }
+            let n;
+            (n, received) = conn.recv_plain(received, end, missing, within).await?;
+            (tail, end) = (tail + n, end + n);
         }
     }
 
-    /// Whether the other end has finished sending, and the connection has read all bytes.
-    pub(super) fn has_ended(&self) -> bool {
-        self.progress.ended && self.progress.is_all_read()
-    }
-
-    /// Whether the connection must end soon, because its key may not encrypt many more records. TLS 1.3
-    /// replaces the key instead.
-    pub(super) fn is_worn_out(&self) -> bool {
-        self.progress.records >= limits::TLS12_RECORDS_MAX
-            && self.state().protocol_version() != Some(ProtocolVersion::TLSv1_3)
-    }
-
-    /// Frees memory that an idle connection does not need.
-    pub(super) fn rest(&mut self) {
-        if self.progress.is_all_read() {
-            (self.progress.plain, self.progress.taken) = (Vec::new(), 0);
+    /// Ends the session, and continues its connection with records in user space.
+    pub(super) fn into_records(self) -> Result<Records, Error> {
+        match self {
+            Self::Server(tls) => {
+                tls.dangerous_into_kernel_connection().and_then(|(keys, next)| Records::new(keys, next))
+            }
+            Self::Client(tls) => {
+                tls.dangerous_into_kernel_connection().and_then(|(keys, next)| Records::new(keys, next))
+            }
         }
     }
 
-    /// Handles `received` records and decrypts them into `into`, until `into` is full or no complete record
-    /// is left. Then encrypts the content in `send`. Records to send go to `outbox`, even after an error,
-    /// because they tell the other end the reason.
-    pub(super) fn run(
-        &mut self,
-        received: &mut [u8],
-        into: &mut [u8],
-        send: &Send<'_>,
-        outbox: &mut Outbox,
-    ) -> Result<Done, Error> {
-        if let Some(failure) = &self.progress.failure {
-            return Err(failure.clone());
+    /// Handles the complete records of `received`, and adds the answers to `out`. Returns the bytes that are used up.
+    fn run(&mut self, received: &mut [u8], out: &mut Vec<u8>) -> Result<usize, Error> {
+        let (mut used, mut failure) = (0, None);
+        // After an error, rustls has its alert to send. Asked once more, it would process the invalid record again.
+        while failure.is_none() || self.state().wants_write() {
+            let (discard, goes_on) = match self {
+                Self::Server(tls) => step(tls.process_tls_records(&mut received[used..]), out),
+                Self::Client(tls) => step(tls.process_tls_records(&mut received[used..]), out),
+            };
+            used += discard;
+            match goes_on {
+                Ok(true) => {}
+                Err(error) if failure.is_none() => failure = Some(error),
+                _ => break,
+            }
         }
-        let done = match &mut self.end {
-            End::Server(tls) => self.progress.run(tls, received, into, send, outbox),
-            End::Client(tls) => self.progress.run(tls, received, into, send, outbox),
-        };
-        done.inspect_err(|error| self.progress.failure = Some(error.clone()))
+        failure.map_or(Ok(used), Err)
     }
 }
 
-impl Progress {
-    fn is_all_read(&self) -> bool {
-        self.taken == self.plain.len()
-    }
-
-    fn run(
-        &mut self,
-        tls: &mut impl Records,
-        received: &mut [u8],
-        into: &mut [u8],
-        send: &Send<'_>,
-        outbox: &mut Outbox,
-    ) -> Result<Done, Error> {
-        let mut done = Done { used: 0, read: self.take(into) };
-        while into.is_empty() || done.read < into.len() {
-            let rest = received.get_mut(done.used..).unwrap_or_default();
-            let UnbufferedStatus { discard, state } = tls.process(rest);
-            let mut more = true;
-            match state {
-                Ok(ConnectionState::ReadTraffic(mut traffic)) => {
-                    while let Some(record) = traffic.next_record() {
-                        let payload = record?.payload;
-                        let room = into.get_mut(done.read..).unwrap_or_default();
-                        let (now, later) = payload.split_at(payload.len().min(room.len()));
-                        room[..now.len()].copy_from_slice(now);
-                        self.plain.extend_from_slice(later);
-                        done.read += now.len();
-                    }
-                }
-                Ok(ConnectionState::EncodeTlsData(mut data)) => {
-                    outbox.add(|room| match data.encode(room) {
-                        Ok(used) => Ok(Ok(used)),
-                        Err(EncodeError::InsufficientSize(short)) => Ok(Err(short.required_size)),
-                        Err(error) => Err(Error::General(error.to_string())),
-                    })?
-                }
-                // Tell rustls that the records are sent. They are only queued, but the outbox keeps their order.
-                Ok(ConnectionState::TransmitTlsData(data)) => data.done(),
-                Ok(ConnectionState::PeerClosed) => self.ended = true,
-                Ok(ConnectionState::WriteTraffic(traffic)) => {
-                    self.records += encrypt(traffic, send, outbox)?;
-                    more = false;
-                }
-                // The handshake waits for the other end, or both sides have closed. Early data is switched off.
-                Ok(_) if matches!(send, Send::Nothing) => more = false,
-                Ok(_) => return Err(Error::HandshakeNotComplete),
-                Err(error) => {
-                    done.used += discard;
-                    last_words(tls, received.get_mut(done.used..).unwrap_or_default(), outbox);
-                    return Err(error);
+/// Does what rustls asks for. Returns the bytes that it has used up, and whether it has more to do.
+fn step<Side>(status: UnbufferedStatus<'_, '_, Side>, out: &mut Vec<u8>) -> (usize, Result<bool, Error>) {
+    let goes_on = status.state.and_then(|state| match state {
+        ConnectionState::EncodeTlsData(mut data) => {
+            let start = out.len();
+            loop {
+                match data.encode(&mut out[start..]) {
+                    Ok(_) => return Ok(true),
+                    Err(EncodeError::InsufficientSize(short)) => out.resize(start + short.required_size, 0),
+                    Err(error) => return Err(Error::General(error.to_string())),
                 }
             }
-            done.used += discard;
-            if !more {
-                break;
-            }
         }
-        Ok(done)
-    }
+        // The records are only queued, but they leave before anything else.
+        ConnectionState::TransmitTlsData(data) => {
+            data.done();
+            Ok(true)
+        }
+        ConnectionState::BlockedHandshake | ConnectionState::WriteTraffic(_) => Ok(false),
+        // The other end has closed. Early data is switched off.
+        _ => Err(Error::HandshakeNotComplete),
+    });
+    (status.discard, goes_on)
+}
 
-    /// Moves decrypted bytes to the caller.
-    fn take(&mut self, into: &mut [u8]) -> usize {
-        let held = self.plain.get(self.taken..).unwrap_or_default();
-        let n = held.len().min(into.len());
-        into[..n].copy_from_slice(&held[..n]);
-        self.taken += n;
-        if self.is_all_read() {
-            self.plain.clear();
-            self.taken = 0;
+/// Skips complete records. Returns how many bytes of the next record have arrived, and the least number that is still
+/// missing.
+fn incomplete_record(mut records: &[u8]) -> (usize, usize) {
+    loop {
+        let whole = record_bytes(records).unwrap_or(HEADER_BYTES);
+        match records.get(whole..) {
+            Some(rest) => records = rest,
+            None => return (records.len(), whole - records.len()),
         }
-        n
     }
 }
 
-/// Collects the alert that tells the other end about an error.
-fn last_words(tls: &mut impl Records, mut received: &mut [u8], outbox: &mut Outbox) {
-    while tls.has_records_to_send() {
-        let UnbufferedStatus { discard, state } = tls.process(received);
-        let Ok(ConnectionState::EncodeTlsData(mut data)) = state else { return };
-        let _ = outbox.add(|room| match data.encode(room) {
-            Ok(used) => Ok(Ok(used)),
-            Err(EncodeError::InsufficientSize(short)) => Ok(Err(short.required_size)),
-            Err(error) => Err(error),
-        });
-        received = received.get_mut(discard..).unwrap_or_default();
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Encrypts into the outbox. Returns the number of records.
-fn encrypt<D>(mut traffic: WriteTraffic<'_, D>, send: &Send<'_>, outbox: &mut Outbox) -> Result<u64, Error> {
-    let written = |written| match written {
-        Ok(used) => Ok(Ok(used)),
-        Err(EncryptError::InsufficientSize(short)) => Ok(Err(short.required_size)),
-        Err(EncryptError::EncryptExhausted) => Err(Error::EncryptError),
-    };
-    match send {
-        Send::Nothing => Ok(0),
-        Send::Close => outbox.add(|room| written(traffic.queue_close_notify(room))).map(|()| 1),
-        Send::Pieces(pieces) => {
-            let mut records = 0;
-            for piece in *pieces {
-                outbox.add(|room| written(traffic.encrypt(piece, room)))?;
-                records += piece.len().div_ceil(RECORD_BYTES_MAX) as u64;
-            }
-            Ok(records)
+    #[test]
+    fn the_missing_bytes_end_with_a_header_or_a_record() {
+        let records = [22, 3, 3, 0, 2, 7, 7, 23, 3, 3, 0, 0, 23, 3, 3, 1, 0, 7];
+        for (len, expected) in
+            [(0, (0, 5)), (3, (3, 2)), (5, (5, 2)), (6, (6, 1)), (7, (0, 5)), (12, (0, 5)), (18, (6, 255))]
+        {
+            assert_eq!(incomplete_record(&records[..len]), expected, "{len}");
         }
     }
 }

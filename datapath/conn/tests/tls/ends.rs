@@ -32,9 +32,12 @@ pub(crate) enum Order {
     Two,
     /// or in two calls, of which the first leaves its record open.
     HeadFirst,
+    /// Return the bytes that follow. They are received in pieces of many sizes, and sent from the same buffer.
+    Pieces,
 }
 
-pub(crate) const ORDERS: [Order; 5] = [Order::Echo, Order::File, Order::Buffer, Order::Two, Order::HeadFirst];
+pub(crate) const ORDERS: [Order; 6] =
+    [Order::Echo, Order::File, Order::Buffer, Order::Two, Order::HeadFirst, Order::Pieces];
 
 pub(crate) fn content() -> &'static [u8] {
     static CONTENT: std::sync::OnceLock<Vec<u8>> = std::sync::OnceLock::new();
@@ -63,6 +66,21 @@ async fn serve(conn: &mut Conn) -> Result<(), ConnError> {
                 }
                 conn.send_bytes(&conn.pending()[..len]).await?;
                 conn.consume(len);
+            }
+            Order::Pieces => {
+                let mut buf = full(conn.handle.buffers().heap(len));
+                let mut at = conn.pending().len().min(len);
+                buf[..at].copy_from_slice(&conn.pending()[..at]);
+                conn.consume(at);
+                let mut sizes = [1, 16_384, 4, 70_000, 16_405, 5, 16_383, 200_000].into_iter().cycle();
+                while at < len {
+                    let most = sizes.next().unwrap().min(len - at);
+                    let n;
+                    (n, buf) = conn.recv(buf, at, most, WAIT).await?;
+                    assert!((1..=most).contains(&n));
+                    at += n;
+                }
+                conn.send(buf, 0..len).await?;
             }
             Order::File => {
                 let mut at = 0;
@@ -165,7 +183,7 @@ impl Ends {
     /// Sends an order. The first order travels together with the client's last handshake message.
     pub(crate) fn order(&mut self, order: Order, len: usize) {
         let mut bytes = [&[order as u8][..], &(len as u32).to_be_bytes()].concat();
-        if matches!(order, Order::Echo) {
+        if matches!(order, Order::Echo | Order::Pieces) {
             bytes.extend_from_slice(&content()[..len]);
         }
         self.client.conn.set_buffer_limit(None);

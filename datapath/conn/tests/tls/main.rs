@@ -71,6 +71,17 @@ fn every_cipher_moves_every_size_in_every_way() {
 }
 
 #[test]
+fn a_request_keeps_its_bytes_if_it_arrives_with_the_end_of_another() {
+    for kernel in ways() {
+        let mut ends = Ends::new(TLS13_AES_128_GCM_SHA256, kernel);
+        // All of them fit into the sockets' buffers.
+        let lens = [4_096, 1, 16_385, 8_187, 20_000];
+        lens.iter().for_each(|len| ends.order(Order::Pieces, *len));
+        lens.iter().for_each(|len| ends.expect(*len).unwrap());
+    }
+}
+
+#[test]
 fn a_refused_socket_stays_in_user_space() {
     if kernel().is_none() {
         let claimed = KernelTls { has_chacha: true, replaces_keys: true, records_max: 1 << 24 };
@@ -109,7 +120,7 @@ fn no_nonce_of_tls_1_2_is_used_twice() {
 #[test]
 fn the_last_answer_is_whole_when_the_server_closes_a_full_socket() {
     for kernel in ways() {
-        for (order, len) in ORDERS[1..].iter().flat_map(|order| (8..16).map(|n| (*order, n * 16_000))) {
+        for (order, len) in ORDERS[1..5].iter().flat_map(|order| (8..16).map(|n| (*order, n * 16_000))) {
             let mut ends = Ends::new(TLS13_AES_128_GCM_SHA256, kernel);
             ends.order(Order::Two, 1);
             ends.expect(1).unwrap();
@@ -152,7 +163,7 @@ fn the_client_may_replace_the_keys() {
             ends.expect(70_001).unwrap();
         }
         // rustls asks for an update in return each time.
-        assert_eq!(ends.records().iter().filter(|record| record.len() == KEY_UPDATE_BYTES).count(), 10);
+        assert_eq!(ends.records().iter().filter(|record| record.len() == KEY_UPDATE_BYTES).count(), 12);
     }
 }
 

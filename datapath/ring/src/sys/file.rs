@@ -109,6 +109,12 @@ pub fn pread(file: &impl AsFd, bytes: &mut [u8], offset: u64) -> io::Result<usiz
     Ok(nix::sys::uio::pread(file, bytes, signed(offset)?)?)
 }
 
+/// Like [`pread`], into several pieces of memory in turn.
+pub fn preadv(file: &impl AsFd, pieces: &mut [io::IoSliceMut<'_>], offset: u64) -> io::Result<usize> {
+    note("pread");
+    Ok(nix::sys::uio::preadv(file, pieces, signed(offset)?)?)
+}
+
 /// Writes at `offset`. It may write fewer bytes than requested.
 pub fn pwrite(file: &impl AsFd, bytes: &[u8], offset: u64) -> io::Result<usize> {
     note("pwrite");

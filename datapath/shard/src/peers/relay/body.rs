@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use futures_util::future::join;
-use weir_conn::{Conn, Pipe, full};
+use weir_conn::{Conn, Pipe, full, spare};
 use weir_ring::Buf;
 
 use super::head::Carried;
@@ -62,7 +62,7 @@ async fn splice(
 /// Receives each piece while the one before is sent.
 async fn copy(conn: &mut Conn, body: &mut Body, peer: &Conn, carried: Carried) -> Result<Outcome, Failure> {
     let most = body.announced().map_or(PIECE_BYTES, |n| usize::try_from(n).unwrap_or(usize::MAX));
-    let buffer = || full(Buf::heap(most.min(PIECE_BYTES)));
+    let buffer = || spare::take(most.min(PIECE_BYTES));
     let (mut next, mut other) = (Some(body.fill(conn, buffer(), 0).await?), None);
     // The framing between two pieces: the end of one chunk and the beginning of the next.
     let mut between = String::new();
@@ -77,17 +77,18 @@ async fn copy(conn: &mut Conn, body: &mut Body, peer: &Conn, carried: Carried) -
         let receive = async {
             match body.at_end() {
                 true => Ok(None),
-                false => body.fill(conn, other.unwrap_or_else(buffer), 0).await.map(Some),
+                false => body.fill(conn, other.take().unwrap_or_else(buffer), 0).await.map(Some),
             }
         };
         // Both run to their end: a receive that is given up would lose bytes of the client's connection.
         let (sent, received) = join(send, receive).await;
         next = received?;
         let Ok(sent) = sent else { return Ok(Outcome::Refused) };
-        other = Some(sent);
+        other.replace(sent).into_iter().for_each(spare::give_back);
         between.clear();
         close_chunk(&mut between, carried);
     }
+    other.into_iter().for_each(spare::give_back);
     let trailers = body.aws_trailers().map_err(BodyError::S3)?;
     end(&mut between, carried, trailers.iter());
     match peer.send_bytes(between.as_bytes()).await {

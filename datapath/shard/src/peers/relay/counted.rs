@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join;
-use weir_conn::{Conn, Pipe, full};
+use weir_conn::{Conn, Pipe, spare};
 use weir_ring::Buf;
 use weir_types::limits;
 
@@ -34,7 +34,8 @@ pub(super) async fn pass(
 async fn copy(client: &Conn, peer: &Conn, there: &There, mut left: u64) -> Result<(), Failure> {
     let receive = async |buf: Option<Buf>, left: u64| {
         let want = PIECE_BYTES.min(usize::try_from(left).unwrap_or(usize::MAX));
-        let buf = buf.unwrap_or_else(|| full(Buf::heap(want)));
+        // With room for the frames of TLS, the last record arrives together with the others.
+        let buf = buf.unwrap_or_else(|| spare::take(weir_tls::sealed_bytes_max(want)));
         peer.recv(buf, 0, want, WITHIN).await.map_err(|error| failed(there, error.into()))
     };
     let send = async |(n, buf): (usize, Buf)| client.send(buf, 0..n).await.map_err(Failure::from);
@@ -42,7 +43,8 @@ async fn copy(client: &Conn, peer: &Conn, there: &There, mut left: u64) -> Resul
     loop {
         left -= piece.0 as u64;
         if left == 0 {
-            return send(piece).await.map(drop);
+            other.into_iter().for_each(spare::give_back);
+            return send(piece).await.map(spare::give_back);
         }
         let (sent, next) = try_join(send(piece), receive(other, left)).await?;
         (piece, other) = (next, Some(sent));

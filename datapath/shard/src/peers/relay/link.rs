@@ -106,12 +106,12 @@ impl Links {
     }
 
     /// An idle connection to the peer that is still open. A request that may be sent `again` saves the system call that
-    /// checks this, unless TLS may have left records in the socket.
+    /// checks this.
     fn used(&self, (to, id): Address<'_>, now: Instant, again: bool) -> Option<Link> {
         let mut idle = self.idle.borrow_mut();
         let kept = idle.get_mut(&to)?;
         while let Some((since, conn)) = kept.pop() {
-            let is_open = || (again && !conn.is_encrypted()) || sys::is_quiet(&conn.sock);
+            let is_open = || again || sys::is_quiet(&conn.sock);
             if is_young(since, now) && is_open() && self.conns.check(&conn, id).is_ok() {
                 return Some(Link::new(to, conn));
             }
