@@ -1,6 +1,7 @@
 """The commands for production in docs/guide/start.md as printed, on hosts that are directories and loopback addresses."""
 
 import contextlib
+import json
 import os
 import pathlib
 import re
@@ -33,7 +34,7 @@ class Host:
         text = re.sub(r"(?<![\w.])/(disks|etc/weir|var/lib/weir)", rf"{self.base}/\1", text)
         text = re.sub(r"weir\d\.example\.com", self.address, text).replace(":8080", f":{self.port}")
         own = f"--config-dir {self.base}/etc/weir --dir {self.base}/var/lib/weir --port {self.port}"
-        return text.replace("weir init", f"weir init {own}").replace("--bucket", f"--origin {self.origin.url} --bucket")
+        return text.replace("weir init", f"weir init {own}").replace("--bucket s3:", f"--origin {self.origin.url} --bucket s3:")
 
     def shell(self, script):
         path = os.pathsep.join([os.path.dirname(binary()), os.path.dirname(sys.executable), os.environ["PATH"]])
@@ -91,6 +92,28 @@ def test_from_a_bucket_and_disks_to_a_cluster(hosts, origin):
     assert re.search(r"ec.enabled\s+true", others[1].as_administrator("weir bucket props show ais://new"))
     assert re.search(r"ec.enabled\s+false", first.as_administrator("weir bucket props reset s3://datasets; weir bucket props show s3://datasets"))
     assert "this host has a node" in first.shell(FIRST.splitlines()[0]).stderr
+
+
+def test_the_load_tools_take_the_variables_of_s3_clients(hosts):
+    first, second, _ = hosts
+    first.run("\n".join(FIRST.splitlines()[:2]) + "\n")
+    shutil.copytree(first.base / "etc/weir", second.base / "first-host")
+    second.run(JOIN)
+    as_reader = FIRST.splitlines()[2] + "\n"
+    bench = 'weir bench --endpoint "$AWS_ENDPOINT_URL" --json --disks 1 --duration 300ms --sizes 4KiB,256KiB --space 2MiB --depth 2'
+    assert "the key of a user with --admin" in first.shell(as_reader + bench).stderr
+    key = re.findall(r"AWS_\w+=\S+", first.as_administrator("weir user add ann --admin; weir key create ann; weir create ais://data"))
+    as_ann = f"{as_reader}export {' '.join(key)}\n"
+    assert len(json.loads(first.run(as_ann + bench))["points"]) == 4
+    assert len(json.loads(first.as_administrator(bench.replace("AWS_ENDPOINT_URL", "WEIR_ENDPOINT")))["points"]) == 4
+    assert "weir-bench" not in first.as_administrator("weir ls")
+
+    load = "weir load mixed --bucket data --size 1KiB-600KiB --names 40 --prefill --verify --operations 120 -c 4 --json -"
+    of_s3 = f'{load} --api s3 --spread --endpoint "$AWS_ENDPOINT_URL"'
+    for said, nodes in [(first.run(as_ann + of_s3), 2), (first.as_administrator(load), 1)]:
+        report = json.loads(said)
+        assert (report["requests"], report["errors"], len(report["endpoints"])) == (120, 0, nodes), report["errors_by_kind"]
+    assert "in AIS_CLIENT_CA" in first.shell(f"{as_ann}unset AWS_CA_BUNDLE\n{of_s3.replace('--spread', '')}").stderr
 
 
 @pytest.mark.parametrize("wrong, right, cause", [

@@ -15,6 +15,7 @@ use crate::litmus::Litmus;
 use crate::plan::{Mode, Plan};
 use crate::report::Report;
 use crate::run::run;
+use crate::sign::AccessKey;
 use crate::text;
 use crate::view::View;
 
@@ -29,19 +30,34 @@ pub enum Verdict {
     WrongContent,
 }
 
+/// The questions that the program around the load generator answers.
+pub trait Surroundings {
+    /// The settings for HTTPS.
+    fn tls(&self) -> Result<Arc<rustls::ClientConfig>, LoadError>;
+    /// The ID of the access key that S3 clients would use.
+    fn access_key_id(&self) -> Option<String>;
+    /// The URLs of all nodes in the cluster of the node at `url`.
+    fn nodes(
+        &self,
+        url: &str,
+        token: Option<&str>,
+        key: Option<&AccessKey>,
+    ) -> Result<Vec<String>, LoadError>;
+}
+
 /// Runs the command. The report goes to standard output, or to files.
-pub fn execute(cli: LoadCli) -> Result<Verdict, LoadError> {
+pub fn execute(cli: LoadCli, around: &dyn Surroundings) -> Result<Verdict, LoadError> {
     let (plan, output) = match &cli.command {
-        LoadCommand::Get(args) => (args.plan(Mode::Get)?, &args.common.output),
-        LoadCommand::Put(args) => (args.plan(Mode::Put)?, &args.common.output),
-        LoadCommand::List(args) => (args.plan(Mode::List)?, &args.common.output),
+        LoadCommand::Get(args) => (args.plan(Mode::Get, around)?, &args.common.output),
+        LoadCommand::Put(args) => (args.plan(Mode::Put, around)?, &args.common.output),
+        LoadCommand::List(args) => (args.plan(Mode::List, around)?, &args.common.output),
         LoadCommand::Mixed(args) => {
-            (args.load.plan(Mode::Mixed(args.write_share.0))?, &args.load.common.output)
+            (args.load.plan(Mode::Mixed(args.write_share.0), around)?, &args.load.common.output)
         }
         LoadCommand::Range(args) => {
-            (args.load.plan(Mode::Range(args.range_size.0))?, &args.load.common.output)
+            (args.load.plan(Mode::Range(args.range_size.0), around)?, &args.load.common.output)
         }
-        LoadCommand::Litmus(args) => return litmus(&args.litmus()?, &args.common.output),
+        LoadCommand::Litmus(args) => return litmus(&args.litmus(around)?, &args.common.output),
     };
     one(&plan, output)
 }

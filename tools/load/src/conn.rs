@@ -7,11 +7,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use monoio::net::TcpStream;
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, Shutdown, recv, send, shutdown};
+use rustls::ClientConfig;
 use weir_http::ChunkDecoder;
 use weir_ring::sys::receive_low_water;
 use weir_types::limits::{HEAD_BYTES_MAX, LOAD_CHUNK_BYTES};
@@ -19,6 +21,7 @@ use weir_types::limits::{HEAD_BYTES_MAX, LOAD_CHUNK_BYTES};
 use crate::answer::{self, Answer, Body};
 use crate::content::{Content, ContentKey};
 use crate::error::{Failure, FailureKind};
+use crate::tls::Tls;
 
 /// Most bytes that one system call discards.
 const DISCARD_BYTES: usize = 4 << 20;
@@ -140,6 +143,7 @@ impl Sink<'_> {
 /// A connection to one server.
 pub(crate) struct Conn {
     stream: TcpStream,
+    tls: Option<Box<Tls>>,
     watch: Rc<Watch>,
     scratch: Rc<RefCell<Scratch>>,
     low_water: LowWater,
@@ -167,6 +171,7 @@ impl Conn {
         stream.set_nodelay(true).map_err(failed)?;
         Ok(Self {
             stream,
+            tls: None,
             watch: watch.clone(),
             scratch: scratch.clone(),
             low_water: Rc::new(Cell::new(1)),
@@ -178,6 +183,32 @@ impl Conn {
         })
     }
 
+    /// Makes the handshake with the server that has the name in `authority`.
+    pub(crate) async fn shake_hands(
+        &mut self,
+        settings: &Arc<ClientConfig>,
+        authority: &str,
+    ) -> Result<(), Failure> {
+        self.watched(0);
+        let stream = &self.stream;
+        let shaken = async {
+            let mut tls = Box::new(Tls::new(settings, authority, stream.as_raw_fd())?);
+            while tls.is_handshaking() {
+                flush(stream, &mut tls).await?;
+                if fetch(stream, &mut tls).await? && tls.is_handshaking() {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+            }
+            Ok(tls)
+        };
+        let failed = |error: io::Error| match self.watch.expired.get() {
+            true => FailureKind::Timeout.with(format!("TLS with {authority}: the request timed out")),
+            false => FailureKind::Connect.with(format!("TLS with {authority}: {error}")),
+        };
+        self.tls = Some(shaken.await.map_err(failed)?);
+        Ok(())
+    }
+
     /// Registers this connection with the watch, which may shut it down. `expected` is the least size of the next
     /// answer if it succeeds, and becomes the low-water mark.
     pub(crate) fn watched(&self, expected: u64) {
@@ -187,6 +218,8 @@ impl Conn {
     }
 
     fn await_bytes(&self, bytes: u64) {
+        // Some of the bytes may have left the socket already, in a record that is incomplete.
+        let bytes = if self.tls.is_some() { 1 } else { bytes };
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         set_low_water(self.stream.as_raw_fd(), &self.low_water, bytes);
     }
@@ -195,6 +228,12 @@ impl Conn {
     pub(crate) async fn send(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let mut rest = bytes;
         while !rest.is_empty() {
+            if let Some(tls) = &mut self.tls {
+                let taken = tls.encrypt(rest);
+                let sent = flush(&self.stream, tls).await.and(taken);
+                rest = &rest[sent.map_err(|e| self.broken("sending", &e))?..];
+                continue;
+            }
             match send(self.stream.as_raw_fd(), rest, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL) {
                 Ok(sent) => rest = rest.get(sent..).unwrap_or_default(),
                 Err(Errno::EAGAIN) => {
@@ -254,9 +293,9 @@ impl Conn {
         }
     }
 
-    /// Whether the socket becomes readable within `time`.
+    /// Whether the server begins to answer within `time`.
     pub(crate) async fn answers_within(&mut self, time: Duration) -> bool {
-        monoio::time::timeout(time, self.stream.readable(false)).await.is_ok()
+        monoio::time::timeout(time, self.readable()).await.is_ok()
     }
 
     /// Reads a body to its end, and returns its length.
@@ -307,7 +346,7 @@ impl Conn {
     /// Receives up to `left` bytes of a body without waiting. `None` if no bytes are available.
     fn take_from_kernel(&mut self, left: u64, sink: &mut Sink<'_>) -> Result<Option<u64>, Failure> {
         let mut scratch = self.scratch.borrow_mut();
-        let discard = matches!(sink, Sink::Nowhere);
+        let discard = matches!(sink, Sink::Nowhere) && self.tls.is_none();
         let (buffer, flags) = if discard {
             (&mut scratch.nowhere, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_TRUNC)
         } else {
@@ -315,11 +354,8 @@ impl Conn {
         };
         let len = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
         let room = buffer.get_mut(..len).unwrap_or_default();
-        let got = match recv(self.stream.as_raw_fd(), room, flags) {
-            Ok(got) => got,
-            Err(Errno::EAGAIN | Errno::EINTR) => return Ok(None),
-            Err(error) => return Err(self.broken("receiving", &error.into())),
-        };
+        let got = receive(&self.stream, self.tls.as_deref_mut(), room, flags);
+        let Some(got) = got.map_err(|e| self.broken("receiving", &e))? else { return Ok(None) };
         if !discard {
             sink.take(room.get(..got).unwrap_or_default())?;
         }
@@ -374,19 +410,22 @@ impl Conn {
         loop {
             self.readable().await?;
             let room = self.buffer.get_mut(self.end..).unwrap_or_default();
-            match recv(self.stream.as_raw_fd(), room, MsgFlags::MSG_DONTWAIT) {
-                Ok(got) => {
-                    self.end += got;
-                    return Ok(got);
-                }
-                Err(Errno::EAGAIN | Errno::EINTR) => {}
-                Err(error) => return Err(self.broken("receiving", &error.into())),
+            let got = receive(&self.stream, self.tls.as_deref_mut(), room, MsgFlags::MSG_DONTWAIT);
+            if let Some(got) = got.map_err(|e| self.broken("receiving", &e))? {
+                self.end += got;
+                return Ok(got);
             }
         }
     }
 
-    async fn readable(&self) -> Result<(), Failure> {
-        self.stream.readable(false).await.map_err(|e| self.broken("receiving", &e))
+    /// Waits until bytes of an answer have arrived, or the stream has ended.
+    async fn readable(&mut self) -> Result<(), Failure> {
+        let waited = async {
+            let Some(tls) = &mut self.tls else { return self.stream.readable(false).await };
+            while !tls.has_news()? && !fetch(&self.stream, tls).await? {}
+            Ok(())
+        };
+        waited.await.map_err(|e| self.broken("receiving", &e))
     }
 
     fn broken(&self, doing: &str, error: &io::Error) -> Failure {
@@ -401,6 +440,43 @@ impl Conn {
             true => FailureKind::Timeout.with(format!("the request timed out {place}")),
             false => FailureKind::Broken.with(format!("the server closed the connection {place}")),
         }
+    }
+}
+
+/// Receives bytes without waiting. `None` if there are none.
+fn receive(
+    stream: &TcpStream,
+    tls: Option<&mut Tls>,
+    room: &mut [u8],
+    flags: MsgFlags,
+) -> io::Result<Option<usize>> {
+    unless_waiting(match tls {
+        Some(tls) => tls.receive(room),
+        None => recv(stream.as_raw_fd(), room, flags).map_err(io::Error::from),
+    })
+}
+
+/// Waits for records, and decrypts them. Returns whether they have content, or the stream has ended.
+async fn fetch(stream: &TcpStream, tls: &mut Tls) -> io::Result<bool> {
+    stream.readable(false).await?;
+    unless_waiting(tls.fetch())?;
+    tls.has_news()
+}
+
+/// Waits until the socket has taken all records.
+async fn flush(stream: &TcpStream, tls: &mut Tls) -> io::Result<()> {
+    while unless_waiting(tls.flush())?.is_none() {
+        stream.writable(false).await?;
+    }
+    Ok(())
+}
+
+fn unless_waiting<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
+            Ok(None)
+        }
+        result => result.map(Some),
     }
 }
 

@@ -13,25 +13,40 @@ pub struct Endpoint {
     pub address: SocketAddr,
     /// The prefix of all request paths. It is empty, or begins with a slash and does not end with one.
     pub base: String,
+    /// Whether it speaks HTTPS.
+    pub is_secure: bool,
 }
 
 impl Endpoint {
-    /// Reads `http://HOST[:PORT][/BASE]` and resolves the host. The scheme may be left out.
+    /// Reads `http[s]://HOST[:PORT][/BASE]` and resolves the host. Without a scheme, it is plain HTTP.
     pub fn resolve(url: &str) -> Result<Self, LoadError> {
         let with_scheme = format!("http://{url}");
         let url = if url.contains("://") { url } else { &with_scheme };
-        let (authority, path) = split(url).map_err(LoadError::Usage)?;
-        let address =
-            lookup(authority).map_err(|error| LoadError::Unreachable { endpoint: url.to_owned(), error })?;
-        Ok(Self { authority: authority.to_owned(), address, base: path.trim_end_matches('/').to_owned() })
+        let (is_secure, authority, path) = split(url).map_err(LoadError::Usage)?;
+        let address = lookup(authority, is_secure)
+            .map_err(|error| LoadError::Unreachable { endpoint: url.to_owned(), error })?;
+        Ok(Self {
+            authority: authority.to_owned(),
+            address,
+            base: path.trim_end_matches('/').to_owned(),
+            is_secure,
+        })
+    }
+
+    /// Its URL without the base.
+    pub fn origin(&self) -> String {
+        format!("{}://{}", if self.is_secure { "https" } else { "http" }, self.authority)
     }
 }
 
-/// Splits a URL into authority and path. The path includes the query.
-pub(crate) fn split(url: &str) -> Result<(&str, &str), String> {
-    let rest = url
-        .strip_prefix("http://")
-        .ok_or_else(|| format!("an endpoint: expected http://HOST:PORT, got {url:?}"))?;
+/// Splits a URL into whether it is one of HTTPS, its authority and its path. The path includes the query.
+pub(crate) fn split(url: &str) -> Result<(bool, &str, &str), String> {
+    let malformed = || format!("an endpoint: expected http://HOST:PORT or https://HOST:PORT, got {url:?}");
+    let (is_secure, rest) = match url.split_once("://") {
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
+        _ => return Err(malformed()),
+    };
     let (authority, path) = match rest.find('/') {
         Some(slash) => rest.split_at(slash),
         None => (rest, ""),
@@ -43,19 +58,28 @@ pub(crate) fn split(url: &str) -> Result<(&str, &str), String> {
         return Err(format!("an endpoint: expected a number as port, got {url:?}"));
     }
     if authority.is_empty() || !authority.chars().all(plain) || !path.chars().all(|c| c.is_ascii_graphic()) {
-        return Err(format!("an endpoint: expected http://HOST:PORT, got {url:?}"));
+        return Err(malformed());
     }
-    Ok((authority, path))
+    Ok((is_secure, authority, path))
 }
 
-/// The first address of an authority; port 80 where none is given.
-pub(crate) fn lookup(authority: &str) -> std::io::Result<SocketAddr> {
+/// The host of an authority, without port and brackets.
+pub(crate) fn host(authority: &str) -> &str {
+    match authority.strip_prefix('[') {
+        Some(rest) => rest.split(']').next(),
+        None => authority.split(':').next(),
+    }
+    .unwrap_or(authority)
+}
+
+/// The first address of an authority. Without a port, it has that of the scheme.
+pub(crate) fn lookup(authority: &str, is_secure: bool) -> std::io::Result<SocketAddr> {
     if let Ok(address) = authority.parse() {
         return Ok(address);
     }
     let with_port = match authority.rsplit_once(':') {
         Some((_, port)) if port.parse::<u16>().is_ok() => authority.to_owned(),
-        _ => format!("{authority}:80"),
+        _ => format!("{authority}:{}", if is_secure { 443 } else { 80 }),
     };
     with_port.to_socket_addrs()?.next().ok_or_else(|| std::io::ErrorKind::NotFound.into())
 }
@@ -75,7 +99,9 @@ mod tests {
         check("http://127.0.0.1:8080/s3/", Some(("127.0.0.1:8080", "127.0.0.1:8080", "/s3")));
         check("http://127.0.0.1", Some(("127.0.0.1", "127.0.0.1:80", "")));
         check("http://[::1]:9", Some(("[::1]:9", "[::1]:9", "")));
-        check("https://127.0.0.1", None);
+        check("HTTPS://127.0.0.1", Some(("127.0.0.1", "127.0.0.1:443", "")));
+        check("ftp://127.0.0.1", None);
+        assert_eq!(["h:1", "h", "[::1]:9", "[::1]"].map(host), ["h", "h", "::1", "::1"]);
         check("127.0.0.1:80", Some(("127.0.0.1:80", "127.0.0.1:80", "")));
         check("http://127.0.0.1:2x", None);
         check("http://", None);

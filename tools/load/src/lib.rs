@@ -31,10 +31,11 @@ mod size;
 mod slot;
 mod text;
 mod threads;
+mod tls;
 mod view;
 mod worker;
 
-pub use command::{Verdict, execute};
+pub use command::{Surroundings, Verdict, execute};
 pub use content::{BLOCK_BYTES, COMPRESSIBLE_MAX, Content, ContentKey, Wrong};
 pub use cpu::memory_of;
 pub use endpoint::Endpoint;

@@ -145,6 +145,8 @@ pub struct Plan {
     pub timeout: Duration,
     /// Names of one listing page.
     pub page: u64,
+    /// The settings for endpoints that speak HTTPS.
+    pub tls: Option<Arc<rustls::ClientConfig>>,
     /// Bearer token.
     pub token: Option<String>,
     /// Key that signs S3 requests.
@@ -171,6 +173,9 @@ impl Plan {
             if got == 0 || got > max {
                 return usage(format!("{flag}: expected 1 to {max}, got {got}"));
             }
+        }
+        if self.endpoints.iter().any(|endpoint| endpoint.is_secure != self.tls.is_some()) {
+            return usage("--endpoint: expected all with http:// or all with https://".into());
         }
         if self.threads > self.connections {
             return usage(format!(

@@ -265,7 +265,7 @@ impl Report {
             mode: plan.mode.name(),
             api: plan.api.name(),
             size: plan.sizes.as_ref().map_or_else(|| "any".to_owned(), ToString::to_string),
-            endpoints: plan.endpoints.iter().map(|e| format!("http://{}{}", e.authority, e.base)).collect(),
+            endpoints: plan.endpoints.iter().map(|e| e.origin() + &e.base).collect(),
             connections: plan.connections,
             threads: plan.threads,
             rate: plan.rate,

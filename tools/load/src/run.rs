@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::content::Content;
 use crate::cpu::Sample;
+use crate::endpoint::Endpoint;
 use crate::error::LoadError;
 use crate::plan::Plan;
 use crate::record::{Failures, Record};
@@ -36,6 +37,16 @@ pub enum Progress<'r> {
     Second(&'r Row),
 }
 
+/// Connects to an endpoint, so that a wrong address or certificate fails once and not for each request.
+fn probe(endpoint: &Endpoint, plan: &Plan) -> std::io::Result<()> {
+    let socket = TcpStream::connect_timeout(&endpoint.address, PROBE_WAIT)?;
+    socket.set_read_timeout(Some(plan.timeout))?;
+    match plan.tls.as_ref().filter(|_| endpoint.is_secure) {
+        Some(settings) => crate::tls::probe(settings, &endpoint.authority, socket),
+        None => Ok(()),
+    }
+}
+
 /// Carries out a plan. Setting `stop` ends it early; the report then covers the part that ran.
 pub fn run(
     plan: &Plan,
@@ -43,9 +54,8 @@ pub fn run(
     progress: &mut dyn FnMut(Progress<'_>),
 ) -> Result<Report, LoadError> {
     for endpoint in &plan.endpoints {
-        TcpStream::connect_timeout(&endpoint.address, PROBE_WAIT).map_err(|error| {
-            LoadError::Unreachable { endpoint: format!("http://{}", endpoint.authority), error }
-        })?;
+        probe(endpoint, plan)
+            .map_err(|error| LoadError::Unreachable { endpoint: endpoint.origin(), error })?;
     }
     let content = Arc::new(Content::new(plan.seed, plan.compressible));
     if let Some(names) = plan.prefill {

@@ -21,6 +21,27 @@ pub struct AccessKey {
     pub region: String,
 }
 
+impl AccessKey {
+    /// The header fields that sign one request. `path` and `query` must have their canonical form.
+    pub fn fields(&self, method: &str, host: &str, path: &str, query: &str) -> Vec<(String, String)> {
+        let mut lines = Vec::new();
+        Signer::new(self.clone()).push(
+            &mut lines,
+            method,
+            host,
+            path.as_bytes(),
+            query.as_bytes(),
+            SystemTime::now(),
+        );
+        let lines = String::from_utf8_lossy(&lines);
+        lines
+            .lines()
+            .filter_map(|line| line.split_once(": "))
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect()
+    }
+}
+
 impl std::fmt::Debug for AccessKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "AccessKey({}, {})", self.id, self.region)

@@ -293,7 +293,13 @@ impl Slot {
         let kept = self.conns.iter().position(|(authority, _)| *authority == self.target.authority);
         let mut conn = match kept {
             Some(at) => self.conns.swap_remove(at).1,
-            None => Conn::open(address, CONNECT_WAIT, &self.watch, &self.shared.scratch).await?,
+            None => {
+                let mut conn = Conn::open(address, CONNECT_WAIT, &self.watch, &self.shared.scratch).await?;
+                if let Some(settings) = &self.shared.plan.tls {
+                    conn.shake_hands(settings, &self.target.authority).await?;
+                }
+                conn
+            }
         };
         conn.stream_rate = self.shared.plan.stream_rate;
         conn.watched(self.expected);
@@ -313,11 +319,16 @@ impl Slot {
     async fn follow(&mut self, mut conn: Conn, answer: &Answer) -> Result<SocketAddr, Failure> {
         conn.body(answer.body, Sink::Nowhere).await?;
         self.keep(conn, answer);
-        let nowhere =
-            |got: &str| FailureKind::Redirect.with(format!("expected a Location with http://, got {got:?}"));
+        let nowhere = |got: &str| {
+            FailureKind::Redirect.with(format!("expected a Location with the same scheme, got {got:?}"))
+        };
         let location = answer.location.as_deref().ok_or_else(|| nowhere(""))?;
-        let (authority, path) = endpoint::split(location).map_err(|_| nowhere(location))?;
-        let address = endpoint::lookup(authority)
+        // A redirect from HTTPS to HTTP would send the credential unencrypted.
+        let split = endpoint::split(location)
+            .ok()
+            .filter(|(is_secure, ..)| *is_secure == self.shared.plan.tls.is_some());
+        let (is_secure, authority, path) = split.ok_or_else(|| nowhere(location))?;
+        let address = endpoint::lookup(authority, is_secure)
             .map_err(|e| FailureKind::Redirect.with(format!("{location}: {e}")))?;
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         self.target = Target { authority: authority.to_owned(), path: path.into(), query: query.into() };

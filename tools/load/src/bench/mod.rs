@@ -69,8 +69,14 @@ pub struct Settings {
 /// A server with an empty bucket.
 #[derive(Debug, Clone)]
 pub struct Target {
-    /// The server.
-    pub endpoint: Endpoint,
+    /// The server, or all nodes of a cluster.
+    pub endpoints: Vec<Endpoint>,
+    /// The settings for HTTPS.
+    pub tls: Option<Arc<rustls::ClientConfig>>,
+    /// The API of the requests.
+    pub api: Api,
+    /// The key that signs S3 requests.
+    pub access_key: Option<crate::AccessKey>,
     /// The name of the AIS bucket.
     pub bucket: String,
     /// Bearer token.
@@ -248,8 +254,8 @@ impl Bench {
         let connections = (self.settings.depth(work.size) * target.disks).min(LOAD_CONNECTIONS_MAX);
         Plan {
             mode: if work.kind == Kind::Get { Mode::Get } else { Mode::Put },
-            api: Api::Ais,
-            endpoints: vec![target.endpoint.clone()],
+            api: target.api,
+            endpoints: target.endpoints.clone(),
             bucket: BucketArg { provider: "ais".into(), name: target.bucket.clone() },
             sizes: Some(Sizes::Fixed(work.size)),
             connections,
@@ -271,7 +277,8 @@ impl Bench {
             timeout: TIMEOUT,
             page: 1,
             token: target.token.clone(),
-            access_key: None,
+            access_key: target.access_key.clone(),
+            tls: target.tls.clone(),
             gateway: None,
             server_pids: Vec::new(),
         }

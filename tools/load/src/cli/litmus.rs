@@ -3,6 +3,7 @@
 use clap::Args;
 
 use super::{CommonArgs, LoadArgs, Time};
+use crate::command::Surroundings;
 use crate::error::LoadError;
 use crate::litmus::Litmus;
 use crate::names::Order;
@@ -55,7 +56,7 @@ pub struct LitmusArgs {
 
 impl LitmusArgs {
     /// The profile that these flags mean.
-    pub fn litmus(&self) -> Result<Litmus, LoadError> {
+    pub fn litmus(&self, around: &dyn Surroundings) -> Result<Litmus, LoadError> {
         if !(self.scale > 0.0 && self.scale <= 1.0) {
             return Err(LoadError::Usage(format!(
                 "--scale: expected above 0 and at most 1, got {}",
@@ -70,7 +71,7 @@ impl LitmusArgs {
             let text = format!("litmus: expected --endpoint, or --group up to {GROUPS_MAX} times");
             return Err(LoadError::Usage(text));
         }
-        let clusters = groups.into_iter().map(|group| self.flags(group).plan(Mode::Put));
+        let clusters = groups.into_iter().map(|group| self.flags(group).plan(Mode::Put, around));
         Ok(Litmus {
             clusters: clusters.collect::<Result<_, _>>()?,
             capacity: self.capacity.map(|b| b.0),
@@ -84,6 +85,7 @@ impl LitmusArgs {
     fn flags(&self, endpoint: Vec<String>) -> LoadArgs {
         LoadArgs {
             endpoint,
+            spread: false,
             api: self.api,
             bucket: Some(self.bucket.clone()),
             size: Some(self.size.clone()),

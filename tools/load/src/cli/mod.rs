@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::command::Surroundings;
 use crate::content::COMPRESSIBLE_MAX;
 use crate::endpoint::Endpoint;
 use crate::error::LoadError;
@@ -72,6 +73,9 @@ pub struct LoadArgs {
     /// URL of the server. If it is repeated, names are spread over the servers by hash
     #[arg(long, value_name = "URL", required = true, env = "WEIR_ENDPOINT", value_delimiter = ',')]
     pub endpoint: Vec<String>,
+    /// Spread the names over all nodes of the cluster that --endpoint belongs to
+    #[arg(long, conflicts_with = "direct")]
+    pub spread: bool,
     /// The API to use
     #[arg(long, value_enum, default_value = "ais")]
     pub api: Api,
@@ -160,7 +164,7 @@ pub struct AccessArgs {
     /// Bearer token of the AIS API
     #[arg(long, value_name = "TOKEN", env = "WEIR_TOKEN", hide_env_values = true)]
     pub token: Option<String>,
-    /// Access key of S3; without one requests are not signed
+    /// Access key of S3; without one requests are not signed. Default with https://: AWS_ACCESS_KEY_ID
     #[arg(long, value_name = "ID", requires = "secret_key")]
     pub access_key: Option<String>,
     /// Its secret
@@ -190,22 +194,31 @@ pub struct OutputArgs {
 
 impl LoadArgs {
     /// The plan that these flags mean for a mode.
-    pub fn plan(&self, mode: Mode) -> Result<Plan, LoadError> {
+    pub fn plan(&self, mode: Mode, around: &dyn Surroundings) -> Result<Plan, LoadError> {
         let common = &self.common;
         if !(1.0..=COMPRESSIBLE_MAX).contains(&common.compressible) {
             return Err(LoadError::Usage(format!("--compressible: expected 1 to {COMPRESSIBLE_MAX}")));
         }
         let access = &common.access;
-        let access_key = match (self.api, &access.access_key, &access.secret_key) {
-            (Api::S3, Some(id), Some(secret)) => {
-                Some(AccessKey { id: id.clone(), secret: secret.clone(), region: access.region.clone() })
-            }
-            _ => None,
-        };
         let listed = self.names_from.as_deref().map(read_names).transpose()?;
         let names = listed.as_ref().map_or(self.names, |listed| listed.len() as u64);
         let mut endpoints: Vec<_> =
             self.endpoint.iter().map(|url| Endpoint::resolve(url)).collect::<Result<_, _>>()?;
+        let is_secure = endpoints.iter().any(|endpoint| endpoint.is_secure);
+        // A server without HTTPS may take anonymous requests, and would refuse a key that is meant for another one.
+        let id = access.access_key.clone().or_else(|| around.access_key_id().filter(|_| is_secure));
+        let key = id.zip(access.secret_key.clone());
+        let key = key.map(|(id, secret)| AccessKey { id, secret, region: access.region.clone() });
+        if self.spread {
+            let [given] = &endpoints[..] else {
+                return Err(LoadError::Usage("--spread: expected one --endpoint".into()));
+            };
+            let nodes = around.nodes(&given.origin(), access.token.as_deref(), key.as_ref())?;
+            endpoints = nodes
+                .into_iter()
+                .map(|url| Endpoint::resolve(&(url + &given.base)))
+                .collect::<Result<_, _>>()?;
+        }
         if self.api == Api::Ais {
             // Strip `/s3` if the user gave the address for S3 clients. A node serves the AIS API without that suffix.
             endpoints.iter_mut().for_each(|endpoint| {
@@ -243,7 +256,8 @@ impl LoadArgs {
             timeout: common.timeout.0,
             page: self.page,
             token: access.token.clone().filter(|_| self.api == Api::Ais),
-            access_key,
+            access_key: key.filter(|_| self.api == Api::S3),
+            tls: is_secure.then(|| around.tls()).transpose()?,
             gateway: access.direct.clone(),
             server_pids: common.server_pid.clone(),
         }
@@ -300,15 +314,55 @@ mod tests {
         LoadCli::command().debug_assert();
     }
 
+    struct Around;
+
+    impl Surroundings for Around {
+        fn tls(&self) -> Result<std::sync::Arc<rustls::ClientConfig>, LoadError> {
+            let builder =
+                rustls::ClientConfig::builder().with_root_certificates(rustls::RootCertStore::empty());
+            Ok(builder.with_no_client_auth().into())
+        }
+
+        fn access_key_id(&self) -> Option<String> {
+            Some("usual".into())
+        }
+
+        fn nodes(&self, url: &str, _: Option<&str>, _: Option<&AccessKey>) -> Result<Vec<String>, LoadError> {
+            Ok(vec![url.into(), format!("{url}0")])
+        }
+    }
+
+    #[test]
+    fn only_https_takes_the_usual_key() {
+        let id = |url: &str| {
+            let line = format!("load get --api s3 --bucket b --secret-key s --endpoint {url}");
+            plan(&line).unwrap().access_key.map(|key| key.id)
+        };
+        let ids =
+            ["http://127.0.0.1:1", "https://127.0.0.1:1", "https://127.0.0.1:1 --access-key own"].map(id);
+        assert_eq!(ids, [None, Some("usual".into()), Some("own".into())]);
+    }
+
+    #[test]
+    fn all_nodes_get_the_base_of_the_endpoint() {
+        let plan = plan("load get --api s3 --bucket b --spread --endpoint https://127.0.0.1:1/s3").unwrap();
+        assert!(
+            plan.endpoints
+                .iter()
+                .map(|e| e.origin() + &e.base)
+                .eq(["https://127.0.0.1:1/s3", "https://127.0.0.1:10/s3"])
+        );
+    }
+
     fn plan(line: &str) -> Result<Plan, String> {
         let cli = LoadCli::try_parse_from(line.split(' ')).map_err(|e| e.to_string())?;
         let plan = match cli.command {
-            LoadCommand::Get(args) => args.plan(Mode::Get),
-            LoadCommand::Put(args) => args.plan(Mode::Put),
-            LoadCommand::List(args) => args.plan(Mode::List),
-            LoadCommand::Mixed(args) => args.load.plan(Mode::Mixed(args.write_share.0)),
-            LoadCommand::Range(args) => args.load.plan(Mode::Range(args.range_size.0)),
-            LoadCommand::Litmus(args) => args.litmus().map(|l| l.clusters[0].clone()),
+            LoadCommand::Get(args) => args.plan(Mode::Get, &Around),
+            LoadCommand::Put(args) => args.plan(Mode::Put, &Around),
+            LoadCommand::List(args) => args.plan(Mode::List, &Around),
+            LoadCommand::Mixed(args) => args.load.plan(Mode::Mixed(args.write_share.0), &Around),
+            LoadCommand::Range(args) => args.load.plan(Mode::Range(args.range_size.0), &Around),
+            LoadCommand::Litmus(args) => args.litmus(&Around).map(|l| l.clusters[0].clone()),
         };
         plan.map_err(|e| e.to_string())
     }
@@ -351,7 +405,9 @@ mod tests {
         check("load get --endpoint 127.0.0.1:1 --bucket b", true);
         check(litmus, false);
         check(&format!("{litmus} --endpoint http://127.0.0.1:1 --scale 0"), false);
-        check("load get --endpoint https://127.0.0.1:1 --bucket b", false);
+        check("load get --endpoint https://127.0.0.1:1 --bucket b", true);
+        check("load get --endpoint https://127.0.0.1:1,127.0.0.1:2 --bucket b", false);
+        check("load get --endpoint 127.0.0.1:1,127.0.0.1:2 --bucket b --spread", false);
     }
 
     #[test]

@@ -7,7 +7,7 @@ mod jobs;
 mod nodes;
 mod objects;
 mod refusal;
-mod tls;
+pub(crate) mod tls;
 #[cfg(test)]
 mod wire_tests;
 
@@ -20,6 +20,7 @@ use rustls::ClientConfig;
 use serde_json::Value;
 use ureq::http::{Method, Request, Response, StatusCode};
 use ureq::{Agent, Body, SendBody};
+use weir_load::AccessKey;
 
 pub(crate) use buckets::{Entry, ListAsk, bucket};
 pub(crate) use jobs::{Part, Status, Tally, Which};
@@ -51,6 +52,8 @@ pub(crate) struct Client {
     tls: Arc<ClientConfig>,
     endpoint: String,
     token: Option<String>,
+    /// Signs the requests if there is no token.
+    key: Option<AccessKey>,
 }
 
 /// A request's body.
@@ -76,7 +79,18 @@ impl Client {
         let endpoint = endpoint::read(endpoint)?;
         // Loading the host's CA certificates takes milliseconds, so it is done only for HTTPS.
         let tls = if endpoint.starts_with("https:") { tls::config()? } else { tls::none() };
-        Ok(Self { agent: agent(ANSWER_MAX, tls.clone()), tls, endpoint, token })
+        Ok(Self { agent: agent(ANSWER_MAX, tls.clone()), tls, endpoint, token, key: None })
+    }
+
+    /// A client for the commands that generate load. It also takes the key and the authority of S3 clients.
+    pub(crate) fn for_load(
+        endpoint: &str,
+        token: Option<String>,
+        key: Option<AccessKey>,
+    ) -> Result<Self, ToolError> {
+        let endpoint = endpoint::read(endpoint)?;
+        let tls = if endpoint.starts_with("https:") { tls::config_with_s3()? } else { tls::none() };
+        Ok(Self { agent: agent(ANSWER_MAX, tls.clone()), tls, endpoint, token, key })
     }
 
     /// A client that trusts only the authority in this file, whatever the environment says.
@@ -86,12 +100,23 @@ impl Client {
         authority: &std::path::Path,
     ) -> Result<Self, ToolError> {
         let tls = tls::trusting(&authority.to_string_lossy())?;
-        Ok(Self { agent: agent(ANSWER_MAX, tls.clone()), tls, endpoint: endpoint.into(), token: Some(token) })
+        Ok(Self {
+            agent: agent(ANSWER_MAX, tls.clone()),
+            tls,
+            endpoint: endpoint.into(),
+            token: Some(token),
+            key: None,
+        })
     }
 
     /// The node's URL.
     pub(crate) fn endpoint(&self) -> &str {
         &self.endpoint
+    }
+
+    /// The settings for HTTPS. `None` if the node speaks plain HTTP.
+    pub(crate) fn tls(&self) -> Option<Arc<ClientConfig>> {
+        self.endpoint.starts_with("https:").then(|| self.tls.clone())
     }
 
     /// The bearer token.
@@ -184,6 +209,14 @@ impl Client {
         }
         if let Some(token) = &self.token {
             request = request.header("authorization", format!("Bearer {token}"));
+        } else if let (Some(key), Some(uri)) = (&self.key, request.uri_ref().cloned()) {
+            let host = uri.authority().map_or("", |authority| authority.as_str());
+            for (name, value) in
+                key.fields(method.as_str(), host, uri.path(), uri.query().unwrap_or_default())
+            {
+                request = request.header(name, value);
+            }
+            request = request.header("host", host);
         }
         let fail = |got: String| ToolError::Unreachable { endpoint: self.endpoint.clone(), got };
         let words = |e: ureq::http::Error| ToolError::Usage(format!("{url}: {e}"));

@@ -1,5 +1,6 @@
 //! Queries about the cluster's nodes. They go through the node that this client is connected to.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ureq::http::Method;
@@ -31,6 +32,32 @@ impl Client {
         let headers = [("Ais-Node-Id", id.to_owned())];
         let answer = patient.send_once(&Method::GET, &url, &headers, &mut Payload::None);
         answer.is_ok_and(|response| !response.status().is_server_error())
+    }
+
+    /// The URLs of all nodes that clients can use from here, and the reason for each other one. Behind a load balancer
+    /// that may be none; the one URL is then that of this client.
+    pub(crate) fn spread(&self) -> Result<(Vec<String>, Vec<String>), ToolError> {
+        let map = crate::commands::cluster::map(self)?;
+        let nodes = ["pmap", "tmap"].into_iter().filter_map(|role| map.get(role)?.as_object()).flatten();
+        let urls: BTreeSet<_> =
+            nodes.filter_map(|(_, node)| node.pointer("/public_net/direct_url")?.as_str()).collect();
+        let check = |url: &str| match url.starts_with("https:") == self.tls().is_some() {
+            true => Self { endpoint: url.to_owned(), ..self.waiting(LOOK_MAX) }
+                .ready()
+                .map_err(|error| error.to_string()),
+            false => Err("it has another scheme".into()),
+        };
+        let (mut usable, mut left_out) = (Vec::new(), Vec::new());
+        std::thread::scope(|scope| {
+            let checks: Vec<_> = urls.iter().map(|url| (url, scope.spawn(|| check(url)))).collect();
+            for (url, check) in checks {
+                match check.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+                    Ok(()) => usable.push(url.to_string()),
+                    Err(why) => left_out.push(format!("{url} gets no load: {why}")),
+                }
+            }
+        });
+        Ok((if usable.is_empty() { vec![self.endpoint.clone()] } else { usable }, left_out))
     }
 
     /// Whether the connected node has a leader. Without one, its map may be out of date, and nothing can be changed.

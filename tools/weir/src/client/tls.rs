@@ -13,6 +13,8 @@ use crate::error::ToolError;
 
 /// Variable that names the file with the CA certificates for nodes. Without it, the client trusts the host's CAs.
 const AUTHORITIES: &str = "AIS_CLIENT_CA";
+/// The variable that AWS's tools read in its place.
+const AUTHORITIES_OF_S3: &str = "AWS_CA_BUNDLE";
 /// `true` accepts any certificate of a node.
 const SKIP_VERIFY: &str = "AIS_SKIP_VERIFY_CRT";
 /// File with the client's own certificate, for nodes that ask for one.
@@ -22,15 +24,24 @@ const KEY: &str = "AIS_CRT_KEY";
 
 /// Reads the files that the variables name.
 pub(super) fn config() -> Result<Arc<ClientConfig>, ToolError> {
+    trusting_first_of(&[AUTHORITIES])
+}
+
+/// Like [`config`], for commands that also act as S3 clients.
+pub(crate) fn config_with_s3() -> Result<Arc<ClientConfig>, ToolError> {
+    trusting_first_of(&[AUTHORITIES, AUTHORITIES_OF_S3])
+}
+
+fn trusting_first_of(variables: &[&str]) -> Result<Arc<ClientConfig>, ToolError> {
     let skip = env(&[SKIP_VERIFY]).unwrap_or_default();
     let disable = match skip.to_ascii_lowercase().as_str() {
         "true" | "yes" | "1" => true,
         "" | "false" | "no" | "0" => false,
         _ => return Err(ToolError::Usage(format!("{SKIP_VERIFY}={skip:?}: expected true or false"))),
     };
-    let trust = match env(&[AUTHORITIES]) {
+    let trust = match variables.iter().find_map(|variable| Some((variable, env(&[variable])?))) {
         _ if disable => Trust::everyone(),
-        Some(path) => Trust::of(read(AUTHORITIES, &path)?),
+        Some((variable, path)) => Trust::of(read(variable, &path)?),
         None => Trust::of(rustls_native_certs::load_native_certs().certs),
     };
     let config = match (env(&[CERTIFICATE]), env(&[KEY])) {
@@ -60,11 +71,15 @@ pub(super) fn none() -> Arc<ClientConfig> {
 
 /// Says what to do about a failed handshake.
 pub(super) fn explained(error: &ureq::Error) -> String {
-    let of_tls = match error {
-        ureq::Error::Io(error) => error.get_ref().and_then(|inner| inner.downcast_ref()),
-        _ => None,
-    };
-    let advice = match of_tls {
+    match error {
+        ureq::Error::Io(inner) => advised(error, inner),
+        _ => error.to_string(),
+    }
+}
+
+/// The text of `error`, with advice if its `cause` is one of TLS.
+pub(crate) fn advised(error: &impl std::fmt::Display, cause: &std::io::Error) -> String {
+    let advice = match cause.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
             "call the node by a name or an address that its certificate has in subjectAltName"
         }

@@ -9,11 +9,12 @@ use clap::Args;
 use serde_json::json;
 use weir_load::bench::{Bench, Dirs, Room, Settings, Target};
 use weir_load::cli::Time;
-use weir_load::{Bytes, Endpoint};
+use weir_load::{AccessKey, Api, Bytes, Endpoint};
 use weir_types::{Bucket, BucketName, Provider};
 
-use super::Context;
+use super::{env, token_of};
 use crate::cli::Common;
+use crate::client::Client;
 use crate::error::ToolError;
 use crate::interrupt;
 use crate::output::Output;
@@ -29,6 +30,10 @@ pub(crate) struct BenchArgs {
     /// Empty directories, one on each disk. Give --endpoint instead to measure a running cluster
     #[arg(value_name = "DIR")]
     dirs: Vec<PathBuf>,
+    /// Send S3 requests to all nodes of the cluster, signed with AWS_ACCESS_KEY_ID. This is the default for an https://
+    /// endpoint if there is such a key and no token
+    #[arg(long, conflicts_with = "dirs")]
+    s3: bool,
     /// The page to write
     #[arg(long, value_name = "FILE", default_value = "weir-bench.html")]
     html: PathBuf,
@@ -75,9 +80,9 @@ pub(crate) fn run(common: &Common, args: &BenchArgs) -> Result<(), ToolError> {
         return Err(ToolError::Usage(format!("--space: expected at least {least}MiB, got {}", args.space)));
     }
     writable(&args.html)?;
-    let outcome = match args.dirs.is_empty() {
-        true => cluster(&mut bench, &Context::new(common)?, &counts, args.space.0),
-        false => disks(&mut bench, &args.dirs, &counts, args.space.0),
+    let outcome = match &common.endpoint {
+        Some(endpoint) => cluster(&mut bench, common, endpoint, args, &counts),
+        None => disks(&mut bench, &args.dirs, &counts, args.space.0),
     };
     let report = bench.end();
     // The finished measurements are worth a page even if a later one failed.
@@ -127,8 +132,9 @@ fn disks(bench: &mut Bench, paths: &[PathBuf], counts: &[usize], space: u64) -> 
     for &count in counts {
         let used = dirs.all().get(..count).unwrap_or_default();
         let target = |node: &Node| -> Result<Target, ToolError> {
-            let (endpoint, bucket) = (Endpoint::resolve(&node.url)?, bucket.name.to_string());
-            Ok(Target { endpoint, bucket, token: None, disks: count, pid: Some(node.pid()) })
+            let (endpoints, bucket) = (vec![Endpoint::resolve(&node.url)?], bucket.name.to_string());
+            let (tls, access_key, token, pid) = (None, None, None, Some(node.pid()));
+            Ok(Target { endpoints, tls, api: Api::Ais, access_key, bucket, token, disks: count, pid })
         };
         bench.announce("starting a node")?;
         let mut node = Node::start(used, bench)?;
@@ -151,30 +157,63 @@ fn disks(bench: &mut Bench, paths: &[PathBuf], counts: &[usize], space: u64) -> 
     Ok(dirs.remove()?)
 }
 
-fn cluster(bench: &mut Bench, context: &Context, counts: &[usize], space: u64) -> Result<(), ToolError> {
-    let client = &context.client;
-    if client.endpoint().starts_with("https:") {
-        return Err(ToolError::Usage(
-            "the load generator has no TLS: expected an endpoint with http://".into(),
-        ));
-    }
-    let endpoint = Endpoint::resolve(client.endpoint())?;
+fn cluster(
+    bench: &mut Bench,
+    common: &Common,
+    endpoint: &str,
+    args: &BenchArgs,
+    counts: &[usize],
+) -> Result<(), ToolError> {
+    let (output, token) = (Output { json: common.json }, token_of(common));
+    let is_secure = Endpoint::resolve(endpoint.trim())?.is_secure;
+    let key = env(&["AWS_ACCESS_KEY_ID"]).zip(env(&["AWS_SECRET_ACCESS_KEY"]));
+    let key = key.filter(|_| args.s3 || (is_secure && token.is_none()));
+    let key = key.map(|(id, secret)| AccessKey { id, secret, region: "us-east-1".into() });
+    let client = Client::for_load(endpoint, token, key.clone())?;
+    let (api, urls) = match args.s3 || key.is_some() {
+        true => {
+            let (nodes, left_out) = client.spread().map_err(with_rights)?;
+            left_out.iter().for_each(|note| output.note(note));
+            (Api::S3, nodes.into_iter().map(|url| url + "/s3").collect())
+        }
+        false => (Api::Ais, vec![client.endpoint().to_owned()]),
+    };
+    let endpoints: Vec<_> = urls.iter().map(|url| Endpoint::resolve(url)).collect::<Result<_, _>>()?;
     for &disks in counts {
         bench.check()?;
         let bucket = bucket()?;
-        client.create_bucket(&bucket, &json!({ "durability": "durable" }))?;
-        let (endpoint, token) = (endpoint.clone(), client.token().map(str::to_owned));
-        let target = Target { endpoint, bucket: bucket.name.to_string(), token, disks, pid: None };
-        let written = bench.put(&target, Room { bytes: space, files: u64::MAX });
+        client.create_bucket(&bucket, &json!({ "durability": "durable" })).map_err(with_rights)?;
+        let target = Target {
+            endpoints: endpoints.clone(),
+            tls: client.tls(),
+            api,
+            access_key: key.clone(),
+            bucket: bucket.name.to_string(),
+            token: client.token().filter(|_| key.is_none()).map(str::to_owned),
+            disks,
+            pid: None,
+        };
+        let written = bench.put(&target, Room { bytes: args.space.0, files: u64::MAX });
         let measured = written.and_then(|written| bench.get(&target, &written));
         let removed = client.destroy_bucket(&bucket);
         if removed.is_err() {
-            context.output.note(&format!("{bucket} remains: remove it with `weir rmb {bucket}`"));
+            output.note(&format!("{bucket} remains: remove it with `weir rmb {bucket}`"));
         }
         measured?;
         removed?;
     }
     Ok(())
+}
+
+/// Adds to a refusal which rights the benchmark needs.
+fn with_rights(error: ToolError) -> ToolError {
+    match error {
+        ToolError::Refused { status: status @ (401 | 403), message } => {
+            let advice = "the benchmark creates buckets, so it needs a token of `weir token`, or the key of a user with --admin";
+            ToolError::Refused { status, message: format!("{message}; {advice}") }
+        }
+        error => error,
+    }
 }
 
 /// A bucket with a name that no other bucket has.

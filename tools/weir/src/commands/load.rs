@@ -1,13 +1,17 @@
 //! `weir load`: passes its arguments to the load generator.
 
 use std::ffi::OsString;
+use std::sync::Arc;
 
 use clap::{Args, Parser};
 use weir_load::cli::LoadCli;
-use weir_load::{LoadError, Verdict};
+use weir_load::{AccessKey, LoadError, Surroundings, Verdict};
 
+use super::env;
 use crate::cli::Common;
+use crate::client::{Client, tls};
 use crate::error::ToolError;
+use crate::output::Output;
 
 /// The load generator reads its flags itself: some have the same names as the global flags, with other
 /// meanings.
@@ -26,7 +30,7 @@ pub(crate) fn run(common: &Common, args: LoadArgs) -> Result<(), ToolError> {
         ));
     }
     let cli = LoadCli::parse_from(std::iter::once(OsString::from("weir load")).chain(args.args));
-    match weir_load::execute(cli)? {
+    match weir_load::execute(cli, &Environment)? {
         Verdict::Good => Ok(()),
         Verdict::Nothing => Err(ToolError::Usage("not one request succeeded".into())),
         Verdict::WrongContent => {
@@ -35,11 +39,37 @@ pub(crate) fn run(common: &Common, args: LoadArgs) -> Result<(), ToolError> {
     }
 }
 
+/// Answers the load generator from the variables of this process.
+struct Environment;
+
+impl Surroundings for Environment {
+    fn tls(&self) -> Result<Arc<rustls::ClientConfig>, LoadError> {
+        tls::config_with_s3().map_err(|error| LoadError::Usage(error.to_string()))
+    }
+
+    fn access_key_id(&self) -> Option<String> {
+        env(&["AWS_ACCESS_KEY_ID"])
+    }
+
+    fn nodes(
+        &self,
+        url: &str,
+        token: Option<&str>,
+        key: Option<&AccessKey>,
+    ) -> Result<Vec<String>, LoadError> {
+        let spread =
+            Client::for_load(url, token.map(str::to_owned), key.cloned()).and_then(|client| client.spread());
+        let (nodes, left_out) = spread.map_err(|error| LoadError::Usage(format!("--spread: {error}")))?;
+        left_out.iter().for_each(|note| Output { json: false }.note(note));
+        Ok(nodes)
+    }
+}
+
 impl From<LoadError> for ToolError {
     fn from(error: LoadError) -> Self {
         match error {
             LoadError::Unreachable { endpoint, error } => {
-                Self::Unreachable { endpoint, got: error.to_string() }
+                Self::Unreachable { endpoint, got: tls::advised(&error, &error) }
             }
             LoadError::File { path, error } => Self::File { path, error },
             error => Self::Usage(error.to_string()),

@@ -65,13 +65,17 @@ impl Context {
     /// Takes each setting from the flags, or else from the environment, or else its default.
     pub(crate) fn new(common: &Common) -> Result<Self, ToolError> {
         let endpoint = common.endpoint.clone().or_else(|| env(&["WEIR_ENDPOINT", "AIS_ENDPOINT"]));
-        let token = common.token.clone().or_else(|| env(&["WEIR_TOKEN", "AIS_AUTHN_TOKEN"]));
         Ok(Self {
-            client: Client::new(endpoint.as_deref().unwrap_or(ENDPOINT_DEFAULT), token)?,
+            client: Client::new(endpoint.as_deref().unwrap_or(ENDPOINT_DEFAULT), token_of(common))?,
             output: Output { json: common.json },
             progress: !common.quiet && !common.json,
         })
     }
+}
+
+/// The token of the flag, or else of the environment.
+fn token_of(common: &Common) -> Option<String> {
+    common.token.clone().or_else(|| env(&["WEIR_TOKEN", "AIS_AUTHN_TOKEN"]))
 }
 
 /// Improves the error for a missing object. Users often name a directory, so it suggests `-r` if objects exist below
