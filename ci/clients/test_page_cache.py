@@ -26,4 +26,4 @@ def test_only_the_second_read_of_the_same_bytes_takes_pages(start, way):
     assert cached_bytes(path) == 0
     for is_cached in (False, True):
         assert b"".join(once(node.port, method, "/data/o", headers=fields).body for method, fields in WAYS[way]) == content
-        assert cached_bytes(path) >= SIZE if is_cached else cached_bytes(path) == 0
+        assert min(cached_bytes(path), SIZE) == (SIZE if is_cached else 0)
