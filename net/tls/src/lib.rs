@@ -45,8 +45,9 @@ pub struct Records {
     is_update_asked: bool,
     /// The beginning of a KeyUpdate message that arrives in several records.
     message: Vec<u8>,
-    /// Records in a row that had no content.
-    idle_records: u32,
+    /// How many more records without content the other end may send. Sent records add to it: Java asks for a key update
+    /// after each record that it reads, until the answer reaches it.
+    idle_allowed: u64,
     has_ended: bool,
     has_said_end: bool,
     failure: Option<Error>,
@@ -65,7 +66,7 @@ impl Records {
             records_max: limits::KEY_RECORDS_MAX,
             is_update_asked: false,
             message: Vec::new(),
-            idle_records: 0,
+            idle_allowed: limits::IDLE_RECORDS_MAX.into(),
             has_ended: false,
             has_said_end: false,
             failure: None,
@@ -81,11 +82,7 @@ impl Records {
     /// Whether the connection must end soon, because its key may not encrypt many more records. TLS 1.3 replaces the
     /// key instead.
     pub fn is_worn_out(&self) -> bool {
-        !self.sending.is_tls13 && self.is_key_old()
-    }
-
-    fn is_key_old(&self) -> bool {
-        self.sending.sequence >= self.records_max / 4 * 3
+        !self.sending.is_tls13 && self.sending.sequence >= self.records_max / 4 * 3
     }
 
     /// Runs `work` unless the connection has failed, and remembers its error.

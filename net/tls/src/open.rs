@@ -75,7 +75,7 @@ impl Records {
             // RFC 8446, 5.1: no other record may come between the pieces of a message.
             _ if !self.message.is_empty() => return Err(self.unexpected(kind)),
             DATA if len > 0 => {
-                self.idle_records = 0;
+                self.idle_allowed = self.idle_allowed.max(limits::IDLE_RECORDS_MAX.into());
                 return Ok(len);
             }
             DATA => {}
@@ -83,11 +83,11 @@ impl Records {
             // This also refuses a second handshake of TLS 1.2.
             _ => return Err(self.unexpected(kind)),
         }
-        self.idle_records += 1;
-        if self.idle_records > limits::IDLE_RECORDS_MAX {
+        if self.idle_allowed == 0 {
             let why = format!("more than {} records in a row have no content", limits::IDLE_RECORDS_MAX);
             return Err(self.refuse(AlertDescription::UnexpectedMessage, Error::General(why)));
         }
+        self.idle_allowed -= 1;
         Ok(0)
     }
 

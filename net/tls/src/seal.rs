@@ -156,7 +156,10 @@ impl Records {
         if self.has_said_end || self.sending.sequence + BATCH_RECORDS as u64 >= self.records_max {
             return Err(Error::EncryptError);
         }
-        if !(self.sending.is_tls13 && (self.is_update_asked || self.is_key_old())) {
+        self.idle_allowed += BATCH_RECORDS as u64;
+        // A quarter is 64 GiB. Java asks for a new key after 128 GiB, and a node does not read while it sends an answer.
+        let is_old = self.sending.sequence >= self.records_max / 4;
+        if !(self.sending.is_tls13 && (self.is_update_asked || is_old)) {
             return Ok(MESSAGE_BYTES);
         }
         let start = self.seal_message(HANDSHAKE, &KEY_UPDATE, out)?;

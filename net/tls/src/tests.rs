@@ -200,6 +200,20 @@ fn no_key_encrypts_too_many_records() {
     }
 }
 
+#[test]
+fn the_other_end_may_ask_for_a_key_after_each_record_that_it_reads() {
+    let (mut server, mut client) = connected(ring::cipher_suite::TLS13_AES_128_GCM_SHA256, None);
+    let mut asked = Vec::new();
+    for _ in 0..200 {
+        assert_eq!(read(&mut client, &sealed(&mut server, b"x", b"").unwrap()).unwrap(), b"x");
+        client.refresh_traffic_keys().unwrap();
+        asked.extend(written(&mut client));
+    }
+    client.writer().write_all(b"next").unwrap();
+    asked.extend(written(&mut client));
+    assert_eq!(opened(&mut server, &asked, 1000).unwrap(), b"next");
+}
+
 struct Counted(ProtocolVersion, u8);
 
 fn numbered_key(number: u8) -> (u64, ConnectionTrafficSecrets) {

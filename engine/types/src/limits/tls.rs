@@ -9,10 +9,10 @@ pub const HANDSHAKES_MAX: usize = 2_000;
 /// Memory of an encrypted connection in addition to that of a plain one, in bytes: received records, records
 /// that its socket has not taken yet, and its keys.
 pub const TLS_CONNECTION_BYTES_MAX: usize = 192 << 10;
-/// TLS records that one AES-GCM key can safely encrypt. With records of full size, that is 256 GiB. After three
-/// quarters of them, TLS 1.3 replaces its key. A connection of TLS 1.2 then finishes the current answer and closes.
+/// TLS records that one AES-GCM key can safely encrypt. With records of full size, that is 256 GiB. TLS 1.3
+/// replaces its key long before. After three quarters of them, a connection of TLS 1.2 finishes its answer and closes.
 pub const KEY_RECORDS_MAX: u64 = 1 << 24;
-/// TLS records in a row that may have no content, such as key updates and warnings. They cost time and bring no request.
+/// TLS records in a row that may have no content, such as key updates and warnings. Sent records allow further ones.
 pub const IDLE_RECORDS_MAX: u32 = 64;
 /// Seconds between two checks whether the files of the certificate have changed.
 pub const CERTIFICATE_CHECK_SECONDS: u64 = 10;

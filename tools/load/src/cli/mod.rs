@@ -207,6 +207,9 @@ impl LoadArgs {
         let is_secure = endpoints.iter().any(|endpoint| endpoint.is_secure);
         // A server without HTTPS may take anonymous requests, and would refuse a key that is meant for another one.
         let id = access.access_key.clone().or_else(|| around.access_key_id().filter(|_| is_secure));
+        if self.api == Api::S3 && id.is_some() && access.secret_key.is_none() {
+            return Err(LoadError::Usage("the access key has no secret: set AWS_SECRET_ACCESS_KEY".into()));
+        }
         let key = id.zip(access.secret_key.clone());
         let key = key.map(|(id, secret)| AccessKey { id, secret, region: access.region.clone() });
         if self.spread {
@@ -345,7 +348,9 @@ mod tests {
 
     #[test]
     fn all_nodes_get_the_base_of_the_endpoint() {
-        let plan = plan("load get --api s3 --bucket b --spread --endpoint https://127.0.0.1:1/s3").unwrap();
+        let plan =
+            plan("load get --api s3 --bucket b --secret-key s --spread --endpoint https://127.0.0.1:1/s3")
+                .unwrap();
         assert!(
             plan.endpoints
                 .iter()
@@ -406,6 +411,7 @@ mod tests {
         check(litmus, false);
         check(&format!("{litmus} --endpoint http://127.0.0.1:1 --scale 0"), false);
         check("load get --endpoint https://127.0.0.1:1 --bucket b", true);
+        check("load get --endpoint https://127.0.0.1:1 --bucket b --api s3 --secret-key s", true);
         check("load get --endpoint https://127.0.0.1:1,127.0.0.1:2 --bucket b", false);
         check("load get --endpoint 127.0.0.1:1,127.0.0.1:2 --bucket b --spread", false);
     }

@@ -59,7 +59,11 @@ impl Surroundings for Environment {
     ) -> Result<Vec<String>, LoadError> {
         let spread =
             Client::for_load(url, token.map(str::to_owned), key.cloned()).and_then(|client| client.spread());
-        let (nodes, left_out) = spread.map_err(|error| LoadError::Usage(format!("--spread: {error}")))?;
+        let advice = "it needs the right to read all buckets; without that, name each node with --endpoint";
+        let (nodes, left_out) = spread.map_err(|error| match error {
+            ToolError::Refused { status: 403, .. } => LoadError::Usage(format!("--spread: {advice}")),
+            error => LoadError::Usage(format!("--spread: {error}")),
+        })?;
         left_out.iter().for_each(|note| Output { json: false }.note(note));
         Ok(nodes)
     }
