@@ -102,6 +102,7 @@ def test_the_load_tools_take_the_variables_of_s3_clients(hosts):
     as_reader = FIRST.splitlines()[2] + "\n"
     bench = 'weir bench --endpoint "$AWS_ENDPOINT_URL" --json --disks 1 --duration 300ms --sizes 4KiB,256KiB --space 2MiB --depth 2'
     assert "the key of a user with --admin" in first.shell(as_reader + bench).stderr
+    assert "name each node" in first.shell(as_reader + 'weir load get --bucket b --spread --endpoint "$AWS_ENDPOINT_URL"').stderr
     key = re.findall(r"AWS_\w+=\S+", first.as_administrator("weir user add ann --admin; weir key create ann; weir create ais://data"))
     as_ann = f"{as_reader}export {' '.join(key)}\n"
     assert len(json.loads(first.run(as_ann + bench))["points"]) == 4
