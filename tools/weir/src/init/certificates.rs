@@ -2,7 +2,7 @@
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, Error, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 use time::{Duration, OffsetDateTime};
 
@@ -18,7 +18,7 @@ pub(super) struct Pair {
 
 impl Pair {
     pub(super) fn of_new_authority() -> Result<Self, Error> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         Ok(Self { certificate: authority()?.self_signed(&key)?.pem(), key: key.serialize_pem() })
     }
 
@@ -31,9 +31,14 @@ impl Pair {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         // Python 3.13 and newer demand it.
         params.use_authority_key_identifier_extension = true;
-        let (key, issuer) = (KeyPair::generate()?, Issuer::new(authority()?, KeyPair::from_pem(&self.key)?));
+        let (key, issuer) = (new_key()?, Issuer::new(authority()?, KeyPair::from_pem(&self.key)?));
         Ok(Self { certificate: params.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
     }
+}
+
+/// Each handshake makes a signature. With the library's default, P-384, that would hold a shard up for milliseconds.
+fn new_key() -> Result<KeyPair, Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
 /// Later hosts sign with these values too, so the name must never change.
