@@ -3,9 +3,12 @@
 //! An object is hot if clients read the same bytes three times, while it had a sixteenth of the owner's traffic. The
 //! first condition leaves out a pass over a dataset, however it is cut into ranges. The second leaves out epochs and
 //! random reads of many objects, which load all owners evenly.
+//!
+//! If several ranks read a dataset in the same order, each object is hot for a moment. Its copies are then rarely read
+//! again. So the owner stops offering small objects while their copies would cost more than they save.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -27,11 +30,20 @@ const SETS: usize = 64;
 const WAYS: usize = 8;
 /// Equal parts of an object, of which the table knows whether they were read.
 const CELLS: usize = 1024;
+/// From this size on, in bytes, a copy pays even if one client reads it: other nodes take their blocks from it meanwhile.
+const LARGE_BYTES_MIN: u64 = 64 << 20;
+/// The bytes of smaller objects that nodes may copy in vain, before the owner stops offering such objects.
+const WASTE_BYTES_MAX: i64 = 32 << 20;
+/// Bytes that copies have saved count against later waste, up to this many. All nodes may need a new object at once.
+const SAVED_BYTES_MAX: i64 = 1 << 30;
 
 /// The reads that other nodes have brought to this owner. All its threads share the table.
 pub struct Heat {
     /// The bytes of all reads so far. The number wraps around.
     traffic: AtomicU64,
+    /// The bytes of small hot objects that nodes needed for the first time, less those that they needed again. It counts
+    /// whether or not they were copied, so it falls again when copies would pay.
+    waste: AtomicI64,
     sets: Box<[Mutex<Vec<Reads>>]>,
 }
 
@@ -49,11 +61,14 @@ struct Reads {
     keepers: Vec<NodeId>,
     /// The number of clients that gateways have sent to each target.
     redirected: HashMap<NodeId, u64>,
+    /// The bytes of a small object that each node has needed since it got hot, by the digest of the node's ID.
+    needed: HashMap<u64, u64>,
 }
 
 impl Default for Heat {
     fn default() -> Self {
-        Self { traffic: AtomicU64::new(0), sets: (0..SETS).map(|_| Mutex::default()).collect() }
+        let (traffic, waste) = Default::default();
+        Self { traffic, waste, sets: (0..SETS).map(|_| Mutex::default()).collect() }
     }
 }
 
@@ -62,7 +77,7 @@ impl Heat {
     /// cache node always should, because its disks have no other use.
     pub fn offers(&self, part: &Part, relay: &Node, now: Instant) -> bool {
         self.note(part, now, |reads| {
-            let keeps = reads.is_hot || relay.is_cache();
+            let keeps = relay.is_cache() || reads.is_hot && self.weigh(reads, part, &relay.id);
             if keeps {
                 reads.position(&relay.id);
             }
@@ -74,7 +89,7 @@ impl Heat {
     pub fn offers_rest(&self, part: &Part, relay: &NodeId) -> bool {
         let mut set = self.set(part.id).lock();
         set.iter_mut()
-            .find(|reads| reads.id == part.id && reads.is_hot)
+            .find(|reads| reads.id == part.id && reads.is_hot && self.pays(part))
             .is_some_and(|reads| reads.position(relay).is_some())
     }
 
@@ -98,7 +113,7 @@ impl Heat {
             };
             let server = view.smap.active_targets().filter(may_serve).min_by_key(load)?.id.clone();
             *reads.redirected.entry(server.clone()).or_default() += 1;
-            Some(server)
+            Some(if server == *owner || self.weigh(reads, part, &server) { server } else { owner.clone() })
         })
     }
 
@@ -121,6 +136,25 @@ impl Heat {
         let chosen = number / 2 + stripe.wrapping_add(asker.digest()) % number.div_ceil(2);
         let is_here = |id: &&NodeId| view.smap.node(id.as_str()).is_some_and(Node::is_here);
         reads.keepers.iter().take(chosen as usize).rev().find(is_here).cloned()
+    }
+
+    /// Whether a copy of a hot object is likely to save more than it costs.
+    fn pays(&self, part: &Part) -> bool {
+        part.size >= LARGE_BYTES_MIN || self.waste.load(Ordering::Relaxed) < WASTE_BYTES_MAX
+    }
+
+    /// Notes that `node` needs a part of a hot object. Returns whether it should use a copy.
+    fn weigh(&self, reads: &mut Reads, part: &Part, node: &NodeId) -> bool {
+        if part.size < LARGE_BYTES_MIN {
+            let needed = reads.needed.entry(node.digest()).or_default();
+            let first = part.size.saturating_sub(*needed).min(part.range.len);
+            *needed += first;
+            // The upper bound lets a few reads of an object that stays hot outweigh a long epoch.
+            let more = first.cast_signed() - (part.range.len - first).cast_signed();
+            let add = |waste: i64| (waste + more).clamp(-SAVED_BYTES_MAX, 2 * WASTE_BYTES_MAX);
+            self.waste.update(Ordering::Relaxed, Ordering::Relaxed, add);
+        }
+        self.pays(part) || reads.keepers.contains(node)
     }
 
     fn set(&self, id: BlocksId) -> &Mutex<Vec<Reads>> {
@@ -149,8 +183,8 @@ impl Heat {
 
 impl Reads {
     fn new(id: BlocksId, traffic_before: u64, last: Instant) -> Self {
-        let (cells, keepers, redirected) = Default::default();
-        Self { id, traffic_before, bytes: 0, last, cells, is_hot: false, keepers, redirected }
+        let (cells, keepers, redirected, needed) = Default::default();
+        Self { id, traffic_before, bytes: 0, last, cells, is_hot: false, keepers, redirected, needed }
     }
 
     fn add(&mut self, part: &Part, now: Instant) {

@@ -70,6 +70,22 @@ fn passes_over_a_dataset_are_not_offered() {
 }
 
 #[test]
+fn ranks_in_the_same_order_get_copies_only_if_they_read_them_again() {
+    let (view, now) = (view(9), Instant::now());
+    let epoch = |heat: &Heat, objects: std::ops::Range<u64>, ranks: usize, range: u64| {
+        let ranges =
+            objects.flat_map(|n| (0..8 * MIB / range).map(move |at| part(n, 8 * MIB, at * range, range)));
+        let reads = ranges.flat_map(|part| (0..ranks).map(move |rank| (part, id(1 + rank % 8))));
+        reads.filter(|(part, relay)| heat.offers(part, &view.smap.targets[relay], now)).count() as u64 * range
+    };
+    for range in [8 * MIB, MIB] {
+        let heat = Heat::default();
+        assert!(epoch(&heat, 0..1000, 8, range) <= 48 * MIB, "one rank at each node");
+        assert!(epoch(&heat, 1000..1100, 32, range) >= 99 * 30 * 8 * MIB, "four ranks at each node");
+    }
+}
+
+#[test]
 fn a_model_is_hot_beside_training() {
     let read = |n| if n % 1000 == 0 { part(0, 1 << 30, 0, 1 << 30) } else { part(n, MIB, 0, MIB) };
     assert_eq!(offered((0..20_000).map(read)), 18);
