@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use weir_auth::{
-    Arrival, Credentials, Denied, Gate, Grant, PeerKey, PeerVerifier, RelayedRequest, Secret, Vouching,
-    token_expiry,
+    Arrival, Credentials, Denied, Gate, Grant, PeerKey, PeerVerifier, Proof, RelayedRequest, Secret,
+    Vouching, token_expiry,
 };
 use weir_http::{HeaderSlots, parse_head};
 use weir_types::Access;
@@ -33,7 +33,7 @@ pub(crate) fn head(bytes: &[u8]) -> bool {
     let Ok(Some((head, _))) = parse_head(bytes, &mut slots) else { return false };
     let admitted = GATE.admit(&head, &Arrival { peer: Ipv4Addr::LOCALHOST.into(), now: NOW });
     matches!(admitted, Ok(_) | Err(Denied::Signature))
-        | vouching().take(&head, NOW * 1000).is_ok()
+        | [Proof::Mac, Proof::Connection].iter().any(|by| vouching().take(&head, NOW * 1000, *by).is_ok())
         | matches!(vouching().take_redirected(&head, 7, NOW * 1000), Some(Ok(_)))
 }
 
@@ -42,7 +42,8 @@ pub(crate) fn heads() -> Vec<Vec<u8>> {
     let token = GATE.issue("ann", Access::GET, 60, NOW).expect("the gate has a key");
     let grant = Grant::of_job("job", []);
     let passed = RelayedRequest { to: NODE, method: "GET", target: "/b/o?a=1", index: 7, at_ms: NOW * 1000 };
-    let vouched = vouching().fields(&grant, &passed).map(|(name, value)| format!("{name}: {value}\r\n"));
+    let vouched =
+        vouching().fields(&grant, &passed, Proof::Mac).map(|(name, value)| format!("{name}: {value}\r\n"));
     let signed = format!(
         "Authorization: AWS4-HMAC-SHA256 Credential={scope}, SignedHeaders=host;x-amz-content-sha256;x-amz-date, \
          Signature={signature}\r\nx-amz-date: 20231114T221320Z\r\nx-amz-content-sha256: UNSIGNED-PAYLOAD\r\n"

@@ -45,6 +45,7 @@ mod clients;
 mod cluster;
 mod content;
 mod disk;
+mod early;
 mod history;
 mod ledger;
 mod losses;

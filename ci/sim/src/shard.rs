@@ -231,8 +231,9 @@ impl Place<'_> {
             Op::Put(write) => {
                 runtime::sleep(by_chance(BODY_MAX)).await;
                 let in_memory = World::here().is_some_and(|world| world.chance(700));
-                let prepared =
+                let mut prepared =
                     content::prepare(&self.shard.store.volume, content::bytes_of(write), in_memory).await?;
+                prepared.sent_early = crate::early::sent(&self.view, self.named(), write);
                 let attrs = content::attrs_of(write);
                 Change::Put(Box::new(Put {
                     bucket,

@@ -6,12 +6,15 @@ use std::time::{Duration, Instant};
 use weir_agreement::runtime;
 use weir_cluster::{BucketProps, ClusterView, NodeId};
 use weir_replicas::moves::Mover;
-use weir_replicas::{Answer, Changing, Message, Named, Order, ReplicaState, Site, Target, Undelivered};
+use weir_replicas::{
+    Answer, Changing, Message, Named, Order, ReplicaState, Site, Target, Undelivered, Verdict,
+};
 use weir_store::sim::SimDisk;
 use weir_store::{
     Change, CombinedChange, CommitId, CopyHolder, Holder, Outcome, Prepared, Record, StoreError, Volume,
 };
 use weir_types::Scheme;
+use weir_types::checksum::Crc32c;
 
 use crate::content;
 use crate::ledger::Ledger;
@@ -57,6 +60,14 @@ impl<'t> ThisTarget<'t> {
                 for chunk in content.chunks() {
                     bytes.extend(content.read(volume.disk(), chunk).await?);
                 }
+                Carried::Put(Record::clone(&record), bytes)
+            }
+            Order::Keep { record, ticket, crc32c } => {
+                let Some(bytes) = crate::early::held(&to, ticket) else {
+                    return Ok(Answer::Changed(Verdict::Differs));
+                };
+                assert_eq!((bytes.len() as u64, Crc32c::of(&bytes)), (record.size, crc32c), "other bytes");
+                note(&self.shard.ledger, self.op, &key, turn);
                 Carried::Put(Record::clone(&record), bytes)
             }
             Order::Own { commit, record } => {

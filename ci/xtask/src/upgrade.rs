@@ -28,6 +28,8 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     let mut command =
         cargo(&["test", "--workspace", "--test", "all", test, "--", "--ignored", "--nocapture"]);
     command.env("WEIR_OLD", older);
+    // The first release has neither TLS between nodes nor protected buckets.
+    command.envs((from != RELEASES[0]).then_some(("WEIR_OLD_IS_SECURE", "1")));
     command.env("WEIR_ARCHIVE", root().join(format!("tools/weir/tests/stored/{name}.tar.gz")));
     steps.command(&what, command);
 }

@@ -355,7 +355,12 @@ impl Conn {
         if !self.may_send(head.len() + body.len())? {
             return Ok(0);
         }
-        match sys::send_now(&self.sock, &[IoSlice::new(head), IoSlice::new(body)], more) {
+        Ok(self.offer(&[IoSlice::new(head), IoSlice::new(body)], more)?)
+    }
+
+    /// Sends bytes as they are. Returns how many the socket takes at once.
+    pub(crate) fn offer(&self, pieces: &[IoSlice<'_>], more: bool) -> io::Result<usize> {
+        match sys::send_now(&self.sock, pieces, more) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
             sent => Ok(self.counted(sent?)),
         }

@@ -191,6 +191,8 @@ impl Node {
             cache,
             partials: Default::default(),
             heat: Default::default(),
+            tickets: Default::default(),
+            lanes: Default::default(),
             repeats: Default::default(),
             disks,
             walker: walker.port.clone(),

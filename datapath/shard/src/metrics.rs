@@ -126,6 +126,8 @@ pub struct ShardMetrics {
     pub unpacked: AtomicU64,
     /// Bytes that were stored as extra copies of hot objects.
     pub extra_stored: AtomicU64,
+    /// Bytes of replicas and slices that came while their owner still received the object.
+    pub early_stored: AtomicU64,
     /// Bytes that clients got from extra copies.
     pub extra_sent: AtomicU64,
     /// Requests refused because a limit was reached.
@@ -178,6 +180,7 @@ impl Default for ShardMetrics {
             object_hits: AtomicU64::new(0),
             unpacked: AtomicU64::new(0),
             extra_stored: AtomicU64::new(0),
+            early_stored: AtomicU64::new(0),
             extra_sent: AtomicU64::new(0),
             overloaded: AtomicU64::new(0),
             panics: AtomicU64::new(0),
@@ -312,7 +315,7 @@ pub fn render(out: &mut Metrics, shards: &[std::sync::Arc<ShardMetrics>]) {
         out.part("_count", &[("op", &name)], all);
     }
     type Single = (&'static str, Kind, &'static str, fn(&ShardMetrics) -> &AtomicU64);
-    let singles: [Single; 18] = [
+    let singles: [Single; 19] = [
         ("weir_connections", Gauge, "Connections open.", |m| &m.connections),
         ("weir_connections_accepted_total", Counter, "Connections accepted.", |m| &m.accepted),
         ("weir_tls_connections_total", Counter, "Connections accepted with TLS.", |m| &m.encrypted),
@@ -335,6 +338,12 @@ pub fn render(out: &mut Metrics, shards: &[std::sync::Arc<ShardMetrics>]) {
         ("weir_extra_sent_bytes_total", Counter, "Bytes that clients got from extra copies.", |m| {
             &m.extra_sent
         }),
+        (
+            "weir_early_stored_bytes_total",
+            Counter,
+            "Bytes of replicas and slices that came during their PUT.",
+            |m| &m.early_stored,
+        ),
         ("weir_overloaded_total", Counter, "Requests refused at a limit.", |m| &m.overloaded),
         ("weir_panics_total", Counter, "Panics caught.", |m| &m.panics),
         ("weir_stalls_slept_total", Counter, "Steps over 2 ms that waited for a disk.", |m| &m.stalls_slept),

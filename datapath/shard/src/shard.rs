@@ -151,6 +151,10 @@ pub struct Shared {
     pub partials: Partials,
     /// The recent reads that other nodes have brought to this owner.
     pub heat: Heat,
+    /// The bytes that owners have sent early to this target.
+    pub tickets: crate::peers::replicas::Tickets,
+    /// The lanes in which the shards compute MD5 together.
+    pub lanes: Arc<weir_store::SharedLanes>,
     /// The names that this gateway has redirected.
     pub repeats: Repeats,
     /// The node's disks.
@@ -228,6 +232,8 @@ pub struct Shard {
     pub(crate) opened: RefCell<OpenCache>,
     pub(crate) routes: RefCell<Routes>,
     pub(crate) links: Links,
+    /// The number of replicas and slices that it sends early.
+    pub(crate) early_streams: Cell<usize>,
     /// Handshakes with new clients. `None` if the public listener speaks plain HTTP.
     pub(crate) handshakes: Option<Handshakes>,
     pub(crate) zero_copy: Cell<bool>,
@@ -359,6 +365,7 @@ fn begin(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>) -> Result<S
         UNREGISTERED.call_once(|| tracing::warn!(shard = index, "{why}"));
     }
     weir_origin::bind_thread(index);
+    shared.lanes.bind_thread();
     let shard = Shard {
         index,
         handle: handle.clone(),
@@ -370,6 +377,7 @@ fn begin(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>) -> Result<S
         own: own::Own::default(),
         handshakes: shared.tls.clone().map(|settings| Handshakes::new(settings, shared.kernel_tls)),
         links: Links::new(shared.peer_tls.clone().map(PeerConns::new).unwrap_or_default()),
+        early_streams: Cell::new(0),
         shared,
         volumes,
         metrics,

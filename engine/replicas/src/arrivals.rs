@@ -45,6 +45,7 @@ pub struct Arrival {
 }
 
 /// A change that has arrived with all its bytes.
+#[expect(clippy::large_enum_variant, reason = "most changes are of the largest kind")]
 pub enum Received<F> {
     /// A replica, a stub or a slice, with its record.
     Put(Record, Prepared<F>),

@@ -17,7 +17,7 @@
 use weir_cluster::ClusterView;
 use weir_store::{Change, Copies, CopyHolder, Outcome, StoreError};
 
-use crate::owner::Owner;
+use crate::owner::{Owner, replicas_after};
 use crate::peers::Peers;
 use crate::target::File;
 use crate::{Arrival, Named, Site, Target};
@@ -76,7 +76,9 @@ async fn as_owner<T: Target>(owner: &Owner<'_, T>, change: Change<File<T>>) -> D
     // The old slices may be removed only after the other targets have the change, so a PUT that replaces slices is
     // never delayed.
     let may_wait = matches!(change, Change::Put(_)) && old_slices.is_none();
-    let slot = owner.replicas_after().filter(|_| may_wait).and_then(|most| target.reserve(most));
+    let slot = replicas_after(&owner.peers.view, named.bucket)
+        .filter(|_| may_wait)
+        .and_then(|most| target.reserve(most));
     let is_replicated =
         slot.is_none() && matches!(change, Change::Put(_) | Change::Delete { .. } | Change::SetCustom { .. });
     let untidy = target.state().out_of_sync.change();

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `change` | the steps of a change, as a table and as code. **Begin here** |
 //! | `owner` | gives a change to the other targets |
+//! | `early` | uses bytes that the other targets got while the owner received them |
 //! | `arrivals` | carries out the owner's changes at the other targets, in the owner's order |
 //! | `admission` | the committer's last check of a change: lease, owner and replica plan |
 //! | `read` | decides whether the owner may show what it has read |
@@ -26,6 +27,7 @@ pub mod admission;
 mod arrivals;
 mod change;
 mod dirty;
+mod early;
 mod injected;
 mod locks;
 mod missing;
@@ -44,6 +46,7 @@ mod target;
 pub use arrivals::{Arrival, Received};
 pub use change::change;
 pub use dirty::{Changing, OutOfSync};
+pub use early::Receivers;
 pub use injected::{Bug, inject};
 pub use locks::{NameGuard, NameLocks};
 pub use port::{Answer, Message, Order, Undelivered, Verdict};

@@ -5,13 +5,14 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use weir_cluster::NodeId;
+use weir_cluster::{ClusterView, NodeId};
 use weir_store::{
     AmongTargets, Change, CombinedChange, CommitId, Copies, CopyHolder, Holder, Outcome, Record, Replicate,
     StoreError, Volume,
 };
-use weir_types::SlicesId;
+use weir_types::{Bucket, SlicesId};
 
+use crate::early::sent_to;
 use crate::injected::{Bug, injected};
 use crate::peers::{Peers, all_told};
 use crate::target::File;
@@ -53,6 +54,13 @@ pub(crate) async fn locked<T: Target, R: Default>(
             return Box::pin(work(&Owner::new(peers, &site)?)).await;
         }
     }
+}
+
+/// The length of the queue, if the bucket answers a PUT before the other targets have it. A sync must find every
+/// acknowledged change, so no PUT is delayed while a sync is due.
+pub(crate) fn replicas_after(view: &ClusterView, bucket: &Bucket) -> Option<usize> {
+    let most = view.bmd.get(bucket)?.props.replicas_after()?;
+    view.bmd.replicas()?.is_settled().then_some(most)
 }
 
 impl<'o, T: Target> Owner<'o, T> {
@@ -103,14 +111,6 @@ impl<'o, T: Target> Owner<'o, T> {
         self.confirmed.get()
     }
 
-    /// The length of the queue, if the bucket answers a PUT before the other targets have it. A sync must find every
-    /// acknowledged change, so no PUT is delayed while a sync is due.
-    pub(crate) fn replicas_after(&self) -> Option<usize> {
-        let bmd = &self.peers.view.bmd;
-        let most = bmd.get(self.peers.named.bucket)?.props.replicas_after()?;
-        bmd.replicas()?.is_settled().then_some(most)
-    }
-
     /// Tells the other targets to make a change. Returns `false` if the replica plan has changed meanwhile.
     async fn replicate(&self, change: Replicate<'_, File<T>>, record: Record) -> Result<bool, StoreError> {
         let (turn, record) = (record.commit, Arc::new(record));
@@ -132,16 +132,22 @@ impl<'o, T: Target> Owner<'o, T> {
             Replicate::SetCustom(over) => Order::SetCustom { over, record },
             Replicate::Remove => Order::Remove,
         };
-        let tell = |to| {
+        let tell = async |to: &NodeId| {
             let mut order = order.clone();
             if let (Order::Put { record, .. }, Some(slices)) = (&mut order, &slices) {
                 *record = Arc::new(record.with_slices(slices.stub_at(to)));
                 assert!(!record.is_stub() || record.slices() == self.cut.get(), "a stub without its slices");
             }
-            self.peers.tell(to, turn, order)
+            if let (Replicate::Put(object), Order::Put { record, .. }) = (&change, &order)
+                && let Some(sent) = sent_to(object, to, None).filter(|_| !record.is_stub())
+                && let Some(told) = self.peers.tell_to_keep(to, record.clone(), sent).await?
+            {
+                return Ok(told);
+            }
+            self.peers.tell(to, turn, order).await
         };
         let others = self.others.iter().filter(|_| !injected(Bug::AnsweredAlone));
-        let is_everywhere = all_told(join_all(others.map(tell)).await)?;
+        let is_everywhere = all_told(join_all(others.map(&tell)).await)?;
         self.confirmed.set(is_everywhere.then_some(turn));
         Ok(is_everywhere)
     }

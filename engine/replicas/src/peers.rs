@@ -90,7 +90,7 @@ impl<'p, T: Target> Peers<'p, T> {
     ) -> Result<(&'t NodeId, Option<Box<Record>>), StoreError> {
         match self.ask(to, Order::Look).await? {
             Answer::Record(found) => Ok((to, found)),
-            _ => Err(failed(to, "its answer does not match the request")),
+            _ => Err(mismatch(to)),
         }
     }
 
@@ -135,7 +135,7 @@ impl<'p, T: Target> Peers<'p, T> {
         }
         match answer {
             Some(Answer::Changed(Verdict::Done)) => Ok(true),
-            Some(_) => Err(failed(to, "its answer does not match the request")),
+            Some(_) => Err(mismatch(to)),
             None => Ok(false),
         }
     }
@@ -204,6 +204,10 @@ fn undelivered(to: &NodeId, why: Undelivered) -> StoreError {
         Undelivered::Failed(why) => failed(to, &why.message),
         Undelivered::Damaged(error) => error,
     }
+}
+
+pub(crate) fn mismatch(to: &NodeId) -> StoreError {
+    failed(to, "its answer does not match the request")
 }
 
 fn failed(to: &NodeId, why: &str) -> StoreError {

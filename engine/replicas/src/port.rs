@@ -40,6 +40,15 @@ pub enum Order<F> {
         /// Sizes of its multipart parts. Empty if it has none.
         parts: Vec<u64>,
     },
+    /// Store a new object whose bytes were sent early.
+    Keep {
+        /// Its record.
+        record: Arc<Record>,
+        /// The number under which the receiver holds the bytes.
+        ticket: u64,
+        /// The crc32c that they must have.
+        crc32c: u32,
+    },
     /// Store the object that the owner has.
     Own {
         /// The commit ID of the owner's object.
@@ -79,7 +88,7 @@ pub enum Answer<F> {
 pub enum Verdict {
     /// The change is durable there.
     Done,
-    /// A change of metadata found another commit ID there, or no object.
+    /// A change of metadata found another commit ID there, or no object. Or [`Order::Keep`] found no such bytes.
     Differs,
 }
 

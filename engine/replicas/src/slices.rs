@@ -8,10 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use weir_cluster::NodeId;
+use weir_cluster::{ClusterView, NodeId};
 use weir_store::{CommitId, Cutter, Prepared, Record, SlicedRange, StoreError};
-use weir_types::{Bucket, ChecksumKind, ObjectName, SlicesId, limits};
+use weir_types::checksum::Checksum;
+use weir_types::{Bucket, ChecksumKind, ObjectName, Scheme, SlicesId, limits};
 
+use crate::early::sent_to;
 use crate::injected::{Bug, injected};
 use crate::owner::Owner;
 use crate::peers::{Peers, all_told};
@@ -36,13 +38,24 @@ fn content_of(record: &Record) -> u128 {
     if injected(Bug::SlicesMixed) { 0 } else { record.content_id() }
 }
 
+/// The scheme of an object's slices, if its bucket, its size and its name allow slices.
+pub(crate) fn scheme_for<T: Target>(view: &ClusterView, named: Named<'_>, size: u64) -> Option<Scheme> {
+    let scheme = T::scheme(&view.bmd.get(named.bucket)?.props, size)?;
+    (named.name.as_str().len() <= limits::SLICED_NAME_BYTES_MAX).then_some(scheme)
+}
+
+/// The record of the slice with this number.
+fn record_of(number: usize, size: u64, crc32c: u32, commit: CommitId) -> Arc<Record> {
+    let checksums = vec![Checksum { kind: ChecksumKind::Crc32c, value: crc32c.to_be_bytes().to_vec() }];
+    Arc::new(Record { size, version: number as u64 + 1, checksums, commit, ..Record::default() })
+}
+
 impl<T: Target> Owner<'_, T> {
     /// The slices that an object must have. `None` if the object must have whole replicas instead.
     pub(crate) fn slices_for(&self, record: &Record) -> Option<Slices<'_, T>> {
-        let scheme = T::scheme(&self.peers.view.bmd.get(self.peers.named.bucket)?.props, record.size)?;
+        let scheme = scheme_for::<T>(&self.peers.view, self.peers.named, record.size)?;
         let slices = self.slices(SlicesId { content: content_of(record), scheme })?;
-        (!slices.holders.is_empty() && self.peers.named.name.as_str().len() <= limits::SLICED_NAME_BYTES_MAX)
-            .then_some(slices)
+        (!slices.holders.is_empty()).then_some(slices)
     }
 
     pub(crate) fn slices(&self, id: SlicesId) -> Option<Slices<'_, T>> {
@@ -71,10 +84,14 @@ impl<'s, T: Target> Slices<'s, T> {
         self.id.content == content_of(record)
     }
 
-    /// Cuts a new object into slices and stores them all. Returns `false` if the replica plan has changed meanwhile.
+    /// Stores all slices of a new object. Returns `false` if the replica plan has changed meanwhile.
     pub(crate) async fn store(&self, object: &Prepared<File<T>>, turn: CommitId) -> Result<bool, StoreError> {
-        let all = (self.holders.clone(), Vec::from_iter(0..self.holders.len()));
-        let (mut cutter, content) = (self.owner.volume.cutter(self.id.scheme, &all.1).await?, object.bytes());
+        let Some(lacking) = self.keep_early(object, turn).await? else { return Ok(false) };
+        if lacking.0.is_empty() {
+            return Ok(true);
+        }
+        let mut cutter = self.owner.volume.cutter(self.id.scheme, &lacking.1).await?;
+        let content = object.bytes();
         let mut sum = weir_types::checksum::Crc32c::default();
         for chunk in content.chunks() {
             // Copy the bytes out of the pool buffer, so that no task waits for a buffer while it holds another.
@@ -85,7 +102,26 @@ impl<'s, T: Target> Slices<'s, T> {
         if sum.finish() != object.crc32c {
             return Err(StoreError::Contended("the work file changed while it was cut into slices"));
         }
-        self.send(cutter, &all, turn).await
+        self.send(cutter, &lacking, turn).await
+    }
+
+    /// Has the holders store the slices that they got early, and returns the other slices. Returns `None` if the replica
+    /// plan has changed meanwhile.
+    async fn keep_early(
+        &self,
+        object: &Prepared<File<T>>,
+        turn: CommitId,
+    ) -> Result<Option<Lacking<'s>>, StoreError> {
+        let (port, scheme) = (self.port(), self.id.scheme);
+        let keep = async |number: usize| {
+            let (to, size) = (self.holders[number], object.size.div_ceil(scheme.data.into()));
+            let Some(sent) = sent_to(object, to, Some((scheme, number))) else { return Ok(None) };
+            port.tell_to_keep(to, record_of(number, size, sent.crc32c, turn), sent).await
+        };
+        let kept: Vec<Result<_, StoreError>> = join_all((0..self.holders.len()).map(&keep)).await;
+        let lacking = (0..kept.len()).filter(|number| matches!(kept[*number], Ok(None)));
+        let lacking = lacking.map(|number| (self.holders[number], number)).unzip();
+        Ok(all_told(kept.into_iter().filter_map(Result::transpose).collect())?.then_some(lacking))
     }
 
     /// Sends the slices that a cutter has made. Returns `false` if the replica plan has changed meanwhile.
@@ -98,15 +134,7 @@ impl<'s, T: Target> Slices<'s, T> {
         let (port, slices) = (self.port(), cutter.finish().await?);
         assert_eq!((slices.len(), numbers.len()), (targets.len(), targets.len()), "a target gets one slice");
         let sent = slices.iter().zip(targets).zip(numbers).map(|((slice, to), number)| {
-            let checksums = slice.checksum(ChecksumKind::Crc32c).into_iter().collect();
-            let record = Record {
-                size: slice.size,
-                version: *number as u64 + 1,
-                checksums,
-                commit: turn,
-                ..Record::default()
-            };
-            let (record, content) = (Arc::new(record), slice.bytes());
+            let (record, content) = (record_of(*number, slice.size, slice.crc32c, turn), slice.bytes());
             port.tell(to, turn, Order::Put { record, content, crc32c: slice.crc32c, parts: Vec::new() })
         });
         all_told(join_all(sent).await)

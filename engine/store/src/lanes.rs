@@ -1,16 +1,21 @@
 //! Computes the MD5 of several writers of one thread in parallel. Each stream uses one lane of the vector
 //! registers (`weir_types::md5`). A stream waits a few turns of the thread for others, but no longer.
+//! If a thread has too few writers for that, they join those of other threads, in [`SharedLanes`].
+
+mod shared;
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 
 use weir_types::md5::{LANES, LANES_MIN, Md5, update_together};
 
 use crate::Buffer;
+pub use shared::SharedLanes;
 
 /// Buffers with fewer bytes are hashed alone: yielding to other tasks would cost more than hashing them.
 pub(crate) const BYTES_MIN: usize = 16 << 10;
@@ -26,21 +31,31 @@ thread_local! {
     static WAITING: RefCell<VecDeque<Rc<dyn Stream>>> = const { RefCell::new(VecDeque::new()) };
     /// The number of this thread's writers that compute an MD5.
     static MEMBERS: Cell<usize> = const { Cell::new(0) };
+    /// The lanes that this thread shares with others.
+    static SHARED: RefCell<Option<Arc<SharedLanes>>> = const { RefCell::new(None) };
+}
+
+impl SharedLanes {
+    /// Makes the later writers of this thread use these lanes.
+    pub fn bind_thread(self: &Arc<Self>) {
+        SHARED.set(Some(self.clone()));
+    }
 }
 
 /// Registers a writer that will compute an MD5. Other streams wait for it for a moment.
-pub(crate) struct Member(PhantomData<Rc<()>>);
+pub(crate) struct Member(Option<Arc<SharedLanes>>, PhantomData<Rc<()>>);
 
 impl Member {
     pub(crate) fn new() -> Self {
         MEMBERS.set(MEMBERS.get() + 1);
-        Self(PhantomData)
+        Self(SHARED.with_borrow(Clone::clone).inspect(|shared| shared.join()), PhantomData)
     }
 }
 
 impl Drop for Member {
     fn drop(&mut self) {
         MEMBERS.set(MEMBERS.get() - 1);
+        self.0.iter().for_each(|shared| shared.leave());
     }
 }
 
@@ -73,6 +88,11 @@ impl<B: Buffer> Stream for Job<B> {
 /// Adds the buffer's content to `md5`, and returns the buffer. If the future is dropped early, `md5` is reset, so the
 /// caller must abandon the stream.
 pub(crate) async fn update<B: Buffer>(md5: &mut Md5, buf: B) -> B {
+    let helps = |shared: &Arc<SharedLanes>| buf.len() >= PASS_BYTES && shared.helps(MEMBERS.get());
+    if let Some(shared) = SHARED.with_borrow(Clone::clone).filter(helps) {
+        *md5 = shared.update(std::mem::take(md5), &buf).await;
+        return buf;
+    }
     if MEMBERS.get() < LANES_MIN {
         md5.update(&buf);
         return buf;
@@ -152,11 +172,11 @@ mod tests {
 
     use super::*;
 
-    fn content(stream: usize) -> Vec<u8> {
+    pub(super) fn content(stream: usize) -> Vec<u8> {
         (0..200_000 + stream * 10_009).map(|at| (at * 7 + stream) as u8).collect()
     }
 
-    fn digest(bytes: &[u8]) -> Vec<u8> {
+    pub(super) fn digest(bytes: &[u8]) -> Vec<u8> {
         weir_types::checksum::of(ChecksumKind::Md5, bytes).value
     }
 

@@ -107,12 +107,56 @@ fn coder(scheme: Scheme) -> Result<Coder, StoreError> {
     matrix.and_then(rusty_erasure::coder).map_err(|_| StoreError::Bug("a scheme has too many slices"))
 }
 
+/// Cuts the bytes of an object into rows, with one cell for each slice.
+pub struct SliceRows {
+    coder: Coder,
+    /// The cells of a row. The first `filled` bytes are those of the object.
+    row: Vec<u8>,
+    filled: usize,
+}
+
+impl SliceRows {
+    /// Begins the first row.
+    pub fn new(scheme: Scheme) -> Result<Self, StoreError> {
+        Ok(Self { coder: coder(scheme)?, row: Vec::new(), filled: 0 })
+    }
+
+    /// Moves the first of `bytes` into the row. Returns whether the row is full. The caller must then take its cells.
+    pub fn fill(&mut self, bytes: &mut &[u8]) -> bool {
+        let full = self.coder.k() * CELL_BYTES;
+        let (taken, rest) = bytes.split_at(bytes.len().min(full - self.filled));
+        self.grow(self.filled + taken.len());
+        self.row[self.filled..][..taken.len()].copy_from_slice(taken);
+        (self.filled, *bytes) = (self.filled + taken.len(), rest);
+        self.filled == full
+    }
+
+    /// Ends the row, and returns its cells in the order of the slices. A row without bytes has none.
+    pub fn cells(&mut self) -> Result<Vec<&[u8]>, StoreError> {
+        let filled = std::mem::take(&mut self.filled);
+        let (cell, slices) = (filled.div_ceil(self.coder.k()), self.coder.k() + self.coder.p());
+        if cell == 0 {
+            return Ok(Vec::new());
+        }
+        self.grow(cell * slices);
+        let (data, parity) = self.row[..cell * slices].split_at_mut(cell * self.coder.k());
+        data[filled..].fill(0);
+        let coded = self
+            .coder
+            .encode(&Vec::from_iter(data.chunks(cell)), &mut Vec::from_iter(parity.chunks_mut(cell)));
+        coded.map_err(|_| StoreError::Bug("the cells of a row differ in size"))?;
+        Ok(self.row.chunks(cell).take(slices).collect())
+    }
+
+    fn grow(&mut self, bytes: usize) {
+        self.row.resize(bytes.max(self.row.len()), 0);
+    }
+}
+
 /// Writes some slices of an object to work files, while its bytes pass by.
 pub struct Cutter<D: Disk> {
     disk: D,
-    coder: Coder,
-    /// The bytes of the next row.
-    row: Vec<u8>,
+    rows: SliceRows,
     /// The wanted slices, with their numbers.
     slices: Vec<(usize, Writer<D>)>,
 }
@@ -120,20 +164,15 @@ pub struct Cutter<D: Disk> {
 impl<D: Disk> Cutter<D> {
     /// Takes the next bytes of the object.
     pub async fn feed(&mut self, mut bytes: &[u8]) -> Result<(), StoreError> {
-        let full = self.coder.k() * CELL_BYTES;
-        while let Some(rest_of_row) = bytes.split_off(..full - self.row.len()) {
-            self.row.extend_from_slice(rest_of_row);
+        while self.rows.fill(&mut bytes) {
             self.write_row().await?;
         }
-        self.row.extend_from_slice(bytes);
         Ok(())
     }
 
     /// The slices, in the order in which they were asked for.
     pub async fn finish(mut self) -> Result<Vec<Prepared<D::File>>, StoreError> {
-        if !self.row.is_empty() {
-            self.write_row().await?;
-        }
+        self.write_row().await?;
         let mut all = Vec::new();
         for (_, writer) in self.slices {
             all.push(writer.finish(&Expected::default()).await?);
@@ -142,17 +181,10 @@ impl<D: Disk> Cutter<D> {
     }
 
     async fn write_row(&mut self) -> Result<(), StoreError> {
-        let cell = self.row.len().div_ceil(self.coder.k());
-        self.row.resize(cell * (self.coder.k() + self.coder.p()), 0);
-        let (data, parity) = self.row.split_at_mut(cell * self.coder.k());
-        let coded = self
-            .coder
-            .encode(&Vec::from_iter(data.chunks(cell)), &mut Vec::from_iter(parity.chunks_mut(cell)));
-        coded.map_err(|_| StoreError::Bug("the cells of a row differ in size"))?;
+        let cells = self.rows.cells()?;
         for (number, writer) in &mut self.slices {
-            write(&self.disk, writer, &self.row[*number * cell..][..cell]).await?;
+            write(&self.disk, writer, cells.get(*number).copied().unwrap_or_default()).await?;
         }
-        self.row.clear();
         Ok(())
     }
 }
@@ -167,7 +199,7 @@ impl<D: Disk> Volume<D> {
         for number in numbers {
             slices.push((*number, self.writer(&options).await?));
         }
-        Ok(Cutter { disk: self.disk.clone(), coder: coder(scheme)?, row: Vec::new(), slices })
+        Ok(Cutter { disk: self.disk.clone(), rows: SliceRows::new(scheme)?, slices })
     }
 
     /// Rebuilds the object of `record` from its slices, and verifies its checksums. `slices` is indexed by slice

@@ -29,6 +29,10 @@ impl<F: Clone + Send + Sync + 'static> WorkFile<F> {
         Ok(Self { mountpath: mountpath.clone(), path, file, taken: false })
     }
 
+    pub(crate) fn mountpath(&self) -> &Arc<Mountpath<F>> {
+        &self.mountpath
+    }
+
     pub(crate) fn path(&self) -> &DiskPath {
         &self.path
     }

@@ -13,7 +13,7 @@ use crate::blocks::{Summer, Sums};
 use crate::record::PART_RUNS_INLINE_MAX;
 use crate::shard_index::Indexing;
 use crate::work::WorkFile;
-use crate::{Disk, Etag, Mountpath, Object, Span, StoreError, lanes, record, sidecar};
+use crate::{Disk, Etag, Mountpath, Object, SentEarly, Span, StoreError, lanes, record, sidecar};
 
 /// Durable objects up to this size in bytes are written through the page cache, which is faster for small ones.
 const BUFFERED_BYTES_MAX: u64 = 32 << 10;
@@ -396,6 +396,8 @@ pub struct Prepared<F> {
     pub multipart_etag: Option<Etag>,
     /// The failures that the object must survive.
     pub durability: Durability,
+    /// The replicas or slices that other targets have got already.
+    pub sent_early: Vec<SentEarly>,
 }
 
 impl<F: Clone + Send + Sync + 'static> Prepared<F> {
@@ -435,6 +437,7 @@ impl<F: Clone + Send + Sync + 'static> Prepared<F> {
             crc32c,
             multipart_etag: None,
             durability,
+            sent_early: Vec::new(),
         })
     }
 }
@@ -464,6 +467,7 @@ impl<F> Prepared<F> {
             crc32c: self.crc32c,
             multipart_etag: self.multipart_etag.clone(),
             durability: self.durability,
+            sent_early: Vec::new(),
         }
     }
 

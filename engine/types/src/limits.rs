@@ -247,6 +247,11 @@ pub const PEER_ANSWER_SECONDS_MAX: u64 = 120;
 /// Seconds for which the owner of a protected object tries to send a change to another target. The cluster needs less
 /// time than this to reassign a silent target's names.
 pub const REPLICA_SECONDS_MAX: u64 = 20;
+/// The smallest protected object, in bytes, that its owner sends on while it receives it. That takes one more message.
+pub const EARLY_BYTES_MIN: u64 = 2 << 20;
+/// Replicas and slices that one shard sends at a time while it receives their objects. Each holds up to 256 KiB. Further
+/// objects are sent when they are complete.
+pub const EARLY_STREAMS_MAX: usize = 64;
 /// Connections of one shard for requests that peers relay, in addition to [`CONNECTIONS_MAX`].
 pub const RELAYED_CONNECTIONS_MAX: usize = 1000;
 /// Seconds that a node waits until its cluster view is as new as that of a request.

@@ -45,4 +45,4 @@ pub use sigv4::ChunkSigner;
 pub use token::{issue_token, token_expiry};
 pub use trusted::{OpenRoute, TrustedNetwork};
 pub use version2::stands_for_field;
-pub use vouched::{GRANT_HEADER, INDEX_HEADER, ReceivedRequest, RelayedRequest, Vouching};
+pub use vouched::{GRANT_HEADER, INDEX_HEADER, Proof, ReceivedRequest, RelayedRequest, Vouching};

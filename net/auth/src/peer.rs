@@ -48,6 +48,12 @@ pub struct Statement<'s> {
     pub content: &'s [u8],
 }
 
+impl Statement<'_> {
+    fn text(&self, tag: &str) -> String {
+        format!("{VERSION} {} {} {} {} {tag}", self.cluster, self.from, self.to, self.at_ms)
+    }
+}
+
 /// The key that all nodes of a cluster share. It signs statements.
 #[derive(Clone)]
 pub struct PeerKey(Secret);
@@ -63,8 +69,7 @@ impl PeerKey {
 
     /// The value of [`PEER_HEADER`] for a request.
     pub fn sign(&self, s: &Statement<'_>) -> String {
-        let tag = hex::encode(self.tag(s));
-        format!("{VERSION} {} {} {} {} {tag}", s.cluster, s.from, s.to, s.at_ms)
+        s.text(&hex::encode(self.tag(s)))
     }
 
     /// The value of [`PEER_HEADER`] for the answer to the request that carried `proof`.
@@ -117,11 +122,14 @@ impl fmt::Debug for PeerKey {
 #[derive(Clone, Debug)]
 pub struct PeerVerifier {
     key: PeerKey,
+    /// Takes the place of the MAC within TLS. Clients do not know it, so the body of a relayed request cannot pass for a
+    /// further request, even if the nodes disagreed about its end.
+    tls_tag: Secret,
     cluster: String,
     ids: Vec<String>,
 }
 
-/// A node that proved that it has the cluster's secret. Only [`PeerVerifier::verify`] makes one.
+/// A node that proved that it has the cluster's secret. Only a [`PeerVerifier`] makes one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Peer {
     id: String,
@@ -147,7 +155,8 @@ impl PeerVerifier {
         cluster: impl Into<String>,
         ids: impl IntoIterator<Item = impl Into<String>>,
     ) -> Self {
-        Self { key, cluster: cluster.into(), ids: ids.into_iter().map(Into::into).collect() }
+        let tls_tag = Secret::new(hex::encode(&mac(&key.0, &[b"within tls"])[..16]).into_bytes());
+        Self { key, tls_tag, cluster: cluster.into(), ids: ids.into_iter().map(Into::into).collect() }
     }
 
     /// The key, for signing answers and this node's own requests.
@@ -169,6 +178,22 @@ impl PeerVerifier {
         if !is_tag(&self.key.tag(&s), tag) {
             return Err(PeerDenied::Secret);
         }
+        self.judge(&s, now_ms)
+    }
+
+    /// The value of [`PEER_HEADER`] for a receiver that calls [`PeerVerifier::verify_within_tls`].
+    pub(crate) fn sign_within_tls(&self, s: &Statement<'_>) -> String {
+        s.text(std::str::from_utf8(self.tls_tag.expose()).unwrap_or_default())
+    }
+
+    /// Like [`PeerVerifier::verify`], for a connection whose certificate has passed [`crate::PeerTls::check`]. That proves
+    /// the secret and the sender, and covers the whole request. `None` if the request has a MAC of its own.
+    pub(crate) fn verify_within_tls(&self, header: &str, now_ms: u64) -> Option<Result<Peer, PeerDenied>> {
+        let (statement, tag) = parse(header, "", "", b"")?;
+        self.tls_tag.matches(tag.as_bytes()).then(|| self.judge(&statement, now_ms))
+    }
+
+    fn judge(&self, s: &Statement<'_>, now_ms: u64) -> Result<Peer, PeerDenied> {
         if s.at_ms.abs_diff(now_ms) > PEER_SKEW_SECONDS_MAX * 1000 {
             return Err(PeerDenied::Skewed { by_ms: s.at_ms.abs_diff(now_ms) });
         }

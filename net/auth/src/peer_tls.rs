@@ -23,13 +23,16 @@ use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
 use crate::peer::mac;
-use crate::{AuthError, PeerDenied, PeerKey, Secret};
+use crate::{AuthError, PeerDenied, PeerKey, Proof, Secret};
 use verifier::Verifier;
 
 /// The least length of the secret from which a node's key is derived, in bytes.
 pub(crate) const NODE_SECRET_BYTES_MIN: usize = 32;
 /// The bytes before the seed of an Ed25519 key in PKCS #8 (RFC 8410, section 7).
 const PKCS8_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// The protocol, for ALPN, of nodes that take [`Proof::Connection`]. Nodes of release 0.3.0 and before name none.
+const PROTOCOL: &[u8] = b"weir/2";
 
 /// The public key of a process.
 pub type PublicKey = [u8; 32];
@@ -144,6 +147,7 @@ impl PeerTls {
         // Shards take the keys after the handshake. Nodes of older releases offer AES-256 first.
         (client.enable_secret_extraction, server.enable_secret_extraction) = (true, true);
         server.ignore_client_order = true;
+        (client.alpn_protocols, server.alpn_protocols) = (vec![PROTOCOL.into()], vec![PROTOCOL.into()]);
         let (client, server) = (Arc::new(client), Arc::new(server));
         Self { mode, shared: shared.clone(), mapped: Arc::new(mapped), client, server }
     }
@@ -164,6 +168,11 @@ impl PeerTls {
     pub fn certificate(&self, tls: &CommonState) -> Result<NodeCertificate, PeerDenied> {
         let bytes = tls.peer_certificates().and_then(<[_]>::first);
         bytes.and_then(|bytes| NodeCertificate::verify(bytes, &self.shared)).ok_or(PeerDenied::Secret)
+    }
+
+    /// The proof that the other end needs in requests, after a handshake with these settings.
+    pub fn proof(tls: &CommonState) -> Proof {
+        if tls.alpn_protocol() == Some(PROTOCOL) { Proof::Connection } else { Proof::Mac }
     }
 
     /// Checks that a connection is as secure as this process demands. `other` is `None` for a plain one.

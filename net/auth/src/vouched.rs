@@ -12,7 +12,7 @@ use weir_types::{Access, Bucket, Rule, Scope};
 
 use crate::gate::unchained;
 use crate::grant::Principal;
-use crate::peer::{PEER_HEADER, PeerVerifier, Statement};
+use crate::peer::{PEER_HEADER, Peer, PeerDenied, PeerVerifier, Statement};
 use crate::rights::{Rights, Ruled, Touched};
 use crate::{BodyRule, Denied, Facts, Grant, SharedDirectory, TokenDigest, sigv4};
 
@@ -46,6 +46,15 @@ pub struct RelayedRequest<'p> {
     pub index: u64,
     /// The time in milliseconds since 1970.
     pub at_ms: u64,
+}
+
+/// The proof that a request comes from a node of the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Proof {
+    /// A MAC in the request.
+    Mac,
+    /// The certificate of its connection, which [`crate::PeerTls::check`] has compared with the sender.
+    Connection,
 }
 
 /// A request received from a peer.
@@ -107,9 +116,17 @@ impl Vouching {
     }
 
     /// The header fields that a request carries to the node that will answer it.
-    pub fn fields(&self, grant: &Grant, passed: &RelayedRequest<'_>) -> [(&'static str, String); 3] {
+    pub fn fields(
+        &self,
+        grant: &Grant,
+        passed: &RelayedRequest<'_>,
+        by: Proof,
+    ) -> [(&'static str, String); 3] {
         let text = encode(grant, grant.facts());
-        let proof = self.sign(passed, &content(&text, passed.index));
+        let proof = match by {
+            Proof::Mac => self.sign(passed, &content(&text, passed.index)),
+            Proof::Connection => self.verifier.sign_within_tls(&self.statement(passed, &[])),
+        };
         [(PEER_HEADER, proof), (GRANT_HEADER, text), (INDEX_HEADER, passed.index.to_string())]
     }
 
@@ -123,11 +140,14 @@ impl Vouching {
     }
 
     /// Checks a request that arrived at a listener for peers.
-    pub fn take(&self, head: &Head<'_>, now_ms: u64) -> Result<ReceivedRequest, Denied> {
+    pub fn take(&self, head: &Head<'_>, now_ms: u64, by: Proof) -> Result<ReceivedRequest, Denied> {
         let only = |name| sigv4::only(head, name).ok().flatten().ok_or(Denied::Peer);
         let (proof, text, index) = (only(PEER_HEADER)?, only(GRANT_HEADER)?, only(INDEX_HEADER)?);
         let index = index.parse().map_err(|_| Denied::Peer)?;
-        self.judge(proof, head.method.as_str(), head.target, text, index, now_ms)?;
+        let within_tls = (by == Proof::Connection).then(|| self.verifier.verify_within_tls(proof, now_ms));
+        let by_mac =
+            || self.verifier.verify(proof, head.method.as_str(), head.target, &content(text, index), now_ms);
+        expect_member(within_tls.flatten().unwrap_or_else(by_mac))?;
         let (grant, _, facts) = decode(text, unchained(head)?)?;
         Ok(ReceivedRequest { grant, index, facts })
     }
@@ -152,7 +172,13 @@ impl Vouching {
         let (proof, text) = voucher.split_once('.').ok_or(Denied::Peer)?;
         let proof = BASE64.decode(proof).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let proof = proof.ok_or(Denied::Peer)?;
-        self.judge(&proof, head.method.as_str(), target, text, index, now_ms)?;
+        expect_member(self.verifier.verify(
+            &proof,
+            head.method.as_str(),
+            target,
+            &content(text, index),
+            now_ms,
+        ))?;
         let (grant, source, _) = decode(text, unchained(head)?)?;
         // The client may follow the redirect a minute after it got it. Its credential may have been withdrawn meanwhile,
         // or its rights changed.
@@ -177,33 +203,18 @@ impl Vouching {
         Ok(grant.with_rights(rights))
     }
 
-    fn judge(
-        &self,
-        proof: &str,
-        method: &str,
-        target: &str,
-        text: &str,
-        index: u64,
-        now_ms: u64,
-    ) -> Result<(), Denied> {
-        match self.verifier.verify(proof, method, target, &content(text, index), now_ms) {
-            Ok(peer) if peer.is_joining() => Err(Denied::Peer),
-            Ok(_) => Ok(()),
-            Err(_) => Err(Denied::Peer),
-        }
+    fn sign(&self, passed: &RelayedRequest<'_>, content: &[u8]) -> String {
+        self.verifier.key().sign(&self.statement(passed, content))
     }
 
-    fn sign(&self, passed: &RelayedRequest<'_>, content: &[u8]) -> String {
-        self.verifier.key().sign(&Statement {
-            cluster: &self.cluster,
-            from: &self.from,
-            to: passed.to,
-            at_ms: passed.at_ms,
-            method: passed.method,
-            target: passed.target,
-            content,
-        })
+    fn statement<'s>(&'s self, passed: &RelayedRequest<'s>, content: &'s [u8]) -> Statement<'s> {
+        let RelayedRequest { to, method, target, at_ms, .. } = *passed;
+        Statement { cluster: &self.cluster, from: &self.from, to, at_ms, method, target, content }
     }
+}
+
+fn expect_member(sender: Result<Peer, PeerDenied>) -> Result<(), Denied> {
+    if sender.is_ok_and(|peer| !peer.is_joining()) { Ok(()) } else { Err(Denied::Peer) }
 }
 
 fn content(text: &str, index: u64) -> Vec<u8> {
@@ -375,11 +386,11 @@ mod tests {
     fn take(request: &str, now_ms: u64) -> Result<ReceivedRequest, Denied> {
         let mut slots = HeaderSlots::default();
         let (head, _) = parse_head(request.as_bytes(), &mut slots).unwrap().unwrap();
-        vouching("0123456789abcdef", ["t1t1t1t1"]).take(&head, now_ms)
+        vouching("0123456789abcdef", ["t1t1t1t1"]).take(&head, now_ms, Proof::Mac)
     }
 
     fn request(secret: &str) -> String {
-        let fields = vouching(secret, ["p1p1p1p1"]).fields(&grant(), &passed("/b/o?x=1"));
+        let fields = vouching(secret, ["p1p1p1p1"]).fields(&grant(), &passed("/b/o?x=1"), Proof::Mac);
         let lines: String = fields.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
         format!("PUT /b/o?x=1 HTTP/1.1\r\nHost: h\r\n{lines}\r\n")
     }
@@ -392,6 +403,26 @@ mod tests {
         let bucket = |name| Bucket::global(Provider::Ais, BucketName::new(name).unwrap());
         assert_eq!(taken.grant.access_to(&bucket("b")), Access::ALL);
         assert_eq!(taken.grant.access_to(&bucket("c")), Access::GET);
+    }
+
+    #[test]
+    fn only_a_proven_connection_replaces_the_mac() {
+        let is_taken = |sent_by, taken_by, to, now_ms| {
+            let passed = RelayedRequest { to, ..passed("/b/o") };
+            let fields = vouching("0123456789abcdef", ["p1p1p1p1"]).fields(&grant(), &passed, sent_by);
+            let lines: String = fields.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+            let (text, mut slots) =
+                (format!("PUT /b/o HTTP/1.1\r\nHost: h\r\n{lines}\r\n"), HeaderSlots::default());
+            let (head, _) = parse_head(text.as_bytes(), &mut slots).unwrap().unwrap();
+            vouching("0123456789abcdef", ["t1t1t1t1"]).take(&head, now_ms, taken_by).is_ok()
+        };
+        assert!(is_taken(Proof::Connection, Proof::Connection, "t1t1t1t1", NOW));
+        let forged = format!("v1 c p1p1p1p1 t1t1t1t1 {NOW} -");
+        assert_eq!(vouching("0123456789abcdef", ["t1t1t1t1"]).verifier.verify_within_tls(&forged, NOW), None);
+        assert!(is_taken(Proof::Mac, Proof::Connection, "t1t1t1t1", NOW));
+        assert!(!is_taken(Proof::Connection, Proof::Mac, "t1t1t1t1", NOW));
+        assert!(!is_taken(Proof::Connection, Proof::Connection, "t2t2t2t2", NOW));
+        assert!(!is_taken(Proof::Connection, Proof::Connection, "t1t1t1t1", NOW + 3_600_000));
     }
 
     #[test]

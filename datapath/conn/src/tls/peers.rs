@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use weir_auth::{NodeCertificate, PeerDenied, PeerTls};
+use weir_auth::{NodeCertificate, PeerDenied, PeerTls, Proof};
 use weir_ring::{Handle, sys};
 use weir_types::limits;
 
@@ -69,7 +69,7 @@ impl PeerConns {
 
 /// Encrypts a connection after its handshake, and notes the certificate of the other node.
 fn encrypt(conn: &mut Conn, session: Session, settings: &PeerTls) -> Result<(), ConnError> {
-    let node = settings.certificate(session.state())?;
+    let node = (settings.certificate(session.state())?, PeerTls::proof(session.state()));
     let mut tls = Tls::new(session.into_records()?);
     tls.node = Some(node);
     conn.encrypt(tls);
@@ -77,5 +77,17 @@ fn encrypt(conn: &mut Conn, session: Session, settings: &PeerTls) -> Result<(), 
 }
 
 fn certificate(conn: &Conn) -> Option<&NodeCertificate> {
-    conn.tls.as_ref()?.node.as_ref()
+    Some(&conn.tls.as_ref()?.node.as_ref()?.0)
+}
+
+impl Conn {
+    /// The proof that the other end needs in the requests of this node.
+    pub fn proof_to_send(&self) -> Proof {
+        self.tls.as_ref().and_then(|tls| tls.node.as_ref()).map_or(Proof::Mac, |(_, proof)| *proof)
+    }
+
+    /// The proof that this node needs in a request of the other end, which has passed [`PeerConns::check`].
+    pub fn proof_to_expect(&self) -> Proof {
+        certificate(self).map_or(Proof::Mac, |_| Proof::Connection)
+    }
 }

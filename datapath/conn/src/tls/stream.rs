@@ -5,11 +5,11 @@
 //! the socket has refused.
 
 use std::cell::RefCell;
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{IoSlice, IoSliceMut};
 use std::ops::Range;
 use std::time::Duration;
 
-use weir_auth::NodeCertificate;
+use weir_auth::{NodeCertificate, Proof};
 use weir_ring::{Buf, Fd, sys};
 use weir_tls::{
     BATCH_BYTES_MAX, CONTENT_BYTES_MAX, Opened, RECORD_BYTES_MAX, Records, record_bytes, sealed_bytes_max,
@@ -26,8 +26,8 @@ pub(crate) struct Tls {
     held: RefCell<Held>,
     /// Records that the socket has not taken yet.
     unsent: RefCell<Option<(Buf, Range<usize>)>>,
-    /// The certificate of the other end, if that is a node.
-    pub(super) node: Option<NodeCertificate>,
+    /// The certificate of the other end, if that is a node, and the proof that it needs in requests.
+    pub(super) node: Option<(NodeCertificate, Proof)>,
 }
 
 /// Received bytes that no caller has taken yet.
@@ -160,7 +160,7 @@ impl Tls {
         let mut frames = spare::take(sealed_bytes_max(2 * CONTENT_BYTES_MAX));
         let mut batch = self.records.borrow_mut().seal_in_place(bytes, len, &mut frames)?;
         let mut pieces = batch.pieces();
-        let sent = offer(conn, pieces, more)?;
+        let sent = conn.offer(pieces, more)?;
         IoSlice::advance_slices(&mut pieces, sent);
         if !pieces.is_empty() {
             let (mut unsent, mut end) = (spare::take(pieces.iter().map(|piece| piece.len()).sum()), 0);
@@ -277,21 +277,13 @@ impl Tls {
         more: bool,
     ) -> Result<(), ConnError> {
         if !records.is_empty() {
-            records.start += offer(conn, &[IoSlice::new(&out[records.clone()])], more)?;
+            records.start += conn.offer(&[IoSlice::new(&out[records.clone()])], more)?;
         }
         match records.is_empty() {
             true => spare::give_back(out),
             false => *self.unsent.borrow_mut() = Some((out, records)),
         }
         Ok(())
-    }
-}
-
-/// Returns how many bytes the socket takes at once.
-fn offer(conn: &Conn, pieces: &[IoSlice<'_>], more: bool) -> io::Result<usize> {
-    match sys::send_now(&conn.sock, pieces, more) {
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
-        sent => Ok(conn.counted(sent?)),
     }
 }
 

@@ -55,13 +55,14 @@ impl Ais<'_, '_> {
             return self.written(conn, place, &record).await;
         }
         let kinds = put::kinds(place, stated.iter().map(|c| c.kind));
-        let writer = put::receive(shard, conn, body, place, place.durability(), &kinds).await;
-        let writer = writer.map_err(named)?;
+        let (writer, mut transfers) =
+            put::receive_object(shard, conn, body, place, &kinds).await.map_err(named)?;
         let expected = Expected { size, checksums: stated };
-        let prepared = writer.finish(&expected).await.map_err(|e| named(e.into()))?;
+        let prepared = put::finish(writer, &mut transfers, &expected).await.map_err(|e| named(e.into()))?;
         let attrs = Attrs { custom: sent.custom, etag: prepared.md5_etag(), ..Attrs::default() };
         let committed =
             put::commit(shard, place, prepared, attrs, Terms::default(), None).await.map_err(named)?;
+        transfers.end();
         self.written(conn, place, &committed.record).await
     }
 

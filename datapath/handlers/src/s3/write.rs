@@ -39,13 +39,15 @@ impl S3<'_, '_> {
         self.unwrap(body, &op.body)?;
         put::admit(place, op.body.length).await?;
         let kinds = put::kinds(place, op.body.kinds().into_iter().chain(etag_kind(place)));
-        let writer = put::receive(shard, conn, body, place, place.durability(), &kinds).await?;
+        let (writer, mut transfers) = put::receive_object(shard, conn, body, place, &kinds).await?;
         let trailers = body.aws_trailers()?;
-        let prepared = writer.finish(&Expected { size: op.body.length, checksums: Vec::new() }).await?;
+        let expected = Expected { size: op.body.length, checksums: Vec::new() };
+        let prepared = put::finish(writer, &mut transfers, &expected).await?;
         let checksum = op.body.verify(prepared.size, &prepared.checksums, &trailers)?;
         let etag = etag_kind(place).and_then(|_| prepared.md5_etag());
         let attrs = attrs_in(&op.attrs, checksum.as_ref(), etag)?;
         let committed = put::commit(shard, place, prepared, attrs, terms(&op.conditions), None).await?;
+        transfers.end();
         self.answer(conn, Op::Put, self.of_put(place, &committed.record, checksum.as_ref())).await
     }
 

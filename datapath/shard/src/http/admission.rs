@@ -16,8 +16,11 @@ impl Request<'_> {
     pub fn admit(&self) -> Result<Grant, Denied> {
         let (shard, now_ns) = (self.shard, now_ns());
         if self.side == Side::Peers {
-            let received =
-                shard.shared.vouching.as_ref().ok_or(Denied::Peer)?.take(&self.head, now_ns / 1_000_000)?;
+            let received = shard.shared.vouching.as_ref().ok_or(Denied::Peer)?.take(
+                &self.head,
+                now_ns / 1_000_000,
+                self.proof,
+            )?;
             return Ok(match received.facts {
                 Some(facts) => received.grant.under(shard.view(), facts),
                 None => received.grant,

@@ -1,12 +1,13 @@
 //! Serves a connection: reads one request at a time, and answers in order.
 
+use std::cell::Cell;
 use std::fmt;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use weir_auth::{Denied, Grant, INDEX_HEADER, Shares};
+use weir_auth::{Denied, Grant, INDEX_HEADER, Proof, Shares};
 use weir_conn::{Conn, ConnError, Pauses, Scarce, full};
 use weir_disks::committer::now_ns;
 use weir_http::{FieldLines, Head, HeaderSlots, HttpError, Parsed, ResponseHead, parse};
@@ -21,6 +22,7 @@ use crate::http::body::{Body, NextRequest};
 use crate::http::{hot, ids, secure};
 use crate::object::place::Place;
 use crate::peers::fields::{HELD_BLOCKS, HELD_HEADER, HELD_READ, HELD_REPLICA, MAP_HEADER};
+use crate::peers::replicas::Ticket;
 use crate::peers::{moves, replicas, spread};
 use crate::shard::{ControlCall, ControlOp, ControlReply, STALE_HEADER, Shard, Side};
 
@@ -42,6 +44,8 @@ pub struct Request<'r> {
     pub peer: SocketAddr,
     /// The listener that accepted its connection.
     pub side: Side,
+    /// The proof that it needs if it comes from a node.
+    pub proof: Proof,
     /// Its number, which no other request of this run has.
     pub id: u64,
     /// When its head had arrived.
@@ -62,6 +66,8 @@ pub struct Keep<'r> {
     /// Whether the client wants to keep the connection.
     allowed: bool,
     next: &'r NextRequest,
+    /// Bytes that the last request of the connection has sent early.
+    early: &'r Cell<Option<Ticket>>,
 }
 
 impl From<Keep<'_>> for bool {
@@ -184,6 +190,11 @@ impl Request<'_> {
         }
     }
 
+    /// Keeps bytes that were sent early, until the connection ends or has another request.
+    pub(crate) fn hold(&self, ticket: Ticket) {
+        self.keep.early.set(Some(ticket));
+    }
+
     /// Ends the connection after the answer to this request.
     pub(crate) fn close_after_answer(&self) {
         self.keep.next.set_reachable(false);
@@ -246,7 +257,7 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
     }
     let mut head = HeadBuffer::new(&conn);
     let mut slots = HeaderSlots::default();
-    let (next, trail) = (NextRequest::new(), Trail::default());
+    let (next, trail, early) = (NextRequest::new(), Trail::default(), Cell::new(None));
     loop {
         let parsed = match head.receive(&mut conn, &mut slots).await {
             Ok(parsed) => parsed,
@@ -274,10 +285,22 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
         conn.allow(pauses(shard, side, &parsed));
         conn.holds(Scarce::Disks);
         next.set_reachable(true);
-        let keep = Keep { shard, allowed: parsed.keep_alive() && !conn.is_worn_out(), next: &next };
-        let (id, began) = (shard.next_request(), Instant::now());
-        let request =
-            Request { shard, head: parsed, peer, side, id, began, keep, trail: &trail, more_fields: None };
+        early.set(None);
+        let keep =
+            Keep { shard, allowed: parsed.keep_alive() && !conn.is_worn_out(), next: &next, early: &early };
+        let (id, began, proof) = (shard.next_request(), Instant::now(), conn.proof_to_expect());
+        let request = Request {
+            shard,
+            head: parsed,
+            peer,
+            side,
+            proof,
+            id,
+            began,
+            keep,
+            trail: &trail,
+            more_fields: None,
+        };
         let busy = shard.busy();
         // The fast path cannot mark an answer as stale, so it runs only while the node has a lease.
         let hot = match shard.shared.lease.holds(began) {
@@ -299,6 +322,7 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
             break;
         }
     }
+    drop(early);
     Box::pin(conn.linger()).await;
 }
 

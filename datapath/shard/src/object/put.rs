@@ -14,6 +14,7 @@ use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
 use crate::object::{get, room};
+use crate::peers::replicas::Early;
 use crate::shard::Shard;
 
 /// Refuses a write that would fail anyway, before any of its body is read.
@@ -81,7 +82,50 @@ pub async fn receive(
     kinds: &[ChecksumKind],
 ) -> Result<Writer<RingDisk>, Failure> {
     let writer = place.volume().writer(&options(body.announced(), durability, kinds)).await?;
-    receive_into(shard, conn, body, place, writer, |_| {}).await
+    receive_into(shard, conn, body, place, writer, None, |_| {}).await
+}
+
+/// The transfers of a new object to other targets. Keep this until the object is committed.
+pub struct Transfers<'s>(Option<Box<Early<'s>>>);
+
+impl Transfers<'_> {
+    /// Call this after the commit. Without it the other targets remove the bytes that no change has used.
+    pub fn end(self) {
+        self.0.into_iter().for_each(|early| early.end());
+    }
+}
+
+/// Receives the body of a whole object. The other targets of a large protected one get their bytes meanwhile.
+pub async fn receive_object<'s>(
+    shard: &'s Shard,
+    conn: &mut Conn,
+    body: &mut Body,
+    place: &Place,
+    kinds: &[ChecksumKind],
+) -> Result<(Writer<RingDisk>, Transfers<'s>), Failure> {
+    let writer = place.volume().writer(&options(body.announced(), place.durability(), kinds)).await?;
+    let mut early = match body.announced().filter(|size| *size >= limits::EARLY_BYTES_MIN) {
+        Some(size) => Box::pin(Early::begin(shard, place, size)).await.map(Box::new),
+        None => None,
+    };
+    let writer = receive_into(shard, conn, body, place, writer, early.as_deref_mut(), |_| {}).await?;
+    Ok((writer, Transfers(early)))
+}
+
+/// Completes the object of [`receive_object`].
+pub async fn finish(
+    writer: Writer<RingDisk>,
+    transfers: &mut Transfers<'_>,
+    expected: &Expected,
+) -> Result<Prepared<RingFile>, StoreError> {
+    let Some(early) = &mut transfers.0 else { return writer.finish(expected).await };
+    Box::pin(async {
+        early.flush().await;
+        let mut prepared = writer.finish(expected).await?;
+        early.note_in(&mut prepared).await;
+        Ok(prepared)
+    })
+    .await
 }
 
 /// Receives a body into a writer. Calls `written` with the number of bytes that the work file has so far.
@@ -91,6 +135,7 @@ pub(crate) async fn receive_into(
     body: &mut Body,
     place: &Place,
     mut writer: Writer<RingDisk>,
+    mut early: Option<&mut Early<'_>>,
     written: impl Fn(u64),
 ) -> Result<Writer<RingDisk>, Failure> {
     let volume = place.volume();
@@ -98,6 +143,9 @@ pub(crate) async fn receive_into(
         body.announced().map_or(limits::IO_BUFFER_BYTES, |n| (n as usize).clamp(1, limits::IO_BUFFER_BYTES));
     let mut filled = fill(conn, body, volume.disk(), want).await?;
     while !filled.is_empty() {
+        if let Some(early) = &mut early {
+            Box::pin(early.send(&filled)).await;
+        }
         if body.at_end() {
             writer.write(filled).await.1?;
             written(writer.written());

@@ -31,6 +31,15 @@ pub(crate) const TURN_HEADER: &str = "weir-turn";
 pub(crate) const OVER_HEADER: &str = "weir-over";
 /// With [`HELD_REPLICA`]: the crc32c of the object's bytes. Without this field, the record's checksums are compared.
 pub(crate) const CRC_HEADER: &str = "weir-crc32c";
+/// With [`HELD_REPLICA`], in place of [`TURN_HEADER`]: the body has bytes that a later change may use. Its value is
+/// [`EARLY_SLICE`] or [`EARLY_REPLICA`]. Targets of earlier releases refuse such a request.
+pub(crate) const EARLY_HEADER: &str = "weir-early";
+/// [`EARLY_HEADER`] for a slice.
+pub(crate) const EARLY_SLICE: &str = "slice";
+/// [`EARLY_HEADER`] for the whole object.
+pub(crate) const EARLY_REPLICA: &str = "replica";
+/// In the answer to [`EARLY_HEADER`]: the number under which the target holds the bytes. In a change: use those bytes.
+pub(crate) const TICKET_HEADER: &str = "weir-ticket";
 /// With [`HELD_TAKE`]: the size of a protected object, and the start and length of the range that its owner asks for.
 /// The holder of a slice sends those bytes of the range that it has.
 pub(crate) const RANGE_HEADER: &str = "weir-range";

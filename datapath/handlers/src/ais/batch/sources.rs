@@ -287,22 +287,15 @@ impl<'s> Sources<'s> {
                 }
             }
             Found::Arriving(_) => {
-                while let Some(bytes) = self.arriving(number).await? {
-                    to(&bytes).await?;
+                let source = self.of.get(number).and_then(|at| self.sources.get_mut(*at));
+                match source.map(|source| &mut source.feed) {
+                    Some(Feed::There(_, Ok(stream))) => stream.pass_on(to).await?,
+                    _ => return Err(ConnError::Closed.into()),
                 }
             }
             Found::Size(_) => return Err(StoreError::Bug("a batch has a size in the place of bytes").into()),
         }
         Ok(())
-    }
-
-    /// The next bytes of an arriving item, or `None` at its end.
-    async fn arriving(&mut self, number: usize) -> Result<Option<Vec<u8>>, Failure> {
-        let source = self.of.get(number).and_then(|at| self.sources.get_mut(*at));
-        match source.map(|source| &mut source.feed) {
-            Some(Feed::There(_, Ok(stream))) => Ok(stream.content().await?),
-            _ => Err(ConnError::Closed.into()),
-        }
     }
 }
 

@@ -6,20 +6,20 @@
 use std::time::Duration;
 
 use weir_auth::{Grant, RelayedRequest};
-use weir_conn::{ConnError, full};
+use weir_conn::ConnError;
 use weir_disks::committer::now_ns;
 use weir_http::{Framing, HttpError, Method, RequestHead};
-use weir_shard::Shard;
 use weir_shard::object::place::There;
 use weir_shard::peers::relay::{self, Link, LinkError};
+use weir_shard::{Failure, Shard};
 use weir_types::limits;
 
 use super::frames::{Frame, HEAD_BYTES};
 use super::item::{Found, Unread};
 
 const PATH: &str = "/v1/ml/moss";
-/// Bytes to receive at a time.
-const INBOX_BYTES: usize = 64 << 10;
+/// Bytes to receive at a time. A usual image fits, and the shard keeps such buffers for reuse.
+const INBOX_BYTES: usize = 128 << 10;
 const WITHIN: Duration = Duration::from_secs(limits::STALL_SECONDS_MAX);
 
 /// One request for items, and its answer.
@@ -53,7 +53,11 @@ impl Stream {
             index: there.view.index,
             at_ms: now_ns() / 1_000_000,
         };
-        let vouched = shard.shared.vouching.as_ref().map(|vouching| vouching.fields(grant, &passed));
+        let vouched = shard
+            .shared
+            .vouching
+            .as_ref()
+            .map(|vouching| vouching.fields(grant, &passed, weir_auth::Proof::Mac));
         let vouched = vouched.ok_or(HttpError::Reply("this node has no join secret"))?;
         let mut head = Vec::with_capacity(1024);
         let mut fields = RequestHead::new(&mut head, Method::Get, PATH, query, &link.to.to_string())?;
@@ -107,20 +111,20 @@ impl Stream {
         Ok(found)
     }
 
-    /// Some of the next bytes of a [`Found::Arriving`]. `None` after its last byte.
-    pub(super) async fn content(&mut self) -> Result<Option<Vec<u8>>, ConnError> {
-        let most = usize::try_from(self.left).unwrap_or(usize::MAX).min(limits::IO_BUFFER_BYTES);
-        let conn = &self.link.conn;
-        let bytes = match conn.pending().len() {
-            _ if most == 0 => return Ok(None),
-            0 => {
-                let (len, buf) = conn.recv(full(conn.handle.buffers().heap(most)), 0, most, WITHIN).await?;
-                buf.get(..len).unwrap_or_default().to_vec()
-            }
-            pending => self.take(pending.min(most)).await?,
-        };
-        self.left -= bytes.len() as u64;
-        Ok(Some(bytes))
+    /// Passes the bytes of a [`Found::Arriving`] to `to`, as they come.
+    pub(super) async fn pass_on(
+        &mut self,
+        mut to: impl AsyncFnMut(&[u8]) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        while self.left > 0 {
+            self.fill(1).await?;
+            let pending = self.link.conn.pending();
+            let len = pending.len().min(usize::try_from(self.left).unwrap_or(usize::MAX));
+            to(pending.get(..len).unwrap_or_default()).await?;
+            self.link.conn.consume(len);
+            self.left -= len as u64;
+        }
+        Ok(())
     }
 
     /// Receives until `bytes` are pending.

@@ -354,7 +354,7 @@ async fn receive(
     let outgoing =
         early.map(|target| send::Outgoing::begin(shard, place, &writer, md5, target)).transpose()?;
     let advance = |written| outgoing.iter().for_each(|outgoing| outgoing.advance(written));
-    let writer = put::receive_into(shard, conn, body, place, writer, advance).await?;
+    let writer = put::receive_into(shard, conn, body, place, writer, None, advance).await?;
     Ok((writer, outgoing))
 }
 

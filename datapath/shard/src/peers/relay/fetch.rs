@@ -405,7 +405,7 @@ pub(super) fn head_of(
         index: there.view.index,
         at_ms: now_ns() / 1_000_000,
     };
-    let vouched = shard.shared.vouching.as_ref().map(|v| v.fields(grant, &passed));
+    let vouched = shard.shared.vouching.as_ref().map(|v| v.fields(grant, &passed, weir_auth::Proof::Mac));
     let vouched = vouched.ok_or(HttpError::Reply("this node has no join secret"))?;
     let mut out = Vec::with_capacity(1024);
     let mut head = RequestHead::new(&mut out, asked.method, &asked.path, &asked.query, host)?;

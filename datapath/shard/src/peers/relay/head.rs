@@ -68,7 +68,7 @@ impl Carried {
 
 /// Where a request goes.
 pub(super) struct To<'t> {
-    /// Address of the peer.
+    /// The ID of the peer.
     pub(super) host: &'t str,
     /// Path and query at the peer.
     pub(super) path: &'t str,

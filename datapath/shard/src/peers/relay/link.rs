@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use weir_auth::{Grant, Share, Shares};
+use weir_auth::{Grant, Proof, Share, Shares};
 use weir_cluster::NodeId;
 use weir_conn::{Conn, ConnError, PeerConns, Pipe, Scarce};
 use weir_http::{HeaderSlots, HttpError, Reply, parse_reply};
@@ -181,8 +181,20 @@ impl Links {
         first: Option<Duration>,
         again: bool,
     ) -> Result<(Link, Option<Reply>), LinkError> {
+        self.ask_with(handle, to, |_| Ok(head), first, again).await
+    }
+
+    /// Like [`Links::ask`], for a head that is written with the proof that the connection needs.
+    pub(super) async fn ask_with<H: AsRef<[u8]>>(
+        &self,
+        handle: &Handle,
+        to: Address<'_>,
+        head: impl Fn(Proof) -> Result<H, HttpError>,
+        first: Option<Duration>,
+        again: bool,
+    ) -> Result<(Link, Option<Reply>), LinkError> {
         let ask = async |mut link: Link| {
-            link.conn.send_in_turn(head, &[]).await?;
+            link.conn.send_in_turn(head(link.conn.proof_to_send())?.as_ref(), &[]).await?;
             let reply = match first {
                 Some(within) => Some(link.reply(within).await?),
                 None => None,
@@ -195,7 +207,8 @@ impl Links {
                 asked => return asked,
             }
         }
-        ask(self.fresh(handle, to).await?).await
+        // Boxed: each request would hold the state of a new connection.
+        ask(Box::pin(self.fresh(handle, to)).await?).await
     }
 
     /// Keeps a connection for reuse if the whole answer has arrived with its head, as short ones do. `body` is the length

@@ -22,13 +22,14 @@ mod link;
 mod record;
 mod replica;
 
+use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use weir_auth::{Grant, RelayedRequest};
+use weir_auth::{Grant, Proof, RelayedRequest};
 use weir_cluster::NodeId;
 use weir_conn::{Conn, Scarce};
 use weir_disks::committer::now_ns;
@@ -59,7 +60,7 @@ pub(crate) use link::Links;
 pub use link::{Link, LinkError};
 pub(crate) use record::record_of;
 pub use record::record_text;
-pub(crate) use replica::{Replica, Sending};
+pub(crate) use replica::{EarlyPut, Replica, Sending};
 
 /// Bodies up to this size, in bytes, are sent right after their head. A longer one waits until the owner asks
 /// for it.
@@ -157,10 +158,10 @@ impl Relay<'_, '_> {
             Carried::Bytes(n) => n > AT_ONCE_BYTES_MAX,
             Carried::Chunks | Carried::AwsChunks => true,
         };
-        let head = self.head(to.0, carried, waits).map_err(|e| self.failed(e.into()))?;
+        let head = |proof| self.head(carried, waits, proof);
         let first = (waits || carried == Carried::Nothing).then(|| answer_within(self.request.head.query));
         let again = is_read(self.request.head.method);
-        let asked = shard.links.ask(&shard.handle, to, &head, first, again);
+        let asked = shard.links.ask_with(&shard.handle, to, head, first, again);
         let asked = while_here(shard, self.there, asked).await;
         let (mut link, reply) = asked.map_err(|e| self.failed(e))?;
         let (reply, sent) = match reply {
@@ -185,14 +186,16 @@ impl Relay<'_, '_> {
         self.answer(conn, link, &reply, sent).await
     }
 
-    fn head(&self, to: SocketAddr, carried: Carried, waits: bool) -> Result<Vec<u8>, HttpError> {
+    fn head(&self, carried: Carried, waits: bool, proof: Proof) -> Result<Vec<u8>, HttpError> {
         let (request, head) = (self.request, &self.request.head);
         let path = match self.host_bucket {
-            Some(bucket) => head::path_style(bucket, head.path),
-            None => head.path.to_owned(),
+            Some(bucket) => Cow::Owned(head::path_style(bucket, head.path)),
+            None => Cow::Borrowed(head.path),
         };
-        let mark = if head.query.is_empty() { "" } else { "?" };
-        let target = format!("{path}{mark}{}", head.query);
+        let target = match head.query {
+            "" => Cow::Borrowed(&*path),
+            query => Cow::Owned(format!("{path}?{query}")),
+        };
         let passed = RelayedRequest {
             to: self.there.owner.as_str(),
             method: head.method.as_str(),
@@ -200,8 +203,10 @@ impl Relay<'_, '_> {
             index: self.there.view.index,
             at_ms: now_ns() / 1_000_000,
         };
-        let vouched = request.shard.shared.vouching.as_ref().map(|v| v.fields(self.grant, &passed));
-        let mut vouched = vouched.ok_or(HttpError::Reply("this node has no join secret"))?.to_vec();
+        let vouched = request.shard.shared.vouching.as_ref().map(|v| v.fields(self.grant, &passed, proof));
+        let own = vouched.ok_or(HttpError::Reply("this node has no join secret"))?;
+        let mut vouched = Vec::with_capacity(own.len() + 2);
+        vouched.extend(own);
         if self.held {
             vouched.push((HELD_HEADER, HELD_READ.to_owned()));
             vouched.push((MAP_HEADER, self.there.view.smap.version.to_string()));
@@ -209,11 +214,10 @@ impl Relay<'_, '_> {
             vouched.extend(spread::keeper(&self.there.view).map(|node| (KEEPER_HEADER, node.id.to_string())));
         }
         let mut out = Vec::with_capacity(2048);
-        let host = to.to_string();
         head::write(
             &mut out,
             head,
-            &To { host: &host, path: &path, query: head.query },
+            &To { host: self.there.owner.as_str(), path: &path, query: head.query },
             carried,
             waits,
             &vouched,
@@ -306,7 +310,7 @@ impl Relay<'_, '_> {
     }
 
     fn write_head(&self, out: &mut Vec<u8>, link: &Link, reply: &Reply) -> BodyLength {
-        let mut head = start_head(out, reply.status, &self.request.shard.date());
+        let mut head = self.request.shard.with_date(|date| start_head(out, reply.status, date));
         for (name, value) in link.fields(reply) {
             let own = ["connection", "content-length", "date", "transfer-encoding", OFFER_HEADER];
             if !own.iter().any(|own| own.eq_ignore_ascii_case(name)) {

@@ -7,14 +7,15 @@ use weir_ring::Buf;
 use weir_store::{CommitId, Record};
 use weir_types::ObjectName;
 
-use super::fetch::{Asked, head_of, path_of, query_of};
+use super::fetch::{Asked, field, head_of, path_of, query_of};
 use super::link::{Link, LinkError, Turn};
 use super::record::record_text;
 use super::{LAST_WORDS, address, answer_within, failed, while_here};
 use crate::fail::Failure;
 use crate::object::place::There;
 use crate::peers::fields::{
-    CRC_HEADER, HELD_HEADER, HELD_REPLICA, OVER_HEADER, PARTS_HEADER, RECORD_HEADER, TURN_HEADER,
+    CRC_HEADER, EARLY_HEADER, HELD_HEADER, HELD_REPLICA, OVER_HEADER, PARTS_HEADER, RECORD_HEADER,
+    TICKET_HEADER, TURN_HEADER,
 };
 use crate::shard::Shard;
 
@@ -60,6 +61,13 @@ impl<'r> Replica<'r> {
         self.at_once(Method::Put, fields_of(sending), &body).await
     }
 
+    /// Asks the other target to store the bytes that it holds under `ticket`.
+    pub(crate) async fn keep(&self, record: &Record, ticket: u64, crc32c: u32) -> Result<Verdict, Failure> {
+        let mut fields = fields_of(Sending { record, parts: &[], crc32c: Some(crc32c) });
+        fields.push((TICKET_HEADER, ticket.to_string()));
+        self.at_once(Method::Put, fields, &[]).await
+    }
+
     /// Begins to send an object. Its bytes must follow.
     pub(crate) async fn begin(&self, sending: Sending<'_>) -> Result<Putting<'_>, Failure> {
         let turn = self.shard.links.turn(&self.there.owner)?;
@@ -94,14 +102,9 @@ impl<'r> Replica<'r> {
         mut fields: Vec<(&'static str, String)>,
         body_bytes: u64,
     ) -> Result<(super::Address<'_>, Vec<u8>), Failure> {
-        fields.push((HELD_HEADER, HELD_REPLICA.to_owned()));
         fields.push((TURN_HEADER, format!("{} {}", self.plan, self.turn)));
-        let to = address(self.there).map_err(|e| self.failed(e))?;
-        let bucket = &self.there.bucket;
-        let (path, query) = (path_of(bucket, self.name), query_of(bucket));
-        let asked = Asked { method, path, query, fields: &fields, body_bytes };
-        let head = head_of(self.shard, self.grant, self.there, &asked, &to.0.to_string());
-        Ok((to, head.map_err(|e| self.failed(e.into()))?))
+        head(self.shard, self.grant, (self.there, self.name), method, fields, body_bytes)
+            .map_err(|e| self.failed(e))
     }
 
     fn outcome(&self, mut link: Link, reply: &Reply) -> Result<Verdict, Failure> {
@@ -147,6 +150,70 @@ impl Putting<'_> {
         let reply = reply.map_err(|e| self.replica.failed(e))?;
         self.replica.outcome(self.link, &reply)
     }
+}
+
+/// Bytes of an object that are on their way to another target before the change that will use them.
+pub(crate) struct EarlyPut {
+    pub(crate) there: There,
+    link: Link,
+    /// The bytes that the request has announced and not sent yet.
+    left: u64,
+}
+
+impl EarlyPut {
+    /// Begins to send this many bytes. `kind` is the value of [`EARLY_HEADER`].
+    pub(crate) async fn begin(
+        shard: &Shard,
+        grant: &Grant,
+        (there, name): (There, &ObjectName),
+        kind: &str,
+        bytes: u64,
+    ) -> Result<Self, LinkError> {
+        let (to, head) =
+            head(shard, grant, (&there, name), Method::Put, vec![(EARLY_HEADER, kind.into())], bytes)?;
+        let (link, _) =
+            while_here(shard, &there, shard.links.ask(&shard.handle, to, &head, None, false)).await?;
+        Ok(Self { there, link, left: bytes })
+    }
+
+    /// Sends the next bytes.
+    pub(crate) async fn send(&mut self, shard: &Shard, bytes: &[u8]) -> Result<(), LinkError> {
+        let left = self.left.checked_sub(bytes.len() as u64);
+        self.left =
+            left.ok_or(HttpError::Reply("the object has more bytes than its client has announced"))?;
+        while_here(shard, &self.there, async { Ok(self.link.conn.send_two(&[], bytes).await?) }).await
+    }
+
+    /// Waits until the target has all bytes, and returns their ticket. It holds them until this connection ends, or has
+    /// another request.
+    pub(crate) async fn ticket(&mut self, shard: &Shard) -> Result<u64, LinkError> {
+        let reply = while_here(shard, &self.there, self.link.reply(answer_within(""))).await?;
+        let ticket = field(&self.link, &reply, TICKET_HEADER).and_then(|text| text.parse().ok());
+        self.link.conn.consume(reply.bytes());
+        ticket
+            .filter(|_| reply.keep_alive && reply.length == Some(0))
+            .ok_or(LinkError::Answered(reply.status))
+    }
+
+    /// Keeps the connection for other requests. Call this after the change.
+    pub(crate) fn end(self, shard: &Shard) {
+        shard.links.keep(self.link, shard.handle.now());
+    }
+}
+
+/// The address of the other target, and the head of a request to it.
+fn head<'t>(
+    shard: &Shard,
+    grant: &Grant,
+    (there, name): (&'t There, &ObjectName),
+    method: Method,
+    mut fields: Vec<(&'static str, String)>,
+    body_bytes: u64,
+) -> Result<(super::Address<'t>, Vec<u8>), LinkError> {
+    fields.push((HELD_HEADER, HELD_REPLICA.to_owned()));
+    let (to, path, query) = (address(there)?, path_of(&there.bucket, name), query_of(&there.bucket));
+    let asked = Asked { method, path, query, fields: &fields, body_bytes };
+    Ok((to, head_of(shard, grant, there, &asked, &to.0.to_string())?))
 }
 
 fn fields_of(Sending { record, parts, crc32c }: Sending<'_>) -> Vec<(&'static str, String)> {

@@ -1,7 +1,9 @@
 //! Transport for the replicas of protected objects. [`ReplicaPort`] sends this owner's changes to other targets, and
 //! `serve` applies the changes that other owners send. [`weir_replicas`] decides what to send, and when.
 
+mod early;
 mod serve;
+mod tickets;
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -16,14 +18,17 @@ use weir_disks::{Delivery, TargetPort};
 use weir_replicas::{Answer, Message, Order, Undelivered, Verdict};
 use weir_ring::Sender;
 use weir_store::{Access as Way, CommitId, Content, Record, StoreError};
-use weir_types::{Access, limits};
+use weir_types::{Access, Bucket, limits};
 
 use crate::fail::Failure;
 use crate::object::place::{Place, There};
 use crate::peers::moves::copy_here;
 use crate::peers::relay::{Replica, Sending, Taking};
 use crate::shard::{Inbound, Shard};
+pub(crate) use early::Early;
 pub(crate) use serve::serve;
+pub(crate) use tickets::Ticket;
+pub use tickets::Tickets;
 
 /// Sends messages to other targets through the shards.
 pub struct ReplicaPort(Vec<Sender<Inbound>>);
@@ -64,9 +69,14 @@ fn undelivered(failure: Failure) -> Undelivered {
     }
 }
 
+/// The rights of this node at the other targets.
+fn grant_for(bucket: &Bucket) -> Grant {
+    Grant::of_job("replicas", [(bucket.clone(), Access::ALL)])
+}
+
 async fn deliver(shard: &Shard, message: Message<RingFile>) -> Result<Answer<RingFile>, Failure> {
     let Message { view, to, bucket, name, plan, turn, order } = message;
-    let grant = Grant::of_job("replicas", [(bucket.clone(), Access::ALL)]);
+    let grant = grant_for(&bucket);
     let there = There { view: view.clone(), bucket: bucket.clone(), owner: to };
     let from = Taking { shard, grant: &grant, there: &there, name: &name };
     let replica = Replica { shard, grant: &grant, there: &there, name: &name, plan, turn };
@@ -91,6 +101,7 @@ async fn deliver(shard: &Shard, message: Message<RingFile>) -> Result<Answer<Rin
             let sending = Sending { record: &record, parts: &parts, crc32c: Some(crc32c) };
             put(&replica, &here()?, sending, &content).await?
         }
+        Order::Keep { record, ticket, crc32c } => replica.keep(&record, ticket, crc32c).await?,
         Order::Own { commit, record } => put_own(&replica, &here()?, commit, &record).await?,
     };
     Ok(Answer::Changed(sent))
