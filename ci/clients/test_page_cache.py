@@ -1,6 +1,8 @@
 """Which reads bring a large object into the page cache."""
 
+import io
 import subprocess
+import tarfile
 
 import pytest
 from harness import data
@@ -17,13 +19,33 @@ def cached_bytes(path):
     return int(subprocess.run([program("fincore"), "-bno", "RES", path], check=True, capture_output=True, text=True).stdout)
 
 
+def stored(node, name, content):
+    """Writes an object, and returns its file, of which the page cache has nothing."""
+    assert [once(node.port, "PUT", *what).status for what in (("/data", b""), (f"/data/{name}", content))] == [200, 200]
+    (path,) = found(node.mountpaths, f"@ais/data/%ob/{name}")
+    subprocess.run(["dd", f"of={path}", "oflag=nocache", "conv=notrunc,fdatasync", "count=0", "status=none"], check=True)
+    assert cached_bytes(path) == 0
+    return path
+
+
+def test_an_epoch_over_the_members_of_a_shard_takes_no_pages(start):
+    samples, shard = {f"{number}.jpg": data.content(number, 112 << 10) for number in range(30)}, io.BytesIO()
+    with tarfile.open(fileobj=shard, mode="w") as tar:
+        for name, content in samples.items():
+            info = tarfile.TarInfo(name)
+            info.size = len(content)
+            tar.addfile(info, io.BytesIO(content))
+    node = start("members", mountpaths=1, shards=1)
+    path = stored(node, "s.tar", shard.getvalue())
+    for is_cached in (False, True):
+        assert all(once(node.port, "GET", f"/v1/objects/data/s.tar?archpath={name}").body == samples[name] for name in samples)
+        assert (cached_bytes(path) >= 30 * 112 << 10) if is_cached else cached_bytes(path) == 0
+
+
 @pytest.mark.parametrize("way", WAYS)
 def test_only_the_second_read_of_the_same_bytes_takes_pages(start, way):
     node, content = start("pages", mountpaths=1, shards=1), data.content(way, SIZE)
-    assert [once(node.port, "PUT", *what).status for what in (("/data", b""), ("/data/o", content))] == [200, 200]
-    (path,) = found(node.mountpaths, "@ais/data/%ob/o")
-    subprocess.run(["dd", f"of={path}", "oflag=nocache", "conv=notrunc,fdatasync", "count=0", "status=none"], check=True)
-    assert cached_bytes(path) == 0
+    path = stored(node, "o", content)
     for is_cached in (False, True):
         assert b"".join(once(node.port, method, "/data/o", headers=fields).body for method, fields in WAYS[way]) == content
         assert min(cached_bytes(path), SIZE) == (SIZE if is_cached else 0)

@@ -223,7 +223,7 @@ impl Part {
             return None;
         }
         let range = ByteRange { start, len: self.size };
-        get::choose_way_of(shard, &self.opened, self.again, range).ok()?;
+        get::choose_way_of_member(shard, &self.opened, self.again, range).ok()?;
         let offset = start - start % PAGE_BYTES;
         let len = (start + self.size).next_multiple_of(PAGE_BYTES) - offset;
         let (buf, read) = place.volume().disk().read_new(file, offset, len as usize).await.ok()?;

@@ -135,10 +135,16 @@ impl Stream {
         Ok(())
     }
 
+    /// Collects the next bytes as they come. Waiting for all of them would move most of them within the inbox.
     async fn take(&mut self, len: usize) -> Result<Vec<u8>, ConnError> {
-        self.fill(len).await?;
-        let taken = self.link.conn.pending().get(..len).unwrap_or_default().to_vec();
-        self.link.conn.consume(len);
+        let mut taken = Vec::with_capacity(len);
+        while taken.len() < len {
+            self.fill(1).await?;
+            let pending = self.link.conn.pending();
+            let piece = pending.len().min(len - taken.len());
+            taken.extend_from_slice(pending.get(..piece).unwrap_or_default());
+            self.link.conn.consume(piece);
+        }
         Ok(taken)
     }
 }

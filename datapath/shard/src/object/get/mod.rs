@@ -400,7 +400,21 @@ async fn of_file(
 
 /// Chooses whether reads of a range go through the page cache. For callers that read and send the range themselves.
 pub fn choose_way_of(shard: &Shard, opened: &Opened, again: bool, range: ByteRange) -> Result<(), Failure> {
-    let known = facts(shard, opened, again, range);
+    take_way(opened, facts(shard, opened, again, range))
+}
+
+/// Like [`choose_way_of`], for a member that is read without the blocks around it. The reads of other members then do not
+/// bring a large one into the page cache.
+pub fn choose_way_of_member(
+    shard: &Shard,
+    opened: &Opened,
+    again: bool,
+    range: ByteRange,
+) -> Result<(), Failure> {
+    take_way(opened, facts_of(shard, opened, again, range, true))
+}
+
+fn take_way(opened: &Opened, known: Facts) -> Result<(), Failure> {
     reading::through_cache(opened, known.residency == Residency::Whole || known.promote)
 }
 
@@ -408,6 +422,13 @@ pub fn choose_way_of(shard: &Shard, opened: &Opened, again: bool, range: ByteRan
 const ONCE_RANGE_BYTES_MIN: u64 = 1 << 20;
 
 fn facts(shard: &Shard, opened: &Opened, again: bool, range: ByteRange) -> Facts {
+    // Smaller ranges share their blocks with others.
+    let is_alone = range.len >= ONCE_RANGE_BYTES_MIN || range.start + range.len == opened.object.size();
+    facts_of(shard, opened, again, range, is_alone)
+}
+
+/// `is_alone` says that reads of other ranges do not need the pages of this one.
+fn facts_of(shard: &Shard, opened: &Opened, again: bool, range: ByteRange, is_alone: bool) -> Facts {
     let in_memory = opened.object.content().is_some();
     let residency = match opened.object.file() {
         Some(file) if !again && opened.object.size() <= limits::HOT_OBJECT_BYTES_MAX => {
@@ -421,10 +442,8 @@ fn facts(shard: &Shard, opened: &Opened, again: bool, range: ByteRange) -> Facts
         shard.promotion.found();
     }
     let evicted = residency == Residency::Evicted;
-    // A client that reads an object once may ask for its name often: with a HEAD, and for each range. Smaller ranges
-    // share their blocks, so for them the name is enough.
-    let is_large = range.len > limits::HOT_OBJECT_BYTES_MAX
-        && (range.len >= ONCE_RANGE_BYTES_MIN || range.start + range.len == opened.object.size());
+    // A client that reads an object once may ask for its name often: with a HEAD, and for each range.
+    let is_large = is_alone && range.len > limits::HOT_OBJECT_BYTES_MAX;
     let again = if is_large { opened::is_read_again(shard, opened, range.start) } else { again };
     let candidate = again && !in_memory && residency != Residency::Whole;
     Facts {
