@@ -63,13 +63,26 @@ def test_a_failed_put_leaves_no_bytes(cluster, field, status):
     assert (cluster.must("GET", "/s3/b/kept").body, stored_early(cluster.targets)) == (b"old", before)
 
 
+def test_a_paused_put_gives_way_to_a_change_of_a_receivers_disks(cluster):
+    with half_sent(cluster, "paused") as wire:
+        receiver = holders(cluster, "paused")[0]
+        (receiver.state.parent / "further").mkdir()
+        cluster.weir("mountpath", "attach", "--node", cluster.ids()[receiver.port], str(receiver.state.parent / "further"))
+        until("the receiver has dropped its bytes", lambda: receiver not in holders(cluster, "paused"), 20)
+        assert finish(wire) == 200
+        cluster.weir("mountpath", "detach", "--node", cluster.ids()[receiver.port], str(receiver.state.parent / "further"))
+    cluster.settled()
+    assert cluster.must("GET", "/s3/b/paused").body == DATA
+
+
 def test_objects_outlive_their_owner_also_if_a_receiver_restarts(cluster):
     owner = cluster.owner("o0")
     calm, by_ais, disturbed = [name for number in range(200) if cluster.owner(name := f"o{number}") is owner][:3]
+    before = stored_early(cluster.targets)
     with half_sent(cluster, calm) as wire:
         assert finish(wire) == 200
     cluster.must("PUT", f"/v1/objects/b/{by_ais}", DATA)
-    assert stored_early(cluster.targets) == 2 * cluster.receivers * cluster.share
+    assert stored_early(cluster.targets) - before == 2 * cluster.receivers * cluster.share
     with half_sent(cluster, disturbed) as wire:
         receiver = holders(cluster, disturbed)[0]
         receiver.kill9()

@@ -195,9 +195,12 @@ impl EarlyPut {
             .ok_or(LinkError::Answered(reply.status))
     }
 
-    /// Keeps the connection for other requests. Call this after the change.
+    /// Keeps the connection for other requests. Call this after the change. If the cluster has changed meanwhile, the
+    /// change may not have used the bytes, so the connection ends.
     pub(crate) fn end(self, shard: &Shard) {
-        shard.links.keep(self.link, shard.handle.now());
+        if self.there.view.index == shard.shared.view.load().index {
+            shard.links.keep(self.link, shard.handle.now());
+        }
     }
 }
 

@@ -7,9 +7,11 @@
 //! | 507 | the disk has no room |
 //! | 503 | the outcome is unknown: the owner retries |
 
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{Either, join, select};
 use weir_ais::AisOp;
 use weir_conn::{Conn, ConnError, full};
 use weir_disks::{CommitError, RingDisk, RingFile, uring::RingBuf};
@@ -32,6 +34,8 @@ use crate::peers::fields::{
 use crate::peers::relay::record_of;
 
 const U64_BYTES: usize = size_of::<u64>();
+/// Interval between checks of whether early bytes are in the way.
+const LOOK: Duration = Duration::from_millis(250);
 
 /// Answers the request of an owner.
 pub(crate) async fn serve(
@@ -100,10 +104,20 @@ async fn hold(
     place: &Place,
     kind: &str,
 ) -> Result<Answer, Failure> {
-    // The name of a slice, and so its disk, is known only at the end. Until then it waits in the page cache.
-    let durability = if kind == EARLY_SLICE { Durability::Relaxed } else { place.durability() };
+    // The name of a slice is known only at the end. If several disks could get it, it waits in the page cache until then.
+    let may_move = kind == EARLY_SLICE && place.set().disks.len() > 1;
+    let durability = if may_move { Durability::Relaxed } else { place.durability() };
     let size = body.announced();
-    let writer = write(conn, body, place, size, durability, &[]).await?;
+    // They come at the pace of a client, and the owner can send them again. So neither a stop nor a detach waits for them.
+    let in_the_way = async {
+        while !request.shard.is_draining() && request.shard.disk_set().version == place.set().version {
+            request.shard.handle.sleep(LOOK).await;
+        }
+    };
+    let writer = match select(pin!(write(conn, body, place, size, durability, &[])), pin!(in_the_way)).await {
+        Either::Left((writer, _)) => writer?,
+        Either::Right(_) => return Err(ConnError::Closed.into()),
+    };
     let ticket =
         request.shard.shared.tickets.issue(writer.finish(&Expected { size, checksums: Vec::new() }).await?);
     let answer = Answer::new(200).header(TICKET_HEADER, ticket.number.to_string());
