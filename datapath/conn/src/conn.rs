@@ -412,6 +412,13 @@ impl Conn {
         self.send_plain(buf, 0..len, false).await.map(spare::give_back)
     }
 
+    /// Encrypts a small message, which leaves with the next [`Conn::flush`], in the ring's turn. Returns `false` and does
+    /// nothing if this process does not encrypt the connection, or if the message must be sent in another way.
+    pub fn queue(&self, head: &[u8], body: &[u8]) -> Result<bool, ConnError> {
+        let tls = self.tls.as_ref().filter(|_| head.len() + body.len() <= spare::SMALL_BYTES_MAX);
+        tls.map_or(Ok(false), |tls| tls.queue(head, body))
+    }
+
     /// Copies the unsent part of a head and its body into one buffer. `sent` is the number of bytes already sent.
     pub fn left(&self, head: &[u8], body: &[u8], sent: usize) -> Buf {
         let head_left = head.get(sent..).unwrap_or_default();

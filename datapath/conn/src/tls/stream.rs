@@ -196,8 +196,17 @@ impl Tls {
     /// Like [`Conn::send_in_turn`], for at most one batch.
     pub(crate) async fn send_in_turn(&self, conn: &Conn, head: &[u8], body: &[u8]) -> Result<(), ConnError> {
         self.flush(conn).await?;
-        self.unsent.replace(Some(self.seal_copy(head, body)?));
+        self.queue(head, body)?;
         self.flush(conn).await
+    }
+
+    /// Like [`Conn::queue`].
+    pub(crate) fn queue(&self, head: &[u8], body: &[u8]) -> Result<bool, ConnError> {
+        let has_room = !self.has_unsent();
+        if has_room {
+            self.unsent.replace(Some(self.seal_copy(head, body)?));
+        }
+        Ok(has_room)
     }
 
     fn seal_copy(&self, head: &[u8], body: &[u8]) -> Result<(Buf, Range<usize>), ConnError> {

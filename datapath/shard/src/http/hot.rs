@@ -168,7 +168,11 @@ async fn send(request: &Request<'_>, conn: &Conn, hit: &Hit) -> Result<Handled, 
     let left = {
         let mut head = shard.scratch.borrow_mut();
         write_head(&mut head, request, hit);
-        let sent = conn.send_now(&head, content, hit.file.is_some())?;
+        // A peer has many requests in progress, so its answers share one system call. The connection's loop flushes them.
+        let sent = match request.side == Side::Peers && hit.file.is_none() && conn.queue(&head, content)? {
+            true => head.len() + content.len(),
+            false => conn.send_now(&head, content, hit.file.is_some())?,
+        };
         // If the socket did not take everything, copy the unsent bytes: other requests reuse the head's buffer.
         (sent < head.len() + content.len()).then(|| conn.left(&head, content, sent))
     };

@@ -52,7 +52,7 @@ pub(crate) struct Links {
     pub(crate) conns: PeerConns,
     /// Carries the bodies of relayed requests from socket to socket.
     pub(super) pipe: Pipe,
-    idle: RefCell<HashMap<SocketAddr, Vec<(Instant, Conn)>>>,
+    idle: RefCell<HashMap<SocketAddr, Vec<(Instant, Link)>>>,
     under_way: RefCell<HashMap<NodeId, usize>>,
     last_turns: Shares,
     /// When the shard last connected to a peer, and whether the peer accepted.
@@ -110,10 +110,10 @@ impl Links {
     fn used(&self, (to, id): Address<'_>, now: Instant, again: bool) -> Option<Link> {
         let mut idle = self.idle.borrow_mut();
         let kept = idle.get_mut(&to)?;
-        while let Some((since, conn)) = kept.pop() {
-            let is_open = || again || sys::is_quiet(&conn.sock);
-            if is_young(since, now) && is_open() && self.conns.check(&conn, id).is_ok() {
-                return Some(Link::new(to, conn));
+        while let Some((since, link)) = kept.pop() {
+            let is_open = || again || sys::is_quiet(&link.conn.sock);
+            if is_young(since, now) && is_open() && self.conns.check(&link.conn, id).is_ok() {
+                return Some(link);
             }
         }
         None
@@ -123,7 +123,8 @@ impl Links {
     /// an open one is proof enough. Otherwise this opens a connection, and keeps it as the next proof.
     pub(super) async fn is_reachable(&self, handle: &Handle, to: Address<'_>) -> bool {
         let now = handle.now();
-        let is_open = |(since, conn): &(Instant, Conn)| is_young(*since, now) && sys::is_quiet(&conn.sock);
+        let is_open =
+            |(since, link): &(Instant, Link)| is_young(*since, now) && sys::is_quiet(&link.conn.sock);
         if let Some(kept) = self.idle.borrow_mut().get_mut(&to.0) {
             while kept.pop_if(|last| !is_open(last)).is_some() {
                 // A closed connection outdates the last result.
@@ -223,16 +224,15 @@ impl Links {
     }
 
     /// Keeps a connection for reuse. All its requests must be answered.
-    pub(super) fn keep(&self, link: Link, now: Instant) {
-        let Link { to, mut conn, .. } = link;
-        if !conn.pending().is_empty() {
+    pub(super) fn keep(&self, mut link: Link, now: Instant) {
+        if !link.conn.pending().is_empty() {
             return;
         }
-        conn.rest();
+        link.conn.rest();
         let mut idle = self.idle.borrow_mut();
-        let kept = idle.entry(to).or_default();
+        let kept = idle.entry(link.to).or_default();
         if kept.len() < limits::PEER_IDLE_MAX {
-            kept.push((now, conn));
+            kept.push((now, link));
         }
     }
 }
