@@ -3,6 +3,12 @@
 # AIS_NODE is the aisnode binary, AIS_SOURCE the tree that it was built from (its script for local configurations is used).
 set -eu
 : "${RIG_DISK:?}" "${RIG_RUN:?}" "${AIS_NODE:?the aisnode binary}" "${AIS_SOURCE:?the tree of AIStore}"
+gateway=${RIG_URL%:*}:51080
+trust=()
+if [[ $RIG_URL = https:* ]]; then
+  export AIS_USE_HTTPS=true AIS_SERVER_KEY=${RIG_TLS_KEY:?the flag --https} AIS_SKIP_VERIFY_CRT=true
+  trust=(--cacert "$RIG_TLS_CA")
+fi
 make_backend_conf() { echo "{}"; }
 make_tracing_conf() { echo '"tracing": {"enabled": false},'; }
 # shellcheck disable=SC1007,SC1091,SC2034 # AIS's script reads these variables.
@@ -11,7 +17,7 @@ configure() { # role, port
   [ -e "$d/ais.json" ] && return
   mkdir -p "$d/conf" "$d/log" "$d/mp1"
   AIS_CONF_FILE=$d/ais.json AIS_LOCAL_CONF_FILE=$d/local.json AIS_CONF_DIR=$d/conf AIS_LOG_DIR=$d/log
-  AIS_PRIMARY_URL=http://127.0.0.1:51080 AIS_DISCOVERY_URL= AIS_SERVER_CRT=x NEXT_TIER=
+  AIS_PRIMARY_URL=$gateway AIS_DISCOVERY_URL= AIS_SERVER_CRT=${RIG_TLS_CERT:-x} NEXT_TIER=
   HOSTNAME_LIST=127.0.0.1 HOSTNAME_LIST_INTRA_CONTROL=127.0.0.1 HOSTNAME_LIST_INTRA_DATA=127.0.0.1
   PORT=$2 PORT_INTRA_CONTROL=$(($2 + 1000)) PORT_INTRA_DATA=$(($2 + 1100))
   AIS_FS_PATHS="" TEST_FSPATH_COUNT=1 TEST_FSPATH_ROOT=$d/
@@ -19,7 +25,7 @@ configure() { # role, port
 }
 configure proxy 51080
 configure target 51081
-export AIS_PRIMARY_EP=http://127.0.0.1:51080
+export AIS_PRIMARY_EP=$gateway
 node() { # role, ID, further arguments
   local role=$1 d=$RIG_DISK/$1; shift
   AIS_DAEMON_ID=$1 "$AIS_NODE" -config="$d/ais.json" -local_config="$d/local.json" -role="$role" "${@:2}" > "$RIG_RUN/ais-$role.out" 2>&1 &
@@ -29,9 +35,9 @@ trap exit TERM INT
 node proxy perfgateway -ntargets=1
 node target perftarget
 # The bucket of durable PUTs asks for fsync, once the gateway can make it; it is there already after a restart.
-for _ in $(seq 120); do curl -fs "http://127.0.0.1:51080/v1/health?prr=true" > /dev/null && break; sleep 0.5; done
-bucket="http://127.0.0.1:51080/v1/buckets/perf-durable?provider=ais"
-curl -fs -X POST "$bucket" -H 'Content-Type: application/json' -d '{"action":"create-bck"}' > /dev/null || true
-curl -fs -X PATCH "$bucket" -H 'Content-Type: application/json' \
+for _ in $(seq 120); do curl -fs "${trust[@]}" "$gateway/v1/health?prr=true" > /dev/null && break; sleep 0.5; done
+bucket="$gateway/v1/buckets/perf-durable?provider=ais"
+curl -fs "${trust[@]}" -X POST "$bucket" -H 'Content-Type: application/json' -d '{"action":"create-bck"}' > /dev/null || true
+curl -fs "${trust[@]}" -X PATCH "$bucket" -H 'Content-Type: application/json' \
   -d '{"action":"set-bprops","value":{"features":"'"${AIS_FSYNC_FEATURE:-16}"'"}}' > /dev/null
 wait

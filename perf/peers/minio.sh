@@ -1,9 +1,36 @@
 #!/bin/bash
-# MinIO (51090) in the foreground, for `weir-perf peers --peer`: on the measured disk, one drive.
+# MinIO in the foreground, for `weir-perf peers --peer`: on the measured disk, one drive for each node.
 # MINIO is the binary. The access key is the peer's `key=`.
 set -eu
 : "${RIG_DISK:?}" "${RIG_RUN:?}" "${RIG_KEY:?the option key=ID:SECRET of the peer}" "${MINIO:?the minio binary}"
-# A directory of the drive is a bucket.
-mkdir -p "$RIG_DISK"/perf-{hot,cold,durable,relaxed}
 export MINIO_ROOT_USER=${RIG_KEY%%:*} MINIO_ROOT_PASSWORD=${RIG_KEY#*:} MINIO_UPDATE=off MINIO_BROWSER=off HOME=$RIG_RUN
-exec "$MINIO" server --quiet --address 127.0.0.1:51090 "$RIG_DISK"
+address=${RIG_URL#*//}
+host=${address%:*} port=${address##*:}
+certificates=$RIG_RUN/minio-$port
+rm -rf "$certificates"
+mkdir -p "$certificates/CAs"
+if [[ $RIG_URL = https:* ]]; then
+  cp "${RIG_TLS_CA:?the flag --https}" "$certificates/CAs"
+  # It gets a certificate of its own, because its address need not be 127.0.0.1.
+  openssl req -x509 -CA "$RIG_TLS_CA" -CAkey "${RIG_TLS_CA%.crt}.key" -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -noenc \
+    -subj /CN=minio -addext "subjectAltName=IP:$host" -addext basicConstraints=CA:FALSE \
+    -keyout "$certificates/private.key" -out "$certificates/public.crt"
+fi
+serve=("$MINIO" server --quiet --certs-dir "$certificates")
+if [ "$RIG_NODES" = 1 ]; then
+  # A directory of the drive is a bucket.
+  mkdir -p "$RIG_DISK"/perf-{hot,cold,durable,relaxed}
+  exec "${serve[@]}" --address "$address" "$RIG_DISK"
+fi
+ports=$(seq "$port" $((port + RIG_NODES - 1)))
+drives=()
+for each in $ports; do
+  mkdir -p "$RIG_DISK/$each"/perf-{hot,cold,durable,relaxed}
+  drives+=("${RIG_URL%:*}:$each$RIG_DISK/$each")
+done
+trap 'kill $(jobs -p) 2>/dev/null; wait' EXIT
+trap exit TERM INT
+for each in $ports; do
+  "${serve[@]}" --address "$host:$each" "${drives[@]}" &
+done
+wait

@@ -17,9 +17,8 @@ use crate::rig::fio::{self, Fio, Work};
 use crate::rig::loader::{Latency, Load, Measured, Pace, Watch};
 use crate::rig::machine::{Caches, Workers, drop_caches};
 use crate::rig::memory::Held;
-use crate::rig::node::bucket_dir;
 use crate::rig::place::Place;
-use crate::rig::{http, stop};
+use crate::rig::stop;
 
 /// Space in bytes for the objects of Weir and nginx, PUTs in progress and fio's file.
 const DISK_BYTES: u64 = 6 << 30;
@@ -117,7 +116,11 @@ impl Bench<'_> {
                 self.setting.start(!sets.is_empty(), is_cold.then(|| self.sets.cold_slack(most)))?;
             self.make_buckets(&servers)?;
             if cases.contains(&Case::GetHot) {
-                read_all(&bucket_dir(&self.setting.mountpath(), HOT))?;
+                self.setting
+                    .bucket_dirs(HOT)
+                    .iter()
+                    .filter(|dir| dir.exists())
+                    .try_for_each(|dir| read_all(dir))?;
             }
             for case in cases {
                 self.case(case, &mut servers, &fio_file, rows)?;
@@ -128,12 +131,8 @@ impl Bench<'_> {
     }
 
     fn make_buckets(&self, servers: &Servers) -> Result<()> {
-        for url in servers.bucket_makers(self.setting.args) {
-            for bucket in [HOT, COLD, DURABLE, RELAXED] {
-                http::make_bucket(&url, bucket, bucket == RELAXED && servers.is_ours(&url))?;
-            }
-        }
-        Ok(())
+        let make = |bucket| servers.make_bucket(bucket, bucket == RELAXED, self.setting.args);
+        [HOT, COLD, DURABLE, RELAXED].into_iter().try_for_each(make)
     }
 
     /// Writes the objects through Weir and all peers. When it returns, Weir's objects are plain files, which
@@ -158,13 +157,14 @@ impl Bench<'_> {
         }
         servers.stop()?;
         for &case in sets {
-            let dir = bucket_dir(&self.setting.mountpath(), case.bucket());
-            let names = self.sets.names(case);
-            let plain = stop::until(PLAIN_LIMIT, || Ok((count(&dir) == names).then_some(())))?;
+            let (bucket, names) = (case.bucket(), self.sets.names(case));
+            let files = || self.setting.bucket_dirs(bucket).iter().map(|dir| count(dir)).sum::<u64>();
+            let plain = stop::until(PLAIN_LIMIT, || Ok((files() == names).then_some(())))?;
             plain.ok_or_else(|| PerfError::Server {
                 name: "weir".into(),
-                got: format!("{} plain files in {}, expected {names}", count(&dir), dir.display()),
+                got: format!("{} plain files of {bucket}, expected {names}", files()),
             })?;
+            self.setting.link_for_nginx(bucket)?;
         }
         Ok(())
     }
@@ -182,8 +182,10 @@ impl Bench<'_> {
                 runs: Vec::new(),
             };
             let mut own: Vec<Row> = contenders.into_iter().map(row).collect();
-            // Each connection must have the time for several requests, even if the server moves only 500 MB/s.
-            let seconds = args.seconds.max((connections as u64 * self.sets.size) as f64 / 250e6);
+            // Each connection must have the time for several requests, even if the server moves only 500 MB/s, or 100 MB/s
+            // with HTTPS.
+            let rate = if args.https.is_some() { 50e6 } else { 250e6 };
+            let seconds = args.seconds.max((connections as u64 * self.sets.size) as f64 / rate);
             let timing = Timing { connections, seconds, warmup: args.warmup, prefill: false };
             for _ in 0..args.runs {
                 for row in &mut own {
@@ -227,11 +229,12 @@ impl Bench<'_> {
             .ok_or_else(|| PerfError::Server { name: self.name(contender), got: "does not run".into() })?;
         let load = Load {
             weir: self.setting.weir,
-            mode: if case.is_put() { "put" } else { "get" },
+            mode: if case.is_put() || timing.prefill { "put" } else { "get" },
             endpoint: &target.endpoint,
             api: &target.api,
             direct: target.direct.as_deref(),
             key: target.key.as_ref(),
+            authority: servers.authority(),
             bucket: case.bucket(),
             size: self.sets.size,
             names: self.sets.names(case),
@@ -242,8 +245,8 @@ impl Bench<'_> {
             pace: Pace::default(),
             seconds: timing.seconds,
             warmup: timing.warmup,
-            once: case == Case::GetOnce,
-            prefill: timing.prefill,
+            once: case == Case::GetOnce || timing.prefill,
+            prefill: false,
             cpus: &common.load_cpu.to_string(),
             servers: &target.pids,
         };
@@ -310,6 +313,7 @@ struct Timing {
     connections: usize,
     seconds: f64,
     warmup: f64,
+    /// Whether the run writes each object of the set once, in place of the case's requests.
     prefill: bool,
 }
 

@@ -42,10 +42,13 @@ pub(crate) struct PeersArgs {
     /// Seconds of warm-up before them
     #[arg(long, default_value_t = 1.0)]
     pub(crate) warmup: f64,
+    /// Run Weir as `weir init` sets it up on this many hosts, and send it signed S3 requests. All servers speak HTTPS
+    #[arg(long, value_name = "HOSTS", conflicts_with = "api", value_parser = clap::value_parser!(u8).range(1..=16))]
+    pub(crate) https: Option<u8>,
     /// API for requests to Weir: ais or s3
     #[arg(long, default_value = "ais", value_parser = ["ais", "s3"])]
     pub(crate) api: String,
-    /// Another endpoint: NAME=URL[,api=ais|s3][,admin=URL][,direct=ID][,key=ID:SECRET][,start=PROGRAM][,pid=N][,limit=MIB].
+    /// Another endpoint: NAME=URL[,api=ais|s3][,admin=URL][,nodes=N][,direct=ID][,key=ID:SECRET][,start=PROGRAM][,pid=N][,limit=MIB].
     /// May be repeated
     #[arg(long = "peer", value_name = "SPEC")]
     pub(crate) peers: Vec<PeerSpec>,
@@ -70,7 +73,10 @@ impl PeersArgs {
 
 /// Measures and writes the report.
 pub(crate) fn run(common: &Common, args: &PeersArgs) -> Result<PathBuf> {
-    let mut report = Report::new("peers", "Peers on one box", common);
+    let mut report = match args.https {
+        Some(_) => Report::new("peers-https", "Peers on one box, with HTTPS", common),
+        None => Report::new("peers", "Peers on one box", common),
+    };
     let rows = bench::measure(common, args)?;
     text::fill(&mut report, &rows, args)?;
     report.write()

@@ -4,14 +4,17 @@ use std::path::PathBuf;
 
 use super::PeersArgs;
 use super::plan::{COLD, Case, Contender, HOT};
-use crate::error::Result;
+use crate::error::{PerfError, Result};
 use crate::options::Common;
 use crate::rig::cgroup::Cgroup;
 use crate::rig::disk::Disk;
+use crate::rig::hosts::{Hosts, HostsSpec, TlsFiles};
+use crate::rig::http::Client;
 use crate::rig::nginx::{self, Nginx};
 use crate::rig::node::{Node, NodeSpec, bucket_dir};
 use crate::rig::peer::Peer;
 use crate::rig::place::Place;
+use crate::rig::process::Server;
 
 /// Extra memory in bytes for a peer in cold cases, on top of its use after startup and the case's `cold_slack`.
 /// `limit=` overrides it.
@@ -26,10 +29,32 @@ const OWN_SLACK: u64 = 128 << 20;
 
 /// Running servers. Rust drops the fields in this order, so each cgroup goes after its processes.
 pub(crate) struct Servers {
-    weir: Node,
+    weir: Weir,
     nginx: Option<Nginx>,
     peers: Vec<Peer>,
     groups: Vec<Cgroup>,
+}
+
+/// Weir in one of its two forms.
+enum Weir {
+    Plain(Node),
+    Https(Hosts),
+}
+
+impl Weir {
+    fn servers(&self) -> &[Server] {
+        match self {
+            Self::Plain(node) => std::slice::from_ref(&node.server),
+            Self::Https(hosts) => &hosts.servers,
+        }
+    }
+
+    fn tls(&self) -> Option<&TlsFiles> {
+        match self {
+            Self::Plain(_) => None,
+            Self::Https(hosts) => Some(&hosts.tls),
+        }
+    }
 }
 
 /// The surroundings of a phase.
@@ -43,8 +68,34 @@ pub(crate) struct Setting<'a> {
 }
 
 impl Setting<'_> {
-    pub(crate) fn mountpath(&self) -> PathBuf {
-        self.disk.mount().join("mp")
+    /// The mountpath of each Weir node.
+    fn mountpaths(&self) -> Vec<PathBuf> {
+        (0..self.args.https.unwrap_or(1)).map(|host| self.disk.mount().join(format!("mp{host}"))).collect()
+    }
+
+    /// The directory of a bucket's objects on each Weir node.
+    pub(crate) fn bucket_dirs(&self, bucket: &str) -> Vec<PathBuf> {
+        self.mountpaths().iter().map(|mountpath| bucket_dir(mountpath, bucket)).collect()
+    }
+
+    /// Gives nginx one directory with the objects of all nodes. They are links, so both serve the same files.
+    pub(crate) fn link_for_nginx(&self, bucket: &str) -> Result<()> {
+        let all = self.nginx_dir(bucket);
+        let link = || {
+            std::fs::create_dir_all(&all)?;
+            for dir in self.bucket_dirs(bucket).iter().filter(|dir| dir.exists()) {
+                for file in std::fs::read_dir(dir)? {
+                    let name = file?.file_name();
+                    std::fs::hard_link(dir.join(&name), all.join(&name))?;
+                }
+            }
+            Ok(())
+        };
+        link().map_err(PerfError::io(all.display().to_string()))
+    }
+
+    fn nginx_dir(&self, bucket: &str) -> PathBuf {
+        self.disk.mount().join("nginx").join(bucket)
     }
 
     /// The directory for the state of the Weir node.
@@ -63,10 +114,10 @@ impl Setting<'_> {
             _ => Ok(()),
         };
         let mut groups = Vec::new();
-        let paths = [self.mountpath()];
+        let (paths, home) = (self.mountpaths(), self.node_dir());
         let spec = NodeSpec {
             name: "weir",
-            dir: self.node_dir(),
+            dir: home.clone(),
             mountpaths: &paths,
             shards: 1,
             cpus: &cpus,
@@ -74,13 +125,20 @@ impl Setting<'_> {
         };
         let own = group("weir")?;
         // Weir sizes its cache of small objects from the memory limit at startup.
-        own.as_ref().map_or(Ok(()), |group| group.limit(Some(START_BYTES)))?;
-        let weir = spec.start(self.weir, &run, own.as_ref())?;
-        limit(own.as_ref(), cold.map(|bytes| bytes + OWN_SLACK))?;
+        own.as_ref().map_or(Ok(()), |group| group.limit(Some(START_BYTES * paths.len() as u64)))?;
+        let hosts = HostsSpec { name: "weir", home: &home, disks: &paths, cpus: &cpus };
+        let weir = match self.args.https {
+            Some(_) => Weir::Https(hosts.start(self.weir, &run, own.as_ref())?),
+            None => Weir::Plain(spec.start(self.weir, &run, own.as_ref())?),
+        };
+        limit(own.as_ref(), cold.map(|bytes| bytes + OWN_SLACK * paths.len() as u64))?;
         groups.extend(own);
         let own = if nginx { group("nginx")? } else { None };
-        let served =
-            if nginx { Some(nginx::start(&run, &self.sets_of_files(), &cpus, own.as_ref())?) } else { None };
+        let served = if nginx {
+            Some(nginx::start(&run, &self.sets_of_files(), weir.tls(), &cpus, own.as_ref())?)
+        } else {
+            None
+        };
         limit(own.as_ref(), cold)?;
         groups.extend(own);
         let mut servers = Servers { weir, nginx: served, peers: Vec::new(), groups };
@@ -88,7 +146,7 @@ impl Setting<'_> {
             let own = group(&peer.name)?;
             let disk = self.disk.mount().join(format!("peer-{}", peer.name));
             std::fs::create_dir_all(&disk).map_err(crate::error::PerfError::io("directory of a peer"))?;
-            servers.peers.push(peer.start(&run, &disk, &cpus, own.as_ref())?);
+            servers.peers.push(peer.start(&run, &disk, servers.weir.tls(), &cpus, own.as_ref())?);
             match peer.limit_mib {
                 Some(mib) => own.as_ref().map_or(Ok(()), |group| group.limit(Some(mib << 20)))?,
                 None => limit(own.as_ref(), cold.map(|bytes| bytes + PEER_SLACK))?,
@@ -99,8 +157,7 @@ impl Setting<'_> {
     }
 
     fn sets_of_files(&self) -> Vec<(String, PathBuf)> {
-        let mountpath = self.mountpath();
-        [HOT, COLD].map(|bucket| (bucket.to_owned(), bucket_dir(&mountpath, bucket))).into()
+        [HOT, COLD].map(|bucket| (bucket.to_owned(), self.nginx_dir(bucket))).into()
     }
 }
 
@@ -123,38 +180,47 @@ impl Servers {
             Some(Target { endpoint, api: "http".into(), direct: None, key: None, pids: nginx.server.pids() })
         };
         match contender {
-            Contender::Weir => Some(Target {
-                endpoint: self.weir.url.clone(),
-                api: args.api.clone(),
-                direct: None,
-                key: None,
-                pids: self.weir.server.pids(),
-            }),
+            Contender::Weir => {
+                let (endpoint, api, key) = match &self.weir {
+                    Weir::Plain(node) => (node.url.clone(), args.api.clone(), None),
+                    Weir::Https(hosts) => (hosts.endpoints(), "s3".into(), Some(hosts.key.clone())),
+                };
+                let pids = self.weir.servers().iter().flat_map(Server::pids).collect();
+                Some(Target { endpoint, api, direct: None, key, pids })
+            }
             Contender::NginxSendfile => nginx(|n| &n.sendfile),
             Contender::NginxDirectio => nginx(|n| &n.directio),
             Contender::Fio => None,
             Contender::Peer(index) => {
                 let (peer, spec) = (self.peers.get(index)?, args.peers.get(index)?);
-                let (endpoint, api, direct) = (spec.url.clone(), spec.api.clone(), spec.direct.clone());
+                let (endpoint, api, direct) = (spec.endpoints(), spec.api.clone(), spec.direct.clone());
                 Some(Target { endpoint, api, direct, key: spec.key.clone(), pids: peer.pids() })
             }
         }
     }
 
-    /// URLs of all servers on which the AIS API can create buckets.
-    pub(crate) fn bucket_makers(&self, args: &PeersArgs) -> Vec<String> {
-        let peers = args.peers.iter().filter(|p| p.api == "ais").map(|p| p.admin.clone());
-        std::iter::once(self.weir.url.clone()).chain(peers).collect()
+    /// The authority of the servers, if they speak HTTPS.
+    pub(crate) fn authority(&self) -> Option<&std::path::Path> {
+        self.weir.tls().map(|tls| &*tls.authority)
     }
 
-    /// Whether a URL belongs to Weir.
-    pub(crate) fn is_ours(&self, url: &str) -> bool {
-        self.weir.url == url
+    /// Creates a bucket on all servers that have the AIS API. Only Weir knows `relaxed`.
+    pub(crate) fn make_bucket(&self, bucket: &str, relaxed: bool, args: &PeersArgs) -> Result<()> {
+        match &self.weir {
+            Weir::Plain(node) => Client::plain().make_bucket(&node.url, bucket, relaxed)?,
+            Weir::Https(hosts) => hosts.client.make_bucket(&hosts.urls[0], bucket, relaxed)?,
+        }
+        let client = self.authority().map_or_else(|| Ok(Client::plain()), Client::trusting)?;
+        let mut others = args.peers.iter().filter(|peer| peer.api == "ais");
+        others.try_for_each(|peer| client.make_bucket(&peer.admin, bucket, false))
     }
 
     /// Fails if a server has ended.
     pub(crate) fn alive(&mut self) -> Result<()> {
-        self.weir.server.alive()?;
+        match &mut self.weir {
+            Weir::Plain(node) => node.server.alive()?,
+            Weir::Https(hosts) => hosts.servers.iter_mut().try_for_each(Server::alive)?,
+        }
         if let Some(nginx) = &mut self.nginx {
             nginx.server.alive()?;
         }
@@ -164,7 +230,10 @@ impl Servers {
     /// Stops all of them in order.
     pub(crate) fn stop(self) -> Result<()> {
         let Self { weir, nginx, peers, groups } = self;
-        weir.server.stop()?;
+        match weir {
+            Weir::Plain(node) => node.server.stop()?,
+            Weir::Https(hosts) => hosts.stop()?,
+        }
         nginx.map_or(Ok(()), |n| n.server.stop())?;
         peers.into_iter().try_for_each(Peer::stop)?;
         drop(groups);

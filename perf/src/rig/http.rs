@@ -1,7 +1,13 @@
 //! HTTP requests of the measurement itself, mostly for readiness and buckets.
 
 use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use weir_trust::Trust;
 
 use crate::error::{PerfError, Result};
 
@@ -10,13 +16,74 @@ const FIRST_PORT: u16 = 20_000;
 
 /// An HTTP client that reuses its connections. It does not treat error statuses as errors.
 pub(crate) fn agent() -> ureq::Agent {
-    let config = ureq::Agent::config_builder();
-    config.timeout_global(Some(Duration::from_secs(30))).http_status_as_error(false).build().into()
+    settings().into()
 }
 
-/// The status of a GET. `None` if there is no answer.
+fn settings() -> ureq::config::Config {
+    let config = ureq::Agent::config_builder();
+    config.timeout_global(Some(Duration::from_secs(30))).http_status_as_error(false).build()
+}
+
+/// A client for servers that may speak HTTPS and demand a token.
+#[derive(Debug, Clone)]
+pub(crate) struct Client {
+    agent: ureq::Agent,
+    token: Option<String>,
+}
+
+impl Client {
+    /// A client for plain HTTP.
+    pub(crate) fn plain() -> Self {
+        Self { agent: agent(), token: None }
+    }
+
+    /// A client that trusts the authority in this PEM file.
+    pub(crate) fn trusting(authority: &Path) -> Result<Self> {
+        let certificate = CertificateDer::from_pem_file(authority)
+            .map_err(|error| PerfError::Refused(format!("{}: {error}", authority.display())))?;
+        let tls = Trust::of(vec![certificate]).client().with_no_client_auth();
+        Ok(Self { agent: weir_trust::agent(settings(), Arc::new(tls)), token: None })
+    }
+
+    /// The same client with a token of Weir.
+    pub(crate) fn with_token(self, token: &str) -> Self {
+        Self { token: Some(token.into()), ..self }
+    }
+
+    /// The answer to a GET, if there is one.
+    pub(crate) fn get(&self, url: &str) -> Option<ureq::http::Response<ureq::Body>> {
+        self.authorized(self.agent.get(url)).call().ok()
+    }
+
+    /// The status of a GET. `None` if there is no answer.
+    pub(crate) fn status(&self, url: &str) -> Option<u16> {
+        self.get(url).map(|response| response.status().as_u16())
+    }
+
+    /// Creates an AIS bucket, or keeps it if it exists. `relaxed` sets its durability to relaxed.
+    pub(crate) fn make_bucket(&self, endpoint: &str, bucket: &str, relaxed: bool) -> Result<()> {
+        let url = format!("{endpoint}/v1/buckets/{bucket}?provider=ais");
+        let made =
+            self.authorized(self.agent.post(&url)).send_json(serde_json::json!({"action": "create-bck"}));
+        expect(&url, made, &[200, 409])?;
+        if relaxed {
+            let props = serde_json::json!({"action": "set-bprops", "value": {"durability": "relaxed"}});
+            expect(&url, self.authorized(self.agent.patch(&url)).send_json(props), &[200])?;
+        }
+        Ok(())
+    }
+
+    fn authorized<B>(&self, request: ureq::RequestBuilder<B>) -> ureq::RequestBuilder<B> {
+        match &self.token {
+            Some(token) => request.header("Authorization", format!("Bearer {token}")),
+            None => request,
+        }
+    }
+}
+
+/// [`Client::status`] over plain HTTP.
 pub(crate) fn get_status(url: &str) -> Option<u16> {
-    agent().get(url).call().ok().map(|response| response.status().as_u16())
+    Client::plain().status(url)
 }
 
 /// The body of a GET as text.
@@ -25,16 +92,9 @@ pub(crate) fn get_text(url: &str) -> Result<String> {
     agent().get(url).call().map_err(failed)?.body_mut().read_to_string().map_err(failed)
 }
 
-/// Creates an AIS bucket, or keeps it if it exists. `relaxed` sets its durability to relaxed.
+/// [`Client::make_bucket`] over plain HTTP.
 pub(crate) fn make_bucket(endpoint: &str, bucket: &str, relaxed: bool) -> Result<()> {
-    let url = format!("{endpoint}/v1/buckets/{bucket}?provider=ais");
-    let made = agent().post(&url).send_json(serde_json::json!({"action": "create-bck"}));
-    expect(&url, made, &[200, 409])?;
-    if relaxed {
-        let props = serde_json::json!({"action": "set-bprops", "value": {"durability": "relaxed"}});
-        expect(&url, agent().patch(&url).send_json(props), &[200])?;
-    }
-    Ok(())
+    Client::plain().make_bucket(endpoint, bucket, relaxed)
 }
 
 /// Posts JSON and returns the answer.

@@ -24,6 +24,8 @@ pub(crate) struct Load<'a> {
     pub(crate) direct: Option<&'a str>,
     /// ID and secret of the access key that signs S3 requests.
     pub(crate) key: Option<&'a (String, String)>,
+    /// The authority of a server that speaks HTTPS.
+    pub(crate) authority: Option<&'a Path>,
     pub(crate) bucket: &'a str,
     pub(crate) size: u64,
     pub(crate) names: u64,
@@ -138,6 +140,7 @@ impl<'a> Load<'a> {
             api: "ais",
             direct: None,
             key: None,
+            authority: None,
             bucket,
             size: 0,
             names: 1,
@@ -194,8 +197,10 @@ impl Load<'_> {
             command.args(["--direct", gateway]);
         }
         if let Some((id, secret)) = self.key {
-            command.args(["--access-key", id, "--secret-key", secret]);
+            // The report records the arguments, and must not have a secret.
+            command.args(["--access-key", id]).env("AWS_SECRET_ACCESS_KEY", secret);
         }
+        command.envs(self.authority.map(|file| ("AIS_CLIENT_CA", file)));
         if let Some(prefix) = self.prefix {
             command.args(["--name-prefix", prefix]);
         }
@@ -385,6 +390,7 @@ mod tests {
             api: "http",
             direct: None,
             key: None,
+            authority: None,
             bucket: "b",
             size: 4096,
             names: 10,

@@ -5,6 +5,7 @@ pub(crate) mod cgroup;
 pub(crate) mod command;
 pub(crate) mod disk;
 pub(crate) mod fio;
+pub(crate) mod hosts;
 pub(crate) mod http;
 pub(crate) mod loader;
 pub(crate) mod machine;

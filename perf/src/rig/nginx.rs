@@ -7,7 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::cgroup::Cgroup;
-use super::http;
+use super::hosts::TlsFiles;
+use super::http::{self, Client};
 use super::process::{Server, Start};
 use crate::error::{PerfError, Result};
 
@@ -23,33 +24,53 @@ pub(crate) struct Nginx {
     pub(crate) directio: String,
 }
 
-/// Starts nginx for these named directories. It serves a file as `/<name>/<file>`.
+/// Starts nginx for these named directories. It serves a file as `/<name>/<file>`, by HTTPS if there is `tls`.
 pub(crate) fn start(
     run: &Path,
     sets: &[(String, PathBuf)],
+    tls: Option<&TlsFiles>,
     cpus: &str,
     cgroup: Option<&Cgroup>,
 ) -> Result<Nginx> {
     let (sendfile, directio) = (http::free_port()?, http::free_port()?);
     let file = run.join("nginx.conf");
-    let text = configuration(run, sets, sendfile, directio);
+    let text = configuration(run, sets, tls, sendfile, directio);
     std::fs::write(&file, text).map_err(PerfError::io(file.display().to_string()))?;
     let program = super::place::find("nginx").unwrap_or_else(|| "nginx".into());
     let mut program = Command::new(program);
     program.arg("-p").arg(run).arg("-c").arg(&file);
     let mut server = Start { name: "nginx", cpus, cgroup, dir: run }.run(&program)?;
-    let url = |port: u16| format!("http://127.0.0.1:{port}");
+    let client = tls.map_or_else(|| Ok(Client::plain()), |tls| Client::trusting(&tls.authority))?;
+    let url = |port: u16| format!("{}://127.0.0.1:{port}", tls.map_or("http", |_| "https"));
     // Any status means that nginx is ready. There is no file at the root.
-    server.wait_ready(START_LIMIT, || http::get_status(&url(directio)).is_some())?;
+    server.wait_ready(START_LIMIT, || client.status(&url(directio)).is_some())?;
     Ok(Nginx { server, sendfile: url(sendfile), directio: url(directio) })
 }
 
-fn configuration(run: &Path, sets: &[(String, PathBuf)], sendfile: u16, directio: u16) -> String {
+fn configuration(
+    run: &Path,
+    sets: &[(String, PathBuf)],
+    tls: Option<&TlsFiles>,
+    sendfile: u16,
+    directio: u16,
+) -> String {
     let mut locations = String::new();
     for (name, dir) in sets {
         let _ = writeln!(locations, "    location /{name}/ {{ alias \"{}/\"; }}", dir.display());
     }
     let run = run.display();
+    let (ssl, cached) = match tls {
+        // TLS in the process cannot use sendfile.
+        Some(_) => (" ssl", "; output_buffers 1 256k;"),
+        // With tcp_nopush, objects from 1 MiB on would be three times slower.
+        None => ("", " sndbuf=256k; sendfile on; tcp_nopush off;"),
+    };
+    let certificate = tls.map_or_else(String::new, |TlsFiles { certificate, key, .. }| {
+        format!(
+            "ssl_certificate {certificate:?}; ssl_certificate_key {key:?}; ssl_protocols TLSv1.3;
+  ssl_prefer_server_ciphers on; ssl_conf_command Ciphersuites TLS_AES_128_GCM_SHA256;"
+        )
+    });
     format!(
         "# Object files have mode 0640, so the worker runs as root.
 user root;
@@ -65,12 +86,12 @@ http {{
   uwsgi_temp_path {run}/nginx-uwsgi; scgi_temp_path {run}/nginx-scgi;
   keepalive_requests 1000000000; keepalive_timeout 3600; tcp_nodelay on; open_file_cache off;
   default_type application/octet-stream;
+  {certificate}
   server {{
-    # With tcp_nopush, objects from 1 MiB on would be three times slower.
-    listen 127.0.0.1:{sendfile} sndbuf=256k; sendfile on; tcp_nopush off;
+    listen 127.0.0.1:{sendfile}{ssl}{cached}
 {locations}  }}
   server {{
-    listen 127.0.0.1:{directio}; sendfile off; aio threads; directio 512; output_buffers 2 512k;
+    listen 127.0.0.1:{directio}{ssl}; sendfile off; aio threads; directio 512; output_buffers 2 512k;
 {locations}  }}
 }}
 "
@@ -84,7 +105,7 @@ mod tests {
     #[test]
     fn both_servers_serve_every_set() {
         let sets = [("hot".to_owned(), PathBuf::from("/d0/@ais/hot/%ob"))];
-        let text = configuration(Path::new("/r"), &sets, 1, 2);
+        let text = configuration(Path::new("/r"), &sets, None, 1, 2);
         assert_eq!(text.matches("location /hot/ { alias \"/d0/@ais/hot/%ob/\"; }").count(), 2);
         assert_eq!(text.matches('{').count(), text.matches('}').count());
         assert!(

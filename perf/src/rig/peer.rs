@@ -1,5 +1,5 @@
 //! Servers that the command line adds:
-//! `NAME=URL[,api=ais|s3][,admin=URL][,direct=ID][,key=ID:SECRET][,start=PROGRAM][,pid=N][,limit=MIB]`.
+//! `NAME=URL[,api=ais|s3][,admin=URL][,nodes=N][,direct=ID][,key=ID:SECRET][,start=PROGRAM][,pid=N][,limit=MIB]`.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::cgroup::Cgroup;
-use super::http;
+use super::hosts::TlsFiles;
+use super::http::Client;
 use super::process::{Server, Start, family};
 use crate::error::{PerfError, Result};
 
@@ -22,12 +23,15 @@ pub(crate) struct PeerSpec {
     pub(crate) api: String,
     /// URL for creating buckets, if another process does that.
     pub(crate) admin: String,
+    /// The number of its nodes. They listen on the port of `url` and the following ones.
+    pub(crate) nodes: u16,
     /// If `url` is an AIS target: ID of the gateway from which the requests appear to be redirected.
     pub(crate) direct: Option<String>,
     /// ID and secret of the access key that signs S3 requests.
     pub(crate) key: Option<(String, String)>,
     /// A program that runs the server in the foreground on the server's core. Its environment has RIG_DISK,
-    /// the directory of an empty file system, and RIG_RUN, a directory for its own files. RIG_KEY is the key.
+    /// the directory of an empty file system, and RIG_RUN, a directory for its own files. RIG_KEY is the key,
+    /// and RIG_URL and RIG_NODES repeat `url` and `nodes`. With `--https`, RIG_TLS_CERT, RIG_TLS_KEY and RIG_TLS_CA name the files with which it must serve HTTPS.
     pub(crate) start: Option<String>,
     /// Process ID of a server that already runs. The CPU time of it and its descendants is measured. Its
     /// owner must put it on the right core.
@@ -46,14 +50,15 @@ impl FromStr for PeerSpec {
         };
         let mut parts = text.split(',');
         let (name, url) = parts.next().and_then(|p| p.split_once('=')).ok_or_else(|| wrong("no name"))?;
-        if name.is_empty() || !url.starts_with("http://") {
-            return Err(wrong("no http:// URL"));
+        if name.is_empty() || !is_url(url) {
+            return Err(wrong("no http:// or https:// URL"));
         }
         let mut peer = Self {
             name: name.into(),
             url: url.trim_end_matches('/').into(),
             api: "ais".into(),
             admin: url.trim_end_matches('/').into(),
+            nodes: 1,
             direct: None,
             key: None,
             start: None,
@@ -63,8 +68,9 @@ impl FromStr for PeerSpec {
         for part in parts {
             match part.split_once('=') {
                 Some(("api", api @ ("ais" | "s3"))) => peer.api = api.into(),
-                Some(("admin", url)) if url.starts_with("http://") => {
-                    peer.admin = url.trim_end_matches('/').into()
+                Some(("admin", url)) if is_url(url) => peer.admin = url.trim_end_matches('/').into(),
+                Some(("nodes", nodes)) => {
+                    peer.nodes = nodes.parse().map_err(|_| wrong("no number of nodes"))?
                 }
                 Some(("direct", id)) => peer.direct = Some(id.into()),
                 Some(("key", key)) => {
@@ -81,6 +87,10 @@ impl FromStr for PeerSpec {
     }
 }
 
+fn is_url(text: &str) -> bool {
+    text.starts_with("http://") || text.starts_with("https://")
+}
+
 /// A peer that is ready.
 #[derive(Debug)]
 pub(crate) struct Peer {
@@ -89,13 +99,30 @@ pub(crate) struct Peer {
 }
 
 impl PeerSpec {
+    /// All its nodes, for `weir load --endpoint`.
+    pub(crate) fn endpoints(&self) -> String {
+        let parts =
+            self.url.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u32>().ok()?)));
+        let Some((host, port)) = parts else { return self.url.clone() };
+        Vec::from_iter((0..self.nodes.max(1).into()).map(|node: u32| format!("{host}:{}", port + node)))
+            .join(",")
+    }
+
     /// Starts the peer if it has a `start` program, and waits until it is ready.
-    pub(crate) fn start(&self, run: &Path, disk: &Path, cpus: &str, cgroup: Option<&Cgroup>) -> Result<Peer> {
+    pub(crate) fn start(
+        &self,
+        run: &Path,
+        disk: &Path,
+        tls: Option<&TlsFiles>,
+        cpus: &str,
+        cgroup: Option<&Cgroup>,
+    ) -> Result<Peer> {
+        let client = tls.map_or_else(|| Ok(Client::plain()), |tls| Client::trusting(&tls.authority))?;
         // An AIS gateway answers long before its nodes know each other, so its readiness is checked. Other
         // servers are ready when they answer with anything but a server error.
         let answers = || match self.api.as_str() {
-            "ais" => http::get_status(&format!("{}/v1/health?prr=true", self.admin)) == Some(200),
-            _ => http::get_status(&self.url).is_some_and(|status| status < 500),
+            "ais" => client.status(&format!("{}/v1/health?prr=true", self.admin)) == Some(200),
+            _ => self.endpoints().split(',').all(|url| client.status(url).is_some_and(|status| status < 500)),
         };
         let Some(program) = &self.start else {
             if let (Some(pid), Some(group)) = (self.pid, cgroup) {
@@ -110,8 +137,15 @@ impl PeerSpec {
             };
         };
         let mut command = Command::new(program);
-        command.env("RIG_DISK", disk).env("RIG_RUN", run);
+        command
+            .env("RIG_DISK", disk)
+            .env("RIG_RUN", run)
+            .env("RIG_URL", &self.url)
+            .env("RIG_NODES", self.nodes.to_string());
         command.envs(self.key.as_ref().map(|(id, secret)| ("RIG_KEY", format!("{id}:{secret}"))));
+        if let Some(TlsFiles { authority, certificate, key }) = tls {
+            command.envs([("RIG_TLS_CA", authority), ("RIG_TLS_CERT", certificate), ("RIG_TLS_KEY", key)]);
+        }
         let mut server = Start { name: &self.name, cpus, cgroup, dir: run }.run(&command)?;
         server.wait_ready(START_LIMIT, answers)?;
         Ok(Peer { server: Some(server), pid: None })
@@ -151,6 +185,10 @@ mod tests {
         let peer: PeerSpec = "m=http://h:1,api=s3,pid=12,key=a:b:c".parse().unwrap();
         assert_eq!((peer.api.as_str(), peer.pid), ("s3", Some(12)));
         assert_eq!(peer.key, Some(("a".into(), "b:c".into())));
+        assert_eq!(
+            "m=https://h:8,nodes=2".parse::<PeerSpec>().unwrap().endpoints(),
+            "https://h:8,https://h:9"
+        );
         for wrong in
             ["", "ais", "ais=ftp://x", "=http://x", "a=http://x,api=smb", "a=http://x,pid=z", "a=http://x,y"]
         {

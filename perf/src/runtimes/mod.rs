@@ -178,6 +178,7 @@ pub(crate) fn run(common: &Common, args: &RuntimesArgs) -> Result<PathBuf> {
                         api: "http",
                         direct: None,
                         key: None,
+                        authority: None,
                         bucket: "",
                         size,
                         names: 1000,

@@ -10,6 +10,8 @@ use weir_types::limits::{Hardware, Sizes};
 /// The large host.
 pub(super) const HOST: Hardware = Hardware { cores: 64, memory: 512 << 30, open_files: 1 << 22 };
 pub(super) const DISKS: usize = 12;
+/// The hosts of the cluster in which it serves HTTPS.
+pub(super) const CLUSTER_HOSTS: usize = 16;
 /// Bytes per second of two links of 200 Gbit/s.
 const NETWORK_BYTES: f64 = 50e9;
 /// Bytes per second that one NVMe disk reads, and that it writes.
@@ -25,6 +27,8 @@ pub(super) struct Kind {
     pub(super) network: u64,
     pub(super) read: u64,
     pub(super) written: u64,
+    /// Whether clients spread their requests over a cluster, whose nodes relay them to the owners.
+    pub(super) is_in_cluster: bool,
 }
 
 /// The measured cost of a kind of work.
@@ -60,6 +64,17 @@ impl Cost {
         Self { kind, units, seconds: usage.seconds, cpu_us }
     }
 
+    /// The cost in a cluster of `hosts`, from this one in a cluster of `measured` hosts.
+    ///
+    /// More requests are relayed there. The shards' time grows in that ratio, which is a little too much, because a direct
+    /// request has a cost too. Threads of a fixed number are left out: no request passes them, and the idle time of several
+    /// nodes would count against the requests of one core.
+    pub(super) fn in_cluster_of(mut self, hosts: usize, measured: usize) -> Self {
+        self.cpu_us.retain(|thread, _| growing(thread).is_some());
+        self.cpu_us.entry("shard".into()).and_modify(|us| *us *= relayed(hosts) / relayed(measured));
+        self
+    }
+
     pub(super) fn total_us(&self) -> f64 {
         self.cpu_us.values().sum()
     }
@@ -82,9 +97,17 @@ impl Cost {
     pub(super) fn ceiling(&self) -> (f64, &str) {
         let Kind { network, read, written, .. } = self.kind;
         let disk_seconds = read as f64 / DISK_BYTES.0 + written as f64 / DISK_BYTES.1;
-        let devices = [(NETWORK_BYTES / network as f64, "network"), (DISKS as f64 / disk_seconds, "disks")];
+        // A relayed byte leaves two hosts, and enters two.
+        let network =
+            network as f64 * if self.kind.is_in_cluster { 1.0 + relayed(CLUSTER_HOSTS) } else { 1.0 };
+        let devices = [(NETWORK_BYTES / network, "network"), (DISKS as f64 / disk_seconds, "disks")];
         devices.into_iter().fold(self.cpu_ceiling(), lower)
     }
+}
+
+/// The share of the requests that reach another node than the owner.
+fn relayed(hosts: usize) -> f64 {
+    1.0 - 1.0 / hosts as f64
 }
 
 fn lower<'n>(one: (f64, &'n str), other: (f64, &'n str)) -> (f64, &'n str) {
@@ -122,6 +145,15 @@ mod tests {
         check(plain, &[("shard-0", 40.0, 0.0), ("unheard-of", 2.0, 0.0)], (500e3, "unheard-of"));
         check(plain, &[("shard-0", 56.0, 0.0), ("walker-3", 8.0, 0.0)], (1e6, "all cores"));
         check(Kind { network: 1_000_000, ..plain }, &[("shard-0", 100.0, 0.0)], (50e3, "network"));
+    }
+
+    #[test]
+    fn a_larger_cluster_relays_more() {
+        let kind = Kind { network: 1_000_000, is_in_cluster: true, ..Kind::default() };
+        let measured = cost(kind, &[("shard-0", 80.0, 0.0), ("committer", 9.0, 0.0), ("control", 50.0, 0.0)]);
+        let large = measured.in_cluster_of(16, 4);
+        assert_eq!(large.total_us(), 109.0);
+        assert_eq!(large.ceiling(), (50e9 / 1_937_500.0, "network"));
     }
 
     #[test]

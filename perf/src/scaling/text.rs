@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::ScalingArgs;
-use super::model::{Cost, DISKS, HOST, growing};
+use super::model::{CLUSTER_HOSTS, Cost, DISKS, HOST, growing};
 use crate::report::Report;
 use crate::report::table::{figure, table};
 
@@ -29,6 +29,11 @@ pub(super) fn fill(report: &mut Report, costs: &[Cost], args: &ScalingArgs) {
          delay, and its time does not count. Get-batch and rebalance run on two targets, and both count. The CPU time is \
          from the scheduler's statistics. The kernel's workers for an io_uring count with the thread that owns the ring.",
         args.objects
+    ));
+    report.text(format!(
+        "The rows *HTTPS* are signed S3 requests to the four hosts of a cluster of `weir init`, which share one core. Three \
+         of four requests are relayed. The shards' time is raised by a quarter, for a cluster of {CLUSTER_HOSTS} hosts, and \
+         the threads of a fixed number are left out. The prediction is for one host of that cluster."
     ));
     report.text("## Measured: CPU microseconds for a unit of work");
     report.text(format!(

@@ -10,13 +10,15 @@ use weir_load::Meter;
 use weir_load::bench::drop_pages;
 
 use super::ScalingArgs;
-use super::model::{Cost, Kind};
+use super::model::{CLUSTER_HOSTS, Cost, Kind};
 use crate::error::{PerfError, Result};
 use crate::options::Common;
+use crate::rig::hosts::HostsSpec;
 use crate::rig::loader::{self, Load};
 use crate::rig::node::{Node, NodeSpec};
 use crate::rig::place::Place;
 use crate::rig::playground::{JOB_MAX, ids, sum, targets};
+use crate::rig::process::Server;
 use crate::rig::{command, http, stop};
 
 const BUCKET: &str = "perf-scaling";
@@ -35,6 +37,8 @@ const BATCH: u64 = 64;
 const CLIENTS: usize = 8;
 /// Time in which a node writes its journal back, before and after some work.
 const SETTLE: Duration = Duration::from_millis(1500);
+/// Hosts of the measured cluster with HTTPS.
+const HOSTS: usize = 4;
 /// ID of the target that gives its objects away.
 const LEAVING: &str = "leavingt";
 
@@ -44,7 +48,11 @@ pub(super) fn measure(common: &Common, args: &ScalingArgs) -> Result<Vec<Cost>> 
     let (home, run) = (place.base().join("scaling"), place.dir("run")?);
     let _ = std::fs::remove_dir_all(&home);
     let mut rig = Rig { args, weir: &weir, home: &home, run: &run, costs: Vec::new() };
-    let outcome = rig.local().and_then(|()| rig.remote()).and_then(|()| rig.cluster());
+    let outcome = rig
+        .https(common.server_cpu)
+        .and_then(|()| rig.local())
+        .and_then(|()| rig.remote())
+        .and_then(|()| rig.cluster());
     let _ = std::fs::remove_dir_all(&home);
     outcome.map(|()| rig.costs)
 }
@@ -58,6 +66,37 @@ struct Rig<'a> {
 }
 
 impl<'a> Rig<'a> {
+    /// Signed S3 requests in the cluster that `weir init` makes. Its nodes share one core, so each has one shard.
+    fn https(&mut self, cpu: usize) -> Result<()> {
+        let (names, home) = (self.args.objects, self.home.join("https"));
+        let disks: Vec<PathBuf> = (0..HOSTS).map(|host| home.join(format!("mp{host}"))).collect();
+        let spec = HostsSpec { name: "https", home: &home, disks: &disks, cpus: &cpu.to_string() };
+        let (small, large) = (("small/", SMALL, names), ("large/", LARGE, names / SMALL_FOR_LARGE));
+        let puts = [("HTTPS: small PUT, 4K", small), ("HTTPS: large PUT, 1M", large)];
+        let gets = [("HTTPS: cold small GET, 4K", small), ("HTTPS: large GET, 1M", large)];
+        let hot = [("HTTPS: hot small GET, 4K", ("small/", SMALL, names.min(HOT_NAMES)))];
+        for (mode, once, kinds) in [("put", true, &puts[..]), ("get", true, &gets), ("get", false, &hot)] {
+            let hosts = spec.start(self.weir, self.run, None)?;
+            hosts.client.make_bucket(&hosts.urls[0], BUCKET, false)?;
+            let (endpoints, servers) = (hosts.endpoints(), Vec::from_iter(&hosts.servers));
+            for &(name, (prefix, size, names)) in kinds {
+                let (key, authority) = (Some(&hosts.key), Some(&*hosts.tls.authority));
+                let each = self.each_at(&endpoints, prefix, size, names);
+                let work = Load { mode, once, api: "s3", key, authority, seconds: self.args.seconds, ..each };
+                if !once {
+                    command::run(&mut Load { seconds: 1.0, ..work.clone() }.command())?;
+                }
+                let (read, written) = if mode == "put" { (0, size) } else { (size * u64::from(once), 0) };
+                let kind = Kind { is_in_cluster: true, ..object(name, size, read, written) };
+                let cost = watch(kind, &servers, |meter| load(&work, meter))?;
+                self.note(cost.in_cluster_of(CLUSTER_HOSTS, HOSTS));
+            }
+            hosts.stop()?;
+            drop_pages(&home)?;
+        }
+        Ok(())
+    }
+
     fn local(&mut self) -> Result<()> {
         let (names, seconds) = (self.args.objects, self.args.seconds);
         let sets = [
@@ -184,6 +223,13 @@ impl<'a> Rig<'a> {
     where
         'a: 'l,
     {
+        self.each_at(&node.url, prefix, size, names)
+    }
+
+    fn each_at<'l>(&self, endpoint: &'l str, prefix: &'l str, size: u64, names: u64) -> Load<'l>
+    where
+        'a: 'l,
+    {
         let connections = if size < LARGE { 64 } else { 16 };
         Load {
             prefix: Some(prefix),
@@ -191,7 +237,7 @@ impl<'a> Rig<'a> {
             names,
             once: true,
             connections,
-            ..Load::reads(self.weir, &node.url, BUCKET)
+            ..Load::reads(self.weir, endpoint, BUCKET)
         }
     }
 
@@ -208,24 +254,31 @@ impl<'a> Rig<'a> {
         nodes: &[&Node],
         work: impl FnOnce(&mut Meter) -> Result<u64>,
     ) -> Result<()> {
-        let pids: Vec<u32> = nodes.iter().map(|node| node.server.pid()).collect();
-        let (mut meter, begun) = (Meter::start(&pids)?, Instant::now());
-        let units = work(&mut meter)?;
-        let seconds = begun.elapsed().as_secs_f64();
-        // The write-back of the journal belongs to the work that filled it.
-        if kind.written > 0 {
-            settle(&mut meter)?;
-        }
-        let cost = Cost { seconds, ..Cost::of(kind, units, &meter.stop()?) };
+        let servers: Vec<&Server> = nodes.iter().map(|node| &node.server).collect();
+        watch(kind, &servers, work).map(|cost| self.note(cost))
+    }
+
+    fn note(&mut self, cost: Cost) {
         super::text::progress(&cost);
         self.costs.push(cost);
-        Ok(())
     }
+}
+
+fn watch(kind: Kind, servers: &[&Server], work: impl FnOnce(&mut Meter) -> Result<u64>) -> Result<Cost> {
+    let pids: Vec<u32> = servers.iter().map(|server| server.pid()).collect();
+    let (mut meter, begun) = (Meter::start(&pids)?, Instant::now());
+    let units = work(&mut meter)?;
+    let seconds = begun.elapsed().as_secs_f64();
+    // The write-back of the journal belongs to the work that filled it.
+    if kind.written > 0 {
+        settle(&mut meter)?;
+    }
+    Ok(Cost { seconds, ..Cost::of(kind, units, &meter.stop()?) })
 }
 
 /// Work whose unit is an object. The numbers are its bytes on the network, from a disk and to a disk.
 fn object(name: &'static str, network: u64, read: u64, written: u64) -> Kind {
-    Kind { name, unit: "object", network, read, written }
+    Kind { name, unit: "object", network, read, written, is_in_cluster: false }
 }
 
 fn settle(meter: &mut Meter) -> Result<()> {

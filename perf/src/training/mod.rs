@@ -161,7 +161,7 @@ fn measure(
     let weir = spec.start(&common.weir()?, &run, groups.first())?;
     let (mut peers, mut stores) = (Vec::new(), vec![(Store::Server(&weir.url), weir.server.pids())]);
     for (spec, group) in args.peers.iter().zip(&groups[1..]) {
-        let peer = spec.start(&run, &disk.mount().join(&spec.name), &cpus, Some(group))?;
+        let peer = spec.start(&run, &disk.mount().join(&spec.name), None, &cpus, Some(group))?;
         stores.push((Store::Server(&spec.admin), peer.pids()));
         peers.push(peer);
     }
