@@ -53,7 +53,7 @@ def finish(wire):
     return wire.read("PUT").status
 
 
-@pytest.mark.parametrize(("field", "status"), [("Content-MD5: AAAAAAAAAAAAAAAAAAAAAA==", 400), ("If-None-Match: *", 412), ("Gone: 1", None)])
+@pytest.mark.parametrize(("field", "status"), [(f"Content-MD5: {'A' * 22}==", 400), ("If-None-Match: *", 412), ("Gone: 1", None)])
 def test_a_failed_put_leaves_no_bytes(cluster, field, status):
     cluster.must("PUT", "/s3/b/kept", b"old")
     before = stored_early(cluster.targets)
