@@ -80,7 +80,8 @@ fn ranks_in_the_same_order_get_copies_only_if_they_read_them_again() {
     };
     for range in [8 * MIB, MIB] {
         let heat = Heat::default();
-        assert!(epoch(&heat, 0..1000, 8, range) <= 48 * MIB, "one rank at each node");
+        // Each node completes the copy that it has begun.
+        assert!(epoch(&heat, 0..1000, 8, range) <= 8 * 8 * MIB, "one rank at each node");
         assert!(epoch(&heat, 1000..1100, 32, range) >= 99 * 30 * 8 * MIB, "four ranks at each node");
     }
 }
