@@ -82,7 +82,7 @@ impl Cost {
     /// The share of the CPU time that threads of a fixed number have.
     pub(super) fn fixed_share(&self) -> f64 {
         let fixed = self.cpu_us.iter().filter(|(thread, _)| growing(thread).is_none());
-        fixed.map(|(_, us)| us).sum::<f64>() / self.total_us()
+        fixed.fold(0.0, |sum, (_, us)| sum + us) / self.total_us()
     }
 
     /// Units per second that the threads of the large host allow, and the kind of thread that sets this limit.
