@@ -210,7 +210,7 @@ impl Servers {
             Weir::Plain(node) => Client::plain().make_bucket(&node.url, bucket, relaxed)?,
             Weir::Https(hosts) => hosts.client.make_bucket(&hosts.urls[0], bucket, relaxed)?,
         }
-        let client = self.authority().map_or_else(|| Ok(Client::plain()), Client::trusting)?;
+        let client = Client::of(self.authority())?;
         let mut others = args.peers.iter().filter(|peer| peer.api == "ais");
         others.try_for_each(|peer| client.make_bucket(&peer.admin, bucket, false))
     }

@@ -45,6 +45,11 @@ impl Client {
         Ok(Self { agent: weir_trust::agent(settings(), Arc::new(tls)), token: None })
     }
 
+    /// A client for servers that speak HTTPS if they have an authority, and else plain HTTP.
+    pub(crate) fn of(authority: Option<&Path>) -> Result<Self> {
+        authority.map_or_else(|| Ok(Self::plain()), Self::trusting)
+    }
+
     /// The same client with a token of Weir.
     pub(crate) fn with_token(self, token: &str) -> Self {
         Self { token: Some(token.into()), ..self }

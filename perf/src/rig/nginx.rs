@@ -40,7 +40,7 @@ pub(crate) fn start(
     let mut program = Command::new(program);
     program.arg("-p").arg(run).arg("-c").arg(&file);
     let mut server = Start { name: "nginx", cpus, cgroup, dir: run }.run(&program)?;
-    let client = tls.map_or_else(|| Ok(Client::plain()), |tls| Client::trusting(&tls.authority))?;
+    let client = Client::of(tls.map(|tls| &*tls.authority))?;
     let url = |port: u16| format!("{}://127.0.0.1:{port}", tls.map_or("http", |_| "https"));
     // Any status means that nginx is ready. There is no file at the root.
     server.wait_ready(START_LIMIT, || client.status(&url(directio)).is_some())?;

@@ -117,7 +117,7 @@ impl PeerSpec {
         cpus: &str,
         cgroup: Option<&Cgroup>,
     ) -> Result<Peer> {
-        let client = tls.map_or_else(|| Ok(Client::plain()), |tls| Client::trusting(&tls.authority))?;
+        let client = Client::of(tls.map(|tls| &*tls.authority))?;
         // An AIS gateway answers long before its nodes know each other, so its readiness is checked. Other
         // servers are ready when they answer with anything but a server error.
         let answers = || match self.api.as_str() {
