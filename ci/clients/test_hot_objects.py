@@ -65,7 +65,8 @@ def cache_node(cluster, base, **more):
 
 @pytest.fixture(scope="module")
 def six(scratch, origin):
-    cluster = Cluster(scratch("hot"), hosts=6, origins=[origin.url], **SMALL)
+    # One client reads a thousand connections in turn, so each pauses for seconds. A shard that is short of buffers would end them.
+    cluster = Cluster(scratch("hot"), hosts=6, origins=[origin.url], **SMALL | {"buffers": 256})
     cluster.start()
     create(cluster, "own")
     create(cluster, "sliced", {"ec": {"enabled": True, "objsize_limit": 0, "data_slices": 2, "parity_slices": 1}})
