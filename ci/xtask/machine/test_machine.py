@@ -66,7 +66,7 @@ mkdir -p "$(dirname '{built}')" && cp weir '{built}'
 modprobe tls
 export WEIR_KERNEL_TLS={kernel}
 ./conn-tests --test-threads 1
-./node-tests --test-threads 1 tls:: --skip intra_tls::
+./node-tests --test-threads 1 tls:: --skip intra_tls:: --skip plain_download
 cat /proc/net/tls_stat
 """
 

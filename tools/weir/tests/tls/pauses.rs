@@ -1,10 +1,14 @@
 //! Readers that pause or read slowly, on every way by which a node sends: encrypted or not, relayed, from an origin,
-//! out of an archive, and in a batch.
+//! out of an archive, and in a batch. The encrypted ways have tests of their own, because they also run in an emulated
+//! machine, where the kernel encrypts and a cluster would take many minutes.
 
 use std::io::{Read, Write};
 use std::path::Path;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
+
+use rustls::ClientConfig;
 
 use super::make_bucket;
 use super::world::{Authority, Client, Node};
@@ -49,15 +53,47 @@ impl Download {
     }
 }
 
-/// A cluster in front of an origin, and a node with TLS.
-struct World {
+fn get(target: &str) -> String {
+    head(&format!("GET {target}"), &[])
+}
+
+/// A node with TLS, and an object of each size.
+struct Encrypted {
+    node: Node,
+    config: Arc<ClientConfig>,
+}
+
+impl Encrypted {
+    fn start(dir: &Path, setting: &str) -> Self {
+        let authority = Authority::new(dir);
+        authority.sign("node", 2090);
+        let (section, config) =
+            (format!("{setting}\n{}", authority.section("node", "")), authority.any_client());
+        let started = Self { node: Node::started(dir, &section, &config), config };
+        let mut client = started.client();
+        make_bucket(&mut client);
+        for bytes in [BYTES, FEW_BYTES] {
+            assert_eq!(client.ask(&format!("PUT /b/{bytes}"), &[], &content(1, bytes)).unwrap().status, 200);
+        }
+        started
+    }
+
+    fn client(&self) -> Client {
+        Client::connect(self.node.port, &self.config).unwrap()
+    }
+
+    fn download(&self, way: &'static str, bytes: usize) -> Download {
+        Download::begin(way, self.client().stream, &get(&format!("/b/{bytes}")), bytes)
+    }
+}
+
+/// A cluster without TLS, in front of an origin.
+struct Plain {
     cluster: Cluster,
-    encrypted: Node,
-    authority: Authority,
     _origin: Cluster,
 }
 
-impl World {
+impl Plain {
     fn start(dir: &Path, setting: &str) -> Self {
         let [origin_dir, cluster_dir] = ["origin", "cluster"].map(|name| dir.join(name));
         [&origin_dir, &cluster_dir].iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
@@ -69,16 +105,8 @@ impl World {
         std::fs::write(cluster_dir.join("weir.toml"), config).unwrap();
         let cluster = Cluster::start(&cluster_dir, 1, 2, false);
         cluster.create(0, "b");
-        let authority = Authority::new(dir);
-        authority.sign("node", 2090);
-        let section = format!("{setting}\n{}", authority.section("node", ""));
-        let encrypted = Node::started(dir, &section, &authority.any_client());
-        let mut client = Client::connect(encrypted.port, &authority.any_client()).unwrap();
-        make_bucket(&mut client);
         let (large, owner) = (content(1, BYTES), cluster.owner("b", "a.tar"));
         for put in [
-            client.ask("PUT /b/large", &[], &large).unwrap(),
-            client.ask("PUT /b/few", &[], &content(1, FEW_BYTES)).unwrap(),
             origin.of(1, "PUT /far/large", &[], &large),
             cluster.of(0, "PUT /b/large", &[], &large),
             cluster.of(0, "PUT /b/cached", &[], &large),
@@ -89,17 +117,12 @@ impl World {
         }
         // From the third read on, the node sends an object from the page cache.
         (0..2).for_each(|_| assert!(cluster.of(0, "GET /b/cached", &[], b"").is_whole()));
-        Self { cluster, encrypted, authority, _origin: origin }
+        Self { cluster, _origin: origin }
     }
 
     fn downloads(&self) -> Vec<Download> {
-        let get = |target: &str| head(&format!("GET {target}"), &[]);
         let plain = |way, node: usize, request: &str, bytes| {
             Download::begin(way, connect(self.cluster.nodes[node].port).unwrap(), request, bytes)
-        };
-        let encrypted = |way, target, bytes| {
-            let client = Client::connect(self.encrypted.port, &self.authority.any_client()).unwrap();
-            Download::begin(way, client.stream, &get(target), bytes)
         };
         let owner = |name| self.cluster.owner("b", name);
         let items = r#"{"in":[{"objname":"large"}],"strm":true}"#;
@@ -114,7 +137,6 @@ impl World {
             plain("cold", 0, &get("/far/large"), BYTES),
             plain("member", owner("a.tar"), &get("/v1/objects/b/a.tar?archpath=m"), BYTES),
             plain("batch", 3 - owner("large"), &batch, BYTES),
-            encrypted("encrypted", "/b/large", BYTES),
             plain("in the sockets", owner("few"), &get("/b/few"), FEW_BYTES),
             plain(
                 "in the sockets, kept open",
@@ -122,7 +144,6 @@ impl World {
                 &get("/b/few").replace("close", "keep-alive"),
                 FEW_BYTES,
             ),
-            encrypted("in the sockets, encrypted", "/b/few", FEW_BYTES),
         ]
     }
 }
@@ -151,36 +172,52 @@ fn connections(metrics: &Answer) -> usize {
         .unwrap()
 }
 
-#[test]
-fn a_download_survives_a_pause() {
-    let dir = tempfile::tempdir().unwrap();
-    let world = World::start(dir.path(), "");
-    let is_night = std::env::var_os("WEIR_NIGHT").is_some();
-    // The node closes a connection that is kept open only after it was idle for more than a minute.
-    let downloads =
-        world.downloads().into_iter().filter(|download| is_night || !download.way.ends_with("open"));
-    let cut = cut_off(downloads, |download| {
-        download.take(100_000);
-        thread::sleep(Duration::from_secs(if is_night { 610 } else { 3 }));
-    });
-    assert_eq!(cut, [""; 0]);
+fn is_night() -> bool {
+    std::env::var_os("WEIR_NIGHT").is_some()
+}
+
+fn pause(download: &mut Download) {
+    download.take(100_000);
+    thread::sleep(Duration::from_secs(if is_night() { 610 } else { 3 }));
+}
+
+/// A setting whose limit is shorter than the time that `read_slowly` takes.
+const SHORT_PAUSES: &str = "pause_seconds = 5";
+
+fn read_slowly(download: &mut Download) {
+    for _ in 0..70 {
+        download.take(16 << 10);
+        thread::sleep(Duration::from_millis(100));
+    }
 }
 
 #[test]
-fn the_setting_ends_a_long_pause_but_no_slow_download() {
+fn a_plain_download_survives_a_pause() {
     let dir = tempfile::tempdir().unwrap();
-    let world = World::start(dir.path(), "pause_seconds = 5");
-    let large = || world.downloads().into_iter().filter(|download| download.bytes == BYTES);
-    let slow = cut_off(large(), |download| {
-        for _ in 0..70 {
-            download.take(16 << 10);
-            thread::sleep(Duration::from_millis(100));
-        }
-    });
-    assert_eq!(slow, [""; 0]);
+    let world = Plain::start(dir.path(), "");
+    // The node closes a connection that is kept open only after it was idle for more than a minute.
+    let downloads =
+        world.downloads().into_iter().filter(|download| is_night() || !download.way.ends_with("open"));
+    assert_eq!(cut_off(downloads, pause), [""; 0]);
+}
+
+#[test]
+fn an_encrypted_download_survives_a_pause() {
+    let dir = tempfile::tempdir().unwrap();
+    let world = Encrypted::start(dir.path(), "");
+    let downloads = [world.download("from the disk", BYTES), world.download("in the sockets", FEW_BYTES)];
+    assert_eq!(cut_off(downloads, pause), [""; 0]);
+}
+
+#[test]
+fn the_setting_ends_a_long_pause_but_no_slow_plain_download() {
+    let dir = tempfile::tempdir().unwrap();
+    let world = Plain::start(dir.path(), SHORT_PAUSES);
+    let large = world.downloads().into_iter().filter(|download| download.bytes == BYTES);
+    assert_eq!(cut_off(large, read_slowly), [""; 0]);
 
     let port = world.cluster.nodes[0].port;
-    let mut paused = Download::begin("relayed", connect(port).unwrap(), &head("GET /b/large", &[]), BYTES);
+    let mut paused = Download::begin("relayed", connect(port).unwrap(), &get("/b/large"), BYTES);
     paused.take(100_000);
     until("only this request has a connection to the gateway", || {
         (connections(&ask(port, "GET /metrics", &[], b"")?) == 1).then_some(())
@@ -189,22 +226,26 @@ fn the_setting_ends_a_long_pause_but_no_slow_download() {
 }
 
 #[test]
+fn the_setting_ends_a_long_pause_but_no_slow_encrypted_download() {
+    let dir = tempfile::tempdir().unwrap();
+    let world = Encrypted::start(dir.path(), SHORT_PAUSES);
+    assert_eq!(cut_off([world.download("slow", BYTES)], read_slowly), [""; 0]);
+
+    let (mut paused, mut client) = (world.download("paused", BYTES), world.client());
+    paused.take(100_000);
+    until("only this request has a connection to the node", || {
+        (connections(&client.ask("GET /metrics", &[], b"").unwrap()) == 1).then_some(())
+    });
+    assert!(!paused.reads_to_its_end());
+}
+
+#[test]
 fn paused_readers_give_way_when_buffers_run_short() {
     let dir = tempfile::tempdir().unwrap();
-    let authority = Authority::new(dir.path());
-    authority.sign("node", 2090);
-    let (section, config) =
-        (format!("buffers = 8\n{}", authority.section("node", "")), authority.any_client());
-    let node = Node::started(dir.path(), &section, &config);
-    let mut client = Client::connect(node.port, &config).unwrap();
-    make_bucket(&mut client);
-    assert_eq!(client.ask("PUT /b/o", &[], &content(1, BYTES)).unwrap().status, 200);
+    let world = Encrypted::start(dir.path(), "buffers = 8");
+    let mut client = world.client();
     // Each paused reader holds a buffer, or waits for one.
-    let begin = |_| {
-        let stream = Client::connect(node.port, &config).unwrap().stream;
-        Download::begin("paused", stream, &head("GET /b/o", &[]), BYTES)
-    };
-    let paused = Vec::from_iter((0..9).map(begin));
+    let paused = Vec::from_iter((0..9).map(|_| world.download("paused", BYTES)));
     until("a reader has given way", || {
         (connections(&client.ask("GET /metrics", &[], b"").unwrap()) < 10).then_some(())
     });
