@@ -14,7 +14,7 @@ use crate::error::{PerfError, Result};
 use crate::options::Common;
 use crate::rig::disk::{Backing, Disk};
 use crate::rig::fio::{self, Fio, Work};
-use crate::rig::loader::{Latency, Load, Measured, Pace, Watch};
+use crate::rig::loader::{Errors, Latency, Load, Measured, Pace, Watch};
 use crate::rig::machine::{Caches, Workers, drop_caches};
 use crate::rig::memory::Held;
 use crate::rig::place::Place;
@@ -45,6 +45,8 @@ pub(crate) struct Run {
     pub(crate) device_share: Option<f64>,
     pub(crate) loader_bound: bool,
     pub(crate) errors: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) errors_by_kind: Vec<Errors>,
 }
 
 /// One server in one case, with its runs.
@@ -152,7 +154,11 @@ impl Bench<'_> {
                     self.name(contender)
                 );
                 let quick = Timing { connections: 32, seconds: 1.0, warmup: 0.0, prefill: true };
-                self.load(case, contender, &servers, &quick)?;
+                let failed = self.load(case, contender, &servers, &quick)?.outcome.errors_by_kind;
+                if !failed.is_empty() {
+                    let got = format!("{} is not complete: {failed:?}", case.bucket());
+                    return Err(PerfError::Server { name: self.name(contender), got });
+                }
             }
         }
         servers.stop()?;
@@ -276,6 +282,7 @@ impl Bench<'_> {
             device_share: case.is_cold().then(|| measured.device_per_second.0 / served),
             loader_bound: outcome.loader_bound(),
             errors: outcome.errors,
+            errors_by_kind: outcome.errors_by_kind.clone(),
         }
     }
 
@@ -304,6 +311,7 @@ impl Bench<'_> {
             device_share: None,
             loader_bound: false,
             errors: 0,
+            errors_by_kind: Vec::new(),
         })
     }
 }

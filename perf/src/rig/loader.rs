@@ -65,6 +65,7 @@ pub(crate) struct Outcome {
     pub(crate) seconds: f64,
     pub(crate) requests: u64,
     pub(crate) errors: u64,
+    pub(crate) errors_by_kind: Vec<Errors>,
     pub(crate) bytes: u64,
     pub(crate) requests_per_second: f64,
     pub(crate) gib_per_second: f64,
@@ -72,6 +73,15 @@ pub(crate) struct Outcome {
     pub(crate) loader: Loader,
     pub(crate) server: Vec<ServerCpu>,
     pub(crate) per_second: Vec<Second>,
+}
+
+/// The failed requests of one kind.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Errors {
+    kind: String,
+    count: u64,
+    /// The message of the first one.
+    first: String,
 }
 
 /// One second of a run.
@@ -343,6 +353,7 @@ mod tests {
     #[test]
     fn a_report_of_the_load_generator_is_parsed() {
         let text = r#"{"mode":"get","api":"ais","size":4096,"connections":16,"threads":1,"seconds":5.0,"requests":100,
+            "errors_by_kind":[{"kind":"status 503","count":1,"first":"SlowDown"}],
             "errors":1,"bytes":409600,"requests_per_second":20.0,"gib_per_second":0.1,
             "latency_us":{"p50":1.5,"p90":2,"p99":3,"p999":4,"max":5,"mean":1.6},
             "loader":{"cpu_seconds":1.0,"busiest_thread":0.95,"loader_bound":false},
@@ -353,6 +364,7 @@ mod tests {
         let got = parse(text).unwrap();
         assert_eq!((got.requests, got.errors, got.latency_us.p999), (100, 1, 4.0));
         assert!((got.server_cpu_seconds() - 2.5).abs() < 1e-9);
+        assert_eq!(got.errors_by_kind[0].first, "SlowDown");
         assert!(got.loader_bound());
         assert_eq!(got.arrived_per_second(1.0, 3.0), 15.0);
         assert_eq!(got.arrived_per_second(4.0, 9.0), 0.0);
