@@ -159,7 +159,10 @@ class Eve:
         self.s3("GET", "?attributes", x_amz_object_attributes="ETag,Checksum")
         self.s3("HEAD")
         self.ais(self.chance.choice(["GET", "HEAD"]), self.chance.choice(["", "&archregx=txt&archmode=suffix", "&etl_name=unchanged"]))
-        self.ask("GET", "/v1/ml/moss/own", {"in": [{"objname": self.name, "bucket": self.place.name, "provider": self.place.provider}]})
+        # The user's own jobs change the open names meanwhile, which ends a batch that has announced their sizes.
+        manner = {"strm": True, "coer": True} if self.name.startswith("open/") else {}
+        item = {"objname": self.name, "bucket": self.place.name, "provider": self.place.provider}
+        self.ask("GET", "/v1/ml/moss/own", {"in": [item], **manner})
 
     def try_list(self):
         prefix = self.chance.choice(["", "s", "secret/", "open/"])
