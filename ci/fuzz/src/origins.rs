@@ -121,7 +121,10 @@ pub(crate) fn costly(size: usize) -> Vec<Vec<u8>> {
         &[
             ["\n\n<ListBucketResult>", "<Contents/>", "</ListBucketResult>"],
             ["\n\n<EnumerationResults><Blob>", "<a>b</a>", "</Blob></EnumerationResults>"],
+            ["\n\n<ListBucketResult>", "<a/>", "</ListBucketResult>"],
+            ["\n\n<EnumerationResults>", "<Blob></Blob>", "</EnumerationResults>"],
             ["\n\n", "<a>", ""],
+            ["\n\n[", "{\"\":0},", "{}]"],
             ["\n\n{\"items\":[", "{\"\":0},", "{}]}"],
         ],
     )

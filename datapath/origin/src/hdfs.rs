@@ -184,7 +184,7 @@ impl Reads for Hdfs {
 }
 
 fn said(_: &HeaderMap, body: &[u8]) -> Said {
-    let document: Value = serde_json::from_slice(body).unwrap_or_default();
+    let document: Value = rest::from_json(body).unwrap_or_default();
     let [code, message] =
         ["exception", "message"].map(|name| document["RemoteException"][name].as_str().unwrap_or_default());
     // HDFS sends these exceptions with status 403, although they do not concern access rights.

@@ -116,7 +116,7 @@ fn custom(head: &HeaderMap) -> impl Iterator<Item = (String, String)> {
 fn said(head: &HeaderMap, body: &[u8]) -> Said {
     // The answer to a HEAD has no body, so its error document is in a header field.
     let document = head.get("hdr-error").map_or(body, |field| field.as_bytes());
-    let document: Value = serde_json::from_slice(document).unwrap_or_default();
+    let document: Value = rest::from_json(document).unwrap_or_default();
     let is_bucket = document["tcode"].as_str().is_some_and(|code| code.ends_with("BckNotFound"));
     Said::new(if is_bucket { "NoSuchBucket" } else { "" }, document["message"].as_str().unwrap_or_default())
 }

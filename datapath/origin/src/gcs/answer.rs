@@ -11,7 +11,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use weir_types::{Checksum, ChecksumKind};
 
-use crate::rest::{Said, text, words};
+use crate::rest::{Said, from_json, text, words};
 use crate::{ContentHeaders, ObjectHeaders, OriginObject, Written};
 
 /// The generations of an object's bytes and of its metadata.
@@ -149,7 +149,7 @@ pub(super) fn said(_: &HeaderMap, body: &[u8]) -> Said {
     struct Reason {
         reason: String,
     }
-    let said = match serde_json::from_slice::<Document>(body) {
+    let said = match from_json::<Document>(body) {
         Ok(Document { error }) => {
             let reason = error.errors.into_iter().next().unwrap_or_default().reason;
             Said::new(reason, error.message)

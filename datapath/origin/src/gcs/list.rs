@@ -8,7 +8,7 @@ use weir_types::{BucketName, ObjectName, Provider};
 use super::answer::{Resource, instant};
 use super::{Gcs, bucket_path};
 use crate::endpoint::Site;
-use crate::rest::{About, Outgoing, Web};
+use crate::rest::{About, Outgoing, Web, from_json};
 use crate::{ListEntry, ListPage, ListQuery, OriginBucket, OriginError, RemoteBucket};
 
 /// The JSON fields of a page that this node requests. The other fields would make up most of the page's bytes.
@@ -68,8 +68,8 @@ pub(super) async fn page(
     }
     let build = || origin.request(Method::GET, &path, &pairs, &[], Outgoing::default());
     let answer = web.document(origin.asked(about), build).await?;
-    let page: Page<Resource> = serde_json::from_slice(answer.body())
-        .map_err(|error| about.protocol("a page of objects", error.to_string()))?;
+    let page: Page<Resource> =
+        from_json(answer.body()).map_err(|error| about.protocol("a page of objects", error.to_string()))?;
     Ok(read(page, &query.start_after))
 }
 
@@ -85,7 +85,7 @@ pub(super) async fn buckets(
         pairs.extend(token.as_deref().map(|token| ("pageToken", token)));
         let build = || origin.request(Method::GET, "/storage/v1/b", &pairs, &[], Outgoing::default());
         let answer = web.document(origin.asked(about), build).await?;
-        let page: Page<Bucket> = serde_json::from_slice(answer.body())
+        let page: Page<Bucket> = from_json(answer.body())
             .map_err(|error| about.protocol("a page of buckets", error.to_string()))?;
         buckets.extend(page.items.into_iter().filter_map(|bucket| bucket.found(&origin.site)));
         match page.next_page_token {

@@ -146,7 +146,7 @@ impl Gcs {
         let path = object_path(object);
         let build = || self.request(Method::GET, &path, &[("alt", "json")], &[], Outgoing::default());
         let answer = web.document(self.asked(about), build).await?;
-        serde_json::from_slice(answer.body())
+        rest::from_json(answer.body())
             .map_err(|error| about.protocol("an object's resource", error.to_string()))
     }
 }

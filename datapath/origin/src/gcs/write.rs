@@ -12,7 +12,7 @@ use super::read::is_generation;
 use super::{Gcs, bucket_path, object_path, parts};
 use crate::backend::Object;
 use crate::endpoint::QUERY;
-use crate::rest::{About, Bodies, Refusal, Source, Web, Writes};
+use crate::rest::{About, Bodies, Refusal, Source, Web, Writes, from_json};
 use crate::{ChangeConditions, ObjectHeaders, OriginError, PutCall, RemoteBucket, Written};
 
 impl Writes for Gcs {
@@ -147,7 +147,7 @@ impl Writes for Gcs {
             query.extend(token.as_deref().map(|token| ("rewriteToken", token)));
             let build = |body| self.request(Method::POST, &path, &query, json, body);
             let read = |answer: &Response<Vec<u8>>| {
-                let step = serde_json::from_slice::<Step>(answer.body());
+                let step = from_json::<Step>(answer.body());
                 step.map_err(|error| {
                     Refusal::lasting(about.protocol("the state of a copy", error.to_string()))
                 })
@@ -206,7 +206,7 @@ fn unmet(about: About<'_>, error: OriginError) -> OriginError {
 
 /// The result of a write.
 fn written(about: About<'_>, answer: &Response<Vec<u8>>) -> Result<Written, Refusal> {
-    let resource = serde_json::from_slice::<Resource>(answer.body());
+    let resource = from_json::<Resource>(answer.body());
     let resource = resource.ok().filter(|resource| resource.generation.is_some());
     let none = || Refusal::lasting(about.protocol("the written object's resource", "another document"));
     resource.map(Resource::written).ok_or_else(none)

@@ -143,7 +143,9 @@ fn expect_hashes(about: About<'_>, subject: Subject, content: &[u8]) -> Result<(
 }
 
 fn head(about: About<'_>, kind: &str, answer: &[u8]) -> Result<Vec<u8>, OriginError> {
-    let Info { id, sha, gated, private } = about.json(answer)?;
+    // The answer names every file of the repository, so its values have no limit. They are skipped.
+    let Info { id, sha, gated, private } = serde_json::from_slice(answer)
+        .map_err(|error| about.protocol("its answer in JSON", error.to_string()))?;
     let readers = Readers::of(private, !matches!(gated, Value::Null | Value::Bool(false)));
     let commit = Revision::new(kind, &id, &sha).filter(|_| is_commit(&sha));
     let commit = commit.ok_or_else(|| about.protocol("an ID and a commit", format!("{id:?} and {sha:?}")))?;

@@ -7,6 +7,7 @@ mod body;
 mod client;
 mod connections;
 mod head;
+mod json;
 mod origins;
 mod outgoing;
 mod redirect;
@@ -26,6 +27,7 @@ pub(crate) use connections::{Pool, Unanswered, ignored_variables};
 pub(crate) use head::{
     Wanted, content, content_range, for_bytes, modified, plain_etag, range_header, size, text, wanted,
 };
+pub(crate) use json::from_json;
 pub(crate) use origins::Client;
 pub(crate) use outgoing::{Outgoing, Source};
 pub(crate) use redirect::Hops;

@@ -81,7 +81,7 @@ impl<'a> About<'a> {
 
     /// Reads an answer in JSON.
     pub(crate) fn json<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, OriginError> {
-        serde_json::from_slice(body).map_err(|error| self.protocol("its answer in JSON", error.to_string()))
+        super::from_json(body).map_err(|error| self.protocol("its answer in JSON", error.to_string()))
     }
 
     /// The error for an object with another identity than expected.

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use quick_xml::Reader;
 use quick_xml::events::{BytesRef, Event};
 
+/// The most rows of a document. Azure's largest page has 5,000, and an empty row takes fifty times the memory of its text.
+const ROWS_MAX: usize = 50_000;
+
 /// The texts of a row by the names of their elements. If a name occurs twice, the first text counts.
 pub(crate) type Words = BTreeMap<String, String>;
 
@@ -21,6 +24,9 @@ pub(crate) fn words(xml: &[u8], rows: &[&str]) -> Result<(Words, Vec<Words>), St
                 let name = local(tag.local_name().as_ref());
                 text.clear();
                 if row.is_none() && rows.contains(&name.as_str()) {
+                    if all.len() == ROWS_MAX {
+                        return Err(format!("more than {ROWS_MAX} rows"));
+                    }
                     row = Some(Words::from([(String::new(), name)]));
                 }
             }
@@ -72,5 +78,13 @@ mod tests {
         let rows: Vec<_> = rows.iter().map(|row| [of(row, ""), of(row, "Name"), of(row, "Size")]).collect();
         assert_eq!(rows, [["B", " a\u{1}<b ", "3"], ["D", "d/", ""], ["B", "", ""]]);
         assert!(words(b"<a>&nope;</a>", &[]).is_err() && words(b"<a></b>", &[]).is_err());
+    }
+
+    #[test]
+    fn a_flood_of_rows_is_refused() {
+        let rows =
+            |count: usize| words("<B></B>".repeat(count).as_bytes(), &["B"]).map(|(_, rows)| rows.len());
+        assert_eq!(rows(ROWS_MAX), Ok(ROWS_MAX));
+        assert_eq!(rows(ROWS_MAX + 1), Err("more than 50000 rows".into()));
     }
 }

@@ -10,7 +10,7 @@ use super::client::Client;
 use super::signed;
 use crate::config::{Signable, sigv4};
 use crate::endpoint::{Endpoint, region_of_host};
-use crate::rest::Outgoing;
+use crate::rest::{Outgoing, from_json};
 use crate::{OriginConfig, OriginError};
 
 /// SQS gives no more messages at a time, and holds a request no longer, in seconds.
@@ -80,7 +80,7 @@ impl Client {
             .map_err(|_| silent("no answer in time".into()))?
             .map_err(|error| silent(error.to_string()))?;
         let (status, body) = (answer.status(), self.read(answer.into_body()).await.map_err(silent)?);
-        let document = serde_json::from_slice::<Value>(&body);
+        let document = from_json::<Value>(&body);
         if status.is_success() {
             return document.map_err(|error| unreadable(queue, &error));
         }
