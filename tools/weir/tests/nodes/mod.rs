@@ -254,7 +254,11 @@ impl Cluster {
                 if (ready.status, map.status) != (200, 200) {
                     return None;
                 }
-                let map: Value = serde_json::from_slice(&map.body).unwrap();
+                let mut map: Value = serde_json::from_slice(&map.body).unwrap();
+                if self.nodes.iter().any(|node| node.program != Path::new(WEIR)) {
+                    // Release 0.2.0 does not show this field.
+                    map.as_object_mut().unwrap().remove("nodes_with_keys");
+                }
                 if self.running().any(|running| is_away(&map, &self.nodes[running])) {
                     return None;
                 }
