@@ -2,7 +2,7 @@
 
     WEIR_BEFORE=path/of/an/older/weir pytest perf/figures/https_figures.py -s
 
-It needs `nginx` and two idle cores, takes six minutes, and runs only by name. All servers share the first core, and
+It needs `nginx` and two idle cores, takes seven minutes, and runs only by name. All servers share the first core, and
 `weir load` has the last one. The servers take turns in each round. Without WEIR_BEFORE, only nginx is compared.
 """
 
@@ -35,8 +35,8 @@ http {{
 }}"""
 
 
-def serve(running, *command):
-    process = subprocess.Popen(["taskset", "-c", SERVER_CPU, *map(str, command)], stderr=subprocess.DEVNULL)
+def serve(running, *command, cpus=SERVER_CPU):
+    process = subprocess.Popen(["taskset", "-c", cpus, *map(str, command)], stderr=subprocess.DEVNULL)
     running.callback(process.wait)
     running.callback(process.kill)
     return process.pid
@@ -52,9 +52,9 @@ class Servers:
         fields = (pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in self.pids)
         return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
 
-    def load(self, mode, size, prefix, *flags):
+    def load(self, mode, size, prefix, *flags, connections=None):
         """The CPU time of the servers for each request, in microseconds."""
-        names, connections = SETS[size]
+        names, connections = SETS[size][0], connections or SETS[size][1]
         words = [mode, "--size", size, "--names", names, "-c", connections, "--name-prefix", f"{prefix}{size}-", "--order", "sequential"]
         command = [binary(), "load", *map(str, words), *self.flags, *flags, "--cpu", CLIENT_CPU, "--json", "-"]
         before = self.cpu_seconds()
@@ -63,7 +63,7 @@ class Servers:
         return (self.cpu_seconds() - before) / (report["requests"] + report["unfinished"] / 2) * 1e6
 
 
-def cluster(running, weir, home, hosts):
+def cluster(running, weir, home, hosts, flags=(), cpus=SERVER_CPU):
     port, first, pids, urls = free_port(3), home / "1/etc", [], []
     for number in range(1, hosts + 1):
         own, address = home / str(number), f"127.0.53.{number}"
@@ -71,17 +71,14 @@ def cluster(running, weir, home, hosts):
         places = ["--disk", own / "disk", "--config-dir", own / "etc", "--dir", own / "state"]
         command = [weir, "init", "--host", address, "--port", str(port), *places, *(["--join", first] if pids else ["--admin"])]
         subprocess.run(command, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
-        pids.append(serve(running, weir, "serve", "--config", own / "etc/weir.toml"))
+        pids.append(serve(running, weir, "serve", "--config", own / "etc/weir.toml", *flags, cpus=cpus))
         urls.append(f"https://{address}:{port}")
         token = subprocess.run([weir, "token", "--dir", own / "state"], check=True, capture_output=True, text=True).stdout.strip()
         as_admin = {**os.environ, "WEIR_ENDPOINT": urls[-1], "WEIR_TOKEN": token, "AIS_CLIENT_CA": str(first / "ca.crt")}
         wait_for(lambda env=as_admin: subprocess.run([weir, "ls"], env=env, capture_output=True, check=False).returncode == 0)
     subprocess.run([weir, "create", "ais://data"], env=as_admin, check=True, stdout=subprocess.DEVNULL)
     client = dict(shlex.split(line)[0].split("=", 1) for line in re.findall("export (.*)", (first / "client.env").read_text()))
-    servers = Servers(pids, ["--api", "s3", "--bucket", "data", "--endpoint", ",".join(urls)], {**os.environ, **client})
-    for size, (names, _) in SETS.items():
-        servers.load("put", size, "", "--operations", str(names))
-    return servers
+    return Servers(pids, ["--api", "s3", "--bucket", "data", "--endpoint", ",".join(urls)], {**os.environ, **client})
 
 
 @pytest.fixture(scope="module")
@@ -90,6 +87,9 @@ def contenders(tmp_path_factory):
     with contextlib.ExitStack() as running:
         made = {(when, hosts): cluster(running, weir, home / f"{when}{hosts}", hosts)
                 for when, weir in programs.items() if weir for hosts in (1, 3)}
+        for each in made.values():
+            for size, (names, _) in SETS.items():
+                each.load("put", size, "", "--operations", str(names))
         # nginx serves the files of the single node. It checks no signature.
         port, objects = free_port(), home / "now1/1/disk/@ais/data/%ob"
         wait_for(lambda: len(os.listdir(objects)) == sum(names for names, _ in SETS.values()))
@@ -120,3 +120,16 @@ def test_get(contenders, size):
 @pytest.mark.parametrize("size", ["4KiB", "8MiB"])
 def test_put(contenders, size):
     compare({name: each for name, each in contenders.items() if name[0] != "nginx"}, "put", size, "new-")
+
+
+@pytest.mark.skipif("WEIR_BEFORE" not in os.environ, reason="expected a release without shared lanes in WEIR_BEFORE")
+def test_shards_share_the_lanes_of_md5(tmp_path):
+    """A node has 16 shards on all cores, so most uploads have a shard to themselves. Three uploads share no lanes."""
+    flags, cpus = ("--shards", "16", "--no-pin"), ",".join(map(str, os.sched_getaffinity(0)))
+    with contextlib.ExitStack() as running:
+        now, before = (cluster(running, weir, tmp_path / when, 1, flags, cpus)
+                       for when, weir in (("now", binary()), ("before", os.environ["WEIR_BEFORE"])))
+        for uploads in (3, 5, 16):
+            rounds = [[each.load("put", "8MiB", "", "--duration", SECONDS, connections=uploads) for each in (now, before)]
+                      for _ in range(ROUNDS)]
+            say(f"put 8MiB, {uploads} uploads, now to before", (own / other for own, other in rounds))
