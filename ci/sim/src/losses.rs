@@ -122,11 +122,14 @@ impl Cluster {
         self.read_all()
     }
 
-    /// Reads every name, and fails unless each gets an answer.
+    /// Reads every name, and fails unless each gets an answer within a second. The simulation makes no long pauses
+    /// meanwhile, because two of them in one read could take that second.
     pub(super) fn read_all(&mut self) -> Result<(), Wrong> {
         let (_, answered) = self.ledger.count();
+        self.world.is_calm.set(true);
         (0..NAMES).for_each(|name| self.request_protected(name, Some(Op::Get)));
         self.pass(Duration::from_secs(1))?;
+        self.world.is_calm.set(false);
         let (_, now) = self.ledger.count();
         (now == answered + NAMES as u64)
             .then_some(())

@@ -51,6 +51,8 @@ pub(crate) struct World {
     /// The wakers to call, by time and then by the order in which the timers were set.
     timers: RefCell<BTreeMap<(Duration, u64), Waker>>,
     timers_set: Cell<u64>,
+    /// While this is set, [`by_chance`] makes no long pauses.
+    pub(super) is_calm: Cell<bool>,
     /// Message of the first task that panicked.
     panicked: RefCell<Option<String>>,
     pub(super) net: Net,
@@ -112,6 +114,7 @@ impl World {
             standing: RefCell::default(),
             timers: RefCell::default(),
             timers_set: Cell::default(),
+            is_calm: Cell::default(),
             panicked: RefCell::default(),
             net: Net::default(),
             origin: RefCell::default(),
@@ -283,7 +286,7 @@ impl World {
 /// A random time up to `max`, and occasionally up to 30 times as long.
 pub(super) fn by_chance(max: Duration) -> Duration {
     World::here().map_or(Duration::ZERO, |world| {
-        let max = if world.chance(30) { max * 30 } else { max };
+        let max = if world.chance(30) && !world.is_calm.get() { max * 30 } else { max };
         Duration::from_nanos(world.below(u64::try_from(max.as_nanos()).unwrap_or(1)))
     })
 }
