@@ -33,6 +33,8 @@ pub struct ControlConfig {
     pub users: SharedDirectory,
     /// Keys that decrypt the secrets of the users' access keys. Empty if this process requires no credentials.
     pub openers: Vec<Opener>,
+    /// Whether this process takes the nodes that had its address off the map.
+    pub replaces_predecessors: bool,
 }
 
 impl ControlConfig {
@@ -48,6 +50,7 @@ impl ControlConfig {
             s3: S3Config::default(),
             users: SharedDirectory::default(),
             openers: Vec::new(),
+            replaces_predecessors: false,
         }
     }
 

@@ -11,6 +11,7 @@ use weir_jobs::{Core, PeerService};
 use crate::disks::DiskRates;
 use crate::download::Downloads;
 use crate::metrics_text::Figures;
+use crate::service::HasSettled;
 use crate::sessions::Sessions;
 use crate::users::{self, Follower};
 use crate::{ControlConfig, api};
@@ -31,6 +32,7 @@ pub(crate) struct ControlCore {
     pub(crate) sessions: Sessions,
     pub(crate) figures: Figures,
     pub(crate) disks: DiskRates,
+    pub(crate) has_settled: HasSettled,
     /// Time at which this control core was ready.
     pub(crate) started: Instant,
 }
@@ -55,10 +57,14 @@ impl ControlCore {
             sessions: Sessions::default(),
             figures: Figures::default(),
             disks: DiskRates::default(),
+            has_settled: HasSettled::default(),
             started: Instant::now(),
         });
         runtime::spawn(users::share_seals(core.clone()));
         crate::cache::events::follow_queues(&core.jobs);
+        if core.config.replaces_predecessors {
+            runtime::spawn(crate::predecessors::remove_forever(core.jobs.clone()));
+        }
         core
     }
 

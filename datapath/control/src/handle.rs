@@ -14,7 +14,7 @@ use weir_cluster::{BucketInfo, BucketPropsPatch, ClusterView, Lease, NodeId};
 use weir_types::{Bucket, BucketName};
 
 use crate::core::ControlCore;
-use crate::{ControlRequest, ControlResponse, Overloaded, api};
+use crate::{ControlRequest, ControlResponse, NotInService, Overloaded, api};
 
 /// Places of the queue that lookups of buckets at origins leave free. Any reader can cause lookups, and they may be slow.
 const KEPT_FROM_LOOKUPS: usize = weir_types::limits::CONTROL_QUEUE_MAX / 8;
@@ -93,6 +93,11 @@ impl ControlHandle {
     /// This node's permission to change objects.
     pub fn lease(&self) -> Lease {
         self.shared.lease.clone()
+    }
+
+    /// Fails with the reason unless this process does its full share of the cluster's work.
+    pub fn in_service(&self) -> Result<(), NotInService> {
+        self.shared.core.upgrade().ok_or(NotInService::NotListening)?.in_service()
     }
 
     /// The IDs of this node.

@@ -144,7 +144,7 @@ fn run(config: CommitterConfig, tell: &Started) {
     };
     let handle = reactor.handle();
     reactor.block_on(async move {
-        let (sender, mailbox) = mailbox(limits::COMMIT_QUEUE_MAX);
+        let (sender, mailbox) = mailbox(limits::fitted(limits::COMMIT_QUEUE_MAX));
         match begin(&config, root, handle.clone(), CommitPort(sender)).await {
             Err(error) => drop(tell.send(Err(error))),
             Ok((committer, disk, recovered)) => {

@@ -1,13 +1,15 @@
 //! Reads the JSON or XML body of a request into memory, within the node's limit for all such bodies.
 
+use std::sync::LazyLock;
+
 use weir_auth::{Denied, Grant, Share, Shares};
 use weir_conn::{Conn, Scarce, full};
 use weir_shard::Failure;
 use weir_shard::http::body::Body;
-use weir_types::limits::{MESSAGES_BYTES_MAX, SMALL_MESSAGE_BYTES_MAX};
+use weir_types::limits::{MESSAGES_BYTES_MAX, SMALL_MESSAGE_BYTES_MAX, fitted};
 
 /// The memory for the large messages of this process, in bytes.
-static MEMORY: Shares = Shares::new(MESSAGES_BYTES_MAX);
+static MEMORY: LazyLock<Shares> = LazyLock::new(|| Shares::new(fitted(MESSAGES_BYTES_MAX)));
 
 /// The body of a request. Keep it until the request is answered, because it holds the memory of its parsed form too.
 pub(crate) struct Message {

@@ -51,6 +51,7 @@ pub(crate) struct NodeBackend {
     pub(crate) promote: PromoteDirs,
     /// The operator's labels for mountpaths.
     pub(crate) labels: Labels,
+    pub(crate) emptied: crate::disk_thread::EmptiedCount,
     pub(crate) health: HealthChecks,
     /// The transformers, if the configuration allows any.
     pub(crate) etl: Option<etl::Host>,
@@ -316,7 +317,10 @@ impl Host for NodeBackend {
     }
 
     fn counters(&self) -> BTreeMap<String, i64> {
-        metrics::counters(&self.metrics)
+        let mut counters = metrics::counters(&self.metrics);
+        let emptied = Some(self.emptied.load(Ordering::Relaxed)).filter(|count| *count > 0);
+        counters.extend(emptied.map(|count| (weir_work::EMPTIED_DISKS.into(), count.cast_signed())));
+        counters
     }
 
     fn cache_traffic(&self, sums: &mut CacheTraffic) {
@@ -328,7 +332,7 @@ impl Host for NodeBackend {
     }
 
     fn metrics_text(&self) -> String {
-        metrics::text(&self.metrics, &self.disks.now())
+        metrics::text(&self.metrics, &self.disks.now(), self.emptied.load(Ordering::Relaxed))
     }
 
     fn request_stop(&self) {

@@ -1,7 +1,7 @@
 //! The operator's settings, from a TOML file and from flags, which take precedence. Every field except the
 //! directory has a default.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,8 @@ pub struct NodeConfig {
     pub seeds: Vec<String>,
     /// The ID of the cluster that this node belongs to, or `any`. With either, the node never creates a cluster.
     pub join_cluster: String,
+    /// Whether this node takes a node off the map that is away and had its `intra_control` address, once that loses nothing.
+    pub replace_predecessor: bool,
     /// File with the secret that all nodes of the cluster share. It has at least 16 bytes.
     pub join_secret: PathBuf,
     /// TLS between nodes: `off`; `on`, which still accepts plain connections; or `required`.
@@ -58,6 +60,8 @@ pub struct NodeConfig {
     pub target_id: String,
     /// The disks: one directory per disk, each on its own file system.
     pub mountpaths: Vec<PathBuf>,
+    /// The part of each disk that stays free for other programs, in percent.
+    pub reserved_percent: u8,
     /// Directories of this host from which files may become objects (`promote`). Anyone who may promote into
     /// a bucket can read and delete all files in them.
     pub promote_dirs: Vec<PathBuf>,
@@ -125,11 +129,13 @@ impl Default for NodeConfig {
             advertise: Advertise::default(),
             seeds: Vec::new(),
             join_cluster: String::new(),
+            replace_predecessor: false,
             join_secret: PathBuf::new(),
             intra_tls: weir_auth::IntraTls::Off,
             gateway_id: String::new(),
             target_id: String::new(),
             mountpaths: Vec::new(),
+            reserved_percent: 0,
             promote_dirs: Vec::new(),
             shards: 0,
             service_cores: 0,
@@ -220,6 +226,9 @@ impl NodeConfig {
         if self.buffers < 8 {
             return bad("buffers", format!("{}; expected at least 8", self.buffers));
         }
+        if self.reserved_percent > 90 {
+            return bad("reserved_percent", format!("{}; expected at most 90", self.reserved_percent));
+        }
         if self.pause_seconds == 0 {
             return bad("pause_seconds", "0; expected at least 1".into());
         }
@@ -235,6 +244,18 @@ impl NodeConfig {
         match self.advertise.public.as_str() {
             "" => self.listen.ip().to_string(),
             host => host.to_owned(),
+        }
+    }
+
+    /// Lets the listeners on `0.0.0.0` take IPv6 too if this node advertises such an address, which nobody would serve.
+    pub fn listen_where_advertised(&mut self) {
+        let Advertise { public, intra_control, intra_data } = &self.advertise;
+        if [public, intra_control, intra_data].iter().all(|host| host.parse::<Ipv6Addr>().is_err()) {
+            return;
+        }
+        let all = [Some(&mut self.listen), self.intra_control.as_mut(), self.intra_data.as_mut()];
+        for listener in all.into_iter().flatten().filter(|listener| listener.ip().is_unspecified()) {
+            listener.set_ip(Ipv6Addr::UNSPECIFIED.into());
         }
     }
 
@@ -408,6 +429,35 @@ mod tests {
         check(&format!("{pair}min_version = '1.1'"), "`1.2`");
         check(&format!("{pair}kernel = 'on'"), "`always`");
         check(&format!("{pair}client_auth = 'ask'"), "`optional`");
+    }
+
+    #[test]
+    fn the_keys_of_an_origin_may_be_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let origin = OriginConfig {
+            provider: "s3".into(),
+            endpoint: "http://h:1".into(),
+            keys_dir: dir.path().display().to_string(),
+            ..OriginConfig::default()
+        };
+        for (file, text) in [("AWS_ACCESS_KEY_ID", "id\n"), ("secret_key", "hush\r\n")] {
+            assert!(origin.client().unwrap_err().to_string().contains("origins.keys_dir"), "before {file}");
+            std::fs::write(dir.path().join(file), text).unwrap();
+        }
+        assert_eq!(origin.client().unwrap().credentials, weir_origin::Credentials::key("id", "hush"));
+    }
+
+    #[test]
+    fn a_node_listens_where_it_is_advertised() {
+        let listener = |listen: &str, advertised: &str| {
+            let advertise = Advertise { intra_data: advertised.into(), ..Advertise::default() };
+            let mut config = NodeConfig { listen: listen.parse().unwrap(), advertise, ..valid() };
+            config.listen_where_advertised();
+            config.listen.to_string()
+        };
+        assert_eq!(listener("0.0.0.0:1", "fd00::7"), "[::]:1");
+        assert_eq!(listener("0.0.0.0:1", "10.0.0.7"), "0.0.0.0:1");
+        assert_eq!(listener("127.0.0.1:1", "fd00::7"), "127.0.0.1:1");
     }
 
     #[test]

@@ -3,7 +3,10 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use serde::de::DeserializeOwned;
+use toml::{Table, Value};
 
 use crate::{NodeConfig, NodeError};
 
@@ -42,6 +45,55 @@ pub fn parse_address(text: &str) -> Result<SocketAddr, String> {
 
 /// Reads a node's configuration from a TOML file.
 pub fn read_config(path: &Path) -> Result<NodeConfig, NodeError> {
+    read(path)
+}
+
+/// Reads a configuration that is in several files. A directory stands for its files `*.toml`, in the order of their names.
+/// Sections and lists are joined, and of other values the last one counts.
+pub fn read_configs(paths: &[PathBuf]) -> Result<NodeConfig, NodeError> {
+    let mut all = Table::new();
+    for path in paths {
+        for file in files_of(path)? {
+            // Only the parser of one file can show the line of a mistake.
+            read_config(&file)?;
+            join(&mut all, read(&file)?);
+        }
+    }
+    all.try_into().map_err(|error: toml::de::Error| NodeError::Config {
+        place: "files".into(),
+        got: plain(&error.to_string()),
+    })
+}
+
+fn files_of(path: &Path) -> Result<Vec<PathBuf>, NodeError> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let unreadable = |why: String| NodeError::Unreadable { path: path.display().to_string(), why };
+    let entries = fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let mut files = Vec::from_iter(
+        entries.map_err(|error| unreadable(error.to_string()))?.iter().map(fs::DirEntry::path),
+    );
+    files.retain(|file| file.extension().is_some_and(|ending| ending == "toml"));
+    files.sort();
+    if files.is_empty() {
+        Err(unreadable("expected files *.toml in this directory".into()))
+    } else {
+        Ok(files)
+    }
+}
+
+fn join(all: &mut Table, more: Table) {
+    for (key, value) in more {
+        match (all.get_mut(&key), value) {
+            (Some(Value::Table(section)), Value::Table(more)) => join(section, more),
+            (Some(Value::Array(list)), Value::Array(more)) => list.extend(more),
+            (_, value) => drop(all.insert(key, value)),
+        }
+    }
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> Result<T, NodeError> {
     let unreadable = |why: String| NodeError::Unreadable { path: path.display().to_string(), why };
     let bytes = fs::read(path).map_err(|error| {
         unreadable(match error.kind() {
@@ -115,6 +167,26 @@ mod tests {
             let config = read_bytes(text.as_bytes()).unwrap();
             assert_eq!((config.dir.as_path(), config.shards), (Path::new("/d"), 2), "{text:?}");
         }
+    }
+
+    #[test]
+    fn several_files_are_joined() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = [dir.path().to_owned()];
+        assert!(read_configs(&paths).unwrap_err().to_string().contains("expected files *.toml"));
+        let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
+        write("2.toml", "shards = 2\n[auth]\nopen = ['metrics']\n[[origins]]\nprovider = 'gs'\n");
+        write(
+            "1.toml",
+            "shards = 1\n[auth]\ntokens = true\nopen = ['health']\n[[origins]]\nprovider = 's3'\n",
+        );
+        write("3.toml.example", "shards = 3");
+        let config = read_configs(&paths).unwrap();
+        assert_eq!((config.shards, config.auth.tokens, config.auth.open.len()), (2, true, 2));
+        assert_eq!(Vec::from_iter(config.origins.iter().map(|origin| &origin.provider)), ["s3", "gs"]);
+        write("4.toml", "\nshard = 4");
+        let error = read_configs(&paths).unwrap_err().to_string();
+        assert!(error.contains("4.toml") && error.contains("line 2"), "{error}");
     }
 
     #[test]

@@ -28,11 +28,13 @@ use weir_types::{Bucket, BucketName, Error, Provider, limits};
 use weir_work::{BY_COMMAND, MountpathAction, MountpathChange};
 
 mod changes;
+mod emptied;
 mod identity;
 mod loss;
 mod port;
 mod refusal;
 
+pub(crate) use emptied::Count as EmptiedCount;
 use port::{ASKS_MAX, Ask};
 pub(crate) use port::{DiskManagerPort, DiskThread};
 
@@ -65,6 +67,8 @@ pub(crate) struct DiskManagerConfig {
     pub(crate) boot: BootId,
     /// Decides which changes the committers refuse.
     pub(crate) closed: Admission,
+    /// The part of each disk that stays free for other programs, in percent.
+    pub(crate) reserved_percent: u8,
 }
 
 /// The state of the disk thread.
@@ -85,6 +89,7 @@ pub(crate) struct DiskManager {
     labels: Labels,
     counts: loss::Counts,
     formats: identity::Formats,
+    emptied: emptied::Emptied,
 }
 
 /// The operator's labels, by mountpath.
@@ -105,13 +110,16 @@ impl DiskManager {
         if config.of_several {
             registry.refuse_earlier_membership(configured)?;
         }
+        let seats = registry.seats(&[Standing::Attached, Standing::Disabled]);
+        let empty = Vec::from_iter(seats.filter(|(path, seat)| emptied::is_emptied(path, seat, &config.dir)));
+        empty.iter().for_each(|(path, _)| registry.set_emptied(path, true));
         let open = registry.begin(configured);
         // Until the next clean stop, the registry must say that copies may be out of sync. A crash then
         // leaves the right value.
         let was_even = std::mem::take(&mut registry.even);
         registry.lost |= registry.has_replaced();
         let shares = (2 * open.len()).max(4);
-        let index_share = limits::LIST_INDEX_BYTES_MAX / shares;
+        let index_share = limits::fitted(limits::LIST_INDEX_BYTES_MAX) / shares;
         let mut this = Self {
             config,
             has_lost: registry.lost,
@@ -120,11 +128,12 @@ impl DiskManager {
             disks: Disks::default(),
             clock: Arc::default(),
             index_share,
-            index_left: limits::LIST_INDEX_BYTES_MAX,
+            index_left: limits::fitted(limits::LIST_INDEX_BYTES_MAX),
             threads: BTreeMap::new(),
             labels: Labels::default(),
             counts: loss::Counts::default(),
             formats: identity::Formats::default(),
+            emptied: emptied::Emptied::default(),
         };
         // Create directories only for new disks. If a known disk's directory is missing, the disk is not
         // mounted and goes out of service.
@@ -140,6 +149,10 @@ impl DiskManager {
                 Ok(disk) => {
                     let given = configured.contains(&path);
                     this.registry.note(&path, disk.mountpath.identity(), standing, given);
+                    this.registry.seat(&path, emptied::seat(&path, &this.config.dir));
+                    if empty.iter().any(|(emptied, _)| *emptied == path) {
+                        this.emptied.note(&path);
+                    }
                     disks.push(Disk { duty: duty(standing), ..disk });
                 }
                 Err(error) if this.registry.knows(&path) && refusal::is_absent(&error) => {
@@ -157,6 +170,7 @@ impl DiskManager {
             tracing::error!("{} is out of service, its names answer 503: {why}", path.display());
             this.registry.disable(&path, &why, !this.registry.settled);
         }
+        empty.iter().for_each(|(path, _)| this.registry.set_emptied(path, false));
         this.write()?;
         *this.labels.lock() = this.registry.labels();
         let set = this.set_of(1, disks);
@@ -173,6 +187,11 @@ impl DiskManager {
     /// The operator's labels for the disks.
     pub(crate) fn labels(&self) -> Labels {
         self.labels.clone()
+    }
+
+    /// The number of disks that were found empty and taken in again.
+    pub(crate) fn emptied(&self) -> EmptiedCount {
+        self.emptied.count.clone()
     }
 
     /// Starts the thread that accepts changes.
@@ -206,6 +225,7 @@ impl DiskManager {
                 Err(RecvTimeoutError::Timeout) => {}
             }
             self.look(walker);
+            self.tend_emptied(walker);
         }
         // No thread changes objects any more.
         let even = walker.state().are_even();
@@ -415,7 +435,7 @@ impl DiskManager {
     fn start(&mut self, path: &Path, epoch: u64) -> Result<Disk, weir_disks::StartError> {
         let mut options = MountpathOptions::new(self.config.boot);
         let index_bytes = self.index_share.min(self.index_left);
-        options.index_bytes_max = index_bytes;
+        (options.index_bytes_max, options.reserved_percent) = (index_bytes, self.config.reserved_percent);
         (options.clock, options.epoch_min) = (self.clock.clone(), epoch);
         let started = CommitterThread::start(CommitterConfig {
             attach: self.registry.expect(path, &self.config.cluster, &self.config.node),

@@ -44,10 +44,11 @@ pub use config::{
     ANY_CLUSTER, AccessKey, Advertise, AuditConfig, AuditLog, AuthConfig, ClientAuth, KernelUse,
     NetworkAccess, NodeConfig, Open, OriginConfig, TlsConfig, TlsVersion, TrustedNetworkConfig,
 };
-pub use config_file::{parse_address, read_config};
+pub use config_file::{parse_address, read_config, read_configs};
 pub use error::NodeError;
 pub use etl::{TryEtl, enter_sandbox, etl_definition, etl_of_code, from_base64, try_etl};
 pub use location::Location;
+pub use mounts::point_of;
 pub use node::Node;
 pub use origin_check::check_origin;
 pub use overlap::check_directories;
@@ -57,4 +58,4 @@ pub use recovery::{keep_backup, restore, salvage};
 pub use signals::{StopSignals, ask_to_stop};
 pub use weir_agreement::{AllowedGaps, SAVED_BYTES_MAX};
 pub use weir_cluster::Roles;
-pub use weir_control::LogLine;
+pub use weir_control::{LogLine, NotInService};

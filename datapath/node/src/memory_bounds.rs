@@ -3,7 +3,7 @@
 use std::fmt;
 
 use weir_disks::background::WALKER_BUFFERS;
-use weir_types::limits::{self, Sizes};
+use weir_types::limits::{self, Fit, Sizes};
 
 /// Stored listings, answers of origins about single names, and the progress of readers in partial objects, in bytes.
 const REMOTE_FACTS_BYTES_MAX: usize = limits::STORED_LISTINGS_BYTES_MAX
@@ -32,6 +32,8 @@ pub(crate) struct MemoryBounds {
     pub(crate) jobs: usize,
     /// The tables that reads ask or fill, such as the generations and those of the eviction, summed over all mountpaths.
     pub(crate) reads: usize,
+    /// Large JSON and XML bodies.
+    pub(crate) messages: usize,
     /// Maximum number of client connections of all shards.
     pub(crate) connections: usize,
     /// The most memory that one connection uses.
@@ -40,19 +42,22 @@ pub(crate) struct MemoryBounds {
 
 impl MemoryBounds {
     /// The limits of a node with this number of shards, buffers per shard, and mountpaths.
-    pub(crate) fn of(shards: usize, buffers: usize, mountpaths: usize, sizes: Sizes) -> Self {
+    pub(crate) fn of(shards: usize, buffers: usize, mountpaths: usize, sizes: Sizes, fit: Fit) -> Self {
         Self {
             io_buffers: (shards * buffers + mountpaths * WALKER_BUFFERS) * limits::IO_BUFFER_BYTES
                 + shards * weir_shard::spare::KEPT_BYTES_MAX,
-            indexes: limits::LIST_INDEX_BYTES_MAX,
-            to_commit: mountpaths * limits::COMMIT_BODIES_BYTES_MAX,
+            indexes: fit.of(limits::LIST_INDEX_BYTES_MAX),
+            to_commit: mountpaths
+                * (fit.of(limits::COMMIT_QUEUE_MAX) + limits::COMMIT_BATCH_MAX)
+                * limits::JOURNAL_OBJECT_BYTES_MAX as usize,
             journaled: mountpaths * limits::JOURNAL_UNFILED_BYTES_MAX,
             hot: sizes.hot_bytes,
             origins: sizes.origin_bytes + sizes.origin_requests * limits::ORIGIN_REQUEST_BYTES,
-            remote_facts: REMOTE_FACTS_BYTES_MAX + 2 * sizes.spans_bytes,
+            remote_facts: fit.of(REMOTE_FACTS_BYTES_MAX) + 2 * sizes.spans_bytes,
             jobs: sizes.job_bytes,
             reads: mountpaths
-                * (limits::REMEMBERED_NAMES_MAX * size_of::<u64>() + weir_store::SLOT_TABLES_BYTES),
+                * (fit.of(limits::REMEMBERED_NAMES_MAX) * size_of::<u64>() + weir_store::SLOT_TABLES_BYTES),
+            messages: fit.of(limits::MESSAGES_BYTES_MAX),
             connections: shards * limits::CONNECTIONS_MAX,
             // A request's head, and the part of its body that arrived with it.
             connection: limits::HEAD_BYTES_MAX + (64 << 10),
@@ -60,7 +65,7 @@ impl MemoryBounds {
     }
 
     /// The sum of all parts except connections. Clients decide how many of those there are.
-    fn sum(&self) -> usize {
+    pub(crate) fn sum(&self) -> usize {
         self.io_buffers
             + self.indexes
             + self.to_commit
@@ -70,7 +75,7 @@ impl MemoryBounds {
             + self.jobs
             + self.reads
             + self.remote_facts
-            + limits::MESSAGES_BYTES_MAX
+            + self.messages
     }
 }
 
@@ -86,6 +91,7 @@ impl fmt::Display for MemoryBounds {
             remote_facts,
             jobs,
             reads,
+            messages,
             connections,
             connection,
         } = self;
@@ -104,7 +110,7 @@ impl fmt::Display for MemoryBounds {
             jobs >> 20,
             reads >> 20,
             remote_facts >> 20,
-            limits::MESSAGES_BYTES_MAX >> 20,
+            messages >> 20,
             connection >> 10,
         )
     }
@@ -116,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_sum_has_every_part() {
-        let text = MemoryBounds::of(2, 8, 3, Sizes::default()).to_string();
+        let text = MemoryBounds::of(2, 8, 3, Sizes::default(), Fit::FULL).to_string();
         let (sum, parts) = text.split_once(" MiB (").unwrap();
         let (parts, _) = parts.split_once(')').unwrap();
         let numbers = parts.split(", ").map(|part| part.split(' ').next().unwrap().parse::<usize>().unwrap());

@@ -64,7 +64,7 @@ pub(crate) fn cache_traffic(shards: &[Arc<ShardMetrics>], origins: &OriginsHandl
 }
 
 /// The metrics of the shards and of a disk set, in Prometheus's text format.
-pub(crate) fn text(shards: &[Arc<ShardMetrics>], set: &DiskSet) -> String {
+pub(crate) fn text(shards: &[Arc<ShardMetrics>], set: &DiskSet, emptied: u64) -> String {
     let mut out = Metrics::default();
     render_metrics(&mut out, shards);
     type Figure = (&'static str, Kind, &'static str, fn(&Disk) -> u64);
@@ -105,6 +105,8 @@ pub(crate) fn text(shards: &[Arc<ShardMetrics>], set: &DiskSet) -> String {
     for (path, value) in disks.chain(set.away.iter().map(|away| (&away.path, 0))) {
         out.sample(&[("mountpath", &path.display())], value);
     }
+    out.begin("weir_disks_emptied_total", Counter, "Disks that were found empty and taken in again.");
+    out.sample(&[], emptied);
     out.begin("weir_stall_slept_longest_seconds", Gauge, "The longest step in which a shard slept.");
     for (shard, metrics) in shards.iter().enumerate() {
         out.sample(&[("shard", &shard)], metrics.stall_slept_longest.load(Ordering::Relaxed) as f64 / 1e6);
@@ -129,7 +131,7 @@ mod tests {
     /// Checks names, types and help texts by the rules of `promtool check metrics`.
     #[test]
     fn names_follow_prometheus() {
-        let text = text(&[Arc::default()], &DiskSet::new(1, Vec::new(), Vec::new(), true));
+        let text = text(&[Arc::default()], &DiskSet::new(1, Vec::new(), Vec::new(), true), 0);
         let types: Vec<(&str, &str)> =
             text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')).collect();
         assert!(types.len() > 20, "{types:?}");

@@ -17,6 +17,21 @@ pub(crate) fn of(path: &Path) -> Option<Mount> {
     Mount::all().ok()?.into_iter().find(|mount| mount.number == number)
 }
 
+/// The mount through which `path` is reached, and the rest of the path below it. Several mounts may show one file system.
+pub(crate) fn containing(path: &Path) -> Option<(Mount, PathBuf)> {
+    let path = path.canonicalize().ok()?;
+    let above = Mount::all().ok()?.into_iter().filter(|mount| path.starts_with(&mount.point));
+    // Of the mounts at one point, the last one hides the others.
+    let mount = above.max_by_key(|mount| mount.point.components().count())?;
+    let rest = path.strip_prefix(&mount.point).ok()?.to_owned();
+    Some((mount, rest))
+}
+
+/// The directory on which the file system of `path` is mounted.
+pub fn point_of(path: &Path) -> Option<PathBuf> {
+    containing(path).map(|(mount, _)| mount.point)
+}
+
 /// Name and counters of the disk below `path`. `None` if the file system has no disk of its own (tmpfs,
 /// overlay).
 pub(crate) fn disk(path: &Path) -> Option<(String, DiskCounters)> {

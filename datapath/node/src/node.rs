@@ -94,10 +94,11 @@ impl Node {
         let stop_signals = StopSignals::listen()?;
         let doubts = preflight::before_start(&config)?;
         let plan = HostPlan::of(&config)?;
-        for doubt in doubts.into_iter().chain(plan.doubt()) {
+        for doubt in doubts.into_iter().chain(plan.doubts(&config)) {
             tracing::warn!("{doubt}");
         }
         weir_threads::adopt(plan.threads.clone());
+        plan.fit.adopt();
         let locks = ProcessLocks::take(&config.dir, config.listeners().map(|(_, address)| address))?;
         let certificates = config.tls.as_ref().map(Certificates::start).transpose()?;
         let issuers = Issuers::start(&config)?;
@@ -120,13 +121,14 @@ impl Node {
             of_several: config.intra_control.is_some(),
             boot: BootId(boot),
             closed: closed.clone(),
+            reserved_percent: config.reserved_percent,
         };
         let disk_manager = DiskManager::open(disk_manager_config, &config.mountpaths)?;
         let mountpaths: Vec<&Path> = config.mountpaths.iter().map(PathBuf::as_path).collect();
         for doubt in preflight::doubts_of_disks(&config.dir, &mountpaths) {
             tracing::warn!("{doubt}");
         }
-        let (disks, labels) = (disk_manager.disks(), disk_manager.labels());
+        let (disks, labels, emptied) = (disk_manager.disks(), disk_manager.labels(), disk_manager.emptied());
         let walker = Walkers::start(disks.clone()).map_err(shard_error)?;
         let disk_manager = disk_manager.run(walker.port.clone())?;
         let origins = origins(&config, plan.sizes)?;
@@ -154,6 +156,7 @@ impl Node {
             turn: AtomicUsize::default(),
             promote: promote.clone(),
             labels,
+            emptied,
             health: HealthChecks::default(),
             etl: etl::Host::new(&transformers),
         };
@@ -253,6 +256,16 @@ impl Node {
     pub fn endpoints(&self) -> Vec<String> {
         let scheme = if self.config.tls.is_some() { "https" } else { "http" };
         vec![format!("{scheme}://{}", self.config.listen)]
+    }
+
+    /// Fails with the reason unless the node does its full share of the cluster's work.
+    pub fn in_service(&self) -> Result<(), weir_control::NotInService> {
+        self.control.in_service()
+    }
+
+    /// Whether SIGINT or SIGTERM has arrived.
+    pub fn is_asked_to_stop(&self) -> bool {
+        self.stop_signals.came()
     }
 
     /// Waits for SIGINT or SIGTERM. Returns at once if a signal has arrived since the start.
@@ -381,7 +394,8 @@ pub(crate) fn control_config(config: &NodeConfig) -> Result<ControlConfig, NodeE
         intra_data: intra(&config.advertise.intra_data, config.intra_data),
         ..MemberConfig::new(config.dir.join(STATE_DIR), public.clone())
     };
-    Ok(ControlConfig { peers, openers: keys::openers(config)?, ..ControlConfig::new(member) })
+    let (openers, replaces_predecessors) = (keys::openers(config)?, config.replace_predecessor);
+    Ok(ControlConfig { peers, openers, replaces_predecessors, ..ControlConfig::new(member) })
 }
 
 pub(crate) fn origins(config: &NodeConfig, sizes: limits::Sizes) -> Result<Origins, NodeError> {

@@ -5,19 +5,23 @@ use std::time::Duration;
 use weir_ring::{ReactorConfig, sys};
 use weir_shard::Reading;
 use weir_threads::{Place, Plan, Topology, Wishes};
-use weir_types::limits::{self, Hardware, Sizes};
+use weir_types::limits::{self, Fit, Hardware, Sizes};
 
 use crate::memory_bounds::MemoryBounds;
 use crate::{NodeConfig, NodeError, memory};
 
 /// Number of files that one shard may keep open besides its connections.
 const FILES_PER_SHARD: u64 = 512;
+/// A node with little memory still has this many requests in flight at origins.
+const ORIGIN_REQUESTS_MIN: usize = 256;
 
 /// How a node uses its host.
 #[derive(Clone, Debug)]
 pub(crate) struct HostPlan {
     pub(crate) threads: Plan,
     pub(crate) sizes: Sizes,
+    /// How far the tables and queues of a fixed size shrink for the memory.
+    pub(crate) fit: Fit,
     hardware: Hardware,
     /// The memory of the node, if the kernel names it.
     memory: Option<u64>,
@@ -44,21 +48,42 @@ impl HostPlan {
         let memory = memory::bytes_max();
         let hardware =
             Hardware { cores: threads.cores(), memory: memory.unwrap_or(Hardware::SMALL.memory), open_files };
-        Ok(Self { sizes: Sizes::of(hardware, threads.shards()), threads, hardware, memory })
+        let sizes = Sizes::of(hardware, threads.shards());
+        let full = Self { sizes, fit: Fit::FULL, threads, hardware, memory };
+        // A quarter stays for connections, the program and the page cache.
+        let is_small_enough =
+            |fit| full.fitted(fit).memory_bounds(config).sum() as u64 <= hardware.memory / 4 * 3;
+        Ok(full.fitted(Fit::largest(is_small_enough)))
     }
 
-    /// A warning if the host's limit of open files is too low for the shards.
-    pub(crate) fn doubt(&self) -> Option<String> {
+    fn fitted(&self, fit: Fit) -> Self {
+        let origin_requests =
+            fit.of(self.sizes.origin_requests).max(ORIGIN_REQUESTS_MIN.min(self.sizes.origin_requests));
+        Self { fit, sizes: Sizes { origin_requests, ..self.sizes }, ..self.clone() }
+    }
+
+    /// The I/O buffers of a shard. A number that the operator has chosen stays.
+    fn buffers(&self, config: &NodeConfig) -> usize {
+        if config.buffers == limits::IO_BUFFERS { self.fit.of(config.buffers) } else { config.buffers }
+    }
+
+    /// Warnings if the host has too few open files or too little memory for the shards.
+    pub(crate) fn doubts(&self, config: &NodeConfig) -> impl Iterator<Item = String> + use<> {
         let files = self.hardware.open_files;
-        (files < self.threads.shards() as u64 * FILES_PER_SHARD).then(|| {
+        let (bound, memory) = (self.memory_bounds(config).sum() as u64 >> 20, self.hardware.memory >> 20);
+        let of_files = (files < self.threads.shards() as u64 * FILES_PER_SHARD).then(|| {
             format!("only {files} files may be open: connections beyond that are refused (ulimit -n)")
-        })
+        });
+        let of_memory = (bound > memory).then(|| {
+            format!("the node may take {bound} MiB of memory, and has {memory} MiB: give it more, or lower `shards` or `buffers`")
+        });
+        of_files.into_iter().chain(of_memory)
     }
 
     pub(crate) fn reactor(&self, config: &NodeConfig) -> ReactorConfig {
         ReactorConfig {
             spin: Duration::from_micros(if self.threads.shards_may_spin() { config.spin_us } else { 0 }),
-            buffers: config.buffers,
+            buffers: self.buffers(config),
             ..ReactorConfig::default()
         }
     }
@@ -75,7 +100,13 @@ impl HostPlan {
     }
 
     pub(crate) fn memory_bounds(&self, config: &NodeConfig) -> MemoryBounds {
-        MemoryBounds::of(self.threads.shards(), config.buffers, config.mountpaths.len(), self.sizes)
+        MemoryBounds::of(
+            self.threads.shards(),
+            self.buffers(config),
+            config.mountpaths.len(),
+            self.sizes,
+            self.fit,
+        )
     }
 
     /// The plan in words, a line for each topic.

@@ -28,7 +28,7 @@ const NO_AUDIENCES: &str = "auth.audiences is not set: a token that an issuer ma
 /// for each setting that is allowed but probably a mistake.
 pub fn check(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
     let mut doubts = before_start(config)?;
-    doubts.extend(HostPlan::of(config)?.doubt());
+    doubts.extend(HostPlan::of(config)?.doubts(config));
     doubts.extend(crate::probes::of_host(config)?);
     doubts.extend(cluster_https::doubts(config));
     doubts.extend(doubt_of_first_seed(config));

@@ -69,6 +69,12 @@ struct Known {
     /// The operator sets this if the disk is lost and an empty one is mounted at its path.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     replaced: bool,
+    /// Its file system, and its path within that. An empty directory with the same seat is this disk, emptied.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    seat: String,
+    /// It has just been found empty. This is never stored, because the disk may be unmounted at the next start.
+    #[serde(skip)]
+    is_emptied: bool,
 }
 
 /// The state of a disk.
@@ -160,7 +166,7 @@ impl Registry {
         for (path, known) in &mut self.mountpaths {
             let told = told.contains(path);
             known.standing = match known.standing {
-                Standing::Disabled if known.replaced => Standing::Attached,
+                Standing::Disabled if known.replaced || known.is_emptied => Standing::Attached,
                 Standing::Attached if !told && known.given => Standing::Removed,
                 Standing::Removed if told => Standing::Attached,
                 other => other,
@@ -273,8 +279,8 @@ impl Registry {
             cluster: cluster.to_owned(),
             node: node.to_owned(),
             mountpath: known.map(|k| k.uuid.clone()).or_else(|| (!marked).then(fresh)),
-            epoch_min: known.map_or(0, |k| k.epoch),
-            create: known.is_none(),
+            epoch_min: known.filter(|k| !k.is_emptied).map_or(0, |k| k.epoch),
+            create: known.is_none_or(|k| k.is_emptied),
         }
     }
 
@@ -291,8 +297,35 @@ impl Registry {
             label,
             any: false,
             replaced: false,
+            seat: String::new(),
+            is_emptied: false,
         };
         self.mountpaths.insert(key(path), known);
+    }
+
+    /// Stores the seat of a known disk.
+    pub(crate) fn seat(&mut self, path: &Path, seat: String) {
+        if let Some(known) = self.mountpaths.get_mut(&key(path)) {
+            known.seat = seat;
+        }
+    }
+
+    /// The disks in one of these states with their seats, without those that an operator has taken out.
+    pub(crate) fn seats(&self, standings: &[Standing]) -> impl Iterator<Item = (PathBuf, String)> {
+        let counts =
+            |known: &Known| standings.contains(&known.standing) && known.why != weir_work::BY_COMMAND;
+        let known = self.mountpaths.iter().filter(move |(_, known)| counts(known) && !known.seat.is_empty());
+        known.map(|(path, known)| (path.into(), known.seat.clone()))
+    }
+
+    /// Lets a known disk get its identity anew, or ends that permission. The disk keeps its UUID, so that a crash
+    /// before the next write of the registry leaves a disk that fits it.
+    pub(crate) fn set_emptied(&mut self, path: &Path, is_emptied: bool) {
+        if let Some(known) = self.mountpaths.get_mut(&key(path)) {
+            known.is_emptied = is_emptied;
+            // Other disks may have copies of its objects.
+            (self.lost, self.settled, self.even) = (true, false, false);
+        }
     }
 
     /// Stores the label of a known disk.

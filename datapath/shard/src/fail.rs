@@ -108,6 +108,10 @@ impl Failure {
     /// interrupt downloads.
     pub fn log_cut(&self, request: &str) {
         match self {
+            Self::Conn(error @ ConnError::Stalled(_)) => {
+                crate::metrics::STALLED_ANSWERS.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+                tracing::info!(request, "an answer is ended, because its client pauses: {error}");
+            }
             Self::Conn(error) => tracing::debug!(request, "the client went away: {error}"),
             error => tracing::warn!(request, "body cut short: {error}"),
         }

@@ -72,6 +72,10 @@ struct OpMetrics {
     served_nanos: AtomicU64,
     /// Bytes of bodies sent.
     sent: AtomicU64,
+    /// Requests that came from clients and were not redirected. Over all nodes, each request of a client counts once.
+    public_requests: AtomicU64,
+    /// Those that were answered with an error.
+    public_errors: AtomicU64,
     /// Work that was done for clients, in units of [`UNIT_BYTES`].
     client_units: AtomicU64,
     /// Its time, in nanoseconds.
@@ -86,6 +90,13 @@ struct OpMetrics {
 fn add(counter: &AtomicU64, more: u64) {
     counter.store(counter.load(Relaxed).wrapping_add(more), Relaxed);
 }
+
+fn is_redirect(status: u16) -> bool {
+    matches!(status, 301 | 302 | 307 | 308)
+}
+
+/// Answers of this process that were ended because their client took no bytes.
+pub(crate) static STALLED_ANSWERS: AtomicU64 = AtomicU64::new(0);
 
 /// Requests that were answered as asked: neither refused nor sent to another node.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -116,6 +127,10 @@ pub struct ShardMetrics {
     pub bytes_in: AtomicU64,
     /// Bytes of bodies sent.
     pub bytes_out: AtomicU64,
+    /// Bytes of objects that came from clients, and not from other nodes.
+    public_in: AtomicU64,
+    /// Bytes of objects that went to clients.
+    public_out: AtomicU64,
     /// Objects whose files are kept open.
     pub open_objects: AtomicU64,
     /// Bytes of objects kept in memory.
@@ -160,6 +175,8 @@ impl Default for ShardMetrics {
             nanos: AtomicU64::new(0),
             served_nanos: AtomicU64::new(0),
             sent: AtomicU64::new(0),
+            public_requests: AtomicU64::new(0),
+            public_errors: AtomicU64::new(0),
             client_units: AtomicU64::new(0),
             client_nanos: AtomicU64::new(0),
             classes: std::array::from_fn(|_| AtomicU64::new(0)),
@@ -175,6 +192,8 @@ impl Default for ShardMetrics {
             offloaded: AtomicU64::new(0),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
+            public_in: AtomicU64::new(0),
+            public_out: AtomicU64::new(0),
             open_objects: AtomicU64::new(0),
             hot_bytes: AtomicU64::new(0),
             object_hits: AtomicU64::new(0),
@@ -202,7 +221,7 @@ impl ShardMetrics {
         add(&m.requests, 1);
         add(&m.nanos, nanos);
         match status {
-            301 | 302 | 307 | 308 => add(&m.redirected, 1),
+            _ if is_redirect(status) => add(&m.redirected, 1),
             404 => {
                 add(&m.errors, 1);
                 add(&m.absent, 1);
@@ -228,6 +247,20 @@ impl ShardMetrics {
         let (m, units) = (&self.ops[op as usize], 1 + sent.max(received) / UNIT_BYTES);
         add(&m.client_units, units);
         add(&m.client_nanos, (took.as_nanos() as u64).min(units.saturating_mul(UNIT_NANOS_MAX)));
+    }
+
+    /// Counts a request that came to the listener for clients. Call this just before [`Self::record`].
+    pub(crate) fn record_public(&self, op: Op, status: u16, received: u64) {
+        if is_redirect(status) {
+            return;
+        }
+        let m = &self.ops[op as usize];
+        add(&m.public_requests, 1);
+        add(&m.public_errors, u64::from(status >= 400));
+        add(&self.public_out, self.bytes_out.load(Relaxed).wrapping_sub(self.assigned_out.load(Relaxed)));
+        if matches!(op, Op::Put | Op::Multipart) {
+            add(&self.public_in, received);
+        }
     }
 
     /// The units of work that one operation has done for clients so far, and their time in nanoseconds.
@@ -284,6 +317,28 @@ pub fn render(out: &mut Metrics, shards: &[std::sync::Arc<ShardMetrics>]) {
     for (shard, op, m) in ops.clone() {
         out.sample(&[("shard", &shard), ("op", &op)], m.errors.load(Relaxed));
     }
+    type OfClients = (&'static str, &'static str, fn(&OpMetrics) -> &AtomicU64);
+    let of_clients: [OfClients; 2] = [
+        ("weir_client_requests_total", "Requests of clients, without redirects and relays.", |m| {
+            &m.public_requests
+        }),
+        ("weir_client_errors_total", "Those answered with 4xx or 5xx.", |m| &m.public_errors),
+    ];
+    for (name, help, field) in of_clients {
+        out.begin(name, Counter, help);
+        for (op, label) in Op::ALL {
+            out.sample(
+                &[("op", &label)],
+                shards.iter().map(|s| field(&s.ops[op as usize]).load(Relaxed)).sum::<u64>(),
+            );
+        }
+    }
+    out.begin(
+        "weir_stalled_answers_total",
+        Counter,
+        "Answers that were ended because their client took no bytes.",
+    );
+    out.sample(&[], STALLED_ANSWERS.load(Relaxed));
     out.begin("weir_request_seconds", Kind::Summary, "Time from request head to last byte.");
     for (shard, op, m) in ops {
         let Some(h) = m.micros.lock().ok().filter(|h| !h.is_empty()) else { continue };
@@ -315,7 +370,7 @@ pub fn render(out: &mut Metrics, shards: &[std::sync::Arc<ShardMetrics>]) {
         out.part("_count", &[("op", &name)], all);
     }
     type Single = (&'static str, Kind, &'static str, fn(&ShardMetrics) -> &AtomicU64);
-    let singles: [Single; 19] = [
+    let singles: [Single; 21] = [
         ("weir_connections", Gauge, "Connections open.", |m| &m.connections),
         ("weir_connections_accepted_total", Counter, "Connections accepted.", |m| &m.accepted),
         ("weir_tls_connections_total", Counter, "Connections accepted with TLS.", |m| &m.encrypted),
@@ -324,6 +379,8 @@ pub fn render(out: &mut Metrics, shards: &[std::sync::Arc<ShardMetrics>]) {
         }),
         ("weir_received_bytes_total", Counter, "Bytes of bodies received.", |m| &m.bytes_in),
         ("weir_sent_bytes_total", Counter, "Bytes of bodies sent.", |m| &m.bytes_out),
+        ("weir_client_received_bytes_total", Counter, "Bytes that came from clients.", |m| &m.public_in),
+        ("weir_client_sent_bytes_total", Counter, "Bytes that went to clients.", |m| &m.public_out),
         ("weir_open_objects", Gauge, "Objects whose files are kept open.", |m| &m.open_objects),
         ("weir_hot_bytes", Gauge, "Bytes of objects kept in memory.", |m| &m.hot_bytes),
         ("weir_unpacked_bytes_total", Counter, "Compressed bytes that were read to unpack archives.", |m| {

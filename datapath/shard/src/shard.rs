@@ -413,6 +413,7 @@ fn watch_stalls(handle: &Handle, index: usize, metrics: Arc<ShardMetrics>) {
             match stall.how {
                 // Each start reads the pages of the program. The metric shows whether that goes on.
                 StallCause::Paged => tracing::debug!(shard = index, "{stall}"),
+                _ if stall.took < STALL_WARNED_MIN => tracing::debug!(shard = index, "{stall}"),
                 _ => tracing::warn!(shard = index, "{stall}"),
             }
         }
@@ -421,6 +422,8 @@ fn watch_stalls(handle: &Handle, index: usize, metrics: Arc<ShardMetrics>) {
 
 /// Interval between checks of the cached open objects. An idle shard wakes up for them too.
 const HOUSEKEEPING_TICK: Duration = Duration::from_millis(100);
+/// Shorter stalls occur on any busy host, so the log has them only at the level debug.
+const STALL_WARNED_MIN: Duration = Duration::from_millis(100);
 /// A step of a shard that takes longer than this is a stall.
 const STALL_MIN: Duration = Duration::from_millis(2);
 /// At most one stall is logged in this time. All are counted.

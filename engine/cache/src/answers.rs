@@ -4,7 +4,7 @@
 
 use weir_cluster::hrw;
 use weir_store::clock::Clock;
-use weir_types::limits::{CONFIRMATIONS_MAX, ORIGIN_ANSWERS_BYTES_MAX};
+use weir_types::limits::{CONFIRMATIONS_MAX, ORIGIN_ANSWERS_BYTES_MAX, fitted};
 use weir_types::{Bucket, ObjectName};
 
 use crate::cache::{Moment, Name};
@@ -41,8 +41,8 @@ impl Subject {
 impl Default for Answers {
     fn default() -> Self {
         Self {
-            kept: Stripes::new(|| Clock::new([usize::MAX, ORIGIN_ANSWERS_BYTES_MAX / STRIPES])),
-            confirmed: Stripes::new(|| Clock::new([CONFIRMATIONS_MAX / STRIPES, 0])),
+            kept: Stripes::new(|| Clock::new([usize::MAX, fitted(ORIGIN_ANSWERS_BYTES_MAX) / STRIPES])),
+            confirmed: Stripes::new(|| Clock::new([fitted(CONFIRMATIONS_MAX) / STRIPES, 0])),
         }
     }
 }

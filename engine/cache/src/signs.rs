@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use weir_types::limits::SIGNS_MAX;
+use weir_types::limits::{SIGNS_MAX, fitted};
 
 use crate::cache::Moment;
 use crate::stripes::{STRIPES, Stripes};
@@ -40,7 +40,7 @@ impl Signs {
 
     pub(crate) fn note(&self, digest: u64, now: Moment) {
         let mut names = self.names.lock(digest);
-        if names.recent.len() >= SIGNS_MAX / STRIPES / 2 {
+        if names.recent.len() >= fitted(SIGNS_MAX) / STRIPES / 2 {
             names.forgotten = names.earlier.values().copied().fold(names.forgotten, Moment::max);
             names.earlier = std::mem::take(&mut names.recent);
         }

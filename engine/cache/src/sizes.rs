@@ -4,7 +4,7 @@
 //! would take a part of the new one for the whole. The owner recognises such a read by its last byte, and refuses it.
 
 use weir_store::clock::Clock;
-use weir_types::limits::SHOWN_SIZES_MAX;
+use weir_types::limits::{SHOWN_SIZES_MAX, fitted};
 
 use crate::cache::{Moment, SECOND};
 use crate::stripes::{STRIPES, Stripes};
@@ -17,7 +17,7 @@ pub(crate) struct Sizes(Stripes<Clock<(u64, Moment)>>);
 
 impl Default for Sizes {
     fn default() -> Self {
-        Self(Stripes::new(|| Clock::new([SHOWN_SIZES_MAX / STRIPES, 0])))
+        Self(Stripes::new(|| Clock::new([fitted(SHOWN_SIZES_MAX) / STRIPES, 0])))
     }
 }
 

@@ -161,6 +161,17 @@ impl Bmd {
         self.replicas().is_some_and(|replicas| replicas.is_handing_over)
     }
 
+    /// The buckets whose objects are on one target only, and have no origin.
+    pub fn unprotected(&self) -> impl Iterator<Item = &Bucket> {
+        let has_own_objects = |bucket: &&Bucket| {
+            !bucket.is_remote() && bucket.slices_of().is_none() && self.behind(bucket).is_none()
+        };
+        self.iter()
+            .map(|(bucket, _)| bucket)
+            .filter(has_own_objects)
+            .filter(|bucket| !self.is_protected(bucket))
+    }
+
     /// Whether the objects of the bucket are on several targets.
     pub fn is_protected(&self, bucket: &Bucket) -> bool {
         self.replicas().is_some_and(|replicas| self.get(bucket).is_some_and(|info| replicas.has(info.bid)))

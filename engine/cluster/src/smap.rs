@@ -144,6 +144,12 @@ impl Node {
         }
     }
 
+    /// The host by which people know the node: its name if it advertises one, or else its address.
+    pub fn host(&self) -> &str {
+        let mut hosts = [&self.public.host, &self.intra_control.host].into_iter();
+        hosts.find(|host| host.parse::<std::net::IpAddr>().is_err()).unwrap_or(&self.public.host)
+    }
+
     /// Whether the leader has contact with the node.
     pub fn is_here(&self) -> bool {
         !self.flags.any(NodeFlags::AWAY)

@@ -84,6 +84,12 @@ impl Space {
     pub fn total(&self) -> u64 {
         self.used.saturating_add(self.free)
     }
+
+    /// The space that remains if `percent` of the total stay free for other programs.
+    #[must_use]
+    pub fn without(self, percent: u8) -> Self {
+        Self { free: self.free.saturating_sub(self.total() / 100 * u64::from(percent)), ..self }
+    }
 }
 
 /// The few operations that the store needs from a disk. Paths are relative to the mountpath, and symbolic

@@ -67,6 +67,8 @@ pub struct MountpathOptions {
     pub clock: Arc<CommitClock>,
     /// The lowest epoch that this attachment may get.
     pub epoch_min: u64,
+    /// The part of the file system that stays free for other programs, in percent. It counts neither as used nor as free.
+    pub reserved_percent: u8,
 }
 
 impl MountpathOptions {
@@ -80,6 +82,7 @@ impl MountpathOptions {
             keeps_names: true,
             clock: Arc::default(),
             epoch_min: 0,
+            reserved_percent: 0,
         }
     }
 }
@@ -151,7 +154,7 @@ impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
         let (identity, record_bytes_max) =
             identity::attach(disk, attach, options.epoch_min, options.keeps_names).await?;
         options.clock.begin(identity.epoch);
-        let space = disk.space().await?;
+        let space = disk.space().await?.without(options.reserved_percent);
         let mountpath = Self {
             index: Index::new(options.index_bytes_max),
             names: NameIndex::default(),
@@ -296,6 +299,7 @@ impl<F> Mountpath<F> {
     }
 
     pub(crate) fn note_space(&self, space: Space) {
+        let space = space.without(self.options.reserved_percent);
         self.used.store(space.used, Ordering::Relaxed);
         self.free.store(space.free, Ordering::Relaxed);
         self.files[0].store(space.files, Ordering::Relaxed);

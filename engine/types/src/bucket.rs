@@ -140,6 +140,16 @@ impl Bucket {
         Self { provider, namespace: Namespace::default(), name }
     }
 
+    /// The names of buckets for a message. Of many, only the first ones are named.
+    pub fn listed(buckets: &[Self]) -> String {
+        const NAMED_MAX: usize = 20;
+        let named = Vec::from_iter(buckets.iter().take(NAMED_MAX).map(ToString::to_string)).join(", ");
+        match buckets.len().saturating_sub(NAMED_MAX) {
+            0 => named,
+            more => format!("{named} and {more} more buckets"),
+        }
+    }
+
     /// The bucket in which the sort with this ID keeps its runs.
     pub fn of_sort(id: BucketName) -> Self {
         let namespace = Namespace { uuid: String::new(), name: SORTS_NAMESPACE.into() };

@@ -63,3 +63,6 @@ pub use template::Template;
 pub use text::without_byte_order_mark;
 pub use versions::{Deleted, NULL_VERSION, VersionEntry, VersionsPage, VersionsQuery};
 pub use write_log::{LoggedWrite, OriginWrites, WriteLog, WriteOutcome, WritesCursor};
+
+/// With this header field, a client of the AIS API has a gateway relay its request for an object instead of redirecting it.
+pub const RELAY_HEADER: &str = "weir-relay";

@@ -8,6 +8,7 @@ mod cache;
 mod documents;
 mod etl;
 mod eviction;
+mod fit;
 mod hub;
 mod jobs;
 mod load;
@@ -24,6 +25,7 @@ pub use cache::*;
 pub use documents::*;
 pub use etl::*;
 pub use eviction::*;
+pub use fit::*;
 pub use hub::*;
 pub use jobs::*;
 pub use load::*;
@@ -92,10 +94,6 @@ pub const COMMIT_BATCH_MAX: usize = 64;
 
 /// Largest object whose content goes through the journal of its mountpath, in bytes.
 pub const JOURNAL_OBJECT_BYTES_MAX: u64 = 64 << 10;
-/// Memory of one mountpath for the content of objects that go through the journal, in bytes. It covers those in the
-/// committer's queue, and those of the batch in progress.
-pub const COMMIT_BODIES_BYTES_MAX: usize =
-    (COMMIT_QUEUE_MAX + COMMIT_BATCH_MAX) * JOURNAL_OBJECT_BYTES_MAX as usize;
 /// Name and client metadata of an object that goes through the journal, in bytes. Up to this size its record
 /// fits into an extended attribute on every file system.
 pub const JOURNAL_ATTRS_BYTES_MAX: usize = 600;

@@ -22,7 +22,9 @@ pub use cleanup::{Cleanup, ColdObject, UploadTest};
 pub use etl::EtlHost;
 pub use files::{Files, PromoteCall};
 pub use host::{CacheTraffic, DiskCounters, Host, NodeLoad};
-pub use mountpaths::{BY_COMMAND, MountpathAction, MountpathChange, MountpathFacts, Mountpaths, percent};
+pub use mountpaths::{
+    BY_COMMAND, EMPTIED_DISKS, MountpathAction, MountpathChange, MountpathFacts, Mountpaths, percent,
+};
 pub use objects::{LocalPage, Objects, Place, Read, Upload};
 pub use pieces::{Contents, MakeCall, Missing, ReadCall, ReadWhat};
 pub use remote::{FetchReport, Queues, Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};

@@ -30,6 +30,8 @@ pub trait Mountpaths: Send + Sync {
 
 /// The reason shown for a mountpath that a user took out of service.
 pub const BY_COMMAND: &str = "by command";
+/// The name of the statistic that counts the disks which a target has found empty and taken in again.
+pub const EMPTIED_DISKS: &str = "disk.emptied.n";
 
 /// State and space of a mountpath.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

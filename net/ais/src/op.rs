@@ -365,6 +365,8 @@ pub enum HealthQuery {
     Ready,
     /// Whether the cluster has started and its leader could start a rebalance.
     PrimaryReady,
+    /// Whether the node does its full share of the work, so that the next node may restart. AIS has no such query.
+    InService,
     /// Whether the node is the leader.
     IsPrimary,
     /// The node's state as JSON.

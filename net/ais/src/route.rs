@@ -265,6 +265,7 @@ fn health(query: &Query<'_>) -> HealthQuery {
         () if query.flag("cii-apr") => HealthQuery::State { primary: true },
         () if query.flag("cii") => HealthQuery::State { primary: false },
         () if query.flag("prr") => HealthQuery::PrimaryReady,
+        () if query.flag("in_service") => HealthQuery::InService,
         () if query.flag("apr") => HealthQuery::IsPrimary,
         () if query.flag("readiness") => HealthQuery::Ready,
         () => HealthQuery::Alive,

@@ -225,6 +225,7 @@ fn everything_else() {
         ("", HealthQuery::Alive),
         ("prr=true", HealthQuery::PrimaryReady),
         ("readiness=true", HealthQuery::Ready),
+        ("in_service=true", HealthQuery::InService),
         ("apr=true", HealthQuery::IsPrimary),
         ("cii=true", HealthQuery::State { primary: false }),
         ("cii-apr=true", HealthQuery::State { primary: true }),

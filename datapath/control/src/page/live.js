@@ -124,7 +124,8 @@ const showState = live => {
   state.textContent = bad ? bad + ' critical' : problems.length ? problems.length + (problems.length > 1 ? ' warnings' : ' warning') : 'all well';
   state.className = bad ? 'bad' : problems.length ? 'warn' : 'good';
   document.title = (problems.length ? '(' + problems.length + ') ' : '') + 'Weir';
-  at('cluster').textContent = `cluster ${cluster.uuid} · ${live.nodes.length} nodes · ${cluster.buckets} ${cluster.buckets === 1 ? 'bucket' : 'buckets'} · version ${cluster.version}`;
+  const hosts = new Set(live.nodes.map(node => node.host)).size;
+  at('cluster').textContent = `cluster ${cluster.uuid} · ${live.nodes.length} nodes on ${hosts} ${hosts === 1 ? 'host' : 'hosts'} · ${cluster.buckets} ${cluster.buckets === 1 ? 'bucket' : 'buckets'} · version ${cluster.version}`;
   const list = at('problems');
   list.hidden = !problems.length;
   list.querySelector('ul').replaceChildren(...problems.map(({ severity, problem, action }) => {
@@ -150,6 +151,7 @@ const showState = live => {
     ['Evicted', row => row.evicted_bytes ? `${row.evicted_objects} (${size(row.evicted_bytes)})` : ''],
   ], live.cache);
   table('nodes', 'No nodes.', [
+    ['Host', node => node.host],
     ['Node', node => make('code', node.id)],
     ['Role', node => node.role + (node.leads ? ', leads' : '')],
     ['State', node => word(node.state)],
@@ -161,6 +163,7 @@ const showState = live => {
   ], live.nodes);
   table('disks', 'No disks.', [
     ['Disk', disk => make('code', disk.path)],
+    ['Host', disk => disk.host],
     ['Node', disk => make('code', disk.node)],
     ['State', disk => word(disk.state)],
     ['Space', disk => disk.total_bytes ? bar(disk.used_percent, `${disk.used_percent} % of ${size(disk.total_bytes)}`, KINDS[disk.state] ?? 'warn') : ''],

@@ -43,6 +43,9 @@ pub(super) struct Live {
     /// The doubts about the documents of buckets. The page shows them among the problems.
     #[serde(skip)]
     pub(super) doubts: Vec<(Bucket, String)>,
+    /// The buckets that lose objects with a disk.
+    #[serde(skip)]
+    pub(super) unprotected: Vec<Bucket>,
     pub(super) history: Series,
     pub(super) problems: Vec<Problem>,
 }
@@ -65,6 +68,10 @@ pub(super) struct NodeRow {
     pub(super) id: String,
     pub(super) role: &'static str,
     pub(super) address: String,
+    /// Its name, or its address if it has none.
+    pub(super) host: String,
+    /// Disks that it has found empty and taken in again since its start.
+    pub(super) emptied_disks: u64,
     /// The failure domain of a target; empty for none.
     pub(super) domain: String,
     /// `ok`, `away`, `silent` (did not answer this time), `maintenance` or `leaving`.
@@ -87,6 +94,7 @@ pub(super) struct NodeRow {
 #[derive(Serialize, Default, Clone, Debug)]
 pub(super) struct DiskRow {
     pub(super) node: String,
+    pub(super) host: String,
     pub(super) path: String,
     /// `ok`, `high` (above `space.highwm`), `full` (above `space.out_of_space`), `leaving` or `out`.
     pub(super) state: &'static str,
@@ -166,6 +174,7 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
         silent_origins,
         hidden: hidden(&view.bmd),
         doubts: doubts(&view),
+        unprotected: view.bmd.unprotected().cloned().collect(),
         history: core.figures.history.series(),
         problems: Vec::new(),
     };
@@ -212,6 +221,7 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
         role: if node.role == Role::Gateway { "gateway" } else { "target" },
         domain: view.smap.domains.stated(node.id.as_str()).to_owned(),
         address: node.public.to_string(),
+        host: node.host().to_owned(),
         state,
         away_since: since.map(str::to_owned),
         leads: node.id == view.smap.primary,
@@ -219,6 +229,7 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
     };
     if let Some(status) = status {
         row.uptime_seconds = status.stats.tracker.get("up.ns.time").copied().unwrap_or(0) / 1_000_000_000;
+        row.emptied_disks = status.stats.tracker.get(weir_work::EMPTIED_DISKS).copied().unwrap_or(0);
         let alerts = [
             (NodeStateFlags::CERTIFICATE_EXPIRED, "ended"),
             (NodeStateFlags::CERTIFICATE_INVALID, "refused"),
@@ -243,6 +254,7 @@ async fn disk_rows(core: &ControlCore, view: &ClusterView, target: &Node) -> Vec
             let why = states.get("why").and_then(|why| why.get(path)?.as_str());
             let mut row = DiskRow {
                 node: target.id.to_string(),
+                host: target.host().to_owned(),
                 path: path.to_owned(),
                 state,
                 why: why.map(str::to_owned),

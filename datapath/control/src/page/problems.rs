@@ -1,6 +1,7 @@
 //! Problems that the state of the cluster shows, and what to do about them.
 
 use serde::Serialize;
+use weir_types::Bucket;
 use weir_work::BY_COMMAND;
 
 use super::live::Live;
@@ -71,31 +72,40 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
 fn nodes(live: &Live, found: &mut Vec<Problem>) {
     for node in &live.nodes {
         let (id, since) = (&node.id, node.away_since.as_deref().unwrap_or("a moment ago"));
+        let named = format!("{id} on {}", node.host);
         match (node.state, node.role) {
             ("away", "target") => found.push(critical(
                 format!(
-                    "Target {id} is away since {since}: its objects answer 503, except in protected buckets"
+                    "Target {named} is away since {since}: its objects answer 503, except in protected buckets"
                 ),
-                format!("Start its process. If the host is lost: weir cluster remove --lost {id}"),
+                format!("Start its process, or bring its pod back. Only if its disks are lost for good: weir cluster remove --lost {id}"),
             )),
             ("away", _) => found.push(warning(
-                format!("Gateway {id} is away since {since}"),
+                format!("Gateway {named} is away since {since}"),
                 format!("Start its process. If the host is lost: weir cluster remove --lost {id}"),
             )),
             ("silent", _) => found.push(warning(
-                format!("Node {id} does not answer in time"),
+                format!("Node {named} does not answer in time"),
                 format!("Look at its host, and at its log: weir logs {id}"),
             )),
             _ => {}
         }
-        let replace = "Replace the files that [tls] names in its configuration. It needs no restart";
+        if node.emptied_disks > 0 && !live.unprotected.is_empty() {
+            let buckets = Bucket::listed(&live.unprotected);
+            found.push(critical(
+                format!("Target {named} has found a disk empty: the objects of {buckets} that were only on it are gone"),
+                "Write them again from their source. This notice ends with the node's next restart",
+            ));
+        }
+        let replace =
+            "Run weir certificate renew there, or replace the files that [tls] names. It needs no restart";
         found.extend(node.certificate.map(|state| match state {
-            "ended" => critical(format!("The certificate of {id} has ended: clients refuse it"), replace),
+            "ended" => critical(format!("The certificate of {named} has ended: clients refuse it"), replace),
             "refused" => warning(
-                format!("Node {id} refuses the files of its certificate, or they are not valid yet"),
+                format!("Node {named} refuses the files of its certificate, or they are not valid yet"),
                 format!("weir logs {id} --errors"),
             ),
-            _ => warning(format!("The certificate of {id} ends within two weeks"), replace),
+            _ => warning(format!("The certificate of {named} ends within two weeks"), replace),
         }));
     }
     let gateways = live.nodes.iter().filter(|node| node.role == "gateway").count();
@@ -110,21 +120,22 @@ fn nodes(live: &Live, found: &mut Vec<Problem>) {
 fn disks(live: &Live, found: &mut Vec<Problem>) {
     for disk in &live.disks {
         let (path, node) = (&disk.path, &disk.node);
+        let named = format!("{node} on {}", disk.host);
         match (disk.state, disk.why.as_deref()) {
             ("out", Some(BY_COMMAND)) => found.push(warning(
-                format!("Disk {path} of {node} was taken out of service"),
+                format!("Disk {path} of {named} was taken out of service"),
                 format!("weir mountpath enable {path} --node {node}"),
             )),
             ("out", why) => found.push(critical(
-                format!("Disk {path} of {node} has failed: {}", why.unwrap_or("unknown reason")),
+                format!("Disk {path} of {named} has failed: {}", why.unwrap_or("unknown reason")),
                 format!("If the disk is healthy: weir mountpath enable {path} --node {node}. Otherwise replace it"),
             )),
             ("full", _) => found.push(critical(
-                format!("Disk {path} of {node} is full ({} %): it refuses writes", disk.used_percent),
+                format!("Disk {path} of {named} is full ({} %): it refuses writes", disk.used_percent),
                 "Delete objects, evict remote ones (weir evict -r s3://BUCKET), or add a disk (weir mountpath attach)",
             )),
             ("high", _) => found.push(warning(
-                format!("Disk {path} of {node} is nearly full ({} %)", disk.used_percent),
+                format!("Disk {path} of {named} is nearly full ({} %)", disk.used_percent),
                 "Delete objects, evict remote ones (weir evict -r s3://BUCKET), or add a disk (weir mountpath attach)",
             )),
             _ => {}

@@ -9,7 +9,7 @@ use hyper::{Method, Request, StatusCode};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use weir_agreement::{Network, PeerAnswer, PeerCall, PeerError, Published, Transport};
-use weir_auth::{NOT_KNOWN, PEER_HEADER, PeerDenied, PeerKey, PeerTls, Statement};
+use weir_auth::{NOT_KNOWN, PEER_HEADER, PeerDenied, PeerKey, Statement};
 use weir_cluster::{ClusterUuid, Me, NodeId};
 use weir_types::limits::PEER_BODY_BYTES_MAX;
 
@@ -45,11 +45,12 @@ impl Network for PeersConfig {
 
     fn transport(&self, member: Option<(&ClusterUuid, &Published)>) -> Box<dyn Transport> {
         let Some((cluster, published)) = member else {
-            let tls = self.tls(&Me::default(), |_| None);
-            return Box::new(Peers::new(self.key.clone(), tls, NOT_KNOWN, NOT_KNOWN));
+            let connector = Connector::new(self.tls(&Me::default(), |_| None), None);
+            return Box::new(Peers::new(self.key.clone(), &connector, NOT_KNOWN, NOT_KNOWN));
         };
         let from = published.me().id().map_or(NOT_KNOWN, NodeId::as_str);
-        Box::new(Peers::new(self.key.clone(), self.published_tls(published), cluster.as_str(), from))
+        let connector = Connector::new(self.published_tls(published), Some(published.clone()));
+        Box::new(Peers::new(self.key.clone(), &connector, cluster.as_str(), from))
     }
 }
 
@@ -67,8 +68,7 @@ impl Transport for Peers {
 
 impl Peers {
     /// A client for the node `from` of `cluster`.
-    fn new(key: PeerKey, tls: Option<PeerTls>, cluster: &str, from: &str) -> Self {
-        let connector = Connector::new(tls);
+    fn new(key: PeerKey, connector: &Connector, cluster: &str, from: &str) -> Self {
         let pool = |idle_max| {
             Client::builder(TokioExecutor::new())
                 .pool_timer(TokioTimer::new())

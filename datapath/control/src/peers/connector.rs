@@ -12,10 +12,11 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, rustls};
 use tower_service::Service;
+use weir_agreement::Published;
 use weir_auth::{NOT_KNOWN, PeerDenied, PeerTls};
 use weir_types::limits::PEER_CALL_MILLIS_MAX;
 
-use super::PATH;
+use super::{PATH, moved};
 
 const CONNECT_MAX: Duration = Duration::from_millis(PEER_CALL_MILLIS_MAX);
 
@@ -27,14 +28,16 @@ type Failed = Box<dyn Error + Send + Sync>;
 pub(super) struct Connector {
     tcp: HttpConnector,
     tls: Option<PeerTls>,
+    /// The map, once this process belongs to a cluster.
+    published: Option<Published>,
 }
 
 impl Connector {
-    pub(super) fn new(tls: Option<PeerTls>) -> Self {
+    pub(super) fn new(tls: Option<PeerTls>, published: Option<Published>) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT_MAX));
-        Self { tcp, tls }
+        Self { tcp, tls, published }
     }
 
     /// The URL for requests to the node `to`. The node's ID is the user part of the URL, so the pool never
@@ -44,7 +47,10 @@ impl Connector {
     }
 
     async fn connect(mut self, url: Uri) -> Result<Stream, Failed> {
-        let socket = self.tcp.call(url.clone()).await?;
+        let (to, _) = url.authority().and_then(|at| at.as_str().split_once('@')).unwrap_or_default();
+        let (tcp, published) = (self.tcp.call(url.clone()), self.published.as_ref());
+        let by_name = async { tcp.await.map(TokioIo::into_inner) };
+        let socket = TokioIo::new(moved::connect(by_name, || moved::mapped(published?, to)).await?);
         let Some((tls, (settings, name))) = self.tls.as_ref().and_then(|tls| Some((tls, tls.client()?)))
         else {
             return Ok(socket.into());
@@ -52,7 +58,6 @@ impl Connector {
         let handshake = TlsConnector::from(settings).connect(name, TokioIo::new(socket));
         let stream = tokio::time::timeout(CONNECT_MAX, handshake).await?.map_err(explained)?;
         let other = tls.certificate(stream.get_ref().1)?;
-        let (to, _) = url.authority().and_then(|at| at.as_str().split_once('@')).unwrap_or_default();
         if to != NOT_KNOWN {
             tls.check(Some(&other), to)?;
         }

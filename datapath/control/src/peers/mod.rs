@@ -6,6 +6,7 @@
 
 mod client;
 mod connector;
+mod moved;
 mod refusals;
 mod server;
 mod socket;

@@ -95,7 +95,9 @@ impl Room {
         let names = usize::try_from(total / limits::DISK_BYTES_OF_REMEMBERED_NAME).unwrap_or(usize::MAX);
         Self {
             device: std::fs::metadata(path).ok().map(|found| found.dev()),
-            history: History::new(names.clamp(limits::REMEMBERED_NAMES_MIN, limits::REMEMBERED_NAMES_MAX)),
+            history: History::new(
+                names.clamp(limits::REMEMBERED_NAMES_MIN, limits::fitted(limits::REMEMBERED_NAMES_MAX)),
+            ),
             attached_ms: now_ms(),
             awaited: Awaited::default(),
             trend: Trend::default(),
@@ -322,7 +324,9 @@ fn fetching_since_ms(view: &ClusterView) -> Option<u64> {
 
 /// Asks the file system, which answers from memory. The committer's figure may be a second old.
 async fn space_now(volume: &Volume<RingDisk>) -> Space {
-    with_journal(volume, volume.disk().space().await.unwrap_or_else(|_| volume.mountpath().space()))
+    let mountpath = volume.mountpath();
+    let space = volume.disk().space().await.map(|space| space.without(mountpath.options().reserved_percent));
+    with_journal(volume, space.unwrap_or_else(|_| mountpath.space()))
 }
 
 /// The space once the small objects that wait in the journal have taken their inodes.

@@ -69,6 +69,11 @@ impl Ais<'_, '_> {
         }
     }
 
+    /// Whether the client may be sent to another node. It is redirected once at most, and never if it asks for a relay.
+    pub(super) fn may_redirect(&self, asked: &Asked<'_>) -> bool {
+        asked.marker.is_none() && self.request.head.header(weir_types::RELAY_HEADER).is_none()
+    }
+
     /// Answers a request for an object that another node owns.
     pub(super) async fn elsewhere(
         &self,
@@ -83,8 +88,8 @@ impl Ais<'_, '_> {
             return Err(Failure::Place(PlaceError::Elsewhere(Box::new(there.clone()))).into());
         }
         let moving = there.view.moving.is_some() && matches!(method, Method::Get | Method::Head);
-        if asked.marker.is_some() || moving && there.view.me.gateway.is_none() {
-            // The gateway or the client used another map than this target.
+        if !self.may_redirect(asked) || moving && there.view.me.gateway.is_none() {
+            // The gateway or the client used another map than this target, or the client reaches only this node.
             let relay = Relay {
                 request: self.request,
                 grant: &self.grant,
@@ -118,8 +123,9 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let (shard, head) = (self.request.shard, &self.request.head);
         let Some(node) = there.node().filter(|node| node.is_here()) else {
+            let host = there.node().map_or("its host", |node| node.host());
             let what = format!(
-                "the target that owns this name, t[{}], is away: start it, or see `weir show cluster`",
+                "the target that owns this name, t[{}], is away: start it on {host}, or see `weir show cluster`",
                 there.owner
             );
             return Err(AisError::Unavailable { what, retry_s: 1 }.into());

@@ -22,7 +22,7 @@ impl Ais<'_, '_> {
         asked: &Asked<'_>,
         located: &Located,
     ) -> Result<Option<Handled>, Refusal> {
-        if self.request.side == Side::Peers || asked.marker.is_some() {
+        if self.request.side == Side::Peers || !self.may_redirect(asked) {
             return Ok(None);
         }
         let here;

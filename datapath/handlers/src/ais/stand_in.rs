@@ -53,7 +53,7 @@ impl Ais<'_, '_> {
         match &there.view.me.gateway {
             // Boxed: each connection would hold the state of this future twice.
             _ if there.is_this_node() => Box::pin(self.stand_in(conn, body, asked, op, &there)).await,
-            Some(gateway) if asked.marker.is_none() => {
+            Some(gateway) if self.may_redirect(asked) => {
                 let status = Redirect::status(self.request.head.method);
                 self.redirect(conn, asked.kind, &there, gateway.as_str(), status).await
             }

@@ -1,5 +1,7 @@
 //! The `[[origins]]` of the configuration file.
 
+use std::path::Path;
+
 use serde::{Deserialize, Serialize};
 use weir_origin::{Credentials, OriginError};
 use weir_types::{OriginKind, Provider};
@@ -24,6 +26,8 @@ pub struct OriginConfig {
     pub access_key: String,
     /// Secret key. It is used only with `access_key`.
     pub secret_key: String,
+    /// Directory with files that have the values of `access_key`, `secret_key`, `token` or `sas`, such as a mounted Secret.
+    pub keys_dir: String,
     /// Profile of AWS's shared files (`~/.aws/config`, `~/.aws/credentials`) that has the credentials.
     pub profile: String,
     /// Where credentials come from. `aws` asks all of AWS's sources in AWS's order, the metadata service of
@@ -59,6 +63,9 @@ pub struct OriginConfig {
 impl OriginConfig {
     /// The origin in the form that its client needs. Values with which no request could succeed are an error.
     pub(crate) fn client(&self) -> Result<weir_origin::OriginConfig, NodeError> {
+        if !self.keys_dir.is_empty() {
+            return self.with_keys()?.client();
+        }
         let kind = self.kind().ok_or_else(|| self.unknown_provider())?;
         self.expect_effect(kind)?;
         let (credentials, has_public) = match kind {
@@ -93,6 +100,35 @@ impl OriginConfig {
             other => NodeError::Config { place: "origins".into(), got: other.to_string() },
         })?;
         Ok(client)
+    }
+
+    /// The same origin with the values of the files in `keys_dir`.
+    fn with_keys(&self) -> Result<Self, NodeError> {
+        let (dir, mut read) = (Path::new(&self.keys_dir), Self { keys_dir: String::new(), ..self.clone() });
+        let settings = [
+            (&mut read.access_key, &["access_key", "AWS_ACCESS_KEY_ID"][..]),
+            (&mut read.secret_key, &["secret_key", "AWS_SECRET_ACCESS_KEY"]),
+            (&mut read.token, &["token"]),
+            (&mut read.sas, &["sas"]),
+        ];
+        let mut has_any = false;
+        for (setting, names) in settings {
+            let Some(file) = names.iter().map(|name| dir.join(name)).find(|file| file.exists()) else {
+                continue;
+            };
+            let text = std::fs::read_to_string(&file)
+                .map_err(|e| bad("keys_dir", format!("{}: {e}", file.display())))?;
+            text.trim().clone_into(setting);
+            has_any = true;
+        }
+        if let Some(file) = Some(dir.join("key.json")).filter(|file| file.exists()) {
+            (read.key_file, has_any) = (file.to_string_lossy().into_owned(), true);
+        }
+        let expected = "the files access_key and secret_key, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, token, sas or key.json";
+        match has_any && read.access_key.is_empty() == read.secret_key.is_empty() {
+            true => Ok(read),
+            false => Err(bad("keys_dir", format!("{}; expected {expected} in it", self.keys_dir))),
+        }
     }
 
     fn kind(&self) -> Option<OriginKind> {

@@ -7,7 +7,7 @@ use weir_types::{Class, Error, limits};
 use weir_work::BY_COMMAND;
 
 use super::loss::Loss;
-use super::{DiskManager, duty, failed, refusal};
+use super::{DiskManager, duty, emptied, failed, refusal};
 use crate::mounts;
 use crate::overlap::Site;
 use crate::registry::{Standing, holds_objects};
@@ -85,7 +85,7 @@ impl DiskManager {
     }
 
     /// Opens a disk and adds it to the set, with a label if there is one.
-    fn take_in(
+    pub(super) fn take_in(
         &mut self,
         path: &Path,
         standing: Standing,
@@ -104,6 +104,7 @@ impl DiskManager {
             return Err(refused(path, &format!("cannot be opened: {error}")));
         }
         self.registry.note(path, disk.mountpath.identity(), standing, false);
+        self.registry.seat(path, emptied::seat(path, &self.config.dir));
         if let Some(label) = label {
             self.registry.label(path, label);
         }

@@ -15,6 +15,8 @@ use crate::starting_shard::shard_error;
 const DENIED: [i32; 2] = [1, 13];
 /// "Invalid argument": the answer to a direct transfer that is not aligned to the disk's sectors.
 const INVALID: i32 = 22;
+/// "Read-only file system".
+const READ_ONLY: i32 = 30;
 
 /// The reason without the mountpath's name.
 pub(super) fn why(path: &Path, error: &StartError, registry: &Registry) -> String {
@@ -35,6 +37,10 @@ pub(super) fn why(path: &Path, error: &StartError, registry: &Registry) -> Strin
         StoreError::Disk(disk) if disk.errno.is_some_and(|errno| DENIED.contains(&errno)) => {
             owner::advice(&path.join(&disk.path), path)
         }
+        StoreError::Disk(disk) if disk.errno == Some(READ_ONLY) => Some(format!(
+            "it is read-only for this process. Under systemd, add ReadWritePaths={} with `systemctl edit weir`",
+            path.display()
+        )),
         StoreError::Disk(disk) if disk.errno == Some(INVALID) => Some(
             "the disk may be healthy, with sectors above 4 KiB. Format it with sectors of 512 bytes or 4 KiB"
                 .into(),

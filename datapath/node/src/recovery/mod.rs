@@ -117,6 +117,7 @@ fn write_back(
 ) -> Result<Vec<PathBuf>, NodeError> {
     let boot = sys::boot_id().map_err(|error| NodeError::Io { what: "boot ID".into(), error })?;
     let manager = DiskManagerConfig {
+        reserved_percent: config.reserved_percent,
         dir: config.dir.clone(),
         cluster: cluster.to_string(),
         node: target.to_string(),

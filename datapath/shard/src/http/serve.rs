@@ -308,7 +308,7 @@ pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: S
             false => None,
         };
         let more = match hot {
-            Some(handled) => record(&request, &handled) && (keep.into() || conn.end().await),
+            Some(handled) => record(&request, &handled, 0) && (keep.into() || conn.end().await),
             // Boxed: otherwise each of ten thousand idle connections would hold the state of a request.
             None => Box::pin(one::<H>(&request, &mut conn)).await,
         };
@@ -359,7 +359,7 @@ async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn) -> bool {
         Some(held) if held != HELD_READ => Box::pin(moves::serve(request, conn, held)).await,
         _ => H::answer(request, conn, &mut body).await,
     };
-    let whole = record(request, &handled);
+    let whole = record(request, &handled, body.received());
     // Do what the answer's `Connection` field said.
     if whole && request.keep.into() {
         return body.discard(conn).await.is_ok();
@@ -370,10 +370,13 @@ async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn) -> bool {
     false
 }
 
-/// Counts an answered request. Returns whether the client can tell where the next answer begins.
-fn record(request: &Request<'_>, handled: &Result<Handled, ConnError>) -> bool {
+/// Counts an answered request, whose body had `received` bytes. Returns whether the client can tell where the next answer begins.
+fn record(request: &Request<'_>, handled: &Result<Handled, ConnError>, received: u64) -> bool {
     let Ok(handled) = handled else { return false };
     let took = request.began.elapsed();
+    if request.side == Side::Public {
+        request.shard.metrics.record_public(handled.op, handled.status, received);
+    }
     if handled.status < 300 && (request.side == Side::Public || is_relayed(&request.head)) {
         let received = if let weir_http::Framing::Length(bytes) = request.head.framing() { bytes } else { 0 };
         request.shard.metrics.record_client(handled.op, took, received);

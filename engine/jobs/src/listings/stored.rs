@@ -20,7 +20,7 @@ use weir_agreement::{ControlError, runtime};
 use weir_cache::listing::{Demand, Level, Names, Page, Reader, Shelf, span};
 use weir_cluster::{ClusterView, Node, NodeId};
 use weir_store::ListQuery;
-use weir_types::limits::{LISTING_PATIENCE_SECONDS, S3_PAGE_MAX, STORED_LISTINGS_BYTES_MAX};
+use weir_types::limits::{LISTING_PATIENCE_SECONDS, S3_PAGE_MAX, STORED_LISTINGS_BYTES_MAX, fitted};
 use weir_types::{Bucket, Class, Error, OriginWrites, Upstream, WritesCursor};
 use weir_work::RemoteOrigin;
 use weir_work::peer::ListingCall;
@@ -98,7 +98,8 @@ impl Stored {
     /// Drops the pages that were read least recently, until all listings fit into their memory.
     fn make_room(&self) {
         let mut buckets = self.buckets.lock();
-        while buckets.values().map(|one| one.shelf.lock().bytes()).sum::<usize>() > STORED_LISTINGS_BYTES_MAX
+        while buckets.values().map(|one| one.shelf.lock().bytes()).sum::<usize>()
+            > fitted(STORED_LISTINGS_BYTES_MAX)
         {
             let mut uses = Vec::new();
             buckets.values().for_each(|one| uses.extend(one.shelf.lock().uses()));

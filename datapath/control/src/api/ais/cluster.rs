@@ -28,6 +28,10 @@ pub(super) async fn health(core: &ControlCore, query: HealthQuery) -> Answer {
         }
         // A follower need not ask the leader: its own valid lease shows that a leader was active recently.
         HealthQuery::PrimaryReady => ControlResponse::new(if ready && led { 200 } else { 503 }),
+        HealthQuery::InService => {
+            core.in_service().map_err(|why| AisError::Unavailable { what: why.to_string(), retry_s: 1 })?;
+            ControlResponse::new(200)
+        }
         HealthQuery::IsPrimary => ControlResponse::new(if leads { 200 } else { 503 }),
         HealthQuery::State { .. } => json(&NodeStateInfo::new(&view, node::state(core, &view).await?)),
     };

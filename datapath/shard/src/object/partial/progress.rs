@@ -14,7 +14,7 @@ use weir_store::clock::Clock;
 use weir_types::BlocksId;
 use weir_types::limits::{
     BLOCKS_AHEAD_FIRST, BLOCKS_AHEAD_MAX, BLOCKS_OF_REQUEST_MAX, PARTIAL_COMPLETIONS_MAX,
-    PARTIAL_OBJECTS_FOLLOWED_MAX,
+    PARTIAL_OBJECTS_FOLLOWED_MAX, fitted,
 };
 
 /// Parts of the table, each with its own lock, so that shards rarely wait for each other.
@@ -117,7 +117,7 @@ impl Progress {
 
 impl Default for Partials {
     fn default() -> Self {
-        let stripe = |_| Mutex::new(Clock::new([PARTIAL_OBJECTS_FOLLOWED_MAX / STRIPES, usize::MAX]));
+        let stripe = |_| Mutex::new(Clock::new([fitted(PARTIAL_OBJECTS_FOLLOWED_MAX) / STRIPES, usize::MAX]));
         Self { stripes: (0..STRIPES).map(stripe).collect(), completions: AtomicUsize::new(0) }
     }
 }
