@@ -8,7 +8,8 @@ use crate::commands::{
     promote, put, remote, rm, rmb, scrub, show, summary, sync, token, top, user,
 };
 use crate::error::ToolError;
-use crate::{complete, init, playground, serve, usage};
+use crate::output::Output;
+use crate::{complete, init, kubernetes, playground, serve, usage};
 
 /// The number of the release, and the commit that `build.rs` has found.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WEIR_COMMIT"), ")");
@@ -48,6 +49,9 @@ pub(crate) enum Command {
     Playground(playground::PlaygroundArgs),
     /// Set up this host for production: a configuration with HTTPS, a first user and a key
     Init(Box<init::InitArgs>),
+    /// Renew the certificate that `weir init` has made for this host
+    #[command(subcommand)]
+    Certificate(init::CertificateCommand),
     /// Run a node from a configuration file
     Serve(Box<serve::ServeArgs>),
     /// Create buckets
@@ -143,6 +147,11 @@ pub(crate) enum Command {
     Token(token::TokenArgs),
     /// Print the completion script of a shell
     Completion(completion::CompletionArgs),
+    /// Print the release and its commit
+    Version,
+    /// For the Helm chart: the steps before and after an installation or an upgrade
+    #[command(name = "__kubernetes", hide = true, subcommand)]
+    Kubernetes(kubernetes::Step),
     /// For completion scripts: complete the last word
     #[command(name = "__complete", hide = true)]
     Complete(complete::CompleteArgs),
@@ -158,6 +167,10 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
         Command::Playground(args) => playground::run(args),
         Command::Serve(args) => serve::run(*args),
         Command::Init(args) => init::run(&cli.common, &args),
+        Command::Certificate(command) => init::certificate(&cli.common, &command),
+        Command::Kubernetes(step) => kubernetes::run(step),
+        Command::Version => Output { json: cli.common.json }
+            .result(&serde_json::json!({ "version": VERSION }), |out| writeln!(out, "weir {VERSION}")),
         Command::Sync(args) => sync::run(&context()?, &args),
         Command::Presign(args) => presign::run(&context()?, &args),
         Command::Create(args) => create::run(&context()?, args),

@@ -14,6 +14,9 @@ pub(crate) enum ToolError {
     /// No node answers.
     #[error("no node answers at {endpoint}: {got}")]
     Unreachable { endpoint: String, got: String },
+    /// A node answers, but the handshake of TLS fails.
+    #[error("no secure connection to {endpoint}: {got}")]
+    Handshake { endpoint: String, got: String },
     /// The node refused or failed.
     #[error("{message}")]
     Refused { status: u16, message: String },
@@ -67,6 +70,9 @@ impl ToolError {
     /// Advice, where the cause is known.
     pub(crate) fn hint(&self) -> Option<&'static str> {
         match self {
+            Self::Unreachable { endpoint, .. } if !is_plain_and_local(endpoint) => {
+                Some("check that the node runs there, or name another with --endpoint or WEIR_ENDPOINT")
+            }
             Self::Unreachable { .. } => {
                 Some("start one with `weir playground`, or name another with --endpoint or WEIR_ENDPOINT")
             }
@@ -134,6 +140,8 @@ fn hint_to(status: u16, message: &str) -> Option<&'static str> {
             "name the node as http://127.0.0.1:PORT, or list this name in auth.hosts of its configuration"
         }
         403 if message.contains(", and its quota ") => "`weir quota ls` shows the quotas and their usage",
+        // A denial binds administrators too.
+        403 if message.contains("the bucket's policy") => return None,
         403 if message.contains("access denied") => {
             "a token by `weir token` on the node's machine allows it, unless made with --read-only"
         }
@@ -148,6 +156,11 @@ fn hint_to(status: u16, message: &str) -> Option<&'static str> {
         507 => "the node's disks are full: delete or evict objects, or add a disk",
         _ => return None,
     })
+}
+
+/// Whether a playground could have this URL.
+fn is_plain_and_local(endpoint: &str) -> bool {
+    ["http://127.", "http://localhost", "http://[::1]"].iter().any(|start| endpoint.starts_with(start))
 }
 
 /// Whether the message of a 404 is about a bucket, and not about an object.
@@ -189,6 +202,7 @@ mod tests {
         check(400, "unknown property \"a.b\": did you mean \"a.c\"?", None);
         check(401, "a credential is required", Some("weir token"));
         check(403, "access denied: the token of ann may not write objects here", Some("--read-only"));
+        check(403, "access denied: the bucket's policy does not let ann delete objects here", None);
         check(403, "the Host header names another", Some("auth.hosts"));
         check(403, "bucket ais://b: PUT access denied", Some("`access`"));
         check(403, "s3://b/o at http://h: the origin refused with 403 AccessDenied", None);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use weir_node::{Node, NodeConfig, NodeError};
 
 use crate::error::ToolError;
+use crate::systemd::Systemd;
 
 /// A node of this process.
 pub(crate) struct Running {
@@ -26,7 +27,10 @@ impl Running {
 
     /// Waits for SIGINT or SIGTERM, then drains and stops.
     pub(crate) fn wait(mut self) -> Result<(), ToolError> {
+        let systemd = Systemd::of_environment();
+        systemd.iter().for_each(|systemd| systemd.report_start(&self.node));
         self.node.wait();
+        systemd.iter().for_each(Systemd::report_stop);
         self.stop();
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
-use weir_node::{NodeConfig, NodeError, OriginConfig, Roles, parse_address, read_config};
+use weir_node::{NodeConfig, NodeError, OriginConfig, Roles, parse_address, read_configs};
 
 use crate::error::ToolError;
 use crate::output::failure;
@@ -37,9 +37,9 @@ pub(crate) struct ServeArgs {
 // The configuration of a node. A doc comment here would replace the help text of the commands.
 #[derive(Args, Debug)]
 pub(crate) struct ConfigArgs {
-    /// Configuration file in TOML. Flags override it
+    /// Configuration file in TOML, or a directory of such files; may be repeated. Flags override it
     #[arg(long, short, value_name = "FILE", env = "WEIR_CONFIG")]
-    config: Option<PathBuf>,
+    config: Vec<PathBuf>,
     /// Directory of the node's own state
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -135,10 +135,7 @@ fn check(args: ConfigArgs) -> Result<(), ToolError> {
 
 /// Reads the configuration file, and applies the flags to it.
 pub(crate) fn config(args: ConfigArgs) -> Result<NodeConfig, ToolError> {
-    let mut config = match &args.config {
-        Some(path) => read_config(path).map_err(|e| ToolError::Node(e.to_string()))?,
-        None => NodeConfig::default(),
-    };
+    let mut config = read_configs(&args.config).map_err(|e| ToolError::Node(e.to_string()))?;
     if let Some(dir) = args.dir {
         // A path on the command line is relative to the working directory. A path with an unexpanded `~` or `$` stays
         // as it is, so that the node refuses it.
@@ -189,6 +186,7 @@ pub(crate) fn config(args: ConfigArgs) -> Result<NodeConfig, ToolError> {
     }
     config.promote_dirs.extend(args.promote_dirs);
     config.origins.extend(args.origins.iter().map(|url| origin(url)));
+    config.listen_where_advertised();
     Ok(config)
 }
 
@@ -213,7 +211,7 @@ mod tests {
         let path = dir.path().join("weir.toml");
         std::fs::write(&path, "dir = '/d'\nmountpaths = ['/m']\nshards = 2\n").unwrap();
         let args = ConfigArgs {
-            config: Some(path),
+            config: vec![path],
             dir: None,
             listen: Some(([127, 0, 0, 1], 9999).into()),
             role: Some("target".into()),

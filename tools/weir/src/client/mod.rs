@@ -2,6 +2,7 @@
 //! readable errors.
 
 mod buckets;
+mod canonical;
 mod endpoint;
 mod jobs;
 mod nodes;
@@ -13,6 +14,7 @@ mod wire_tests;
 
 use std::io::{self, Read};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -30,7 +32,7 @@ use crate::error::ToolError;
 /// Where a node of a playground listens.
 pub(crate) const ENDPOINT_DEFAULT: &str = "http://127.0.0.1:8080";
 /// Redirects followed from a gateway to the owner of a name.
-const REDIRECTS_MAX: usize = 3;
+const REDIRECTS_MAX: usize = 4;
 /// Tries of a request that a busy node refused (429, 503).
 const TRIES_MAX: u32 = 4;
 /// Longest wait that a busy node may ask for.
@@ -54,6 +56,8 @@ pub(crate) struct Client {
     token: Option<String>,
     /// Signs the requests if there is no token.
     key: Option<AccessKey>,
+    /// Whether the node must relay requests for objects, because this client cannot reach their owners. Clones share it.
+    is_relayed: Arc<AtomicBool>,
 }
 
 /// A request's body.
@@ -79,18 +83,23 @@ impl Client {
         let endpoint = endpoint::read(endpoint)?;
         // Loading the host's CA certificates takes milliseconds, so it is done only for HTTPS.
         let tls = if endpoint.starts_with("https:") { tls::config()? } else { tls::none() };
-        Ok(Self { agent: agent(ANSWER_MAX, tls.clone()), tls, endpoint, token, key: None })
+        Ok(Self::with_tls(endpoint, token, tls))
     }
 
-    /// A client for the commands that generate load. It also takes the key and the authority of S3 clients.
-    pub(crate) fn for_load(
-        endpoint: &str,
-        token: Option<String>,
-        key: Option<AccessKey>,
-    ) -> Result<Self, ToolError> {
-        let endpoint = endpoint::read(endpoint)?;
-        let tls = if endpoint.starts_with("https:") { tls::config_with_s3()? } else { tls::none() };
-        Ok(Self { agent: agent(ANSWER_MAX, tls.clone()), tls, endpoint, token, key })
+    /// The same client, which signs its requests with this key if it has no token.
+    pub(crate) fn signing(self, key: Option<AccessKey>) -> Self {
+        Self { key, ..self }
+    }
+
+    fn with_tls(endpoint: String, token: Option<String>, tls: Arc<ClientConfig>) -> Self {
+        Self {
+            agent: agent(ANSWER_MAX, tls.clone()),
+            tls,
+            endpoint,
+            token,
+            key: None,
+            is_relayed: Arc::default(),
+        }
     }
 
     /// A client that trusts only the authority in this file, whatever the environment says.
@@ -99,14 +108,7 @@ impl Client {
         token: String,
         authority: &std::path::Path,
     ) -> Result<Self, ToolError> {
-        let tls = tls::trusting(&authority.to_string_lossy())?;
-        Ok(Self {
-            agent: agent(ANSWER_MAX, tls.clone()),
-            tls,
-            endpoint: endpoint.into(),
-            token: Some(token),
-            key: None,
-        })
+        Ok(Self::with_tls(endpoint.into(), Some(token), tls::trusting(&authority.to_string_lossy())?))
     }
 
     /// The node's URL.
@@ -135,7 +137,16 @@ impl Client {
         let mut url = format!("{}{target}", self.endpoint);
         let (mut redirects, mut tries) = (0, 1);
         loop {
-            let response = self.send_once(&method, &url, headers, &mut payload)?;
+            let response = match self.exchange(&method, &url, headers, &mut payload)? {
+                Ok(response) => response,
+                // Behind a forwarded port or a load balancer, only the first node may be within reach.
+                Err(error) if redirects == 1 && is_unsent(&error) => {
+                    self.is_relayed.store(true, Ordering::Relaxed);
+                    (url, redirects) = (format!("{}{target}", self.endpoint), 2);
+                    continue;
+                }
+                Err(error) => return Err(unanswered(&url, &error)),
+            };
             let status = response.status();
             if status.is_success() {
                 return Ok(response);
@@ -203,7 +214,21 @@ impl Client {
         headers: Headers<'_>,
         payload: &mut Payload<'_>,
     ) -> Result<Response<Body>, ToolError> {
+        self.exchange(method, url, headers, payload)?.map_err(|error| unanswered(url, &error))
+    }
+
+    /// Sends one request. The inner error says why it got no answer.
+    fn exchange(
+        &self,
+        method: &Method,
+        url: &str,
+        headers: Headers<'_>,
+        payload: &mut Payload<'_>,
+    ) -> Result<Result<Response<Body>, ureq::Error>, ToolError> {
         let mut request = Request::builder().method(method.clone()).uri(url);
+        if self.is_relayed.load(Ordering::Relaxed) {
+            request = request.header(weir_types::RELAY_HEADER, "true");
+        }
         for (name, value) in headers {
             request = request.header(*name, value);
         }
@@ -211,14 +236,12 @@ impl Client {
             request = request.header("authorization", format!("Bearer {token}"));
         } else if let (Some(key), Some(uri)) = (&self.key, request.uri_ref().cloned()) {
             let host = uri.authority().map_or("", |authority| authority.as_str());
-            for (name, value) in
-                key.fields(method.as_str(), host, uri.path(), uri.query().unwrap_or_default())
-            {
+            let (path, query) = canonical::of(&uri);
+            for (name, value) in key.fields(method.as_str(), host, &path, &query) {
                 request = request.header(name, value);
             }
             request = request.header("host", host);
         }
-        let fail = |got: String| ToolError::Unreachable { endpoint: self.endpoint.clone(), got };
         let words = |e: ureq::http::Error| ToolError::Usage(format!("{url}: {e}"));
         let sent = match payload {
             Payload::None => self.agent.run(request.body(()).map_err(words)?),
@@ -241,7 +264,30 @@ impl Client {
                 }
             }
         };
-        sent.map_err(|e| fail(tls::explained(&e)))
+        Ok(sent)
+    }
+}
+
+/// Whether a request has failed before any of it was sent.
+fn is_unsent(error: &ureq::Error) -> bool {
+    use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable};
+    match error {
+        ureq::Error::Timeout(step) => matches!(step, ureq::Timeout::Connect | ureq::Timeout::Resolve),
+        ureq::Error::Io(error) => {
+            // The standard library has no kind for a name that is not known.
+            matches!(error.kind(), ConnectionRefused | HostUnreachable | NetworkUnreachable)
+                || error.to_string().starts_with("failed to lookup address")
+        }
+        other => matches!(other, ureq::Error::HostNotFound | ureq::Error::ConnectionFailed),
+    }
+}
+
+/// The error for a request without an answer. It names the node that was asked, which may be one of a redirect.
+fn unanswered(url: &str, error: &ureq::Error) -> ToolError {
+    let endpoint = Vec::from_iter(url.split('/').take(3)).join("/");
+    match error {
+        ureq::Error::Io(cause) => tls::failure(endpoint, error, cause),
+        _ => ToolError::Unreachable { endpoint, got: error.to_string() },
     }
 }
 

@@ -13,7 +13,7 @@ use crate::error::ToolError;
 
 /// Variable that names the file with the CA certificates for nodes. Without it, the client trusts the host's CAs.
 const AUTHORITIES: &str = "AIS_CLIENT_CA";
-/// The variable that AWS's tools read in its place.
+/// The variable that AWS's tools read in its place. `client.env` sets it.
 const AUTHORITIES_OF_S3: &str = "AWS_CA_BUNDLE";
 /// `true` accepts any certificate of a node.
 const SKIP_VERIFY: &str = "AIS_SKIP_VERIFY_CRT";
@@ -23,26 +23,21 @@ const CERTIFICATE: &str = "AIS_CRT";
 const KEY: &str = "AIS_CRT_KEY";
 
 /// Reads the files that the variables name.
-pub(super) fn config() -> Result<Arc<ClientConfig>, ToolError> {
-    trusting_first_of(&[AUTHORITIES])
-}
-
-/// Like [`config`], for commands that also act as S3 clients.
-pub(crate) fn config_with_s3() -> Result<Arc<ClientConfig>, ToolError> {
-    trusting_first_of(&[AUTHORITIES, AUTHORITIES_OF_S3])
-}
-
-fn trusting_first_of(variables: &[&str]) -> Result<Arc<ClientConfig>, ToolError> {
+pub(crate) fn config() -> Result<Arc<ClientConfig>, ToolError> {
     let skip = env(&[SKIP_VERIFY]).unwrap_or_default();
     let disable = match skip.to_ascii_lowercase().as_str() {
         "true" | "yes" | "1" => true,
         "" | "false" | "no" | "0" => false,
         _ => return Err(ToolError::Usage(format!("{SKIP_VERIFY}={skip:?}: expected true or false"))),
     };
-    let trust = match variables.iter().find_map(|variable| Some((variable, env(&[variable])?))) {
+    let trust = match env(&[AUTHORITIES]) {
         _ if disable => Trust::everyone(),
-        Some((variable, path)) => Trust::of(read(variable, &path)?),
-        None => Trust::of(rustls_native_certs::load_native_certs().certs),
+        Some(path) => Trust::of(read(AUTHORITIES, &path)?),
+        // The variable of AWS may be meant for another service, so the host's authorities count too.
+        None => {
+            let of_s3 = env(&[AUTHORITIES_OF_S3]).map(|path| read(AUTHORITIES_OF_S3, &path)).transpose()?;
+            Trust::of([rustls_native_certs::load_native_certs().certs, of_s3.unwrap_or_default()].concat())
+        }
     };
     let config = match (env(&[CERTIFICATE]), env(&[KEY])) {
         (None, None) => trust.client().with_no_client_auth(),
@@ -69,16 +64,8 @@ pub(super) fn none() -> Arc<ClientConfig> {
     Arc::new(Trust::of(Vec::new()).client().with_no_client_auth())
 }
 
-/// Says what to do about a failed handshake.
-pub(super) fn explained(error: &ureq::Error) -> String {
-    match error {
-        ureq::Error::Io(inner) => advised(error, inner),
-        _ => error.to_string(),
-    }
-}
-
-/// The text of `error`, with advice if its `cause` is one of TLS.
-pub(crate) fn advised(error: &impl std::fmt::Display, cause: &std::io::Error) -> String {
+/// The failure of a request that got no answer. If its `cause` is one of TLS, it says what to do.
+pub(crate) fn failure(endpoint: String, error: &impl std::fmt::Display, cause: &std::io::Error) -> ToolError {
     let advice = match cause.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
             "call the node by a name or an address that its certificate has in subjectAltName"
@@ -95,9 +82,9 @@ pub(crate) fn advised(error: &impl std::fmt::Display, cause: &std::io::Error) ->
         Some(rustls::Error::AlertReceived(_)) => {
             "if the node asks for a certificate, name yours in AIS_CRT and AIS_CRT_KEY"
         }
-        _ => return error.to_string(),
+        _ => return ToolError::Unreachable { endpoint, got: error.to_string() },
     };
-    format!("{error}; {advice}")
+    ToolError::Handshake { endpoint, got: format!("{error}; {advice}") }
 }
 
 /// The certificates of a PEM file. There must be one.

@@ -9,10 +9,10 @@ use clap::Args;
 use serde_json::json;
 use weir_load::bench::{Bench, Dirs, Room, Settings, Target};
 use weir_load::cli::Time;
-use weir_load::{AccessKey, Api, Bytes, Endpoint};
+use weir_load::{Api, Bytes, Endpoint};
 use weir_types::{Bucket, BucketName, Provider};
 
-use super::{env, token_of};
+use super::token_of;
 use crate::cli::Common;
 use crate::client::Client;
 use crate::error::ToolError;
@@ -164,12 +164,10 @@ fn cluster(
     args: &BenchArgs,
     counts: &[usize],
 ) -> Result<(), ToolError> {
-    let (output, token) = (Output { json: common.json }, token_of(common));
+    let (output, token) = (Output { json: common.json }, token_of(common)?);
     let is_secure = Endpoint::resolve(endpoint.trim())?.is_secure;
-    let key = env(&["AWS_ACCESS_KEY_ID"]).zip(env(&["AWS_SECRET_ACCESS_KEY"]));
-    let key = key.filter(|_| args.s3 || (is_secure && token.is_none()));
-    let key = key.map(|(id, secret)| AccessKey { id, secret, region: "us-east-1".into() });
-    let client = Client::for_load(endpoint, token, key.clone())?;
+    let key = super::key_of_environment().filter(|_| args.s3 || (is_secure && token.is_none()));
+    let client = Client::new(endpoint, token)?.signing(key.clone());
     let (api, urls) = match args.s3 || key.is_some() {
         true => {
             let (nodes, left_out) = client.spread().map_err(with_rights)?;

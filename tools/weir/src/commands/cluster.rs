@@ -1,7 +1,9 @@
 //! `weir cluster`: adds, removes and stops nodes, controls their maintenance, chooses the leader, and saves
 //! and restores the state.
 
+mod members;
 mod recovery;
+mod rest;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,6 +14,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use ureq::http::Method;
 use weir_node::parse_address;
+
+pub(crate) use members::{Member, lost_with};
+pub(crate) use rest::{unrest, until};
 
 use super::Context;
 use crate::client::{Client, Payload};
@@ -28,6 +33,12 @@ pub(crate) enum ClusterCommand {
     Maintenance(MaintenanceArgs),
     /// Remove a node permanently. A target's objects move to the others first
     Remove(RemoveArgs),
+    /// Wait until the next node may restart: all nodes answer, no objects move, and all replicas are in place
+    Wait {
+        /// Fail after this many seconds
+        #[arg(long, value_name = "SECONDS")]
+        timeout: Option<u64>,
+    },
     /// Stop a node's process; the node stays on the map
     Stop(NodeArgs),
     /// Stop the processes of all nodes. Their data and the map stay
@@ -128,7 +139,7 @@ pub(crate) struct MaintenanceArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct RemoveArgs {
-    /// The node's ID, as shown by `weir show cluster`
+    /// The node's ID, as shown by `weir show cluster`. With --lost also a host, for all nodes that were lost with it
     #[arg(add = ArgValueCompleter::new(complete::nodes))]
     node: String,
     /// Remove a node that cannot be reached. Objects that exist only there are lost
@@ -151,17 +162,11 @@ pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), Tool
                 false => act(context, "start-maintenance", &args.node, value, "is in maintenance"),
             }
         }
-        ClusterCommand::Remove(args) => {
-            let value = json!({ "sid": args.node });
-            let question = "If this node is a target, each ais:// bucket without ec.enabled loses the objects that it has. Remove it?";
-            if args.lost && context.output.ask(question)? == Some(false) {
-                return Err(ToolError::Usage("nothing was removed".into()));
-            }
-            match args.lost {
-                true => act(context, "rm-unsafe", &args.node, value, "is off the map"),
-                false => act(context, "decommission-node", &args.node, value, "leaves the cluster"),
-            }
+        ClusterCommand::Remove(RemoveArgs { node, lost: false }) => {
+            act(context, "decommission-node", &node, json!({ "sid": node }), "leaves the cluster")
         }
+        ClusterCommand::Remove(RemoveArgs { node, lost: true }) => remove_lost(context, &node),
+        ClusterCommand::Wait { timeout } => rest::wait(context, timeout),
         ClusterCommand::Stop(args) => {
             let path = "/v1/cluster";
             let body = json!({ "action": "shutdown-node", "value": { "sid": args.node } });
@@ -172,6 +177,26 @@ pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), Tool
         ClusterCommand::Backup(args) => recovery::backup(context, &args),
         ClusterCommand::Salvage(args) => recovery::salvage(context, *args),
         ClusterCommand::Restore(args) => recovery::restore(context, *args),
+    }
+}
+
+/// Takes a node off the map, or else the nodes that were lost with the host of this name.
+fn remove_lost(context: &Context, name: &str) -> Result<(), ToolError> {
+    let all = Member::all(&context.client)?;
+    let ids = match all.iter().any(|member| member.id != name && member.is_on(name)) {
+        true => Vec::from_iter(lost_with(&all, name)?.into_iter().map(|member| member.id)),
+        false => vec![name.to_owned()],
+    };
+    confirm_loss(context.output)?;
+    ids.iter().try_for_each(|id| act(context, "rm-unsafe", id, json!({ "sid": id }), "is off the map"))
+}
+
+/// Lets a person at a terminal think again before lost nodes are given up.
+pub(crate) fn confirm_loss(output: crate::output::Output) -> Result<(), ToolError> {
+    let question = "If this node is a target, each ais:// bucket without ec.enabled loses the objects that it has. Remove it?";
+    match output.ask(question)? {
+        Some(false) => Err(ToolError::Usage("nothing was removed".into())),
+        _ => Ok(()),
     }
 }
 

@@ -44,7 +44,7 @@ struct Environment;
 
 impl Surroundings for Environment {
     fn tls(&self) -> Result<Arc<rustls::ClientConfig>, LoadError> {
-        tls::config_with_s3().map_err(|error| LoadError::Usage(error.to_string()))
+        tls::config().map_err(|error| LoadError::Usage(error.to_string()))
     }
 
     fn access_key_id(&self) -> Option<String> {
@@ -57,8 +57,8 @@ impl Surroundings for Environment {
         token: Option<&str>,
         key: Option<&AccessKey>,
     ) -> Result<Vec<String>, LoadError> {
-        let spread =
-            Client::for_load(url, token.map(str::to_owned), key.cloned()).and_then(|client| client.spread());
+        let spread = Client::new(url, token.map(str::to_owned))
+            .and_then(|client| client.signing(key.cloned()).spread());
         let advice = "it needs the right to read all buckets; without that, name each node with --endpoint";
         let (nodes, left_out) = spread.map_err(|error| match error {
             ToolError::Refused { status: 403, .. } => LoadError::Usage(format!("--spread: {advice}")),
@@ -72,9 +72,7 @@ impl Surroundings for Environment {
 impl From<LoadError> for ToolError {
     fn from(error: LoadError) -> Self {
         match error {
-            LoadError::Unreachable { endpoint, error } => {
-                Self::Unreachable { endpoint, got: tls::advised(&error, &error) }
-            }
+            LoadError::Unreachable { endpoint, error } => tls::failure(endpoint, &error, &error),
             LoadError::File { path, error } => Self::File { path, error },
             error => Self::Usage(error.to_string()),
         }

@@ -47,11 +47,16 @@ pub(crate) mod top;
 pub(crate) mod user;
 pub(crate) mod walk;
 
+use weir_load::AccessKey;
+
 use crate::cli::Common;
 use crate::client::{Client, ENDPOINT_DEFAULT, ListAsk};
 use crate::error::ToolError;
 use crate::output::Output;
 use crate::uri::Uri;
+
+/// The beginning of the ID of each access key that a cluster makes.
+const KEY_PREFIX: &str = "WEIR";
 
 /// The client and the output settings that a command runs with.
 pub(crate) struct Context {
@@ -64,18 +69,33 @@ pub(crate) struct Context {
 impl Context {
     /// Takes each setting from the flags, or else from the environment, or else its default.
     pub(crate) fn new(common: &Common) -> Result<Self, ToolError> {
-        let endpoint = common.endpoint.clone().or_else(|| env(&["WEIR_ENDPOINT", "AIS_ENDPOINT"]));
+        let (token, of_s3) = (token_of(common)?, env(&["AWS_ENDPOINT_URL"]));
+        let named = common.endpoint.clone().or_else(|| env(&["WEIR_ENDPOINT", "AIS_ENDPOINT"]));
+        // The variables of AWS may be meant for another service, such as the origin.
+        let is_for_weir =
+            |key: &AccessKey| key.id.starts_with(KEY_PREFIX) || (named.is_some() && named == of_s3);
+        let key = key_of_environment().filter(|key| token.is_none() && is_for_weir(key));
+        let endpoint = named.or(of_s3.filter(|_| key.is_some()));
         Ok(Self {
-            client: Client::new(endpoint.as_deref().unwrap_or(ENDPOINT_DEFAULT), token_of(common))?,
+            client: Client::new(endpoint.as_deref().unwrap_or(ENDPOINT_DEFAULT), token)?.signing(key),
             output: Output { json: common.json },
             progress: !common.quiet && !common.json,
         })
     }
 }
 
-/// The token of the flag, or else of the environment.
-fn token_of(common: &Common) -> Option<String> {
-    common.token.clone().or_else(|| env(&["WEIR_TOKEN", "AIS_AUTHN_TOKEN"]))
+/// The token of the flag, or else of the environment, or else a new one by the key that the environment names.
+pub(crate) fn token_of(common: &Common) -> Result<Option<String>, ToolError> {
+    match common.token.clone().or_else(|| env(&["WEIR_TOKEN", "AIS_AUTHN_TOKEN"])) {
+        None => env(&["WEIR_TOKEN_KEY_FILE"]).map(|file| token::for_a_command(file.as_ref())).transpose(),
+        token => Ok(token),
+    }
+}
+
+/// The access key in the variables of AWS.
+fn key_of_environment() -> Option<AccessKey> {
+    let (id, secret) = env(&["AWS_ACCESS_KEY_ID"]).zip(env(&["AWS_SECRET_ACCESS_KEY"]))?;
+    Some(AccessKey { id, secret, region: "us-east-1".into() })
 }
 
 /// Improves the error for a missing object. Users often name a directory, so it suggests `-r` if objects exist below

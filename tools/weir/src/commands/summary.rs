@@ -87,6 +87,14 @@ pub(crate) fn run(context: &Context, args: SummaryArgs) -> Result<(), ToolError>
     })
 }
 
+/// The bytes of a bucket's objects at their owners.
+pub(crate) fn bytes_of(context: &Context, bucket: &weir_types::Bucket) -> Result<u64, ToolError> {
+    Ok(count(context, &bucket_target(bucket), "", false)?
+        .iter()
+        .map(|found| Row::read(found, None).bytes)
+        .sum())
+}
+
 /// Asks the cluster to count objects and their sizes, and waits for the result.
 fn count(context: &Context, target: &str, prefix: &str, origin: bool) -> Result<Vec<Value>, ToolError> {
     let ask = |id: &str| {

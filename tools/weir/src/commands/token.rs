@@ -89,6 +89,11 @@ pub(crate) fn of_operator(dir: &std::path::Path) -> Result<String, ToolError> {
     Ok(signed(&dir.join("token.key"), "operator", Access::ALL, 600)?.0)
 }
 
+/// A token with all rights by the key in this file. It outlasts a command that waits for days.
+pub(super) fn for_a_command(key_file: &std::path::Path) -> Result<String, ToolError> {
+    Ok(signed(key_file, "operator", Access::ALL, 7 * 24 * 3600)?.0)
+}
+
 /// A token that is signed by the key in this file, and the time at which it expires.
 fn signed(
     path: &std::path::Path,

@@ -1,5 +1,6 @@
 //! The state of the cluster in a terminal: the same as the live page in a browser.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write as _};
 use std::thread::sleep;
@@ -11,7 +12,7 @@ use ureq::http::Method;
 
 use super::Context;
 use super::job::seconds;
-use crate::client::Payload;
+use crate::client::{Client, Payload};
 use crate::error::ToolError;
 use crate::output::{printable, size, table};
 
@@ -42,7 +43,7 @@ pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
         return super::presign::live_page(context);
     }
     if args.once || context.output.json || !io::stdout().is_terminal() {
-        let live = look(context)?;
+        let live = look(&context.client)?;
         return context.output.result(&live, |out| write!(out, "{}", text(&live, WIDTH)));
     }
     loop {
@@ -50,7 +51,7 @@ pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
             Some((width, height)) => (usize::from(width.0), usize::from(height.0)),
             None => (WIDTH, usize::MAX),
         };
-        let page = match look(context) {
+        let page = match look(&context.client) {
             Ok(live) => text(&live, width),
             Err(error) if error.may_pass() => format!("{error}\n"),
             Err(error) => return Err(error),
@@ -68,9 +69,10 @@ pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
     }
 }
 
-fn look(context: &Context) -> Result<Value, ToolError> {
+/// The data of the live page.
+pub(crate) fn look(client: &Client) -> Result<Value, ToolError> {
     let headers = [("accept", "application/json".to_owned())];
-    let mut answer = context.client.send(Method::GET, TARGET, &headers, Payload::None)?;
+    let mut answer = client.send(Method::GET, TARGET, &headers, Payload::None)?;
     answer.body_mut().read_json().map_err(|e| ToolError::Protocol {
         what: TARGET.into(),
         expected: "the state of the cluster; nodes of older versions do not have it",
@@ -86,12 +88,14 @@ fn text(live: &Value, width: usize) -> String {
     };
     let number = |value: &Value, name: &str| value.get(name).and_then(Value::as_u64).unwrap_or(0);
     let list = |name: &str| live.get(name).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+    let hosts = BTreeSet::from_iter(list("nodes").iter().map(|node| word(node, "/host"))).len();
     // Writing to a String cannot fail.
     let _ = writeln!(
         out,
-        "cluster {}  {} nodes  {} buckets  {}",
+        "cluster {}  {} nodes on {hosts} host{}  {} buckets  {}",
         word(live, "/cluster/uuid"),
         list("nodes").len(),
+        if hosts == 1 { "" } else { "s" },
         live.pointer("/cluster/buckets").and_then(Value::as_u64).unwrap_or(0),
         seconds(&word(live, "/cluster/time")),
     );
@@ -130,7 +134,7 @@ fn text(live: &Value, width: usize) -> String {
         let plot = plot(&values, width.saturating_sub(45).clamp(10, 90));
         let _ = writeln!(out, "{title:<12}{plot}  {now:>12}  max {most}");
     }
-    let mut nodes = table(["node", "role", "state", "up", "memory", "reads", "writes"]);
+    let mut nodes = table(["node", "role", "state", "up", "memory", "reads", "writes", "host"]);
     for node in list("nodes") {
         let leads = if node.get("leads") == Some(&true.into()) { ", leads" } else { "" };
         let work = |count: &str, bytes: &str| match word(node, "/role").as_str() {
@@ -145,9 +149,10 @@ fn text(live: &Value, width: usize) -> String {
             size(number(node, "memory_bytes")),
             work("gets_per_second", "get_bytes_per_second"),
             work("puts_per_second", "put_bytes_per_second"),
+            word(node, "/host"),
         ]);
     }
-    let mut disks = table(["disk", "node", "state", "used", "of", "busy", "read", "written"]);
+    let mut disks = table(["disk", "node", "state", "used", "of", "busy", "read", "written", "host"]);
     for disk in list("disks") {
         let io = |name: &str| format!("{}/s", size(number(disk, name)));
         disks.add_row([
@@ -159,6 +164,7 @@ fn text(live: &Value, width: usize) -> String {
             format!("{} %", number(disk, "busy_percent")),
             io("read_bytes_per_second"),
             io("written_bytes_per_second"),
+            word(disk, "/host"),
         ]);
     }
     let mut jobs = table(["job", "kind", "buckets", "state", "objects", "started"]);

@@ -8,7 +8,7 @@ use time::{Duration, OffsetDateTime};
 
 const AUTHORITY_DAYS: i64 = 3650;
 /// The longest time that macOS accepts.
-const HOST_DAYS: i64 = 824;
+pub(super) const HOST_DAYS: i64 = 824;
 
 /// A certificate and its private key, in PEM.
 pub(super) struct Pair {
@@ -18,12 +18,24 @@ pub(super) struct Pair {
 
 impl Pair {
     pub(super) fn of_new_authority() -> Result<Self, Error> {
-        let key = new_key()?;
-        Ok(Self { certificate: authority()?.self_signed(&key)?.pem(), key: key.serialize_pem() })
+        Self { certificate: String::new(), key: new_key()?.serialize_pem() }.renewed()
+    }
+
+    /// This authority with a new lifetime. Its name and its key stay, so all certificates that it has signed stay valid.
+    pub(super) fn renewed(&self) -> Result<Self, Error> {
+        Ok(Self {
+            certificate: authority()?.self_signed(&KeyPair::from_pem(&self.key)?)?.pem(),
+            key: self.key.clone(),
+        })
     }
 
     /// Signs a certificate for these names and addresses, with this pair as the authority.
-    pub(super) fn sign(&self, mut names: Vec<String>) -> Result<Self, Error> {
+    pub(super) fn sign(&self, names: Vec<String>) -> Result<Self, Error> {
+        self.sign_key(names, &new_key()?.serialize_pem())
+    }
+
+    /// The same for a private key that exists.
+    pub(super) fn sign_key(&self, mut names: Vec<String>, key: &str) -> Result<Self, Error> {
         names.dedup();
         let mut params = params("Weir node", names, HOST_DAYS)?;
         params.is_ca = IsCa::ExplicitNoCa;
@@ -31,7 +43,8 @@ impl Pair {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         // Python 3.13 and newer demand it.
         params.use_authority_key_identifier_extension = true;
-        let (key, issuer) = (new_key()?, Issuer::new(authority()?, KeyPair::from_pem(&self.key)?));
+        let (key, issuer) =
+            (KeyPair::from_pem(key)?, Issuer::new(authority()?, KeyPair::from_pem(&self.key)?));
         Ok(Self { certificate: params.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
     }
 }

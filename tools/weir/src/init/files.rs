@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-use nix::unistd::{User, geteuid, setgid, setgroups, setuid};
+use nix::unistd::{User, setgid, setgroups, setuid};
 use serde_json::json;
 use toml::{Table, Value};
 use weir_node::Location;
@@ -15,20 +15,22 @@ use super::answers::Answers;
 use super::certificates::Pair;
 use super::disks::OF_NODE;
 use super::joining::Joining;
+use super::service;
 use crate::commands::env;
 use crate::commands::user::text;
 use crate::error::ToolError;
-use crate::output::shell_word;
+use crate::output::{Output, shell_word};
 
 pub(super) const CONFIG: &str = "weir.toml";
 pub(super) const AUTHORITY: &str = "ca.crt";
 pub(super) const CLIENT: &str = "client.env";
-const AUTHORITY_KEY: &str = "ca.key";
+pub(super) const CERTIFICATE: &str = "tls.crt";
+pub(super) const AUTHORITY_KEY: &str = "ca.key";
 const SECRET: &str = "secret";
 const TOKEN_KEY: &str = "token.key";
 const JOIN_CLUSTER: &str = "join_cluster";
 const PRIVATE: u32 = 0o600;
-const PUBLIC: u32 = 0o644;
+pub(super) const PUBLIC: u32 = 0o644;
 
 /// The values that all hosts of a cluster share.
 pub(super) struct Shared {
@@ -50,13 +52,13 @@ impl Shared {
     }
 
     /// Reads them from a copy of another host's directory.
-    pub(super) fn read(copy: &Path, joining: Joining) -> Result<Self, ToolError> {
+    pub(super) fn read(copy: &Path, joining: &Joining) -> Result<Self, ToolError> {
         let read = |name: &str| fs::read_to_string(copy.join(name)).map_err(ToolError::file(copy.join(name)));
         let unreadable = |error| ToolError::Usage(format!("{}: {error}", copy.join(CONFIG).display()));
         let mut settings: Table = read(CONFIG)?.parse().map_err(unreadable)?;
         settings.retain(|key, _| key == "origins");
-        settings.insert("seeds".into(), joining.seeds.into());
-        settings.insert(JOIN_CLUSTER.into(), joining.cluster.into());
+        settings.insert("seeds".into(), joining.seeds.clone().into());
+        settings.insert(JOIN_CLUSTER.into(), joining.cluster.clone().into());
         let authority = Pair { certificate: read(AUTHORITY)?, key: read(AUTHORITY_KEY)? };
         Ok(Self { authority, secret: read(SECRET)?, token_key: read(TOKEN_KEY)?, settings })
     }
@@ -87,7 +89,7 @@ pub(super) fn after(listen: SocketAddr, ports: u16) -> SocketAddr {
     SocketAddr::new(listen.ip(), listen.port() + ports)
 }
 
-fn of_certificate(error: rcgen::Error) -> ToolError {
+pub(super) fn of_certificate(error: rcgen::Error) -> ToolError {
     ToolError::Usage(format!("the certificate cannot be made: {error}"))
 }
 
@@ -119,10 +121,10 @@ impl Drop for Written {
     }
 }
 
-/// The entries of a directory, without the one that a new file system has.
+/// The entries of a directory, without the one that a new file system has, and the account's profiles for AWS.
 fn entries(dir: &Path) -> Vec<PathBuf> {
     let all = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    all.filter(|path| !path.ends_with("lost+found")).collect()
+    all.filter(|path| !path.ends_with("lost+found") && !path.ends_with(".aws")).collect()
 }
 
 impl Files {
@@ -178,7 +180,7 @@ impl Files {
             "join_secret": path(&self.at(SECRET)),
             "advertise": { "public": answers.host },
             "auth": { "tokens": true },
-            "tls": { "certificate": path(&self.at("tls.crt")), "key": path(&self.at("tls.key")) },
+            "tls": { "certificate": path(&self.at(CERTIFICATE)), "key": path(&self.at("tls.key")) },
         });
         let mut all = Table::try_from(own).map_err(|error| ToolError::Usage(error.to_string()))?;
         all.extend(shared.settings.clone());
@@ -186,12 +188,12 @@ impl Files {
     }
 
     /// Makes the directories. Root gives them and the disks to the owner, and goes on as the owner.
-    pub(super) fn become_owner(&self, owner: Option<&str>, disks: &[PathBuf]) -> Result<(), ToolError> {
-        let user = User::from_name(owner.unwrap_or("weir")).ok().flatten();
-        if let Some(name) = owner.filter(|_| user.is_none()) {
-            return Err(ToolError::Usage(format!("--owner {name}: this host has no such account")));
-        }
-        let user = user.filter(|user| user.uid != geteuid() && (owner.is_some() || geteuid().is_root()));
+    pub(super) fn become_owner(
+        &self,
+        user: Option<&User>,
+        disks: &[PathBuf],
+        output: Output,
+    ) -> Result<(), ToolError> {
         for dir in [&self.config, &self.state].into_iter().chain(disks) {
             fs::create_dir_all(dir).map_err(ToolError::file(dir))?;
             if let Some(user) = &user {
@@ -201,6 +203,9 @@ impl Files {
         fs::set_permissions(&self.state, fs::Permissions::from_mode(0o700))
             .map_err(ToolError::file(&self.state))?;
         let Some(user) = user else { return Ok(()) };
+        if self.config == Path::new(service::CONFIG_DIR) {
+            service::allow(user, &[disks, std::slice::from_ref(&self.state)].concat(), output)?;
+        }
         let changed = setgroups(&[]).and_then(|()| setgid(user.gid)).and_then(|()| setuid(user.uid));
         changed.map_err(|error| ToolError::Usage(format!("cannot go on as {}: {error}", user.name)))
     }
@@ -222,7 +227,7 @@ impl Files {
         for (path, text, mode) in [
             (self.at(AUTHORITY), shared.authority.certificate.as_str(), PUBLIC),
             (self.at(AUTHORITY_KEY), &shared.authority.key, PRIVATE),
-            (self.at("tls.crt"), &host.certificate, PUBLIC),
+            (self.at(CERTIFICATE), &host.certificate, PUBLIC),
             (self.at("tls.key"), &host.key, PRIVATE),
             (self.at(SECRET), &shared.secret, PRIVATE),
             (self.at(TOKEN_KEY), &shared.token_key, PRIVATE),
@@ -261,7 +266,7 @@ impl Files {
     }
 }
 
-fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+pub(super) fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;

@@ -8,6 +8,7 @@ use weir_node::{ANY_CLUSTER, NodeConfig};
 
 use super::files::{AUTHORITY, CONFIG};
 use crate::client::Client;
+use crate::commands::cluster::Member;
 use crate::commands::{cluster, token};
 use crate::error::ToolError;
 use crate::output::Output;
@@ -19,6 +20,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 pub(super) struct Joining {
     pub(super) cluster: String,
     pub(super) seeds: Vec<String>,
+    /// A client of the gateway that has answered.
+    pub(super) gateway: Option<Client>,
 }
 
 impl Joining {
@@ -44,9 +47,12 @@ impl Joining {
         for seed in &known.seeds {
             match known.ask(seed, &token, copy) {
                 Ok(told) => {
-                    return Ok(Some(told.without(own))
-                        .filter(|told| !told.seeds.is_empty())
-                        .unwrap_or(known));
+                    let told = told.without(own);
+                    return Ok(if told.seeds.is_empty() {
+                        Self { gateway: told.gateway, ..known }
+                    } else {
+                        told
+                    });
                 }
                 Err(error) => failures.push(format!("warning: the gateway {seed} is passed over: {error}")),
             }
@@ -56,6 +62,14 @@ impl Joining {
             "warning: the node can join only while one of these gateways runs. `seeds` takes further ones",
         );
         Ok(known)
+    }
+
+    /// The nodes that were lost with a host, and the gateway that can take them off the map.
+    pub(super) fn lost_with(&self, host: &str) -> Result<(&Client, Vec<Member>), ToolError> {
+        let silent =
+            || ToolError::Usage("--replace: no gateway answers. Name one that runs with --seed".into());
+        let gateway = self.gateway.as_ref().ok_or_else(silent)?;
+        Ok((gateway, cluster::lost_with(&Member::all(gateway)?, host)?))
     }
 
     /// The host of the copy is a gateway too, and is likelier to run than its seeds.
@@ -68,7 +82,7 @@ impl Joining {
             }
         }
         let cluster = Some(config.join_cluster).filter(|id| !id.is_empty()).unwrap_or(ANY_CLUSTER.into());
-        Self { cluster, seeds }
+        Self { cluster, seeds, gateway: None }
     }
 
     fn without(mut self, own: SocketAddr) -> Self {
@@ -88,6 +102,6 @@ impl Joining {
         if ![ANY_CLUSTER, &cluster].contains(&self.cluster.as_str()) {
             return Err(ToolError::Usage(format!("it is in cluster {cluster}: expected {}", self.cluster)));
         }
-        Ok(Self { cluster, seeds: cluster::seeds(&map)? })
+        Ok(Self { cluster, seeds: cluster::seeds(&map)?, gateway: Some(client) })
     }
 }

@@ -8,6 +8,8 @@ mod certificates;
 mod disks;
 mod files;
 mod joining;
+mod renewal;
+mod service;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -29,6 +31,7 @@ use crate::{logging, node};
 use answers::Answers;
 use files::{Files, Shared};
 use joining::Joining;
+pub(crate) use renewal::{CertificateCommand, certificate};
 
 /// Time that the new node gets to become ready.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -69,8 +72,11 @@ pub(crate) struct InitArgs {
     /// The intra-control address of a running gateway, if the hosts that the copy knows are down; may be repeated
     #[arg(long = "seed", value_name = "HOST:PORT", requires = "join")]
     seeds: Vec<String>,
+    /// Take a lost host off the map, and give up its objects that are not protected. It may have had this host's name
+    #[arg(long, value_name = "HOST", requires = "join")]
+    replace: Option<String>,
     /// Directory for the configuration, the certificates and the secrets
-    #[arg(long, value_name = "DIR", default_value = "/etc/weir")]
+    #[arg(long, value_name = "DIR", default_value = service::CONFIG_DIR)]
     config_dir: PathBuf,
     /// Directory of the node's own state
     #[arg(long, value_name = "DIR", default_value = "/var/lib/weir")]
@@ -82,17 +88,29 @@ pub(crate) struct InitArgs {
 
 pub(crate) fn run(common: &Common, args: &InitArgs) -> Result<(), ToolError> {
     let output = Output { json: common.json };
+    let account = service::account(args.owner.as_deref())?;
+    account.as_ref().map(service::take_environment).transpose()?;
     let files = Files::new(&args.config_dir, &args.dir)?;
     let answers = Answers::gather(args, output)?;
     files.check_outside_of(&answers.disks)?;
-    let mut shared = match &args.join {
-        Some(copy) => Shared::read(copy, Joining::find(copy, &args.seeds, answers.intra_control(), output)?)?,
+    let find = |copy| Joining::find(copy, &args.seeds, answers.intra_control(), output);
+    let joining = args.join.as_deref().map(find).transpose()?;
+    let lost = joining
+        .as_ref()
+        .zip(args.replace.as_ref())
+        .map(|(joining, host)| joining.lost_with(host))
+        .transpose()?;
+    if lost.is_some() {
+        cluster::confirm_loss(output)?;
+    }
+    let mut shared = match args.join.as_ref().zip(joining.as_ref()) {
+        Some((copy, joining)) => Shared::read(copy, joining)?,
         None => Shared::new(&answers)?,
     };
     let text = files.configuration(&answers, &shared)?;
     let config: NodeConfig = toml::from_str(&text).map_err(|error| ToolError::Usage(error.to_string()))?;
     config.check().and_then(|()| weir_node::check_directories(&config)).map_err(of_node)?;
-    files.become_owner(args.owner.as_deref(), &answers.disks)?;
+    files.become_owner(account.as_ref(), &answers.disks, output)?;
     if !config.origins.is_empty() && args.join.is_none() {
         weir_node::check_origin(&config, answers.bucket.as_ref()).map_err(of_node)?;
     }
@@ -103,6 +121,12 @@ pub(crate) fn run(common: &Common, args: &InitArgs) -> Result<(), ToolError> {
         Some(_) => None,
         None => Some(first_user(args, &answers, &files, &mut shared, config)?),
     };
+    if let Some((gateway, members)) = lost {
+        for member in members {
+            member.undergo(&gateway.waiting(READY_MAX), "rm-unsafe")?;
+            output.note(&format!("{member} is off the map"));
+        }
+    }
     written.keep();
     let result = json!({ "config": files.at(files::CONFIG), "endpoint": answers.endpoint(), "user": first });
     output.result(&result, |out| out.write_all(next_steps(&answers, &files, first.as_ref()).as_bytes()))
@@ -162,7 +186,8 @@ fn next_steps(answers: &Answers, files: &Files, user: Option<&Value>) -> String 
     let mut text = format!(
         "wrote {config}\n\n\
          Start the node with `systemctl enable --now weir`, or:\n  weir serve --config {config}\n\n\
-         Administer it:\n  export WEIR_ENDPOINT={} AIS_CLIENT_CA={authority} WEIR_TOKEN=$(weir token --dir {})\n  weir top\n",
+         Administer it:\n  export WEIR_ENDPOINT={} AIS_CLIENT_CA={authority} WEIR_TOKEN=$(weir token --dir {})\n  weir top\n\
+         The same token opens the live page at {endpoint}/metrics/live\n",
         shell_word(&endpoint),
         shell_word(&files.state.to_string_lossy()),
     );

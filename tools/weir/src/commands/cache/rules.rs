@@ -95,6 +95,14 @@ pub(super) fn set(context: &Context, args: &SetArgs) -> Result<(), ToolError> {
     }
     if args.pin {
         let place = printable(&format!("{}/{name}", text(&answer, "bucket")));
+        let is_empty =
+            |rule: &Value| text(rule, "prefix") == name && rule["pinned_bytes"].as_u64().unwrap_or(0) == 0;
+        if answer["rules"].as_array().into_iter().flatten().any(is_empty) {
+            context.output.note(&format!(
+                "warning: the origin has no data below {place}: check the prefix with `weir ls`"
+            ));
+            return Ok(());
+        }
         context
             .output
             .note(&format!("a pin keeps objects once they are read; `weir prefetch -r {place}` loads them"));

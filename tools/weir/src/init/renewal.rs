@@ -1,0 +1,69 @@
+//! `weir certificate renew`: signs the certificate of this host again, with the authority that `weir init` has made.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use serde_json::json;
+
+use super::certificates::{HOST_DAYS, Pair};
+use super::files::{self, AUTHORITY, AUTHORITY_KEY, CONFIG, PUBLIC, of_certificate};
+use crate::cli::Common;
+use crate::error::ToolError;
+use crate::output::Output;
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum CertificateCommand {
+    /// Sign this host's certificate again, for the name and the address in its configuration. The node needs no restart
+    Renew {
+        /// Directory of the configuration
+        #[arg(long, value_name = "DIR", default_value = super::service::CONFIG_DIR)]
+        config_dir: PathBuf,
+        /// Also renew ca.crt, which ends ten years after the first `weir init`. All clients need the new file by then
+        #[arg(long)]
+        authority: bool,
+    },
+}
+
+pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Result<(), ToolError> {
+    let CertificateCommand::Renew { config_dir: dir, authority: renews_authority } = command;
+    let read = |path: PathBuf| fs::read_to_string(&path).map_err(ToolError::file(path));
+    let config = weir_node::read_config(&dir.join(CONFIG)).map_err(super::of_node)?;
+    let is_own = |tls: &weir_node::TlsConfig| {
+        tls.certificate.ends_with(files::CERTIFICATE) && dir.join(AUTHORITY_KEY).exists()
+    };
+    let Some(tls) = config.tls.filter(is_own) else {
+        return Err(ToolError::Usage(format!(
+            "{}: `weir init` has not made this node's certificate. Replace the files that [tls] names",
+            dir.join(CONFIG).display()
+        )));
+    };
+    let authority = Pair { certificate: read(dir.join(AUTHORITY))?, key: read(dir.join(AUTHORITY_KEY))? };
+    let mut names = vec![config.advertise.public, config.listen.ip().to_string()];
+    names.retain(|name| !name.is_empty());
+    names.dedup();
+    // The key stays, so that one rename replaces the pair.
+    let host = authority.sign_key(names.clone(), &read(tls.key)?).map_err(of_certificate)?;
+    if *renews_authority {
+        replace(&dir.join(AUTHORITY), &authority.renewed().map_err(of_certificate)?.certificate)?;
+    }
+    replace(&tls.certificate, &host.certificate)?;
+    let result = json!({ "certificate": tls.certificate, "names": names, "days": HOST_DAYS });
+    Output { json: common.json }.result(&result, |out| {
+        writeln!(out, "{} holds for {} and {HOST_DAYS} days", tls.certificate.display(), names.join(", "))
+    })
+}
+
+/// Replaces a certificate atomically. It keeps its owner.
+fn replace(path: &Path, text: &str) -> Result<(), ToolError> {
+    let new = path.with_extension("crt.new");
+    let replaced = fs::metadata(path).and_then(|old| {
+        // A file of an interrupted run may be there. If it stays, the next line reports that.
+        drop(fs::remove_file(&new));
+        files::create(&new, text, PUBLIC)?;
+        chown(&new, Some(old.uid()), Some(old.gid()))?;
+        fs::rename(&new, path)
+    });
+    replaced.map_err(ToolError::file(path))
+}

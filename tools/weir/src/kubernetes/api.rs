@@ -1,0 +1,111 @@
+//! The few requests to the API server of Kubernetes that the jobs need, with the service account of their pod.
+
+use std::io::{Cursor, Read};
+use std::path::Path;
+
+use serde_json::{Value, json};
+use ureq::http::Method;
+
+use crate::client::{Client, Payload};
+use crate::commands::env;
+use crate::error::ToolError;
+
+/// The files of the pod's service account.
+const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// A kind of object: the beginning of its path, and its name in the plural.
+#[derive(Clone, Copy)]
+pub(super) struct Kind(&'static str, &'static str);
+
+pub(super) const PODS: Kind = Kind("api/v1", "pods");
+pub(super) const CLAIMS: Kind = Kind("api/v1", "persistentvolumeclaims");
+pub(super) const SECRETS: Kind = Kind("api/v1", "secrets");
+pub(super) const CONFIG_MAPS: Kind = Kind("api/v1", "configmaps");
+pub(super) const STATEFUL_SETS: Kind = Kind("apis/apps/v1", "statefulsets");
+
+/// The API server, for the namespace of this pod.
+pub(super) struct Api {
+    endpoint: String,
+    pub(super) namespace: String,
+}
+
+/// A text of an object's metadata, such as its name.
+pub(super) fn meta<'v>(object: &'v Value, field: &str) -> &'v str {
+    object["metadata"][field].as_str().unwrap_or_default()
+}
+
+fn account_file(name: &str) -> Result<String, ToolError> {
+    let path = Path::new(ACCOUNT).join(name);
+    std::fs::read_to_string(&path).map(|text| text.trim().to_owned()).map_err(ToolError::file(path))
+}
+
+impl Api {
+    pub(super) fn of_pod() -> Result<Self, ToolError> {
+        let address = env(&["KUBERNETES_SERVICE_HOST"]).zip(env(&["KUBERNETES_SERVICE_PORT"]));
+        let (host, port) =
+            address.ok_or_else(|| ToolError::Usage("expected to run in a pod of the Helm chart".into()))?;
+        Ok(Self {
+            endpoint: format!("https://{}:{port}", super::pods::in_url(&host)),
+            namespace: account_file("namespace")?,
+        })
+    }
+
+    /// The kubelet replaces the token every hour, so each request reads it.
+    fn client(&self) -> Result<Client, ToolError> {
+        Client::trusting(&self.endpoint, account_file("token")?, &Path::new(ACCOUNT).join("ca.crt"))
+    }
+
+    fn path(&self, Kind(group, plural): Kind) -> String {
+        format!("/{group}/namespaces/{}/{plural}", self.namespace)
+    }
+
+    /// A host, which Kubernetes calls a node.
+    pub(super) fn host(&self, name: &str) -> Result<Value, ToolError> {
+        self.client()?.json(Method::GET, &format!("/api/v1/nodes/{name}"), Payload::None)
+    }
+
+    /// `None` if there is no such object.
+    pub(super) fn get(&self, kind: Kind, name: &str) -> Result<Option<Value>, ToolError> {
+        match self.client()?.json(Method::GET, &format!("{}/{name}", self.path(kind)), Payload::None) {
+            Err(error) if error.is_absence() => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// The objects that have these labels. Labels need no escapes.
+    pub(super) fn list(&self, kind: Kind, labels: &str) -> Result<Vec<Value>, ToolError> {
+        let target = format!("{}?labelSelector={}", self.path(kind), labels.replace('=', "%3D"));
+        let mut list = self.client()?.json(Method::GET, &target, Payload::None)?;
+        Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
+    }
+
+    /// Returns `false`, and changes nothing, if the object exists.
+    pub(super) fn create(&self, kind: Kind, object: &Value) -> Result<bool, ToolError> {
+        match self.client()?.send(Method::POST, &self.path(kind), &[], Payload::Json(object)) {
+            Err(ToolError::Refused { status: 409, .. }) => Ok(false),
+            made => made.map(|_| true),
+        }
+    }
+
+    /// Changes the fields that `patch` names. `null` removes a field.
+    pub(super) fn patch(&self, kind: Kind, name: &str, patch: &Value) -> Result<(), ToolError> {
+        let text = patch.to_string();
+        let mut open = || Ok(Box::new(Cursor::new(text.clone())) as Box<dyn Read>);
+        let (headers, body) = (
+            [("content-type", "application/merge-patch+json".into())],
+            Payload::Open(&mut open, Some(text.len() as u64)),
+        );
+        self.client()?.send(Method::PATCH, &format!("{}/{name}", self.path(kind)), &headers, body).map(drop)
+    }
+
+    /// Deletes exactly this object, and no later one of its name. The pods of a StatefulSet stay.
+    pub(super) fn delete(&self, kind: Kind, object: &Value) -> Result<(), ToolError> {
+        let policy = if kind.1 == STATEFUL_SETS.1 { "Orphan" } else { "Background" };
+        let options = json!({ "preconditions": { "uid": meta(object, "uid") }, "propagationPolicy": policy });
+        let target = format!("{}/{}", self.path(kind), meta(object, "name"));
+        match self.client()?.send(Method::DELETE, &target, &[], Payload::Json(&options)) {
+            Ok(_) | Err(ToolError::Refused { status: 404 | 409, .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}

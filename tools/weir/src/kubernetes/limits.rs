@@ -1,0 +1,126 @@
+//! Refuses values that would lose data, before anything is changed.
+
+use serde_json::Value;
+use ureq::http::Method;
+use weir_types::Provider;
+
+use super::Release;
+use super::api::meta;
+use super::pods::{ROLES, Role, number};
+use crate::client::Payload;
+use crate::commands::cluster::Member;
+use crate::commands::user::text;
+use crate::commands::{Context, summary, top};
+use crate::error::ToolError;
+use crate::output::size;
+
+pub(super) fn refused<T>(why: String) -> Result<T, ToolError> {
+    Err(ToolError::Usage(format!("{why}. Nothing was changed")))
+}
+
+impl Release {
+    /// Refuses to leave volumes without a pod, where no running cluster could empty them.
+    pub(super) fn check_volumes(&self) -> Result<(), ToolError> {
+        if self.is_paused() {
+            return Ok(());
+        }
+        for role in ROLES {
+            let runs = self.set(role)?.is_some_and(|set| set["spec"]["replicas"] != 0);
+            let mut left = self.state_claims(role)?;
+            left.retain(|claim| {
+                !runs && number(claim) >= self.size(role) && !super::resize::is_drained(claim)
+            });
+            if let Some(claim) = left.iter().max_by_key(|claim| number(claim)) {
+                let (name, role, size) = (meta(claim, "name"), role.word(), number(claim) + 1);
+                return refused(format!(
+                    "the claim {name} holds a node of this cluster: begin with {role}Spec.size={size}, and then lower it"
+                ));
+            }
+        }
+        let is_surplus = |claim: &&Value| {
+            let disk = meta(claim, "name")
+                .strip_prefix("disk-")
+                .and_then(|rest| rest.split('-').next()?.parse().ok());
+            disk.is_some_and(|disk: usize| disk >= self.plan.disks)
+        };
+        match self.claims(Role::Target)?.iter().find(is_surplus) {
+            Some(claim) => refused(format!(
+                "targetSpec.mounts lacks the disk of the claim {}, whose objects would be lost",
+                meta(claim, "name")
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the values stop all nodes. Their volumes and the map then stay as they are.
+    pub(super) fn is_paused(&self) -> bool {
+        ROLES.iter().all(|role| self.size(*role) == 0)
+    }
+
+    /// Refuses to take these nodes out if the others cannot do their work.
+    pub(super) fn check_loss_of(
+        &self,
+        context: &Context,
+        all: &[Member],
+        leaving: &[Member],
+    ) -> Result<(), ToolError> {
+        if let Some(role) = ROLES.into_iter().find(|role| self.size(*role) == 0) {
+            return refused(format!(
+                "{}Spec.size is 0: a cluster needs both roles. To stop all nodes, set both sizes to 0",
+                role.word()
+            ));
+        }
+        if let Some(member) =
+            all.iter().find(|one| one.is_away && !one.is_cache() && !one.is_in_maintenance())
+        {
+            return refused(format!(
+                "{member} is away, so objects or the majority might be lost: bring it back first"
+            ));
+        }
+        let stays = |one: &&Member| {
+            one.is_target && !one.is_in_maintenance() && leaving.iter().all(|gone| gone.id != one.id)
+        };
+        match leaving.iter().any(|member| member.is_target) {
+            true => check_targets(context, &Vec::from_iter(all.iter().filter(stays))),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Refuses targets that are too few for the replicas of a bucket, or too small for all objects.
+fn check_targets(context: &Context, staying: &[&Member]) -> Result<(), ToolError> {
+    let client = &context.client;
+    let mut needed = 0;
+    for bucket in client.buckets(Some(Provider::Ais))?.iter().filter(|bucket| !bucket.is_remote()) {
+        let props = client.bucket_props(bucket)?;
+        if !text(&props["backend_bck"], "name").is_empty() {
+            continue;
+        }
+        let count = |section: &str, field: &str| {
+            props[section][field].as_u64().filter(|_| props[section]["enabled"] == true)
+        };
+        let replicas = count("ec", "parity_slices").unwrap_or(0) + 1;
+        if replicas > staying.len() as u64 {
+            let remain = staying.len();
+            return refused(format!(
+                "{bucket} keeps each object on {replicas} targets, and {remain} would remain: lower its ec.parity_slices first"
+            ));
+        }
+        // Slices take less, but become whole replicas if too few targets remain.
+        needed += summary::bytes_of(context, bucket)? * replicas * count("mirror", "copies").unwrap_or(1);
+    }
+    let config = client.json(Method::GET, "/v1/daemon?what=cluster_config", Payload::None)?;
+    let live = top::look(client)?;
+    let disks = live["disks"].as_array().into_iter().flatten();
+    let own = disks.filter(|disk| staying.iter().any(|member| member.id == text(disk, "node")));
+    let total: u64 = own.filter_map(|disk| disk["total_bytes"].as_u64()).sum();
+    let room = total / 100 * config["space"]["highwm"].as_u64().unwrap_or(100);
+    match needed <= room {
+        true => Ok(()),
+        false => refused(format!(
+            "the objects of ais:// buckets take {}, and the remaining targets have room for {}",
+            size(needed),
+            size(room)
+        )),
+    }
+}

@@ -1,0 +1,55 @@
+//! The values of the chart that the jobs carry out.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::commands::env;
+use crate::error::ToolError;
+
+#[derive(Deserialize, Debug)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct Plan {
+    pub(super) release: String,
+    /// The Secret with the keys of the cluster. Empty if the user has made it.
+    pub(super) keys_secret: String,
+    pub(super) gateways: usize,
+    pub(super) targets: usize,
+    /// The volumes of each target, without that of its state.
+    pub(super) disks: usize,
+    /// The URL at which pods reach the cluster.
+    pub(super) endpoint: String,
+    /// Whether the value `config` sets up HTTPS, with a certificate that the jobs may not trust.
+    pub(super) has_own_tls: bool,
+    pub(super) buckets: Vec<DeclaredBucket>,
+    pub(super) users: Vec<DeclaredUser>,
+    /// Each rule has its `uri`, and flags of `weir cache set`.
+    pub(super) cache_rules: Vec<BTreeMap<String, Value>>,
+}
+
+#[derive(Deserialize, Debug)]
+pub(super) struct DeclaredBucket {
+    pub(super) name: String,
+    #[serde(default)]
+    pub(super) properties: BTreeMap<String, Value>,
+}
+
+#[derive(Deserialize, Debug)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct DeclaredUser {
+    pub(super) name: String,
+    /// The Secret that gets the user's key.
+    pub(super) secret_name: Option<String>,
+    /// Flags of `weir user add`.
+    #[serde(flatten)]
+    pub(super) rights: BTreeMap<String, Value>,
+}
+
+impl Plan {
+    pub(super) fn of_environment() -> Result<Self, ToolError> {
+        serde_json::from_str(&env(&["WEIR_PLAN"]).unwrap_or_default()).map_err(|error| {
+            ToolError::Usage(format!("WEIR_PLAN: {error}: do the chart and the image have the same version?"))
+        })
+    }
+}

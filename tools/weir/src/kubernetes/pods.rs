@@ -1,0 +1,134 @@
+//! The pods and the volume claims of a release, and the way to its gateways.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::Release;
+use super::api::{CLAIMS, PODS, STATEFUL_SETS, meta};
+use crate::cli::Common;
+use crate::client::Client;
+use crate::commands::{Context, token_of};
+use crate::error::ToolError;
+
+/// How long a gateway may take to say that it is ready.
+const READY_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Role {
+    Target,
+    Gateway,
+}
+
+/// In the order of an upgrade. A leader of release 0.3.0 finds a restarted target only when the name servers do, and
+/// requests wait for that target meanwhile. So the gateways go first.
+pub(super) const ROLES: [Role; 2] = [Role::Gateway, Role::Target];
+
+impl Role {
+    /// The word in the names of the chart.
+    pub(super) fn word(self) -> &'static str {
+        if self == Self::Target { "target" } else { "proxy" }
+    }
+}
+
+/// The number at the end of the name of a pod or a claim.
+pub(super) fn number(object: &Value) -> usize {
+    meta(object, "name").rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(0)
+}
+
+pub(super) fn is_ending(object: &Value) -> bool {
+    !meta(object, "deletionTimestamp").is_empty()
+}
+
+pub(super) fn is_ready(pod: &Value) -> bool {
+    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    !is_ending(pod)
+        && conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+}
+
+/// A host as a URL has it.
+pub(super) fn in_url(host: &str) -> String {
+    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
+}
+
+impl Release {
+    /// The number of pods that the values ask for.
+    pub(super) fn size(&self, role: Role) -> usize {
+        if role == Role::Target { self.plan.targets } else { self.plan.gateways }
+    }
+
+    pub(super) fn set_name(&self, role: Role) -> String {
+        format!("{}-{}", self.plan.release, role.word())
+    }
+
+    pub(super) fn pod_name(&self, role: Role, number: usize) -> String {
+        format!("{}-{number}", self.set_name(role))
+    }
+
+    pub(super) fn set(&self, role: Role) -> Result<Option<Value>, ToolError> {
+        self.api.get(STATEFUL_SETS, &self.set_name(role))
+    }
+
+    fn labels(&self, role: Role) -> String {
+        let (release, role) = (&self.plan.release, role.word());
+        format!(
+            "app.kubernetes.io/name=weir,app.kubernetes.io/instance={release},app.kubernetes.io/component={role}"
+        )
+    }
+
+    /// The pods of a role, the highest number first.
+    pub(super) fn pods(&self, role: Role) -> Result<Vec<Value>, ToolError> {
+        let mut pods = self.api.list(PODS, &self.labels(role))?;
+        pods.sort_by_key(|pod| std::cmp::Reverse(number(pod)));
+        Ok(pods)
+    }
+
+    /// The claims of all pods of a role, also of pods that are gone.
+    pub(super) fn claims(&self, role: Role) -> Result<Vec<Value>, ToolError> {
+        self.api.list(CLAIMS, &self.labels(role))
+    }
+
+    /// The claims with the state of the nodes. Those that are being deleted do not count.
+    pub(super) fn state_claims(&self, role: Role) -> Result<Vec<Value>, ToolError> {
+        let mut claims = self.claims(role)?;
+        claims.retain(|claim| meta(claim, "name").starts_with("state-") && !is_ending(claim));
+        Ok(claims)
+    }
+
+    /// A context for commands, with the first gateway that is ready.
+    pub(super) fn gateway(&self) -> Result<Context, ToolError> {
+        let token = token_of(&Common::default())?;
+        let mut failure = ToolError::Unreachable {
+            endpoint: self.plan.endpoint.clone(),
+            got: "no gateway is ready".into(),
+        };
+        for url in
+            self.pods(Role::Gateway)?.iter().rev().filter(|pod| is_ready(pod)).filter_map(|pod| self.url(pod))
+        {
+            let client = Client::new(&url, token.clone())?;
+            match client.waiting(READY_MAX).ready() {
+                Ok(()) => return Ok(Context { client, output: super::OUTPUT, progress: false }),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    /// The pod says how it listens, because the values may have changed since its start.
+    fn url(&self, pod: &Value) -> Option<String> {
+        let container =
+            pod["spec"]["containers"].as_array()?.iter().find(|container| container["name"] == "weir")?;
+        let port =
+            &container["ports"].as_array()?.iter().find(|port| port["name"] == "public")?["containerPort"];
+        let is_secure = pod["metadata"]["annotations"]["weir/scheme"] == "https";
+        Some(match is_secure {
+            true => format!(
+                "https://{}.{}.{}.svc:{port}",
+                meta(pod, "name"),
+                self.set_name(Role::Gateway),
+                self.api.namespace
+            ),
+            false => format!("http://{}:{port}", in_url(pod["status"]["podIP"].as_str()?)),
+        })
+    }
+}
