@@ -23,6 +23,12 @@ groups:
         annotations:
           summary: "{{ $labels.mountpath }} of {{ $labels.instance }} is out of service"
           description: "weir mountpath list has the reason. docs/guide/operations.md, \"A disk that fails\", has the steps."
+      - alert: WeirDiskEmptied
+        expr: weir_disks_emptied_total > 0 and (weir_uptime_seconds < 3600 or increase(weir_disks_emptied_total[1h]) > 0)
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has found a disk empty, and uses it again"
+          description: "Protected and remote objects come back by themselves. weir top names the buckets that have lost objects."
       - alert: WeirDiskRefusesWrites
         expr: weir_disk_fill == 2
         labels: { severity: critical }
@@ -54,7 +60,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.instance }} ends within two weeks"
-          description: "Replace the files that [tls] names. The node needs no restart."
+          description: "Run weir certificate renew on its host, or replace the files that [tls] names. The node needs no restart."
       - alert: WeirCertificateRefused
         expr: weir_certificate_refused == 1
         labels: { severity: warning }

@@ -16,6 +16,12 @@ spec:
   endpoints:
     - port: public
       path: /metrics
+      {{- if .Values.tls.enabled }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ .Release.Name }}.{{ .Release.Namespace }}.svc
+        ca: { secret: { name: {{ include "weir.tlsSecret" . }}, key: ca.crt } }
+      {{- end }}
       authorization:
         credentials:
           name: {{ .Values.monitoring.tokenSecret.name }}

@@ -5,7 +5,11 @@ metadata:
   name: {{ .Release.Name }}
   labels:
     {{- include "weir.labels" . | nindent 4 }}
+  {{- with .Values.service.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
+  type: {{ .Values.service.type }}
   selector:
     {{- include "weir.selector" (dict "root" . "role" "proxy") | nindent 4 }}
   ports:

@@ -1,0 +1,204 @@
+{{/* The pod of a node. */}}
+{{- define "weir.pod" -}}
+{{- $root := .root -}}
+{{- $values := $root.Values -}}
+{{- $spec := .spec -}}
+{{- $name := printf "%s-%s" $root.Release.Name .role -}}
+{{- $selector := include "weir.selector" . -}}
+{{- $isCache := eq .role "cache" -}}
+{{- $tlsSecret := include "weir.tlsSecret" $root -}}
+metadata:
+  labels:
+    {{- $selector | nindent 4 }}
+    {{- with $values.podLabels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  annotations:
+    checksum/config: {{ include "weir.config" . | sha256sum }}
+    weir/scheme: {{ include "weir.scheme" $root }}
+    {{- with $values.podAnnotations }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  {{- with $values.imagePullSecrets }}
+  imagePullSecrets:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  # Requests in progress end, then the journals are emptied.
+  terminationGracePeriodSeconds: 60
+  {{- with include "weir.account" $root }}
+  serviceAccountName: {{ . | quote }}
+  {{- end }}
+  automountServiceAccountToken: false
+  {{- with $values.priorityClassName }}
+  priorityClassName: {{ . | quote }}
+  {{- end }}
+  securityContext:
+    {{- include "weir.user" . | nindent 4 }}
+    seccompProfile:
+      {{- toYaml $values.seccompProfile | nindent 6 }}
+  {{- with $spec.domainLabel }}
+  initContainers:
+    - name: domain
+      {{- include "weir.image" $root | nindent 6 }}
+      args: [__kubernetes, domain, $(HOST_NAME), {{ . | quote }}, /etc/weir-host/domain.toml]
+      env:
+        - name: HOST_NAME
+          valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+      resources: { requests: { cpu: 10m, memory: 32Mi }, limits: { memory: 256Mi } }
+      volumeMounts:
+        - { name: host, mountPath: /etc/weir-host }
+        - { name: account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+  {{- end }}
+  containers:
+    - name: weir
+      {{- include "weir.image" $root | nindent 6 }}
+      args:
+        - serve
+        - --config=/etc/weir
+        {{- if $spec.domainLabel }}
+        - --config=/etc/weir-host
+        {{- end }}
+        {{- /* A certificate cannot name the addresses of future pods. */}}
+        - --advertise=public={{ if and $values.tls.enabled (not $isCache) }}$(POD_NAME).{{ $name }}.{{ $root.Release.Namespace }}.svc{{ else }}$(POD_IP){{ end }}
+        - --advertise=intra-control={{ ternary "$(POD_IP)" (printf "$(POD_NAME).%s" $name) $isCache }}
+        - --advertise=intra-data=$(POD_IP)
+      env:
+        - name: POD_IP
+          valueFrom: { fieldRef: { fieldPath: status.podIP } }
+        - name: POD_NAME
+          valueFrom: { fieldRef: { fieldPath: metadata.name } }
+        # For `kubectl exec POD -- weir ...`.
+        - name: WEIR_ENDPOINT
+          {{- if eq .role "proxy" }}
+          value: {{ include "weir.scheme" $root }}://{{ ternary (printf "$(POD_NAME).%s.%s.svc" $name $root.Release.Namespace) "127.0.0.1" $values.tls.enabled }}:{{ $spec.portPublic }}
+          {{- else }}
+          value: {{ include "weir.endpoint" $root }}
+          {{- end }}
+        {{- include "weir.administration" $root | nindent 8 }}
+        {{- with $values.extraEnv }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- with $values.cloud.awsSecretName }}
+      envFrom:
+        - secretRef: { name: {{ . }} }
+      {{- end }}
+      ports:
+        - { name: public, containerPort: {{ $spec.portPublic }} }
+        - { name: intra-control, containerPort: {{ $spec.portIntraControl }} }
+        - { name: intra-data, containerPort: {{ $spec.portIntraData }} }
+      startupProbe:
+        tcpSocket: { port: public }
+        periodSeconds: 1
+        failureThreshold: 900
+      readinessProbe:
+        {{- if regexMatch `client_auth\s*=\s*.required` $values.config }}
+        # The kubelet has no certificate.
+        tcpSocket: { port: public }
+        {{- else }}
+        httpGet: { port: public, path: "/v1/health?in_service=true", scheme: {{ include "weir.scheme" $root | upper }} }
+        {{- end }}
+        periodSeconds: 2
+        timeoutSeconds: 5
+        failureThreshold: 5
+      # A restart helps no node that only lacks its cluster.
+      livenessProbe:
+        tcpSocket: { port: public }
+        periodSeconds: 20
+        failureThreshold: 6
+      {{- if and (ne .role "target") (semverCompare ">=1.30.0-0" $root.Capabilities.KubeVersion.Version) }}
+      # The Service needs a moment to send new connections elsewhere.
+      lifecycle: { preStop: { sleep: { seconds: 3 } } }
+      {{- end }}
+      resources:
+        {{- $spec.resources | default (dict "requests" (dict "cpu" "100m" "memory" (ternary "512Mi" "1Gi" (eq .role "proxy")))) | toYaml | nindent 8 }}
+      volumeMounts:
+        - { name: config, mountPath: /etc/weir, readOnly: true }
+        - { name: keys, mountPath: /etc/weir-keys, readOnly: true }
+        - { name: state, mountPath: /var/lib/weir }
+        - { name: keys, mountPath: /var/lib/weir/token.key, subPath: token.key, readOnly: true }
+        {{- if $tlsSecret }}
+        - { name: weir-tls, mountPath: /etc/weir-tls, readOnly: true }
+        {{- end }}
+        {{- if $spec.domainLabel }}
+        - { name: host, mountPath: /etc/weir-host, readOnly: true }
+        {{- end }}
+        {{- range $i, $origin := $values.origins }}
+        {{- if $origin.secretName }}
+        - { name: origin-{{ $i }}, mountPath: /etc/weir-origins/{{ $i }}, readOnly: true }
+        {{- end }}
+        {{- end }}
+        {{- range $i, $mount := $spec.mounts }}
+        - { name: disk-{{ $i }}, mountPath: {{ $mount.path }} }
+        {{- end }}
+        {{- if $isCache }}
+        - { name: disk-0, mountPath: /disks/0 }
+        {{- end }}
+        {{- with $values.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  volumes:
+    {{- with $values.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+    {{- if $isCache }}
+    - { name: state, emptyDir: {} }
+    - name: disk-0
+      {{- $spec.volume | default (dict "emptyDir" dict) | toYaml | nindent 6 }}
+    {{- end }}
+    - name: config
+      projected:
+        defaultMode: 0440
+        sources:
+          - secret: { name: {{ $name }}-settings }
+          {{- with $values.configSecretName }}
+          - secret: { name: {{ . }}, items: [{ key: weir.toml, path: 5-secret.toml }] }
+          {{- end }}
+          # The job "finish" writes the ID of the cluster there.
+          - configMap: { name: {{ $root.Release.Name }}-cluster, optional: true }
+    - name: keys
+      secret: { secretName: {{ include "weir.secret" $root }}, defaultMode: 0440 }
+    {{- with $tlsSecret }}
+    - name: weir-tls
+      secret: { secretName: {{ . }}, defaultMode: 0440 }
+    {{- end }}
+    {{- range $i, $origin := $values.origins }}
+    {{- with $origin.secretName }}
+    - name: origin-{{ $i }}
+      secret: { secretName: {{ . }}, defaultMode: 0440 }
+    {{- end }}
+    {{- end }}
+    {{- if $spec.domainLabel }}
+    - { name: host, emptyDir: {} }
+    # Only the container "domain" gets this token.
+    - name: account
+      projected:
+        sources:
+          - serviceAccountToken: { path: token }
+          - configMap: { name: kube-root-ca.crt }
+          - downwardAPI: { items: [{ path: namespace, fieldRef: { fieldPath: metadata.namespace } }] }
+    {{- end }}
+  {{- with $spec.nodeSelector }}
+  nodeSelector:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- with $spec.tolerations }}
+  tolerations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- if $spec.affinity }}
+  affinity:
+    {{- toYaml $spec.affinity | nindent 4 }}
+  {{- else if not $isCache }}
+  # The nodes of a role get hosts and zones of their own, where there are enough.
+  topologySpreadConstraints:
+    {{- range $key := list "kubernetes.io/hostname" $values.targetSpec.domainLabel | compact | uniq }}
+    - maxSkew: 1
+      topologyKey: {{ $key }}
+      whenUnsatisfiable: ScheduleAnyway
+      labelSelector:
+        matchLabels:
+          {{- $selector | nindent 10 }}
+    {{- end }}
+  {{- end }}
+{{- end }}
