@@ -18,6 +18,10 @@ SECTIONS = {
     "test_serving_guide": ("training", ["Models and datasets by name"]),
     "test_etl_guide": ("transformers", None),
     "test_replacing_a_host": ("operations", ["Replacing a host"]),
+    # These are in ci/xtask/rigs.
+    "test_install": ("kubernetes", ["Install", "Read in a pod"]),
+    "test_life": ("kubernetes", ["Upgrade", "Scale", "A lost node"]),
+    "test_hosts": ("operations", ["Restarting a cluster", "Renewing certificates", "A lost host"]),
     "test_recovery": ("operations", ["Backups", "Restoring a cluster"]),
 }
 
