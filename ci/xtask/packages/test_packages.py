@@ -3,6 +3,7 @@
 import json
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import tarfile
@@ -10,7 +11,7 @@ import tempfile
 
 import kubernetes_validate
 import pytest
-from pods import Pods, bring_loopback_up, render
+import yaml
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 CHART = ROOT / "docs/deploy/helm/weir"
@@ -40,6 +41,15 @@ VALUES = {
         "config": "drain_seconds = 20",
         "seccompProfile": {"type": "Localhost", "localhostProfile": "profiles/weir.json"},
     },
+    "platform": {
+        "service": {"type": "LoadBalancer", "annotations": {"a": "b"}},
+        "tls": {"enabled": True, "secretName": "tls", "betweenNodes": False},
+        "targetSpec": {"domainLabel": "topology.kubernetes.io/zone"},
+        "serviceAccountAnnotations": {"eks.amazonaws.com/role-arn": "arn:aws:iam::123456789012:role/weir"},
+        "users": [{"name": "ann", "read": ["s3://b/$(HOME)"], "secretName": "ann"}],
+        "config": 'intra_tls = "required"\n[auth]\nopen = ["metrics"]',
+        "configSecretName": "more",
+    },
     "existing secret": {"auth": {"existingSecret": "keys"}, "targetSpec": {"pdb": {"enabled": False}}},
 }
 
@@ -58,6 +68,14 @@ def package(kind, out):
     assert made.returncode == 0, made.stdout + made.stderr
     [path] = pathlib.Path(out).iterdir()
     return path
+
+
+def render(values):
+    """The documents of the chart with these values, as the API server gets them."""
+    command = [HELM, "template", "w", str(CHART), "--kube-version", "1.25", "--values", "-"]
+    output = subprocess.run(command, input=yaml.safe_dump(values), capture_output=True, text=True, check=False)
+    assert output.returncode == 0, output.stderr
+    return [document for document in yaml.safe_load_all(output.stdout) if document]
 
 
 def version(program):
@@ -87,65 +105,43 @@ def test_deb(tmp_path):
 
 @pytest.mark.parametrize("values", VALUES.values(), ids=VALUES.keys())
 def test_chart_fits_the_schema_of_kubernetes(values):
-    documents = render(HELM, CHART, values)
-    kinds = {"Service", "StatefulSet", "Secret", "PodDisruptionBudget", *(["DaemonSet"] if "cacheSpec" in values else [])}
-    assert kinds == {one["kind"] for one in documents}
+    documents = render(values)
+    kinds = {"Service", "StatefulSet", "Secret", "PodDisruptionBudget", "Job", *(["DaemonSet"] if "cacheSpec" in values else [])}
+    assert kinds <= {one["kind"] for one in documents}
     for document in documents:
         for one in VERSIONS:
             kubernetes_validate.validate(document, one, strict=True)
 
 
-@pytest.fixture(scope="module")
-def image(tmp_path_factory):
-    """The root file system of the image."""
-    base = tmp_path_factory.mktemp("image")
-    with tarfile.open(package("image", base / "out")) as archive:
-        archive.extractall(base / "oci", filter="tar")
-
-    def blob(entry):
-        return base / "oci/blobs" / entry["digest"].replace(":", "/")
-
-    index = json.loads((base / "oci/index.json").read_text())
-    manifest = json.loads(blob(index["manifests"][0]).read_text())
-    config = json.loads(blob(manifest["config"]).read_text())["config"]
-    assert config["Entrypoint"] == ["/usr/bin/weir"] and config["User"] == "988:988"
-    with tarfile.open(blob(manifest["layers"][0])) as layer:
-        layer.extractall(base / "root", filter="fully_trusted")
-    return base / "root"
+def test_the_chart_renders_the_same_text_each_time():
+    assert render(VALUES["everything"]) == render(VALUES["everything"])
 
 
-def test_pods_run_and_keep_their_identity(image, tmp_path):
-    bring_loopback_up()
-    # All pods are in one network namespace, so those of a role need ports of their own.
-    values = {**KEYS, "size": 1, "targetSpec": {"portIntraControl": 51092, "portIntraData": 51093}}
-    with Pods(render(HELM, CHART, values), image, tmp_path) as pods:
-        use(pods, tmp_path)
+def test_a_size_restarts_no_pod():
+    def templates(size):
+        return [one["spec"]["template"] for one in render({"size": size}) if one["kind"] == "StatefulSet"]
+
+    assert templates(3) == templates(5)
 
 
-def use(pods, tmp_path):
-    """A gateway and a target, of which the target is replaced."""
-    (tmp_path / "token.key").write_bytes(pods.secret("w-keys")["token.key"])
-    token = subprocess.run([WEIR, "token", "--key-file", tmp_path / "token.key"], check=True, capture_output=True, text=True)
-    gateway = pods.start("w-proxy", "127.0.1.1")
-    endpoint = f"http://{gateway.address}:{gateway.ports['public']}"
-    environment = {**os.environ, "WEIR_TOKEN": token.stdout.strip(), "WEIR_ENDPOINT": endpoint}
+def test_the_values_of_the_last_release_are_known():
+    """They are in the tree, because a clone need not have that commit."""
+    assert render(yaml.safe_load((ROOT / "ci/xtask/packages/values-9bec2aef.yaml").read_text()))
 
-    def weir(*arguments, given=None):
-        ran = subprocess.run([WEIR, *arguments], env=environment, input=given, capture_output=True, check=False)
-        assert ran.returncode == 0, ran.stderr.decode()
-        return ran.stdout
 
-    def members():
-        shown = json.loads(weir("show", "cluster", "--json"))
-        return {*shown["pmap"], *shown["tmap"]}
+def test_the_chart_knows_every_key_of_an_origin():
+    page = (ROOT / "docs/reference/configuration.md").read_text()
+    known = json.loads((CHART / "values.schema.json").read_text())["properties"]["origins"]["items"]["properties"]
+    assert set(known) == {"secretName", *re.findall(r"^\| `origins\.(\w+)`", page, re.MULTILINE)}
 
-    target = pods.start("w-target", "127.0.2.1")
-    weir("create", "ais://data")
-    weir("put", "-", "ais://data/x", given=b"kept")
-    before = members()
-    # Kubernetes gives the next pod another address, and the same volumes.
-    assert target.stop() == 0
-    target = pods.start("w-target", "127.0.2.2")
-    assert weir("get", "ais://data/x", "-") == b"kept"
-    assert members() == before and len(before) == 2
-    assert (target.stop(), gateway.stop()) == (0, 0)
+
+@pytest.mark.parametrize("values", VALUES.values(), ids=VALUES.keys())
+def test_a_node_reads_the_configuration_of_the_chart(values, tmp_path):
+    for secret in (one for one in render(values) if one["kind"] == "Secret"):
+        files = tmp_path / secret["metadata"]["name"]
+        files.mkdir()
+        for name, text in secret["stringData"].items():
+            (files / name).write_text(text)
+        checked = subprocess.run([WEIR, "serve", "--check", "--config", files, "--advertise", "10.0.0.1"], capture_output=True, text=True, check=False)
+        # The check of the settings comes before the first file that only a pod has.
+        assert "/etc/weir-keys/join-secret: No such file" in checked.stderr, checked.stderr

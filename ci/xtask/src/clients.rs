@@ -83,6 +83,11 @@ impl Environment {
     }
 }
 
+/// The pytest program of the environment with boto3 and `aws`.
+pub(crate) fn usual_pytest(steps: &mut Steps) -> Option<PathBuf> {
+    Environment::Newer.pytest(steps)
+}
+
 fn command(pytest: &Path, shards: &str) -> Command {
     let mut command = program(pytest, &[]);
     command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_SHARDS", shards);

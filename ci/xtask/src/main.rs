@@ -22,6 +22,7 @@ mod package;
 mod programs;
 mod python;
 mod references;
+mod rigs;
 mod schedule;
 mod scratch;
 mod skips;
@@ -48,7 +49,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
                         With --weigh: write the time of each test to ci/weights.txt, by which later runs are scheduled
   night [--complete] [--seed S] [--only TEXT] [PART...]
                         the tests in full, with new seeds. The PARTs are advisories, simulation, rust, builds, reactor,
-                        clients, crash, chaos, fuzz, upgrades and machine. A failure prints the command that repeats it
+                        clients, crash, chaos, fuzz, upgrades, rigs and machine. A failure prints the command that repeats it
   clients [-- ARGS]     real clients against a real node. ARGS go to pytest (for example -m big)
   kill9 [--rounds N]    kill a node with SIGKILL under load, restart it, compare its objects. Default: 50 rounds
   crash [--images N] [--seed S]

@@ -6,7 +6,7 @@ use crate::schedule::Run;
 use crate::scratch::Scratch;
 use crate::steps::{Steps, cargo, root, say};
 use crate::tidy::Members;
-use crate::{chaos, clients, crash, flags, fuzz, linters, machine, models, programs, upgrade};
+use crate::{chaos, clients, crash, flags, fuzz, linters, machine, models, programs, rigs, upgrade};
 
 /// New seeds for each random story of the simulation.
 const SIMULATION_SEEDS: u64 = 1000;
@@ -20,7 +20,7 @@ const TEST_TIME_MAX: Duration = Duration::from_secs(2 * 60 * 60);
 type Part = fn(&mut Steps, u64);
 
 /// The parts. Each can run without the others, and `.github/workflows/night.yml` gives each a job.
-const PARTS: [(&str, Part); 11] = [
+const PARTS: [(&str, Part); 12] = [
     ("advisories", |steps, _| linters::advisories(steps)),
     ("simulation", |steps, seed| models::simulate(steps, SIMULATION_SEEDS, seed)),
     ("rust", rust),
@@ -31,6 +31,7 @@ const PARTS: [(&str, Part); 11] = [
     ("chaos", faults),
     ("fuzz", |steps, _| fuzz::run(steps, &[], FUZZ_SECONDS)),
     ("upgrades", upgrades),
+    ("rigs", real_platforms),
     ("machine", |steps, _| machine::run(steps, &[])),
 ];
 
@@ -109,6 +110,11 @@ fn faults(steps: &mut Steps, seed: u64) {
         let arguments = manner.split(' ').chain(["--seed", &seed]).map(String::from);
         chaos::run(steps, &format!("tools/chaos: {manner}"), &Vec::from_iter(arguments), 1, 0);
     }
+}
+
+fn real_platforms(steps: &mut Steps, _seed: u64) {
+    programs::build(steps);
+    rigs::long(steps);
 }
 
 fn upgrades(steps: &mut Steps, _seed: u64) {

@@ -7,7 +7,7 @@ use crate::schedule::{Kind, Run, Test};
 use crate::scratch::Scratch;
 use crate::steps::{Steps, say};
 use crate::weights::Weights;
-use crate::{browser, chaos, check, clients, crash, flags, package, programs};
+use crate::{browser, chaos, check, clients, crash, flags, package, programs, rigs};
 
 const RUN: Run<'_> = Run { again: "cargo xtask test", test_time_max: Duration::from_secs(20 * 60) };
 
@@ -72,6 +72,7 @@ fn collect(steps: &mut Steps) -> Option<Vec<Test>> {
         clients::short(steps);
         browser::run(steps);
         package::check(steps);
+        rigs::short(steps);
         crash::short(steps);
         chaos::short(steps);
     });

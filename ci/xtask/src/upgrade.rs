@@ -35,7 +35,7 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
 }
 
 /// Builds the program of the older version in a separate work tree, and removes the tree afterwards.
-fn build(steps: &mut Steps, from: &str, name: &str) -> Option<PathBuf> {
+pub(crate) fn build(steps: &mut Steps, from: &str, name: &str) -> Option<PathBuf> {
     let (tree, build) = (target().join("upgrade").join(name), target().join("upgrade/target"));
     if !tree.exists() {
         let mut add = program("git", &["worktree", "add", "--detach"]);

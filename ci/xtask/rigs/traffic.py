@@ -1,0 +1,59 @@
+"""Clients that go on reading and writing while a test changes the cluster."""
+
+import contextlib
+import hashlib
+import threading
+import time
+
+
+def content(key):
+    return hashlib.shake_128(key.encode()).digest(20_000)
+
+
+class Traffic:
+    """A round writes and reads an object of the protected bucket, and does the same in the remote one."""
+
+    def __init__(self, client):
+        self.client, self.written = client, []
+
+    def put(self, bucket, key):
+        self.client.put_object(Bucket=bucket, Key=key, Body=content(key))
+        self.written.append((bucket, key))
+
+    def check(self, bucket, key):
+        assert self.client.get_object(Bucket=bucket, Key=key)["Body"].read() == content(key), f"{bucket}/{key}"
+
+    def check_all(self):
+        for bucket, key in self.written:
+            self.check(bucket, key)
+
+    @contextlib.contextmanager
+    def during(self, event):
+        """Fails if a call has failed meanwhile, or if an object is lost afterwards."""
+        failures, times, is_over = [], [], threading.Event()
+
+        def rounds(bucket):
+            while not is_over.wait(0.3):
+                key, begun = f"{event}/{len(times)}-{bucket}", time.monotonic()
+                try:
+                    self.put(bucket, key)
+                    self.check(bucket, key)
+                    self.check(*next(old for old in self.written[len(times) % len(self.written):] if old[0] == bucket))
+                except Exception as error:  # noqa: BLE001
+                    failures.append(f"{time.strftime('%X')} {bucket}/{key}: {error!r}")
+                times.append(time.monotonic() - begun)
+
+        threads = [threading.Thread(target=rounds, args=[bucket]) for bucket in ("results", "datasets")]
+        began = time.monotonic()
+        for thread in threads:
+            thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            for thread in threads:
+                thread.join()
+            print(f"\n{event}: {time.monotonic() - began:.0f} s, {len(failures)} of {len(times)} rounds failed, "
+                  f"the longest took {max(times, default=0):.1f} s", *failures, sep="\n")
+        assert times and not failures
+        self.check_all()
