@@ -1,4 +1,4 @@
-//! Multipart uploads whose names get another owner while they are in progress.
+//! Multipart uploads whose names get another owner, while they are in progress or after their end.
 
 use super::lost::{protect, settled};
 use super::{BUCKET, World};
@@ -184,4 +184,45 @@ fn uploads_of_a_protected_bucket_go_on_when_targets_join_and_leave() {
     });
     assert!(open.iter().all(|upload| is_at_owner(&world, upload)));
     open.iter().for_each(|upload| upload.complete(&world, 1));
+}
+
+/// Completes uploads of one, two and three parts. Then has a target join, and another one leave.
+fn move_completed(mut world: World, rest: fn(&World, usize)) {
+    let complete = |number: usize| {
+        let mut open = Open::begin(&world, number);
+        let whole_parts = number.checked_sub(UPLOADS - 4).map_or(0, |at| 1 + at % 2);
+        (1..=whole_parts).for_each(|part| open.send(&world, 1, part, bytes(number, part, 1)));
+        open.send(&world, 1, whole_parts + 1, content(number as u64, 1 + 400 * number));
+        open.complete(&world, 1);
+        open
+    };
+    let objects: Vec<Open> = (0..UPLOADS).map(complete).collect();
+    let check = |world: &World| {
+        for object in &objects {
+            for (at, (_, bytes)) in object.parts.iter().enumerate() {
+                let got = of(world, 0, &format!("GET {}?partNumber={}", object.path(), at + 1), b"");
+                assert!(got.status == 206 && got.body == *bytes, "part {} of {}", at + 1, object.name);
+            }
+            let owner = world.cluster.owner(BUCKET, &object.name);
+            let file = format!("n{owner}/mp1/@ais/{BUCKET}/%ob/{}", object.name);
+            assert!(world.dir.path().join(&file).exists(), "{file}");
+        }
+    };
+    let added = world.add();
+    world.target(added, 0);
+    rest(&world, 1);
+    check(&world);
+    assert_eq!(world.act("start-maintenance", &world.target(1, 0)).status, 200);
+    rest(&world, 2);
+    check(&world);
+}
+
+#[test]
+fn objects_of_parts_move_with_the_sizes_of_their_parts() {
+    move_completed(World::new(2, 20), |world, count| drop(world.rebalanced(count)));
+}
+
+#[test]
+fn protected_objects_of_parts_move_with_the_sizes_of_their_parts() {
+    move_completed(World::with(2, 20, &[], protect), |world, _| settled(&world.cluster));
 }

@@ -197,7 +197,9 @@ impl<'s> Fetched<'s> {
 
     /// Reads the sizes of the parts, which are sent before the bytes.
     pub(super) async fn sizes(&mut self, count: usize) -> Result<Vec<u64>, Failure> {
-        let buf = weir_conn::full(self.shard.handle.buffers().heap(count * U64_BYTES));
+        // The capacity is rounded up, and the object's bytes follow the sizes.
+        let mut buf = self.shard.handle.buffers().heap(count * U64_BYTES);
+        buf.set_len(count * U64_BYTES);
         let (bytes, n) = self.fill(buf).await?;
         let sizes = bytes.get(..n).unwrap_or_default().as_chunks::<8>().0;
         if sizes.len() != count {
