@@ -150,9 +150,6 @@ impl DiskManager {
                     let given = configured.contains(&path);
                     this.registry.note(&path, disk.mountpath.identity(), standing, given);
                     this.registry.seat(&path, emptied::seat(&path, &this.config.dir));
-                    if empty.iter().any(|(emptied, _)| *emptied == path) {
-                        this.emptied.note(&path);
-                    }
                     disks.push(Disk { duty: duty(standing), ..disk });
                 }
                 Err(error) if this.registry.knows(&path) && refusal::is_absent(&error) => {
@@ -170,7 +167,13 @@ impl DiskManager {
             tracing::error!("{} is out of service, its names answer 503: {why}", path.display());
             this.registry.disable(&path, &why, !this.registry.settled);
         }
-        empty.iter().for_each(|(path, _)| this.registry.set_emptied(path, false));
+        for (path, _) in &empty {
+            this.registry.set_emptied(path, false);
+            // Nothing is lost if the disk that was there has moved to another mountpath.
+            if this.registry.is_in_use_once(path) {
+                this.emptied.note(path);
+            }
+        }
         this.write()?;
         *this.labels.lock() = this.registry.labels();
         let set = this.set_of(1, disks);

@@ -230,6 +230,14 @@ impl Registry {
         self.mountpaths.iter().find(|(_, known)| known.uuid == uuid).map(|(path, _)| path.as_str())
     }
 
+    /// Whether the disk at `path` is attached, and no other attached disk has its UUID.
+    pub(crate) fn is_in_use_once(&self, path: &Path) -> bool {
+        let is_attached = |known: &&Known| known.standing == Standing::Attached;
+        self.mountpaths.get(&key(path)).filter(is_attached).is_some_and(|own| {
+            self.mountpaths.values().filter(is_attached).filter(|known| known.uuid == own.uuid).count() == 1
+        })
+    }
+
     /// The paths of all disks, in any state.
     pub(crate) fn paths(&self) -> impl Iterator<Item = &Path> {
         self.mountpaths.keys().map(Path::new)

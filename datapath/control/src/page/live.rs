@@ -46,6 +46,9 @@ pub(super) struct Live {
     /// The buckets that lose objects with a disk.
     #[serde(skip)]
     pub(super) unprotected: Vec<Bucket>,
+    /// The protected buckets, each with the number of targets that it may lose.
+    #[serde(skip)]
+    pub(super) protected: Vec<(Bucket, i64)>,
     pub(super) history: Series,
     pub(super) problems: Vec<Problem>,
 }
@@ -175,6 +178,10 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
         hidden: hidden(&view.bmd),
         doubts: doubts(&view),
         unprotected: view.bmd.unprotected().cloned().collect(),
+        protected: Vec::from_iter(
+            (view.bmd.iter().filter(|(bucket, _)| view.bmd.is_protected(bucket)))
+                .map(|(bucket, info)| (bucket.clone(), info.props.ec.parity_slices)),
+        ),
         history: core.figures.history.series(),
         problems: Vec::new(),
     };

@@ -62,6 +62,7 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
             "Show the document with weir bucket, correct it, and set it again",
         )
     }));
+    found.extend(emptied_together(live));
     found.extend(room_for_loss(live));
     jobs(live, &mut found);
     errors(live, &mut found);
@@ -143,6 +144,23 @@ fn disks(live: &Live, found: &mut Vec<Problem>) {
     }
 }
 
+/// Warns if more targets have found a disk empty than a protected bucket may lose at one time.
+fn emptied_together(live: &Live) -> Option<Problem> {
+    let count = live.nodes.iter().filter(|node| node.emptied_disks > 0).count();
+    let beyond =
+        live.protected.iter().filter(|(_, spare)| usize::try_from(*spare).is_ok_and(|spare| spare < count));
+    let beyond = Vec::from_iter(beyond.map(|(bucket, _)| bucket.clone()));
+    (!beyond.is_empty()).then(|| {
+        warning(
+            format!(
+                "{count} targets have found a disk empty. If that happened at one time, objects of {} may be gone",
+                Bucket::listed(&beyond)
+            ),
+            "Compare a listing with your source. This notice ends with the next restart of these targets",
+        )
+    })
+}
+
 /// Warns if the other targets could not take the data of the largest one.
 fn room_for_loss(live: &Live) -> Option<Problem> {
     let percent = u64::try_from(live.cluster.rebuild_percent_max?).ok()?;
@@ -187,6 +205,8 @@ fn errors(live: &Live, found: &mut Vec<Problem>) {
 
 #[cfg(test)]
 mod tests {
+    use weir_types::{BucketName, Provider};
+
     use super::super::live::{ClusterRow, DiskRow, JobRow, NodeRow};
     use super::*;
 
@@ -215,6 +235,13 @@ mod tests {
             "Two gateways",
             "--role gateway",
         );
+        let emptied = |count| Live {
+            nodes: (0..count).map(|_| NodeRow { emptied_disks: 1, ..node("target", "ok") }).collect(),
+            protected: vec![(Bucket::global(Provider::Ais, BucketName::new("kept").unwrap()), 1)],
+            ..well()
+        };
+        assert_eq!(find(&emptied(1)), []);
+        check(emptied(2), "warning", "ais://kept may be gone", "Compare");
         let certified = |state| nodes(vec![NodeRow { certificate: Some(state), ..node("target", "ok") }]);
         check(certified("ended"), "critical", "certificate of n1", "[tls]");
         check(certified("refused"), "warning", "refuses the files", "weir logs n1");

@@ -136,7 +136,7 @@ impl DiskManager {
             let (path, buckets) = (path.display(), Bucket::listed(&unprotected));
             match unprotected.is_empty() {
                 true => tracing::warn!(
-                    "{path} was emptied and is in service again: its objects come from origins and replicas"
+                    "{path} was emptied and is in service again: its objects come from origins, and from the replicas that other disks still have"
                 ),
                 false => tracing::error!(
                     "{path} was emptied and is in service again: the objects of {buckets} that were only on it are gone"

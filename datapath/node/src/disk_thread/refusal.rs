@@ -34,6 +34,11 @@ pub(super) fn why(path: &Path, error: &StartError, registry: &Registry) -> Strin
         StoreError::Identity(IdentityError::Foreign { .. }) => {
             Some(format!("keep the disk as it is. If the node has lost its directory, {PROCEDURE}"))
         }
+        StoreError::Identity(IdentityError::Stale { .. }) => Some(
+            "it is an old copy, or an empty disk has stood in for it. Its objects may have been deleted or replaced since. \
+             Copy the files that you still need from it, and then empty it"
+                .into(),
+        ),
         StoreError::Disk(disk) if disk.errno.is_some_and(|errno| DENIED.contains(&errno)) => {
             owner::advice(&path.join(&disk.path), path)
         }
@@ -100,6 +105,8 @@ mod tests {
             |got: &str| refused(IdentityError::Swapped { expected: "zero".into(), got: got.into() });
         assert!(swapped("one").contains("the disk of /disks/1 is mounted here"), "{}", swapped("one"));
         assert!(swapped("other").contains("got \"other\""), "{}", swapped("other"));
+        let stale = refused(IdentityError::Stale { expected: 2, got: 1 });
+        assert!(stale.contains("Copy the files that you still need"), "{stale}");
         let missing = refused(IdentityError::Missing { expected: "zero".into() });
         assert!(
             missing.starts_with(&format!("mountpath {}: has no identity file", here.display())),
