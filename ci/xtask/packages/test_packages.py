@@ -70,9 +70,9 @@ def package(kind, out):
     return path
 
 
-def render(values):
+def render(values, chart=CHART):
     """The documents of the chart with these values, as the API server gets them."""
-    command = [HELM, "template", "w", str(CHART), "--kube-version", "1.25", "--values", "-"]
+    command = [HELM, "template", "w", str(chart), "--kube-version", "1.25", "--values", "-"]
     output = subprocess.run(command, input=yaml.safe_dump(values), capture_output=True, text=True, check=False)
     assert output.returncode == 0, output.stderr
     return [document for document in yaml.safe_load_all(output.stdout) if document]
@@ -129,6 +129,19 @@ def test_the_values_of_the_last_release_are_known():
     assert render(yaml.safe_load((ROOT / "ci/xtask/packages/values-9bec2aef.yaml").read_text()))
 
 
+def test_reused_values_of_the_last_release_give_the_defaults_of_today(tmp_path):
+    """`helm upgrade --reuse-values` puts them in the place of the chart's own."""
+    shutil.copytree(CHART, tmp_path / "weir")
+    shutil.copy(ROOT / "ci/xtask/packages/values-9bec2aef.yaml", tmp_path / "weir/values.yaml")
+    assert render({}, tmp_path / "weir") == render({})
+
+
+def test_a_key_without_a_value_is_empty():
+    assert render(dict.fromkeys(["config", "buckets", "users", "cacheRules", "origins", "tls", "jobs"])) == render({})
+    with pytest.raises(AssertionError, match="size is null"):
+        render({"size": None})
+
+
 def test_the_chart_knows_every_key_of_an_origin():
     page = (ROOT / "docs/reference/configuration.md").read_text()
     known = json.loads((CHART / "values.schema.json").read_text())["properties"]["origins"]["items"]["properties"]
@@ -142,6 +155,7 @@ def test_a_node_reads_the_configuration_of_the_chart(values, tmp_path):
         files.mkdir()
         for name, text in secret["stringData"].items():
             (files / name).write_text(text)
-        checked = subprocess.run([WEIR, "serve", "--check", "--config", files, "--advertise", "10.0.0.1"], capture_output=True, text=True, check=False)
+        command = [WEIR, "serve", "--check", "--config", files, "--advertise", "10.0.0.1"]
+        checked = subprocess.run(command, capture_output=True, text=True, check=False)
         # The check of the settings comes before the first file that only a pod has.
         assert "/etc/weir-keys/join-secret: No such file" in checked.stderr, checked.stderr

@@ -11,11 +11,14 @@ if [ -z "${WEIR_RIG:-}" ]; then
     export WEIR_RIG
     chmod 755 "$WEIR_RIG"
     groups=()
-    # shellcheck disable=SC2317  # The trap calls it.
+    # shellcheck disable=SC2317,SC2329  # The trap calls it.
     leave() {
         for group in "${groups[@]}"; do
             # The last processes of the namespace may still be ending.
-            for _ in $(seq 50); do find "$group" -depth -type d -exec rmdir {} + 2>/dev/null && break || sleep 0.2; done
+            for _ in $(seq 50); do
+                if find "$group" -depth -type d -exec rmdir {} + 2>/dev/null; then break; fi
+                sleep 0.2
+            done
         done
         rm -rf "$WEIR_RIG"
     }

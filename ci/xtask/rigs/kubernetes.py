@@ -65,7 +65,8 @@ def prepare_host():
         run("mount", "--bind", write(setting.replace("/", "-"), f"{value}\n"), f"/proc/sys/{setting}")
     run(f"ip link add cni0 address 02:00:00:00:00:01 type bridge; ip link set cni0 up promisc on; "
         f"ip address add {HOST}/{PODS.split('/')[1]} dev cni0 {'nodad' if ':' in HOST else ''}; ip route add {SERVICES} dev cni0")
-    forward = ["ipv6/conf/all/forwarding", "bridge/bridge-nf-call-ip6tables"] if ":" in HOST else ["ipv4/ip_forward", "bridge/bridge-nf-call-iptables"]
+    forward = (["ipv6/conf/all/forwarding", "bridge/bridge-nf-call-ip6tables"] if ":" in HOST
+               else ["ipv4/ip_forward", "bridge/bridge-nf-call-iptables"])
     for setting in forward:
         run(f"echo 1 > /proc/sys/net/{setting}")
     profiles = STATE / "var-lib/kubelet/seccomp/profiles"
@@ -91,7 +92,8 @@ def start_control_plane():
     wait_for("the API server", lambda: answers("kubectl", "get", "--raw", "/readyz"))
     alone = [f"--kubeconfig={config}", "--leader-elect=false", "--secure-port=0"]
     # On a busy machine, the only host must not count as lost.
-    start("controllers", "nice", "kube-controller-manager", *alone, f"--root-ca-file={authority}", f"--service-account-private-key-file={key}",
+    start("controllers", "nice", "kube-controller-manager", *alone, f"--root-ca-file={authority}",
+          f"--service-account-private-key-file={key}",
           "--node-monitor-grace-period=1h", "--pvclaimbinder-sync-period=2s")
     start("scheduler", "nice", "kube-scheduler", *alone)
 

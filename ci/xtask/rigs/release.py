@@ -73,4 +73,5 @@ def state():
     """The pods and their logs, for a test that has failed."""
     names = kubectl("get", "pods", "-o", "name", check=None).split()
     logs = [f"--- {name}\n" + kubectl("logs", name, "--tail=40", check=None) for name in names if name.startswith("pod/")]
-    return "\n".join([kubectl("get", "pods,pvc", "-o", "wide", check=None), kubectl("events", "--types=Warning", check=None)[-4000:], *logs])
+    warnings = kubectl("events", "--types=Warning", check=None)[-4000:]
+    return "\n".join([kubectl("get", "pods,pvc", "-o", "wide", check=None), warnings, *logs])

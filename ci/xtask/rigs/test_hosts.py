@@ -84,7 +84,8 @@ def test_the_dashboard_counts_as_the_clients_do(cluster):
     config = yaml.safe_load(scrape) | {"global": {"scrape_interval": "2s"}, "rule_files": ["/usr/share/doc/weir/alerts.yml"]}
     config["scrape_configs"][0]["static_configs"][0]["targets"].append("weir3.example.com:8080")
     host = ALL[2]
-    host.run(f"id prometheus || useradd --system prometheus; mkdir -p /etc/prometheus /var/lib/prometheus; chown prometheus /var/lib/prometheus\n{script}")
+    host.run("id prometheus || useradd --system prometheus; "
+             f"mkdir -p /etc/prometheus /var/lib/prometheus; chown prometheus /var/lib/prometheus\n{script}")
     host.path("/etc/prometheus/prometheus.yml").write_text(yaml.safe_dump(config))
     run("cp", DEBIAN / "usr/bin/prometheus", host.path("/usr/bin"))
     start("prometheus", *host.entered("runuser -u prometheus -- prometheus --config.file /etc/prometheus/prometheus.yml"))
@@ -136,11 +137,13 @@ def test_the_backup_runs_as_printed(cluster):
 
 def test_disks_that_are_not_mounted_are_waited_for(traffic):
     host = ALL[2]
-    host.run("systemctl stop weir; for disk in 0 1; do mkdir /mnt/away$disk; mount --bind /mnt/nvme$disk /mnt/away$disk; umount /mnt/nvme$disk; done")
+    host.run("systemctl stop weir; "
+             "for disk in 0 1; do mkdir /mnt/away$disk; mount --bind /mnt/nvme$disk /mnt/away$disk; umount /mnt/nvme$disk; done")
     host.run("systemctl start weir", check=False)
     wait_for("more starts than systemd allows by default", lambda: int(host.run("systemctl show weir --value --property NRestarts")) > 6)
     assert host.run("find /mnt/nvme0 /mnt/nvme1 -mindepth 1") == ""
-    host.run("systemctl kill --signal STOP weir || true; for disk in 0 1; do mount --bind /mnt/away$disk /mnt/nvme$disk; done; systemctl kill --signal KILL weir || true")
+    host.run("systemctl kill --signal STOP weir || true; for disk in 0 1; do mount --bind /mnt/away$disk /mnt/nvme$disk; done; "
+             "systemctl kill --signal KILL weir || true")
     assert "found a disk empty" not in administer(3, "weir cluster wait --timeout 300; weir top")
     traffic.check_all()
 

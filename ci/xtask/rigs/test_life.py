@@ -38,7 +38,8 @@ def traffic():
     kubectl("create", "secret", "generic", "origin-keys", *(f"--from-literal={name}={value}" for name, value in ORIGIN_KEYS.items()))
     shell(f"helm install weir ./old --values values.yaml --set nodeImage.tag={RELEASED} --wait --timeout 15m")
     (PLACE / "token.key").write_text(release.secret("weir-keys")["token.key"])
-    shell(f"""export WEIR_ENDPOINT=http://weir.weir.svc:51080 WEIR_TOKEN_KEY_FILE=token.key PATH={os.path.dirname(os.environ["WEIR_BIN"])}:$PATH
+    shell(f"""export WEIR_ENDPOINT=http://weir.weir.svc:51080 WEIR_TOKEN_KEY_FILE=token.key
+        export PATH={os.path.dirname(os.environ["WEIR_BIN"])}:$PATH
         timeout 300 sh -c 'until [ "$(weir show cluster | grep -c http:)" = 6 ]; do sleep 1; done'
         weir cluster wait --timeout 300
         weir create ais://results -p ec.enabled=true -p ec.objsize_limit=-1 -p ec.parity_slices=1
@@ -191,8 +192,14 @@ def test_new_volumes_replace_a_target_and_the_first_gateway(traffic):
 
 
 def test_a_further_disk(traffic):
-    mounts = json.dumps([{"path": f"/disks/{number}", "size": "100Gi"} for number in (0, 1)])
+    def append(storage_class):
+        mounts = [{"path": "/disks/0", "size": "100Gi"}, {"path": "/disks/1", "size": "100Gi", "storageClass": storage_class}]
+        return f"{UPGRADE} --set-json 'targetSpec.mounts={json.dumps(mounts)}'"
+
     with traffic.during("a further disk"):
-        shell(f"{UPGRADE} --set-json 'targetSpec.mounts={mounts}'")
-    assert len(json.loads(weir("top", "--json"))["disks"]) == 6
+        shell(append("misspelt") + " --timeout 60s", check=False)
+        wait_for("a pod that waits for its volume", lambda: any(pod["status"]["phase"] == "Pending" for pod in pods().values()))
+        shell(UPGRADE)
+        shell(append("") + " --set targetSpec.size=4")
+    assert len(json.loads(weir("top", "--json"))["disks"]) == 8
     assert "lacks the disk of the claim disk-1-weir-target-" in shell(UPGRADE, check=False)

@@ -5,7 +5,7 @@ use ureq::http::Method;
 use weir_types::Provider;
 
 use super::Release;
-use super::api::meta;
+use super::api::{CLAIMS, meta};
 use super::pods::{ROLES, Role, number};
 use crate::client::Payload;
 use crate::commands::cluster::Member;
@@ -16,6 +16,10 @@ use crate::output::size;
 
 pub(super) fn refused<T>(why: String) -> Result<T, ToolError> {
     Err(ToolError::Usage(format!("{why}. Nothing was changed")))
+}
+
+fn lacks_volume(claim: &Value) -> bool {
+    text(&claim["spec"], "volumeName").is_empty()
 }
 
 impl Release {
@@ -37,19 +41,31 @@ impl Release {
                 ));
             }
         }
-        let is_surplus = |claim: &&Value| {
-            let disk = meta(claim, "name")
-                .strip_prefix("disk-")
-                .and_then(|rest| rest.split('-').next()?.parse().ok());
-            disk.is_some_and(|disk: usize| disk >= self.plan.disks)
-        };
-        match self.claims(Role::Target)?.iter().find(is_surplus) {
+        match self.surplus_claims()?.iter().find(|claim| !lacks_volume(claim)) {
             Some(claim) => refused(format!(
                 "targetSpec.mounts lacks the disk of the claim {}, whose objects would be lost",
                 meta(claim, "name")
             )),
             None => Ok(()),
         }
+    }
+
+    /// The claims of disks that the values do not name.
+    fn surplus_claims(&self) -> Result<Vec<Value>, ToolError> {
+        let mut claims = self.claims(Role::Target)?;
+        claims.retain(|claim| {
+            let disk = meta(claim, "name")
+                .strip_prefix("disk-")
+                .and_then(|rest| rest.split('-').next()?.parse().ok());
+            disk.is_some_and(|disk: usize| disk >= self.plan.disks)
+        });
+        Ok(claims)
+    }
+
+    /// Deletes the claims of a withdrawn disk that never got a volume, so that the disk can be appended with another class.
+    pub(super) fn delete_unmet_claims(&self) -> Result<(), ToolError> {
+        let claims = self.surplus_claims()?;
+        claims.iter().filter(|claim| lacks_volume(claim)).try_for_each(|claim| self.api.delete(CLAIMS, claim))
     }
 
     /// Whether the values stop all nodes. Their volumes and the map then stay as they are.
@@ -77,18 +93,27 @@ impl Release {
                 "{member} is away, so objects or the majority might be lost: bring it back first"
             ));
         }
+        let live = top::look(&context.client)?;
+        for disk in live["disks"].as_array().into_iter().flatten().filter(|disk| disk["state"] == "out") {
+            if let Some(member) = leaving.iter().find(|member| member.id == text(disk, "node")) {
+                return refused(format!(
+                    "the disk {} of {member} is out of service, so its objects cannot move: enable it, or give it up",
+                    text(disk, "path")
+                ));
+            }
+        }
         let stays = |one: &&Member| {
             one.is_target && !one.is_in_maintenance() && leaving.iter().all(|gone| gone.id != one.id)
         };
         match leaving.iter().any(|member| member.is_target) {
-            true => check_targets(context, &Vec::from_iter(all.iter().filter(stays))),
+            true => check_targets(context, &live, &Vec::from_iter(all.iter().filter(stays))),
             false => Ok(()),
         }
     }
 }
 
 /// Refuses targets that are too few for the replicas of a bucket, or too small for all objects.
-fn check_targets(context: &Context, staying: &[&Member]) -> Result<(), ToolError> {
+fn check_targets(context: &Context, live: &Value, staying: &[&Member]) -> Result<(), ToolError> {
     let client = &context.client;
     let mut needed = 0;
     for bucket in client.buckets(Some(Provider::Ais))?.iter().filter(|bucket| !bucket.is_remote()) {
@@ -110,7 +135,6 @@ fn check_targets(context: &Context, staying: &[&Member]) -> Result<(), ToolError
         needed += summary::bytes_of(context, bucket)? * replicas * count("mirror", "copies").unwrap_or(1);
     }
     let config = client.json(Method::GET, "/v1/daemon?what=cluster_config", Payload::None)?;
-    let live = top::look(client)?;
     let disks = live["disks"].as_array().into_iter().flatten();
     let own = disks.filter(|disk| staying.iter().any(|member| member.id == text(disk, "node")));
     let total: u64 = own.filter_map(|disk| disk["total_bytes"].as_u64()).sum();

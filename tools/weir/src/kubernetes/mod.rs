@@ -34,6 +34,8 @@ use plan::Plan;
 
 /// The jobs print for the person who reads their log.
 const OUTPUT: Output = Output { json: false };
+/// Refusals in a row that a job takes for the result of an old map. A second passes between two.
+const REFUSALS_MAX: usize = 10;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Step {
@@ -66,6 +68,7 @@ pub(crate) fn run(step: Step) -> Result<(), ToolError> {
             until(|| release.settle_drained())?;
             let mut unready = roll::Unready::default();
             until(|| release.roll(&mut unready))?;
+            release.delete_unmet_claims()?;
             until(|| release.declare())
         }
         Step::Domain { host, label, file } => {
@@ -82,6 +85,41 @@ pub(crate) fn run(step: Step) -> Result<(), ToolError> {
 }
 
 /// Repeats a step until it names no reason to wait. The deadline of the job ends that.
-fn until(step: impl FnMut() -> Result<Option<String>, ToolError>) -> Result<(), ToolError> {
-    cluster::until(OUTPUT, None, step)
+fn until(mut step: impl FnMut() -> Result<Option<String>, ToolError>) -> Result<(), ToolError> {
+    let mut refusals = 0;
+    cluster::until(OUTPUT, None, || look_again(&mut refusals, step()))
+}
+
+/// A step chooses its action by the map of one gateway, which may be a moment old. The node may have left since, or have
+/// taken the lead. So a refusal is a reason to look again, unless it has come too often in a row.
+fn look_again(
+    refusals: &mut usize,
+    outcome: Result<Option<String>, ToolError>,
+) -> Result<Option<String>, ToolError> {
+    match outcome {
+        Err(error @ ToolError::Refused { .. }) if !error.may_pass() && *refusals < REFUSALS_MAX => {
+            *refusals += 1;
+            Ok(Some(error.to_string()))
+        }
+        outcome => outcome.inspect(|_| *refusals = 0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_that_stays_ends_a_job() {
+        let refused = || Err(ToolError::Refused { status: 404, message: "no such node".into() });
+        let mut refusals = 0;
+        for _ in 0..2 {
+            assert!(look_again(&mut refusals, Ok(None)).unwrap().is_none());
+            for _ in 0..REFUSALS_MAX {
+                assert!(look_again(&mut refusals, refused()).unwrap().unwrap().contains("no such node"));
+            }
+        }
+        assert!(look_again(&mut refusals, refused()).is_err());
+        assert!(look_again(&mut 0, Err(ToolError::Usage("too few targets".into()))).is_err());
+    }
 }

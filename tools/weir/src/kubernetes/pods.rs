@@ -76,10 +76,10 @@ impl Release {
         )
     }
 
-    /// The pods of a role, the highest number first.
+    /// The pods of a role, the lowest number first.
     pub(super) fn pods(&self, role: Role) -> Result<Vec<Value>, ToolError> {
         let mut pods = self.api.list(PODS, &self.labels(role))?;
-        pods.sort_by_key(|pod| std::cmp::Reverse(number(pod)));
+        pods.sort_by_key(number);
         Ok(pods)
     }
 
@@ -103,7 +103,7 @@ impl Release {
             got: "no gateway is ready".into(),
         };
         for url in
-            self.pods(Role::Gateway)?.iter().rev().filter(|pod| is_ready(pod)).filter_map(|pod| self.url(pod))
+            self.pods(Role::Gateway)?.iter().filter(|pod| is_ready(pod)).filter_map(|pod| self.url(pod))
         {
             let client = Client::new(&url, token.clone())?;
             match client.waiting(READY_MAX).ready() {

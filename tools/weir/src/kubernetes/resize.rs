@@ -119,14 +119,14 @@ impl Release {
         Ok(())
     }
 
-    /// Kubernetes adds no claim to a StatefulSet, and Helm cannot take the defaults of a rolling update out of one. So
+    /// Kubernetes changes no claims of a StatefulSet, and Helm cannot take the defaults of a rolling update out of one. So
     /// such a set goes without its pods, and Helm makes it again.
     pub(super) fn make_way(&self) -> Result<(), ToolError> {
         for (role, disks) in [(Role::Target, self.plan.disks), (Role::Gateway, 0)] {
             let is_in_the_way = |set: &Value| {
-                let lacks_disks =
-                    set["spec"]["volumeClaimTemplates"].as_array().is_some_and(|all| all.len() <= disks);
-                lacks_disks || set["spec"]["updateStrategy"]["type"] != "OnDelete"
+                let has_other_disks =
+                    set["spec"]["volumeClaimTemplates"].as_array().is_some_and(|all| all.len() != disks + 1);
+                has_other_disks || set["spec"]["updateStrategy"]["type"] != "OnDelete"
             };
             until(|| {
                 let Some(set) = self.set(role)?.filter(is_in_the_way) else { return Ok(None) };

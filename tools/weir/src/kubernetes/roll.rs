@@ -39,7 +39,12 @@ impl Release {
             }
             let mut pods = self.pods(role)?;
             pods.retain(|pod| number(pod) < self.size(role));
-            let lacks_pod = |at: &usize| !pods.iter().any(|pod| number(pod) == *at && is_ready(pod));
+            // Kubernetes tries in vain to give a running pod a further disk, and makes no pod with a higher number
+            // meanwhile. So the lowest number goes first, and nothing waits for those pods.
+            let stop = pods.iter().find(|pod| lacks_disk(pod, &set)).map_or(usize::MAX, number);
+            let lacks_pod = |at: &usize| {
+                pods.iter().find(|pod| number(pod) == *at).map_or(*at < stop, |pod| !is_ready(pod))
+            };
             unready.extend((0..self.size(role)).filter(lacks_pod).map(|at| self.pod_name(role, at)));
             let is_current = |pod: &Value| {
                 pod["metadata"]["labels"]["controller-revision-hash"] == set["status"]["updateRevision"]
@@ -82,6 +87,17 @@ impl Release {
         let of_first_role = outdated.iter().filter(|pod| Some(role(pod)) == outdated.first().map(role));
         Ok(of_first_role.min_by_key(leads).ok_or_else(String::new))
     }
+}
+
+/// Whether a pod lacks the volume of a claim that its StatefulSet has.
+fn lacks_disk(pod: &Value, set: &Value) -> bool {
+    let has =
+        |name: &str| pod["spec"]["volumes"].as_array().into_iter().flatten().any(|one| one["name"] == name);
+    set["spec"]["volumeClaimTemplates"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .any(|claim| !has(meta(claim, "name")))
 }
 
 /// Whether the node of a pod has passed its startup probe, and still runs.

@@ -1,3 +1,24 @@
+{{/*
+Fills in values that are null, or that `--reuse-values` has left out because release 0.3.0 lacked them. Each file begins
+with it. The defaults are those of values.yaml, which a template cannot read.
+*/}}
+{{- define "weir.defaults" -}}
+{{- $resources := dict "requests" (dict "cpu" "10m" "memory" "32Mi") "limits" (dict "memory" "256Mi") -}}
+{{- $sections := dict
+  "tls" (dict "enabled" false "betweenNodes" "on")
+  "service" (dict "type" "ClusterIP")
+  "jobs" (dict "deadlineSeconds" 86400 "resources" $resources) -}}
+{{- range $name, $defaults := $sections }}
+{{- $_ := set $.Values $name (get $.Values $name | default dict) }}
+{{- range $key, $value := $defaults }}
+{{- if not (hasKey (get $.Values $name) $key) }}{{ $_ := set (get $.Values $name) $key $value }}{{ end }}
+{{- end }}
+{{- end }}
+{{- range $name, $empty := dict "config" "" "buckets" list "users" list "cacheRules" list "serviceAccountAnnotations" dict }}
+{{- $_ := set $.Values $name (get $.Values $name | default $empty) }}
+{{- end }}
+{{- end }}
+
 {{- define "weir.labels" -}}
 app.kubernetes.io/name: weir
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -16,7 +37,10 @@ app.kubernetes.io/component: {{ .role }}
 {{- end }}
 
 {{- define "weir.size" -}}
-{{- if kindIs "invalid" .spec.size }}{{ .root.Values.size }}{{ else }}{{ .spec.size }}{{ end }}
+{{- if not (kindIs "invalid" .spec.size) }}{{ .spec.size }}
+{{- else if not (kindIs "invalid" .root.Values.size) }}{{ .root.Values.size }}
+{{- else }}{{ fail "size is null: set it, or both proxySpec.size and targetSpec.size" }}
+{{- end }}
 {{- end }}
 
 {{- define "weir.image" -}}

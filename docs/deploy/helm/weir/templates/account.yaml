@@ -1,3 +1,4 @@
+{{- include "weir.defaults" . -}}
 {{- $account := include "weir.account" . }}
 {{- if and $account (not .Values.serviceAccountName) }}
 apiVersion: v1

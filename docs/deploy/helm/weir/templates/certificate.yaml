@@ -1,3 +1,4 @@
+{{- include "weir.defaults" . -}}
 {{- with .Values.tls.issuerRef }}
 apiVersion: cert-manager.io/v1
 kind: Certificate

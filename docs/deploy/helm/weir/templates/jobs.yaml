@@ -1,3 +1,4 @@
+{{- include "weir.defaults" . -}}
 {{- define "weir.rules.prepare" -}}
 - { apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ .Release.Name }}-proxy, {{ .Release.Name }}-target], verbs: [get, delete] }
 - { apiGroups: [""], resources: [pods], verbs: [list] }

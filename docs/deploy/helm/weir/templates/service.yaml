@@ -1,3 +1,4 @@
+{{- include "weir.defaults" . -}}
 # For clients: any gateway answers. The AIS API redirects them to the targets' own addresses, the S3 API does not.
 apiVersion: v1
 kind: Service

@@ -29,7 +29,11 @@ pub(crate) fn unrest(client: &Client) -> Result<Option<String>, ToolError> {
         return Ok(Some(format!("{member} does not answer")));
     }
     if let Some(job) = list("jobs").find(|job| job["state"] == "runs" && job["kind"] == "rebalance") {
-        return Ok(Some(format!("rebalance {} runs", text(job, "id"))));
+        let (id, obstacle) = (text(job, "id"), text(job, "message"));
+        return Ok(Some(match obstacle {
+            "" => format!("rebalance {id} runs"),
+            _ => format!("rebalance {id} cannot end: {obstacle}"),
+        }));
     }
     let metrics = client.text("/metrics")?;
     let value = |name: &str| {
@@ -40,7 +44,7 @@ pub(crate) fn unrest(client: &Client) -> Result<Option<String>, ToolError> {
     }
     let gateways =
         members.iter().filter(|one| !one.is_target && !one.is_cache() && !one.is_in_maintenance()).count();
-    let wanted = (gateways.min(weir_types::limits::VOTERS_MAX).max(1) - 1) | 1;
+    let wanted = (gateways.clamp(1, weir_types::limits::VOTERS_MAX) - 1) | 1;
     Ok(value("weir_raft_voters")
         .filter(|voters| *voters != wanted)
         .map(|voters| format!("{voters} gateways vote, not {wanted}")))
