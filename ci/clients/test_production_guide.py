@@ -7,6 +7,7 @@ import pathlib
 import re
 import shlex
 import shutil
+import ssl
 import subprocess
 import sys
 
@@ -81,6 +82,13 @@ def test_from_a_bucket_and_disks_to_a_cluster(hosts, origin):
     assert requests.get(link.strip(), verify=first.base / "etc/weir/ca.crt", timeout=60).content == SHARD
     assert origin.counts()["get_total"] == gets
     assert "the user reader may not write objects" in first.shell(as_reader + "aws s3 cp shard-000.tar s3://datasets/x").stderr
+    assert "shard-000.tar" in first.run(as_reader + "weir ls s3://datasets/train/; weir get s3://datasets/train/shard-000.tar again")
+    assert (first.base / "again").read_bytes() == SHARD
+    old = (first.base / "etc/weir/tls.crt").read_text()
+    serial = first.run("openssl x509 -noout -serial -in /etc/weir/tls.crt")
+    first.run("weir certificate renew --config-dir /etc/weir")
+    assert first.run("openssl x509 -noout -serial -in /etc/weir/tls.crt") != serial
+    wait_for(lambda: ssl.get_server_certificate((first.address, first.port)) != old)
     assert "AWS_SECRET_ACCESS_KEY=" in first.run(ADMINISTER)
     public = {file.name for file in (first.base / "etc/weir").iterdir() if file.stat().st_mode & 0o077}
     assert public <= {"ca.crt", "tls.crt", "weir.toml.example"}

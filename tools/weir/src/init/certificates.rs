@@ -66,6 +66,8 @@ fn params(name: &str, hosts: Vec<String>, days: i64) -> Result<CertificateParams
     let (mut params, now) = (CertificateParams::new(hosts)?, OffsetDateTime::now_utc());
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
+    // The library would derive it from the key, and browsers refuse a renewed certificate with the old number.
+    params.serial_number = Some(rand::random::<[u8; 16]>().to_vec().into());
     // The clocks of clients may be behind.
     (params.not_before, params.not_after) = (now - Duration::DAY, now + Duration::days(days));
     Ok(params)
