@@ -142,6 +142,14 @@ def test_a_key_without_a_value_is_empty():
         render({"size": None})
 
 
+def test_values_as_people_write_them():
+    text = json.dumps(render({
+        "nodeImage": {"tag": 20261231}, "auth": {"accessKeys": [{"id": 12345678, "secret": 1234567890123}]},
+        "targetSpec": {"pdb": {"enabled": "true"}, "mounts": [{"path": "/d", "size": "1Ti", "storageClass": None}]},
+        "tls": {"betweenNodes": None}}))
+    assert "weir:20261231" in text and r'id = \"12345678\", secret = \"1234567890123\"' in text and r'intra_tls = \"on\"' in text
+
+
 def test_the_chart_knows_every_key_of_an_origin():
     page = (ROOT / "docs/reference/configuration.md").read_text()
     known = json.loads((CHART / "values.schema.json").read_text())["properties"]["origins"]["items"]["properties"]

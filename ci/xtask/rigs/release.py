@@ -13,6 +13,7 @@ from kubernetes import CHART, IN_URL, get, kubectl
 PLACE = RIG / "user"
 ORIGIN = f"http://{IN_URL}:9000"
 SHARD = os.urandom(300_000)
+UPGRADE = "helm upgrade weir weir-*.tgz --values values.yaml --timeout 30m"
 
 
 def printed(section, language):

@@ -12,7 +12,7 @@ import pytest
 import release
 from common import ORIGIN_KEYS, ROOT, run, s3, wait_for
 from kubernetes import get, kubectl
-from release import ORIGIN, PLACE, printed, shell, state, weir
+from release import ORIGIN, PLACE, UPGRADE, printed, shell, state, weir
 from traffic import Traffic
 
 __all__ = ["state"]
@@ -24,7 +24,6 @@ VALUES = {
     "cloud": {"awsSecretName": "origin-keys"},
     "config": "drain_seconds = 20",
 }
-UPGRADE = "helm upgrade weir weir-*.tgz --values values.yaml --timeout 30m"
 
 
 @pytest.fixture(scope="module")
@@ -48,6 +47,8 @@ def traffic():
     for number in range(100):
         for bucket in ("plain", "results", "datasets")[:3 if number < 20 else 1]:
             made.put(bucket, f"first/{number}")
+    for number in range(8):
+        made.put_in_parts("plain", f"parts/{number}")
     return made
 
 
@@ -189,17 +190,3 @@ def test_new_volumes_replace_a_target_and_the_first_gateway(traffic):
     come_to_rest()
     assert json.loads(weir("show", "cluster", "--json"))["uuid"] == cluster
     traffic.check_all()
-
-
-def test_a_further_disk(traffic):
-    def append(storage_class):
-        mounts = [{"path": "/disks/0", "size": "100Gi"}, {"path": "/disks/1", "size": "100Gi", "storageClass": storage_class}]
-        return f"{UPGRADE} --set-json 'targetSpec.mounts={json.dumps(mounts)}'"
-
-    with traffic.during("a further disk"):
-        shell(append("misspelt") + " --timeout 60s", check=False)
-        wait_for("a pod that waits for its volume", lambda: any(pod["status"]["phase"] == "Pending" for pod in pods().values()))
-        shell(UPGRADE)
-        shell(append("") + " --set targetSpec.size=4")
-    assert len(json.loads(weir("top", "--json"))["disks"]) == 8
-    assert "lacks the disk of the claim disk-1-weir-target-" in shell(UPGRADE, check=False)

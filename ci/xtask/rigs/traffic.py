@@ -2,8 +2,11 @@
 
 import contextlib
 import hashlib
+import io
 import threading
 import time
+
+from boto3.s3.transfer import TransferConfig
 
 
 def content(key):
@@ -18,6 +21,10 @@ class Traffic:
 
     def put(self, bucket, key):
         self.client.put_object(Bucket=bucket, Key=key, Body=content(key))
+        self.written.append((bucket, key))
+
+    def put_in_parts(self, bucket, key):
+        self.client.upload_fileobj(io.BytesIO(content(key)), bucket, key, Config=TransferConfig(multipart_threshold=1))
         self.written.append((bucket, key))
 
     def check(self, bucket, key):

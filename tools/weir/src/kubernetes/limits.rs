@@ -41,6 +41,7 @@ impl Release {
                 ));
             }
         }
+        self.check_paths()?;
         match self.surplus_claims()?.iter().find(|claim| !lacks_volume(claim)) {
             Some(claim) => refused(format!(
                 "targetSpec.mounts lacks the disk of the claim {}, whose objects would be lost",
@@ -50,6 +51,21 @@ impl Release {
         }
     }
 
+    /// Refuses to mount a disk at another path than before.
+    fn check_paths(&self) -> Result<(), ToolError> {
+        let set = self.set(Role::Target)?.unwrap_or_default();
+        let mounts = &set["spec"]["template"]["spec"]["containers"][0]["volumeMounts"];
+        for (at, path) in self.plan.disks.iter().enumerate() {
+            let own = mounts.as_array().into_iter().flatten().find(|one| one["name"] == format!("disk-{at}"));
+            if let Some(had) = own.map(|mount| text(mount, "mountPath")).filter(|had| had != path) {
+                return refused(format!(
+                    "targetSpec.mounts has {path} in the place of {had}: keep the paths and their order, and append new disks"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// The claims of disks that the values do not name.
     fn surplus_claims(&self) -> Result<Vec<Value>, ToolError> {
         let mut claims = self.claims(Role::Target)?;
@@ -57,7 +73,7 @@ impl Release {
             let disk = meta(claim, "name")
                 .strip_prefix("disk-")
                 .and_then(|rest| rest.split('-').next()?.parse().ok());
-            disk.is_some_and(|disk: usize| disk >= self.plan.disks)
+            disk.is_some_and(|disk: usize| disk >= self.plan.disks.len())
         });
         Ok(claims)
     }

@@ -16,8 +16,10 @@ pub(super) struct Plan {
     pub(super) keys_secret: String,
     pub(super) gateways: usize,
     pub(super) targets: usize,
-    /// The volumes of each target, without that of its state.
-    pub(super) disks: usize,
+    /// The paths of each target's disks, in the order of their claims.
+    pub(super) disks: Vec<String>,
+    /// A digest of the values from which the StatefulSets make claims. The sets have it as an annotation.
+    pub(super) claims: String,
     /// The URL at which pods reach the cluster.
     pub(super) endpoint: String,
     /// Whether the value `config` sets up HTTPS, with a certificate that the jobs may not trust.

@@ -8,7 +8,7 @@ use super::Release;
 use super::api::{CLAIMS, PODS, STATEFUL_SETS, meta};
 use crate::cli::Common;
 use crate::client::Client;
-use crate::commands::{Context, token_of};
+use crate::commands::{Context, env, token_of};
 use crate::error::ToolError;
 
 /// How long a gateway may take to say that it is ready.
@@ -44,6 +44,10 @@ pub(super) fn is_ready(pod: &Value) -> bool {
     let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
     !is_ending(pod)
         && conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+}
+
+fn is_secure(pod: &Value) -> bool {
+    pod["metadata"]["annotations"]["weir/scheme"] == "https"
 }
 
 /// A host as a URL has it.
@@ -114,14 +118,20 @@ impl Release {
         Err(failure)
     }
 
+    /// Whether this job may lack the authority of the gateways' certificate: the value `config` has set HTTPS up, or the
+    /// values have just switched it off.
+    pub(super) fn may_be_kept_out(&self) -> Result<bool, ToolError> {
+        let lacks_authority = env(&["AIS_CLIENT_CA"]).is_none();
+        Ok(self.plan.has_own_tls || (lacks_authority && self.pods(Role::Gateway)?.iter().all(is_secure)))
+    }
+
     /// The pod says how it listens, because the values may have changed since its start.
     fn url(&self, pod: &Value) -> Option<String> {
         let container =
             pod["spec"]["containers"].as_array()?.iter().find(|container| container["name"] == "weir")?;
         let port =
             &container["ports"].as_array()?.iter().find(|port| port["name"] == "public")?["containerPort"];
-        let is_secure = pod["metadata"]["annotations"]["weir/scheme"] == "https";
-        Some(match is_secure {
+        Some(match is_secure(pod) {
             true => format!(
                 "https://{}.{}.{}.svc:{port}",
                 meta(pod, "name"),

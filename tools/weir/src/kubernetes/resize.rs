@@ -88,6 +88,8 @@ impl Release {
                         if member.is_away {
                             member.undergo(&client, "rm-unsafe")?;
                         }
+                        // Kubernetes does not end the pod while another one lacks a disk.
+                        self.delete_pod(role, number(claim))?;
                         return Ok(Some(format!("{member} leaves the map")));
                     }
                     _ => {
@@ -108,10 +110,7 @@ impl Release {
         claims.sort_by_key(is_drained);
         claims.iter().try_for_each(|claim| self.api.delete(CLAIMS, claim))?;
         // A pod that has come back meanwhile holds its claims.
-        self.pods(role)?
-            .iter()
-            .filter(|pod| number(pod) == at)
-            .try_for_each(|pod| self.api.delete(PODS, pod))?;
+        self.delete_pod(role, at)?;
         OUTPUT.note(&format!(
             "{} has left the cluster, and its volume claims are deleted",
             self.pod_name(role, at)
@@ -119,15 +118,15 @@ impl Release {
         Ok(())
     }
 
+    fn delete_pod(&self, role: Role, at: usize) -> Result<(), ToolError> {
+        self.pods(role)?.iter().filter(|pod| number(pod) == at).try_for_each(|pod| self.api.delete(PODS, pod))
+    }
+
     /// Kubernetes changes no claims of a StatefulSet, and Helm cannot take the defaults of a rolling update out of one. So
-    /// such a set goes without its pods, and Helm makes it again.
+    /// a set with another digest of its claims, or with none, goes without its pods. Helm makes it again.
     pub(super) fn make_way(&self) -> Result<(), ToolError> {
-        for (role, disks) in [(Role::Target, self.plan.disks), (Role::Gateway, 0)] {
-            let is_in_the_way = |set: &Value| {
-                let has_other_disks =
-                    set["spec"]["volumeClaimTemplates"].as_array().is_some_and(|all| all.len() != disks + 1);
-                has_other_disks || set["spec"]["updateStrategy"]["type"] != "OnDelete"
-            };
+        let is_in_the_way = |set: &Value| set["metadata"]["annotations"]["weir/claims"] != self.plan.claims;
+        for role in ROLES {
             until(|| {
                 let Some(set) = self.set(role)?.filter(is_in_the_way) else { return Ok(None) };
                 self.api.delete(STATEFUL_SETS, &set)?;

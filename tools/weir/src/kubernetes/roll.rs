@@ -56,7 +56,11 @@ impl Release {
         let is_broken = |pod: &&Value| !has_started(pod) || (are_stuck && unready == [meta(pod, "name")]);
         let next = match (outdated.iter().find(is_broken), unready.first()) {
             (Some(broken), _) => broken,
-            (None, Some(pod)) => return Ok(Some(format!("the pod {pod} is not ready"))),
+            (None, Some(pod)) => {
+                return Ok(Some(format!(
+                    "the pod {pod} is not ready: `kubectl describe pod {pod}` says why"
+                )));
+            }
             (None, None) if outdated.is_empty() => return Ok(None),
             (None, None) => match self.choose(&outdated)? {
                 Ok(next) => next,
@@ -74,8 +78,7 @@ impl Release {
                 Some(why) => return Ok(Err(why)),
                 None => Member::all(&context.client)?,
             },
-            // HTTPS that the value `config` has set up may keep this job out.
-            Err(error) if self.plan.has_own_tls => {
+            Err(error) if self.may_be_kept_out()? => {
                 OUTPUT.note(&format!("warning: only the readiness of the pods sets the pace: {error}"));
                 Vec::new()
             }

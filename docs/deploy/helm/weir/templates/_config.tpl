@@ -32,7 +32,7 @@
   [auth]
   tokens = true
   open = ["health"]
-  access_keys = [{{ range $i, $key := $values.auth.accessKeys }}{{ if $i }}, {{ end }}{ id = {{ $key.id | toString | toJson }}, secret = {{ $key.secret | toString | toJson }} }{{ end }}]
+  access_keys = [{{ range $i, $key := $values.auth.accessKeys }}{{ if $i }}, {{ end }}{ id = {{ include "weir.text" $key.id | toJson }}, secret = {{ include "weir.text" $key.secret | toJson }} }{{ end }}]
 2-config.toml: {{ $values.config | toJson }}
 3-origins.toml: |
   # The origins of the values.

@@ -43,8 +43,18 @@ app.kubernetes.io/component: {{ .role }}
 {{- end }}
 {{- end }}
 
+{{/* A digest of the values from which the StatefulSets make claims. */}}
+{{- define "weir.claims" -}}
+{{ list .Values.stateStorage .Values.stateStorageClass .Values.targetSpec.mounts | toJson | sha256sum }}
+{{- end }}
+
+{{/* A value as it was written. YAML reads digits without quotes as a number, which a template prints as 1.2e+07. */}}
+{{- define "weir.text" -}}
+{{- if kindIs "string" . }}{{ . }}{{ else }}{{ toJson . }}{{ end }}
+{{- end }}
+
 {{- define "weir.image" -}}
-image: "{{ .Values.nodeImage.name }}:{{ .Values.nodeImage.tag | default .Chart.AppVersion }}"
+image: "{{ .Values.nodeImage.name }}:{{ include "weir.text" (.Values.nodeImage.tag | default .Chart.AppVersion) }}"
 imagePullPolicy: {{ .Values.nodeImage.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false

@@ -4,12 +4,15 @@
 {{- $values := $root.Values -}}
 {{- $name := printf "%s-%s" $root.Release.Name .step -}}
 {{- $isFirst := eq .step "prepare" -}}
+{{- $disks := list -}}
+{{- range $values.targetSpec.mounts }}{{ $disks = append $disks .path }}{{ end -}}
 {{- $plan := dict
   "release" $root.Release.Name
   "keysSecret" (ternary "" (include "weir.secret" $root) (not (empty $values.auth.existingSecret)))
   "gateways" (int (include "weir.size" (dict "root" $root "spec" $values.proxySpec)))
   "targets" (int (include "weir.size" (dict "root" $root "spec" $values.targetSpec)))
-  "disks" (len $values.targetSpec.mounts)
+  "disks" $disks
+  "claims" (include "weir.claims" $root)
   "endpoint" (include "weir.endpoint" $root)
   "hasOwnTls" (not (empty (include "weir.hasOwnTls" $root)))
   "buckets" $values.buckets "users" $values.users "cacheRules" $values.cacheRules -}}

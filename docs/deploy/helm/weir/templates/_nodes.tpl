@@ -45,6 +45,8 @@ metadata:
   labels:
     {{- include "weir.labels" $root | nindent 4 }}
     app.kubernetes.io/component: {{ .role }}
+  annotations:
+    weir/claims: {{ include "weir.claims" $root | quote }}
 spec:
   {{- if not $isCache }}
   serviceName: {{ $name }}
