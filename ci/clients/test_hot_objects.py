@@ -168,16 +168,23 @@ def test_a_long_read_moves_to_its_node_when_the_object_gets_hot(six):
     assert 0 < metric(first.port, SENT) - sent < size
 
 
-def test_ais_clients_are_sent_to_all_targets(six):
-    put(six.nodes[0], "/s3/own/for-ais", "ais", MIB)
-    ports = set()
-    for _ in range(24):
-        port, target, agent = six.nodes[0].port, "/v1/objects/own/for-ais", [("User-Agent", "ais/python/2.0.0")]
-        answer = once(port, "GET", target, headers=agent)
-        if there := answer.header("location") and urllib.parse.urlsplit(answer.header("location")):
-            port, answer = there.port, once(there.port, "GET", f"{there.path}?{there.query}", headers=agent)
-        assert answer.body == data.content("ais", MIB)
-        ports.add(port)
+def test_ais_clients_are_sent_to_all_targets(scratch):
+    # The cluster is new, because an owner whose copies were of no use in an earlier test spreads no small object for a while.
+    cluster, ports = Cluster(scratch("redirects"), hosts=6, **SMALL), set()
+    cluster.start()
+    try:
+        create(cluster, "own")
+        put(cluster.nodes[0], "/s3/own/for-ais", "ais", MIB)
+        for _ in range(24):
+            port, target, agent = cluster.nodes[0].port, "/v1/objects/own/for-ais", [("User-Agent", "ais/python/2.0.0")]
+            answer = once(port, "GET", target, headers=agent)
+            if there := answer.header("location") and urllib.parse.urlsplit(answer.header("location")):
+                port, answer = there.port, once(there.port, "GET", f"{there.path}?{there.query}", headers=agent)
+            assert answer.body == data.content("ais", MIB)
+            ports.add(port)
+    finally:
+        for node in cluster.nodes:
+            node.kill9()
     assert len(ports) == 6
 
 
