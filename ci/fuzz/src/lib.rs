@@ -8,6 +8,7 @@ mod bodies;
 mod credentials;
 mod disks;
 mod documents;
+mod mounts;
 mod origins;
 mod peers;
 mod records;
@@ -99,6 +100,7 @@ pub const TARGETS: &[Target] = &[
     target("disk", disks::disk, disks::damages, 8 << 10, disks::costly_damages),
     target("origin", origins::answer, origins::answers, limits::ORIGIN_XML_BYTES_MAX, origins::costly),
     target("peer", peers::message, peers::messages, limits::PEER_PAGE_BYTES_MAX, uniform),
+    target("fuse", mounts::request, mounts::requests, 1 << 20, mounts::costly),
 ];
 
 fn texts(texts: &[&str]) -> Vec<Vec<u8>> {

@@ -51,6 +51,8 @@ pub struct Conn {
     pub handle: Handle,
     /// Its socket.
     pub sock: Fd,
+    /// Whether that is a Unix socket, which can carry open files.
+    pub is_local: bool,
     pub(crate) watch: Watch,
     pub(crate) patience: Patience,
     /// Sent bytes that the client may not have received yet.
@@ -77,6 +79,7 @@ impl Conn {
             watch: Watch::new(&handle),
             handle,
             sock,
+            is_local: false,
             patience: Patience::default(),
             unconfirmed: Cell::new(0),
             tls: None,

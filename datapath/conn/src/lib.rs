@@ -6,6 +6,7 @@
 mod closing;
 mod conn;
 mod host;
+mod local;
 mod pace;
 mod pause;
 pub mod spare;

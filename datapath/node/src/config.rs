@@ -65,6 +65,8 @@ pub struct NodeConfig {
     /// Directories of this host from which files may become objects (`promote`). Anyone who may promote into
     /// a bucket can read and delete all files in them.
     pub promote_dirs: Vec<PathBuf>,
+    /// A Unix socket on which this node hands its files to mounts on this host. Without it, they read over the network.
+    pub mount_socket: Option<PathBuf>,
     /// Number of shard threads. 0 means one per core, minus one core for the control core.
     pub shards: usize,
     /// Physical cores that have no shard, and are kept for committers, walkers, origins, jobs and transformers. With 0
@@ -137,6 +139,7 @@ impl Default for NodeConfig {
             mountpaths: Vec::new(),
             reserved_percent: 0,
             promote_dirs: Vec::new(),
+            mount_socket: None,
             shards: 0,
             service_cores: 0,
             pin: true,

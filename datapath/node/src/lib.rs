@@ -25,6 +25,7 @@ mod lock;
 mod memory;
 mod memory_bounds;
 mod metrics;
+mod mount_socket;
 mod mounts;
 mod node;
 mod origin_check;

@@ -36,6 +36,11 @@ pub(crate) fn counters(shards: &[Arc<ShardMetrics>]) -> BTreeMap<String, i64> {
         all.insert(format!("{name}.redir.n"), total(&|m, op| m.redirected(op)));
     }
     all.insert("cold.get.size".into(), sum(&|m| m.served(Op::ColdGet).sent));
+    for (at, (name, _)) in weir_ais::mount::COUNTS.into_iter().enumerate() {
+        let counts = shards.iter().map(|shard| shard.mounts[at].load(Ordering::Relaxed));
+        let count = counts.fold(0, u64::wrapping_add).cast_signed();
+        all.extend((count > 0).then(|| (format!("mount.{name}"), count)));
+    }
     all
 }
 

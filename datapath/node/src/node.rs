@@ -161,12 +161,15 @@ impl Node {
             etl: etl::Host::new(&transformers),
         };
         // The shards must listen before the node joins the cluster, because the node owns names from then on.
+        let socket = config.mount_socket.as_deref().filter(|_| config.role.has_disks());
+        let mut mounts = socket.map(crate::mount_socket::listen).transpose()?;
         let mut starting = Vec::with_capacity(inbound.len());
         for (index, inbound) in inbound.into_iter().enumerate() {
             starting.push(StartingShard::spawn(ShardConfig {
                 index,
                 listen: config.listen,
                 listen_peers: config.intra_data,
+                mounts: mounts.take(),
                 reactor: plan.reactor(&config),
                 inbound,
                 reading: plan.reading(&config),
@@ -197,6 +200,7 @@ impl Node {
             tickets: Default::default(),
             lanes: Default::default(),
             repeats: Default::default(),
+            passable: Default::default(),
             disks,
             walker: walker.port.clone(),
             loads: Loads::new(metrics.len()),

@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixListener;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,7 +22,7 @@ const ACCEPT_TICK: Duration = Duration::from_millis(100);
 const CONNECTIONS_SHORT: u64 = limits::CONNECTIONS_MAX as u64 / 10 * 9;
 
 /// A new connection on its way to the shard that will serve it.
-pub struct NewConnection(Fd, SocketAddr, Side);
+pub struct NewConnection(Fd, Option<SocketAddr>, Side);
 
 /// Accepts connections and gives each to a shard. Connections that already wait when the
 /// node begins to drain are still accepted: their clients may have sent their requests.
@@ -50,28 +52,47 @@ pub(crate) async fn accept<H: Handlers>(shard: Rc<Shard>, side: Side, listener: 
                 continue;
             }
         };
-        shard.metrics.accepted.fetch_add(1, Ordering::Relaxed);
-        // Peers get extra connection slots that clients cannot take, because peers relay the requests of other clients.
-        let most = match side {
-            Side::Public => limits::CONNECTIONS_MAX,
-            Side::Peers => limits::CONNECTIONS_MAX + limits::RELAYED_CONNECTIONS_MAX,
-        };
         // The packets of a client on this host arrive on the client's CPU, which is the worst one for its shard.
         let cpu = (!is_on_this_host(&sock)).then(|| sys::incoming_cpu(&sock)).flatten();
         let near = cpu.and_then(|cpu| *shards_on.entry(cpu).or_insert_with(|| weir_threads::shard_on(cpu)));
-        match shard.shared.loads.assign(most, near) {
-            Some(to) if to == shard.index => start::<H>(&shard, NewConnection(sock, peer, side)),
-            Some(to) => {
-                let connection = Inbound::Connection(NewConnection(sock, peer, side));
-                if shard.shared.inbound[to].send(connection).is_err() {
-                    shard.shared.loads.release(to);
-                }
+        assign::<H>(&shard, NewConnection(sock, Some(peer), side), near);
+    }
+}
+
+/// Accepts the connections of mounts on this host. `listener` never blocks, and `ready` is another descriptor of it.
+pub(crate) async fn accept_mounts<H: Handlers>(shard: Rc<Shard>, listener: UnixListener, ready: Fd) {
+    while shard.handle.poll_readable(&ready).await.is_ok() && !shard.is_draining() {
+        match listener.accept().and_then(|(sock, _)| sock.set_nonblocking(true).map(|()| sock)) {
+            Ok(sock) => {
+                assign::<H>(&shard, NewConnection(OwnedFd::from(sock).into(), None, Side::Public), None)
             }
-            None => {
-                // Every shard is full. The connection is closed, because a queue would grow without bound.
-                Scarce::Connections.note_shortage();
-                shard.metrics.overloaded.fetch_add(1, Ordering::Relaxed);
+            Err(error) => {
+                tracing::warn!(shard = shard.index, "accept on the socket for mounts: {error}");
+                shard.handle.sleep(ACCEPT_TICK).await;
             }
+        }
+    }
+}
+
+/// Gives a connection to a shard with few others, and to the shard `near` if that is one of them.
+fn assign<H: Handlers>(shard: &Rc<Shard>, connection: NewConnection, near: Option<usize>) {
+    shard.metrics.accepted.fetch_add(1, Ordering::Relaxed);
+    // Peers get extra connection slots that clients cannot take, because peers relay the requests of other clients.
+    let most = match connection.2 {
+        Side::Public => limits::CONNECTIONS_MAX,
+        Side::Peers => limits::CONNECTIONS_MAX + limits::RELAYED_CONNECTIONS_MAX,
+    };
+    match shard.shared.loads.assign(most, near) {
+        Some(to) if to == shard.index => start::<H>(shard, connection),
+        Some(to) => {
+            if shard.shared.inbound[to].send(Inbound::Connection(connection)).is_err() {
+                shard.shared.loads.release(to);
+            }
+        }
+        None => {
+            // Every shard is full. The connection is closed, because a queue would grow without bound.
+            Scarce::Connections.note_shortage();
+            shard.metrics.overloaded.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
@@ -89,7 +110,9 @@ fn start<H: Handlers>(shard: &Rc<Shard>, NewConnection(sock, peer, side): NewCon
     let open = OpenConnection::new(shard.clone());
     // Without TCP_NODELAY, the last piece of an answer waits for the client's acknowledgement. If the system refuses
     // the option, the connection is only slower.
-    if let Err(error) = sys::nodelay(&sock, true) {
+    if peer.is_some()
+        && let Err(error) = sys::nodelay(&sock, true)
+    {
         tracing::debug!("TCP_NODELAY: {error}");
     }
     let task = async move {

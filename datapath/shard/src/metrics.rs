@@ -145,6 +145,8 @@ pub struct ShardMetrics {
     pub early_stored: AtomicU64,
     /// Bytes that clients got from extra copies.
     pub extra_sent: AtomicU64,
+    /// The figures that mounts have reported.
+    pub mounts: [AtomicU64; weir_ais::mount::COUNTS.len()],
     /// Requests refused because a limit was reached.
     pub overloaded: AtomicU64,
     /// Caught panics. Each one closed the connection of its request.
@@ -201,6 +203,7 @@ impl Default for ShardMetrics {
             extra_stored: AtomicU64::new(0),
             early_stored: AtomicU64::new(0),
             extra_sent: AtomicU64::new(0),
+            mounts: Default::default(),
             overloaded: AtomicU64::new(0),
             panics: AtomicU64::new(0),
             stalls_slept: AtomicU64::new(0),
@@ -339,6 +342,10 @@ pub fn render(out: &mut Metrics, shards: &[std::sync::Arc<ShardMetrics>]) {
         "Answers that were ended because their client took no bytes.",
     );
     out.sample(&[], STALLED_ANSWERS.load(Relaxed));
+    for (at, (name, help)) in weir_ais::mount::COUNTS.into_iter().enumerate() {
+        out.begin(&format!("weir_mount_{name}_total"), Counter, help);
+        out.sample(&[], shards.iter().map(|shard| shard.mounts[at].load(Relaxed)).fold(0, u64::wrapping_add));
+    }
     out.begin("weir_request_seconds", Kind::Summary, "Time from request head to last byte.");
     for (shard, op, m) in ops {
         let Some(h) = m.micros.lock().ok().filter(|h| !h.is_empty()) else { continue };

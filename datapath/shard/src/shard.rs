@@ -4,6 +4,8 @@ mod own;
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixListener;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,7 +28,7 @@ use weir_ring::{Fd, Handle, Mailbox, Reactor, ReactorConfig, Sender, StallCause}
 use weir_s3::{S3Config, S3Op};
 use weir_types::{Bucket, BucketName, Error, limits};
 
-use crate::accept::{NewConnection, accept, receive};
+use crate::accept::{NewConnection, accept, accept_mounts, receive};
 use crate::http::audit::AuditQueue;
 use crate::http::routes::Routes;
 use crate::http::serve::Handlers;
@@ -157,6 +159,8 @@ pub struct Shared {
     pub lanes: Arc<weir_store::SharedLanes>,
     /// The names that this gateway has redirected.
     pub repeats: Repeats,
+    /// The files that are ready for mounts on this host.
+    pub passable: crate::object::pass::Passable,
     /// The node's disks.
     pub disks: Disks,
     /// Sends work to the walker, which reads directories.
@@ -192,6 +196,8 @@ pub struct ShardConfig {
     pub listen: SocketAddr,
     /// Address on which all shards listen for peers, if there may be any.
     pub listen_peers: Option<SocketAddr>,
+    /// The socket for mounts on this host. One shard has it.
+    pub mounts: Option<UnixListener>,
     /// Its reactor.
     pub reactor: ReactorConfig,
     /// The receiving end of its channel in [`Shared::inbound`].
@@ -299,7 +305,7 @@ impl Shard {
 /// Other nodes send clients here as soon as this node is on the cluster map, which is a moment before `shared`
 /// returns. The connections of these clients wait in the listener's queue.
 pub fn run<H: Handlers>(
-    config: ShardConfig,
+    mut config: ShardConfig,
     shared: impl FnOnce() -> Option<Arc<Shared>>,
     ready: impl FnOnce(Result<(), StartError>),
 ) {
@@ -312,12 +318,22 @@ pub fn run<H: Handlers>(
         Ok(listeners) => listeners,
         Err(error) => return ready(Err(error)),
     };
+    let mounts =
+        config.mounts.take().map(|listener| Ok((OwnedFd::from(listener.try_clone()?).into(), listener)));
+    let mounts = match mounts.transpose() {
+        Ok(mounts) => mounts,
+        Err(error) => return ready(Err(StartError::Io { what: "the socket for mounts".into(), error })),
+    };
     let Some(shared) = shared() else { return };
     reactor.block_on(async move {
         let begun = begin(&config, &handle, shared).map(|shard| {
             let shard = Rc::new(shard);
             for (side, listener) in listeners {
                 let accepting = handle.spawn(accept::<H>(shard.clone(), side, listener)).is_ok();
+                assert!(accepting, "a fresh reactor has room for its first tasks");
+            }
+            if let Some((ready, listener)) = mounts {
+                let accepting = handle.spawn(accept_mounts::<H>(shard.clone(), listener, ready)).is_ok();
                 assert!(accepting, "a fresh reactor has room for its first tasks");
             }
             let receiving = handle.spawn(receive::<H>(shard.clone(), config.inbound)).is_ok();

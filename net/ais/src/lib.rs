@@ -29,6 +29,7 @@ mod json_fields;
 mod list;
 mod list_msg;
 mod message;
+pub mod mount;
 mod mountpath_action;
 mod multipart;
 mod node_action;

@@ -4,6 +4,7 @@
 //! TLS 1.3 (RFC 8446, 5) and of TLS 1.2 (RFC 5246, 6.2), because rustls copies each record twice in each direction.
 //! [Decision 87](../../../docs/decisions/0087-records-in-place.md) has the reasons.
 
+mod handshake;
 mod key;
 mod open;
 mod seal;
@@ -14,6 +15,7 @@ mod tests;
 use rustls::{AlertDescription, Error, ExtractedSecrets, ProtocolVersion};
 use weir_types::limits;
 
+pub use handshake::handshake_step;
 use key::Key;
 pub use open::{Opened, record_bytes};
 pub use seal::{BATCH_BYTES_MAX, Scattered, sealed_bytes_max};
@@ -45,6 +47,8 @@ pub struct Records {
     is_update_asked: bool,
     /// The beginning of a KeyUpdate message that arrives in several records.
     message: Vec<u8>,
+    /// Whether the other end is a server that may send session tickets.
+    skips_tickets: bool,
     /// How many more records without content the other end may send. Sent records add to it: Java asks for a key update
     /// after each record that it reads, until the answer reaches it.
     idle_allowed: u64,
@@ -66,12 +70,19 @@ impl Records {
             records_max: limits::KEY_RECORDS_MAX,
             is_update_asked: false,
             message: Vec::new(),
+            skips_tickets: false,
             idle_allowed: limits::IDLE_RECORDS_MAX.into(),
             has_ended: false,
             has_said_end: false,
             failure: None,
             alert: None,
         })
+    }
+
+    /// The same for a client of a public listener, whose session tickets it ignores.
+    #[must_use]
+    pub fn skipping_tickets(self) -> Self {
+        Self { skips_tickets: true, ..self }
     }
 
     /// Whether the other end has said that nothing follows.

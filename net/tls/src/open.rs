@@ -8,6 +8,8 @@ use crate::{ALERT, CONTENT_BYTES_MAX, DATA, HANDSHAKE, HEADER_BYTES, KEY_UPDATE,
 
 /// The level of an alert after which TLS 1.2 goes on.
 const WARNING: u8 = 1;
+/// The type of the message NewSessionTicket.
+const TICKET: u8 = 4;
 
 /// The result of [`Records::open`].
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -91,9 +93,20 @@ impl Records {
         Ok(0)
     }
 
-    /// Collects a KeyUpdate. No other message can follow the handshake, because nodes give each other no tickets.
+    /// Collects a KeyUpdate. Besides tickets, which nodes do not give each other, no other message can follow the handshake.
     fn take_message(&mut self, piece: &[u8]) -> Result<(), Error> {
         self.message.extend_from_slice(piece);
+        // The upper byte of a ticket's length is 0, which bounds the collected bytes.
+        while self.skips_tickets && matches!(self.message[..], [TICKET] | [TICKET, 0, ..]) {
+            let len = self
+                .message
+                .first_chunk()
+                .map(|[_, _, high, low]| usize::from(u16::from_be_bytes([*high, *low])));
+            match len.filter(|len| 4 + len <= self.message.len()) {
+                Some(len) => drop(self.message.drain(..4 + len)),
+                None => return Ok(()),
+            }
+        }
         match self.message[..] {
             [24, 0, 0, 1, asks @ (0 | 1)] => {
                 self.receiving = Key::new(true, self.secrets.next_receiving()?)?;

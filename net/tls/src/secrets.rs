@@ -5,7 +5,7 @@ use rustls::kernel::KernelConnection;
 use rustls::{CipherSuite, ConnectionTrafficSecrets, Error, ProtocolVersion};
 
 /// The source of a connection's next keys. Each comes with the number of its first record.
-pub trait Secrets {
+pub trait Secrets: Send {
     /// The version of TLS.
     fn version(&self) -> ProtocolVersion;
     /// The next key for sending.
@@ -14,7 +14,7 @@ pub trait Secrets {
     fn next_receiving(&mut self) -> Result<(u64, ConnectionTrafficSecrets), Error>;
 }
 
-impl<Side> Secrets for KernelConnection<Side> {
+impl<Side: Send> Secrets for KernelConnection<Side> {
     fn version(&self) -> ProtocolVersion {
         self.protocol_version()
     }

@@ -240,6 +240,14 @@ type Made<'c> = (u8, u8, &'c [u8]);
 
 /// The content of these records, or the alert that refuses them. A record of TLS 1.3 with the type 0 hides its own type.
 fn answer(version: ProtocolVersion, made: &[Made<'_>]) -> Result<Vec<u8>, Option<AlertDescription>> {
+    answer_of(|records| records, version, made)
+}
+
+fn answer_of(
+    adjust: fn(Records) -> Records,
+    version: ProtocolVersion,
+    made: &[Made<'_>],
+) -> Result<Vec<u8>, Option<AlertDescription>> {
     let is_tls13 = version == ProtocolVersion::TLSv1_3;
     let mut keys = [0, 1].map(|number| Key::new(is_tls13, numbered_key(number)).unwrap());
     let mut records = Vec::new();
@@ -250,8 +258,20 @@ fn answer(version: ProtocolVersion, made: &[Made<'_>]) -> Result<Vec<u8>, Option
         records.extend(record);
     }
     let keys = ExtractedSecrets { tx: numbered_key(99), rx: numbered_key(0) };
-    let mut server = Records::new(keys, Counted(version, 0)).unwrap();
+    let mut server = adjust(Records::new(keys, Counted(version, 0)).unwrap());
     opened(&mut server, &records, 7).map_err(|_| server.alert)
+}
+
+#[test]
+fn a_client_skips_tickets_however_they_are_cut() {
+    let of_client = |made: &[Made<'_>]| answer_of(Records::skipping_tickets, ProtocolVersion::TLSv1_3, made);
+    let messages = [4, 0, 0, 2, 24, 4, 4, 0, 0, 1, 7, 24, 0, 0, 1, 0];
+    for cut in 1..messages.len() {
+        let made = [(0, HANDSHAKE, &messages[..cut]), (0, HANDSHAKE, &messages[cut..]), (1, DATA, b"next")];
+        assert_eq!(of_client(&made), Ok(b"next".to_vec()), "{cut}");
+        assert!(answer(ProtocolVersion::TLSv1_3, &made).is_err(), "{cut}");
+    }
+    assert!(of_client(&[(0, HANDSHAKE, &[4, 1, 0, 0])]).is_err());
 }
 
 #[test]

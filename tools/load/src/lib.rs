@@ -45,6 +45,6 @@ pub use names::{NAMES_MAX, Order, push_name};
 pub use plan::{Api, BucketArg, Mode, Plan};
 pub use report::{BOUND_SHARE, Errors, Latency, Loader, OpenLoop, Part, Report, Row, Server};
 pub use run::{Progress, run};
-pub use sign::AccessKey;
+pub use sign::{AccessKey, Signer};
 pub use size::{Bytes, Sizes};
 pub use threads::{Meter, ThreadTime, Usage};

@@ -49,19 +49,20 @@ impl std::fmt::Debug for AccessKey {
 }
 
 /// Signs for one thread.
-pub(crate) struct Signer {
+pub struct Signer {
     key: AccessKey,
     /// The day as `YYYYMMDD` and the key derived for it.
     derived: RefCell<(String, Vec<u8>)>,
 }
 
 impl Signer {
-    pub(crate) fn new(key: AccessKey) -> Self {
+    /// A signer that has derived no key yet.
+    pub fn new(key: AccessKey) -> Self {
         Self { key, derived: RefCell::default() }
     }
 
     /// Appends the header lines that sign a request; `path` and `query` as they are sent, in canonical form.
-    pub(crate) fn push(
+    pub fn push(
         &self,
         out: &mut Vec<u8>,
         method: &str,

@@ -9,7 +9,7 @@ use crate::commands::{
 };
 use crate::error::ToolError;
 use crate::output::Output;
-use crate::{complete, init, kubernetes, playground, serve, usage};
+use crate::{complete, csi, init, kubernetes, mount, playground, serve, usage};
 
 /// The number of the release, and the commit that `build.rs` has found.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WEIR_COMMIT"), ")");
@@ -64,6 +64,8 @@ pub(crate) enum Command {
     Get(get::GetArgs),
     /// Copy what has changed between a directory and a bucket
     Sync(sync::SyncArgs),
+    /// Show a bucket as a directory of this host
+    Mount(Box<mount::MountArgs>),
     /// Print a link that reads or writes an object without a credential
     Presign(presign::PresignArgs),
     /// Show size, checksum and place of an object
@@ -152,6 +154,12 @@ pub(crate) enum Command {
     /// For the Helm chart: the steps before and after an installation or an upgrade
     #[command(name = "__kubernetes", hide = true, subcommand)]
     Kubernetes(kubernetes::Step),
+    /// For the Helm chart: the parts of its CSI driver
+    #[command(name = "__csi", hide = true, subcommand)]
+    Csi(csi::Part),
+    /// For mounts: one of their processes
+    #[command(name = "__mount", hide = true)]
+    MountProcess { role: mount::Role, dir: std::path::PathBuf },
     /// For completion scripts: complete the last word
     #[command(name = "__complete", hide = true)]
     Complete(complete::CompleteArgs),
@@ -172,6 +180,9 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
         Command::Version => Output { json: cli.common.json }
             .result(&serde_json::json!({ "version": VERSION }), |out| writeln!(out, "weir {VERSION}")),
         Command::Sync(args) => sync::run(&context()?, &args),
+        Command::Csi(part) => csi::run(part),
+        Command::Mount(args) => mount::run(&cli.common, &args),
+        Command::MountProcess { role, .. } => mount::run_role(role),
         Command::Presign(args) => presign::run(&context()?, &args),
         Command::Create(args) => create::run(&context()?, args),
         Command::Ls(args) => ls::run(&context()?, args),
@@ -333,6 +344,9 @@ mod tests {
         check("weir token --dir /d --user ann --read-only", false);
         check("weir token", false);
         check("weir token revoke a.b.c -", true);
+        check("weir mount s3://b/train /mnt/train --ttl 0 --memory 64m", true);
+        check("weir mount s3://b /mnt/b --write --immutable", false);
+        check("weir mount s3://b /mnt/b --memory 1m", false);
         check("weir nothing", false);
     }
 }

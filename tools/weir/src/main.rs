@@ -6,11 +6,13 @@ mod cli;
 mod client;
 mod commands;
 mod complete;
+mod csi;
 mod error;
 mod init;
 mod interrupt;
 mod kubernetes;
 mod logging;
+mod mount;
 mod node;
 mod output;
 mod playground;
@@ -27,7 +29,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let cli = match usage::read(std::env::args_os().collect()) {
+    let cli = match usage::read(mount::fstab::arguments(std::env::args_os().collect())) {
         Ok(cli) => cli,
         Err(status) => return status,
     };

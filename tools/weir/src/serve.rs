@@ -78,6 +78,9 @@ pub(crate) struct ConfigArgs {
     /// A directory of this host whose files may become objects (`promote`); may be repeated
     #[arg(long = "promote-dir", value_name = "DIR")]
     promote_dirs: Vec<PathBuf>,
+    /// A Unix socket on which the node hands its files to mounts on this host
+    #[arg(long, value_name = "PATH", env = "WEIR_MOUNT_SOCKET")]
+    mount_socket: Option<PathBuf>,
     /// Do not pin threads to cores. Use it if other programs share the cores
     #[arg(long)]
     no_pin: bool,
@@ -178,6 +181,7 @@ pub(crate) fn config(args: ConfigArgs) -> Result<NodeConfig, ToolError> {
     }
     config.gateway_id = args.gateway_id.unwrap_or(config.gateway_id);
     config.target_id = args.target_id.unwrap_or(config.target_id);
+    config.mount_socket = args.mount_socket.or(config.mount_socket);
     config.pin &= !args.no_pin;
     config.shards = args.shards.unwrap_or(config.shards);
     config.buffers = args.buffers.unwrap_or(config.buffers);
@@ -211,6 +215,7 @@ mod tests {
         let path = dir.path().join("weir.toml");
         std::fs::write(&path, "dir = '/d'\nmountpaths = ['/m']\nshards = 2\n").unwrap();
         let args = ConfigArgs {
+            mount_socket: None,
             config: vec![path],
             dir: None,
             listen: Some(([127, 0, 0, 1], 9999).into()),

@@ -43,6 +43,10 @@ impl Systemd {
         }
     }
 
+    pub(crate) fn report_ready(&self) {
+        self.send("READY=1");
+    }
+
     pub(crate) fn report_stop(&self) {
         self.send("STOPPING=1");
     }

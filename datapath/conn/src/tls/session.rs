@@ -6,9 +6,8 @@ use std::time::Duration;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
 use rustls::server::UnbufferedServerConnection;
-use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
 use rustls::{ClientConfig, CommonState, Error, ServerConfig};
-use weir_tls::{HEADER_BYTES, Records, record_bytes};
+use weir_tls::{HEADER_BYTES, Records, handshake_step, record_bytes};
 
 use crate::conn::{Conn, ConnError, full};
 
@@ -93,8 +92,8 @@ impl Session {
         // After an error, rustls has its alert to send. Asked once more, it would process the invalid record again.
         while failure.is_none() || self.state().wants_write() {
             let (discard, goes_on) = match self {
-                Self::Server(tls) => step(tls.process_tls_records(&mut received[used..]), out),
-                Self::Client(tls) => step(tls.process_tls_records(&mut received[used..]), out),
+                Self::Server(tls) => handshake_step(tls.process_tls_records(&mut received[used..]), out),
+                Self::Client(tls) => handshake_step(tls.process_tls_records(&mut received[used..]), out),
             };
             used += discard;
             match goes_on {
@@ -105,31 +104,6 @@ impl Session {
         }
         failure.map_or(Ok(used), Err)
     }
-}
-
-/// Does what rustls asks for. Returns the bytes that it has used up, and whether it has more to do.
-fn step<Side>(status: UnbufferedStatus<'_, '_, Side>, out: &mut Vec<u8>) -> (usize, Result<bool, Error>) {
-    let goes_on = status.state.and_then(|state| match state {
-        ConnectionState::EncodeTlsData(mut data) => {
-            let start = out.len();
-            loop {
-                match data.encode(&mut out[start..]) {
-                    Ok(_) => return Ok(true),
-                    Err(EncodeError::InsufficientSize(short)) => out.resize(start + short.required_size, 0),
-                    Err(error) => return Err(Error::General(error.to_string())),
-                }
-            }
-        }
-        // The records are only queued, but they leave before anything else.
-        ConnectionState::TransmitTlsData(data) => {
-            data.done();
-            Ok(true)
-        }
-        ConnectionState::BlockedHandshake | ConnectionState::WriteTraffic(_) => Ok(false),
-        // The other end has closed. Early data is switched off.
-        _ => Err(Error::HandshakeNotComplete),
-    });
-    (status.discard, goes_on)
 }
 
 /// Skips complete records. Returns how many bytes of the next record have arrived, and the least number that is still

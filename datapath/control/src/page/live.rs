@@ -92,6 +92,9 @@ pub(super) struct NodeRow {
     pub(super) puts_per_second: u64,
     pub(super) get_bytes_per_second: u64,
     pub(super) put_bytes_per_second: u64,
+    /// The figures that mounts have reported to it since its start, by the names of [`weir_ais::mount::COUNTS`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) mounts: BTreeMap<&'static str, u64>,
 }
 
 #[derive(Serialize, Default, Clone, Debug)]
@@ -237,6 +240,12 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
     if let Some(status) = status {
         row.uptime_seconds = status.stats.tracker.get("up.ns.time").copied().unwrap_or(0) / 1_000_000_000;
         row.emptied_disks = status.stats.tracker.get(weir_work::EMPTIED_DISKS).copied().unwrap_or(0);
+        // A process with both roles has one set of figures.
+        if node.role != Role::Gateway || view.smap.targets.values().all(|target| target.public != node.public)
+        {
+            let count = |(name, _)| Some((name, *status.stats.tracker.get(&format!("mount.{name}"))?));
+            row.mounts = weir_ais::mount::COUNTS.into_iter().filter_map(count).collect();
+        }
         let alerts = [
             (NodeStateFlags::CERTIFICATE_EXPIRED, "ended"),
             (NodeStateFlags::CERTIFICATE_INVALID, "refused"),

@@ -10,6 +10,7 @@ mod facts;
 mod listing;
 mod members;
 mod message;
+mod mount;
 mod multipart;
 pub(crate) mod put_member;
 mod read;
@@ -66,6 +67,12 @@ pub(crate) async fn serve(
         return match Box::pin(ais.batch(conn, body)).await {
             Ok(handled) => Ok(handled),
             Err(refusal) => refuse(request, conn, Op::Get, refusal).await,
+        };
+    }
+    if head.method == Method::Post && head.path.starts_with(weir_ais::mount::PATH) {
+        return match Box::pin(ais.take_report(conn)).await {
+            Ok(handled) => Ok(handled),
+            Err(refusal) => refuse(request, conn, Op::Control, refusal).await,
         };
     }
     let op = match weir_ais::route(head.method, head.path, head.query) {
@@ -155,6 +162,11 @@ impl Ais<'_, '_> {
             located => located?,
         };
         if matches!(op, ObjectOp::Get(_))
+            && let Some(pass) = self.pass(conn)
+        {
+            return Box::pin(self.hand_over(conn, asked.name, &located, pass)).await;
+        }
+        if matches!(op, ObjectOp::Get(_))
             && let Some(handled) = self.spread(conn, body, asked, &located).await?
         {
             return Ok(handled);
@@ -176,7 +188,7 @@ impl Ais<'_, '_> {
                 }
                 // Only a PUT may ignore a damaged object at a holder. A DELETE may not: its body says whether to delete
                 // or to evict, and is not read yet.
-                ObjectOp::Put { .. } => {
+                ObjectOp::Put { .. } if self.terms(&place)?.is_empty() => {
                     Box::pin(moves::own_for(self.request.shard, &place, moves::Fate::Replaced)).await?;
                 }
                 _ => Box::pin(moves::own(self.request.shard, &place)).await?,
@@ -200,7 +212,10 @@ impl Ais<'_, '_> {
         let has_stand_ins = is_allowed(&owner.view, &owner.bucket);
         if is_copy && self.request.side == Side::Peers {
             self.copy_of_other(conn, asked, op, owner).await
-        } else if is_copy && has_stand_ins && !is_reachable(self.request.shard, owner).await {
+        } else if is_copy
+            && (!self.may_redirect(asked) || has_stand_ins && !is_reachable(self.request.shard, owner).await)
+        {
+            // A request is relayed only once, so it must go to the owner of the new name.
             Box::pin(self.copy_without_owner(conn, body, asked, op, owner)).await
         } else if has_stand_ins && stand_in::can_answer(&op) {
             self.read_remote(conn, body, asked, op, owner).await

@@ -2,7 +2,7 @@
 
 use weir_ais::{AisError, Cname, PartRef};
 use weir_conn::Conn;
-use weir_origin::{ChangeConditions, ObjectHeaders};
+use weir_origin::ObjectHeaders;
 use weir_shard::Op;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
@@ -10,7 +10,7 @@ use weir_shard::http::serve::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::uploads::Seams;
 use weir_shard::object::{put, through, uploads};
-use weir_store::{Attrs, Change, Expected, PartChoice, Terms};
+use weir_store::{Attrs, Change, Expected, PartChoice};
 
 use super::Ais;
 use super::errors::{Refusal, about};
@@ -81,6 +81,7 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
+        let terms = self.terms(place)?;
         let upload = uploads::info(shard, place, &id).await.map_err(named)?;
         let stored = uploads::parts(shard, place, &id).await.map_err(named)?;
         match (stored.len(), parts.len()) {
@@ -93,10 +94,9 @@ impl Ais<'_, '_> {
             // The client may leave out the ETags, but the origin needs them.
             let parts = stored.iter().map(|part| (part.number, part.record.etag_text())).collect();
             let attrs = uploads::completed_attrs(&upload.record, None, None).map_err(named)?;
-            let conditions = ChangeConditions::default();
-            let done = through::complete(shard, place, &upload, (origin, parts), conditions, attrs);
-            Box::pin(done).await.map_err(named)?;
-            return self.answer(conn, Op::Multipart, Answer::new(200)).await;
+            let done = through::complete(shard, place, &upload, (origin, parts), self.conditions(), attrs);
+            let done = Box::pin(done).await.map(|record| (Answer::new(200), Some(record)));
+            return self.answer_change(conn, Op::Multipart, place, done).await;
         }
         let choice = parts.into_iter().map(|part| PartChoice {
             number: part.number,
@@ -105,8 +105,9 @@ impl Ais<'_, '_> {
         let prepared =
             uploads::assemble(shard, place, &id, choice.collect(), Seams::Kept).await.map_err(named)?;
         let attrs = uploads::completed_attrs(&upload.record, None, None).map_err(named)?;
-        put::commit(shard, place, prepared, attrs, Terms::default(), Some(id)).await.map_err(named)?;
-        self.answer(conn, Op::Multipart, Answer::new(200)).await
+        let done = put::commit(shard, place, prepared, attrs, terms, Some(id)).await;
+        self.answer_change(conn, Op::Multipart, place, done.map(|done| (Answer::new(200), Some(done.record))))
+            .await
     }
 }
 

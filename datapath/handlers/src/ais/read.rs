@@ -151,6 +151,7 @@ impl Ais<'_, '_> {
             }
             answer.headers = fields.0;
         }
+        self.identify(&mut answer, place, &record);
         answer.length = Some(record.size);
         self.answer(conn, Op::Head, answer).await
     }

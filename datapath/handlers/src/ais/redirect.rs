@@ -49,10 +49,13 @@ pub(super) fn vouched(request: &Request<'_>) -> Option<Result<Grant, Denied>> {
 }
 
 impl Ais<'_, '_> {
-    /// Refuses a write to a node that is only a target, unless it came through a gateway.
+    /// Refuses a write to a node that is only a target, unless it came through a gateway or from a mount.
     pub(super) fn admit_as_target(&self, asked: &Asked<'_>) -> Result<(), Refusal> {
         let shard = self.request.shard;
-        if self.request.side == Side::Peers || shard.shared.view.load().me.gateway.is_some() {
+        if self.request.side == Side::Peers
+            || shard.shared.view.load().me.gateway.is_some()
+            || self.request.is_of_mount()
+        {
             return Ok(());
         }
         let auth = !shard.gate.anonymous_allowed();

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use weir_ais::{AisError, Cname, DeleteAction, PostAction, PutHeaders, custom_patch};
 use weir_conn::Conn;
-use weir_origin::ChangeConditions;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::serve::Handled;
@@ -51,8 +50,7 @@ impl Ais<'_, '_> {
         if place.bucket.is_remote() {
             // Boxed: otherwise each connection would hold the state of this future.
             let written = Box::pin(self.put_through(conn, body, place, sent.custom, &stated)).await;
-            let record = written.map_err(named)?;
-            return self.written(conn, place, &record).await;
+            return self.written(conn, place, written).await;
         }
         let kinds = put::kinds(place, stated.iter().map(|c| c.kind));
         let (writer, mut transfers) =
@@ -60,18 +58,25 @@ impl Ais<'_, '_> {
         let expected = Expected { size, checksums: stated };
         let prepared = put::finish(writer, &mut transfers, &expected).await.map_err(|e| named(e.into()))?;
         let attrs = Attrs { custom: sent.custom, etag: prepared.md5_etag(), ..Attrs::default() };
-        let committed =
-            put::commit(shard, place, prepared, attrs, Terms::default(), None).await.map_err(named)?;
-        transfers.end();
-        self.written(conn, place, &committed.record).await
+        let committed = put::commit(shard, place, prepared, attrs, self.terms(place)?, None).await;
+        if committed.is_ok() {
+            transfers.end();
+        }
+        self.written(conn, place, committed.map(|committed| committed.record)).await
     }
 
-    async fn written(&self, conn: &mut Conn, place: &Place, record: &Record) -> Result<Handled, Refusal> {
-        let facts = Facts::of(self.request.shard, place, record, true);
+    async fn written(
+        &self,
+        conn: &mut Conn,
+        place: &Place,
+        stored: Result<Arc<Record>, Failure>,
+    ) -> Result<Handled, Refusal> {
         let mut fields = Fields::default();
-        facts.facts().written(&mut fields);
+        if let Ok(record) = &stored {
+            Facts::of(self.request.shard, place, record, true).facts().written(&mut fields);
+        }
         let answer = Answer { status: 200, headers: fields.0, ..Answer::default() };
-        self.answer(conn, Op::Put, answer).await
+        self.answer_change(conn, Op::Put, place, stored.map(|record| (answer, Some(record)))).await
     }
 
     /// Writes an object of a remote bucket. Returns its metadata.
@@ -86,7 +91,7 @@ impl Ais<'_, '_> {
         let size = body.announced();
         let is_passed = through::is_passed(place, size).await?;
         let headers = through::headers(&custom, &ContentHeaders::default(), String::new(), None);
-        let mut write = Through::begin(self.request.shard, place, headers, ChangeConditions::default())?;
+        let mut write = Through::begin(self.request.shard, place, headers, self.conditions())?;
         let asked = stated.iter().map(|sum| sum.kind);
         let attrs = Attrs { custom, ..Attrs::default() };
         if is_passed {
@@ -110,8 +115,8 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         match self.locate(to, name, Access::PUT).await? {
             Located::Here(to) => {
-                self.copy_to(from, &to).await?;
-                self.answer(conn, Op::Copy, Answer::new(200)).await
+                let (_, record) = self.copy_to(from, &to).await?;
+                self.answer_change(conn, Op::Copy, &to, Ok((Answer::new(200), record))).await
             }
             Located::There(there) if self.request.side == Side::Public => {
                 let (request, grant) = (self.request, &self.grant);
@@ -136,23 +141,24 @@ impl Ais<'_, '_> {
         let named = |failure| about(failure, &self.node(), asked.bucket, asked.name);
         let (shard, object) = (self.request.shard, (asked.bucket, asked.name));
         let need = self.request.head.header(NEED_HEADER).unwrap_or_default();
+        let mut record = None;
         if !copies::is_needless(shard, &to, need).await {
             // Only a job sends `need`, and the source's owner has just checked its copy for that job.
             let latest = need.is_empty() && must_be_latest(&there.bucket, &to.bucket);
             let wanted = Wanted { latest, ..Wanted::default() };
             let source = Source::elsewhere(shard, &self.grant, there, object, wanted).await.map_err(named)?;
-            copies::keep(shard, source, &to, copies::is_if_absent(need)).await.map_err(named)?;
+            record = copies::keep(shard, source, &to, copies::is_if_absent(need)).await.map_err(named)?;
         }
-        self.answer(conn, Op::Copy, Answer::new(200)).await
+        self.answer_change(conn, Op::Copy, &to, Ok((Answer::new(200), record))).await
     }
 
-    async fn copy_to(&self, from: &Place, to: &Place) -> Result<CommitId, Refusal> {
+    /// Returns the commit of the source, and the record of the copy.
+    async fn copy_to(&self, from: &Place, to: &Place) -> Result<(CommitId, Option<Arc<Record>>), Refusal> {
         let named = |failure| about(failure, &self.node(), &from.bucket, &from.name);
         let shard = self.request.shard;
         let source = Source::here(shard, from, &to.bucket).await.map_err(named)?;
         let commit = source.record().commit;
-        copies::keep(shard, source, to, false).await.map_err(named)?;
-        Ok(commit)
+        Ok((commit, copies::keep(shard, source, to, false).await.map_err(named)?))
     }
 
     pub(super) async fn delete(
@@ -165,6 +171,7 @@ impl Ais<'_, '_> {
         let message = self.message(conn, body).await?;
         let (bucket, name) = (place.bucket.clone(), place.name.clone());
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
+        let terms = self.terms(place)?;
         let change = match DeleteAction::read(&message, upload)? {
             DeleteAction::AbortUpload(id) => {
                 through::abort(self.request.shard, place, id).await.map_err(named)?;
@@ -183,13 +190,11 @@ impl Ais<'_, '_> {
                 return self.removed(conn, place, evicted).await;
             }
             DeleteAction::Delete if bucket.is_remote() => {
-                let deleted = through::delete(self.request.shard, place, ChangeConditions::default());
-                Box::pin(deleted).await.map_err(named)?;
-                return self.answer(conn, Op::Delete, Answer::new(200)).await;
+                let deleted = through::delete(self.request.shard, place, self.conditions());
+                let deleted = Box::pin(deleted).await.map(|_| (Answer::new(200), None));
+                return self.answer_change(conn, Op::Delete, place, deleted).await;
             }
-            DeleteAction::Delete => {
-                Change::Delete { bucket, name, terms: Terms::default(), durability: place.durability() }
-            }
+            DeleteAction::Delete => Change::Delete { bucket, name, terms, durability: place.durability() },
         };
         let removed = place.change(self.request.shard, change).await.map(drop);
         self.removed(conn, place, removed.map_err(Failure::from)).await
@@ -202,14 +207,14 @@ impl Ais<'_, '_> {
         place: &Place,
         result: Result<(), Failure>,
     ) -> Result<Handled, Refusal> {
-        let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         match result {
-            Ok(()) => self.answer(conn, Op::Delete, Answer::new(200)).await,
             Err(failure) if failure.is_not_found() => {
                 let object = Cname::new(&place.bucket, &place.name);
                 Err(AisError::DeleteNotFound { object }.into())
             }
-            Err(failure) => Err(named(failure)),
+            result => {
+                self.answer_change(conn, Op::Delete, place, result.map(|()| (Answer::new(200), None))).await
+            }
         }
     }
 
@@ -294,7 +299,7 @@ impl Ais<'_, '_> {
             let to = self.locate(&from.bucket, name, Access::PUT).await?;
             let before = head().await.map_err(|e| about(e.into(), &self.node(), &from.bucket, &from.name))?;
             let mut copied = match to {
-                Located::Here(to) => self.copy_to(from, &to).await?,
+                Located::Here(to) => self.copy_to(from, &to).await?.0,
                 Located::There(there) => {
                     let (object, to) = ((&from.bucket, &from.name), (&from.bucket, name));
                     have_copied(shard, &self.grant, &there, object, to, None).await?;

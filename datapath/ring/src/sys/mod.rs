@@ -5,6 +5,7 @@ mod call;
 mod entries;
 mod file;
 mod names;
+mod passing;
 mod process;
 mod socket;
 mod tls;
@@ -17,6 +18,7 @@ pub use file::{
     statfs, syncfs, uses_direct_io,
 };
 pub use names::{FileKind, linkat_tmpfile, mkdirat, open_dir, openat2, renameat2, rmdirat, unlinkat};
+pub use passing::{close_backing, open_backing, receive_with_file, send_with_file};
 pub use process::{Limits, boot_id, cpus_allowed, pin_to_cpu, raise_limits, set_time_slice};
 pub use socket::{
     incoming_cpu, is_quiet, listen, local_address, nodelay, peer_address, pipe, read_pipe, receive_low_water,

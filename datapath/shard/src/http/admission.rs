@@ -98,7 +98,7 @@ impl Request<'_> {
         let is_below = |paths: &[&str]| paths.iter().any(|path| self.head.path.starts_with(path));
         let reads = matches!(self.head.method, Method::Get | Method::Head);
         self.is_s3()
-            || is_below(&["/v1/objects/", "/v1/ml/", "/ais/", "/gs/", "/az/"])
+            || is_below(&["/v1/objects/", "/v1/ml/", weir_ais::mount::PATH, "/ais/", "/gs/", "/az/"])
             || reads && is_below(&["/v1/buckets/"])
     }
 

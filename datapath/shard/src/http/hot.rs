@@ -24,7 +24,7 @@ use crate::peers::spread;
 use crate::shard::Side;
 
 /// Request fields that do not affect the answer to an admitted GET, or only choose its [`Dialect`].
-const PLAIN_FIELDS: [&str; 18] = [
+const PLAIN_FIELDS: [&str; 19] = [
     "host",
     "user-agent",
     "accept",
@@ -43,6 +43,7 @@ const PLAIN_FIELDS: [&str; 18] = [
     "x-amzn-trace-id",
     "amz-sdk-invocation-id",
     "amz-sdk-request",
+    weir_types::RELAY_HEADER,
 ];
 
 /// Fields that a peer adds to a relayed request. The gate reads the first three.
@@ -103,6 +104,7 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     // Other nodes may have to take the readers of a large object.
     if opened.object.size() >= SPREAD_BYTES_MIN
         && (request.head.header(KEEPER_HEADER).is_some() || index == 0 && spread::may_send_on(request))
+        || spread::is_for_cache_node(request, &route.place)
     {
         return None;
     }

@@ -130,6 +130,11 @@ impl Request<'_> {
         }
     }
 
+    /// Whether `weir mount` has sent it.
+    pub fn is_of_mount(&self) -> bool {
+        self.head.header(weir_types::RELAY_HEADER) == Some(weir_ais::mount::MARK)
+    }
+
     /// Whether there is an audit log.
     pub fn is_audited(&self) -> bool {
         self.shard.shared.audit.is_some()
@@ -247,10 +252,17 @@ pub trait Handlers: 'static {
     ) -> impl Future<Output = Result<Handled, ConnError>>;
 }
 
-/// Serves a connection until either side closes it.
-pub(crate) async fn connection<H: Handlers>(shard: &Rc<Shard>, sock: Fd, peer: SocketAddr, side: Side) {
+/// Serves a connection until either side closes it. A client on the socket for mounts has no `peer`, and counts as one on loopback.
+pub(crate) async fn connection<H: Handlers>(
+    shard: &Rc<Shard>,
+    sock: Fd,
+    peer: Option<SocketAddr>,
+    side: Side,
+) {
     let mut conn = Conn::new(shard.handle.clone(), sock);
-    if (side == Side::Peers || shard.handshakes.is_some())
+    conn.is_local = peer.is_none();
+    let peer = peer.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
+    if (side == Side::Peers || shard.handshakes.is_some() && !conn.is_local)
         && !Box::pin(secure::accept(shard, side, &mut conn)).await
     {
         return;

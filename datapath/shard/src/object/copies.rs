@@ -65,7 +65,13 @@ async fn copy(shard: &Rc<Shard>, call: &CopyCall) -> Result<Option<u64>, Failure
 }
 
 /// Stores a copy of an object, with its metadata, at a place. Only the rename of a bucket sets `if_absent`.
-pub async fn keep(shard: &Rc<Shard>, source: Source<'_>, to: &Place, if_absent: bool) -> Result<(), Failure> {
+/// Returns the record of the copy, if it was stored.
+pub async fn keep(
+    shard: &Rc<Shard>,
+    source: Source<'_>,
+    to: &Place,
+    if_absent: bool,
+) -> Result<Option<std::sync::Arc<Record>>, Failure> {
     crate::peers::moves::own(shard, to).await?;
     put::room(to, Some(source.size())).await?;
     let record = source.record();
@@ -86,8 +92,8 @@ pub async fn keep(shard: &Rc<Shard>, source: Source<'_>, to: &Place, if_absent: 
     let terms = Terms { if_none_match: if_absent.then_some(Condition::Any), ..Terms::default() };
     match put::commit(shard, to, prepared, attrs, terms, None).await {
         // Another request has written the object meanwhile.
-        Err(Failure::Store(StoreError::Precondition { .. })) if if_absent => Ok(()),
-        committed => committed.map(drop),
+        Err(Failure::Store(StoreError::Precondition { .. })) if if_absent => Ok(None),
+        committed => committed.map(|committed| Some(committed.record)),
     }
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod idle;
 pub mod latest;
 pub mod opened;
 pub mod partial;
+pub mod pass;
 pub mod place;
 pub mod promote;
 pub mod put;

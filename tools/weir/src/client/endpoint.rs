@@ -6,7 +6,7 @@ use crate::error::ToolError;
 
 /// Normalises an address to `http://HOST:PORT` or `https://HOST:PORT`. The default scheme is plain HTTP. A trailing
 /// slash or `/s3` is removed, so the address for S3 clients works too.
-pub(super) fn read(text: &str) -> Result<String, ToolError> {
+pub(crate) fn read(text: &str) -> Result<String, ToolError> {
     let wrong = |why: &str| ToolError::Usage(format!("endpoint {text:?}: {why}"));
     let form = "expected http://HOST:PORT or https://HOST:PORT, as in http://127.0.0.1:8080";
     let (scheme, rest) = match text.trim().split_once("://") {

@@ -3,7 +3,7 @@
 
 mod buckets;
 mod canonical;
-mod endpoint;
+pub(crate) mod endpoint;
 mod jobs;
 mod nodes;
 mod objects;

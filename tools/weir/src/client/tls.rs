@@ -8,7 +8,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use weir_trust::Trust;
 
-use crate::commands::env;
+use crate::commands::Variables;
 use crate::error::ToolError;
 
 /// Variable that names the file with the CA certificates for nodes. Without it, the client trusts the host's CAs.
@@ -24,6 +24,11 @@ const KEY: &str = "AIS_CRT_KEY";
 
 /// Reads the files that the variables name.
 pub(crate) fn config() -> Result<Arc<ClientConfig>, ToolError> {
+    config_of(&crate::commands::env)
+}
+
+/// The same, with other variables than those of the environment.
+pub(crate) fn config_of(env: &Variables) -> Result<Arc<ClientConfig>, ToolError> {
     let skip = env(&[SKIP_VERIFY]).unwrap_or_default();
     let disable = match skip.to_ascii_lowercase().as_str() {
         "true" | "yes" | "1" => true,

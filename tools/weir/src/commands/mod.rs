@@ -69,23 +69,44 @@ pub(crate) struct Context {
 impl Context {
     /// Takes each setting from the flags, or else from the environment, or else its default.
     pub(crate) fn new(common: &Common) -> Result<Self, ToolError> {
-        let (token, of_s3) = (token_of(common)?, env(&["AWS_ENDPOINT_URL"]));
-        let named = common.endpoint.clone().or_else(|| env(&["WEIR_ENDPOINT", "AIS_ENDPOINT"]));
-        // The variables of AWS may be meant for another service, such as the origin.
-        let is_for_weir =
-            |key: &AccessKey| key.id.starts_with(KEY_PREFIX) || (named.is_some() && named == of_s3);
-        let key = key_of_environment().filter(|key| token.is_none() && is_for_weir(key));
-        let endpoint = named.or(of_s3.filter(|_| key.is_some()));
+        let Caller { endpoint, token, key } = Caller::of(common, &env)?;
         Ok(Self {
-            client: Client::new(endpoint.as_deref().unwrap_or(ENDPOINT_DEFAULT), token)?.signing(key),
+            client: Client::new(&endpoint, token)?.signing(key),
             output: Output { json: common.json },
             progress: !common.quiet && !common.json,
         })
     }
 }
 
+/// Gives the first of some variables that is set and not empty.
+pub(crate) type Variables = dyn Fn(&[&str]) -> Option<String>;
+
+/// The node that a command asks, and its credential.
+pub(crate) struct Caller {
+    pub(crate) endpoint: String,
+    pub(crate) token: Option<String>,
+    pub(crate) key: Option<AccessKey>,
+}
+
+impl Caller {
+    pub(crate) fn of(common: &Common, env: &Variables) -> Result<Self, ToolError> {
+        let (token, of_s3) = (token_in(common, env)?, env(&["AWS_ENDPOINT_URL"]));
+        let named = common.endpoint.clone().or_else(|| env(&["WEIR_ENDPOINT", "AIS_ENDPOINT"]));
+        // The variables of AWS may be meant for another service, such as the origin.
+        let is_for_weir =
+            |key: &AccessKey| key.id.starts_with(KEY_PREFIX) || (named.is_some() && named == of_s3);
+        let key = key_in(env).filter(|key| token.is_none() && is_for_weir(key));
+        let endpoint = named.or(of_s3.filter(|_| key.is_some())).unwrap_or(ENDPOINT_DEFAULT.to_owned());
+        Ok(Self { endpoint, token, key })
+    }
+}
+
 /// The token of the flag, or else of the environment, or else a new one by the key that the environment names.
 pub(crate) fn token_of(common: &Common) -> Result<Option<String>, ToolError> {
+    token_in(common, &env)
+}
+
+fn token_in(common: &Common, env: &Variables) -> Result<Option<String>, ToolError> {
     match common.token.clone().or_else(|| env(&["WEIR_TOKEN", "AIS_AUTHN_TOKEN"])) {
         None => env(&["WEIR_TOKEN_KEY_FILE"]).map(|file| token::for_a_command(file.as_ref())).transpose(),
         token => Ok(token),
@@ -94,6 +115,10 @@ pub(crate) fn token_of(common: &Common) -> Result<Option<String>, ToolError> {
 
 /// The access key in the variables of AWS.
 fn key_of_environment() -> Option<AccessKey> {
+    key_in(&env)
+}
+
+fn key_in(env: &Variables) -> Option<AccessKey> {
     let (id, secret) = env(&["AWS_ACCESS_KEY_ID"]).zip(env(&["AWS_SECRET_ACCESS_KEY"]))?;
     Some(AccessKey { id, secret, region: "us-east-1".into() })
 }

@@ -178,6 +178,7 @@ fn text(live: &Value, width: usize) -> String {
             seconds(&word(job, "/started")),
         ]);
     }
+    out.push_str(&mounts(list("nodes")));
     let cache = super::cache::figures(list("cache").get(..BUCKETS_MAX).unwrap_or(list("cache")));
     for (rows, table) in [("cache", cache), ("nodes", nodes), ("disks", disks), ("jobs", jobs)] {
         if !list(rows).is_empty() {
@@ -185,6 +186,25 @@ fn text(live: &Value, width: usize) -> String {
         }
     }
     out
+}
+
+/// The figures of all mounts, since the start of the nodes that they report to. Empty if there are none.
+fn mounts(nodes: &[Value]) -> String {
+    let sum = |name: &str| {
+        nodes.iter().filter_map(|node| node.get("mounts")?.get(name)?.as_u64()).fold(0, u64::saturating_add)
+    };
+    let [passed, cached, fetched] = ["passed_opens", "cached_opens", "fetched_opens"].map(sum);
+    let [read, written, errors] = ["read_bytes", "written_bytes", "errors"].map(sum);
+    if [passed, cached, fetched, written, errors] == [0; 5] {
+        return String::new();
+    }
+    format!(
+        "\nmounts      opens: {passed} passed through ({}), {cached} from memory, {fetched} fetched\n            \
+         {} read, {} written, {errors} errors\n",
+        size(sum("passed_bytes")),
+        size(read),
+        size(written),
+    )
 }
 
 /// Draws a sparkline. Each block shows the greatest value in its interval.

@@ -324,14 +324,14 @@ pub(crate) async fn store(
     prepared: Prepared<RingFile>,
     attrs: Attrs,
     if_absent: bool,
-) -> Result<(), Failure> {
+) -> Result<Option<Arc<Record>>, Failure> {
     let tags = reserved::value(&attrs.custom, reserved::TAGS).unwrap_or_default().to_owned();
     let headers = headers(&attrs.custom, &attrs.content, tags, None);
     let if_none_match = if_absent.then(|| "*".to_owned());
     let conditions = ChangeConditions { if_none_match, ..ChangeConditions::default() };
     match Through::begin(shard, place, headers, conditions)?.finish(prepared, attrs).await {
-        Err(Failure::Origin(OriginError::Changed { .. })) if if_absent => Ok(()),
-        written => written.map(drop),
+        Err(Failure::Origin(OriginError::Changed { .. })) if if_absent => Ok(None),
+        written => written.map(Some),
     }
 }
 

@@ -82,7 +82,7 @@ pub async fn store(
     put::room(to, None).await?;
     if to.bucket.is_remote() {
         let prepared = write(shard, how, object, source, to, &through::kinds(to, None)).await?;
-        return Box::pin(through::store(shard, to, prepared, Attrs::default(), false)).await;
+        return Box::pin(through::store(shard, to, prepared, Attrs::default(), false)).await.map(drop);
     }
     let prepared = write(shard, how, object, source, to, &put::kinds(to, None)).await?;
     let attrs = Attrs { etag: prepared.md5_etag(), ..Attrs::default() };

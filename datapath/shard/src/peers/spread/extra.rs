@@ -14,11 +14,12 @@ use weir_store::{Flight, FlightError};
 use weir_types::limits::{BLOCKS_OF_REQUEST_MAX as STRIPE, STRIPES_AHEAD_MAX};
 use weir_types::{Bucket, ByteRange, blocks_of_bytes, bytes_of_blocks};
 
-use super::supply::Nodes;
+use super::supply::{Arriving, Nodes};
 use crate::fail::Failure;
 use crate::object::fill::{self, Joined};
 use crate::object::flight_file;
 use crate::object::get::{self, Outgoing};
+use crate::object::opened::Opened;
 use crate::object::partial::{self, Claimed};
 use crate::object::place::Place;
 use crate::object::{latest, room};
@@ -26,12 +27,12 @@ use crate::shard::Shard;
 
 /// One read of an extra copy.
 pub(super) struct Extra {
-    shard: Rc<Shard>,
+    pub(super) shard: Rc<Shard>,
     /// The object, which another target owns.
-    object: Rc<Place>,
+    pub(super) object: Rc<Place>,
     owner: NodeId,
-    part: Part,
-    bucket: Bucket,
+    pub(super) part: Part,
+    pub(super) bucket: Bucket,
 }
 
 impl Extra {
@@ -43,6 +44,9 @@ impl Extra {
     /// Sends the range. After a failure, `out` tells how far it came.
     pub(super) async fn send(self: &Rc<Self>, out: &mut Outgoing<'_>) -> Result<(), Failure> {
         let (range, numbers) = (self.part.range, blocks_of_bytes(self.part.range));
+        if let Some((place, opened, again)) = Box::pin(self.open_joined()).await {
+            return self.send_stored(out, &place, (&opened, again), range).await;
+        }
         // A reader looks ahead only while blocks are missing, because each look is a message to a committer.
         let (mut claimed_before, mut were_missing) = (0, false);
         for number in numbers.clone() {
@@ -66,23 +70,38 @@ impl Extra {
                 }
             }
             let (opened, again) = found.ok_or_else(|| place.absent())?;
-            room::note_extra_read(&place);
-            match get::body(&self.shard, out, &opened, again, wanted).await {
-                Err(Failure::Store(error)) => {
-                    Box::pin(latest::discard(&self.shard, &place, &error)).await;
-                    return Err(error.into());
-                }
-                sent => sent?,
-            }
+            self.send_stored(out, &place, (&opened, again), wanted).await?;
         }
         Ok(())
     }
 
-    fn block(&self, number: u64) -> Result<Place, Failure> {
+    async fn send_stored(
+        &self,
+        out: &mut Outgoing<'_>,
+        place: &Place,
+        (opened, again): (&Opened, bool),
+        range: ByteRange,
+    ) -> Result<(), Failure> {
+        room::note_extra_read(place);
+        let sent = get::body(&self.shard, out, opened, again, range).await;
+        if let Err(Failure::Store(error)) = &sent {
+            Box::pin(latest::discard(&self.shard, place, error)).await;
+        }
+        sent
+    }
+
+    /// The bytes of these blocks, from other nodes.
+    pub(super) fn feed(&self, numbers: Range<u64>) -> Feed<Arriving> {
+        let part = Part { range: self.bytes(numbers), ..self.part };
+        let asker = super::keeper(&self.object.view).map(|node| node.id.clone());
+        Feed::new(Want { part, owner: self.owner.clone(), asker })
+    }
+
+    pub(super) fn block(&self, number: u64) -> Result<Place, Failure> {
         Ok(self.object.block(&self.shard, &self.bucket, self.part.id.extra_name(number))?)
     }
 
-    fn bytes(&self, numbers: Range<u64>) -> ByteRange {
+    pub(super) fn bytes(&self, numbers: Range<u64>) -> ByteRange {
         bytes_of_blocks(numbers, self.part.size)
     }
 
@@ -123,9 +142,7 @@ impl Extra {
     /// Fetches and stores neighbouring blocks of one stripe.
     async fn fetch(self: Rc<Self>, blocks: Vec<Claimed>) {
         let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else { return };
-        let part = Part { range: self.bytes(first.number..last.number + 1), ..self.part };
-        let asker = super::keeper(&self.object.view).map(|node| node.id.clone());
-        let mut feed = Feed::new(Want { part, owner: self.owner.clone(), asker });
+        let mut feed = self.feed(first.number..last.number + 1);
         let nodes = Nodes { shard: &self.shard, object: &self.object };
         for block in blocks {
             let bytes = self.bytes(block.number..block.number + 1);

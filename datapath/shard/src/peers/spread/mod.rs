@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `offer.rs` | the owner answers a relayed read without its bytes |
 //! | `extra.rs` | a keeper sends a range from its blocks, and stores the missing ones |
+//! | `whole.rs` | a cache node joins the blocks into one file, for mounts |
 //! | `supply.rs` | a keeper asks other nodes for blocks |
 //! | `serve.rs` | a node answers such requests, and those of gateways |
 //! | `redirect.rs` | a gateway chooses the target for an AIS client |
@@ -14,14 +15,16 @@ mod offer;
 mod redirect;
 mod serve;
 mod supply;
+mod whole;
 
 use weir_auth::Grant;
 use weir_cluster::{ClusterView, Node};
 use weir_types::{Access, Bucket};
 
-pub(crate) use offer::{Offer, send_or_offer, take};
+pub(crate) use offer::{Offer, is_for_cache_node, send_or_offer, take};
 pub use redirect::{Repeats, may_send_on, server};
 pub(crate) use serve::serve;
+pub use whole::pass_kept;
 
 /// This process as a keeper: its target if that is in service, or its cache node.
 pub fn keeper(view: &ClusterView) -> Option<&Node> {

@@ -61,10 +61,12 @@ pub(crate) async fn send_or_offer(
     readable: Readable,
     (range, head): (ByteRange, Vec<u8>),
 ) -> Result<bool, SendFailure> {
+    let is_whole = range.len > 0 && range.len == readable.record.size;
     let keeper = request
         .head
         .header(KEEPER_HEADER)
-        .filter(|_| request.side == Side::Peers && range.len >= SPREAD_BYTES_MIN);
+        .filter(|_| request.side == Side::Peers)
+        .filter(|_| range.len >= SPREAD_BYTES_MIN || is_whole && is_for_cache_node(request, place));
     if let Some(keeper) = keeper.and_then(|keeper| place.view.smap.node(keeper))
         && let Some(part) = part(place, &readable, range)
     {
@@ -77,6 +79,16 @@ pub(crate) async fn send_or_offer(
         }
     }
     get::send(request.shard, conn, place, readable, range, head).await.map(|()| false)
+}
+
+/// Whether a cache node relays the read. It keeps even the smallest objects.
+pub(crate) fn is_for_cache_node(request: &Request<'_>, place: &Place) -> bool {
+    request.side == Side::Peers
+        && request
+            .head
+            .header(KEEPER_HEADER)
+            .and_then(|id| place.view.smap.node(id))
+            .is_some_and(|node| node.is_cache())
 }
 
 /// A range of an open object. `None` if other nodes must not keep it, or could not ask for it again.

@@ -1,0 +1,165 @@
+//! The nodes that a mount knows, and the choice among them. A node gets requests only after it has answered a probe, so
+//! no program waits for an address that is out of this host's reach.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use weir_ais::mount::{self, MountMap};
+use weir_cluster::hrw;
+use weir_http::Method;
+use weir_types::Bucket;
+
+use super::peer::Peer;
+use super::{Client, To};
+use crate::failure::{Failure, Result};
+
+/// The longest wait for the answer to a report.
+const REPORT_PATIENCE: Duration = Duration::from_secs(5);
+/// Nodes that are probed at the same time.
+const PROBES_MAX: usize = 32;
+
+/// A [`MountMap`] with a peer for each URL.
+#[derive(Default)]
+pub(super) struct Map {
+    told: MountMap,
+    gateways: Vec<Arc<Peer>>,
+    /// The digest of each target's ID, and the target unless it is away.
+    targets: Vec<(u64, Option<Arc<Peer>>)>,
+}
+
+impl Map {
+    fn peers(&self) -> impl Iterator<Item = &Arc<Peer>> {
+        self.gateways.iter().chain(self.targets.iter().filter_map(|(_, peer)| peer.as_ref()))
+    }
+}
+
+impl Client {
+    /// The bucket that has the objects.
+    pub(super) fn bucket(&self) -> Bucket {
+        self.map.read().told.bucket.clone().unwrap_or_else(|| self.settings.bucket.clone())
+    }
+
+    pub(crate) fn is_remote(&self) -> bool {
+        self.map.read().told.bucket.as_ref().unwrap_or(&self.settings.bucket).is_remote()
+    }
+
+    /// The node on this host, if it answers.
+    pub(super) fn local(&self) -> Option<&Arc<Peer>> {
+        self.local.as_ref().filter(|local| local.is_up())
+    }
+
+    /// The node for a try of a request. After a failure any gateway will do, because it finds the owner or a stand-in.
+    pub(super) fn choose(&self, to: To<'_>, failures: u32) -> Arc<Peer> {
+        let map = self.map.read();
+        let first = match to {
+            _ if failures > 0 => None,
+            To::Here(_) if self.local().is_some() => self.local(),
+            To::Owner(path) | To::Here(path) => {
+                let bucket = map.told.bucket.as_ref().unwrap_or(&self.settings.bucket);
+                let targets = map.targets.iter().map(|(digest, peer)| (*digest, peer.as_ref()));
+                hrw::pick(targets, hrw::object_digest(bucket, &self.name(path))).flatten()
+            }
+            To::Gateway => Some(&self.endpoint),
+        };
+        if let Some(peer) = first.filter(|peer| peer.is_up()) {
+            return peer.clone();
+        }
+        let mut others = Vec::from_iter([&self.endpoint].into_iter().chain(&map.gateways));
+        if others.iter().any(|peer| peer.is_up()) {
+            others.retain(|peer| peer.is_up());
+        }
+        others[self.turn.fetch_add(1, Relaxed) % others.len()].clone()
+    }
+
+    /// Sends figures to one node, and gets its map.
+    pub(super) fn report_to(&self, peer: &Arc<Peer>, counts: &[(&str, u64)]) -> Result<MountMap> {
+        let counts = Vec::from_iter(counts.iter().map(|(name, count)| (*name, count.to_string())));
+        let counts = Vec::from_iter(counts.iter().map(|(name, count)| (*name, count.as_str())));
+        let mut call =
+            self.call(Method::Post, format!("{}{}", mount::PATH, self.settings.bucket.name), &counts);
+        call.patience = REPORT_PATIENCE;
+        let silent = |error| Failure::new(Errno::EIO, format!("no node answers at {}: {error}", peer.name));
+        let mut answer = peer.ask(&call, &*self.settings.credential, &mut false).map_err(silent)?;
+        let map: MountMap = match answer.status {
+            200 => serde_json::from_slice(&answer.bytes().map_err(silent)?)
+                .map_err(|error| silent(error.into()))?,
+            400 | 404 | 405 => {
+                let why = format!("{} knows no mounts: upgrade the cluster ({})", peer.name, answer.reason());
+                return Err(Failure::new(Errno::EIO, why));
+            }
+            status => return Err(Failure::of_status(status, answer.reason())),
+        };
+        let own = self.map.read().told.cluster.clone();
+        if !own.is_empty() && own != map.cluster {
+            peer.is_up.store(false, Relaxed);
+            return Err(Failure::new(
+                Errno::EIO,
+                format!("the node at {} belongs to another cluster", peer.name),
+            ));
+        }
+        peer.is_up.store(true, Relaxed);
+        Ok(map)
+    }
+
+    pub(super) fn probe(&self, peer: &Arc<Peer>) -> Result<()> {
+        self.report_to(peer, &[]).map(drop)
+    }
+
+    /// Takes a new map, and keeps the connections to the nodes that stay.
+    pub(super) fn follow(&self, told: MountMap) {
+        let mut map = self.map.write();
+        let mut known = Vec::from_iter([&self.endpoint].into_iter().chain(map.peers()).cloned());
+        let mut peer = |url: &String| {
+            if !known.iter().any(|peer| peer.name == *url) {
+                known.push(Peer::of_url(url, self.tls.as_ref())?);
+            }
+            known.iter().find(|peer| peer.name == *url).cloned()
+        };
+        let gateways = told.gateways.iter().filter_map(&mut peer).collect();
+        let targets =
+            told.targets.iter().map(|(digest, url)| (*digest, url.as_ref().and_then(&mut peer))).collect();
+        *map = Arc::new(Map { told, gateways, targets });
+    }
+
+    /// Reports the mount's figures, to the node on this host if there is one. Returns the map for the next worker.
+    pub(crate) fn report(&self) -> Result<Vec<u8>> {
+        self.settings.credential.renew();
+        let peer = self.local().cloned().unwrap_or_else(|| self.choose(To::Gateway, 0));
+        let told = self.counts.report(|counts| self.report_to(&peer, counts))?;
+        let saved = weir_ais::json(&told);
+        self.follow(told);
+        Ok(saved)
+    }
+
+    /// Whether the mount knows its cluster.
+    pub(crate) fn has_map(&self) -> bool {
+        !self.map.read().told.cluster.is_empty()
+    }
+
+    /// Probes the node on this host, if it is down.
+    pub(crate) fn probe_local(&self) {
+        if let Some(local) = self.local.as_ref().filter(|local| self.has_map() && !local.is_up()) {
+            drop(self.probe(local));
+        }
+    }
+
+    /// Probes the other nodes that are down, and closes idle connections.
+    pub(crate) fn probe_others(&self) {
+        let map = self.map.read().clone();
+        let mut peers = Vec::from_iter([&self.endpoint].into_iter().chain(map.peers()));
+        peers.iter().copied().chain(&self.local).for_each(|peer| peer.sweep());
+        peers.retain(|peer| !peer.is_up());
+        peers.sort_by_key(|peer| &peer.name);
+        peers.dedup_by_key(|peer| &peer.name);
+        for some in peers.chunks(PROBES_MAX) {
+            std::thread::scope(|scope| {
+                for peer in some {
+                    // Without a thread, the node stays down until the next round.
+                    drop(std::thread::Builder::new().spawn_scoped(scope, || drop(self.probe(peer))));
+                }
+            });
+        }
+    }
+}

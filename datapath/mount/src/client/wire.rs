@@ -1,0 +1,209 @@
+//! One blocking connection to a node. Records of TLS are decrypted in the caller's buffer.
+
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::ops::Range;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ClientConfig;
+use rustls::client::UnbufferedClientConnection;
+use rustls::pki_types::ServerName;
+use weir_tls::{BATCH_BYTES_MAX, RECORD_BYTES_MAX, Records, handshake_step, sealed_bytes_max};
+
+/// Bytes of the buffer for heads, for the ends of bodies, and for the handshake.
+const INBOX_BYTES: usize = 48 << 10;
+/// Time limit to connect to one address, and for each step of the handshake.
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+enum Socket {
+    Tcp(TcpStream),
+    /// With the file that came last.
+    Unix(UnixStream, Option<OwnedFd>),
+}
+
+impl Socket {
+    fn receive(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let received = match self {
+                Self::Tcp(socket) => socket.read(room),
+                Self::Unix(socket, file) => {
+                    weir_ring::sys::receive_with_file(socket, room).map(|(len, came)| {
+                        *file = came.or(file.take());
+                        len
+                    })
+                }
+            };
+            return match received {
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => Err(ErrorKind::TimedOut.into()),
+                Ok(0) => Err(io::Error::new(ErrorKind::UnexpectedEof, "the node has closed the connection")),
+                received => received,
+            };
+        }
+    }
+
+    fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Tcp(socket) => socket.write_all(bytes),
+            Self::Unix(socket, _) => socket.write_all(bytes),
+        }
+    }
+}
+
+/// A connection, with the bytes that are received and not consumed.
+pub(super) struct Wire {
+    socket: Socket,
+    records: Option<Records>,
+    inbox: Box<[u8]>,
+    /// The content in the inbox.
+    content: Range<usize>,
+    /// The beginning of a record in the inbox, behind the content.
+    sealed: Range<usize>,
+    /// The socket's time limit.
+    patience: Duration,
+}
+
+impl Wire {
+    fn new(socket: Socket) -> Self {
+        let inbox = vec![0; INBOX_BYTES].into();
+        Self { socket, records: None, inbox, content: 0..0, sealed: 0..0, patience: Duration::ZERO }
+    }
+
+    pub(super) fn local(path: &Path) -> io::Result<Self> {
+        Ok(Self::new(Socket::Unix(UnixStream::connect(path)?, None)))
+    }
+
+    /// Connects to the first address of `host` that answers. The settings must allow the extraction of secrets.
+    pub(super) fn connect(host: &str, port: u16, tls: Option<&Arc<ClientConfig>>) -> io::Result<Self> {
+        let mut socket = Err(io::Error::other("the name has no address"));
+        for address in (host, port).to_socket_addrs()? {
+            socket = socket.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_MAX));
+        }
+        let socket = socket?;
+        socket.set_nodelay(true)?;
+        let mut wire = Self::new(Socket::Tcp(socket));
+        if let Some(settings) = tls {
+            let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+            wire.shake_hands(
+                UnbufferedClientConnection::new(settings.clone(), name).map_err(io::Error::other)?,
+            )?;
+        }
+        Ok(wire)
+    }
+
+    fn shake_hands(&mut self, mut session: UnbufferedClientConnection) -> io::Result<()> {
+        self.wait_at_most(CONNECT_MAX)?;
+        let (mut end, mut out) = (0, Vec::new());
+        loop {
+            let (used, goes_on) =
+                handshake_step(session.process_tls_records(&mut self.inbox[..end]), &mut out);
+            self.inbox.copy_within(used..end, 0);
+            end -= used;
+            if goes_on.map_err(io::Error::other)? {
+                continue;
+            }
+            self.socket.send(&std::mem::take(&mut out))?;
+            if !session.is_handshaking() {
+                break;
+            }
+            end += self.socket.receive(&mut self.inbox[end..])?;
+        }
+        let records =
+            session.dangerous_into_kernel_connection().and_then(|(keys, next)| Records::new(keys, next));
+        (self.records, self.sealed) = (Some(records.map_err(io::Error::other)?.skipping_tickets()), 0..end);
+        Ok(())
+    }
+
+    /// Limits each wait for the node.
+    pub(super) fn wait_at_most(&mut self, patience: Duration) -> io::Result<()> {
+        let limit = Some(patience);
+        match &self.socket {
+            _ if std::mem::replace(&mut self.patience, patience) == patience => Ok(()),
+            Socket::Tcp(socket) => socket.set_read_timeout(limit).and(socket.set_write_timeout(limit)),
+            Socket::Unix(socket, _) => socket.set_read_timeout(limit).and(socket.set_write_timeout(limit)),
+        }
+    }
+
+    /// Sends all bytes. `scratch` gets their records.
+    pub(super) fn send(&mut self, bytes: &[u8], scratch: &mut Vec<u8>) -> io::Result<()> {
+        let Some(records) = &mut self.records else { return self.socket.send(bytes) };
+        for batch in bytes.chunks(BATCH_BYTES_MAX) {
+            scratch.resize(scratch.len().max(sealed_bytes_max(batch.len())), 0);
+            let sealed = records.seal_copy(batch, &[], scratch).map_err(io::Error::other)?;
+            self.socket.send(&scratch[sealed])?;
+        }
+        Ok(())
+    }
+
+    /// The content that is received and not consumed.
+    pub(super) fn pending(&self) -> &[u8] {
+        &self.inbox[self.content.clone()]
+    }
+
+    pub(super) fn consume(&mut self, len: usize) {
+        self.content.start += len;
+    }
+
+    /// The file that has come with the last answer.
+    pub(super) fn take_file(&mut self) -> Option<OwnedFd> {
+        if let Socket::Unix(_, file) = &mut self.socket { file.take() } else { None }
+    }
+
+    /// Whether the connection may carry another request.
+    pub(super) fn is_reusable(&self) -> bool {
+        self.content.is_empty()
+            && self.records.as_ref().is_none_or(|tls| !tls.has_ended() && !tls.is_worn_out())
+    }
+
+    /// Receives once. That may add nothing to the pending content.
+    pub(super) fn more(&mut self) -> io::Result<()> {
+        let (content, sealed) = (self.content.len(), self.sealed.len());
+        self.inbox.copy_within(self.content.clone(), 0);
+        self.inbox.copy_within(self.sealed.clone(), content);
+        (self.content, self.sealed) = (0..content, content..content + sealed);
+        let room = &mut self.inbox[content..];
+        if sealed == room.len() {
+            return Err(io::Error::other("the head of the answer is too long"));
+        }
+        let (opened, rest) = receive(&mut self.socket, &mut self.records, room, sealed)?;
+        (self.content.end, self.sealed) = (content + opened, content + rest.start..content + rest.end);
+        Ok(())
+    }
+
+    /// Fills the front of `room` with the next content, and returns its length. That may be 0.
+    pub(super) fn receive(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        // Records are longer than their content, so the last ones of a body do not fit into its room.
+        if self.content.is_empty() && self.records.is_some() && room.len() < RECORD_BYTES_MAX {
+            self.more()?;
+        } else if self.content.is_empty() {
+            let sealed = self.sealed.len();
+            room[..sealed].copy_from_slice(&self.inbox[self.sealed.clone()]);
+            let (opened, rest) = receive(&mut self.socket, &mut self.records, room, sealed)?;
+            (self.content, self.sealed) = (0..0, 0..rest.len());
+            self.inbox[..rest.len()].copy_from_slice(&room[rest]);
+            return Ok(opened);
+        }
+        let len = room.len().min(self.content.len());
+        room[..len].copy_from_slice(&self.pending()[..len]);
+        self.consume(len);
+        Ok(len)
+    }
+}
+
+/// Receives behind the `sealed` bytes at the front of `room`. Returns the length of the content that is then at the front,
+/// and the place of an incomplete record.
+fn receive(
+    socket: &mut Socket,
+    records: &mut Option<Records>,
+    room: &mut [u8],
+    sealed: usize,
+) -> io::Result<(usize, Range<usize>)> {
+    let end = sealed + socket.receive(&mut room[sealed..])?;
+    let Some(records) = records else { return Ok((end, end..end)) };
+    let opened = records.open(&mut room[..end]).map_err(io::Error::other)?;
+    Ok((opened.content, opened.used..end))
+}

@@ -1,0 +1,39 @@
+//! `weir mount`: a bucket as a directory, by FUSE. `weir_files` has its state and rules, and this crate the system calls
+//! and the requests to nodes.
+//!
+//! A *supervisor* holds the FUSE device and a memory file with the state. It starts a *worker*, which answers the kernel,
+//! and starts another one if that dies. [Decision 91](../../../docs/decisions/0091-mount.md) has the reasons.
+//!
+//! | file | job |
+//! |---|---|
+//! | `attach.rs` | mounts and unmounts |
+//! | `supervise.rs` | keeps a worker running |
+//! | `worker.rs` | reads requests of the kernel, and answers them |
+//! | `calls/` | carries them out |
+//! | `ahead.rs` | reads ahead of sequential readers |
+//! | `state.rs` | writes each change of the tree to the memory file |
+//! | `upkeep.rs` | reports to the cluster, and keeps the tables within their limits |
+//! | `process.rs` | finds out how a calling process is doing |
+//! | `client/` | the requests to nodes |
+
+mod ahead;
+mod attach;
+mod calls;
+mod client;
+mod counts;
+mod failure;
+mod process;
+mod settings;
+mod state;
+mod supervise;
+mod upkeep;
+mod worker;
+
+pub use attach::{Attached, attach};
+pub use client::check;
+pub use failure::MountError;
+pub use settings::{Credential, MEMORY_BYTES_MIN, Settings};
+pub use state::new_state;
+pub use supervise::{Ended, Programs, supervise};
+pub use upkeep::forward_notices;
+pub use worker::serve;

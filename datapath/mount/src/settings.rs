@@ -1,0 +1,68 @@
+//! The settings of a mount.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ClientConfig;
+use weir_types::Bucket;
+
+/// The smallest budget of memory, in bytes.
+pub const MEMORY_BYTES_MIN: u64 = 32 << 20;
+/// Memory of an inode with a usual path, and of its records in the log, in bytes.
+const INODE_BYTES: u64 = 1024;
+
+/// One user's key or token.
+pub trait Credential: Send + Sync {
+    /// Appends the header lines that admit a request. `path` and `query` have their canonical form.
+    fn sign(&self, out: &mut Vec<u8>, method: &str, host: &str, path: &str, query: &str);
+    /// Reads the credential again, in case it was replaced.
+    fn renew(&self);
+}
+
+/// How a bucket is mounted.
+#[derive(Clone)]
+pub struct Settings {
+    /// The bucket.
+    pub bucket: Bucket,
+    /// The beginning of the names in the mount: empty, or with a slash at its end.
+    pub prefix: String,
+    /// The URL of a node.
+    pub endpoint: String,
+    /// The settings for HTTPS, if that URL has it.
+    pub tls: Option<Arc<ClientConfig>>,
+    /// The caller of all requests.
+    pub credential: Arc<dyn Credential>,
+    /// The socket of a node on this host.
+    pub socket: Option<PathBuf>,
+    /// A directory of this mount alone for the files that are being written. `None` for a read-only mount.
+    pub staging: Option<PathBuf>,
+    /// How long a change by others may stay hidden. `None` if the objects never change.
+    pub lifetime: Option<Duration>,
+    /// The budget for read-ahead, listings and inodes, in bytes.
+    pub memory_bytes: u64,
+    /// The user and the group that all files show.
+    pub owner: (u32, u32),
+    /// The permissions that all files show.
+    pub file_mode: u32,
+}
+
+impl Settings {
+    pub(crate) fn ahead_bytes_max(&self) -> usize {
+        usize::try_from(self.memory_bytes / 4).unwrap_or(usize::MAX)
+    }
+
+    pub(crate) fn listing_bytes_max(&self) -> usize {
+        self.ahead_bytes_max()
+    }
+
+    /// Inodes get three eighths of the budget. The last eighth is for threads and connections.
+    pub(crate) fn inodes_max(&self) -> usize {
+        usize::try_from(self.memory_bytes / 8 * 3 / INODE_BYTES).unwrap_or(usize::MAX)
+    }
+
+    /// The most threads that answer the kernel. Half as many read ahead.
+    pub(crate) fn threads_max(&self) -> usize {
+        usize::try_from(self.memory_bytes >> 23).unwrap_or(usize::MAX).clamp(8, 512)
+    }
+}

@@ -1,0 +1,68 @@
+//! A bucket as a tree of files: the state of `weir mount` and its rules. No socket, no file, no clock.
+//!
+//! | file | job |
+//! |---|---|
+//! | `path.rs` | turns the names of objects into paths, and back |
+//! | `page.rs` | one page of a directory's listing |
+//! | `listings.rs` | keeps pages and the mount's own changes, and says what a name means |
+//! | `reader.rs` | the position of a program in a directory |
+//! | `tree.rs` | the inodes and handles that the kernel knows |
+//! | `draft.rs` | a file that is being written, and when it is stored |
+//! | `log.rs` | the records from which a new process gets the tree |
+//!
+//! Times with the suffix `_ns` that are not times of change come from the caller's monotonic clock.
+//! [Decision 91](../../../docs/decisions/0091-mount.md) has the reasons.
+
+mod draft;
+mod listings;
+mod log;
+mod page;
+pub mod path;
+mod reader;
+mod tree;
+
+use serde::{Deserialize, Serialize};
+
+pub use draft::{Closer, Draft, Expect, Verdict};
+pub use listings::{Found, Lifetimes, Listings, PageQuery};
+pub use log::LogError;
+pub use page::Page;
+pub use reader::{Next, Reader};
+pub use tree::{Freed, Handle, Inode, ROOT, Tree, Use};
+
+/// One content of an object.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Version {
+    /// Size in bytes.
+    pub size: u64,
+    /// The time of its last change, in nanoseconds since 1970. 0 if it is unknown.
+    pub modified_ns: u64,
+    /// Tells it from the other contents of its name.
+    pub tag: u64,
+}
+
+impl Version {
+    /// An object of the cluster. Its time of change is exact, and listings and reads both show it.
+    pub fn of_cluster(size: u64, modified_ns: u64) -> Self {
+        Self { size, modified_ns, tag: modified_ns }
+    }
+
+    /// An object of an origin.
+    pub fn of_origin(size: u64, modified_ns: u64, etag: &str) -> Self {
+        Self { size, modified_ns, tag: xxhash_rust::xxh3::xxh3_64(etag.trim_matches('"').as_bytes()) }
+    }
+
+    /// Whether both have the same bytes.
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.size, self.tag) == (other.size, other.tag)
+    }
+}
+
+/// The meaning of a name in the bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Entry {
+    /// Objects exist below it. They hide an object of the same name.
+    Dir,
+    /// An object.
+    File(Version),
+}

@@ -1,0 +1,89 @@
+//! One page of a directory's listing. A *key* is the name of a file, or the name of a directory with a slash.
+
+use crate::{Version, path};
+
+/// All keys of a directory after `after`, up to and including `until`.
+#[derive(Debug)]
+pub struct Page {
+    pub(crate) after: Box<str>,
+    /// `None` at the end of the directory.
+    pub(crate) until: Option<Box<str>>,
+    /// When the request for it began.
+    pub(crate) asked_ns: u64,
+    keys: Box<str>,
+    /// The end of each key in `keys`, with the version of a file.
+    rows: Box<[(u32, Version)]>,
+    /// The number of listed names that no file can have.
+    pub hidden: usize,
+    /// Whether an object has the name of the directory with a slash, as some programs make for an empty directory.
+    pub has_marker: bool,
+}
+
+impl Page {
+    /// A page with these keys, in any order.
+    pub fn new<'k>(
+        (after, until): (&str, Option<&str>),
+        asked_ns: u64,
+        listed: impl IntoIterator<Item = (&'k str, Version)>,
+    ) -> Self {
+        let (mut kept, mut hidden, mut has_marker) = (Vec::new(), 0, false);
+        for (key, version) in listed {
+            match key {
+                "" => has_marker = true,
+                // An origin repeats a directory if the listing starts within it.
+                _ if key <= after => {}
+                _ if path::is_name(key.strip_suffix('/').unwrap_or(key)) => kept.push((key, version)),
+                _ => hidden += 1,
+            }
+        }
+        kept.sort_unstable_by_key(|(key, _)| *key);
+        kept.dedup_by_key(|(key, _)| *key);
+        let mut keys = String::new();
+        let pack = |(key, version): (&str, Version)| {
+            keys.push_str(key);
+            (keys.len() as u32, version)
+        };
+        let rows = kept.into_iter().map(pack).collect();
+        let (after, until) = (after.into(), until.map(Into::into));
+        Self { after, until, asked_ns, keys: keys.into(), rows, hidden, has_marker }
+    }
+
+    /// The key after which the next page starts. `None` at the end of the directory.
+    pub fn until(&self) -> Option<&str> {
+        self.until.as_deref()
+    }
+
+    fn key(&self, at: usize) -> &str {
+        let start = at.checked_sub(1).map_or(0, |before| self.rows[before].0);
+        &self.keys[start as usize..self.rows[at].0 as usize]
+    }
+
+    /// The number of keys before `key`.
+    fn position(&self, key: &str) -> usize {
+        let (mut low, mut high) = (0, self.rows.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.key(middle) < key { low = middle + 1 } else { high = middle }
+        }
+        low
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<Version> {
+        let at = self.position(key);
+        self.rows.get(at).filter(|_| self.key(at) == key).map(|(_, version)| *version)
+    }
+
+    /// The keys after this one.
+    pub fn keys_after<'p>(&'p self, after: &'p str) -> impl Iterator<Item = &'p str> {
+        (self.position(after)..self.rows.len()).map(|at| self.key(at)).filter(move |key| *key != after)
+    }
+
+    pub(crate) fn reaches(&self, key: &str) -> bool {
+        self.until.as_deref().is_none_or(|until| key <= until)
+    }
+
+    /// The memory that it takes, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.keys.len() + size_of_val(&*self.rows) + 4 * self.after.len()
+    }
+}

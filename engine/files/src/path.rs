@@ -1,0 +1,49 @@
+//! Paths within a mount. They have no slash at either end, and the root is the empty path.
+
+/// The longest name of a file that Linux allows, in bytes.
+pub const NAME_BYTES_MAX: usize = 255;
+
+/// Whether a file can have this name.
+pub fn is_name(name: &str) -> bool {
+    !matches!(name, "" | "." | "..") && name.len() <= NAME_BYTES_MAX && !name.contains(['\0', '/'])
+}
+
+/// The path of a name in a directory.
+pub fn join(dir: &str, name: &str) -> String {
+    if dir.is_empty() { name.to_owned() } else { [dir, name].join("/") }
+}
+
+/// The directory and the name of a path.
+pub fn split(path: &str) -> (&str, &str) {
+    path.rsplit_once('/').unwrap_or(("", path))
+}
+
+/// The directories above a path, without the root.
+pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+    path.match_indices('/').map(|(at, _)| &path[..at])
+}
+
+/// A text just before `key` in byte order. A listing that starts after it begins at `key`, or very close to it.
+pub(crate) fn before(key: &str) -> String {
+    let mut chars = key.chars();
+    let last = chars.next_back();
+    // An origin's XML cannot carry control characters.
+    let earlier =
+        last.and_then(|last| char::from_u32(u32::from(last).checked_sub(1)?)).filter(|c| !c.is_control());
+    let tail = earlier.map(|earlier| [earlier, '\u{FFFD}']);
+    chars.chain(tail.into_iter().flatten()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_can_start_just_before_any_name() {
+        for (earlier, key) in
+            [("", "a"), ("a1z", "a2"), ("a.b", "a/"), ("a", "a "), ("ä", "å"), ("a", "a\u{E000}")]
+        {
+            assert!(earlier <= before(key).as_str() && before(key).as_str() < key, "{key:?}");
+        }
+    }
+}

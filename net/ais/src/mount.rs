@@ -1,0 +1,96 @@
+//! Weir's own additions to the API for `weir mount`. docs/reference/api.md describes them.
+
+use serde::{Deserialize, Serialize};
+use weir_cluster::{ClusterView, Node};
+use weir_types::Bucket;
+
+use crate::{AisError, Query};
+
+/// The value of [`weir_types::RELAY_HEADER`] in a mount's requests. Every node takes such a request, honours its
+/// conditions, and answers a change or a HEAD with [`ETAG_HEADER`] and [`MODIFIED_HEADER`].
+pub const MARK: &str = "mount";
+/// The ETag for a later `If-Match`, without quotes.
+pub const ETAG_HEADER: &str = "Weir-Etag";
+/// The object's last change, in nanoseconds since 1970.
+pub const MODIFIED_HEADER: &str = "Weir-Modified";
+/// In a GET on the node's socket: a [`Pass`]. In an answer without a file: [`READ_HERE`], if that is so.
+pub const PASS_HEADER: &str = "Weir-Pass";
+/// The node has the bytes or keeps them, so the mount should read them on the socket.
+pub const READ_HERE: &str = "read-here";
+/// The size of a file that is handed over, in bytes.
+pub const SIZE_HEADER: &str = "Weir-Size";
+/// `POST` to this path and a bucket's name reports [`COUNTS`] in the query, and gets a [`MountMap`].
+pub const PATH: &str = "/v1/mounts/";
+
+/// The figures that a mount reports, each with its description. The metric is `weir_mount_NAME_total`.
+pub const COUNTS: [(&str, &str); 9] = [
+    ("passed_opens", "Opens in mounts whose file the kernel reads from a node's disk."),
+    ("cached_opens", "Opens in mounts whose bytes were in the page cache."),
+    ("fetched_opens", "Opens in mounts whose bytes came by requests."),
+    ("passed_bytes", "Sizes of the files that were passed through."),
+    ("read_bytes", "Bytes of objects that mounts have received."),
+    ("written_bytes", "Bytes of objects that mounts have sent."),
+    ("errors", "Calls in mounts that failed at a node or on the way."),
+    ("hidden_names", "Listed names that no file can have."),
+    ("restarts", "Workers of mounts that took over from another one."),
+];
+
+/// How much a node does to hand over a file that is not whole and verified yet.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Pass {
+    /// Nothing.
+    IfReady,
+    /// It prepares the file, and answers afterwards.
+    Now,
+    /// It answers at once, and prepares the file for a later open.
+    Later,
+}
+
+impl Pass {
+    /// The value of [`PASS_HEADER`].
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::IfReady => "if-ready",
+            Self::Now => "now",
+            Self::Later => "later",
+        }
+    }
+
+    /// Reads that value.
+    pub fn parse(text: &str) -> Option<Self> {
+        [Self::IfReady, Self::Now, Self::Later].into_iter().find(|pass| pass.as_str() == text)
+    }
+}
+
+/// Reads a report: the bucket, and the growth of each of [`COUNTS`].
+pub fn read_report(path: &str, query: &str) -> Result<(Bucket, [u64; COUNTS.len()]), AisError> {
+    let query = Query::parse(query)?;
+    let counts = COUNTS.map(|(name, _)| query.get(name).and_then(|count| count.parse().ok()).unwrap_or(0));
+    Ok((query.bucket(path.strip_prefix(PATH).unwrap_or_default())?, counts))
+}
+
+/// The nodes that a mount may ask. Every user of the bucket gets this, as every user gets redirects.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct MountMap {
+    /// The cluster's ID.
+    pub cluster: String,
+    /// The bucket that has the objects: the one that was named, or its `backend_bck`.
+    pub bucket: Option<Bucket>,
+    /// The URLs of the gateways.
+    pub gateways: Vec<String>,
+    /// The targets that own names: the digest of each ID, and the URL unless the target is away.
+    pub targets: Vec<(u64, Option<String>)>,
+}
+
+impl MountMap {
+    /// The map for a bucket.
+    pub fn of(view: &ClusterView, bucket: Bucket) -> Self {
+        let url = |node: &Node| node.is_here().then(|| node.public.to_string());
+        Self {
+            cluster: view.smap.uuid.to_string(),
+            bucket: Some(bucket),
+            gateways: view.smap.gateways.values().filter(|node| !node.is_cache()).filter_map(url).collect(),
+            targets: view.smap.active_targets().map(|node| (node.id.digest(), url(node))).collect(),
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Everything that the processes of a mount must know. A newer program reads the plan of an older one, so a new field
+//! needs a default.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use weir_mount::{Attached, Settings};
+
+use super::credential::Renewed;
+use crate::cli::Common;
+use crate::client::tls;
+use crate::error::ToolError;
+use crate::uri::Uri;
+
+/// A mount. All paths are absolute.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Plan {
+    /// The bucket and the prefix.
+    pub(super) source: String,
+    pub(super) dir: PathBuf,
+    /// The number of the mount's device.
+    pub(super) device: String,
+    /// Where `weir` is installed.
+    pub(super) program: PathBuf,
+    pub(super) endpoint: Option<String>,
+    pub(super) token: Option<String>,
+    pub(super) credentials: Option<PathBuf>,
+    pub(super) socket: Option<PathBuf>,
+    /// The mount's own directory for staging files.
+    pub(super) staging: Option<PathBuf>,
+    pub(super) lifetime: Option<Duration>,
+    pub(super) memory_bytes: u64,
+    pub(super) owner: (u32, u32),
+    pub(super) file_mode: u32,
+}
+
+impl Plan {
+    pub(super) fn attached(&self) -> Attached {
+        Attached { dir: self.dir.clone(), device: self.device.clone() }
+    }
+
+    /// Reads the credential and the certificates.
+    pub(super) fn settings(&self) -> Result<Settings, ToolError> {
+        let Uri { bucket, name } = self.source.parse().map_err(ToolError::Usage)?;
+        let common =
+            Common { endpoint: self.endpoint.clone(), token: self.token.clone(), ..Common::default() };
+        let credential = Renewed::new(common, self.credentials.clone())?;
+        let (endpoint, variables) = (credential.endpoint()?, credential.variables()?);
+        Ok(Settings {
+            bucket,
+            prefix: if name.is_empty() { name } else { name + "/" },
+            tls: endpoint.starts_with("https:").then(|| tls::config_of(&variables)).transpose()?,
+            endpoint,
+            credential: Arc::new(credential),
+            socket: self.socket.clone(),
+            staging: self.staging.clone(),
+            lifetime: self.lifetime,
+            memory_bytes: self.memory_bytes,
+            owner: self.owner,
+            file_mode: self.file_mode,
+        })
+    }
+
+    pub(super) fn remove_staging(&self) {
+        if let Some(Err(error)) = self.staging.as_ref().map(std::fs::remove_dir_all) {
+            tracing::warn!("the staging files stay: {error}");
+        }
+    }
+}
