@@ -187,7 +187,7 @@ impl Mount {
         match &inode.draft {
             Some(draft) if draft.is_abandoned => Err(Errno::ESTALE.into()),
             Some(_) if is_repeated => Ok(true),
-            _ if !inode.is_named() && !(inode.is_removed && is_shared(inode)) => Err(Errno::ESTALE.into()),
+            _ if !(inode.is_named() || inode.is_removed && is_shared(inode)) => Err(Errno::ESTALE.into()),
             // The readers of a staging file have come during a write, and the kernel would not come a third time.
             Some(draft) if is_shared(inode) || draft.is_staged && self.is_reserved(inode) => Ok(true),
             _ if inode.using.handles == 0 => Ok(false),

@@ -36,6 +36,11 @@ pub(super) fn serve(listener: UnixListener, handler: &Handler) -> io::Result<()>
         let listener = tokio::net::UnixListener::from_std(listener)?;
         loop {
             let ((socket, _), handler) = (listener.accept().await?, handler.clone());
+            let socket = socket.into_std()?;
+            socket.set_nonblocking(false)?;
+            let socket = super::authority::filtered(socket)?;
+            socket.set_nonblocking(true)?;
+            let socket = tokio::net::UnixStream::from_std(socket)?;
             tokio::spawn(async move {
                 let mut connection = h2::server::handshake(socket).await?;
                 while let Some((request, response)) = connection.accept().await.transpose()? {

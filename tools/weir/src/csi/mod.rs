@@ -3,6 +3,7 @@
 //! Each host has two pods. The *driver* answers the kubelet, and has no state. The *mounter* runs the mounts, so they outlast
 //! every restart and upgrade of the driver.
 
+mod authority;
 mod driver;
 mod grpc;
 mod messages;
