@@ -92,6 +92,9 @@ pub(super) struct NodeRow {
     pub(super) puts_per_second: u64,
     pub(super) get_bytes_per_second: u64,
     pub(super) put_bytes_per_second: u64,
+    /// A cache node is a gateway without a vote.
+    #[serde(skip)]
+    pub(super) is_cache: bool,
     /// The figures that mounts have reported to it since its start, by the names of [`weir_ais::mount::COUNTS`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) mounts: BTreeMap<&'static str, u64>,
@@ -235,6 +238,7 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
         state,
         away_since: since.map(str::to_owned),
         leads: node.id == view.smap.primary,
+        is_cache: node.is_cache(),
         ..NodeRow::default()
     };
     if let Some(status) = status {

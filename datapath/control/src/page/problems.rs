@@ -109,7 +109,7 @@ fn nodes(live: &Live, found: &mut Vec<Problem>) {
             _ => warning(format!("The certificate of {named} ends within two weeks"), replace),
         }));
     }
-    let gateways = live.nodes.iter().filter(|node| node.role == "gateway").count();
+    let gateways = live.nodes.iter().filter(|node| node.role == "gateway" && !node.is_cache).count();
     if gateways == 2 {
         found.push(warning(
             "Two gateways: if one of them is away, nothing can be changed".into(),
@@ -235,6 +235,8 @@ mod tests {
             "Two gateways",
             "--role gateway",
         );
+        let cache = NodeRow { is_cache: true, ..node("gateway", "ok") };
+        assert_eq!(find(&nodes(vec![node("gateway", "ok"), cache])), []);
         let emptied = |count| Live {
             nodes: (0..count).map(|_| NodeRow { emptied_disks: 1, ..node("target", "ok") }).collect(),
             protected: vec![(Bucket::global(Provider::Ais, BucketName::new("kept").unwrap()), 1)],

@@ -184,10 +184,11 @@ pub(super) async fn capacity(core: &ControlCore) -> Result<Capacity, AisError> {
 /// AIS's name for a node's uptime, in nanoseconds.
 const UPTIME: &str = "up.ns.time";
 
-/// A node's statistics under AIS's names. Only the target counts requests.
+/// A node's statistics under AIS's names. Only the target counts requests. Mounts report to any node.
 fn tracker(core: &ControlCore, role: Role) -> BTreeMap<String, u64> {
     let uptime = u64::try_from(core.started.elapsed().as_nanos()).unwrap_or(u64::MAX);
-    let counters = if role == Role::Target { core.backend.counters() } else { BTreeMap::new() };
+    let mut counters = core.backend.counters();
+    counters.retain(|name, _| role == Role::Target || name.starts_with("mount."));
     let counters = counters.into_iter().map(|(name, v)| (name, u64::try_from(v).unwrap_or(0)));
     counters.chain([(UPTIME.to_owned(), uptime)]).collect()
 }
