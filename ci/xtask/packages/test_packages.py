@@ -96,6 +96,7 @@ def test_deb(tmp_path):
     path = package("deb", tmp_path / "out")
     subprocess.run(["dpkg-deb", "--extract", path, tmp_path / "root"], check=True)
     subprocess.run(["dpkg-deb", "--control", path, tmp_path / "control"], check=True)
+    assert (tmp_path / "root/usr/sbin/mount.fuse.weir").samefile(tmp_path / "root/usr/bin/weir")
     assert version(tmp_path / "root/usr/bin/weir") == version(WEIR)
     for script in ("postinst", "prerm", "postrm"):
         subprocess.run(["sh", "-n", tmp_path / "control" / script], check=True)

@@ -56,6 +56,9 @@ pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
     let mut files = Files::new();
     let service = text("docs/deploy/weir.service")?.replace("/usr/local/", "/usr/");
     files.file("./usr/bin/weir", 0o755, &parts.binary)?;
+    // mount(8) calls this name for the type fuse.weir.
+    files.directory("./usr/sbin", 0o755, 0)?;
+    files.link("./usr/sbin/mount.fuse.weir", "../bin/weir")?;
     files.file("./usr/lib/systemd/system/weir.service", 0o644, service.as_bytes())?;
     files.file("./etc/weir/weir.toml", 0o640, &bytes("docs/deploy/weir.toml")?)?;
     for (shell, script) in &parts.completions {
@@ -81,7 +84,7 @@ pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
     let version = parts.version.replace('-', "~");
     let control = format!(
         "Package: weir\nVersion: {}\nArchitecture: {}\nMaintainer: The Weir project <weir@localhost.invalid>\n\
-         Installed-Size: {}\nDepends: passwd{}\nRecommends: ca-certificates\nSection: net\nPriority: optional\n\
+         Installed-Size: {}\nDepends: passwd{}\nRecommends: ca-certificates\nSuggests: fuse3\nSection: net\nPriority: optional\n\
          Description: object store for AI datasets\n \
          A node of Weir serves objects over the S3 and AIStore APIs from local disks, and keeps copies of remote ones.\n",
         version,

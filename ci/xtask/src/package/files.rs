@@ -35,6 +35,12 @@ impl Files {
         self.entry(path, mode, 0, tar::EntryType::Regular, content)
     }
 
+    /// Adds a symbolic link, whose directory must have been added.
+    pub(super) fn link(&mut self, path: &str, to: &str) -> Result<(), String> {
+        let mut header = self.header(0o777, 0, tar::EntryType::Symlink);
+        self.archive.append_link(&mut header, path, to).map_err(|e| format!("{path}: {e}"))
+    }
+
     /// Adds a directory. `owner` is both its user ID and its group ID.
     pub(super) fn directory(&mut self, path: &str, mode: u32, owner: u64) -> Result<(), String> {
         self.directories.insert(path.to_owned());
@@ -49,14 +55,20 @@ impl Files {
         kind: tar::EntryType,
         content: &[u8],
     ) -> Result<(), String> {
+        let mut header = self.header(mode, owner, kind);
+        header.set_size(content.len() as u64);
+        self.archive.append_data(&mut header, path, content).map_err(|e| format!("{path}: {e}"))
+    }
+
+    fn header(&self, mode: u32, owner: u64, kind: tar::EntryType) -> tar::Header {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(kind);
         header.set_mode(mode);
-        header.set_size(content.len() as u64);
+        header.set_size(0);
         header.set_mtime(self.time);
         header.set_uid(owner);
         header.set_gid(owner);
-        self.archive.append_data(&mut header, path, content).map_err(|e| format!("{path}: {e}"))
+        header
     }
 
     /// The archive.

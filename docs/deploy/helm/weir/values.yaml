@@ -60,6 +60,18 @@ cacheSpec:
   tolerations: []
   affinity: {}
 
+# A CSI driver, with which pods get a bucket as a volume. It reads through the cache node of the host, if there is one.
+# The namespace needs the Pod Security level "privileged" for it.
+csi:
+  enabled: false
+  driverName: weir    # each release in a Kubernetes cluster needs a name of its own
+  kubeletDir: /var/lib/kubelet
+  memory: 1GiB        # the budget of each mount
+  staging: {}         # the volume for files that are being written. Default: an emptyDir
+  resources: {}       # of the pod that runs all mounts of a host. Default: requests of 100m and 256Mi
+  nodeSelector: {}
+  tolerations: []
+
 # The Service for clients.
 service:
   type: ClusterIP

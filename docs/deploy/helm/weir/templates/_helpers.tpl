@@ -6,6 +6,7 @@ with it. The defaults are those of values.yaml, which a template cannot read.
 {{- $resources := dict "requests" (dict "cpu" "10m" "memory" "32Mi") "limits" (dict "memory" "256Mi") -}}
 {{- $sections := dict
   "tls" (dict "enabled" false "betweenNodes" "on")
+  "csi" (dict "enabled" false "driverName" "weir" "kubeletDir" "/var/lib/kubelet" "memory" "1GiB")
   "service" (dict "type" "ClusterIP")
   "jobs" (dict "deadlineSeconds" 86400 "resources" $resources) -}}
 {{- range $name, $defaults := $sections }}
@@ -53,8 +54,17 @@ app.kubernetes.io/component: {{ .role }}
 {{- if kindIs "string" . }}{{ . }}{{ else }}{{ toJson . }}{{ end }}
 {{- end }}
 
+{{- define "weir.imageName" -}}
+"{{ .Values.nodeImage.name }}:{{ include "weir.text" (.Values.nodeImage.tag | default .Chart.AppVersion) }}"
+{{- end }}
+
+{{/* The directory of each host with the sockets of the CSI driver and the cache node. */}}
+{{- define "weir.hostDir" -}}
+/run/weir-csi/{{ .Values.csi.driverName }}
+{{- end }}
+
 {{- define "weir.image" -}}
-image: "{{ .Values.nodeImage.name }}:{{ include "weir.text" (.Values.nodeImage.tag | default .Chart.AppVersion) }}"
+image: {{ include "weir.imageName" . }}
 imagePullPolicy: {{ .Values.nodeImage.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false

@@ -6,6 +6,7 @@
 {{- $name := printf "%s-%s" $root.Release.Name .role -}}
 {{- $selector := include "weir.selector" . -}}
 {{- $isCache := eq .role "cache" -}}
+{{- $hasMounts := and $isCache $values.csi.enabled -}}
 {{- $tlsSecret := include "weir.tlsSecret" $root -}}
 metadata:
   labels:
@@ -50,6 +51,22 @@ spec:
         - { name: host, mountPath: /etc/weir-host }
         - { name: account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
   {{- end }}
+  {{- if $hasMounts }}
+  initContainers:
+    - name: socket
+      image: {{ include "weir.imageName" $root }}
+      imagePullPolicy: {{ $values.nodeImage.pullPolicy }}
+      securityContext:
+        runAsNonRoot: false
+        runAsUser: 0
+        readOnlyRootFilesystem: true
+        allowPrivilegeEscalation: false
+        capabilities: { drop: [ALL], add: [CHOWN] }
+        seccompProfile: { type: RuntimeDefault }
+      args: [__csi, own, /run/weir, "988"]
+      resources: { requests: { cpu: 10m, memory: 32Mi }, limits: { memory: 256Mi } }
+      volumeMounts: [{ name: socket, mountPath: /run/weir }]
+  {{- end }}
   containers:
     - name: weir
       {{- include "weir.image" $root | nindent 6 }}
@@ -58,6 +75,9 @@ spec:
         - --config=/etc/weir
         {{- if $spec.domainLabel }}
         - --config=/etc/weir-host
+        {{- end }}
+        {{- if $hasMounts }}
+        - --mount-socket=/run/weir/mount.sock
         {{- end }}
         {{- /* A certificate cannot name the addresses of future pods. */}}
         - --advertise=public={{ if and $values.tls.enabled (not $isCache) }}$(POD_NAME).{{ $name }}.{{ $root.Release.Namespace }}.svc{{ else }}$(POD_IP){{ end }}
@@ -134,6 +154,9 @@ spec:
         {{- if $isCache }}
         - { name: disk-0, mountPath: /disks/0 }
         {{- end }}
+        {{- if $hasMounts }}
+        - { name: socket, mountPath: /run/weir }
+        {{- end }}
         {{- with $values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -145,6 +168,9 @@ spec:
     - { name: state, emptyDir: {} }
     - name: disk-0
       {{- $spec.volume | default (dict "emptyDir" dict) | toYaml | nindent 6 }}
+    {{- end }}
+    {{- if $hasMounts }}
+    - { name: socket, hostPath: { path: {{ include "weir.hostDir" $root }}/node, type: DirectoryOrCreate } }
     {{- end }}
     - name: config
       projected:

@@ -1,0 +1,120 @@
+{{- include "weir.defaults" . -}}
+{{- if .Values.csi.enabled -}}
+{{- $csi := .Values.csi -}}
+{{- $tlsSecret := include "weir.tlsSecret" . -}}
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: {{ $csi.driverName }}
+  labels:
+    {{- include "weir.labels" . | nindent 4 }}
+spec:
+  attachRequired: false
+  fsGroupPolicy: None
+  # The kubelet then brings a changed Secret to the mounts that run.
+  requiresRepublish: true
+  volumeLifecycleModes: [Ephemeral, Persistent]
+{{- range $role := list "csi" "mounts" }}
+{{- $selector := include "weir.selector" (dict "root" $ "role" $role) }}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: {{ $.Release.Name }}-{{ $role }}
+  labels:
+    {{- include "weir.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: {{ $role }}
+spec:
+  {{- if eq $role "mounts" }}
+  # The mounts of a host end with this pod, so an upgrade leaves it alone.
+  updateStrategy: { type: OnDelete }
+  {{- end }}
+  selector:
+    matchLabels:
+      {{- $selector | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- $selector | nindent 8 }}
+    spec:
+      {{- with $.Values.imagePullSecrets }}
+      imagePullSecrets:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      automountServiceAccountToken: false
+      priorityClassName: system-node-critical
+      {{- with $csi.nodeSelector }}
+      nodeSelector:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with $csi.tolerations }}
+      tolerations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      securityContext: { runAsUser: 0, runAsGroup: 0 }
+      {{- if eq $role "csi" }}
+      containers:
+        - name: driver
+          {{- include "weir.image" $ | nindent 10 }}
+          args:
+            - __csi
+            - driver
+            - --name={{ $csi.driverName }}
+            - --host=$(HOST_NAME)
+            - --listen=/registry/{{ $csi.driverName }}.sock
+            - --mounter=/mounter/mounter.sock
+          env:
+            - name: HOST_NAME
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+          resources: { requests: { cpu: 10m, memory: 32Mi }, limits: { memory: 256Mi } }
+          volumeMounts:
+            - { name: registry, mountPath: /registry }
+            - { name: mounter, mountPath: /mounter }
+      volumes:
+        - { name: registry, hostPath: { path: {{ $csi.kubeletDir }}/plugins_registry, type: Directory } }
+      {{- else }}
+      # A mount must see its callers, to tell a killed writer from one that closes its file.
+      hostPID: true
+      containers:
+        - name: mounter
+          image: {{ include "weir.imageName" $ }}
+          imagePullPolicy: {{ $.Values.nodeImage.pullPolicy }}
+          securityContext: { privileged: true, readOnlyRootFilesystem: true }
+          args:
+            - __csi
+            - mounter
+            - --listen=/mounter/mounter.sock
+            - --keys=/keys
+            - --
+            - --memory={{ $csi.memory }}
+            - --staging=/staging
+            - {{ if $.Values.cacheSpec.enabled }}--socket=/node/mount.sock{{ else }}--no-passthrough{{ end }}
+          env:
+            - { name: WEIR_ENDPOINT, value: {{ include "weir.endpoint" $ }} }
+            {{- if $tlsSecret }}
+            - { name: AIS_CLIENT_CA, value: /etc/weir-tls/ca.crt }
+            {{- end }}
+          resources:
+            {{- $csi.resources | default (dict "requests" (dict "cpu" "100m" "memory" "256Mi")) | toYaml | nindent 12 }}
+          volumeMounts:
+            - { name: pods, mountPath: {{ $csi.kubeletDir }}/pods, mountPropagation: Bidirectional }
+            - { name: mounter, mountPath: /mounter }
+            - { name: node, mountPath: /node }
+            - { name: keys, mountPath: /keys }
+            - { name: staging, mountPath: /staging }
+            {{- if $tlsSecret }}
+            - { name: weir-tls, mountPath: /etc/weir-tls, readOnly: true }
+            {{- end }}
+      volumes:
+        - { name: pods, hostPath: { path: {{ $csi.kubeletDir }}/pods, type: Directory } }
+        - { name: node, hostPath: { path: {{ include "weir.hostDir" $ }}/node, type: DirectoryOrCreate } }
+        - { name: keys, emptyDir: { medium: Memory } }
+        - name: staging
+          {{- $csi.staging | default (dict "emptyDir" dict) | toYaml | nindent 10 }}
+        {{- with $tlsSecret }}
+        - { name: weir-tls, secret: { secretName: {{ . }}, items: [{ key: ca.crt, path: ca.crt }] } }
+        {{- end }}
+      {{- end }}
+        - { name: mounter, hostPath: { path: {{ include "weir.hostDir" $ }}/mounter, type: DirectoryOrCreate } }
+{{- end }}
+{{- end }}
