@@ -16,10 +16,12 @@ SECTIONS = {
     "test_training_guide": ("training", ["Make shards", "Work with shards", "WebDataset", "PyTorch with the AIStore SDK",
                                          "PyTorch with Amazon's S3 connector", "Lhotse", "TensorFlow"]),
     "test_serving_guide": ("training", ["Models and datasets by name"]),
+    "test_mount_programs": ("mount", ["Read and write"]),
     "test_etl_guide": ("transformers", None),
     "test_replacing_a_host": ("operations", ["Replacing a host"]),
     # These are in ci/xtask/rigs.
     "test_install": ("kubernetes", ["Install", "Read in a pod"]),
+    "test_csi": ("mount", ["In a pod"]),
     "test_life": ("kubernetes", ["Upgrade", "Scale", "A lost node"]),
     "test_hosts": ("operations", ["Restarting a cluster", "Renewing certificates", "A lost host"]),
     "test_recovery": ("operations", ["Backups", "Restoring a cluster"]),

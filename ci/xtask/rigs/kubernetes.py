@@ -79,7 +79,8 @@ def start_control_plane():
     token, key = secrets.token_hex(16), STATE / "account.key"
     run("openssl", "genrsa", "-out", key, "2048")
     start("etcd", "nice", "etcd", f"--data-dir={STATE}/etcd", "--unsafe-no-fsync")
-    start("apiserver", "nice", "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", f"--cert-dir={STATE}/certs",
+    start("apiserver", "nice", "kube-apiserver", "--allow-privileged",
+          "--etcd-servers=http://127.0.0.1:2379", f"--cert-dir={STATE}/certs",
           f"--advertise-address={HOST}", f"--bind-address={HOST}", f"--service-cluster-ip-range={SERVICES}", "--authorization-mode=RBAC",
           f"--token-auth-file={write('tokens', f'{token},rig,1,system:masters')}", "--kubelet-preferred-address-types=InternalIP",
           f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}", "--service-account-issuer=https://rig")
@@ -137,6 +138,11 @@ def start_node():
 
 def pause_image():
     """The image that holds the namespaces of a pod: `sleep` of BusyBox."""
+    return busybox_image("pause", ["sleep"])
+
+
+def busybox_image(name, programs):
+    """An image that has BusyBox under each of these paths."""
     def tar(files):
         out = io.BytesIO()
         with tarfile.open(fileobj=out, mode="w") as archive:
@@ -146,11 +152,11 @@ def pause_image():
                 archive.addfile(entry, io.BytesIO(content))
         return out.getvalue()
 
-    layer = tar({"sleep": next(DEBIAN.glob("**/bin/busybox")).read_bytes()})
+    layer = tar(dict.fromkeys(programs, next(DEBIAN.glob("**/bin/busybox")).read_bytes()))
     config = {"architecture": run("dpkg --print-architecture").strip(), "os": "linux", "config": {"Entrypoint": ["/sleep", "1000000"]},
               "rootfs": {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(layer).hexdigest()]}}
-    manifest = [{"Config": "config.json", "RepoTags": ["localhost/pause:1"], "Layers": ["layer.tar"]}]
-    path = STATE / "pause.tar"
+    manifest = [{"Config": "config.json", "RepoTags": [f"localhost/{name}:1"], "Layers": ["layer.tar"]}]
+    path = STATE / f"{name}.tar"
     path.write_bytes(tar({"layer.tar": layer, "config.json": json.dumps(config).encode(), "manifest.json": json.dumps(manifest).encode()}))
     return path
 

@@ -18,6 +18,8 @@ enum Environment {
     Hub,
     /// Microsoft's SDK, for the tests against the emulators of clouds.
     Emulators,
+    /// Lightning and Orbax, which save checkpoints into a mount.
+    Savers,
 }
 
 impl Environment {
@@ -32,8 +34,11 @@ impl Environment {
             "test_training_guide.py" | "test_range_readers.py" | "test_programs_beside_writers.py" => {
                 &[Self::Training]
             }
-            "test_hub.py" | "test_hub_programs.py" | "test_serving_guide.py" => &[Self::Hub],
+            "test_hub.py" | "test_hub_programs.py" | "test_serving_guide.py" | "test_mount_programs.py" => {
+                &[Self::Hub]
+            }
             "test_cloud_emulators.py" => &[Self::Emulators],
+            "test_mount_savers.py" => &[Self::Savers],
             _ => &[Self::Newer],
         }
     }
@@ -49,6 +54,12 @@ impl Environment {
                 torch.exists().then_some(&torch),
                 "hub",
                 "ci/clients/requirements-hub.txt",
+            ),
+            Self::Savers => python::pytest_on(
+                steps,
+                torch.exists().then_some(&torch),
+                "savers",
+                "ci/clients/requirements-savers.txt",
             ),
             Self::Training if torch.exists() => {
                 python::pytest_on(steps, Some(&torch), "training", "ci/clients/requirements-training.txt")
@@ -121,7 +132,13 @@ pub(crate) fn long(steps: &mut Steps) {
     {
         environment.run_each(steps, shards, "", |command| command);
     }
-    for environment in [Environment::Newer, Environment::Older, Environment::Hub, Environment::Emulators] {
+    for environment in [
+        Environment::Newer,
+        Environment::Older,
+        Environment::Hub,
+        Environment::Emulators,
+        Environment::Savers,
+    ] {
         environment.run_each(steps, "1", ", big", |command| command.args(["-m", "big"]));
     }
 }

@@ -17,6 +17,7 @@ pub(crate) fn short(steps: &mut Steps) {
 pub(crate) fn long(steps: &mut Steps) {
     suite(steps, "test_install.py", " with IPv6", &[("WEIR_RIG_IP", "6")]);
     suite(steps, "test_volumes.py", "", &[]);
+    suite(steps, "test_csi.py", "", &[]);
     suite(steps, "test_hosts.py", "", &[]);
     if let Some(older) = upgrade::build(steps, RELEASE, RELEASE) {
         suite(steps, "test_life.py", "", &[("WEIR_OLD_BIN", &older.to_string_lossy())]);
