@@ -14,7 +14,7 @@ const CROWDED_PAGE_NAMES: usize = 16;
 /// Pages that start before a name, and among which a lookup searches. Pages may overlap.
 const OVERLAPS_MAX: usize = 4;
 /// The newest items stay in any case, so that a lookup finds the pages that it has asked for.
-const ITEMS_MIN: usize = 256;
+const ITEMS_MIN: usize = 8;
 /// Memory of a page or a change besides its texts, in bytes.
 const ITEM_BYTES: usize = 384;
 
@@ -113,6 +113,8 @@ impl Listings {
     /// Most directories fit into their first page, so that page comes first unless it is known to end too early.
     fn query(&self, dir: &str, key: &str, now_ns: u64) -> PageQuery {
         let is_large = self.dirs.get(dir).is_some_and(|known| match known.pages.first_key_value() {
+            // Outdated pages between the first one and the key would hide it.
+            _ if known.pages.range::<str, _>((Unbounded, Excluded(key))).nth(OVERLAPS_MAX).is_some() => true,
             Some((after, first)) => !after.is_empty() || !first.reaches(key),
             None => false,
         });
