@@ -19,7 +19,7 @@ from harness.data import MIB, SHORT
 from harness.files import found
 from harness.hub import Hub
 from harness.losses import until
-from harness.mount import Mount, needs_fuse, needs_passthrough
+from harness.mount import Mount, error, needs_fuse, needs_passthrough
 from harness.mount_site import Site
 from harness.node import Node, binary
 from harness.wire import once
@@ -45,12 +45,6 @@ def filled(site, sizes=SIZES, *properties):
     for name, size in sizes.items():
         put(site, bucket, name, name, size)
     return bucket
-
-
-def error(call, *arguments):
-    with pytest.raises(OSError) as caught:
-        call(*arguments)
-    return errno.errorcode[caught.value.errno]
 
 
 def is_passed(mount, name):

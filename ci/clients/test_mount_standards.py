@@ -35,7 +35,7 @@ def test_csi_sanity_passes_the_cases_of_a_node(tmp_path):
         try:
             until("the sockets", lambda: os.path.exists(driver) and os.path.exists(mounter))
             flags = [f"--csi.endpoint={driver}", f"--csi.mountdir={tmp_path}/mount", f"--csi.stagingdir={tmp_path}/staging"]
-            # That case needs a controller, which makes volumes. The rig test_csi.py checks the same.
+            # That case needs a controller, which makes volumes. The rig test_csi.py checks that the mount ends.
             cases = ["--ginkgo.focus=(Node|Identity) Service", "--ginkgo.skip=should remove target path"]
             done = subprocess.run([program("csi-sanity"), *flags, *cases, "--ginkgo.no-color"], capture_output=True, text=True)
         finally:

@@ -15,7 +15,7 @@ from harness import data, disks
 from harness.data import MIB, SHORT
 from harness.losses import until
 from harness.minio import minio
-from harness.mount import needs_fuse, needs_passthrough
+from harness.mount import error, needs_fuse, needs_passthrough
 from harness.mount_site import Site
 from harness.node import ORIGIN_KEYS, ROOT
 from harness.programs import aws, program
@@ -71,12 +71,6 @@ def out(site, request):
     with site.mount(uri, "--write", beside=site.nodes[0]) as mount:
         yield Written(site, mount, name)
     assert not list(site.base.glob("weir-mount-*")), "the staging files are gone"
-
-
-def error(call, *arguments):
-    with pytest.raises(OSError) as caught:
-        call(*arguments)
-    return errno.errorcode[caught.value.errno]
 
 
 def received(site):

@@ -1,6 +1,7 @@
 """`weir mount` in processes of its own."""
 
 import contextlib
+import errno
 import os
 import pathlib
 import re
@@ -10,7 +11,7 @@ import subprocess
 import pytest
 
 from .losses import until
-from .node import binary, cpu_seconds
+from .node import binary
 
 needs_fuse = pytest.mark.skipif(os.geteuid() != 0 or not os.path.exists("/dev/fuse"), reason="needs root and /dev/fuse")
 
@@ -21,6 +22,12 @@ def can_pass():
 
 
 needs_passthrough = pytest.mark.skipif(not can_pass(), reason="does not apply before Linux 6.9")
+
+
+def error(call, *arguments):
+    with pytest.raises(OSError) as caught:
+        call(*arguments)
+    return errno.errorcode[caught.value.errno]
 
 
 class Mount:
@@ -64,9 +71,6 @@ class Mount:
         worker = self.worker()
         status = dict(re.findall(r"(\w+):\s+(\d+) kB", pathlib.Path(f"/proc/{worker}/status").read_text()))
         return (int(status["VmHWM"]) - int(status["RssFile"])) * 1024 + os.stat(f"/proc/{worker}/fd/1").st_blocks * 512
-
-    def cpu_seconds(self):
-        return sum(map(cpu_seconds, self.processes()))
 
     def log(self):
         return self.log_path.read_text()

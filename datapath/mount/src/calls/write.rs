@@ -67,13 +67,13 @@ impl Mount {
     }
 
     fn file<'s>(&self, node: u64, staging: &'s mut Staging) -> Result<&'s File> {
+        if let Some(file) = staging {
+            return Ok(file);
+        }
         let path = self.state.staging_of(node).ok_or(Errno::EROFS)?;
-        let open =
-            || OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path);
-        Ok(match staging {
-            Some(file) => file,
-            None => staging.insert(open()?),
-        })
+        let file =
+            OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        Ok(staging.insert(file))
     }
 
     /// Takes the sizes of the drafts from the staging files of an earlier worker.
@@ -138,10 +138,7 @@ impl Mount {
             let (path, is_idle) = {
                 let tree = self.state.tree();
                 let inode = tree.get(node).ok_or(Errno::ESTALE)?;
-                (
-                    inode.path().to_owned(),
-                    inode.using.writers == 0 && inode.staged().is_none_or(|draft| !draft.is_changed),
-                )
+                (inode.path().to_owned(), !is_shared(inode))
             };
             // A writer that keeps the content begins with the latest one, and may replace only that.
             let base = match !truncates && is_idle {

@@ -14,6 +14,7 @@ use weir_types::limits::PARTS_MAX;
 
 use super::peer::{Body, Call};
 use super::{Client, Source, Stored, To, Tries};
+use crate::ahead::PIECE_BYTES;
 use crate::counts::Count;
 use crate::failure::{Failure, Result};
 
@@ -170,7 +171,6 @@ impl Client {
 
     /// The object of the upload's name, if it has the upload's bytes.
     fn find_same(&self, upload: &Upload<'_>) -> Result<Option<Stored>> {
-        const PIECE_BYTES: u64 = 1 << 20;
         let Some(stored) = self.head(upload.path, true)?.filter(|stored| stored.version.size == upload.size)
         else {
             return Ok(None);
