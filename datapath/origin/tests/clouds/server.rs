@@ -32,9 +32,10 @@ impl Asked {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The fields of a form.
+    /// The fields of a form. Other bodies have none: a debug build needs seconds to parse an object, and holds a lock meanwhile.
     pub(crate) fn form(&self) -> BTreeMap<String, String> {
-        pairs(&self.text())
+        let is_form = self.header("content-type").starts_with("application/x-www-form-urlencoded");
+        if is_form { pairs(&self.text()) } else { BTreeMap::new() }
     }
 }
 
