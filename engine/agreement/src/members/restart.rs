@@ -27,8 +27,9 @@ use crate::runtime;
 const RESTART_MAX: Duration = Duration::from_secs(RESTART_SECONDS_MAX);
 /// How long step 1 may take. The voters alone wait 1.2 s.
 const LEAD_MAX: Duration = Duration::from_secs(3);
-/// How long steps 2 to 4 may take.
-const NAMES_MAX: Duration = Duration::from_secs(2);
+/// How long steps 2 to 4 may take. They are three changes of the log, and a busy disk needs a second for each. Without
+/// them, the clients would wait as long for the mark of a silent target.
+const NAMES_MAX: Duration = Duration::from_secs(5);
 /// Announcements that may fail before the process gives up. Its leader is stopping too, or is of an earlier release.
 const FAILURES_MAX: usize = 10;
 
